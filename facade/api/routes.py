@@ -27,7 +27,7 @@ from facade.api.alerts import handlers as alerts
 from facade.api.alerts.schema import Alert, AlertList, AlertPreview, AlertRequest, AlertTest, MuteRequest, RetireRequest
 from facade.api.loki.routes import LOKI_IN_PATHS, LOKI_ROUTES
 from facade.api.page import PAGES
-from facade.api.query import LIMIT
+from facade.api.query import EXTRAS, LIMIT
 from facade.api.read import handlers as read
 from facade.api.read import table
 from facade.api.read.compare import Comparison, Reference, compare_messages
@@ -95,7 +95,8 @@ _Step = Annotated[str, Meta(examples=["5m", "1h30m", "all"])]  # common.duration
 _Cursor = Annotated[str, Meta(pattern=f"^({UUID})?$")]
 _Position = Annotated[str, Meta(pattern=r"^\s*(now|p1\.[A-Za-z0-9_-]+)?\s*$")]
 _Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
-_Extras = Literal["level", "matches", "text", "level,matches", "level,text", "matches,text", "level,matches,text"]
+_EXTRA = f"({'|'.join(EXTRAS)})"
+_Extras = Annotated[str, Meta(pattern=f"^({_EXTRA}(,{_EXTRA})*)?$")]
 _PUSHED_TIME = {"time": (Literal["auto", "sender"], "`sender` keeps each pushed time, whatever time its line has")}
 _PARSE = {"parse": (Literal["auto", "none"], "`none` stores each line verbatim, without the fields that it holds")}
 _Name = Annotated[str, Meta(max_length=NAME_CHARACTERS)]
@@ -220,7 +221,7 @@ ROUTES: Mapping[str, Route] = {
                 **_SELECTION,
                 "with": (
                     _Extras,
-                    "Add these members to each message: any of level, matches and text, separated by commas",
+                    "Add these members to each message: any of level, matches, service and text, separated by commas",
                 ),
                 "position": (
                     _Position,

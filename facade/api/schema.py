@@ -124,6 +124,7 @@ class MessageBody(Struct, frozen=True):
     level: Annotated[str, Meta(description="For `with=level`: the normalised level, if any")] | UnsetType = UNSET
     matches: Annotated[Highlights, Meta(description="For `with=matches`: what to highlight")] | UnsetType = UNSET
     text: Annotated[str, Meta(description="For `with=text`: the message inside `msg`, if any")] | UnsetType = UNSET
+    service: Annotated[str, Meta(description="For `with=service`: its `@service`, if any")] | UnsetType = UNSET
 
 
 class MessagePage(Struct, frozen=True):

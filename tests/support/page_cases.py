@@ -10,6 +10,12 @@ SLOW_SINCE = timedelta(minutes=80)  # before now
 DEPLOY = timedelta(minutes=40)
 SPAN = timedelta(hours=4)
 REQUEST_STEPS = ["checkout received", "cart priced", "stock reserved", "card declined", "checkout answered with 402"]
+SERVICES = {  # the path that each one serves, and its names for the request's id, path, status and duration
+    "gateway": ("/checkout", ["request_id", "path", "status", "duration_ms"]),
+    "cart": ("/carts/price", ["requestId", "uri", "statusCode", "responseTime"]),
+    "stock": ("/reservations", ["req.id", "req.url", "res.statusCode", "elapsed_ms"]),
+    "billing": ("/v2/charges", ["X-Request-ID", "http.route", "http.response.status_code", "latency_ms"]),
+}
 
 
 def ingest(url, lines, service=""):
@@ -39,7 +45,7 @@ def store_slow_endpoint(url, now, count=ACCESS_LINES):
         lines.append(
             f"10.0.{chance.randrange(4)}.{chance.randrange(250)} - - [{time:%d/%b/%Y:%H:%M:%S %z}] "
             f'"GET {path} HTTP/1.1" {chance.choices([200, 404, 502], [96, 3, 1])[0]} {chance.randrange(200, 9_000)} '
-            f'"-" "curl/8.5.0" rt={endpoints[path] * chance.lognormvariate(0, 0.2):.3f}'
+            f'"-" "curl/8.5.0" request_time={endpoints[path] * chance.lognormvariate(0, 0.2):.3f}'
         )
     ingest(url, lines, "nginx")
 
@@ -66,17 +72,28 @@ def store_deploy(url, now, count=6_000):
 
 
 def store_requests(url, now):
-    """Requests that cross four services, each with its own name for the id. One has the REQUEST_STEPS."""
+    """Requests that cross four services in Kubernetes, each with its own names for fields. One has REQUEST_STEPS."""
     chance, records = random.Random(3), []
-    names = {"gateway": "request_id", "cart": "requestId", "stock": "req.id", "billing": "X-Request-ID"}
     for number, begin in enumerate(times(now, 200)):
-        request = f"{chance.getrandbits(64):016x}"
-        steps = REQUEST_STEPS if number == 120 else [*REQUEST_STEPS[:3], "card charged", "checkout answered with 200"]
-        for at, (service, text) in enumerate(zip([*names, "gateway"], steps, strict=True)):
+        request = f"{chance.getrandbits(128):032x}"
+        is_declined = number == 120
+        steps = REQUEST_STEPS if is_declined else [*REQUEST_STEPS[:3], "card charged", "checkout answered with 200"]
+        for at, (service, text) in enumerate(zip([*SERVICES, "gateway"], steps, strict=True)):
+            path, names = SERVICES[service]
+            status = 402 if is_declined and at >= 3 else 200
             time = begin + timedelta(milliseconds=35 * at)
             level = "error" if text == "card declined" else "info"
             records.append(
-                {"time": time.isoformat(), "level": level, "msg": text, "service": service, names[service]: request}
+                {"time": time.isoformat(), "level": level, "msg": text, **deployment_of(service)}
+                | {"user": f"u{number % 40}"}
+                | dict(zip(names, [request, path, status, chance.randrange(5, 35)], strict=True))
             )
     chance.shuffle(records)
     ingest(url, records)
+
+
+def deployment_of(service):
+    """The fields that every message of a service has."""
+    pod = {"namespace_name": "shop", "pod_name": f"{service}-7d9f8b6c5-x2k2p", "container_name": service}
+    pod |= {"host": "node-1", "container_image": f"registry.example/{service}:1.42.0"}
+    return {"kubernetes": pod, "env": "production", "region": "eu-central-1", "release": f"{service}-1.42.0"}

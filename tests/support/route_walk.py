@@ -62,7 +62,7 @@ _PARAMETERS = {  # what follows the `=`
     "against": ["others&q=user=u1", "both&q=login"],
     "new_since": _TIMES,
     "after": [OTHERS[0].id, OWN[-1].id],
-    "with": ["level,matches,text&q=login"],
+    "with": ["level,matches,service,text&q=login"],
     "position": ["", "now", "&limit=2", f"&limit={len(OWN)}"],
     "since": [""],
     "wait": ["0.01&position=now"],

@@ -118,7 +118,7 @@ def take(browser, cluster, folder, prepare=lambda _context: None):
             prepare(context)
             page = context.new_page()
             page.goto(f"{url}{path}")
-            page.locator("header .good, header.good").first.wait_for()
+            page.locator("header .good").first.wait_for()
             yield page
             page.wait_for_load_state("load")
             page.screenshot(path=folder / f"page-{name}.png")
@@ -145,17 +145,17 @@ def take(browser, cluster, folder, prepare=lambda _context: None):
     take_summaries(opened, url)
     for store in (page_cases.store_slow_endpoint, page_cases.store_deploy, page_cases.store_requests):
         store(url, datetime.now(UTC))
-    slow = {"q": "service=nginx", "of": "rt", "by": "@shape(path)", "column": ["rt", "path"]}
-    with opened("chart", f"/?{urlencode(slow | {'field': 'rt'}, doseq=True)}") as page:
+    slow = {"q": "service=nginx", "of": "request_time", "by": "@shape(path)", "field": "request_time"}
+    with opened("chart", f"/?{urlencode(slow)}") as page:
         page.locator(".keys em").wait_for()
-        page.locator(".distribution .rest").scroll_into_view_if_needed()
+        page.locator(".distribution .rest").wait_for()
     with opened("patterns", "/?q=service=shop&range=1h&view=patterns", scheme="dark") as page:
         page.locator(".pattern").first.wait_for()
         page.locator("aside [role=group]").first.wait_for()
-    with opened("request", "/?q=declined&column=service") as page:
+    with opened("request", "/?q=declined") as page:
         page.locator(".what").click()
         page.get_by_role("button", name="Find everywhere: X-Request-ID").click()
-        page.locator(".what", has_text="checkout answered").click()
+        page.locator(".what", has_text="checkout answered").wait_for()
         page.locator("aside[aria-busy=false] .top").first.wait_for()
     with opened("two-dead", "/cluster") as page:
         cluster.kill([1, 2])

@@ -1,4 +1,4 @@
-"""Messages as clients see them: with extracted fields, and with the level, text and matches that `with=` adds.
+"""Messages as clients see them: with extracted fields, and with the level, service, text and matches of `with=`.
 
 Nodes send messages as they are stored, so extracted fields never count toward the limits of a message or a reply.
 
@@ -30,6 +30,7 @@ from common.protocol.spellings import as_sent
 from common.query.cost import INLINE_WORK, TimeBudget
 from common.query.message import DecodedMessage, Span, merged
 from common.query.message_row import MessageRow
+from common.query.sources import source_of
 from common.query.text import HIDDEN, NOTES, SPELLINGS, fields_of
 from common.query.tree import Builtin, Subject, terms
 from facade.api.schema import Highlights, MessageBody
@@ -88,6 +89,9 @@ class Presenter:
             shown = DecodedMessage(entry.msg, canonical(row.fields()))
         if "level" in self.extras:
             body = replace(body, level=message.level or UNSET)
+        if "service" in self.extras:
+            names = source_of(Builtin.SERVICE, entry.msg, message.fields)  # has one name, or none
+            body = replace(body, service=next(iter(names.values()), UNSET))
         if "text" in self.extras:
             text = unwrapped(entry.msg)[0]  # the text inside a wrapper, such as a JSON line
             if text != entry.msg:

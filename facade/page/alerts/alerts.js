@@ -203,7 +203,7 @@ export function AlertsView() {
   const locked = error && isLocked(error) ? error.message : cluster.locked && "Changing alerts needs the scope admin.";
   return html`
     <header><${Navigation} current="Alerts" /><${State} ...${cluster} /><${Account} /></header>
-    <main class="cluster alerts">
+    <main class="alerts">
       <h1 ref=${heading} tabindex="-1">Alerts</h1>
       ${error && !isLocked(error) && html`<p class="notice" role="alert">The alerts cannot be read${answer && ", so this list is out of date"}: ${visible(error.message)}</p>`}
       ${

@@ -1,6 +1,6 @@
 // Chooses round values and times for the axes and the grid of a chart. A tick's `place` is from 0 to 1.
 import { amount, moment, zoneOffset } from "./format.js";
-import { withUnit } from "./quantities.js";
+import { scaleOf, withUnit } from "./quantities.js";
 
 const INTERVALS = 4; // of the value axis; rounding may add one
 const TICK_PX = 110; // between two times
@@ -14,8 +14,7 @@ const TICKS = [
 export function valueAxis(values, unit) {
   const [lowest, highest] = [Math.min, Math.max].map((pick) => values.reduce((a, b) => pick(a, b), 0));
   const rough = Math.max(highest / INTERVALS - lowest / INTERVALS, values.every(Number.isInteger) ? 1 : 1e-300);
-  const power = 10 ** Math.floor(Math.log10(rough));
-  const interval = power * ([1, 2, 5].find((factor) => factor * power >= rough) ?? 10);
+  const interval = roundInterval(rough, unit);
   const first = Math.floor(lowest / interval);
   const count = Math.max(Math.ceil(highest / interval) - first, 1);
   const ticks = Array.from({ length: count + 1 }, (_, at) => ({
@@ -40,6 +39,16 @@ export function timeTicks(begin, end, width) {
     ticks.push({ text, place: (time - begin) / (end - begin) });
   }
   return ticks.filter(({ place }) => place > 0.02 && place < 0.95);
+}
+
+/** The first round distance between ticks from `rough` on. A long duration is round on the clock, as 2 minutes are. */
+function roundInterval(rough, unit) {
+  const { scale, size } = scaleOf(unit);
+  const isLongDuration = scale === "seconds" && rough * size > 10;
+  const seconds = isLongDuration && TICKS.find((tick) => tick >= rough * size);
+  if (seconds) return seconds / size;
+  const power = 10 ** Math.floor(Math.log10(rough));
+  return power * ([1, 2, 5].find((factor) => factor * power >= rough) ?? 10);
 }
 
 function short(value, unit) {

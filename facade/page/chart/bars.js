@@ -108,8 +108,8 @@ export function Plot({ subject, times, scale: { step, length }, series, unit, po
   ];
   const ticks = timeTicks(begin, end, plotWidth);
   const hasPointed = series.some(({ name }) => name === pointed);
-  const classOf = ({ name, kind, change }) =>
-    [kind, change && "changed", hasPointed && name !== pointed && "faded"].filter(Boolean).join(" ");
+  const classOf = ({ name, kind, change, shift }) =>
+    [kind, (change || shift) && "changed", hasPointed && name !== pointed && "faded"].filter(Boolean).join(" ");
   const label = `${subject}; the chart is from ${moment(begin)} to ${moment(end)}, and reaches ${withUnit(axis.highest, unit)}${isLines ? "" : ` per ${step}`}`;
   return html`<figure class="bars" aria-busy=${isBusy} aria-label=${label}>
     <div class="plot" ref=${place} tabindex="0" role="group" aria-label="Steps: arrow keys move${onRange ? ", Shift extends, Enter zooms in" : ""}" onKeyDown=${type} onBlur=${() => setPointer(null)}

@@ -1,7 +1,7 @@
 // A plot with the legend of its series, for the chart above the messages and for tiles.
 import { useState } from "preact/hooks";
 import { Plot } from "./bars.js";
-import { changeText, SERIES } from "./change.js";
+import { changeText, SERIES, shiftText } from "./change.js";
 import { html } from "./elements.js";
 import { number, visible } from "./format.js";
 import { LEVELS } from "./levels.js";
@@ -30,9 +30,10 @@ function useSeries(counts, table, display) {
   return loaded.stale && !isRefreshing ? {} : loaded;
 }
 
-function Key({ series: { name, kind, total, term, change }, unit, onTerm, onPoint }) {
+function Key({ series: { name, kind, total, term, change, shift }, unit, onTerm, onPoint }) {
+  const remark = change ? changeText(change) : shift && shiftText(shift);
   const content = html`<${Value} value=${name} /> <b>${total !== null && withUnit(total, unit)}</b>
-    ${change && html` <em>${changeText(change)}</em>`}`;
+    ${remark && html` <em>${remark}</em>`}`;
   return html`<li class=${kind} onPointerEnter=${() => onPoint(name)} onPointerLeave=${() => onPoint(null)}
     onfocusin=${() => onPoint(name)} onfocusout=${() => onPoint(null)}>${
       term && onTerm

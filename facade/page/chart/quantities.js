@@ -5,12 +5,24 @@ import { quoted, tableUrl } from "./search.js";
 export const AMOUNT = String.raw`-?\d+(?:[,.]\d+)*`;
 export const SIZE_UNIT = "[kmgtp]?bytes?|[kmgtp]i?b?|b";
 export const TIME_UNIT = "(?:milli|micro|nano)?seconds?|[mun]?secs?|min(?:ute)?s?|hours?|days?|[muµn]?s|[mhd]";
-const POINTS = 200000; // of all series together
+export const POINTS = 200000; // of all series together
 const IS_SIZE = new RegExp(`^${AMOUNT} ?(?:${SIZE_UNIT})$`, "i");
 const IS_DURATION = new RegExp(`^(?:${AMOUNT} ?(?:${TIME_UNIT}) ?)+$`);
 const SCALES = {
   bytes: { B: 1, kB: 1e3, MB: 1e6, GB: 1e9, TB: 1e12, PB: 1e15 },
-  seconds: { ns: 1e-9, µs: 1e-6, ms: 1e-3, s: 1 },
+  seconds: { ns: 1e-9, µs: 1e-6, ms: 1e-3, s: 1, min: 60, h: 3600, d: 86400 },
+};
+// Each unit in which numbers may be: its scale, its `size` on that scale, and the `names` of fields that state it.
+// nginx logs its times in seconds, and the Elastic Common Schema has event.duration in nanoseconds.
+const UNITS = {
+  nanoseconds: { scale: "seconds", size: 1e-9, names: / ns$|\bnano(?:s|seconds)$|^event duration$/ },
+  microseconds: { scale: "seconds", size: 1e-6, names: / us$|\b(?:usecs?|micros|microseconds)$/ },
+  milliseconds: { scale: "seconds", size: 1e-3, names: /\b(?:ms|msecs?|millis|milliseconds)$/ },
+  seconds: { scale: "seconds", size: 1, names: / s$|\b(?:secs?|seconds)$|^(?:request|upstream \w+) time$/ },
+  kilobytes: { scale: "bytes", size: 1e3, names: /\bkb$/ },
+  megabytes: { scale: "bytes", size: 1e6, names: /\bmb$/ },
+  gigabytes: { scale: "bytes", size: 1e9, names: /\bgb$/ },
+  bytes: { scale: "bytes", size: 1, names: /\bbytes\b|\b(?:content length|body size)$/ },
 };
 
 /** "bytes" or "seconds" if most of some texts are sizes or durations, else "". */
@@ -32,15 +44,33 @@ export function parseMeasure(of) {
 /** True if "Chart numbers" has made a field, whose numbers may have commas between their thousands. */
 export const isAmount = (name, search) => search.includes(`(?P<${name}>${AMOUNT})`);
 
-/** True if `withUnit` knows a unit. */
-export const hasScale = (unit) => Object.hasOwn(SCALES, unit);
+/** The words of a field's name in lower case: "http status code" for http.statusCode. */
+export function wordsOf(name) {
+  const separated = name.replace(/([a-z\d])([A-Z])/g, "$1 $2");
+  return separated
+    .toLowerCase()
+    .replace(/[\s._@/-]+/g, " ")
+    .trim();
+}
 
-/** A number of bytes or seconds in the unit that suits it; without `unit`, the number alone. */
+/** The unit that the name of a numeric field states, such as "milliseconds" for took_ms; "" if it states none. */
+export function unitInName(name) {
+  const words = wordsOf(name);
+  if (/\bper\b/.test(words)) return ""; // requests_per_s is a rate, not a duration
+  return Object.keys(UNITS).find((unit) => UNITS[unit].names.test(words)) ?? "";
+}
+
+/** The `scale` of a unit, "bytes" or "seconds", and its `size` on that scale. Plain numbers have no scale. */
+export const scaleOf = (unit) => (Object.hasOwn(UNITS, unit) ? UNITS[unit] : { scale: "", size: 1 });
+
+/** A size or a duration with the symbol that suits it, such as "1.5 s" for 1,500 milliseconds; else the number alone. */
 export function withUnit(value, unit) {
-  if (!unit || !value) return amount(value);
-  const scales = Object.entries(SCALES[unit]);
-  const [symbol, size] = scales.findLast(([, least]) => Math.abs(value) >= least) ?? scales[0];
-  return `${amount(value / size)} ${symbol}`;
+  const { scale, size } = scaleOf(unit);
+  if (!scale || !value) return amount(value);
+  const scaled = value * size;
+  const symbols = Object.entries(SCALES[scale]);
+  const [symbol, symbolSize] = symbols.findLast(([, least]) => Math.abs(scaled) >= least) ?? symbols[0];
+  return `${amount(scaled / symbolSize)} ${symbol}`;
 }
 
 /** The response of /v1/table with all rows that a chart needs. */

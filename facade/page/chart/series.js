@@ -1,6 +1,6 @@
 // Reads the series of a chart that is split by a dimension, or shows a statistic of a numeric field.
 import { changeOf, notable, SERIES, sum } from "./change.js";
-import { isAmount, parseMeasure, quantitySteps } from "./quantities.js";
+import { isAmount, parseMeasure, quantitySteps, unitInName } from "./quantities.js";
 import { dimensionTerm, urlOf, withTerm } from "./search.js";
 import { iso } from "./span.js";
 
@@ -32,9 +32,12 @@ export const kindAt = (at) => `series${at % SERIES}${Math.floor(at / SERIES) % 2
 export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries }) {
   const range = { ...view, from: iso(scale.from) };
   const percentiles = of && [...new Set([50, stat.match(/^p(\d+)/)?.[1] ?? 50].map(Number))].join();
-  const { unit } = parseMeasure(of);
+  const measured = parseMeasure(of);
+  const unit = measured.unit || unitInName(measured.name);
   const read = (part, parameters) =>
-    unit || isAmount(of, view.search) ? quantitySteps(get, part, parameters, stat) : allSteps(get, part, parameters);
+    measured.unit || isAmount(of, view.search)
+      ? quantitySteps(get, part, parameters, stat)
+      : allSteps(get, part, parameters);
   const stepsOf = (search) =>
     read({ ...range, search }, { step: scale.step, tz: scale.tz, by, of, percentiles, top: by && STEP_GROUPS });
   function pointsOf(steps, valueAt) {
@@ -81,7 +84,8 @@ export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries
     .sort(highestFirst)
     .slice(0, STEP_GROUPS)
     .map((name) => lineIn(frequent, name));
-  const names = (allSeries ? candidates : notable(candidates)).map(({ name }) => name);
+  const chosen = allSeries ? candidates : notable(candidates, { areCounts: !of });
+  const names = chosen.map(({ name }) => name);
   const terms = names.map((value) => dimensionTerm(by, { value, truncated: [...value].length === VALUE_CHARACTERS }));
   const hasMore = whole.some((part) => part.more_values);
   const isShort = (step) => step.more_values && names.some((name) => valueAt(step, name) === undefined);
@@ -93,6 +97,7 @@ export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries
       : frequent;
   const series = names.map((name, at) => ({
     ...lineIn(steps, name),
+    shift: chosen[at].shift,
     term: terms[at],
     kind: by === "@level" ? name : kindAt(at),
   }));

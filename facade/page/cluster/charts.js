@@ -3,7 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import { jsonOf } from "./access.js";
 import { Plot } from "./bars.js";
 import { html } from "./elements.js";
-import { amount } from "./format.js";
+import { withUnit } from "./quantities.js";
 import { kindAt } from "./series.js";
 
 const KEPT_S = 300;
@@ -32,7 +32,7 @@ function useSamples(sample) {
 }
 
 /** Lines over time; `members` has the member of the samples for each line's name. */
-function Chart({ title, members, samples }) {
+function Chart({ title, members, unit, samples }) {
   if (!samples.length) return null;
   const stepOf = ({ time }) => Math.floor(Date.parse(time) / STEP_MS) * STEP_MS;
   const times = Array.from({ length: KEPT_S }, (_, at) => stepOf(samples.at(-1)) - (KEPT_S - 1 - at) * STEP_MS);
@@ -46,9 +46,9 @@ function Chart({ title, members, samples }) {
   }));
   return html`<div class="split">
     <p>${title}</p>
-    <${Plot} subject=${title} times=${times} scale=${{ length: STEP_MS }} series=${series} isLines />
+    <${Plot} subject=${title} times=${times} scale=${{ length: STEP_MS }} series=${series} unit=${unit} isLines />
     <ul class="keys">
-      ${series.map(({ name, kind, latest }) => html`<li class=${kind}><span>${name} <b>${latest != null && amount(latest)}</b></span></li>`)}
+      ${series.map(({ name, kind, latest }) => html`<li class=${kind}><span>${name} <b>${latest != null && withUnit(latest, unit)}</b></span></li>`)}
     </ul>
   </div>`;
 }
@@ -58,6 +58,6 @@ export function Charts({ sample }) {
   return html`<section class="charts">
     <h2>The last five minutes</h2>
     <${Chart} title="Requests a second" members=${{ rate: "requests_per_s" }} samples=${samples} />
-    <${Chart} title="Latency in ms" members=${{ p50: "p50_ms", p99: "p99_ms" }} samples=${samples} />
+    <${Chart} title="Latency" unit="milliseconds" members=${{ p50: "p50_ms", p99: "p99_ms" }} samples=${samples} />
   </section>`;
 }

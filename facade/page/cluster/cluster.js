@@ -2,7 +2,7 @@
 import { Charts } from "./charts.js";
 import { html, Navigation, useTitle } from "./elements.js";
 import { Account, SignIn } from "./signin.js";
-import { judged, useCluster } from "./state.js";
+import { judged, State, useCluster } from "./state.js";
 import { inSyncSet, Members, Nodes, Others, Timeline, Topics } from "./tables.js";
 
 function Banner(cluster) {
@@ -12,12 +12,10 @@ function Banner(cluster) {
   const ready = nodes.filter((node) => node.state === "ready" && node.status !== "down").length;
   const set = inSyncSet(nodes);
   const inSync = nodes.filter((node) => node.status !== "down" && set.includes(node.address)).length;
-  return html`<header class="banner ${kind}">
-    <${Navigation} />
+  return html`<div class="banner ${kind}">
     <p role="status"><strong>${word}</strong> <span>${sentence}</span></p>
     ${view && html`<p>${ready}/${nodes.length} nodes ready, ${inSync}/${nodes.length} in sync</p>`}
-    <${Account} />
-  </header>`;
+  </div>`;
 }
 
 export function ClusterView() {
@@ -25,9 +23,10 @@ export function ClusterView() {
   const cluster = useCluster();
   const { view, error, locked } = cluster;
   return html`
-    <${Banner} ...${cluster} />
+    <header><${Navigation} /><${State} ...${cluster} /><${Account} /></header>
     <main class="cluster">
       <h1>Cluster</h1>
+      <${Banner} ...${cluster} />
       ${locked && html`<${SignIn} error=${error} />`}
       ${
         view &&

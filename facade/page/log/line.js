@@ -5,12 +5,15 @@ import { html } from "./elements.js";
 import { idsIn } from "./everywhere.js";
 import { full, number, stamp, visible } from "./format.js";
 import { NO_LEVEL } from "./levels.js";
+import { isKeyRank, isOpaqueId, RANK } from "./ranking.js";
 import { fieldTerm } from "./search.js";
 import { isRepeat, lineOfMembers, membersOf, withoutRepeats } from "./summary.js";
 import { Text, Value, linesOf, summaryOf } from "./text.js";
 import { DEFAULT_TOPIC } from "./topics.js";
 
 const LINE_FIELDS = 12; // more do not fit into a closed line
+const TEXT_CHARACTERS = 40; // The leading fields of a closed line leave room for this much of its text.
+const NAME_CHARACTERS = 16; // A key field with a longer name shows only the part after its last dot.
 const CHARACTER_PX = 20; // of the window, for each character of a closed line's text that is certainly in sight
 
 /** The fields of a message, each with `name`, `value` and the positions of its `matches`. */
@@ -95,37 +98,89 @@ function Cells({ message, columns, onTerm }) {
   });
 }
 
-/** What a JSON wrapper has beside its message, if that was not stored as fields. */
-function membersBesideText(message) {
+/** The fields of a message, and the members of its JSON text that were not stored as fields, which have `isMember`. */
+export function fieldsAndMembersOf(message) {
   const { msg, text, fields = {} } = message;
-  if (text === undefined) return [];
-  return membersOf(msg, message)
-    .filter(({ name, value }) => !value.includes(text) && !Object.hasOwn(fields, name))
-    .slice(0, LINE_FIELDS);
+  const isWrappedText = ({ value }) => text !== undefined && value.includes(text);
+  const members = membersOf(msg, message).filter(
+    (member) => !isWrappedText(member) && !Object.hasOwn(fields, member.name),
+  );
+  return [...fieldsOf(message), ...members.map((member) => ({ ...member, isMember: true }))];
 }
 
-/** The topic and the fields of a closed line: columns (which a phone shows here) and matches first, and none that the line already shows. */
-function Values({ message, members, columns, onTerm }) {
-  const isShown = (field) => isRepeat(field, message) || (!field.matches && includes(members, field));
-  const rank = ({ name, matches }) => (columns.includes(name) ? columns.indexOf(name) : columns.length + !matches);
-  const fields = fieldsOf(message)
-    .filter((field) => columns.includes(field.name) || !isShown(field))
-    .sort((a, b) => rank(a) - rank(b));
-  const others = members.length ? [] : membersBesideText(message);
+/** True if a value stands as a word of its own in the part of a closed line's text that is always in sight. */
+function isInSight(value, text) {
+  const begin = text.indexOf(value);
+  const end = begin + value.length;
+  if (begin < 0 || end > TEXT_CHARACTERS) return false;
+  return !/[\w./]/.test(text.charAt(begin - 1) + text.charAt(end));
+}
+
+/**
+ * The fields of a closed line, without those that the line already shows. The text gives way to the `leading` ones:
+ * the columns (which only a phone shows here), the key fields and the matches. The `trailing` ones fill the rest.
+ */
+function arrangedFields(message, { members, text, ranks, columns }) {
+  function isShown(field) {
+    if (isRepeat(field, message) || field.value === message.service) return true;
+    if (field.isMember) return members.length > 0;
+    return !field.matches && includes(members, field);
+  }
+  const all = fieldsAndMembersOf(message).map((field) => {
+    const rank = ranks.get(field.name);
+    const repeatsText = isKeyRank(rank) && isInSight(field.value, text);
+    return { ...field, rank: repeatsText ? RANK.constant : rank };
+  });
+  const inColumns = columns.flatMap((name) => all.filter((field) => field.name === name && !field.isMember));
+  const others = all.filter((field) => !inColumns.includes(field) && !isShown(field)).sort((a, b) => a.rank - b.rank);
+  const keys = others.filter(({ rank }) => isKeyRank(rank));
+  const matching = others.filter(({ rank, matches }) => !isKeyRank(rank) && matches?.length);
+  const leading = [...inColumns.map((field) => ({ ...field, isColumn: true })), ...keys, ...matching];
+  const trailing = others.filter((field) => !keys.includes(field) && !matching.includes(field));
+  return { leading: leading.slice(0, LINE_FIELDS + columns.length), trailing: trailing.slice(0, LINE_FIELDS) };
+}
+
+/** One field of a closed line. A member cannot be clicked, because a query does not find it by its name. */
+function Pair({ field, onTerm }) {
+  const { name, value, rank, isMember, isColumn } = field;
+  const isShortened = isKeyRank(rank) && name.length > NAME_CHARACTERS && name.includes(".");
+  const label = isShortened ? `…${name.split(".").at(-1)}` : name;
+  const hasInnerMatch = field.matches?.some(([begin]) => begin > 0); // a shortened id would hide it
+  const classes = [
+    isMember ? "member" : "value",
+    isColumn && "in-column",
+    isOpaqueId(value) && !hasInnerMatch && "opaque",
+    (rank === RANK.status || rank === RANK.duration) && "whole",
+    rank >= RANK.origin && "dim",
+  ];
+  const whole = visible(`${name}=${value.slice(0, 500)}`);
+  const title = isMember ? whole : `${whole}\nClick: only this value. Shift and click: exclude it`;
+  return html`<span class=${classes.filter(Boolean).join(" ")} title=${title} onClick=${(event) => isMember || onTerm(fieldTerm(field), event.shiftKey)}>
+    <i><bdi>${visible(label)}</bdi>=</i><${Value} ...${field} />
+  </span>`;
+}
+
+/** The topic and the fields of a closed line, directly after its text. */
+function Values({ message, members, lines, ranks, columns, onTerm }) {
+  const text = lines[0].parts.map((part) => part.text).join("");
+  const { leading, trailing } = arrangedFields(message, { members, text, ranks, columns });
+  const pairs = (fields) => fields.map((field) => html`<${Pair} key=${field.name} field=${field} onTerm=${onTerm} />`);
   const hasTopic = (message.topic ?? DEFAULT_TOPIC) !== DEFAULT_TOPIC;
-  return (
-    (hasTopic || fields.length + others.length > 0) &&
-    html`<span class="values" title="Click: only this value. Shift and click: exclude it">
-    ${hasTopic && html`<span class="value" onClick=${(event) => onTerm(`@topic=${message.topic}`, event.shiftKey)}><i>@topic=</i><${Value} value=${message.topic} /></span>`}
-    ${fields.slice(0, LINE_FIELDS + columns.length).map(
-      (field) => html`<span key=${field.name} class=${columns.includes(field.name) ? "value in-column" : "value"}
-      onClick=${(event) => onTerm(fieldTerm(field), event.shiftKey)}>
-      <i><bdi>${visible(field.name)}</bdi>=</i><${Value} ...${field} />
-    </span>`,
-    )}
-    ${others.map((member) => html`<span key=${member.name} title="" class="member"><i><bdi>${visible(member.name)}</bdi>=</i><${Value} ...${member} /></span>`)}
-  </span>`
-  );
+  const room = { "--text-width": `${Math.min(text.length, TEXT_CHARACTERS)}ch` };
+  return html`
+    ${leading.length > 0 && html`<span class="values leading" style=${room}>${pairs(leading)}</span>`}
+    <span class="values trailing">
+      ${hasTopic && html`<span class="value" onClick=${(event) => onTerm(`@topic=${message.topic}`, event.shiftKey)}><i>@topic=</i><${Value} value=${message.topic} /></span>`}
+      ${pairs(trailing)}
+    </span>`;
+}
+
+/** The service of a message. It has the highlights of the field that names it, which the line leaves out. */
+function Service({ message }) {
+  const { service } = message;
+  if (!service) return html`<span class="service"></span>`;
+  const matched = fieldsOf(message).find(({ value, matches }) => value === service && matches);
+  return html`<span class="service" title=${visible(service.slice(0, 500))}><${Value} value=${service} matches=${matched?.matches} /></span>`;
 }
 
 /** The text inside a wrapper, unless a closed line would then show no reason why it matches. */
@@ -135,12 +190,14 @@ function shownText({ msg, text, matches = {} }, open) {
 }
 
 /** The `lines` that a row shows, how many `more` it has, and the `members` if its text is JSON. */
-function contentOf(message, open) {
+function contentOf(message, open, ranks) {
   const [text, matches] = shownText(message, open);
   const members = membersOf(text, message, matches);
   if (members.length) {
     const fields = fieldsOf(message); // the details show these in full
-    const shown = open ? members : members.slice(0, LINE_FIELDS);
+    const rankOf = ({ name }) => ranks.get(name) ?? RANK.varying;
+    const ranked = members.toSorted((a, b) => b.matches.length - a.matches.length || rankOf(a) - rankOf(b));
+    const shown = open ? ranked : ranked.slice(0, LINE_FIELDS);
     return { members: shown, lines: [lineOfMembers(shown, (member) => open && !includes(fields, member))] };
   }
   const lines = linesOf(text, matches);
@@ -149,26 +206,33 @@ function contentOf(message, open) {
   return { members, lines: summaryOf(lines, innerWidth / CHARACTER_PX), more: lines.length - 1 };
 }
 
-/** `current` is the line that the keyboard is on, and `target` the one whose neighbours are shown. For `actions`, see List. */
+/**
+ * `current` is the line that the keyboard is on, and `target` the one whose neighbours are shown. `ranking` is the
+ * FieldRanking of the list. For `actions`, see List.
+ */
 export class Line extends Component {
   shouldComponentUpdate(next) {
     return ["message", "open", "current", "target", "columns"].some((name) => next[name] !== this.props[name]);
   }
 
-  render({ message, open, current, target, columns, onToggle, actions }) {
-    const { lines, members, more = 0 } = contentOf(message, open);
+  render({ message, open, current, target, columns, ranking, onToggle, actions }) {
+    const ranks = ranking.ranksOf(message);
+    const { lines, members, more = 0 } = contentOf(message, open, ranks);
     const click = (event) => !event.target.closest(".value") && getSelection().isCollapsed && onToggle(message.id);
     return html`<li class="row ${message.level ?? NO_LEVEL} ${open ? "open" : ""} ${target ? "target" : ""}" aria-current=${current ? "true" : undefined}>
       <div class="line" onClick=${click}>
         <div data-id=${message.id} class="what" role="button" tabindex=${current ? 0 : -1} aria-expanded=${open}>
-          <time datetime=${message.time}>${stamp(message.time)}</time>
-          <span class="level">${message.level?.toUpperCase()}</span>
-          <${Cells} message=${message} columns=${columns} onTerm=${actions.onTerm} />
+          <span class="head">
+            <time datetime=${message.time}>${stamp(message.time)}</time>
+            <span class="level">${message.level?.toUpperCase()}</span>
+            <${Cells} message=${message} columns=${columns} onTerm=${actions.onTerm} />
+            <${Service} message=${message} />
+          </span>
           <bdi class="text ${lines.length > 1 ? "multiline" : ""}"><${Text} lines=${lines} /></bdi>
           ${more > 0 && html`<span class="more">+${number(more)} ${more === 1 ? "line" : "lines"}</span>`}
           ${message.matches?.incomplete && html`<span class="more" title="Finding the matches of this query took too long">not fully highlighted</span>`}
         </div>
-        ${!open && html`<${Values} message=${message} members=${members} columns=${columns} onTerm=${actions.onTerm} />`}
+        ${!open && html`<${Values} message=${message} members=${members} lines=${lines} ranks=${ranks} columns=${columns} onTerm=${actions.onTerm} />`}
       </div>
       ${open && html`<${Details} message=${message} showsStored=${message.text !== undefined || members.length > 0} columns=${columns} actions=${actions} />`}
     </li>`;

@@ -1,14 +1,17 @@
 // The list of messages. Only the rows that can be seen are in the document; all closed ones are equally high.
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { html } from "./elements.js";
 import { dayOf, moment, timeOf, visible } from "./format.js";
 import { useKeys } from "./keys.js";
-import { Line, fieldsOf } from "./line.js";
+import { Line, fieldsAndMembersOf, fieldsOf } from "./line.js";
+import { FieldRanking } from "./ranking.js";
 
 const BEYOND = 12; // rows above and below what is seen
 const NEAR = 40; // rows before the end, where further messages are loaded
 const READING = 2; // rows from the top, where new messages no longer move the list
 const COLUMN_CHARACTERS = 36; // longer values are cut off
+const SERVICE_CHARACTERS = 22; // longer names are cut off
+const FIRST_ROWS = 100; // decide the order of the fields and the width of the services
 const NO_COLUMNS = [];
 
 /** Where rows are, in pixels. `open` is the place of the open row, -1 if there is none; `extra` what it is higher. */
@@ -36,6 +39,22 @@ function useWidths(columns, rows) {
   }
   const width = (name) => Math.min(Math.max(widths.get(name) ?? 0, name.length + 2) + 1, COLUMN_CHARACTERS);
   return Object.fromEntries(columns.map((name, at) => [`--column-${at}`, `${width(name)}ch`]));
+}
+
+/**
+ * The `ranking` of the fields, and the `serviceWidths` as CSS variables. Both come from the first messages of a list, so
+ * that no row moves when more arrive. A later service with a longer name widens only its own rows.
+ */
+function useRowFormat(pages) {
+  return useMemo(() => {
+    const messages = pages.between(0, FIRST_ROWS).filter((row) => row?.time);
+    const longest = Math.max(0, ...messages.map(({ service = "" }) => service.length));
+    const serviceWidths = {
+      "--service-width": `${Math.min(longest, SERVICE_CHARACTERS)}ch`,
+      "--service-limit": `${SERVICE_CHARACTERS}ch`,
+    };
+    return { ranking: new FieldRanking(messages, fieldsAndMembersOf), serviceWidths };
+  }, [pages, pages.size > 0]);
 }
 
 function Headings({ columns, onColumn }) {
@@ -95,6 +114,7 @@ export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions 
   const end = Math.min(layout.rowAt(seen.top + seen.height) + BEYOND, pages.size);
   const rows = pages.between(begin, end);
   const widths = useWidths(columns, rows);
+  const { ranking, serviceWidths } = useRowFormat(pages);
 
   const measure = () => {
     const row = parseFloat(getComputedStyle(box.current).getPropertyValue("--row"));
@@ -195,7 +215,7 @@ export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions 
 
   const tabbed = rows.some((row) => row?.id === current) ? current : rows.find((row) => row?.time)?.id; // Tab goes there
   const day = pages.between(first, first + 1)[0];
-  return html`<div class="listed" style=${widths}>
+  return html`<div class="listed" style=${{ ...widths, ...serviceWidths }}>
     ${feed.hint && html`<p class="notice hint" role="status">${feed.hint}</p>`}
     <${Headings} columns=${columns} onColumn=${onColumn} />
     <div class="list ${feed.loaded ? "" : "stale"}" ref=${box} onScroll=${measure} aria-busy=${feed.loading}>
@@ -211,7 +231,7 @@ export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions 
           if (!row) return html`<li key=${begin + at} class="row">…</li>`;
           if (row.day) return html`<li key=${row.id} class="row heading">${row.day}</li>`;
           return html`<${Line} key=${row.id} message=${row} open=${row.id === open} current=${row.id === tabbed} target=${row.id === feed.view.id}
-            onToggle=${toggle} columns=${columns} actions=${actions} />`;
+            onToggle=${toggle} columns=${columns} ranking=${ranking} actions=${actions} />`;
         })}
       </ol>
       <div class="end" role="status">

@@ -1,12 +1,15 @@
 // Reads one column of a table over time, with a series for each of the table's highest groups.
 import { changeOf, notable } from "./change.js";
-import { allPoints, hasScale } from "./quantities.js";
+import { allPoints, POINTS, scaleOf, unitInName } from "./quantities.js";
 import { caveatsOf, cellTerm } from "./rows.js";
 import { quoted } from "./search.js";
 import { kindAt } from "./series.js";
 import { iso } from "./span.js";
 
-const GROUPS = 50;
+const GROUPS = 50; // The chart of a large table reads only this many of its highest rows.
+const ALL_GROUPS = 200; // A table with up to this many rows is read whole, so that a change in a low one is noticed.
+// A function whose result has the unit of its field, such as `p95(took_ms) as slow`.
+const SAME_UNIT = /\b(?:p[\d.]+|avg|mean|min|max|sum|first|last)\((?<field>[\w.]+)\)(?: +as +(?<alias>\w+))?/g;
 const FILTER_CHARACTERS = 2500; // a query has up to 4,000
 
 /** The names of the columns that can be charted. */
@@ -27,7 +30,8 @@ export async function loadTimeline(get, counts, table, display) {
   const { view, scale } = counts;
   const measure = measureOf(table, display);
   const { columns, series: overTime } = table.outline;
-  const { unit, when_quiet: whenQuiet } = columns.find(({ name }) => name === measure);
+  const charted = columns.find(({ name }) => name === measure);
+  const whenQuiet = charted.when_quiet;
   const grouping = columns.filter((column) => column.is_dimension && !column.is_step);
   const dimensions = grouping.map(({ name }) => name);
   const hasSteps = columns.some((column) => column.is_dimension && column.is_step);
@@ -43,7 +47,8 @@ export async function loadTimeline(get, counts, table, display) {
       points: new Map(),
     });
   }
-  const highest = [...groups.values()].sort((a, b) => b.total - a.total).slice(0, GROUPS);
+  const isSmall = !table.hasMore && groups.size <= ALL_GROUPS && groups.size * counts.bars().length <= POINTS;
+  const highest = [...groups.values()].sort((a, b) => b.total - a.total).slice(0, isSmall ? ALL_GROUPS : GROUPS);
   // A step without messages has no row, but a count or a sum is 0 there.
   for (const { time } of whenQuiet === null ? [] : counts.bars()) {
     for (const { points } of highest) points.set(time, whenQuiet);
@@ -59,17 +64,28 @@ export async function loadTimeline(get, counts, table, display) {
     if (value !== null) groups.get(JSON.stringify(values))?.points.set(scale.beginOf(Date.parse(time)), value);
   }
   const all = highest.map((group) => ({ ...group, change: changeOf(group.points) }));
-  const series = (display.allSeries ? all : notable(all)).map((line, at) => ({ ...line, kind: kindAt(at) }));
+  const areCounts = whenQuiet === 0 && all.every(({ points }) => [...points.values()].every(Number.isInteger));
+  const chosen = display.allSeries ? all : notable(all, { areCounts });
+  const series = chosen.map((line, at) => ({ ...line, kind: kindAt(at) }));
   return {
     series,
     measure,
-    unit: hasScale(unit) ? unit : "",
+    unit: unitOfColumn(charted, table.outline.query),
     drawn: series.length,
     available: all.length,
     groups: groups.size,
     hasMore: table.hasMore && dimensions.length > 0,
     caveats: caveatsOf({ skipped: steps.skipped, approximate: steps.approximate }),
   };
+}
+
+/** The unit of a column: the one that the server knows, or else the one that its name or its field's name states. */
+function unitOfColumn({ name, kind, unit }, query) {
+  if (kind === "time") return "";
+  if (scaleOf(unit).scale) return unit;
+  const call = [...query.matchAll(SAME_UNIT)].find((match) => (match.groups.alias ?? match[0]) === name);
+  if (call) return unitInName(call.groups.field);
+  return name.includes("(") ? "" : unitInName(name); // count(bytes) is no size
 }
 
 /** The stage that spares reading other groups, if their first dimension can be written as a filter. */

@@ -46,7 +46,7 @@ def test_which_endpoint_became_slow_and_since_when(browser, log, now):
     with browser.new_context(timezone_id="UTC") as context:
         page = context.new_page()
         page.goto(url(log))
-        page.get_by_label("Chart", exact=True).select_option("rt")
+        page.get_by_label("Chart", exact=True).select_option("request_time")
         page.get_by_label("Split by").select_option("shape of path")
 
         expect(series(page)).to_contain_text(["/api/report", "/api/orders/*", "/api/cart", "/api/users/*", "/health"])
@@ -62,18 +62,23 @@ def test_which_endpoint_became_slow_and_since_when(browser, log, now):
 
 
 def test_a_group_that_became_slow_is_charted_among_slower_ones(strict_page, log, now):
-    """It is not one of the eight highest. The groups are not searched for, which would be slow."""
+    """It is not one of the eight highest, nor is a task that is new. The groups are not searched for, which is slow."""
     timed = []
     for minute in range(30):
         took = {f"slow{at}": 900 + at for at in range(9)} | {"quick": 2 if minute < 20 else 50}
         time = now - timedelta(minutes=30 - minute)
-        timed += [(time, {"msg": "paced", "task": task, "took": ms}) for task, ms in took.items()]
+        timed += [(time, {"msg": "paced", "task": task, "took_ms": ms}) for task, ms in took.items()]
+        if minute in (22, 23):
+            timed += [(time, {"msg": "paced", "task": "burst"})] * 10
     post_at(log, *timed)
     asked = []
     strict_page.on("request", lambda request: asked.append(request.url))
-    strict_page.goto(url(log, q="paced", of="took", by="task"))
-    expect(series(strict_page).filter(has_text="since")).to_contain_text([re.compile("quick 50.*25. higher")])
+    strict_page.goto(url(log, q="paced", step="1m", of="took_ms", by="task"))
+    expect(series(strict_page).filter(has_text="since")).to_contain_text([re.compile("quick 50 ms.*25. higher")])
+    expect(strict_page.locator(".value-ticks span")).to_have_text(["0", "500 ms", "1 s"])
     assert not [address for address in asked if "slow8" in address]
+    strict_page.get_by_label("Chart", exact=True).select_option("Messages")
+    expect(series(strict_page).filter(has=strict_page.locator("em"))).to_contain_text([re.compile("burst 20.*higher")])
 
 
 def test_a_split_counts_a_value_also_in_steps_where_it_is_rare(strict_page, log, now):
@@ -113,7 +118,10 @@ def test_which_kinds_of_errors_are_new(strict_page, log):
 
 
 def test_one_request_is_followed_through_four_services(strict_page, log):
-    """Three steps: search for the symptom, open it, find its id everywhere."""
+    """Three steps: search for the symptom, open it, find its id everywhere. The rows tell the rest without a click."""
+    strict_page.goto(url(log, q="priced"))
+    after_the_key_fields = strict_page.locator(".trailing").first.locator(".value")
+    expect(after_the_key_fields).to_contain_text(["user=", "requestId=", "env=production"])
     strict_page.goto(url(log, levels="error", range="1d"))
     search(strict_page, "declined")
     line_of(strict_page, "card declined").click()
@@ -122,6 +130,15 @@ def test_one_request_is_followed_through_four_services(strict_page, log):
     expect(texts(strict_page)).to_have_text(cases.REQUEST_STEPS)
     strict_page.reload()
     expect(texts(strict_page)).to_have_text(cases.REQUEST_STEPS)
+    expect(strict_page.locator(".service")).to_have_text([*cases.SERVICES, "gateway"])
+    headings = strict_page.locator("aside [aria-expanded]")
+    expect(headings.first).to_have_text("Service 5")
+    assert ["Service 5", "Host 5", "Level 5"] == [text.strip() for text in headings.all_text_contents()[:3]]
+    billing = strict_page.locator(".row.error .leading .value")
+    expect(billing).to_contain_text(["/v2/charges", "status_code=402", "latency_ms=", "X-Request-ID="])
+    for width in (1_280, 390):
+        strict_page.set_viewport_size({"width": width, "height": 800})
+        expect(billing.nth(2)).to_be_in_viewport(ratio=1)
 
 
 def test_numbers_and_ids_in_a_text_are_found_everywhere(strict_page, log):
@@ -250,7 +267,7 @@ def test_charts_patterns_and_columns_are_accessible_and_fit(browser, log, scheme
     """No view is larger than the window."""
     with browser.new_context(color_scheme=scheme, viewport={"width": width, "height": 800}) as context:
         page = context.new_page()
-        extracted = 'status=404 | extract "GET <url> " | extract "rt=<s>"'
+        extracted = 'status=404 | extract "GET <url> " | extract "time=<s>"'
         for place, shown in (
             ({"q": extracted, "of": "s", "by": "@shape(url)", "column": "s", "field": "s", "range": "1h"}, ".keys b"),
             ({"q": "service=shop OR level=fatal", "view": "patterns"}, ".pattern"),

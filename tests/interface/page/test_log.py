@@ -30,7 +30,7 @@ from tests.support.page import (
 from tests.support.proxy import below
 from tests.support.waiting import eventually
 
-WEIGHT_BYTES = 120_000  # most for all files of the page, compressed
+WEIGHT_BYTES = 135_000  # most for all files of the page, compressed
 SCROLLED = 15_000  # messages; the page keeps those within 5,000 of the visible ones
 ROWS = 150  # limit of rows in the document
 BATCH = 5_000
@@ -100,7 +100,7 @@ def test_a_line_has_what_a_reader_needs_and_opens_to_show_the_rest(strict_page, 
     line = strict_page.locator(".row", has_text="anatomy")
     expect(line.locator(".level")).to_have_text("ERROR")
     expect(texts(strict_page)).to_have_text(["ValueError: anatomy \\u202e\\x01"])
-    shown = ["n=5", "took=2.0", "big=12345678901234567890", "on=true", "<b>=a\\u2066"]
+    shown = ["took=2.0", "n=5", "big=12345678901234567890", "on=true", "<b>=a\\u2066"]
     expect(line.locator(".value")).to_have_text(shown)
     stored = get(host, posted)
     assert stored["node"] not in line.text_content()

@@ -209,6 +209,15 @@ def test_the_stored_text_is_that_of_the_manual(http, send, is_split):
     assert [[5, 13]] == message["matches"]["text"]
 
 
+def test_with_service_names_the_service_whatever_its_field_is_called(http):
+    sent = [{"msg": "named", "fields": {"container_name": "/cart"}}, {"msg": "nameless"}]
+    http.simulate_post("/v1/messages", json=sent)
+    named, nameless = http.simulate_get("/v1/messages?with=service").json["messages"]
+
+    assert "cart" == named["service"]
+    assert "service" not in nameless
+
+
 @pytest.mark.parametrize("send", [_by_file, _by_fluent_bit, _by_filebeat, _by_loki, _by_otlp])
 def test_parse_none_stores_lines_verbatim(http, send):
     """They get neither fields nor a time from their text."""
