@@ -57,9 +57,10 @@ export function notable(series, { areCounts }) {
     const shift = shiftOf(times, values, 1, areCounts) ?? shiftOf(times, values, -1, areCounts);
     return { line: { ...line, shift }, factor: shift?.factor ?? 0 };
   });
+  const weightOf = ({ line }) => (line.change ? 1 : 0); // A slow leak matters more than a high spike.
   const changed = judged
     .filter(({ factor }) => factor > 0)
-    .sort((a, b) => b.factor - a.factor)
+    .sort((a, b) => weightOf(b) - weightOf(a) || b.factor - a.factor)
     .slice(0, CHANGED.series);
   const chosen = [...new Set([...changed, ...judged])].slice(0, SERIES);
   return judged.filter((candidate) => chosen.includes(candidate)).map(({ line }) => line);
@@ -75,13 +76,20 @@ function shiftOf(times, values, sign, areCounts) {
   if (end - begin === values.length || excess <= (areCounts ? SHIFT.messages : 0)) return null;
   const inside = centred(values.slice(begin, end));
   const outside = centred(values.toSpliced(begin, end - begin));
-  // Counts of random events have a variance of at least their mean, however even the sample happens to be.
-  const variance = Math.max((inside.variation + outside.variation) / (values.length - 2), areCounts ? mean : 0);
+  // A count is measured against its usual noise, because a spike would inflate the variance and so hide itself.
+  // Random events have a variance of at least their mean, however even the sample happens to be.
+  const variance = areCounts
+    ? Math.max(outside.variation / outside.deviations.length, mean)
+    : (inside.variation + outside.variation) / (values.length - 2);
   const standardError = Math.sqrt(variance / inside.deviations.length + variance / outside.deviations.length);
   const floor = Math.abs(mean) / 20; // keeps the factor finite if one level is 0
   const factor = factorOf({ ratio: (inside.mean + floor) / (outside.mean + floor) });
   const isClear = factor >= SHIFT.factor && Math.abs(inside.mean - outside.mean) >= SHIFT.errors * standardError;
   if (!isClear) return null;
+  // A percentile of a few requests has single outliers, so several steps must agree.
+  const halfway = (inside.mean + outside.mean) / 2;
+  const agreeing = values.slice(begin, end).filter((value) => sign * (value - halfway) > 0);
+  if (!areCounts && agreeing.length < JUMP.points) return null;
   // A period at the very start is the usual level, and what follows it is the shift.
   if (begin === 0) return { from: times[end], isUp: sign < 0, factor };
   return { from: times[begin], to: times[end], isUp: sign > 0, factor };

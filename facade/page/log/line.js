@@ -128,7 +128,7 @@ function arrangedFields(message, { members, text, ranks, columns }) {
   }
   const all = fieldsAndMembersOf(message).map((field) => {
     const rank = ranks.get(field.name);
-    const repeatsText = isKeyRank(rank) && isInSight(field.value, text);
+    const repeatsText = (rank === RANK.path || rank === RANK.error) && isInSight(field.value, text);
     return { ...field, rank: repeatsText ? RANK.constant : rank };
   });
   const inColumns = columns.flatMap((name) => all.filter((field) => field.name === name && !field.isMember));
