@@ -153,7 +153,9 @@ def test_an_unused_folder_is_named(machine, line):
 
 
 @pytest.mark.parametrize("cause", cli.SYMPTOMS)
-@pytest.mark.parametrize("line", ["bench --clients 1 --seconds 0.1", "alerts apply copy"])
+@pytest.mark.parametrize(
+    "line", [pytest.param("bench --clients 1 --seconds 0.1", marks=pytest.mark.slow), "alerts apply copy"]
+)
 def test_an_error_that_a_command_rewords_keeps_the_advice(machine, monkeypatch, line, cause):
     """The facade stops after `alerts apply` has checked its rules, or its port serves HTTPS."""
 

@@ -34,7 +34,10 @@ def handler_form(template, *arguments, **more):
     return urlencode(vars(record) | {"created": 1763971200.0} | more)
 
 
-@pytest.mark.parametrize("content_type", [MEDIA_TYPE, "application/json", None])
+@pytest.mark.parametrize(
+    "content_type",
+    [pytest.param(MEDIA_TYPE, marks=pytest.mark.slow), pytest.param("application/json", marks=pytest.mark.slow), None],
+)
 @pytest.mark.parametrize(
     "body",
     [

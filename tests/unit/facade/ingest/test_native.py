@@ -287,7 +287,16 @@ ODD_VALUES = ["", "é\n", "a b", "\ud800", "x" * 70_000, None, 0, 1e30, 1e-7, 1.
 
 
 @pytest.mark.parametrize("shape", [None, RecordShape("msg", key_field="key")])
-@pytest.mark.parametrize("member", ["msg", "key", "fields", "other", "fields.a"])
+@pytest.mark.parametrize(
+    "member",
+    [
+        "msg",
+        "key",
+        "fields",
+        pytest.param("other", marks=pytest.mark.slow),
+        pytest.param("fields.a", marks=pytest.mark.slow),
+    ],
+)
 def test_a_message_among_many_ordinary_ones_is_read_as_it_is_alone(member, shape):
     """Ordinary messages are converted column by column."""
 

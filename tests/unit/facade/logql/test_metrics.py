@@ -58,7 +58,9 @@ def ask():
 
 
 @pytest.mark.parametrize("stage", ["", '| label_format took="{{.took}} "'], ids=["table", "lines"])
-@pytest.mark.parametrize(("step_ms", "range_ms"), [(10_000, 10_000), (7_855, 31_000), (20_000, 3_000)])
+@pytest.mark.parametrize(
+    ("step_ms", "range_ms"), [(10_000, 10_000), (7_855, 31_000), pytest.param(20_000, 3_000, marks=pytest.mark.slow)]
+)
 @pytest.mark.parametrize(
     ("call", "reduce", "tolerance"),
     [

@@ -99,7 +99,9 @@ def advance(running, seconds):
     asyncio.run_coroutine_threadsafe(check(), running.server.scheduler.loop).result()
 
 
-@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+@pytest.mark.parametrize(
+    "version", [pytest.param(ssl.TLSVersion.TLSv1_2, marks=pytest.mark.slow), ssl.TLSVersion.TLSv1_3]
+)
 def test_large_bodies_and_pipelined_requests_arrive_whole(serving, version):
     """In both directions, after 100 Continue. The server ends with close_notify."""
     body = hashlib.shake_128().digest(9_000_000)

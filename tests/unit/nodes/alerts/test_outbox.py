@@ -36,7 +36,7 @@ async def test_a_flood_arrives_whole_in_few_requests(settings, delay_s, hosts):
     assert min(pauses_ms, default=math.inf) >= 1_000 * limits_of(settings).interval_s
 
 
-@pytest.mark.parametrize(("delay_s", "hosts"), [(0.5, 50), (0.01, 1_100)])
+@pytest.mark.parametrize(("delay_s", "hosts"), [(0.5, 50), pytest.param(0.01, 1_100, marks=pytest.mark.slow)])
 @in_virtual_time
 async def test_a_webhook_gets_a_request_for_each_group(delay_s, hosts):
     """However slow it is, and however many groups fire. The states of a group stay in order."""

@@ -15,6 +15,7 @@ from nodes.alerts.conditions.tables import Tables
 from nodes.alerts.conditions.tracing import Row
 from nodes.uptime import Uptime
 from tests.support.alert_world import HOSTS, START_MS, AlertWorld, now_ms
+from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
 
 HOUR_MS, MONTH_MS = 3_600_000, 30 * 86_400_000
@@ -44,7 +45,7 @@ async def serve(world, seconds, status, ages_ms, batch_s=2):
                 world.post_from(host, "GET", count=4, status=status, age_ms=age_ms + back_ms - 1_999)
 
 
-@pytest.mark.parametrize("kind", WINDOWS)
+@pytest.mark.parametrize("kind", quick_only(list(WINDOWS)[:1], WINDOWS))
 @in_virtual_time
 async def test_an_incident_behind_a_late_shipper_fires_once_and_delays_no_other_end(kind):
     query, options = WINDOWS[kind]
@@ -434,7 +435,7 @@ async def test_restarts_of_an_idle_cluster_do_not_put_off_a_long_absence_for_eve
         assert {"": ["firing"]} == world.told("r")
 
 
-@pytest.mark.parametrize("age_ms", [HOUR_MS, MONTH_MS])
+@pytest.mark.parametrize("age_ms", [HOUR_MS, pytest.param(MONTH_MS, marks=pytest.mark.slow)])
 @in_virtual_time
 async def test_an_import_revives_nobody_but_a_wrong_clock_is_watched(age_ms):
     async with AlertWorld() as world:
@@ -549,6 +550,7 @@ async def test_a_window_whose_matches_are_erased_no_longer_fires():
         assert {"": ["firing", "resolved"]} == world.told("r")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{"absent": "6s"}, {"above": 0, "window": "4s", "every": "2s"}], ids=str)
 @in_virtual_time
 async def test_a_group_that_an_upgrade_respells_ends_under_its_old_name(options, monkeypatch):

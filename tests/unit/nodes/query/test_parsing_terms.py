@@ -66,7 +66,7 @@ def test_all_evaluators_agree(query):
         assert shared.matches(search)[1].to_pylist() == expected
 
 
-@pytest.mark.parametrize("others", [0, 40, 1_500])
+@pytest.mark.parametrize("others", [0, 40, pytest.param(1_500, marks=pytest.mark.slow)])
 async def test_an_index_skips_no_match(tmp_path, others):
     """It knows all values of a field with few, and hashes those of a field with many."""
     messages = messages_with([*VALUES, *(f"other-{number}" for number in range(others))])
@@ -104,7 +104,7 @@ def test_a_network_has_exactly_its_addresses(kind, bits):
             assert term.accepts(chance.choice((str(address), address.exploded))) == (bit < bits - prefix)
 
 
-@pytest.mark.parametrize("release", [as_in_0_3_0, nullcontext])
+@pytest.mark.parametrize("release", [pytest.param(as_in_0_3_0, marks=pytest.mark.slow), nullcontext])
 async def test_an_element_is_found_whatever_the_nesting_the_escapes_and_the_stars(tmp_path, release):
     chance = random.Random(59)
     scalars = ["Admin", "É/ü", 'x","admin', "]", "\\", "abcdefghijk", "10.0.0.1", "😀", 443, 1.5, True]

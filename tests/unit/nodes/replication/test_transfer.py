@@ -50,7 +50,7 @@ async def offered(folder):
             await serving
 
 
-@pytest.mark.parametrize("in_sync", [None, set_of(3, A, B)])
+@pytest.mark.parametrize("in_sync", [pytest.param(None, marks=pytest.mark.slow), set_of(3, A, B)])
 async def test_a_joiner_gets_the_log_but_not_the_identity_of_its_source(tmp_path, in_sync):
     """The snapshot stays whole although the source has replaced its segments meanwhile."""
     with opened(tmp_path / "joiner") as joiner:

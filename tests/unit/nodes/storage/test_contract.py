@@ -205,7 +205,7 @@ async def test_an_idempotency_key_belongs_to_its_first_message(journal):
 
 
 @pytest.mark.parametrize("order", list(itertools.permutations([(1, 1), (2, 2), (1, 3)])))
-@pytest.mark.parametrize("at_once", [False, True])
+@pytest.mark.parametrize("at_once", [False, pytest.param(True, marks=pytest.mark.slow)])
 async def test_of_two_messages_with_one_key_the_higher_term_stays(journal, order, *, at_once):
     """Journals agree on one message whatever the order of the commits, and a repair does not bring back the others."""
     removed, kept = (Message(last_id(4_102_444_800_000 + number), "text") for number in (1, 2))

@@ -60,7 +60,9 @@ async def test_sealing_in_pieces_does_not_make_a_topic_too_large(seed):
     assert (await journal.topic_sizes())["app"].bytes < limit_bytes
 
 
-@pytest.mark.parametrize("repeats", [200, 500, 900])
+@pytest.mark.parametrize(
+    "repeats", [pytest.param(200, marks=pytest.mark.slow), 500, pytest.param(900, marks=pytest.mark.slow)]
+)
 async def test_repeated_text_does_not_inflate_the_messages_beside_it(repeats):
     """The search index must not become a second copy of their random texts."""
     (journal, _), chance = await sealed([]), random.Random(repeats)

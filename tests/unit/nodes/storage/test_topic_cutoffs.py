@@ -45,7 +45,7 @@ def all_but(topic):
 
 
 @pytest.mark.parametrize("tier", ["rows", "blocks", "files"])
-@pytest.mark.parametrize("topic", ["", "debug"])
+@pytest.mark.parametrize("topic", [pytest.param("", marks=pytest.mark.slow), "debug"])
 async def test_a_cutoff_leaves_the_other_topics(tier, topic):
     """Its bounds include them. It may come before or after them, and a replica that catches up gets the same."""
     ranges, cutoff = batches(), Range(12, 0, 1, (record_of(1, ORIGIN, 18, new_id(), topic),))

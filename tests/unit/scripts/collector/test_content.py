@@ -196,7 +196,7 @@ SAME_SECOND = "".join(f"2025/11/24 08:00:00 [notice] worker {number} starts\n" f
 RESULT = "".join(f"row {number} of 2025-03-01 10:11:{number % 60:02}\n" for number in range(400))
 
 
-@pytest.mark.parametrize("is_first_gone", [False, True])
+@pytest.mark.parametrize("is_first_gone", [pytest.param(False, marks=pytest.mark.slow), True])
 @pytest.mark.parametrize(
     ("first", "second"),
     [(BUILT, BUILT), (SAME_SECOND, SAME_SECOND), (RESULT, RESULT.replace("row 170", "bad 170"))],

@@ -81,7 +81,9 @@ def test_an_answer_of_another_server_confirms_nothing(machine):
     assert [FIRST, SECOND] == machine.texts()
 
 
-@pytest.mark.parametrize("status", [400, 401, 403, 404])
+@pytest.mark.parametrize(
+    "status", [400, 401, pytest.param(403, marks=pytest.mark.slow), pytest.param(404, marks=pytest.mark.slow)]
+)
 def test_a_refused_request_is_kept(machine, status):
     def refuse(_query, _body):
         raise RefusedError(status, "refused")

@@ -12,6 +12,7 @@ from common.protocol.content import Message, canonical
 from common.protocol.search import Matcher
 from facade.api import query
 from tests.support.alert_world import START_MS, AlertWorld, new_id
+from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
 
 BEGIN_MS = START_MS + 10_000  # the records lie in one window of a rule
@@ -88,7 +89,7 @@ async def rule_result(records, q):
     return Result(dict(group.values)["result"], bool(skipped), is_approximate), skipped
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", quick_only(range(6), range(10)))
 def test_a_question_has_one_answer(system, http, get, seed):
     chance = random.Random(seed)
     records = random_records(chance)

@@ -77,7 +77,15 @@ def test_a_table_over_a_limit_is_refused_with_advice(get, store):
     assert "fewer columns" in answer["message"]
 
 
-@pytest.mark.parametrize("formula", ["id % 2", "a * a % 2", "a * a", "9007199254740993 % 2"])
+@pytest.mark.parametrize(
+    "formula",
+    [
+        "id % 2",
+        "a * a % 2",
+        pytest.param("a * a", marks=pytest.mark.slow),
+        pytest.param("9007199254740993 % 2", marks=pytest.mark.slow),
+    ],
+)
 @pytest.mark.parametrize("rest", ["| stats sum(x) as n", f"| where x=1 {COUNT}", "| stats count() if (x=1) as n"])
 def test_whatever_depends_on_a_rounded_integer_says_so(get, store, formula, rest):
     store([{"id": 2**53 + 1, "a": 10**8 + 1}])

@@ -42,7 +42,7 @@ async def test_no_manifest_before_the_checkpoint_is_needed(node, tmp_path, monke
     assert 0 == (await new.report()).waiting
 
 
-@pytest.mark.parametrize("is_foreign", [False, True])
+@pytest.mark.parametrize("is_foreign", [pytest.param(False, marks=pytest.mark.slow), True])
 async def test_a_damaged_or_foreign_checkpoint_is_passed_over(node, tmp_path, monkeypatch, is_foreign):
     """The manifests have everything."""
     first = await with_checkpoints(node, monkeypatch)
