@@ -1,1 +1,14 @@
-"""The formats of log lines: their encodings, timestamps, fields, wrappers and stack traces."""
+"""The formats of log lines: their encodings, timestamps, fields, wrappers and stack traces.
+
+The facade, the collector and the queries all read lines with this package, so they agree on what a line means.
+`decoding` turns bytes into lines. `traces` joins the lines of a stack trace into one *entry*. `wrappers` then takes an
+entry apart, with `prefixes` for what syslog or Docker has put before it, and `plain` for access lines and logfmt.
+`timestamps` finds its time. Where a text is ambiguous, the parsers leave it as text: DESIGN.md has those rules.
+
+Words used in these files:
+
+- A *member* is a name with its value in a JSON object. A *pair* is the same in a text: `name=value`.
+- A *prefix* is what a tool writes before a program's line, such as `Nov 24 08:00:00 web-1 sshd[7]: `.
+- A *layer* is one level of wrapping. A line of logfmt inside Docker's JSON has two layers.
+- A line is *dated* if it starts with a timestamp.
+"""

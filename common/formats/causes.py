@@ -50,15 +50,23 @@ def cause_in_trace(trace: str) -> str:
 
 
 def _cause_in(trace: str) -> str:
+    """The line with the root cause, by the conventions of Python, then of Java and its like, then of Go; or ""."""
     for frames in _PYTHON.finditer(trace):
         if frames["error"]:
             return frames["error"]
-    if causes := _CHAINED.findall(trace):
+    causes = _CHAINED.findall(trace)
+    if causes:
         return str(causes[-1])
-    if frame := _FRAME.search(trace):
+    first_frame = _FRAME.search(trace)
+    if first_frame:
         # The message of an error may have several lines, so the line above the first frame is only the second choice.
-        head = trace[: frame.start()]
+        head = trace[: first_frame.start()]
         errors = _ERROR_LINE.findall(head)
-        return str(errors[-1]) if errors else head.rpartition("\n")[2]
+        if errors:
+            return str(errors[-1])
+        return head.rpartition("\n")[2]
     panic = _PANIC.search(trace)
-    return panic[1] or panic[2] if panic else ""
+    if not panic:
+        return ""
+    of_program, of_http_handler = panic.groups()
+    return of_program or of_http_handler

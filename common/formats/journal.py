@@ -31,24 +31,31 @@ def json_lines(chunks: Iterable[bytes]) -> Iterator[list[str]]:
 
 
 class _ExportReader:
+    """Parses the export format from chunks that may end anywhere."""
+
     def __init__(self) -> None:
-        self._rest = b""
-        self._fields: list[tuple[str, str]] = []
-        self._size = 0
+        self._rest = b""  # the incomplete field at the end of the previous chunk
+        self._fields: list[tuple[str, str]] = []  # of the current entry
+        self._size = 0  # the bytes of their values
 
     def add(self, chunk: bytes, *, is_last: bool = False) -> Iterator[str]:
-        data, start = self._rest + chunk, 0
+        """Yield a line of JSON for each entry that the chunk completes, and any line that is no field as it is."""
+        data = self._rest + chunk
+        start = 0
         while (end := data.find(b"\n", start)) >= 0:
             line = data[start:end].removesuffix(b"\r")
-            name, value = field.groups() if (field := _FIELD.fullmatch(line)) else (b"", None)
-            if name and value is None:
-                begin = end + 1 + LENGTH_BYTES
-                length = int.from_bytes(data[end + 1 : begin], "little")
-                if length <= ENTRY_BYTES and begin + length >= len(data) and not is_last:
-                    break
-                if length <= ENTRY_BYTES and data.startswith(b"\n", begin + length):
-                    end = begin + length
-                    value = data[begin:end]
+            field = _FIELD.fullmatch(line)
+            name, value = field.groups() if field else (b"", None)
+            if name and value is None:  # a binary field: its length and its value follow this line
+                value_start = end + 1 + LENGTH_BYTES
+                length = int.from_bytes(data[end + 1 : value_start], "little")
+                value_end = value_start + length
+                if length <= ENTRY_BYTES:
+                    if value_end >= len(data) and not is_last:
+                        break  # the next chunk has the rest
+                    if data.startswith(b"\n", value_end):
+                        value = data[value_start:value_end]
+                        end = value_end
             if value is not None:
                 yield from self._add_field(name.decode(), value)
             else:
@@ -57,7 +64,7 @@ class _ExportReader:
                     yield line.decode(errors=AS_WINDOWS_1252)
             start = end + 1
         self._rest = data[start:]
-        if end < 0 and len(self._rest) > ENTRY_BYTES:
+        if end < 0 and len(self._rest) > ENTRY_BYTES:  # end an overlong line here, so that memory stays bounded
             yield from self.add(b"\n")
 
     def _add_field(self, name: str, value: bytes) -> Iterator[str]:

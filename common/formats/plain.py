@@ -89,44 +89,68 @@ _BOOLEANS = {"true": True, "false": False}
 def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
     """The fields and the time of a line in the common, combined, vhost, Django or Envoy format; otherwise None.
 
-    The time is in nanoseconds since 1970, or a text if its format is unusual. `path` has no query string.
+    The time is in nanoseconds since 1970 if it is written like 24/Nov/2026:08:00:00 +0000, and "" if that date is
+    invalid. In any other format it is returned as text. `path` has no query string.
     """
     if '] "' not in line or len(line) > LINE_CHARACTERS:
         return None
-    if not (match := _ACCESS.fullmatch(line)):
+    match = _ACCESS.fullmatch(line)
+    if not match:
         return _envoy_line(line)
     vhost, client, user, minute, second, offset, time, method, path, status, size, referer, agent, rest = match.groups()
-    fields: dict[str, Any] = {  # None is not stored; lines that have the same names are encoded faster
+
+    # Servers write "-" for a missing value. It becomes None, which is not stored. The name stays in the dict, because
+    # lines that all have the same names are encoded faster.
+    client = None if client in (None, "-") else client.strip("[]")  # an IPv6 address may have brackets
+    if user in ("-", '""'):
+        user = None
+    if referer in ("-", ""):
+        referer = None
+    if agent in ("-", ""):
+        agent = None
+    if size == "-":
+        size = "0"
+    elif "," in size:  # between the thousands
+        size = size.replace(",", "")
+    fields: dict[str, Any] = {
         "vhost": vhost,
-        "client": None if client in (None, "-") else client.strip("[]"),
-        "user": None if user in ("-", '""') else user,
+        "client": client,
+        "user": user,
         "method": method,
         "path": path or None,
         "status": int(status),
-        "bytes": 0 if size == "-" else int(size.replace(",", "") if "," in size else size),
-        "referer": None if referer == "-" else referer or None,
-        "agent": None if agent == "-" else agent or None,
+        "bytes": int(size),
+        "referer": referer,
+        "agent": agent,
     }
     if rest:
         _add_further_columns(fields, rest)
     if minute:
-        time = start_ns + int(second) * 10**9 if (start_ns := _minute_ns(minute, offset)) else ""
+        minute_ns = _minute_ns(minute, offset)  # cached, because consecutive lines share their minute
+        time = minute_ns + int(second) * 10**9 if minute_ns else ""
     return fields, time
 
 
 def logfmt_line(line: str) -> dict[str, Any] | None:
     """The fields of a line that consists of two or more `name=value`; None for any other line.
 
-    A name without a value is true, but only beside a quoted `msg`. Elsewhere it is rather a word of a sentence.
+    A name without a value is a flag, and gets the value true, but only in a line with a quoted `msg`. Elsewhere it is
+    rather a word of a sentence.
     """
     if len(line) > LINE_CHARACTERS or not STARTS_WITH_PAIR.match(line):
         return None
+    # Both expressions take the rest of the line as one last match with empty groups, as soon as something does not fit.
     pairs = _PAIRS.findall(line)
-    if pairs[-1][0]:
+    last_name = pairs[-1][0]
+    if last_name:
         return _fields_of(pairs) if len(pairs) > 1 else None
-    if 'msg="' not in line or not any((parts := _PAIRS_AND_FLAGS.findall(line))[-1]):
+    if 'msg="' not in line:
         return None
-    return _fields_of([(flag, "", "", "", "true", "") if flag else tuple(pair) for *pair, flag in parts])
+    pairs_and_flags = _PAIRS_AND_FLAGS.findall(line)
+    if not any(pairs_and_flags[-1]):
+        return None
+    flag_value = ("", "", "", "true", "")  # the groups that _PAIR has for the value in `name=true`
+    return _fields_of([(flag, *flag_value) if flag else tuple(pair) for *pair, flag in pairs_and_flags])
 
 
 def pairs_at_end(text: str) -> dict[str, Any]:
@@ -143,11 +167,11 @@ def pairs_at_end(text: str) -> dict[str, Any]:
         line = line[:-1]
     if line.endswith("'") and _ENDS_WITH_QUOTATION.search(line):
         return {}
-    before, rest = _split_simple_pairs(line) or _split_pairs(line)
-    if not rest or SQL.search(before):
+    before, pairs = _split_simple_pairs(line) or _split_pairs(line)
+    if not pairs or SQL.search(before):
         return {}
-    fields = _fields_of(_PAIRS.findall(rest))
-    if "" in fields or "" in fields.values():
+    fields = _fields_of(_PAIRS.findall(pairs))
+    if "" in fields or "" in fields.values():  # the name is empty where _PAIRS has matched something that is no pair
         return {name: value for name, value in fields.items() if name and value != ""}
     return fields
 
@@ -193,17 +217,26 @@ def _last_group(line: str) -> tuple[str, str, bool]:
 
 
 def _opening_bracket(line: str, start_of_pairs: int) -> int:
-    """The index of the bracket that the end of a line closes; -1 if there is none, or if it is a part of a value."""
-    if not (opening := _OPENING.get(line[-1:])):
+    """The index of the bracket that the last character of a line closes, as in `done (a=1 b=2)`.
+
+    Returns -1 if there is none, if it is inside quotes, or if it is a part of the last value, as in `ids=[1,2]`.
+    """
+    closing = line[-1:]
+    opening = _OPENING.get(closing)
+    if not opening:
         return -1
     bracket = line.rfind(opening)
-    for _ in range(INNER_BRACKETS):
-        if bracket <= 0 or line.count(opening, bracket) >= line.count(line[-1], bracket):
+    for _ in range(INNER_BRACKETS):  # move left until the brackets from here to the end are balanced
+        if bracket <= 0 or line.count(opening, bracket) >= line.count(closing, bracket):
             break
-        if (outer := line.rfind(opening, 0, bracket)) >= 0:
+        outer = line.rfind(opening, 0, bracket)
+        if outer >= 0:
             bracket = outer
+    if bracket < 0:
+        return -1
     pairs = _LAST_PAIRS.findall(line, start_of_pairs)
-    if bracket < 0 or (pairs and bracket >= len(line) - len(pairs[-1])):
+    is_in_last_pair = pairs and bracket >= len(line) - len(pairs[-1])
+    if is_in_last_pair:
         return -1
     is_quoted = '"' in line and not _OUTSIDE_QUOTES.fullmatch(line, 0, bracket)
     return -1 if is_quoted else bracket
@@ -226,10 +259,13 @@ def _add_further_columns(fields: dict[str, Any], rest: str) -> None:
 
 
 def _envoy_line(line: str) -> tuple[dict[str, Any], str] | None:
-    if not (match := _ENVOY.fullmatch(line)):
+    """The fields and the written time of an access line of Envoy or Istio; None for any other line."""
+    match = _ENVOY.fullmatch(line)
+    if not match:
         return None
     fields: dict[str, Any] = {name: None if text in ("", "-") else text for name, text in match.groupdict().items()}
-    time, rest = fields.pop("time"), fields.pop("rest")
+    time = fields.pop("time")
+    rest = fields.pop("rest")
     fields |= {name: int(fields[name]) for name in _ENVOY_NUMBERS if fields[name]}
     if rest:
         _add_further_columns(fields, rest)
@@ -237,7 +273,11 @@ def _envoy_line(line: str) -> tuple[dict[str, Any], str] | None:
 
 
 def _fields_of(pairs: list[tuple[str, ...]]) -> dict[str, Any]:
-    """Convert logfmt pairs. The first duplicate keeps its name: a later one may be part of an unquoted value."""
+    """Convert matches of _PAIR to typed fields. Each match has a name, and its value in one of five groups.
+
+    Of a repeated name, the first value keeps the name, because a later one may be a part of an unquoted value. The
+    others become NAME_2 and so on.
+    """
     fields: dict[str, Any] = {}
     for name, integer, fraction, plain, word, other in pairs:
         if word:
@@ -246,9 +286,16 @@ def _fields_of(pairs: list[tuple[str, ...]]) -> dict[str, Any]:
             fields[name] = int(integer)
         elif fraction:
             fields[name] = float(fraction) if _is_quantity(name) else fraction
+        elif other:
+            fields[name] = _unquoted(other)
         else:
-            fields[name] = _unquoted(other) if other else plain
-    if len(fields) < len(pairs) and len(named := [pair for pair in pairs if pair[0]]) > len(fields) - ("" in fields):
+            fields[name] = plain  # it was in quotes, and has no escapes
+    if len(fields) == len(pairs):
+        return fields
+    # A name is repeated. That does not matter if it is the empty name, which every match that is no pair has.
+    named = [pair for pair in pairs if pair[0]]
+    distinct_names = len(fields) - 1 if "" in fields else len(fields)
+    if len(named) > distinct_names:
         return unique([_fields_of([pair]).popitem() for pair in named])
     return fields
 
@@ -261,10 +308,14 @@ def _unquoted(value: str) -> str:
 
 
 def _unescaped(escape: re.Match[str]) -> str:
-    if len(code := escape[1]) > 1:
-        character: str = json.loads(f'"{escape[0]}"')
-        return escape[0] if "\ud800" <= character <= "\udfff" else character
-    return _ESCAPED.get(code, escape[0])
+    """The character for a match of _ESCAPE. An unknown escape, or half of a surrogate pair, stays as it is written."""
+    written = escape[0]
+    code = escape[1]  # what follows the backslash
+    if len(code) == 1:
+        return _ESCAPED.get(code, written)
+    character: str = json.loads(f'"{written}"')
+    is_surrogate = "\ud800" <= character <= "\udfff"
+    return written if is_surrogate else character
 
 
 @lru_cache(maxsize=256)

@@ -1,4 +1,9 @@
-"""What syslog, Docker Compose, Heroku and container runtimes put before a line, and the fields that it gives."""
+"""Finds the prefix that syslog, Docker Compose, Heroku or a container runtime has put before a line, and its fields.
+
+Examples are `Nov 24 08:00:00 web-1 sshd[7]: `, `api-1  | ` and `2026-11-24T08:00:00Z stdout F `. The difficulty is that
+ordinary text can look the same: `TIME backup failed: no space` has no host `backup`. So a match of PREFIX is only a
+candidate, and the functions here weigh the evidence for it. DESIGN.md has the rules.
+"""
 
 import re
 from dataclasses import dataclass, field
@@ -37,7 +42,8 @@ WITHOUT_COLON = lazy_regex(
     rf"(?P<bare_program>[A-Za-z][\w./@+-]{{0,47}}) [ \t]{{0,4}}{_CEE}",
     re.ASCII,
 )
-# RE2 patterns that find at least the lines to which `names_in` gives a host, or any name; also the shapes of these.
+# These RE2 patterns find at least the lines to which `names_in` gives a host, or any name. They also match the shapes
+# that the search index has for those lines.
 MAY_NAME_HOST = r"(?i)^(?:<\d+>|(?:[a-z]{3} +\d+ |\d+-\d+-\d+t)[\d:.z+-]+ (?:[^ ]+ )?[^ ]+(?:[\w. ]*\[\d+\]|:))"
 MAY_NAME_SERVICE = rf"{MAY_NAME_HOST}|^[\w.-]+ +\| "
 _FIELDS = ("host", "program", "process", "container", "time", "stream", "syslog.msgid")
@@ -51,7 +57,8 @@ _LEVELS = frozenset(("trace", "debug", "info", "notice", "warn", "warning", "err
 # A number, a short level, or the rest of a time.
 _NOT_A_HOST = lazy_regex(r"[\d-]+|[A-Z]|TRC|DBG|INF|WRN|ERR|FTL|CRIT|SEVERE|PANIC|[AP]M|UTC|GMT|[A-Z]{1,2}[SDE]T")
 _OF_DAEMON = lazy_regex(r"[A-Z][^.]+(?:\.\d{6})?|.{19}(?:\.\d{6})?[+-].+")  # applications have Z or milliseconds
-# Two words before a colon that are rather prose. Their form cannot tell: `staging named:` is a host and a program.
+# Two words before a colon that rather belong to a sentence. They must be listed, because their endings do not tell:
+# `staging named:` is a host and a program.
 _SENTENCE = lazy_regex(
     r"(?:(?:start|stopp|runn|read|writ|load|sav|send|fetch|process|connect|check|skipp|creat|delet|remov|updat|upload"
     r"|download|finish|receiv|fail|us|wait|retry|copy)(?:ed|ing)|get|post|put|delete|no|not|new|cannot|invalid|unknown"
@@ -71,7 +78,7 @@ _USUAL_HOST = lazy_regex(
     r"|[a-z-]*host|debian|ubuntu|raspberrypi"
 )
 # Further words that start a sentence, or stand second in one.
-_PROSE = lazy_regex(
+_MORE_SENTENCES = lazy_regex(
     r"(?:the|an?|all|this|power|link|fan|port|interface|system|service|login|session|config\w*|[a-z]{3,}(?:ed|ing)) .+"
     r"|\S+ (?:an?|the|of|at|by|as|and|not|has|was|are|will|up|down|ready|last|message|get|post|put|delete|head"
     r"|(?!named)[a-z]{3,}ed|(?:start|stopp|runn|listen|load|connect|process|wait|retry|send)ing)",
@@ -103,44 +110,62 @@ NO_HOSTS = Hosts()  # is never changed
 
 
 def split_prefix(line: str, hosts: Hosts = NO_HOSTS) -> tuple[str, dict[str, str]]:
-    """A line without its prefix, and the fields of that. A level, as in `ERROR | x`, is part of no prefix."""
+    """Return the line without its prefix, and the fields of the prefix. A level, as in `ERROR | x`, is no prefix."""
     if line[:1] == "{":
         return line, {}
-    if bare := _without_colon(line, hosts):
+    bare = _without_colon(line, hosts)
+    if bare:
         fields = {"host": bare["bare_host"], "program": bare["bare_program"]}
         return line[bare.end() :], fields | _of_priority(bare["bare_priority"], has_program=True)
-    if not (match := PREFIX.match(line, 0, LINE_CHARACTERS)) or not match.end():
+
+    match = PREFIX.match(line, 0, LINE_CHARACTERS)
+    if not match or not match.end():  # every part of PREFIX is optional, so it also matches nothing
         return line, {}
     priority, hostname, app, msgid, data, tag, _, process, host, program, pid, title, container, time, stream = (
         match.groups()
     )
-    if _is_false(priority, host, program, container, has_pid=bool(pid)):
+    if _is_false_match(priority, host, program, container, has_pid=bool(pid)):
         return line, {}
-    parts = (hostname or host, app or tag or program or title, process, container, time, stream, msgid)
-    fields = {name: part for name, part in zip(_FIELDS, parts, strict=True) if part and part != "-"}
+    # The syslog formats have their own groups for the host and the program. The order is that of _FIELDS.
+    values = (hostname or host, app or tag or program or title, process, container, time, stream, msgid)
+    fields = {name: value for name, value in zip(_FIELDS, values, strict=True) if value and value != "-"}
     if priority:
         fields |= _of_priority(priority, has_program=bool(app or program))
-    return line[match.end() :], unique([*fields.items(), *_structured_data(data)]) if data else fields
+    if data:
+        fields = unique([*fields.items(), *_structured_data(data)])
+    return line[match.end() :], fields
 
 
 def names_in(line: str) -> tuple[str | None, str | None]:
-    """The container or else the program, and the host, in an unmistakable prefix."""
-    if not (match := PREFIX.match(line, 0, LINE_CHARACTERS)):
+    """The service (the container, or else the program) and the host that the prefix of a line names.
+
+    Both are None unless the prefix is unmistakable.
+    """
+    match = PREFIX.match(line, 0, LINE_CHARACTERS)
+    if not match:
         return None, None
     priority, hostname, app, _, _, tag, _, _, host, program, pid, title, container, _, _ = match.groups()
-    if _is_false(priority, host, program, container, has_pid=bool(pid)) or not _is_unmistakable(match):
+    if _is_false_match(priority, host, program, container, has_pid=bool(pid)) or not _is_unmistakable(match):
         return None, None
-    return container or app or tag or program or title, hostname or host
+    service = container or app or tag or program or title
+    return service, hostname or host
 
 
 def certain_host(line: str) -> str | None:
-    """The host in a prefix that no sentence resembles, such as `TIME host program[7]:`."""
-    if not (match := PREFIX.match(line, 0, LINE_CHARACTERS)) or not (host := names_in(line)[1]):
+    """The host in a prefix that no sentence resembles, such as `TIME host program[7]:`; None for any other line."""
+    match = PREFIX.match(line, 0, LINE_CHARACTERS)
+    if not match:
         return None
-    if match["hostname"]:
+    _, host = names_in(line)
+    if not host:
+        return None
+    if match["hostname"]:  # RFC 5424 has a fixed place for it
         return host
-    has_sign = match["pid"] or match["title"] or match["program"] in _WITHOUT_PID
-    return host if (has_sign or (match["priority"] and not host.istitle())) and not _is_prose(f"{host} -") else None
+    names_process = match["pid"] or match["title"] or match["program"] in _WITHOUT_PID
+    follows_priority = match["priority"] and not host.istitle()  # a capitalised word rather starts a sentence
+    if (names_process or follows_priority) and not _reads_like_sentence(f"{host} -"):
+        return host
+    return None
 
 
 def is_unmistakable(line: str, hosts: Hosts = NO_HOSTS) -> bool:
@@ -157,20 +182,28 @@ def is_unmistakable(line: str, hosts: Hosts = NO_HOSTS) -> bool:
 def names_host(match: re.Match[str], hosts: Hosts) -> bool:
     """True if there is evidence that the two words in a match of WITHOUT_COLON are a host and a program."""
     priority, stamp, host, program = match.group("bare_priority", "bare_stamp", "bare_host", "bare_program")
-    has_cookie = "@cee:" in match[0]
+    has_cookie = "@cee:" in match[0]  # rsyslog's mark before JSON
+
+    # The less the rest of the line tells, the more the first word itself must look like a host.
     if has_cookie or host in hosts.names:
         is_host = host not in ("stdout", "stderr")
     elif priority:  # RFC 3164 has the host here, but some devices leave it out
-        is_word = host.istitle() or _NOT_A_HOST.fullmatch(host) or _is_prose(f"{host} -")
+        is_word = host.istitle() or _NOT_A_HOST.fullmatch(host) or _reads_like_sentence(f"{host} -")
         is_host = bool(_USUAL_HOST.fullmatch(host)) or not is_word
     elif hosts.is_syslog is False or not _OF_DAEMON.fullmatch(stamp):
         return False
     else:
         is_host = bool(_NUMBERED_MACHINE.fullmatch(host) or (hosts.is_syslog and _USUAL_HOST.fullmatch(host)))
-    if not is_host or _is_false(priority, host, program, None, has_pid=False):
+    if not is_host or _is_false_match(priority, host, program, None, has_pid=False):
         return False
-    has_title = (usual := PREFIX.match(match.string, 0, LINE_CHARACTERS)) and usual["title"]
-    return has_cookie or not (has_title or _is_prose(f"- {program}"))
+    if has_cookie:
+        return True
+
+    # The second word is no program if it only begins the name of one, as in `Google Chrome[7]:`.
+    with_colon = PREFIX.match(match.string, 0, LINE_CHARACTERS)
+    if with_colon and with_colon["title"]:
+        return False
+    return not _reads_like_sentence(f"- {program}")
 
 
 def _without_colon(line: str, hosts: Hosts) -> re.Match[str] | None:
@@ -179,8 +212,9 @@ def _without_colon(line: str, hosts: Hosts) -> re.Match[str] | None:
 
 
 @lru_cache(maxsize=256)
-def _is_prose(words: str) -> bool:
-    return bool(_SENTENCE.fullmatch(words) or _PROSE.fullmatch(words))
+def _reads_like_sentence(words: str) -> bool:
+    """True if two words are rather a part of a sentence than a host and a program. "-" stands for an unknown word."""
+    return bool(_SENTENCE.fullmatch(words) or _MORE_SENTENCES.fullmatch(words))
 
 
 def _of_priority(priority: str | None, *, has_program: bool) -> dict[str, str]:
@@ -194,7 +228,7 @@ def _of_priority(priority: str | None, *, has_program: bool) -> dict[str, str]:
 
 
 @lru_cache(maxsize=256)
-def _is_false(
+def _is_false_match(
     priority: str | None, host: str | None, program: str | None, container: str | None, *, has_pid: bool
 ) -> bool:
     """True if a match of PREFIX has an impossible priority, a level for a name, or only a word before a colon."""
@@ -205,20 +239,35 @@ def _is_false(
 
 
 def _is_unmistakable(match: re.Match[str]) -> bool:
-    line = match.string
-    if match["priority"] or match["process"]:
+    """True if a match of PREFIX cannot be ordinary text. `is_unmistakable` states the rules."""
+    if match["priority"] or match["process"]:  # `<13>` of syslog, or `app[web.1]:` of Heroku
         return True
-    if name := match["container"]:
-        is_padded = line.startswith("  ", len(name)) and " | " not in line[match.end() :].partition("\n")[0]
-        return bool(_REPLICA.fullmatch(name) or (name[0].islower() and (is_padded or ":" in match[0])))
-    host, program = match["host"] or "", match["program"] or match["title"]
+
+    container = match["container"]
+    if container:  # `name | ` is Docker Compose, or else a row of a table
+        if _REPLICA.fullmatch(container):
+            return True
+        if not container[0].islower():
+            return False
+        has_time = ":" in match[0]
+        if has_time:
+            return True
+        line = match.string
+        is_padded = line.startswith("  ", len(container))
+        return is_padded and " | " not in line[match.end() :].partition("\n")[0]
+
+    # Syslog without a priority needs two of three signs: a daemon's time, a process id, and plausible names.
+    host = match["host"] or ""
+    program = match["program"] or match["title"]
     if not program or _NOT_A_HOST.fullmatch(host):
         return False
-    is_of_daemon = bool(_OF_DAEMON.fullmatch(match["stamp"]))
+    has_daemon_time = bool(_OF_DAEMON.fullmatch(match["stamp"]))
     has_pid = bool(match["pid"] or match["title"]) or program in _WITHOUT_PID
-    return (is_of_daemon and has_pid) or bool(
-        (is_of_daemon or has_pid) and host and not _SENTENCE.fullmatch(f"{host} {program}")
-    )
+    if has_daemon_time and has_pid:
+        return True
+    if not has_daemon_time and not has_pid:
+        return False
+    return bool(host) and not _SENTENCE.fullmatch(f"{host} {program}")
 
 
 def _structured_data(data: str) -> list[tuple[str, str]]:

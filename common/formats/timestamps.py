@@ -90,11 +90,14 @@ class Timestamps:
 
     def __init__(self, zone: times.Zone = UTC, now_ns: Callable[[], int] = time.time_ns) -> None:
         self.zone = zone
-        # Such a time is converted later, in bulk and without this zone.
+        # A usual time is RFC 3339. It is converted later, in bulk and as UTC, so in another zone it needs an offset.
         self.is_usual = (_USUAL_TIME if zone is UTC else _USUAL_ZONED_TIME).fullmatch
         self._now_ns = now_ns
-        self._last = ("", 0)  # a timestamp and its time, which consecutive lines often share
-        self._minute, self._minute_ns = ("", zone), 0  # the same for its minute
+        # Consecutive lines often share their timestamp, or at least its minute, so the latest of each is cached.
+        self._last_written = ""
+        self._last_ns = 0
+        self._minute = ("", zone)
+        self._minute_ns = 0
 
     def leading(self, line: str) -> int | None:
         """Nanoseconds since 1970 of the timestamp that starts a line; None if it has none, or an ambiguous one."""
@@ -105,35 +108,52 @@ class Timestamps:
         return self._time_of(match)
 
     def of_value(self, text: str, since_ns: int = _SINCE_NS) -> int | None:
-        """The same for a cell or a member. Other text may follow the timestamp only after its zone."""
-        if match := _timestamp_in(text):
-            return self._time_of(match) if match["zone"] or _NOTHING_MORE.fullmatch(match.string, match.end()) else None
+        """Nanoseconds since 1970 of the time in a CSV cell or a JSON member; None if it has none.
+
+        Other text may follow a timestamp only after its zone, because that text might be an unknown zone. A time in any
+        other notation, such as a number, counts only if it is not before `since_ns`.
+        """
+        match = _timestamp_in(text)
+        if match:
+            is_whole = match["zone"] or _NOTHING_MORE.fullmatch(match.string, match.end())
+            return self._time_of(match) if is_whole else None
         with suppress(ValueError, OverflowError):
-            if (time_ns := times.ns_of_text(_with_plain_signs(text), self.zone)) >= since_ns:
+            time_ns = times.ns_of_text(_with_plain_signs(text), self.zone)
+            if time_ns >= since_ns:
                 return time_ns
         return None
 
     def _time_of(self, match: re.Match[str]) -> int | None:
-        if match[0] != self._last[0]:
+        """The time of a match of _LEADING; None if it is invalid, ambiguous, only partly understood, or too early."""
+        written = match[0]
+        if written != self._last_written:
             try:
-                self._last = match[0], 0 if match["unread"] else self._ns_of(match)
+                self._last_ns = 0 if match["unread"] else self._ns_of(match)
             except (ValueError, OverflowError):
                 return None
-        return self._last[1] if self._last[1] >= EARLIEST_NS else None
+            self._last_written = written
+        return self._last_ns if self._last_ns >= EARLIEST_NS else None
 
     def _ns_of(self, match: re.Match[str]) -> int:
-        if seconds := match["epoch"] or match["seconds"]:
-            return times.ns_of_text(seconds)
+        """Convert a match of _LEADING to nanoseconds since 1970; raises ValueError or OverflowError."""
+        seconds_since_1970 = match["epoch"] or match["seconds"]
+        if seconds_since_1970:
+            return times.ns_of_text(seconds_since_1970)
         zone = zone_in(match["zone"], self.zone) if match["zone"] else self.zone
-        clock = _iso_clock(match)
-        within_ns = int(clock[6:8] + clock[9:18].ljust(9, "0"))
-        if within_ns >= LONGEST_MINUTE_NS:
+        clock = _iso_clock(match)  # HH:MM:SS.fffffffff, which may end after the minute or any later digit
+        seconds = clock[6:8]
+        nanoseconds = clock[9:18].ljust(9, "0")
+        within_minute_ns = int(seconds + nanoseconds)
+        if within_minute_ns >= LONGEST_MINUTE_NS:
             raise ValueError("no minute has this second")
         minute = f"{_date_in(match)} {clock[:5]}"
         if (minute, zone) != self._minute:
-            self._minute_ns = self._in_latest_year(minute, zone) if "{}" in minute else times.ns_of_text(minute, zone)
+            if "{}" in minute:  # it has no year
+                self._minute_ns = self._in_latest_year(minute, zone)
+            else:
+                self._minute_ns = times.ns_of_text(minute, zone)
             self._minute = minute, zone
-        return self._minute_ns + within_ns
+        return self._minute_ns + within_minute_ns
 
     def _in_latest_year(self, template: str, zone: times.Zone) -> int:
         """The latest time that is not in the future; `{}` in the template stands for the year."""
@@ -167,12 +187,16 @@ def lacks_year(line: str) -> bool:
 
 
 def says_more(value: object) -> bool:
-    """True for a text that has something before or after its timestamp."""
-    if not isinstance(value, str) or not (match := _timestamp_in(value)):
+    """True for a text that has something before or after its timestamp. Storing only its time would lose that."""
+    if not isinstance(value, str):
+        return False
+    match = _timestamp_in(value)
+    if not match:
         return False
     if match["before"] or match["logcat"] or match["seconds"] or len(value) > times.LONGEST:
         return True
-    return not (_NOTHING_MORE.fullmatch(match.string, match.end()) or _NAME_OF_OFFSET.match(match.string, match.end()))
+    end = match.end()
+    return not (_NOTHING_MORE.fullmatch(match.string, end) or _NAME_OF_OFFSET.match(match.string, end))
 
 
 def _timestamp_in(line: str) -> re.Match[str] | None:
@@ -185,14 +209,22 @@ def _with_plain_signs(text: str) -> str:
 
 
 def _date_in(match: re.Match[str]) -> str:
-    """The date of a timestamp as `times` reads it, with `{}` for a missing year."""
-    if day := match["day"]:
-        return day + (match["year"] or match["last_year"] or " {}")
-    if day := match["compact"] or match["klog"]:
-        return f"{day[:-4] or '{}'}-{day[-4:-2]}-{day[-2:]}"
-    if pair := match["pair"]:  # Android's logcat has the month first
-        return "{}-" + (pair if match["logcat"] else _iso_date(f"{pair[:2]}/{pair[3:]}/2000")[5:])
-    return match["named"] or _iso_date(match["date"])
+    """The date in a match of _LEADING, spelled so that `times` reads it, with `{}` for a missing year."""
+    day = match["day"]  # Nov 24
+    if day:
+        year = match["year"] or match["last_year"] or " {}"
+        return day + year
+    digits = match["compact"] or match["klog"]  # YYYYMMDD or MMDD
+    if digits:
+        year = digits[:-4] or "{}"
+        return f"{year}-{digits[-4:-2]}-{digits[-2:]}"
+    pair = match["pair"]  # a day and a month, in either order
+    if not pair:
+        return match["named"] or _iso_date(match["date"])
+    if match["logcat"]:  # Android's logcat has the month first
+        return "{}-" + pair
+    in_any_year = _iso_date(f"{pair[:2]}/{pair[3:]}/2000")
+    return "{}" + in_any_year.removeprefix("2000")
 
 
 @lru_cache(maxsize=64)
@@ -209,15 +241,21 @@ def _iso_date(date: str) -> str:
 
 
 def _iso_clock(match: re.Match[str]) -> str:
-    """The time of day of a timestamp, with a two-digit hour from 00 to 23."""
-    if not (clock := match["clock"]):
+    """The time of day in a match of _LEADING, with colons and a two-digit hour from 00 to 23."""
+    clock = match["clock"]
+    if not clock:  # it follows a compact date, as in 20261124T080000 or 20261124-8:0:0:5
         clock = ":".join(part.zfill(2) for part in re.findall(r"\d\d?", match["of_compact"]))
-        clock += match["fraction"] or f".{match['ms'] or '':0>3}"
-    if not match["half"] and clock[2] == ":":
+        milliseconds = match["ms"] or ""
+        clock += match["fraction"] or f".{milliseconds:0>3}"
+    half = match["half"]  # AM or PM
+    if not half and clock[2] == ":":
         return clock
     digits, _, rest = clock.partition(":")
-    if (hour := int(digits)) <= times.NOON and match["half"]:
-        hour = hour % times.NOON + times.NOON * ("p" in match["half"].lower())
+    hour = int(digits)
+    if half and hour <= times.NOON:
+        hour %= times.NOON  # 12 AM is midnight
+        if "p" in half.lower():
+            hour += times.NOON
     return f"{hour:02}:{rest}"
 
 
@@ -227,30 +265,39 @@ def _iso_clock(match: re.Match[str]) -> str:
 def time_in(
     members: Mapping[str, Any], timestamps: Timestamps, names: tuple[str, ...] = TIME_NAMES
 ) -> tuple[tuple[str, ...], Any, Any]:
-    """The first time that a record holds under one of the names. A duration or a date of birth is none.
+    """Find the time of a record: the first of the `names` whose member holds a plausible time.
+
+    A duration or a date of birth is not plausible.
 
     Returns:
-        The names of its members, the time as from `as_time`, and as it is written; no names if there is none.
+        Three values, which are `(), None, None` if the record has no time:
+        the names of the members that hold it, which are two if the date and the time of day are apart;
+        the time, as `as_time` returns it;
+        and the time as it is written.
     """
-    has_unread = False
+    has_unreadable_time = False
     for name in filter(members.get, names):
-        if has_unread and name in BUSINESS_TIME_NAMES:
-            continue
+        if has_unreadable_time and name in BUSINESS_TIME_NAMES:
+            continue  # the record has a time of its own, so this one may date an invoice or an account
         written = members[name]
         if type(written) is str and timestamps.is_usual(written):
             return (name,), written, written
-        used: tuple[str, ...] = (name,)
+        used_names: tuple[str, ...] = (name,)
         if type(written) is dict:
             written = _of_object(written)
-        elif type(written) is str and _DATE.fullmatch(written):
-            for clock in CLOCK_NAMES:
-                if isinstance(of_day := members.get(clock), str) and _CLOCK_MEMBER.match(of_day):
-                    zone = "" if is_exact(of_day) else _zone_among(members)
-                    written, used = f"{written} {of_day}{zone}", (name, clock)
+        elif type(written) is str and _DATE.fullmatch(written):  # only a date: look for its time of day
+            for clock_name in CLOCK_NAMES:
+                clock = members.get(clock_name)
+                if isinstance(clock, str) and _CLOCK_MEMBER.match(clock):
+                    zone = "" if is_exact(clock) else _zone_among(members)
+                    written = f"{written} {clock}{zone}"
+                    used_names = (name, clock_name)
                     break
-        if time := as_time(written, timestamps):
-            return used, time, written
-        has_unread = has_unread or (type(written) is str and starts_with_timestamp(written))
+        time = as_time(written, timestamps)
+        if time:
+            return used_names, time, written
+        if not has_unreadable_time and type(written) is str:
+            has_unreadable_time = starts_with_timestamp(written)
     return (), None, None
 
 
@@ -278,8 +325,10 @@ def _of_object(value: Mapping[str, Any]) -> object:
             return written
         case {"date": str(written), "timezone": str()}:
             return written + _zone_among(value)
-    for name, fraction in _SECONDS.items():
-        if type(seconds := value.get(name)) is int and type(nanoseconds := value.get(fraction, 0)) is int:
+    for seconds_name, nanoseconds_name in _SECONDS.items():
+        seconds = value.get(seconds_name)
+        nanoseconds = value.get(nanoseconds_name, 0)
+        if type(seconds) is int and type(nanoseconds) is int:
             return seconds * 10**9 + nanoseconds if seconds >= times.SINCE_S else None
     return None
 

@@ -1,10 +1,13 @@
 """Groups the lines of a log into entries, so that a stack trace or an SQL statement is one message.
 
-In a dated log, the lines without a time continue the entry before them, whatever their language. A crash among them
-becomes an entry of its own, with the same time. Lines that are records themselves, such as JSON, are never joined.
+A line is *dated* if it starts with a timestamp. A *record* is a line that is complete in itself: JSON, logfmt or an
+access line. A line is *flat* if it is not indented. Lines are *held* until a later line shows where they belong.
+
+In a dated log, the undated lines continue the entry before them, whatever their language. A crash among them becomes
+an entry of its own, with the same time. Records are never joined.
 
 Without times, nothing marks the end of an entry, so a line continues it only if `_NEXT` has a transition for it. Blank
-lines, and lines that may be part of a multi-line exception message, are held back until a later line decides.
+lines, and lines that may be part of a multi-line exception message, are held until a later line decides.
 """
 
 import enum
@@ -129,8 +132,8 @@ class EntryJoiner:
         self.is_joining = False
         self._record = ""  # the latest record, whose time is read only if an undated line follows
         self._after = _After.JSON
-        self._lines: list[str] = []
-        self._held: list[str] = []
+        self._lines: list[str] = []  # the lines that certainly belong to the current entry
+        self._held: list[str] = []  # the lines after them, which may yet become entries of their own
         self._bytes = 0  # of the held lines and those of the entry
         self._flat = 0  # held lines since the last indented one
 
@@ -148,12 +151,16 @@ class EntryJoiner:
 
     def add(self, line: str) -> list[LogEntry]:
         """Take a line without its line end, and return the entries that it completes."""
-        size = (len(line) if line.isascii() else len(line.encode(errors="replace"))) + 1
+        size = len(line) if line.isascii() else len(line.encode(errors="replace"))
+        size += 1  # for the line break
         if self._bytes and self._bytes + size > self._entry_bytes:
-            after, entries = self._after, self.flush()
+            # The entry is full. The state outlives the flush, so that the rest of a stack trace is joined as well.
+            after = self._after
+            entries = self.flush()
             self._after = after
             return entries + self.add(line)
         if not line or line.isspace():
+            # A blank line is kept only inside an entry, and only the next line tells whether the entry goes on.
             if self._bytes and (self.is_joining or len(self._held) < HELD_LINES):
                 self._held.append(line)
                 self._bytes += size
@@ -165,18 +172,23 @@ class EntryJoiner:
         return self._add_text(line, size)
 
     def flush(self) -> list[LogEntry]:
-        """The entries that are waiting for further lines, because the input has ended or paused."""
+        """End the current entry, and return it with the entries that the held lines make."""
         if not self._bytes:
             return []
         if self._lines and not self._held:
             entries = [LogEntry("\n".join(self._lines), self.time_ns)]
         else:
-            groups = (
-                _split(self._lines, self._held, self._level_of) if self.is_joining else [self._lines, *zip(self._held)]
-            )
-            texts = ("\n".join(_without_blank_ends(list(group))) for group in groups)
+            if self.is_joining:
+                groups = _split(self._lines, self._held, self._level_of)
+            else:  # no transition has claimed the held lines, so each is an entry
+                groups = [self._lines, *([line] for line in self._held)]
+            texts = ("\n".join(_without_blank_ends(group)) for group in groups)
             entries = [LogEntry(text, self.time_ns) for text in texts if text]
-        self._lines, self._held, self._bytes, self._flat, self._after = [], [], 0, 0, _After.JSON
+        self._lines = []
+        self._held = []
+        self._bytes = 0
+        self._flat = 0
+        self._after = _After.JSON
         return entries
 
     def forget_time(self) -> None:
@@ -184,59 +196,104 @@ class EntryJoiner:
         self.time_ns, self._record = None, ""
 
     def _add_text(self, line: str, size: int) -> list[LogEntry]:
+        """Take a line that is not blank: as a record, as the dated start of a new entry, or as an undated line."""
+        # For ASCII without colours, the slice gives the result of `_start` without its calls.
         start = line[:_START_CHARACTERS] if line.isascii() and ESCAPE not in line else _start(line)
         takes_indented = self.is_joining or self._after is _After.DOTNET
         if takes_indented and start.startswith(("  ", "\t")) and self._lines and not self._lines[0][0].isspace():
-            return self._add_undated(line, start, size)  # a time in an indented line is a value
-        time_ns = self._timestamps.leading(start) if self._timestamps and start[:1] != "{" else None
+            # The line is indented below the entry's first line, so a time in it is only a value.
+            return self._add_undated(line, start, size)
+
+        time_ns = None
+        if self._timestamps and start[:1] != "{":
+            time_ns = self._timestamps.leading(start)
         if time_ns is None:
-            if ('"' in start or "=" in start or "[" in start) and _RECORD.match(start):
-                self._record, entries, self.is_joining = line, self.flush(), False
+            # The tests for single characters spare most lines the regular expressions.
+            may_be_record = '"' in start or "=" in start or "[" in start
+            if may_be_record and _RECORD.match(start):
+                self._record = line
+                entries = self.flush()
+                self.is_joining = False
                 return [*entries, LogEntry(line)]
-            if not ((":" in start or start[:1] in "[0123456789") and shows_time(start)):
+            may_show_time = ":" in start or start[:1] in "[0123456789"
+            if not (may_show_time and shows_time(start)):
                 return self._add_undated(line, start, size)
+
+        # A timestamp starts a new entry even if it is unreadable. That entry then has no time.
         entries = self.flush()
-        self._lines, self._bytes, self._after = [line], size, _After.LOGGED
-        self.time_ns, self._record, self.is_joining = time_ns, "", self._timestamps is not None
+        self._lines = [line]
+        self._bytes = size
+        self._after = _After.LOGGED
+        self.time_ns = time_ns
+        self._record = ""
+        self.is_joining = self._timestamps is not None
         return entries
 
     def _add_undated(self, line: str, start: str, size: int) -> list[LogEntry]:
+        """Take a line that has no timestamp and is no record. `start` is its `_start`, and `size` its bytes."""
         if self._record and self._timestamps:
+            # The line follows a record, whose time it inherits.
             self.time_ns = self._time_of_record(self._record) or self.time_ns
-            self._record, self.is_joining = "", self.time_ns is not None
+            self._record = ""
+            self.is_joining = self.time_ns is not None
+
         entries = []
         if not self.is_joining:
             if self._timestamps or not _CRASH.match(start):
                 return self._add_by_transition(line, start, size)
-            entries, self.is_joining = self.flush(), True
-        if _LEVELLED.match(start):
+            # Among lines that were dated by their collector, a crash starts an entry that takes what follows.
+            entries = self.flush()
+            self.is_joining = True
+
+        if _LEVELLED.match(start):  # a line that starts with a level is a new entry, although it has no time
             entries += self.flush()
-            self._lines, self._after, self.is_joining = [line], _After.LOGGED, self._timestamps is not None
+            self._lines = [line]
+            self._after = _After.LOGGED
+            self.is_joining = self._timestamps is not None
         else:
             self._held.append(line)
-            self._flat = 0 if start.startswith((" ", "\t", "#")) else self._flat + 1
+            if start.startswith((" ", "\t", "#")):  # PHP starts the frames of a stack with "#"
+                self._flat = 0
+            else:
+                self._flat += 1
         self._bytes += size
+
+        # So many flat lines in a row are an undated log of their own. This must be decided before the entry is full.
         if self._flat >= FLAT_LINES or (self._flat > HELD_LINES and self._bytes + 2 * size > ENTRY_BYTES):
-            first_flat = [index for index, held in enumerate(self._held) if held.strip()][-self._flat]
-            self._held, flat = self._held[:first_flat], self._held[first_flat:]
-            entries += (*self.flush(), *(LogEntry(text, self.time_ns) for text in flat if text.strip()))
-            self.is_joining = False
+            entries += self._flush_flat_lines_singly()
+        return entries
+
+    def _flush_flat_lines_singly(self) -> list[LogEntry]:
+        """End the entry before the flat lines at the end of the held ones, make an entry of each, and stop joining."""
+        not_blank = [index for index, held in enumerate(self._held) if held.strip()]
+        first_flat = not_blank[-self._flat]
+        flat_lines = self._held[first_flat:]
+        self._held = self._held[:first_flat]
+        entries = self.flush()
+        entries += [LogEntry(text, self.time_ns) for text in flat_lines if text.strip()]
+        self.is_joining = False
         return entries
 
     def _add_by_transition(self, line: str, start: str, size: int) -> list[LogEntry]:
+        """Take a line of a log without times. It continues the entry only if `_NEXT` allows it in this state."""
         for pattern, after in _NEXT[self._after].items():
             if pattern.match(start):
-                self._lines += (*self._held, line)
-                self._held, self._bytes, self._after = [], self._bytes + size, after
+                self._lines += (*self._held, line)  # the entry goes on, so the held lines were a part of it
+                self._held = []
+                self._bytes += size
+                self._after = after
                 return []
         after = _first_line(start)
         is_in_error = self._after in _IN_ERROR
         if is_in_error and after is _After.TEXT and len(self._held) < HELD_LINES and not _OWN_ENTRY.match(start):
+            # Plain text after an exception may be a further line of its message.
             self._held.append(line)
             self._bytes += size
             return []
         entries = self.flush()
-        self._lines, self._bytes, self._after = [line], size, after
+        self._lines = [line]
+        self._bytes = size
+        self._after = after
         return entries
 
 
@@ -247,7 +304,10 @@ def shows_time(line: str) -> bool:
 
 
 def from_logged_line(text: str) -> str:
-    """An entry from the line on that the program has logged. .NET prints a category, and perhaps scopes, above that."""
+    """The line that the program has logged, if the text is an entry of .NET's console logger; else the text itself.
+
+    .NET prints a line with the level and the category, and perhaps a line of scopes (`=> ...`), above the logged line.
+    """
     first, newline, rest = text.partition("\n")
     if not newline or not first.endswith("]") or not _DOTNET.search(_start(first)):
         return text
@@ -256,35 +316,61 @@ def from_logged_line(text: str) -> str:
 
 
 def _continues_dotnet(first: str, line: str) -> bool:
-    """True if an entry of .NET and an indented line have the same prefix, as of Compose or syslog, but for its time."""
+    """True if `line` is the indented text below `first`, a header of .NET, and both have a prefix of the same source.
+
+    The prefixes are those of Compose or syslog, and may differ in their times.
+    """
     if not first.endswith("]") or line[0].isspace():
         return False
-    (header, origin), (text, other) = split_prefix(_start(first)), split_prefix(_start(line))
-    return bool(_DOTNET.match(header)) and text.startswith("  ") and origin | {"time": ""} == other | {"time": ""}
+    header, header_prefix = split_prefix(_start(first))
+    text, text_prefix = split_prefix(_start(line))
+    if not _DOTNET.match(header) or not text.startswith("  "):
+        return False
+    return header_prefix | {"time": ""} == text_prefix | {"time": ""}
 
 
 def _split(first: list[str], undated: list[str], level_of: LevelOf) -> list[list[str]]:
-    """Divide a dated line, if there is one, and the undated lines after it into entries."""
+    """Divide a dated line and the undated lines after it into entries, each a list of lines.
+
+    Only a flat line can start a new entry: one of another Compose service, an unrelated Python traceback, or a crash.
+
+    Args:
+        first: the lines that begin the first entry; empty if there is no dated line. This list is extended.
+        undated: the lines after them.
+        level_of: derives the level of a text.
+    """
     head = _start(first[0]) if first else ""
-    is_record = _RECORD.match(head) or ('{"' in head and first[0].endswith("}"))
-    groups, service = [first, []] if is_record else [first], _SERVICE.match(head)
-    is_first_flat, is_in_crash, previous = True, False, ""
+    entries = [first]
+    if _RECORD.match(head) or ('{"' in head and first[0].endswith("}")):
+        entries.append([])  # nothing continues a record
+    service = _SERVICE.match(head)
+    is_first_flat = True
+    has_split = False  # after a split, further signs of a crash are taken as a part of the same crash
+    previous = ""  # the start of the last line that was not blank
     for index, line in enumerate(undated):
-        if (start := _start(line).rstrip()) and not start[0].isspace():
-            if (other := _SERVICE.match(start)) and (service or not first):
-                is_new, service = not service or other[0] != service[0], other
+        start = _start(line).rstrip()
+        if start and not start[0].isspace():
+            line_service = _SERVICE.match(start)
+            if line_service and (service or not first):
+                starts_entry = not service or line_service[0] != service[0]
+                service = line_service
             elif _TRACEBACK.match(start) and previous:
-                is_new = not _CHAINED.match(previous) and not previous.startswith("Exception in thread")
+                # A traceback stays in the entry if the line before it has announced it.
+                starts_entry = not _CHAINED.match(previous) and not previous.startswith("Exception in thread")
+            elif has_split:
+                starts_entry = False
+            elif _CRASH.match(start):
+                starts_entry = True
             else:
-                is_new = not is_in_crash and bool(
-                    _CRASH.match(start) or (is_first_flat and _is_unlogged_error(groups[-1], undated[index:], level_of))
-                )
-            if is_new:
-                groups.append([])
-            is_first_flat, is_in_crash = False, is_in_crash or is_new
-        groups[-1].append(line)
-        previous = start or previous
-    return groups
+                starts_entry = is_first_flat and _is_unlogged_error(entries[-1], undated[index:], level_of)
+            if starts_entry:
+                entries.append([])
+                has_split = True
+            is_first_flat = False
+        entries[-1].append(line)
+        if start:
+            previous = start
+    return entries
 
 
 def _is_unlogged_error(entry: list[str], lines: list[str], level_of: LevelOf) -> bool:
@@ -293,7 +379,8 @@ def _is_unlogged_error(entry: list[str], lines: list[str], level_of: LevelOf) ->
         return False
     if _LOGGED_STACK.match(_start(lines[0])):
         return any(line.endswith(", in <module>") for line in lines[1:2])  # it has reached the top of the program
-    statement = "SELECT " if SQL.search(_start(entry[0])) else ""  # in the rest of one, only a stack gives a level
+    # The lines may continue an SQL statement. `level_of` must know that, because there only a stack gives a level.
+    statement = "SELECT " if SQL.search(_start(entry[0])) else ""
     return level_of(statement + "\n".join(lines), {}) in ("error", "fatal")
 
 

@@ -35,19 +35,25 @@ def number(text: str) -> float:
 
 
 def unique(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
-    """The pairs as a dict. The first value of a name keeps it, and different ones get NAME_2, NAME_3 and so on."""
-    if len(given := dict(pairs)) == len(pairs):
+    """The pairs as a dict. The first value of a name keeps it, and different ones get NAME_2, NAME_3 and so on.
+
+    None and "" do not keep a name: a later value replaces them.
+    """
+    given = dict(pairs)
+    if len(given) == len(pairs):
         return given
     members: dict[str, Any] = {}
-    counts: dict[str, int] = {}
+    last_suffixes: dict[str, int] = {}
     for name, value in pairs:
-        if (first := members.get(name)) is None or (first == "" and value is not None):
+        first = members.get(name)
+        if first is None or (first == "" and value is not None):
             members[name] = value
         elif value is not None and not _is_same(first, value):
-            count = counts.get(name, 1) + 1
-            while f"{name}_{count}" in given:
-                count += 1
-            members[f"{name}_{count}"], counts[name] = value, count
+            suffix = last_suffixes.get(name, 1) + 1
+            while f"{name}_{suffix}" in given:  # another pair has that name
+                suffix += 1
+            members[f"{name}_{suffix}"] = value
+            last_suffixes[name] = suffix
     return members
 
 

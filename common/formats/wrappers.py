@@ -78,30 +78,44 @@ CRI, JSON, LOGFMT, PLAIN = Syntax
 def layers(
     line: str, decode_json: Callable[[str], object], hosts: Hosts = NO_HOSTS, *, skips_colours: bool = False
 ) -> list[Layer]:
-    """The layers of a line from the outside in.
+    """Take a line apart, and return its layers from the outside in: at least one, and at most LAYERS.
 
-    `decode_json` returns a dict if a text is a JSON object. Even if it
-    `skips_colours`, the message of a line of JSON keeps them, because it may be stored in place of that line.
+    Args:
+        line: the line, perhaps followed by a stack trace.
+        decode_json: returns a dict if a text is a JSON object.
+        hosts: the known machines, which are recognised even in a syslog prefix without a colon.
+        skips_colours: remove colour codes before a layer is parsed. The message of a JSON layer still has them,
+            because it may be stored in place of the line.
     """
     result = []
-    for _ in range(LAYERS):
+    for _ in range(LAYERS):  # each round reads one layer, and leaves the text inside it in `line`
         if skips_colours and ESCAPE in line and not line.lstrip().startswith("{"):
             line = without_colours(line)
         source, prefix = split_prefix(line, hosts)
-        if "stream" in prefix and source.strip():
-            result.append(Layer(CRI, prefix, source, {}, line := source))
-        elif "{" in source and isinstance(members := decode_json(source), dict):
+
+        if "stream" in prefix and source.strip():  # only a container runtime writes stdout or stderr into its prefix
+            result.append(Layer(CRI, prefix, source, {}, source))
+            line = source
+            continue
+
+        members = decode_json(source) if "{" in source else None
+        if isinstance(members, dict):
             name = text_name(hoisted(members))
-            line = members.pop(name).removesuffix("\n").removesuffix("\r") if name and members[name].strip() else ""
+            line = ""
+            if name and members[name].strip():
+                line = members.pop(name).removesuffix("\n").removesuffix("\r")
             result.append(Layer(JSON, prefix, source, members, line))
             if not line or name in DATA_NAMES:
                 break
-        elif "=" in source and (pairs := logfmt_line(source.partition("\n")[0])):
+            continue
+
+        # Logfmt and plain text are always the last layer.
+        pairs = logfmt_line(source.partition("\n")[0]) if "=" in source else None
+        if pairs:
             result.append(Layer(LOGFMT, prefix, source, pairs, pop_logfmt_text(pairs)))
-            break
         else:
             result.append(Layer(PLAIN, prefix, source, {}, ""))
-            break
+        break
     return result
 
 
@@ -140,7 +154,10 @@ def pop_logfmt_text(pairs: dict[str, Any]) -> str:
 
 
 def hoisted(members: dict[str, Any]) -> dict[str, Any]:
-    """The same object, changed so that its text and its fields are members like those of most loggers."""
+    """Move the members of a nested object `fields` to the top, and decode a `MESSAGE` that is a list of bytes.
+
+    The object is changed in place and returned. Its text and its fields are then where most loggers have them.
+    """
     if isinstance(fields := members.get("fields"), dict) and members.keys().isdisjoint(fields):
         members |= members.pop("fields")  # as in Threefold's own messages, Filebeat and Rust's tracing
     if isinstance(codes := members.get("MESSAGE"), list):  # systemd's journal, if the text has control characters

@@ -45,20 +45,31 @@ _OFFSET = re.compile(r"(?:Z|UTC?|GMT)? ?(?:([+-])(\d\d??):?(\d\d)?)?", re.IGNORE
 def zone_in(written: str, default: times.Zone) -> times.Zone:
     """The zone that a match of ZONE names. Raises ValueError if it is unknown.
 
-    An abbreviation such as CST is known only if the user has given a zone, which has that name or none at all.
+    A name with several meanings, such as CST, is accepted only if it can mean `default`, the zone that the user gave.
     """
     name = written.removeprefix(" Uhr").lstrip(", \t([")
-    if offset := _OFFSET.fullmatch(_OFFSETS.get(name.upper(), name)):
-        return times.zone_of(f"{offset[1]}{offset[2]:0>2}:{offset[3] or '00'}") if offset[1] else UTC
-    if "/" in name:
+    offset = _OFFSET.fullmatch(_OFFSETS.get(name.upper(), name))
+    if offset:
+        sign, hours, minutes = offset.groups()
+        if not sign:
+            return UTC
+        return times.zone_of(f"{sign}{hours:0>2}:{minutes or '00'}")
+    if "/" in name:  # such as Europe/Berlin
         return times.zone_of(name)
+
+    # The abbreviations of the default zone, in January and in July.
     if default == "local":
-        names = list(time.tzname)
+        default_names = list(time.tzname)
     else:
-        names = [datetime(2025, month, 1, tzinfo=default).tzname() or "" for month in (1, 7)]
-    is_nameless = not names[0].isalpha()  # an offset; the database also calls the time of Bangkok +07
-    names.append(names[0].replace("ST", "T"))  # PT is PST or PDT
-    is_named = re.split(r"\d", name.upper())[0] in map(str.upper, names)
-    if not (is_named or is_nameless or (" " in name and names[0] != "UTC")):
-        raise ValueError(f"the time zone {name} has several meanings")
-    return default
+        default_names = [datetime(2025, month, 1, tzinfo=default).tzname() or "" for month in (1, 7)]
+    january_name = default_names[0]
+    default_names.append(january_name.replace("ST", "T"))  # PT is PST or PDT
+    abbreviation = re.split(r"\d", name.upper())[0]  # of EST5EDT, it is EST
+    if abbreviation in map(str.upper, default_names):
+        return default
+    # Where the names cannot be compared, the user is trusted.
+    default_is_nameless = not january_name.isalpha()  # an offset; the database also calls the time of Bangkok +07
+    is_spelled_out = " " in name  # such as Pacific Standard Time
+    if default_is_nameless or (is_spelled_out and january_name != "UTC"):
+        return default
+    raise ValueError(f"the time zone {name} has several meanings")
