@@ -245,16 +245,12 @@ def _is_unmistakable(match: re.Match[str]) -> bool:
 
     container = match["container"]
     if container:  # `name | ` is Docker Compose, or else a row of a table
-        if _REPLICA.fullmatch(container):
-            return True
-        if not container[0].islower():
-            return False
-        has_time = ":" in match[0]
-        if has_time:
-            return True
         line = match.string
-        is_padded = line.startswith("  ", len(container))
-        return is_padded and " | " not in line[match.end() :].partition("\n")[0]
+        has_time = ":" in match[0]
+        # Compose pads the names to one width. So does a table, but that has further bars.
+        is_padded = line.startswith("  ", len(container)) and " | " not in line[match.end() :].partition("\n")[0]
+        is_replica = _REPLICA.fullmatch(container) is not None  # such as api-1
+        return is_replica or (container[0].islower() and (is_padded or has_time))
 
     # Syslog without a priority needs two of three signs: a daemon's time, a process id, and plausible names.
     host = match["host"] or ""

@@ -1,1 +1,23 @@
-"""The path from a body to the logging nodes, for any format and any listener. Start with `sink`."""
+"""The path from a request's body to the logging nodes, for any format and any listener. Start with `sink`.
+
+A parser in `formats` turns the body into records. `lines` looks inside the text of each, and takes from it the fields,
+the level and the time. `filters` mask values and drop noise. `maker` gives each record its id and its key, and has
+`fields` flatten and encode its fields. `batch` collects the finished messages, and `sink` sends them once the whole
+body is decoded.
+
+Most steps exist twice, because Python code for each record is slow. The code for one record defines the result. The
+code for a *run* gets the same result with operations on whole lists, and hands every special case back to the former.
+
+Words used in these files:
+
+- A *record* is a log entry on its way to becoming a message: a text, fields that may still be nested, and a time.
+- A *run* is a few hundred consecutive records, held as one list (a *column*) for each attribute. A *row* is an index
+  into these lists.
+- A *member* is a name with its value in a JSON object. A *pair* is the same in a text: `name=value`.
+- *Shared fields*, such as the labels of a Loki stream, belong to many records and are encoded once.
+- A *shipper* is a program that forwards logs, such as Fluent Bit. A *pushed* record came through Loki's API.
+- A *layer* is one level of wrapping in a line: a runtime's prefix, a JSON object, or logfmt.
+- A *note* is a field named `threefold.*` in which we say something about a record. A *layout* is the note from which
+  a pushed line is restored.
+- A *checkpoint* lets other requests use the facade's only thread; see `turns`.
+"""

@@ -1,6 +1,7 @@
 """Finds the texts and the times of many JSON objects at once, without Python code for each.
 
-Only the usual cases are decided here. Any other object is reported as irregular, and is then read by itself.
+A *column* is a list with one item for each object, and a *row* is an index into it. Only the common cases are decided
+here. Any other object is reported as *undecided*, and the caller then reads it by itself.
 """
 
 from collections import defaultdict
@@ -18,17 +19,17 @@ _AS_ZEROS = bytes.maketrans(b"123456789", b"0" * 9)
 
 
 class MemberColumn(NamedTuple):
-    """One member of each of some objects.
+    """One member of each of some objects, such as the one with its text.
 
     Attributes:
-        names: "" where an object has none, or an irregular one.
-        values: None in the same rows.
-        irregular: the rows of the irregular ones.
+        names: the name of that member in each object; "" where an object has none, or is undecided.
+        values: its value; None where the name is "".
+        undecided: the rows whose member must be read by the code for a single object.
     """
 
     names: list[str]
     values: list[Any]
-    irregular: list[int]
+    undecided: list[int]
 
     def remove_from(self, objects: list[Members]) -> None:
         """Remove this member from each object that has a name here."""
@@ -44,51 +45,56 @@ class MemberColumn(NamedTuple):
 
 
 def texts_in(objects: list[Members], names: Sequence[str]) -> MemberColumn:
-    """The first member of each object that has one of the names. It is irregular unless it is a visible text."""
+    """For each object the member with the first of the names that it has. It is undecided if it is blank or no text."""
     column = _first_members(objects, names)
     try:
         if all(map(str.strip, column.values)):
             return column
-    except TypeError:
+    except TypeError:  # a value is missing, or is no text
         pass
-    are_irregular = (text is not None and not (type(text) is str and text.strip()) for text in column.values)
-    column.irregular.extend(rows_where(are_irregular))
-    column.clear(column.irregular)
+    are_undecided = (text is not None and not (type(text) is str and text.strip()) for text in column.values)
+    column.undecided.extend(rows_where(are_undecided))
+    column.clear(column.undecided)
     return column
 
 
 def times_in(objects: list[Members], names: Sequence[str], timestamps: Timestamps) -> MemberColumn:
-    """The same for times. One is irregular unless `time_in` takes it as it is: RFC 3339, or a number since 1970."""
+    """Like `texts_in`, for times. A time is undecided unless it is RFC 3339 or a plausible number since 1970."""
     column = _first_members(objects, names)
     if names and not _are_usual_times(column.values, timestamps):
         for row, time in enumerate(column.values):
             is_usual = timestamps.is_usual(time) if type(time) is str else time is None or as_time(time, timestamps)
             if not is_usual:
-                column.irregular.append(row)
-        column.clear(column.irregular)
+                column.undecided.append(row)
+        column.clear(column.undecided)
     return column
 
 
-def form_of(members: Mapping[str, Any]) -> Hashable:
+def signature_of(members: Mapping[str, Any]) -> Hashable:
     """A value that is equal only for objects with the same names and types at all depths."""
     kinds = tuple(map(type, members.values()))
     if dict not in kinds:
         return tuple(members), kinds
-    return tuple(members), kinds, *[form_of(value) for value in members.values() if type(value) is dict]
+    return tuple(members), kinds, *[signature_of(value) for value in members.values() if type(value) is dict]
 
 
 def samples_of(times: list[str]) -> Iterable[str]:
-    """One of the texts for each form that they have, apart from their digits."""
-    forms = _with_zeros(times)
-    return dict(zip(forms, times, strict=True)).values() if forms else times[:1]
+    """One sample for each notation among some times. Times have the same notation if only their digits differ."""
+    notations = _with_zeros(times)
+    if not notations:
+        return times[:1]
+    return dict(zip(notations, times, strict=True)).values()
 
 
-def rows_by_form(times: list[str]) -> Iterable[Sequence[int]]:
+def rows_by_notation(times: list[str]) -> Iterable[Sequence[int]]:
     """Group the rows of times that differ only in their digits, and have the same offset from UTC."""
-    forms: Sequence[object] = _with_zeros(times)
+    keys: Sequence[object] = _with_zeros(times)
     if any("+" in time[-6:] or "-" in time[-6:] for time in samples_of(times)):
-        forms = list(zip(forms or repeat(""), map(itemgetter(slice(-5, None)), times), strict=False))
-    return rows_by_key(forms).values() if forms else [range(len(times))]
+        offsets = map(itemgetter(slice(-5, None)), times)
+        keys = list(zip(keys or repeat(""), offsets, strict=False))
+    if not keys:
+        return [range(len(times))]
+    return rows_by_key(keys).values()
 
 
 def rows_by_key(keys: Iterable[T]) -> dict[T, list[int]]:
@@ -118,11 +124,12 @@ def _with_zeros(texts: list[str]) -> Sequence[object]:
     joined = "\n".join([*texts, ""]).encode(errors="replace").translate(_AS_ZEROS)
     if joined == joined[: joined.index(b"\n") + 1] * len(texts):
         return []
-    forms = joined.split(b"\n")[:-1]
-    return forms if len(forms) == len(texts) else texts  # the lengths differ if a text has a line break
+    notations = joined.split(b"\n")[:-1]
+    return notations if len(notations) == len(texts) else texts  # the lengths differ if a text has a line break
 
 
 def _first_members(objects: list[Members], names: Sequence[str]) -> MemberColumn:
+    """For each object, the first of the names under which it has a value other than null."""
     if not names:
         return MemberColumn([""] * len(objects), [None] * len(objects), [])
     chosen = [names[0]] * len(objects)

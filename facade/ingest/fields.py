@@ -3,8 +3,10 @@
 Nested members get names like `kubernetes.pod`, lists become JSON text, and null is left out. A number that a float
 would spell differently stays a number; `common.protocol.spellings` keeps what was sent.
 
-Ordinary records are flattened and encoded together. Only an odd one is repaired; the fields CUT and DROPPED then say
-what it lost. Both ways give the same bytes for a record that loses nothing, because idempotency keys compare them.
+Ordinary records are flattened and encoded together, and any step raises ValueError if one of them is not ordinary: if
+it exceeds a limit, or has an invalid name or a value that the fast encoder would spell differently. Such a record is
+*repaired* by slower code, and the fields CUT and DROPPED then say what it lost. Both ways give the same bytes for a
+record that loses nothing, because idempotency keys compare them.
 """
 
 import json
@@ -74,11 +76,17 @@ class FieldEncoder:
         self, limits: Limits, shared: Mapping[str, object] | None = None, defaults: Mapping[str, object] | None = None
     ) -> None:
         self._limits = limits
-        self._replaceable = {CUT, DROPPED, *(name for name in defaults or () if name not in (shared or ()))}
-        shared = {**defaults, **(shared or {})} if defaults else shared
-        self._shared = _fitted(shared, limits.fields, limits.fields_bytes) if shared else {}
-        if shared and (CUT in self._shared or DROPPED in self._shared):  # leave room for the records' own fields
-            self._shared = _fitted(shared, limits.fields * 3 // 4, limits.fields_bytes * 3 // 4)
+        shared = shared or {}
+        # A record's own field replaces these, whereas any other shared field stays beside it as NAME_2.
+        self._replaceable = {CUT, DROPPED}
+        if defaults:
+            self._replaceable.update(name for name in defaults if name not in shared)
+            shared = {**defaults, **shared}
+        self._shared: Flat = {}
+        if shared:
+            self._shared = _fitted(shared, limits.fields, limits.fields_bytes)
+            if CUT in self._shared or DROPPED in self._shared:  # they fill the limit: leave a quarter to the records
+                self._shared = _fitted(shared, limits.fields * 3 // 4, limits.fields_bytes * 3 // 4)
         self.shared_json = _marked(self._shared) if self._shared else ""
 
     def encode(self, texts: list[str], members: list[Mapping[str, object]]) -> tuple[list[str], list[str]]:
@@ -99,7 +107,8 @@ class FieldEncoder:
         checkpoint()
         with suppress(ValueError):
             return text, self._ordinary([text], [members])[0]
-        limits, whole = self._limits, as_unicode(text)
+        limits = self._limits
+        whole = as_unicode(text)
         text = truncated(whole, limits.message_bytes)
         flat = _fitted(members, limits.fields, limits.fields_bytes, self._with_shared, is_text_cut=text != whole)
         return text, fields_json(flat) if flat else ""
@@ -129,31 +138,42 @@ class FieldEncoder:
         return self._shared.keys().isdisjoint(flat.names)
 
     def encode_flat(self, texts: list[str], flat: "FlatRecords", added: Mapping[int, Flat] | None = None) -> list[str]:
-        """The second step; raises ValueError if any record needs repair.
+        """The second step of encoding: the JSON of each record's fields with the shared ones, or "" if it has none.
 
-        `added` has further fields for some rows. There must be room for them, and all names must be apart.
+        Args:
+            texts: the texts of the records, which are only checked for their size.
+            flat: the result of `flattened`.
+            added: further fields, by the index of their record. There must be room for them, and no two of the added,
+                the flat and the shared fields may have the same name.
+
+        Raises:
+            ValueError: a record needs repair.
         """
-        limits, shared = self._limits, self._shared
         if self.is_apart_from(flat):
-            lines = _encode_lines(flat.rows).decode()
-            encoded = lines.split("\n")
-            del encoded[-1]
-            if added:
-                _append(encoded, added)
-            if shared or "{}" in encoded:
-                end = f",{self.shared_json[1:]}" if shared else "}"
-                encoded = [self.shared_json if own == "{}" else own[:-1] + end for own in encoded]
-            if MARK in lines or MARK in self.shared_json:
-                if SPELLINGS in flat.names or SPELLINGS in shared:
-                    raise ValueError("the name of the note is taken")
-                encoded = _with_notes(encoded)
-        else:
+            encoded = self._with_shared_json(flat, added)
+        else:  # a record has the name of a shared field, so each is merged and encoded by itself
             rows = list(map(self._with_shared, flat.rows))
-            if max(map(len, chain.from_iterable(rows))) > NAME_CHARACTERS:
+            if max(map(len, chain.from_iterable(rows))) > NAME_CHARACTERS:  # because of a suffix such as _2
                 raise ValueError("invalid name")
             encoded = list(map(fields_json, rows))
-        if exceeds(encoded, limits.fields_bytes) or exceeds(texts, limits.message_bytes):
+        if exceeds(encoded, self._limits.fields_bytes) or exceeds(texts, self._limits.message_bytes):
             raise ValueError("too large")
+        return encoded
+
+    def _with_shared_json(self, flat: "FlatRecords", added: Mapping[int, Flat] | None) -> list[str]:
+        """Encode all records in one call, and append the added and the shared fields to each as text."""
+        lines = _encode_lines(flat.rows).decode()
+        encoded = lines.split("\n")
+        del encoded[-1]  # the last line ends with a line break, too
+        if added:
+            _append(encoded, added)
+        if self._shared or "{}" in encoded:
+            end = f",{self.shared_json[1:]}" if self._shared else "}"  # replaces the closing brace
+            encoded = [self.shared_json if fields == "{}" else fields[:-1] + end for fields in encoded]
+        if MARK in lines or MARK in self.shared_json:  # a number such as 19.90, whose spelling goes into a note
+            if SPELLINGS in flat.names or SPELLINGS in self._shared:
+                raise ValueError("the name of the note is taken")
+            encoded = _with_notes(encoded)
         return encoded
 
 
@@ -208,53 +228,85 @@ def exceeds(texts: list[str], most_bytes: int) -> bool:
 
 def _fitted(
     members: Mapping[str, object],
-    most: int,
+    most_fields: int,
     most_bytes: int,
     with_shared: Callable[[Flat], Flat] = dict,
     *,
     is_text_cut: bool = False,
 ) -> Flat:
-    """At most `most` valid fields, with at most `most_bytes` of JSON."""
-    fields = with_shared(_repaired(members))
-    if any(len(name) > NAME_CHARACTERS for name in fields):  # the suffix of a repeated name may exceed the limit
-        fields = _repaired(fields)
-    if not is_text_cut and len(fields) <= most and _json_bytes(fields) <= most_bytes:
-        return fields
-    cut = ["msg"] if is_text_cut else []
-    if CUT in fields:  # the notes of an earlier truncation are carried over
-        cut += str(fields.pop(CUT)).split(",")
-    earlier = fields.pop(DROPPED, 0)
-    by_priority = sorted(fields, key=lambda name: not IMPORTANT.fullmatch(name))
-    del by_priority[max(most - 2, 0) :]  # two are CUT and DROPPED
-    if 0 < len(by_priority) < len(fields) and not IMPORTANT.fullmatch(by_priority[-1]):
-        del by_priority[-1]  # for REST
-    given, kept = fields, set(by_priority)
+    """Flatten the members to at most `most_fields` valid fields, with at most `most_bytes` of JSON.
+
+    If they do not fit, the last unimportant fields are dropped, and the longest values truncated. The notes CUT and
+    DROPPED then say so, and REST has as much of the dropped fields as there is room for.
+
+    Args:
+        members: the fields of a record, perhaps nested.
+        most_fields: the limit on the fields, with the notes.
+        most_bytes: the limit on their JSON, with the notes.
+        with_shared: adds the shared fields.
+        is_text_cut: the record's text was truncated, which CUT must say as well.
+    """
+    given = with_shared(_repaired(members))
+    if any(len(name) > NAME_CHARACTERS for name in given):  # the suffix of a repeated name may exceed the limit
+        given = _repaired(given)
+    if not is_text_cut and len(given) <= most_fields and _json_bytes(given) <= most_bytes:
+        return given
+
+    # The notes of an earlier truncation are carried over.
+    cut_names = ["msg"] if is_text_cut else []
+    if CUT in given:
+        cut_names += str(given.pop(CUT)).split(",")
+    dropped_earlier = given.pop(DROPPED, 0)
+    room_fields = most_fields - 2  # two are CUT and DROPPED
+    room_bytes = most_bytes - NOTES_BYTES
+
+    # First the number of fields is limited.
+    by_priority = _names_to_keep(given, room_fields)
+    kept = set(by_priority)
     fields = {name: value for name, value in given.items() if name in kept}
-    if _json_bytes(fields) > most_bytes - NOTES_BYTES:
-        cut += _shorten(fields, most_bytes - NOTES_BYTES)
-        while fields and _json_bytes(fields) > most_bytes - NOTES_BYTES:
+
+    # Then their size is: by truncating values, and if that is not enough, by dropping more fields.
+    if _json_bytes(fields) > room_bytes:
+        cut_names += _shorten(fields, room_bytes)
+        while fields and _json_bytes(fields) > room_bytes:
             del fields[by_priority.pop()]
-    dropped = len(given.keys() - fields.keys() - {REST, NAMES}) + (earlier if isinstance(earlier, int) else 0)
-    if len(fields) < min(len(given), most - 2):
-        cut += _add_rest(fields, given, most_bytes - NOTES_BYTES)
-    if cut:
-        fields[CUT] = truncated(",".join(dict.fromkeys(cut)), NOTES_BYTES // 3, _json_bytes)
+
+    dropped = len(given.keys() - fields.keys() - {REST, NAMES})
+    if isinstance(dropped_earlier, int):
+        dropped += dropped_earlier
+    if len(fields) < len(given) and len(fields) < room_fields:
+        cut_names += _add_rest(fields, given, room_bytes)
+    if cut_names:
+        fields[CUT] = truncated(",".join(dict.fromkeys(cut_names)), NOTES_BYTES // 3, _json_bytes)
     if dropped:
         fields[DROPPED] = dropped
     return fields if _json_bytes(fields) <= most_bytes else {}
 
 
+def _names_to_keep(fields: Flat, most: int) -> list[str]:
+    """At most so many names: the IMPORTANT ones, then the others in their order."""
+    names = sorted(fields, key=lambda name: not IMPORTANT.fullmatch(name))
+    del names[max(most, 0) :]
+    if 0 < len(names) < len(fields) and not IMPORTANT.fullmatch(names[-1]):
+        del names[-1]  # makes room for REST
+    return names
+
+
 def _add_rest(fields: Flat, given: Flat, most_bytes: int) -> list[str]:
     """Put the given fields that were dropped into REST, with an earlier REST. Returns its name if it is truncated."""
     whole = json_of({name: value for name, value in given.items() if name not in fields or name == REST})
-    if (room := most_bytes - _json_bytes({**fields, REST: 0})) < SHORTEST_BYTES:
+    room = most_bytes - _json_bytes({**fields, REST: 0})
+    if room < SHORTEST_BYTES:
         return []
     fields[REST] = truncated(whole, room, _json_bytes)
     return [] if fields[REST] == whole else [REST]
 
 
 def _repaired(members: Mapping[str, object]) -> Flat:
-    """All fields, with valid names and values."""
+    """Flatten all members to fields with valid and distinct names, and valid values. No limit on their size applies.
+
+    A name that is too long is truncated, and the field NAMES then has the whole one.
+    """
     fields: Flat = {}
     numbers: dict[str, int] = {}  # the last suffix of each repeated name
     long_names: dict[str, str] = {}
@@ -265,11 +317,11 @@ def _repaired(members: Mapping[str, object]) -> Flat:
             whole = (prefix + member)[:LONG_CHARACTERS] or "unnamed"
             if isinstance(value, dict):
                 stack.append((f"{whole}.", iter(value.items())))
-                break
+                break  # the nested object comes first; `remaining` is an iterator, so this loop resumes afterwards
             if value is None:
                 continue
             name = as_unicode(whole[:NAME_CHARACTERS])
-            stem = name[: NAME_CHARACTERS - 4]
+            stem = name[: NAME_CHARACTERS - 4]  # leaves room for a suffix
             while name in fields:  # {"a.b": 1, "a": {"b": 2}}, or names that were truncated
                 numbers[stem] = numbers.get(stem, 1) + 1
                 suffix = f"_{numbers[stem]}"
@@ -309,12 +361,20 @@ def _shorten(fields: Flat, most_bytes: int) -> list[str]:
 
 
 def truncated(text: str, most: int, size: Callable[[str], int] = lambda text: len(text.encode())) -> str:
-    """A text within a size. Its middle is removed, because a stack trace has its cause at either end."""
-    gap, kept = GAP if most >= SHORTEST_BYTES else "", min(len(text), most + 1)
+    """A text whose `size` is at most `most`. Its middle is removed, because a stack trace has its cause at either end.
+
+    Below SHORTEST_BYTES only the start is kept, without GAP.
+    """
+    has_gap = most >= SHORTEST_BYTES
+    kept = min(len(text), most + 1)  # characters; each has a size of at least 1
     result = text[:kept]
-    while (length := size(result)) > most:
-        kept = min(kept * most // length, kept - 1)
-        result = f"{text[: kept - kept // 2]}{gap}{text[len(text) - kept // 2 :]}" if gap else text[:kept]
+    while (result_size := size(result)) > most:
+        kept = min(kept * most // result_size, kept - 1)  # shrink in proportion, and by at least one
+        if has_gap:
+            at_end = kept // 2
+            result = f"{text[: kept - at_end]}{GAP}{text[len(text) - at_end :]}"
+        else:
+            result = text[:kept]
     return result
 
 
@@ -333,32 +393,34 @@ class FlatRecords(NamedTuple):
         rows: for each record an object that msgspec encodes as `canonical` encodes its fields.
         names: the names of all fields.
         width: no record has more fields.
-        forms: columns in which two records are equal only if they have the same names and types at all depths; none
-            if that is not known.
+        signatures: columns with an item for each record. Two records are equal in all of them only if they have the
+            same names and types at all depths. There are no columns if that is not known.
     """
 
     rows: list[Any]
     names: Collection[str]
     width: int
-    forms: Sequence[Iterable[Hashable]] = ()
+    signatures: Sequence[Iterable[Hashable]] = ()
 
 
 def by_column(records: list[Mapping[str, Any]]) -> FlatRecords | None:
     """The records as structs; None if they are few, differ too much, or one of them needs repair."""
     columns: dict[str, Sequence[Any]] = {}
-    forms: list[Iterable[Hashable]] = []
+    signatures: list[Iterable[Hashable]] = []
     if len(records) >= FEWEST_ROWS:
         with suppress(ValueError, TypeError):  # TypeError: a mapping that is not a dict
-            _add_columns(columns, forms, "", records, COLUMNS)
+            _add_columns(columns, signatures, "", records, COLUMNS)
             rows: list[Any] = [*map(_row_type(tuple(columns)), *columns.values())] if columns else [{}] * len(records)
-            return FlatRecords(rows, columns.keys(), len(columns), forms)
+            return FlatRecords(rows, columns.keys(), len(columns), signatures)
     return None
 
 
 def by_record(records: list[Mapping[str, Any]]) -> FlatRecords:
     """The records as dicts; raises ValueError if one of them needs repair."""
     rows: list[Flat] = [{} for _ in records]
-    if sum(map(_add_members, rows, [""] * len(rows), records)) != sum(widths := list(map(len, rows))):
+    added = sum(map(_add_members, rows, [""] * len(rows), records))
+    widths = list(map(len, rows))
+    if added != sum(widths):  # as in {"a.b": 1, "a": {"b": 2}}
         raise ValueError("two fields have one name")
     return FlatRecords(rows, set[str]().union(*rows), max(widths))
 
@@ -385,66 +447,97 @@ def _json_by_value(value: object) -> str:
 
 
 def _json_in_pieces(whole: object) -> str:
-    """The same without recursion: a value may be nested as deeply as its decoder allows."""
+    """Encode a value as compact JSON without recursion, because it may be nested as deeply as its decoder allows."""
     pieces: list[str] = []
-    stack: list[tuple[Iterator[tuple[str, object]], str]] = [(iter([("", whole)]), "")]  # with the closing bracket
+    # Each open object or array has an iterator over its remaining values, and its closing bracket. With each value
+    # comes the text before it, such as `{"name":` or `,`.
+    stack: list[tuple[Iterator[tuple[str, object]], str]] = [(iter([("", whole)]), "")]
     while stack:
-        for before, value in stack[-1][0]:
+        remaining, closing = stack[-1]
+        for before, value in remaining:
             checkpoint()
             pieces.append(before)
             if isinstance(value, dict) and value:
                 starts = (f"{',' if index else '{'}{_encode_any(name)}:" for index, name in enumerate(value))
                 stack.append((zip(starts, value.values(), strict=True), "}"))
-                break
+                break  # this loop resumes when the nested value is closed
             if isinstance(value, list) and value:
                 stack.append((zip(chain("[", repeat(",")), value, strict=False), "]"))
                 break
             pieces.append(value.text if isinstance(value, Numeral) else _encode_any(value))
         else:
-            pieces.append(stack.pop()[1])
+            stack.pop()
+            pieces.append(closing)
     return "".join(pieces)
 
 
 def _add_columns(
-    columns: dict[str, Sequence[Any]], forms: list[Iterable[Hashable]], prefix: str, objects: Sequence[Any], room: int
+    columns: dict[str, Sequence[Any]],
+    signatures: list[Iterable[Hashable]],
+    prefix: str,
+    objects: Sequence[Any],
+    room: int,
 ) -> int:
-    """Add a column for each member of the objects, with None where it is missing.
+    """Add to `columns` a column for each member of the objects, with None where an object lacks it.
 
-    Returns how much is left of the `room` for members. Raises ValueError if there are more, or for an odd value.
+    Nested objects are added recursively, under dotted names.
+
+    Args:
+        columns: the values of each field, by its name.
+        signatures: gets a column wherever the objects differ in their names or types; see FlatRecords.
+        prefix: the dotted name of the objects with a dot at its end; "" for the records themselves.
+        objects: one for each record.
+        room: how many more members are allowed.
+
+    Returns:
+        The room that is left.
+
+    Raises:
+        ValueError: there is no room, or a member cannot be encoded by column.
     """
-    shapes = set(shape_of_each := list(map(tuple, objects)))
-    if len(shapes) > 1 or not prefix:
-        forms.append(shape_of_each)
-    if (room := room - len(set().union(*shapes))) < 0:
+    names_by_object = list(map(tuple, objects))
+    name_orders = set(names_by_object)
+    if len(name_orders) > 1 or not prefix:  # the top level is always added, because no columns would mean "unknown"
+        signatures.append(names_by_object)
+    room -= len(set().union(*name_orders))
+    if room < 0:
         raise ValueError("too many columns")
-    for member, values in _members(objects, shapes):
-        if len(name := prefix + member) > NAME_CHARACTERS:  # `_row_type` would keep it in its cache
+
+    for member, values in _members(objects, name_orders):
+        name = prefix + member
+        if len(name) > NAME_CHARACTERS:  # `_row_type` would keep it in its cache
             raise ValueError("long name")
-        column = values
-        kinds = set(map(type, column))
+        kinds = set(map(type, values))
         if len(kinds) > 1:
-            forms.append(map(type, column))
+            signatures.append(map(type, values))
+
         if kinds <= {dict, NoneType} and 0 < len(name) < NAME_CHARACTERS:
-            nested = [value or {} for value in column] if NoneType in kinds else column
-            room = _add_columns(columns, forms, f"{name}.", nested, room)
+            nested = [value or {} for value in values] if NoneType in kinds else values
+            room = _add_columns(columns, signatures, f"{name}.", nested, room)
             continue
+
+        column = values
         if list in kinds:
-            column = [json_of(value) if type(value) is list else value for value in column]
+            column = [json_of(value) if type(value) is list else value for value in values]
         if float in kinds and not all(is_plain_float(value) for value in filter(None, column) if type(value) is float):
-            raise ValueError("unusual number")
-        if name in columns or not kinds - {list} <= _SCALARS:
+            raise ValueError("unusual number")  # msgspec would spell it differently than `canonical` does
+        has_only_scalars = kinds - {list} <= _SCALARS  # the lists are texts by now
+        if name in columns or not has_only_scalars:
             raise ValueError("unusual member")
         columns[name] = column
     return room
 
 
-def _members(objects: Sequence[Any], shapes: set[tuple[str, ...]]) -> Iterable[tuple[str, Sequence[Any]]]:
-    """Each name with its values, in an order consistent with every shape; raises ValueError if they conflict."""
-    longest = max(shapes, key=len)
-    if all(shape == longest[: len(shape)] for shape in shapes):
+def _members(objects: Sequence[Any], name_orders: set[tuple[str, ...]]) -> Iterable[tuple[str, Sequence[Any]]]:
+    """Each name with its value in every object, in an order that keeps the order of each object's own members.
+
+    `name_orders` has the distinct sequences of names among the objects. Raises ValueError if they conflict.
+    """
+    longest = max(name_orders, key=len)
+    if all(names == longest[: len(names)] for names in name_orders):  # the objects lack members only at their ends
         return zip(longest, zip_longest(*map(dict.values, objects)), strict=True)
-    order = TopologicalSorter[str](dict.fromkeys(chain.from_iterable(shapes), ()))
-    for before, after in set(chain.from_iterable(map(pairwise, shapes))):
+    order = TopologicalSorter[str](dict.fromkeys(chain.from_iterable(name_orders), ()))
+    for before, after in set(chain.from_iterable(map(pairwise, name_orders))):
         order.add(after, before)
     return ((name, list(map(dict.get, objects, repeat(name)))) for name in order.static_order())
 
@@ -458,7 +551,7 @@ def _row_type(names: tuple[str, ...]) -> type[msgspec.Struct]:
 
 
 def _add_members(flat: Flat, prefix: str, members: Mapping[str, Any]) -> int:
-    """Add the fields of an object, and return their number; raises ValueError for an odd value."""
+    """Flatten an object into `flat`, and return how many fields it has; raises ValueError if a value needs repair."""
     count = len(members)
     for name, value in members.items():
         kind = type(value)

@@ -1,11 +1,22 @@
-"""Adds the notes from which `common.query.loki.notes` restores a pushed line with its labels.
+"""Adds the notes from which `common.query.loki.notes` restores a line, with its labels, as it was pushed to Loki's API.
 
-They are made last, from the text and the fields as they will be stored. A value becomes a hole only if it is found
-there, so whatever parsing has renamed, converted or truncated, the line comes back byte for byte.
+A JSON line is stored as a text and fields. To get it back without storing it twice, a record has two hidden fields:
+
+    pushed    {app="web"}  {"msg":"paid","id":7,"total":1.50}
+    layout    app;;{"msg":"$t","id":$f,"total":$r}
+    remainder 1.50
+
+The *layout* has two halves: the labels, and the line with a *hole* in place of each value. A hole says where its value
+is stored: in the text, in a field, in the time of the record (then it is a *clock*, which says how to spell that time),
+or in the *remainder*. The *skeleton* of a line is the text around its values, and a *filling* is its list of holes.
+
+The notes are made last, from the text and the fields as they will be stored. A value is left out of the remainder only
+if it is found there, so whatever parsing has renamed, converted or truncated, the line comes back byte for byte.
 
 A value is looked for in the encoded fields, which is several times as fast as decoding them. That is exact, because
-canonical JSON has `,"name":` only at the start of a member. In a run that `runs` has read by column, it is looked for
-only in one line of each form: the others are stored in the same way.
+canonical JSON has `,"name":` only at the start of a member; `_with_commas` makes that true of the first member, too.
+Lines with the same *signature* differ only in their values, so only one of them is examined. `runs` finds the
+signatures when it reads a run (a batch of records, held as columns).
 """
 
 import functools
@@ -26,17 +37,17 @@ from common.query.loki.clocks import Clock
 from common.query.loki.notes import EXTRACTED, Hole, SentLabel
 from common.query.loki.parsers import JsonMember, JsonType
 from common.query.text import LAYOUT, REMAINDER, fields_of
-from facade.ingest.columns import form_of, picked, rows_by_form, rows_where
+from facade.ingest.columns import picked, rows_by_notation, rows_where, signature_of
 from facade.ingest.fields import GAP, SHORTEST_BYTES, FieldEncoder, exceeds, truncated
 from facade.ingest.jsontext import RARE_ESCAPE
-from facade.ingest.records import LineForm, Push, RecordRun, line_of
+from facade.ingest.records import LineSignature, Push, RecordRun, line_of
 from facade.ingest.turns import checkpoint
 
 MOST_HOLES = 300  # a line with more values is kept whole, because the fields have no room for them
 MOST_FIELDS = 256  # the highest value of `[limits] fields`
 CACHED_CHARACTERS = 4_096  # limit on the literals of a skeleton that is kept for the next line
 CACHED_FILLINGS = 16  # limit on the fillings that such a skeleton keeps
-CACHED_FORMS = 1_024
+CACHED_SIGNATURES = 1_024
 # Limits for a record that is too large for its usual notes.
 LABELS_BYTES, LINE_PART_BYTES = 40_960, 4_096  # Loki allows 15 labels of 2,048 bytes
 MOST_GAPS = 100  # a value may have had such marks before it was truncated
@@ -44,7 +55,7 @@ SHORT_CHARACTERS = 200  # longer values are not copied to the remainder
 
 Pairs = list[tuple[str, str]]
 
-_line_parts: dict[Hashable, str] = {}  # by the forms of a line and of its fields
+_line_parts: dict[Hashable, str] = {}  # a cache, by the signatures of a line and of its fields
 _WITHOUT_VALUE = (JsonType.NULL, JsonType.OBJECT)
 _NOWHERE = "\0"  # encoded fields never contain it
 
@@ -59,25 +70,40 @@ _VALUE = re.compile(rf'(" *+: *+["\[]?+)((?<="){_CONTENT}(?=")|(?<=\[){_ARRAY_CO
 def with_notes(
     run: RecordRun, texts: list[str], all_fields: list[str], *, is_dated: bool
 ) -> tuple[list[str], list[str]]:
-    """The texts of some pushed records, and their encoded fields with notes. If `is_dated`, ids have their times."""
+    """Add the notes to the encoded fields of pushed records. Returns their texts and these fields.
+
+    A text changes only if its record has no room for the notes.
+
+    Args:
+        run: the records.
+        texts: the text of each, as it will be stored.
+        all_fields: the encoded fields of each.
+        is_dated: the ids will have the times of the records, so that a clock can restore the time in a line.
+    """
     stream = _Stream(run.pushes[0].labels)  # only records without labels can be of several streams
     times_ns: Sequence[int | None] = run.ns() if is_dated else [None] * len(texts)
-    noted = _noted_by_form(run, stream) if run.forms and all_fields is run.encoded else [""] * len(texts)
+    # The signatures describe the fields that `runs` has encoded, and no others.
+    has_signatures = run.signatures and all_fields is run.encoded
+    noted = _noted_by_signature(run, stream) if has_signatures else [""] * len(texts)
+
+    # The lines that have no notes yet are examined one by one. If a result may be too large, all of them are.
+    safe_characters = FIELDS_BYTES // 4  # a character has at most four bytes
+    may_be_too_large = max(map(len, noted)) > safe_characters
+    rows = range(len(texts)) if may_be_too_large else rows_where(map(not_, noted))
     texts = list(texts)
-    longest = FIELDS_BYTES // 4
-    for row in rows_where(map(not_, noted)) if max(map(len, noted)) <= longest else range(len(texts)):
-        push, text, fields = run.pushes[row], texts[row], all_fields[row]
+    for row in rows:
+        push = run.pushes[row]
         line = push.line if push.line.isascii() else as_unicode(push.line)
-        encoded = _with_commas(fields)
-        line_part, remainder = _line_part(line, times_ns[row], text, encoded)
+        encoded = _with_commas(all_fields[row])
+        line_part, remainder = _line_part(line, times_ns[row], texts[row], encoded)
         noted[row] = _joined(encoded, stream.labels_part(encoded, push) + line_part, remainder)
-        if len(noted[row]) > longest and exceeds([noted[row]], FIELDS_BYTES):
-            texts[row], noted[row] = _within_limit(stream.part_with_values(push), line, text, fields)
+        if len(noted[row]) > safe_characters and exceeds([noted[row]], FIELDS_BYTES):
+            texts[row], noted[row] = _within_limit(stream.part_with_values(push), line, texts[row], all_fields[row])
     return texts, noted
 
 
 def without_layouts(all_fields: list[str]) -> list[str]:
-    """The encoded fields of records from other routes, of which none may pass for a pushed one."""
+    """Rename the notes in the encoded fields of records from other routes, so that none passes for a pushed one."""
     if LAYOUT not in "".join(all_fields):
         return all_fields
     renamed = ["{" + _with_commas(fields)[1:-1] + "}" if LAYOUT in fields else fields for fields in all_fields]
@@ -105,6 +131,7 @@ class _Stream:
         return all(map(str.endswith, all_fields, repeat(end)))
 
     def labels_part(self, encoded: str, push: Push) -> str:
+        """The first half of a record's layout, given its fields as `_with_commas` has them."""
         has_usual_labels = self._usual_members in encoded
         if has_usual_labels and not push.metadata:
             return self.usual_part
@@ -129,23 +156,33 @@ class _Filling:
 
     def __init__(self, skeleton: "_Skeleton", holes: Sequence[Hole | Clock]) -> None:
         self.line_part = notes.encode_line(skeleton.literals, holes)
+        # These are indexes into the values of a line.
         self._in_remainder = [index for index, hole in enumerate(holes) if notes.has_remainder(hole)]
-        self._texts = [index for index, hole in enumerate(holes) if hole is Hole.TEXT]
+        self._in_text = [index for index, hole in enumerate(holes) if hole is Hole.TEXT]
+        in_fields = [index for index, hole in enumerate(holes) if hole is Hole.FIELD]
         self._clock = next(((index, hole) for index, hole in enumerate(holes) if isinstance(hole, Clock)), None)
-        fields = [index for index, hole in enumerate(holes) if hole is Hole.FIELD]
-        self._is_usual = len(fields) + len(self._texts) + bool(self._clock) == len(holes)
-        # With the values in their places, this is a part of the encoded fields.
-        encoded = (skeleton.member(index, "\1").removesuffix(",") for index in fields)
-        pieces = ("".join(encoded) + ",").replace("{", "{{").replace("}", "}}").split("\1")
-        self._members = (
-            "".join(f"{piece}{{{index}}}" for piece, index in zip(pieces, fields, strict=False)) + pieces[-1]
-        )
+
+        # `take` can verify only fields, the text and one clock.
+        verifiable = len(in_fields) + len(self._in_text)
+        if self._clock:
+            verifiable += 1
+        self._is_verifiable = verifiable == len(holes)
+
+        # A template for `str.format`, such as `,"id":{1},"path":"{2}",`. With the values of a line, it gives a part of
+        # the encoded fields. "\1" marks the places of the values until the braces in the names are escaped.
+        members = "".join(skeleton.member(index, "\1").removesuffix(",") for index in in_fields) + ","
+        pieces = members.replace("{", "{{").replace("}", "}}").split("\1")
+        with_places = (f"{piece}{{{index}}}" for piece, index in zip(pieces, in_fields, strict=False))
+        self._members = "".join(with_places) + pieces[-1]
 
     def take(self, values: list[str], time_ns: int, text: str, encoded: str) -> bool:
-        """True if a line without rare escapes has its values in these places. Its time is then cut to the rest."""
-        if not self._is_usual or self._members.format(*values) not in encoded:
+        """True if a line without rare escapes has its values in these same places.
+
+        Its time in `values` is then replaced by the digits that the clock cannot restore.
+        """
+        if not self._is_verifiable or self._members.format(*values) not in encoded:
             return False
-        for index in self._texts:
+        for index in self._in_text:
             if f'"{values[index]}"' != encode(text).decode():
                 return False
         if self._clock:
@@ -188,19 +225,24 @@ class _Skeleton:
         )
 
     def hole(self, index: int, value: str, text: str, encoded: str) -> Hole:
-        """Where a value is stored."""
-        key, kind = self.keys[index], self.kinds[index]
-        if kind is JsonType.ARRAY:
-            return Hole.ARRAY if f"{key}{canonical(f'[{value}]')}," in encoded else Hole.REMAINDER
-        if "\\" in value and RARE_ESCAPE.search(value):
+        """Where the value with this index is stored, given the record's text and its fields from `_with_commas`."""
+        key = self.keys[index]
+        kind = self.kinds[index]
+        if kind is JsonType.ARRAY:  # a field holds an array as a text of JSON
+            stored = canonical(f"[{value}]")
+            return Hole.ARRAY if f"{key}{stored}," in encoded else Hole.REMAINDER
+        if "\\" in value and RARE_ESCAPE.search(value):  # encoding the stored value would not give this spelling
             return Hole.REMAINDER
         member = self.member(index, value)
         if member in encoded:
             return Hole.FIELD
         if kind is JsonType.STRING and value.removesuffix("\\n") == notes.escaped(text):
             return Hole.TEXT if value == notes.escaped(text) else Hole.TEXT_AND_BREAK
-        is_renamed = EXTRACTED in encoded and f"{key[:-2]}{EXTRACTED}{member[len(key) - 2 :]}" in encoded
-        return Hole.RENAMED if is_renamed else Hole.REMAINDER
+        if EXTRACTED in encoded:  # the field may be NAME_extracted, because a label has its name
+            end_of_name = len(key) - len('":')
+            if f"{member[:end_of_name]}{EXTRACTED}{member[end_of_name:]}" in encoded:
+                return Hole.RENAMED
+        return Hole.REMAINDER
 
     def filling(self, holes: Sequence[Hole | Clock]) -> _Filling:
         key = tuple(holes)
@@ -212,79 +254,95 @@ class _Skeleton:
         return filling
 
 
-def _noted_by_form(run: RecordRun, stream: _Stream) -> list[str]:
-    """The encoded fields with notes, from one sample of each form; "" for the lines that need a search of their own."""
+def _noted_by_signature(run: RecordRun, stream: _Stream) -> list[str]:
+    """The encoded fields of each record with its notes; "" for a line that must be examined by itself.
+
+    Records with the same signature, clock and labels have the same layout. It is made once, from the first of them.
+    """
     all_fields = run.encoded
-    found, rests = _clocks_of(run)
+    time_holes, time_rests = _clocks_of(run)
     if any(map(attrgetter("metadata"), run.pushes)) or not stream.ends_each(all_fields):
         labels_parts = list(map(stream.labels_part, map(_with_commas, all_fields), run.pushes))
     else:
         labels_parts = [stream.usual_part] * len(all_fields)
+
+    # The sample of a row is the first row with the same key. `setdefault` records that row, and returns it.
+    keys = zip(run.signatures, time_holes, labels_parts, strict=True)
     samples: dict[object, int] = {}
-    # For each row, the first row that has the same form, clock and labels.
-    sample_of_each = list(map(samples.setdefault, zip(run.forms, found, labels_parts, strict=True), count()))
+    sample_of_each = list(map(samples.setdefault, keys, count()))
+
     ends: dict[int, str] = {}  # by sample, the notes that replace the closing brace of the fields
-    with_remainder: set[int] = set()
+    with_remainder: set[int] = set()  # the samples whose clock cannot restore all of the time
     for row in samples.values():
         checkpoint()
-        if line_part := _known_line_part(run, row, found[row], labels_parts[row]):
-            ends[row] = _joined(",", labels_parts[row] + line_part, None).replace("{", ",", 1)
-            if run.line_times[row] and notes.has_remainder(found[row]):
+        line_part = _known_line_part(run, row, time_holes[row], labels_parts[row])
+        if line_part:
+            only_layout = _joined(",", labels_parts[row] + line_part, None)
+            ends[row] = "," + only_layout.removeprefix("{")
+            if run.line_times[row] and notes.has_remainder(time_holes[row]):
                 with_remainder.add(row)
     noted = [
         fields[:-1] + end if end and fields else ""
         for fields, end in zip(all_fields, map(ends.get, sample_of_each), strict=True)
     ]
-    for row in rows_where(map(with_remainder.__contains__, sample_of_each)) if with_remainder else ():
-        noted[row] = noted[row] and f'{noted[row][:-1]},"{REMAINDER}":"{rests[row]}"}}'  # a time needs no escapes
+    if with_remainder:
+        for row in rows_where(map(with_remainder.__contains__, sample_of_each)):
+            if noted[row]:
+                noted[row] = f'{noted[row][:-1]},"{REMAINDER}":"{time_rests[row]}"}}'  # a time needs no escapes
     return noted
 
 
 def _clocks_of(run: RecordRun) -> tuple[list[Hole | Clock], Sequence[str]]:
-    """The clock and the rest of the time in each line. A time without a clock gets Hole.REMAINDER, and is all rest."""
+    """For the time in each line: its hole, and the rest of it that must go into the remainder.
+
+    The hole is a clock if one can spell that time. Otherwise it is Hole.REMAINDER, and the rest is the whole time.
+    """
     times = run.line_times
-    if set(map(type, times)) != {str}:
+    if set(map(type, times)) != {str}:  # numbers are needed as the line spells them
         times = [time if type(time) is str else getattr(time, "text", None) or repr(time) for time in times]
-    found: list[Hole | Clock] = [Hole.REMAINDER] * len(times)
-    rests = list(times)
-    for rows in rows_by_form(times):
-        alike, of_alike = clocks.find_alike(picked(times, rows), picked(run.ns(), rows))
-        holes = [clock or Hole.REMAINDER for clock in alike]
+    all_holes: list[Hole | Clock] = [Hole.REMAINDER] * len(times)
+    all_rests = list(times)
+    for rows in rows_by_notation(times):
+        found_clocks, rests = clocks.find_alike(picked(times, rows), picked(run.ns(), rows))
+        holes = [clock or Hole.REMAINDER for clock in found_clocks]
         if len(rows) == len(times):
-            return holes, of_alike
-        list(map(found.__setitem__, rows, holes))  # assigns each row without a loop in Python
-        list(map(rests.__setitem__, rows, of_alike))
-    return found, rests
+            return holes, rests
+        list(map(all_holes.__setitem__, rows, holes))  # assigns each row without a loop in Python
+        list(map(all_rests.__setitem__, rows, rests))
+    return all_holes, all_rests
 
 
 def _known_line_part(run: RecordRun, row: int, time_hole: Hole | Clock, labels_part: str) -> str:
-    """`_line_part_of_form` with a cache, which later runs share."""
-    if not (columns := run.forms[row]):
+    """`_line_part_of_signature` with a cache, which later runs share."""
+    items = run.signatures[row]
+    if not items:
         return ""
-    form = LineForm._make(columns[: len(LineForm._fields)])
-    key = form, form_of(run.fields[row]), time_hole, labels_part
+    signature = LineSignature._make(
+        items[: len(LineSignature._fields)]
+    )  # the further items compare only within this run
+    key = signature, signature_of(run.fields[row]), time_hole, labels_part
     if (line_part := _line_parts.get(key)) is None:
-        line_part = _line_part_of_form(run, row, form, time_hole)
-        if len(_line_parts) >= CACHED_FORMS:
+        line_part = _line_part_of_signature(run, row, signature, time_hole)
+        if len(_line_parts) >= CACHED_SIGNATURES:
             _line_parts.clear()
         if len(run.pushes[row].line) + len(run.encoded[row]) + len(labels_part) < CACHED_CHARACTERS:
             _line_parts[key] = line_part
     return line_part
 
 
-def _line_part_of_form(run: RecordRun, row: int, form: LineForm, time_hole: Hole | Clock) -> str:
-    """The second half of the layout of all lines with the form of this one; "" if it depends on their values."""
+def _line_part_of_signature(run: RecordRun, row: int, signature: LineSignature, time_hole: Hole | Clock) -> str:
+    """The second half of the layout of all lines with the signature of this one; "" if it depends on their values."""
     skeleton, values = _split(run.pushes[row].line)
     if not skeleton or skeleton.has_fixed_values:
         return ""
-    if JsonType.ARRAY in skeleton.kinds and form.separator != ",":  # a field has no blanks between the items
+    if JsonType.ARRAY in skeleton.kinds and signature.separator != ",":  # a field has no blanks between the items
         return ""
     encoded = _with_commas(run.encoded[row])
     holes: list[Hole | Clock] = []
     for index, (name, value) in enumerate(zip(skeleton.names, values, strict=True)):
         hole = skeleton.hole(index, value, run.texts[row], encoded)
-        expected = (Hole.TEXT,) if name == form.text_name else (Hole.FIELD, Hole.RENAMED, Hole.ARRAY)
-        if name == form.time_name:
+        expected = (Hole.TEXT,) if name == signature.text_name else (Hole.FIELD, Hole.RENAMED, Hole.ARRAY)
+        if name == signature.time_name:
             holes.append(time_hole)
         elif hole in expected:
             holes.append(hole)
@@ -294,18 +352,27 @@ def _line_part_of_form(run: RecordRun, row: int, form: LineForm, time_hole: Hole
 
 
 def _line_part(line: str, time_ns: int | None, text: str, encoded: str) -> tuple[str, str | None]:
-    """The second half of a layout, and the remainder if there is one."""
+    """The second half of a line's layout, and its remainder if there is one.
+
+    `time_ns` is the time that the record's id will have, if a clock may rely on it. `text` and `encoded` are what is
+    stored, the latter from `_with_commas`.
+    """
     skeleton, values = _split(line)
     if not skeleton:
         return _plain_note(line, text)
-    filling = skeleton.latest
+
+    # Verifying the filling of the previous line is faster than searching for each value.
+    latest = skeleton.latest
     has_rare_escape = "\\" in line and RARE_ESCAPE.search(line)
-    if not filling or time_ns is None or has_rare_escape or not filling.take(values, time_ns, text, encoded):
-        holes: list[Hole | Clock] = [skeleton.hole(index, value, text, encoded) for index, value in enumerate(values)]
+    if latest and time_ns is not None and not has_rare_escape and latest.take(values, time_ns, text, encoded):
+        return latest.line_part, latest.remainder(values)
+
+    holes: list[Hole | Clock] = [skeleton.hole(index, value, text, encoded) for index, value in enumerate(values)]
+    if time_ns is not None:  # a value that is stored nowhere may be the record's time
         for index, hole in enumerate(holes):
-            if hole is Hole.REMAINDER and time_ns is not None and (found := clocks.find(values[index], time_ns)):
-                holes[index], values[index] = found
-        filling = skeleton.filling(holes)
+            if hole is Hole.REMAINDER and (clock_and_rest := clocks.find(values[index], time_ns)):
+                holes[index], values[index] = clock_and_rest
+    filling = skeleton.filling(holes)
     return filling.line_part, filling.remainder(values)
 
 
@@ -313,16 +380,18 @@ def _split(line: str) -> tuple[_Skeleton | None, list[str]]:
     """The skeleton of a line, and its values; None unless it is a regular JSON object."""
     if not line.lstrip().startswith("{"):
         return None, []
-    parts = _VALUE.split(line, MOST_HOLES + 1)
+    parts = _VALUE.split(line, MOST_HOLES + 1)  # in threes: a text, the end of a key, and a value
     values = parts[2::3]
     del parts[2::3]
     if len(values) > MOST_HOLES:
         return None, []
     is_short = len(line) < CACHED_CHARACTERS or sum(map(len, parts)) < CACHED_CHARACTERS
-    return _cached_skeleton(tuple(parts)) if is_short else _skeleton(tuple(parts)), values
+    skeleton = _cached_skeleton(tuple(parts)) if is_short else _skeleton(tuple(parts))
+    return skeleton, values
 
 
 def _plain_note(line: str, text: str) -> tuple[str, str | None]:
+    """`_line_part` for a line that is not JSON: it is the text (`$t`), perhaps with line breaks, or the remainder."""
     if line == text:
         return "$t", None
     if line.startswith(text) and not line[len(text) :].strip("\r\n"):
@@ -349,10 +418,12 @@ def _key(name: str) -> str:
 
 def _as_texts(labels: Mapping[str, Any]) -> dict[str, str]:
     """The labels with their values as texts. As in Loki, an empty one does not exist."""
-    texts = {name: value if isinstance(value, str) else line_of(value) for name, value in labels.items()}
-    return {
-        as_unicode(name): as_unicode(text) for name, text in texts.items() if name and text and labels[name] is not None
-    }
+    texts = {}
+    for name, value in labels.items():
+        text = value if isinstance(value, str) else line_of(value)
+        if name and text and value is not None:
+            texts[as_unicode(name)] = as_unicode(text)
+    return texts
 
 
 def _metadata_of(push: Push) -> dict[str, str]:
@@ -396,6 +467,7 @@ def _with_commas(fields: str) -> str:
 
 
 def _joined(encoded: str, layout: str, remainder: str | None) -> str:
+    """Fields from `_with_commas` as a JSON object again, with the layout and the remainder as its last members."""
     end = "}" if remainder is None else f',"{REMAINDER}":{encode(remainder).decode()}}}'
     return f'{{{encoded[1:]}"{LAYOUT}":{encode(layout).decode()}{end}'
 
@@ -410,8 +482,9 @@ def _within_limit(labels_part: str, line: str, text: str, fields: str) -> tuple[
     room = FIELDS_BYTES - text_bytes(_joined(",", labels_part, None)) - LINE_PART_BYTES
     whole, shorter = FieldEncoder(Limits(fields=MOST_FIELDS, fields_bytes=room)).encode_one(line, decoded)
     encoded = _with_commas(shorter)
-    if whole != line and (line_part := _of_truncated_values(line, text, shorter)):
-        return text, _joined(encoded, labels_part + line_part[0], line_part[1])
+    if whole != line and (restorable := _of_truncated_values(line, text, shorter)):
+        line_part, remainder = restorable
+        return text, _joined(encoded, labels_part + line_part, remainder)
     return whole, _joined(encoded, labels_part + "$t", None)
 
 

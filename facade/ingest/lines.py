@@ -1,13 +1,15 @@
 """The step after every protocol's decoder: gives a record the fields, the level and the time that its line holds.
 
-A line is read from the outside in: the prefix of a container runtime, JSON objects whose text may be a line again, and
-at last an access line or logfmt. An outer field wins, and an inner one that contradicts it is named NAME_extracted.
-Only a prefix yields to the line behind it, and its field is then named prefix.NAME. Colours are skipped.
+A line is read from the outside in, one *layer* at a time: the prefix of syslog or of a container runtime, JSON objects
+whose text may be a line again, and at last an access line or logfmt. An outer field wins, and an inner one that
+contradicts it is named NAME_extracted. Only a prefix yields to the line behind it, and its field is then named
+prefix.NAME. Colours are skipped.
 
-Pairs at the end of the innermost text come last; see `pairs`.
+The `name=value` pairs at the end of the innermost text come last; see `pairs`.
 
 The outermost layer supplies the time, unless it is a shipper, which only knows when it read the line. An inner time
 then replaces it, provided that it has a usual name and an offset, and can be stored. The time that loses is a field.
+A *pushed* time is the one that a shipper has sent through Loki's API, and *labels* are the record's shared fields.
 """
 
 import math
@@ -47,9 +49,9 @@ from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
 
 ANY_TIME = range(1, 2**63)
 SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record says nothing more, and is not stored
-HEADER_CHARACTERS = 40  # of a line hold the priority and the time of syslog
-FEW_LEVELS = 4  # of objects within objects
-SERILOG_TIME = "@t"  # of its compact format, which leaves out the level Information
+HEADER_CHARACTERS = 40  # The priority and the time of syslog are within so many characters at the start of a line.
+FEW_LEVELS = 4  # Objects are searched for dotted names down to this depth.
+SERILOG_TIME = "@t"  # The name of the time in Serilog's compact format, which leaves out the level Information.
 
 _MAY_HAVE_FIELDS = lazy_regex(
     r"(?![A-Za-z]++ [A-Za-z])"  # rules out most sentences at once
@@ -87,57 +89,75 @@ class LineReader:
         defaults: Mapping[str, Any] = NO_FIELDS,
     ) -> None:
         self._timestamps = timestamps or Timestamps()
-        self._storable_ns, self._most_fields = storable_ns, most_fields
+        self._storable_ns = storable_ns
+        self._most_fields = most_fields
         self.hosts = Hosts()
         self._pairs = PairReader(most_fields, defaults)
         self._replaced: list[tuple[str, object]] = []  # the times that shippers gave the current record, with names
-        self._syslog_line = ""  # of the current record, whose time is converted only if no inner one replaces it
+        # The current record's line of syslog. Converting its time is put off, because an inner time may replace it.
+        self._syslog_line = ""
 
     def in_runs(self, lines: list[str]) -> Iterator[list[str] | RecordRun]:
-        """The lines of a file, but long sequences of dated access lines or logfmt as records that are already read.
+        """Yield the lines of a file in order, but each long sequence of dated access lines or logfmt as a RecordRun.
 
-        That takes a fraction of the time of `read`, and gives the same records. The first and the last line of a
-        sequence remain lines, because their undated neighbours may belong to them.
+        Its records are already read. That takes a fraction of the time of `read`, and gives the same result. The first
+        and the last line of a sequence remain lines, because their undated neighbours may belong to them.
         """
-        start = end = 0
+        next_line = 0  # the first one that has not been yielded
+        end = 0
         for is_dated, sequence in groupby(map(self._dated_line, lines), bool):
             rows: list[Any] = list(sequence)
             end += len(rows)
-            if is_dated and (count := len(rows) - 2) >= FEWEST_ROWS:
-                yield lines[start : end - count - 1]
-                fields, times, names = map(list, zip(*rows[1:-1], strict=True))
-                yield RecordRun(lines[end - count - 1 : end - 1], fields, times, names, [""] * count, is_read=True)
-                start = end - 1
-        yield lines[start:]
+            count = len(rows) - 2  # without its first and its last line
+            if is_dated and count >= FEWEST_ROWS:
+                run_end = end - 1
+                run_start = run_end - count
+                yield lines[next_line:run_start]
+                fields, times, time_names = map(list, zip(*rows[1:-1], strict=True))
+                yield RecordRun(lines[run_start:run_end], fields, times, time_names, [""] * count, is_read=True)
+                next_line = run_end
+        yield lines[next_line:]
 
     def _dated_line(self, line: str) -> tuple[dict[str, Any], object, str] | None:
-        """The fields, the time and its name of an ordinary access line or logfmt; None for any other line."""
+        """The fields, the time and the name of the time of an access line or of logfmt.
+
+        Returns None for any other line, and for one to which `read` would do more than take these: one with colours,
+        a `job`, a field that may give its level, or pairs inside its message.
+        """
         if ESCAPE in line:
             return None
-        if '] "' in line and (access := access_line(line)):
+        access = access_line(line) if '] "' in line else None
+        if access:
             fields, logged = access
             time = logged if type(logged) is int else as_time(logged, self._timestamps)
-            return (fields, time, "time") if time and not may_have_level(fields) and JOB not in fields else None
-        if pairs := logfmt_line(line):
-            message = pop_logfmt_text(pairs)
-            if JOB in pairs or ("=" in message and pairs_at_end(message)):
-                return None
-            names, time, written = time_in(pairs, self._timestamps, LOGFMT_TIME_NAMES)
-            if len(names) == 1 and not may_have_level(pairs) and (written is time or not says_more(written)):
-                del pairs[names[0]]
-                return pairs, time, names[0]
-        return None
+            is_simple = time and not may_have_level(fields) and JOB not in fields
+            return (fields, time, "time") if is_simple else None
+
+        pairs = logfmt_line(line)
+        if not pairs:
+            return None
+        message = pop_logfmt_text(pairs)
+        if JOB in pairs or ("=" in message and pairs_at_end(message)):
+            return None
+        time_names, time, written = time_in(pairs, self._timestamps, LOGFMT_TIME_NAMES)
+        # A member that holds more than its time would have to stay a field.
+        if len(time_names) != 1 or may_have_level(pairs) or (written is not time and says_more(written)):
+            return None
+        time_name = time_names[0]
+        del pairs[time_name]
+        return pairs, time, time_name
 
     def read(self, record: LogRecord) -> LogRecord:
-        """Change a record by what its line holds, and return it."""
+        """Give a record the fields, the level and the time that its line holds. Returns the same record."""
         text = record.text
-        has_job_of_line = record.has_job_of_line or JOB not in record.fields
-        prose = "" if record.reading is Reading.VERBATIM else text
-        if prose and self._has_layers(prose):
-            text, prose = self._take_layers(record)
+        has_job_of_line = record.has_job_of_line or JOB not in record.fields  # any `job` added below is the line's
+        free_text = "" if record.reading is Reading.VERBATIM else text
+        if free_text and self._has_layers(free_text):
+            text, free_text = self._take_layers(record)
             if len(record.text) > CHECKPOINT_CHARACTERS:
                 checkpoint()
-        self.complete(record, text, pairs_in(prose) if "=" in prose else {}, has_job_of_line=has_job_of_line)
+        pairs = pairs_in(free_text) if "=" in free_text else {}
+        self.complete(record, text, pairs, has_job_of_line=has_job_of_line)
         return record
 
     def _has_layers(self, text: str) -> bool:
@@ -148,53 +168,73 @@ class LineReader:
         return match is not None and (not match["bare_host"] or names_host(match, self.hosts))
 
     def complete(self, record: LogRecord, text: str, pairs: dict[str, Any], *, has_job_of_line: bool) -> None:
-        """The steps of `read` that follow the layers, given the innermost text and its pairs."""
-        if not record.time:
-            leading = self._timestamps.leading
-            time = (text is not record.text and leading(record.text)) or leading(text) or record.nearby_time
-            record.time = time or record.time
-        if (may_have_level(record.fields) or record.time_field == SERILOG_TIME) and (level := _level_in(record, text)):
-            record.fields = {**record.fields, "level": level}
-        if not HIDDEN.isdisjoint(record.fields):  # a line must not write our notes
+        """The steps of `read` that follow the layers, given the record's innermost text and the pairs at its end."""
+        if not record.time:  # try the start of the stored text, then of the innermost text, then the neighbours
+            time: object = None
+            if text is not record.text:
+                time = self._timestamps.leading(record.text)
+            record.time = time or self._timestamps.leading(text) or record.nearby_time or record.time
+        if may_have_level(record.fields) or record.time_field == SERILOG_TIME:
+            level = _level_in(record, text)
+            if level:
+                record.fields = {**record.fields, "level": level}
+        if not HIDDEN.isdisjoint(record.fields):  # a line must not write our hidden fields
             record.fields = {
                 name + EXTRACTED if name in HIDDEN else name: value for name, value in record.fields.items()
             }
         if pairs or JOB in record.fields:
             self._pairs.read(record, pairs, has_job_of_line=has_job_of_line)
 
-    def _take_layers(self, record: LogRecord) -> tuple[str, str]:
-        """Take the fields and the time of each layer. Returns the innermost text, and what may end with pairs."""
+    def _take_layers(self, record: LogRecord) -> tuple[str, str]:  # noqa: C901, PLR0912 (more calls would be slower)
+        """Give a record the fields and the time of each layer of its line. That may also replace its text.
+
+        Returns:
+            The innermost text, and the free text whose end is to be searched for pairs, which may be "".
+        """
         line = text = record.text
         self._replaced.clear()
         for layer in layers(line, json_in, self.hosts, skips_colours=True):
-            prefix, syntax = layer.prefix, layer.syntax
+            syntax = layer.syntax
             access = access_line(layer.source.partition("\n")[0]) if syntax is PLAIN else None
-            if prefix:
-                _resolve_prefix_conflicts(prefix, access[0] if access else layer.members)
-                self._take_prefix(record, prefix, without_colours(text), is_before_text=syntax is PLAIN and not access)
+            if access:
+                members, logged_time = access
+            else:
+                members = layer.members
+            is_free_text = syntax is PLAIN and not access
+            if layer.prefix:
+                _resolve_prefix_conflicts(layer.prefix, members)
+                self._take_prefix(record, layer.prefix, without_colours(text), is_before_text=is_free_text)
+
             if syntax is LOGFMT:
-                self._take_members(record, layer.members, LOGFMT_TIME_NAMES)
+                self._take_members(record, members, LOGFMT_TIME_NAMES)
             elif syntax is JSON:
-                if text is line and record.reading is not Reading.KEEP and line.lstrip()[0] == "{":  # the whole line
-                    record.text = layer.message or (
-                        line_of(json_in(line)) if record.reading is Reading.DOCKER else line
-                    )
-                self._take_members(record, layer.members, TIME_NAMES)
+                # Only an object that is the whole line, without any prefix, is replaced by the text inside it.
+                if text is line and record.reading is not Reading.KEEP and line.lstrip()[0] == "{":
+                    if layer.message:
+                        record.text = layer.message
+                    elif record.reading is Reading.DOCKER:  # an object without a text is stored compactly
+                        record.text = line_of(json_in(line))
+                self._take_members(record, members, TIME_NAMES)
             elif access:
-                fields, logged = access
-                time = logged if type(logged) is int else as_time(logged, self._timestamps)
-                self._take_time(record, time, logged, Dated.LOGGED)
-                self._add(record, fields)
+                time = logged_time if type(logged_time) is int else as_time(logged_time, self._timestamps)
+                self._take_time(record, time, logged_time, Dated.LOGGED)
+                self._add(record, members)
             text = layer.message or text
-        # If the last layer is JSON, its message is what a visitor has sent.
-        prose = layer.message if syntax is LOGFMT else layer.source if syntax is PLAIN and not access else ""
+
+        # The variables of the loop now describe the innermost layer.
+        if syntax is LOGFMT:
+            free_text = layer.message
+        elif is_free_text:
+            free_text = layer.source
+        else:  # an access line, or JSON, whose message may be what a visitor has sent
+            free_text = ""
         if self._syslog_line:
             self._take_syslog_time(record)
         self._add_replaced_times(record, self._replaced)
-        return text, prose
+        return text, free_text
 
     def _add_replaced_times(self, record: LogRecord, replaced: list[tuple[str, object]]) -> None:
-        """They come last, so that they displace no field of the line."""
+        """Keep the replaced times as fields. This is done last, so that they displace no field of the line."""
         for name, time in replaced:
             if name in record.fields or name in record.shared:
                 self._add(record, {name: time})
@@ -202,7 +242,13 @@ class LineReader:
                 record.fields = {**record.fields, name: time}
 
     def _take_prefix(self, record: LogRecord, prefix: dict[str, str], line: str, *, is_before_text: bool) -> None:
-        if (written := prefix.pop("time", "")) and not is_before_text:
+        """Give a record the time and the fields of the prefix of a line.
+
+        `is_before_text` says that free text follows. The prefix may then be only the start of a sentence, so its fields
+        are taken only if it is unmistakable.
+        """
+        written = prefix.pop("time", "")
+        if written and not is_before_text:
             self._take_time(record, as_time(written, self._timestamps), written, Dated.LOGGED)
         elif not record.time and "program" in prefix:
             self._take_syslog_time(record)  # that of an outer layer
@@ -213,19 +259,28 @@ class LineReader:
             self._add(record, prefix)
 
     def _take_syslog_time(self, record: LogRecord) -> None:
-        line, self._syslog_line = self._syslog_line, ""
+        """Convert the time of the pending line of syslog now, if there is one and the record still has no time."""
+        line = self._syslog_line
+        self._syslog_line = ""
         if line and not record.time:
-            record.time, record.dated = self._timestamps.leading(line), Dated.GUESSED
+            record.time = self._timestamps.leading(line)
+            record.dated = Dated.GUESSED
 
     def _take_members(self, record: LogRecord, members: dict[str, Any], time_names: tuple[str, ...]) -> None:
+        """Give a record the time among the members of a layer if that is the better one, and the others as fields."""
         names, time, written = time_in(members, self._timestamps, time_names)
         if names:
-            if self._syslog_line and names[-1] in BUSINESS_TIME_NAMES:
+            # A name such as `date` may as well date an invoice. It counts only if there is no other time, not even
+            # that of syslog.
+            is_business_time = names[-1] in BUSINESS_TIME_NAMES
+            if is_business_time and self._syslog_line:
                 self._take_syslog_time(record)
-            may_be_other_event = record.time and names[-1] in BUSINESS_TIME_NAMES
+            may_be_other_event = is_business_time and record.time
             is_rounded = _rounds_pushed_time(record, time)
-            may_take = not may_be_other_event and not is_rounded
-            is_taken = may_take and self._take_time(record, time, written, Dated.by(names[0], members))
+            is_taken = False
+            if not may_be_other_event and not is_rounded:
+                is_taken = self._take_time(record, time, written, Dated.by(names[0], members))
+            # The member is not stored if it says nothing beyond the record's time.
             is_same = is_taken or is_rounded or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS
             if is_same and (written is time or not says_more(written)):
                 for name in names:
@@ -235,39 +290,48 @@ class LineReader:
         self._add(record, members)
 
     def _take_time(self, record: LogRecord, time: object, written: object, dated: Dated) -> bool:
-        """Give the record the time of an inner layer if that is the better one; True if so."""
-        if not time or (record.time and record.dated is Dated.LOGGED):
+        """Give the record the time of an inner layer if that is the better one, and return whether it was.
+
+        `written` is that time as the line spells it. It is *exact* if it means the same in every zone.
+        """
+        if not time or (record.time and record.dated is Dated.LOGGED):  # that of the application or its runtime stands
             return False
-        if self._syslog_line and not is_exact(written):
+        if self._syslog_line and not is_exact(written):  # the time of syslog may be the better one, so it is needed now
             self._take_syslog_time(record)
         if record.time and record.dated is Dated.SHIPPED:
-            if not is_exact(written) or (time_ns := ns_of(time)) not in self._storable_ns:
+            if not is_exact(written):
+                return False
+            time = time_ns = ns_of(time)
+            if time_ns not in self._storable_ns:
                 return False
             if _rounds_pushed_time(record, time_ns):  # the pushed one is more precise, and orders the stream
                 return False
-            time = time_ns
             if abs(time_ns - ns_of(record.time)) >= SAME_TIME_NS:
                 self._replaced.append((record.time_field or "time", record.time))
         elif record.time and not is_exact(written) and is_exact(record.text[:HEADER_CHARACTERS]):
-            return False
-        record.time, record.dated = time, dated
+            return False  # the record's time is only guessed, but the start of its line has a zone, unlike this time
+        record.time = time
+        record.dated = dated
         return True
 
     def _add(self, record: LogRecord, members: dict[str, Any]) -> None:
         """Add the members of a line to the fields. One that contradicts a field or a label is named NAME_extracted."""
-        outer, labels = record.fields, record.shared
+        outer = record.fields
+        labels = record.shared
         if not outer and not labels:
             record.fields = members
         elif _are_apart(members, {**labels, **outer}):
             record.fields = {**outer, **members}
-        else:
+        else:  # names may collide, which shows only when nested objects are flattened to dotted names
             record.fields = fields = dict(leaves_of(outer))
             labels = dict(leaves_of(labels))
             known = labels | fields
             for name, value in leaves_of(members):
-                if (free := name_beside(known, name, value)) not in known:
-                    fields[free] = known[free] = value
-        if labels and len(record.fields) + len(labels) > self._most_fields:  # the last ones are dropped
+                stored_name = name_beside(known, name, value)
+                if stored_name not in known:  # else a field has this value already
+                    fields[stored_name] = known[stored_name] = value
+        if labels and len(record.fields) + len(labels) > self._most_fields:
+            # The encoder drops the last fields, so the labels are put first.
             record.fields = {**labels, **record.fields}
 
 
@@ -285,7 +349,10 @@ def may_have_layers(text: str) -> bool:
 
 
 def are_roundings(times_ns: list[int], delays_ns: list[int]) -> list[bool]:
-    """Whether each time results from rounding or truncating a more precise time, which is its delay later."""
+    """Whether each time may be the rounded or truncated version of a more precise time, which is its delay later.
+
+    The precision of a time is taken from its trailing zeros, and is at most a second.
+    """
     units_ns = map(_UNITS_NS.__getitem__, map(math.gcd, times_ns, repeat(10**9)))
     return [-unit_ns // 2 <= delay_ns < unit_ns for unit_ns, delay_ns in zip(units_ns, delays_ns, strict=True)]
 
@@ -322,24 +389,31 @@ def may_have_level(fields: Mapping[str, Any]) -> bool:
 
 
 def _level_in(record: LogRecord, text: str) -> str:
-    """The level of a record that has it under an unusual name; "" if it has none, or a usual one."""
+    """The level of a record whose logger gives it in a way of its own; "" if there is none, or a usual field has it.
+
+    Names like `s` or `status` mean many things, so most branches also look for other fields of the same logger.
+    """
     fields: Mapping[str, Any] = record.fields
+    status = fields.get("status")
     level = ""
-    if isinstance(status := fields.get("status"), str) and status.lower() in _DATADOG:
+    if isinstance(status, str) and status.lower() in _DATADOG:  # Datadog
         if "method" not in fields and ("service" in fields or "ddsource" in fields):  # else it is any status
             level = levels.NAMES[status.lower()]
-    elif isinstance(severity := fields.get("error_severity"), str):
-        level = _POSTGRESQL.get(severity.lower().rstrip("12345"), "")
-    elif isinstance(letter := fields.get("s"), str) and "c" in fields and "ctx" in fields:
-        level = _MONGODB.get(letter.rstrip("12345"), "")
+    elif isinstance(fields.get("error_severity"), str):  # PostgreSQL, which has DEBUG1 to DEBUG5
+        level = _POSTGRESQL.get(fields["error_severity"].lower().rstrip("12345"), "")
+    elif isinstance(fields.get("s"), str) and "c" in fields and "ctx" in fields:  # MongoDB, which has D1 to D5
+        level = _MONGODB.get(fields["s"].rstrip("12345"), "")
     elif "dyno" in fields and fields.get("at") in ("info", "warning", "error"):  # Heroku's router
         level = levels.NAMES[fields["at"]]
-    elif "M" in fields and isinstance(name := fields.get("L"), str):  # zap's settings for development
-        level = levels.NAMES.get(name.lower(), "")
+    elif "M" in fields and isinstance(fields.get("L"), str):  # zap's settings for development
+        level = levels.NAMES.get(fields["L"].lower(), "")
     elif "record" in fields and (of_loguru := pop_member(dict(fields), "record.level.name")):
         level = levels.NAMES.get(str(of_loguru).lower(), "")
-    elif fields.get("PRIORITY") == "6":  # the journal gives it to all that a service prints
-        level = levels.level_of(text, {}).replace(levels.INFO, "")
+    elif fields.get("PRIORITY") == "6":
+        # The journal gives this priority, info, to all that a service prints. So any other level in the text wins.
+        of_text = levels.level_of(text, {})
+        level = "" if of_text == levels.INFO else of_text
     elif record.time_field == SERILOG_TIME and "@l" not in fields and not levels.level_of(text, {}):
         level = levels.INFO
-    return level if level and "level" not in fields and not stated_by({**record.shared, **fields}).is_final else ""
+    is_needed = level and "level" not in fields and not stated_by({**record.shared, **fields}).is_final
+    return level if is_needed else ""

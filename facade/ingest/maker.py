@@ -1,6 +1,7 @@
 """Turns the records of any format into messages: gives each its id and its key, and encodes its fields.
 
-Records are converted column by column, up to a few hundred at a time, which takes half the time of one by one.
+Records are converted in *runs*: up to a few hundred at a time, held as one list (a column) for each attribute. That
+takes half the time of converting them one by one.
 """
 
 import hashlib
@@ -29,7 +30,8 @@ MARGIN_MS = 60_000  # before the end of retention: a message that old could be r
 FUTURE_MS = ids.AHEAD_MS // 2  # how far a record may be ahead, so that nodes whose clocks are a bit behind accept it
 SHARED_CHARACTERS = 131_072  # limit on the copies of shared fields in one run of messages
 
-_UNREADABLE, _MISSING, _EXPIRED, _VALID, _FUTURE = range(5)  # the time of a record
+# The ranges into which the time of a record falls, in ascending order. `ns_of` gives -1 and 0 for the first two.
+_UNREADABLE, _MISSING, _EXPIRED, _VALID, _FUTURE = range(5)
 
 
 class MessageRun(NamedTuple):
@@ -145,23 +147,25 @@ class MessageMaker:
             topic: of all messages.
         """
         new_ids = ids.consecutive(self._new_id)
-        shared, encoder = NO_FIELDS, FieldEncoder(self.limits, defaults=defaults)
+        shared = NO_FIELDS
+        encoder = FieldEncoder(self.limits, defaults=defaults)
         for group in _groups(items):
             if isinstance(group, RecordRun):
                 if group.shared is not shared:
                     shared = group.shared
                     encoder = FieldEncoder(self.limits, shared, defaults)
+                # Each message gets a copy of the shared fields. So the larger they are, the fewer are made in one step.
                 step = SHARED_CHARACTERS // (len(encoder.shared_json) + 1)
                 for start in range(0, len(group.texts), step):
                     yield from self._of_records(group.between(start, start + step), encoder, new_ids, client, topic)
                     checkpoint()
             elif isinstance(group, ExactRun):
-                made = [*islice(new_ids, len(group.texts))]
+                message_ids = [*islice(new_ids, len(group.texts))]
                 keys = _keys(group.keys, client, topic)
-                yield MessageRun(made, group.texts, layouts.without_layouts(group.fields), keys, topic=topic)
+                yield MessageRun(message_ids, group.texts, layouts.without_layouts(group.fields), keys, topic=topic)
                 checkpoint()
             else:
-                yield from group
+                yield from group  # errors and blank lines
 
     def storable_ns(self, topic: str = "") -> StorableTimes:
         """The times that are now neither older than the retention of a topic nor in the future."""
@@ -174,39 +178,54 @@ class MessageMaker:
     def _of_records(
         self, records: RecordRun, encoder: FieldEncoder, new_ids: Iterator[str], client: str, topic: str
     ) -> Iterator[MessageRun | RequestError]:
-        now_ms, times_ns = self._now_ms(), records.ns()
+        """The messages of a run of records, in order, and an error for each record that is older than retention.
+
+        A record with a valid time gets an id with that time. Any other gets one of `new_ids`, which have the time of
+        arrival; if its own time was unreadable or in the future, that is kept as a field.
+        """
+        now_ms = self._now_ms()
+        times_ns = records.ns()
         storable_ns = self._storable_ns(now_ms, topic)
         earliest_ns = min(times_ns)
         may_be_too_old = storable_ns.days and earliest_ns < storable_ns.start
         if may_be_too_old and any(0 < time_ns < storable_ns.start for time_ns in times_ns):
-            storable_ns.verify()
-        # The times fall into five ranges, and those of a run usually into the same one.
+            storable_ns.verify()  # the cluster may keep messages for longer than this server's configuration says
+
+        # Consecutive records whose times fall into the same range are converted together. Usually these are all.
         range_of = partial(bisect, (0, 1, storable_ns.start, storable_ns.stop))
-        end = 0
-        is_uniform = (lowest := range_of(earliest_ns)) == range_of(max(times_ns))
-        for kind, group in [(lowest, times_ns)] if is_uniform else groupby(times_ns, range_of):
+        lowest_range = range_of(earliest_ns)
+        is_uniform = lowest_range == range_of(max(times_ns))
+        groups = [(lowest_range, times_ns)] if is_uniform else groupby(times_ns, range_of)
+        start = 0
+        for time_range, group in groups:
             times_of_run = list(group)
             count = len(times_of_run)
-            run = records.between(end, end := end + count)
-            if kind == _EXPIRED:
+            run = records.between(start, start + count)
+            start += count
+            if time_range == _EXPIRED:
                 reason = f"the record is older than the {storable_ns.days:g} days of retention"
                 yield from repeat(RequestError(reason), count)
                 continue
-            members, run_type = run.fields, MessageRun
-            if kind in (_UNREADABLE, _FUTURE):
+
+            members = run.fields
+            run_type = MessageRun
+            if time_range in (_UNREADABLE, _FUTURE):
                 given = zip(run.time_fields, run.times, members, strict=True)
                 members = [with_time(fields, name or "time", time) for name, time, fields in given]
                 run_type = UndatedRun
-            made = self._record_ids[topic].ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
-            if run.encoded and members is run.fields:
+            if time_range == _VALID:
+                message_ids = self._record_ids[topic].ids_at(times_of_run, now_ms)
+            else:
+                message_ids = [*islice(new_ids, count)]
+            if run.encoded and members is run.fields:  # an earlier step has encoded these same fields
                 texts, fields = run.texts, run.encoded
             else:
                 texts, fields = encoder.encode(run.texts, members)
-            if run.pushes:
-                texts, fields = layouts.with_notes(run, texts, fields, is_dated=kind == _VALID)
+            if run.pushes:  # records from Loki's API get notes, from which their lines can be restored
+                texts, fields = layouts.with_notes(run, texts, fields, is_dated=time_range == _VALID)
             else:
                 fields = layouts.without_layouts(fields)
-            yield run_type(made, texts, fields, _keys(run.keys, client, topic), topic=topic)
+            yield run_type(message_ids, texts, fields, _keys(run.keys, client, topic), topic=topic)
 
 
 def _groups(items: Iterable[Item]) -> Iterator[RecordRun | ExactRun | list[Any]]:

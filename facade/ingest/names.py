@@ -18,21 +18,30 @@ def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
 
     Only a level displaces a level, and only a time a time: slog and zap write an attribute `level` after their own.
     """
-    if len(members := dict(pairs)) == len(pairs):
+    members = dict(pairs)
+    if len(members) == len(pairs):
         return members
-    owners: dict[str, int] = {}
-    ranks: dict[str, int] = {}
+
+    owners: dict[str, int] = {}  # for each name, the index of the pair that keeps it
+    ranks: dict[str, int] = {}  # the rank of that pair, computed only for repeated names
     for index, (name, value) in enumerate(pairs):
-        if owners.setdefault(name, index) != index:
-            checkpoint()
-            if name not in ranks:
-                ranks[name] = _rank(*pairs[owners[name]])
-            if (rank := _rank(name, value)) >= ranks[name]:
-                owners[name], ranks[name] = index, rank
+        if name not in owners:
+            owners[name] = index
+            continue
+        checkpoint()
+        if name not in ranks:
+            ranks[name] = _rank(*pairs[owners[name]])
+        rank = _rank(name, value)
+        if rank >= ranks[name]:
+            owners[name] = index
+            ranks[name] = rank
+
     members = dict(pairs[index] for index in owners.values())
-    others = [pair for index, pair in enumerate(pairs) if owners[pair[0]] != index and pair[1] != ""]
-    empty = {name: value for name, value in members.items() if value == ""}  # `unique` would replace them
-    return unique([*(members | dict.fromkeys(empty, ())).items(), *others]) | empty
+    displaced = [(name, value) for index, (name, value) in enumerate(pairs) if owners[name] != index and value != ""]
+    # `unique` would give the name of an empty value to a displaced one. So a placeholder holds that name meanwhile.
+    empty = {name: value for name, value in members.items() if value == ""}
+    with_placeholders = members | dict.fromkeys(empty, ())
+    return unique([*with_placeholders.items(), *displaced]) | empty
 
 
 def _rank(name: str, value: object) -> int:

@@ -23,16 +23,16 @@ from facade.ingest.records import LogRecord, line_of
 from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
 
 _SOURCE_FIELDS = frozenset(name for names in sources.FIELDS.values() for name in names)
-_PLAIN_SOURCES = ("service", "host")  # such a pair is the name, if nothing else is
-_OWN_PREFIX = "threefold."  # of the fields in which we say something about a record
+_PLAIN_SOURCES = ("service", "host")  # Such a pair names the service or the host, if no other field does.
+_OWN_PREFIX = "threefold."  # It begins the names of notes: the fields in which we say something about a record.
 _SOURCE_NOTES = (*sources.NOTE_OF.values(), SERVICE_NAME_NOTE)
 
 
-def pairs_in(prose: str) -> dict[str, Any]:
+def pairs_in(text: str) -> dict[str, Any]:
     """The pairs at the end of the line that a program has logged."""
-    if len(prose) > CHECKPOINT_CHARACTERS:
+    if len(text) > CHECKPOINT_CHARACTERS:
         checkpoint()
-    return pairs_at_end(from_logged_line(prose) if "\n" in prose else prose)
+    return pairs_at_end(from_logged_line(text) if "\n" in text else text)
 
 
 def has_special_meaning(name: str) -> bool:
@@ -64,8 +64,8 @@ class PairReader:
         """Add pairs to the fields. Returns the added names that might pass for a service or a host."""
         known = _flat(self._defaults, record.shared, record.fields)
         room = self._most_fields - len(known) - len(_SOURCE_NOTES)  # a pair must not displace another field
-        is_usual = len(pairs) <= room and known.keys().isdisjoint(pairs) and _OWN_PREFIX not in "".join(pairs)
-        added = pairs if is_usual else _beside(known, pairs, room)
+        all_fit = len(pairs) <= room and known.keys().isdisjoint(pairs) and _OWN_PREFIX not in "".join(pairs)
+        added = pairs if all_fit else _beside(known, pairs, room)
         if _has_level_names(tuple(added)) and _changes_level(record.text, known, added):  # as in "battery low level=3"
             added = {f"{name}_2" if is_read(name) else name: value for name, value in added.items()}
             added = {name: value for name, value in added.items() if name not in known}
@@ -73,23 +73,27 @@ class PairReader:
         return tuple(_SOURCE_FIELDS.intersection(added))
 
     def _note_sources(self, record: LogRecord, doubtful: tuple[str, ...]) -> None:
-        """Keep some fields of its line from changing the service or the host of a record."""
-        own = {name: value for name, value in record.fields.items() if name not in doubtful}
-        trusted = _flat(self._defaults, record.shared, own)
+        """Add notes with the true service and host of a record, so that the fields `doubtful` do not pass for them.
+
+        Those fields come from the record's text. A note is added only for what one of them could be mistaken for.
+        """
+        other_fields = {name: value for name, value in record.fields.items() if name not in doubtful}
+        trusted = _flat(self._defaults, record.shared, other_fields)
+        # A pair that is called just `service` or `host` is believed, but only if no trusted field gives that name.
         plain = {name: record.fields[name] for name in _PLAIN_SOURCES if name in doubtful}
         for subject, note in sources.NOTE_OF.items():
             if any(name in sources.FIELDS[subject] for name in doubtful):
                 name = _source(subject, record.text, trusted) or _source(subject, "", plain)
                 record.fields = {**record.fields, note: name or sources.DENIALS[note]}
-        if any(name in SERVICE_LABELS for name in doubtful):
+        if any(name in SERVICE_LABELS for name in doubtful):  # LogQL derives its `service_name` by rules of its own
             name = _service_name(trusted) or _service_name(plain) or DEFAULTS[SERVICE_NAME]
             record.fields = {**record.fields, SERVICE_NAME_NOTE: name}
 
 
-def _flat(*layers_of_fields: Mapping[str, Any]) -> dict[str, Any]:
+def _flat(*objects: Mapping[str, Any]) -> dict[str, Any]:
     """The fields that some members will become. A later one replaces an earlier one."""
     flat: dict[str, Any] = {}
-    for members in filter(None, layers_of_fields):
+    for members in filter(None, objects):
         is_flat = {dict, NoneType}.isdisjoint(map(type, members.values()))
         flat.update(members if is_flat else leaves_of(members))
     return flat

@@ -46,39 +46,49 @@ def ns_of(time: object) -> int:
 
 
 def _of_numbers(given: list[Any]) -> list[int] | None:
-    if not (kinds := set(map(type, given))) <= {int, float, Numeral}:
+    """Convert times that are all integers of one unit, or all seconds with a fraction; None for any other list."""
+    kinds = set(map(type, given))
+    if not kinds <= {int, float, Numeral}:
         return None
-    lowest, highest = min(given), max(given)
     if kinds == {int}:
+        lowest = min(given)
+        highest = max(given)
         if lowest >= SMALLEST_NS:
             return list(given)
-        for unit_ns in (10**3, 10**6, 10**9):
+        for unit_ns in (10**3, 10**6, 10**9):  # the right unit gives all of them 19 digits as nanoseconds
             if lowest * unit_ns >= SMALLEST_NS and highest * unit_ns < 10 * SMALLEST_NS:
                 return list(map(mul, given, repeat(unit_ns)))
     elif int not in kinds and all(times.SINCE_S <= seconds < LARGEST_S for seconds in given):
-        return [round(seconds * 1e9 / 1_000) * 1_000 for seconds in given]
+        return [round(seconds * 1e9 / 1_000) * 1_000 for seconds in given]  # a float is precise only to microseconds
     return None
 
 
 def _of_texts(given: list[Any]) -> list[int] | None:
+    """Convert times that are all nanoseconds as digits, or all ISO 8601 with an offset; None for any other list."""
     try:
         if given[0].isdigit():  # as in Loki's JSON
-            is_usual = (joined := "".join(given)).isascii() and joined.encode().isdigit()
-            is_usual = is_usual and set(map(len, given)) == {len(str(SMALLEST_NS))} and min(given) >= str(SMALLEST_NS)
-            return list(map(int, given)) if is_usual else None
-        # MessagePack's timestamps convert them without Python code. A time without an offset comes back as a text.
+            joined = "".join(given)
+            smallest = str(SMALLEST_NS)
+            are_digits = joined.isascii() and joined.encode().isdigit()
+            are_nanoseconds = are_digits and set(map(len, given)) == {len(smallest)} and min(given) >= smallest
+            return list(map(int, given)) if are_nanoseconds else None
+        # MessagePack's timestamps convert them without Python code. A time without an offset comes back as a text, for
+        # which the comparison below raises TypeError.
         packed = msgspec.msgpack.encode(list(map(datetime.fromisoformat, given)))
         times_ns: list[int] = msgpack.unpackb(packed, timestamp=_AS_NANOSECONDS)
         if min(times_ns) < 0:
             return None
     except (TypeError, ValueError, OverflowError):
         return None
+
+    # `datetime` has dropped any digits after the microseconds. Add them.
     if max(map(len, given)) <= len("2026-11-24T08:00:00.123456Z"):
         return times_ns
-    if all(map(_IN_UTC.fullmatch, samples_of(given))):
-        return list(map(add, times_ns, map(_nanoseconds().__getitem__, map(_after_microseconds, given))))
-    rests = zip(times_ns, map(_NANOSECONDS.search, given), strict=True)
-    return [time_ns + _nanoseconds()[rest[1]] if rest else time_ns for time_ns, rest in rests]
+    if all(map(_IN_UTC.fullmatch, samples_of(given))):  # the digits then have a fixed place
+        dropped_ns = map(_nanoseconds().__getitem__, map(_after_microseconds, given))
+        return list(map(add, times_ns, dropped_ns))
+    with_digits = zip(times_ns, map(_NANOSECONDS.search, given), strict=True)
+    return [time_ns + _nanoseconds()[digits[1]] if digits else time_ns for time_ns, digits in with_digits]
 
 
 @functools.cache

@@ -1,4 +1,9 @@
-"""What a format turns a body into, and how a JSON object of any shape becomes such a record."""
+"""The records that a format makes of a body, and how an arbitrary JSON object becomes such a record.
+
+A LogRecord comes from a shipper, and is repaired if it is invalid. An ExactRecord comes through our own API, and is
+stored as it is or refused. A *run* holds consecutive records of either kind as one list (a column) for each attribute,
+so that they can be converted without Python code for each. A *row* is an index into these lists.
+"""
 
 import enum
 import re
@@ -101,17 +106,18 @@ class LogRecord(Struct, gc=False):
     push: Push | None = None
 
 
-class LineForm(NamedTuple):
-    """How a pushed line of JSON is written.
+class LineSignature(NamedTuple):
+    """How a JSON line that came through Loki's API is written, apart from its values.
 
-    Two lines with the same LineForm, and whose fields have the same `form_of`, differ only in their values.
+    Two lines with the same LineSignature, and whose fields have the same `columns.signature_of`, differ only in their
+    values. So `layouts` needs to examine only one of them.
 
     Attributes:
-        text_name, time_name: of the members that have not become fields; each may be "".
-        separator: of the members.
+        text_name, time_name: the names of the members that have not become fields; each may be "".
+        separator: what stands between the members.
         end: what follows the object.
         time_type: the Python type of the time's value.
-        names: of all members.
+        names: the names of all members.
     """
 
     text_name: str
@@ -130,11 +136,11 @@ class RecordRun(Struct, gc=False):
 
     Attributes:
         pushes: empty unless the records come from Loki's API.
-        is_read: the records have what their lines hold.
+        is_read: the fields, the level and the time in each text have been taken already.
         times_ns: the result of `ns`, once it is known.
         encoded: the result of `FieldEncoder.encode`, if it is known and no record needs repair.
-        forms: for each pushed line its LineForm, followed by what tells the form of its fields from others in the run.
-            None unless all values but the time are stored as they are, as the text or as fields.
+        signatures: for each pushed line the items of its LineSignature, followed by items that stand for the names and
+            types of its fields. None unless all values but the time are stored as they are, as the text or as fields.
         line_times: the time in each of these lines, unless that is a field.
     """
 
@@ -152,7 +158,7 @@ class RecordRun(Struct, gc=False):
     is_read: bool = False
     times_ns: list[int] = []
     encoded: list[str] = []
-    forms: list[tuple[Any, ...] | None] = []
+    signatures: list[tuple[Any, ...] | None] = []
     line_times: list[Any] = []
 
     def __post_init__(self) -> None:
@@ -237,7 +243,7 @@ Item = LogRecord | RecordRun | ExactRecord | ExactRun | RequestError | None
 
 
 @dataclass(frozen=True, slots=True)
-class RecordShape:
+class MemberNames:
     """Where the records of a shipper have their text, time and key; all other members become fields.
 
     Attributes:
@@ -250,29 +256,42 @@ class RecordShape:
     key_field: str = ""
 
 
-def records_of(values: list[Any], shape: RecordShape, key_characters: int) -> Iterator[Item]:
-    """`record_of` each value, but many consecutive ordinary records are one run. Their objects are modified."""
-    msg_field, time_field, key_field = shape.msg_field, shape.time_field, shape.key_field
+def records_of(values: list[Any], member_names: MemberNames, key_characters: int) -> Iterator[Item]:
+    """The records of decoded JSON values, which are modified.
+
+    The result is that of `record_of` for each value. But consecutive objects that have a text, and a valid key if one
+    is expected, are converted together, and yielded as one run if they are many.
+    """
+    msg_field = member_names.msg_field
+    time_field = member_names.time_field
+    key_field = member_names.key_field
 
     def has_text(value: object) -> bool:
         return type(value) is dict and type(text := value.get(msg_field)) is str and bool(text.strip())
 
-    try:
+    try:  # the same test for all values at once, which spares most bodies a call for each
         all_have_text = all(map(str.strip, map(itemgetter(msg_field), values)))
     except (KeyError, TypeError):
         all_have_text = False
-    for is_ordinary, group in [(True, values)] if all_have_text else groupby(values, has_text):
+    groups = [(True, values)] if all_have_text else groupby(values, has_text)
+
+    for have_text, group in groups:
         objects = list(group)
-        keys = _keys_in(objects, shape, key_characters) if is_ordinary and "." not in time_field else None
+        keys = None
+        if have_text and "." not in time_field:  # only `record_of` finds a nested member
+            keys = _keys_in(objects, member_names, key_characters)
         if keys is None:
-            yield from map(record_of, objects, repeat(shape), repeat(key_characters))
+            yield from map(record_of, objects, repeat(member_names), repeat(key_characters))
             continue
-        count, texts = len(objects), lines_of([members.pop(msg_field) for members in objects])
+
+        # What remains of each object after these members are removed is the record's fields.
+        count = len(objects)
+        texts = lines_of([members.pop(msg_field) for members in objects])
         times = [members.pop(time_field, None) for members in objects] if time_field else [None] * count
         if key_field:
             for members in objects:
                 del members[key_field]
-        if count < FEWEST_ROWS:  # they are converted together with the odd records around them
+        if count < FEWEST_ROWS:  # too few for a run; `gathered` joins them with the single records around them
             yield from map(LogRecord, texts, objects, times, repeat(time_field), keys)
         else:
             yield RecordRun(texts, objects, times, [time_field] * count, keys)
@@ -311,38 +330,52 @@ def are_keys(values: list[Any], key_characters: int) -> bool:
         return False
 
 
-def _keys_in(objects: list[dict[str, Any]], shape: RecordShape, key_characters: int) -> list[str] | None:
-    """The key of each record, "" if the shape has none; None unless all are valid texts in a member of their own."""
-    if not (name := shape.key_field):
+def _keys_in(objects: list[dict[str, Any]], member_names: MemberNames, key_characters: int) -> list[str] | None:
+    """The idempotency key of each object, or "" for each if no `key_field` is named.
+
+    Returns None unless all keys are valid texts, in a member that is neither the text nor the time.
+    """
+    name = member_names.key_field
+    if not name:
         return [""] * len(objects)
+    if name in (member_names.msg_field, member_names.time_field):
+        return None
     keys: list[Any] = [members.get(name) for members in objects]
-    return keys if name not in (shape.msg_field, shape.time_field) and are_keys(keys, key_characters) else None
+    return keys if are_keys(keys, key_characters) else None
 
 
-def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> LogRecord | RequestError | None:
-    """The record of a decoded JSON value; one without a text has its whole JSON as text. An error is passed on."""
+def record_of(value: object, member_names: MemberNames, key_characters: int = 255) -> LogRecord | RequestError | None:
+    """The record of a decoded JSON object. One without a text has its whole JSON as its text.
+
+    Returns None for a blank line, and an error for a value that is no object. An error as the value is passed on.
+    """
     if not isinstance(value, dict):
         if isinstance(value, RequestError):
             return value
         return RequestError(f"a record must be a JSON object, not {json_type(value)}")
     fields = value.copy()
-    text = pop_member(fields, shape.msg_field)
-    time = pop_member(fields, shape.time_field) if shape.time_field else None
+    text = pop_member(fields, member_names.msg_field)
+    time = pop_member(fields, member_names.time_field) if member_names.time_field else None
     key = ""
-    if shape.key_field:
-        found = pop_member(without_key := fields.copy(), shape.key_field)
-        if isinstance(found, (str, int)) and len(given := str(found)) <= key_characters and KEY.fullmatch(given):
-            key, fields = given, without_key
+    if member_names.key_field:
+        without_key = fields.copy()  # an invalid key stays a field
+        given = pop_member(without_key, member_names.key_field)
+        if isinstance(given, (str, int)):
+            given = str(given)
+            if len(given) <= key_characters and KEY.fullmatch(given):
+                key = given
+                fields = without_key
     if is_blank(text, fields):
         return None
-    return LogRecord((text is not None and line_of(text)) or json_of(value), fields, time, shape.time_field, key)
+    line = "" if text is None else line_of(text)
+    return LogRecord(line or json_of(value), fields, time, member_names.time_field, key)
 
 
 def is_blank(text: object, fields: Mapping[str, object]) -> bool:
     """True for a blank line of a log. An event without a text is not blank if it has data of its own."""
     if not isinstance(text, str) or (text and not text.isspace()):
         return False
-    objects = [("", fields)]
+    objects = [("", fields)]  # each with the prefix of its dotted names; the loop appends the nested ones
     for prefix, members in objects:
         for name, value in members.items():
             if type(value) is dict and len(prefix) < NAME_CHARACTERS:
@@ -369,15 +402,18 @@ def json_type(value: object) -> str:
 
 
 def pop_member(members: dict[str, Any], name: str) -> Any:
-    """Remove and return a member, or None. For a name like `a.b`, the nested object is replaced by a copy."""
+    """Remove and return a member, or None. A name like `a.b` may also refer to a member of a nested object.
+
+    That object is then replaced by a copy, so that a shallow copy of `members` is enough to keep the original intact.
+    """
     if name in members or "." not in name:
         return members.pop(name, None)
-    for dot in re.finditer(r"\.", name):
-        outer, inner = name[: dot.start()], name[dot.end() :]
-        if (
-            isinstance(members.get(outer), dict)
-            and (found := pop_member(rest := members[outer].copy(), inner)) is not None
-        ):
-            members[outer] = rest
-            return found
+    for dot in re.finditer(r"\.", name):  # names may have dots themselves, so each dot is tried as the separator
+        outer_name = name[: dot.start()]
+        if isinstance(members.get(outer_name), dict):
+            nested = members[outer_name].copy()
+            value = pop_member(nested, name[dot.end() :])
+            if value is not None:
+                members[outer_name] = nested
+                return value
     return None

@@ -1,9 +1,17 @@
-"""Reads the lines of a run of records by column, with the same result as `lines` has for each record.
+"""Parses the texts of many records at once, with the same result as `lines.LineReader` has for each.
 
-These questions are answered once for the run: whether a text has layers or pairs, which members of its lines of JSON
-hold the text and the time, and whether their other members meet a field or a label. Only the records with an unusual
-answer get Python code of their own, from `LineReader`. The fields of the others are encoded at once, which also shows
-whether any of their names collide.
+A *run* holds a few hundred records as one list (a column) for each attribute, and a *row* is the index of a record.
+A text may have *layers*, such as a syslog prefix or JSON, and may end with *pairs* (`name=value`). *Labels* are the
+fields that all records of the run share. A *pushed* record came through Loki's API.
+
+Some questions are answered once for the whole run: whether a text has layers or pairs, which members of its JSON lines
+hold the text and the time, and whether their other members collide with a field or a label. Most records then need no
+Python code of their own. The others, which `SpecialRows` tracks, go to `LineReader`, in one of two ways:
+
+- A record is *read singly*: `LineReader.read` starts again from a copy of the unchanged record.
+- A record is *unfinished*: its layers were taken by column, and only the last steps are left to `LineReader`.
+
+At the end, the fields of all records are encoded at once.
 """
 
 from collections.abc import Collection, Container, Hashable, Iterable, Iterator, Mapping
@@ -24,11 +32,11 @@ from common.query.text import HIDDEN
 from facade.ingest.columns import (
     MemberColumn,
     Members,
-    form_of,
     picked,
     rows_where,
     rows_with,
     samples_of,
+    signature_of,
     texts_in,
     times_in,
 )
@@ -44,10 +52,10 @@ from facade.ingest.lines import (
     may_have_level,
 )
 from facade.ingest.members import leaves_of
-from facade.ingest.odd_rows import OddRows
 from facade.ingest.pairs import has_special_meaning
 from facade.ingest.record_times import ns_of_each
 from facade.ingest.records import NO_FIELDS, SHORTEST_RUN, Dated, Item, LogRecord, Reading, RecordRun, line_of, lines_of
+from facade.ingest.special_rows import SpecialRows
 from facade.ingest.turns import checkpoint
 
 COPIED_CHARACTERS = 1_048_576  # limit on the copies of shared fields; `maker` encodes a larger run in steps
@@ -71,7 +79,7 @@ class RunReader(LineReader):
         self._limits = limits
         self._defaults = defaults
         self._shared = NO_FIELDS  # the shared fields of the previous run
-        self._encoder: FieldEncoder | None = None  # for those fields
+        self._encoder: FieldEncoder | None = None  # the encoder for those fields
 
     def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
         """The same items, with each record read."""
@@ -83,17 +91,20 @@ class RunReader(LineReader):
             yield item
 
     def read_run(self, run: RecordRun) -> RecordRun:
-        """Change the records of a run by what their lines hold, and return it."""
+        """Give the records of a run the fields, the levels and the times in their texts. Returns the same run."""
         checkpoint()
-        proses = run.texts
+        texts_to_parse = run.texts
         if Reading.VERBATIM in run.readings:
-            proses = ["" if how is Reading.VERBATIM else text for text, how in zip(proses, run.readings, strict=True)]
-        if len(proses) < SHORTEST_RUN:
+            with_readings = zip(run.texts, run.readings, strict=True)
+            texts_to_parse = ["" if reading is Reading.VERBATIM else text for text, reading in with_readings]
+        if len(texts_to_parse) < SHORTEST_RUN:
             self._read_singly(run, dict(enumerate(run.records())))
-        elif any(are_json := list(map(str.startswith, proses, repeat('{"')))):
-            self._read_json(run, proses, are_json)
         else:
-            self._read_texts(run, proses)
+            are_json = list(map(str.startswith, texts_to_parse, repeat('{"')))
+            if any(are_json):
+                self._read_json(run, texts_to_parse, are_json)
+            else:
+                self._read_texts(run, texts_to_parse)
         run.is_read = True
         return run
 
@@ -102,207 +113,257 @@ class RunReader(LineReader):
             checkpoint()
             run.put(row, self.read(records[row]))
 
-    def _read_texts(self, run: RecordRun, proses: list[str]) -> None:
+    def _read_texts(self, run: RecordRun, texts_to_parse: list[str]) -> None:
         """Read a run without lines of JSON."""
-        odd = OddRows(proses)
-        odd.keep_originals(run, odd.layered)
+        special = SpecialRows(texts_to_parse)
+        special.keep_originals(run, special.layered)
         names = set[str]().union(*run.fields)
-        unfinished = _unfinished_rows(run, run.texts, names, odd)
-        for row in unfinished - odd.originals.keys():
+        unfinished = _unfinished_rows(run, run.texts, names, special)
+        for row in unfinished - special.originals.keys():
             checkpoint()
             record = run.record(row)
             self.complete(record, record.text, {}, has_job_of_line=record.has_job_of_line)
             run.put(row, record)
-        odd.unusual |= unfinished
-        self._finish(run, self._flattened(run, odd.unusual), names, odd)
+        special.encoded_apart |= unfinished
+        self._finish(run, self._flattened(run, special.encoded_apart), names, special)
 
-    def _read_json(self, run: RecordRun, proses: list[str], are_json: list[bool]) -> None:
-        """Read a run with lines of JSON. Any other line counts as an empty object.
-
-        The irregular records are found first and set aside. Then the columns are changed for all records, and those
-        that need more are finished one by one.
-        """
-        lines = DecodedLines(proses, are_json)
+    def _read_json(self, run: RecordRun, texts_to_parse: list[str], are_json: list[bool]) -> None:
+        """Read a run in which some texts are JSON objects. Any other text counts as an empty object."""
+        lines = DecodedLines(texts_to_parse, are_json)
         checkpoint()
         objects = lines.objects
-        irregular = {*lines.invalid, *_rows_without_own_time(run)}
-        shapes = list(map(tuple, objects)) if run.pushes else []
+
+        # Find the member with the text and the one with the time, and the records that must be read singly.
+        singles = {*lines.invalid, *_rows_without_own_time(run)}
+        names_by_line = list(map(tuple, objects)) if run.pushes else []  # only pushed lines need signatures
         names = set[str]().union(*objects)
         if not names.isdisjoint(HOISTED_NAMES):
             names = set[str]().union(*map(hoisted, objects))
-            shapes = []  # the objects have changed, so their lines cannot share a layout
+            names_by_line = []  # the objects no longer mirror their lines, so these get no signatures
         texts = texts_in(objects, [name for name in TEXT_NAMES if name in names])
         times = times_in(objects, [name for name in TIME_NAMES if name in names], self._timestamps)
-        irregular.update(texts.irregular, times.irregular)
+        singles.update(texts.undecided, times.undecided)
         if not names.isdisjoint(BUSINESS_TIME_NAMES):
-            irregular.update(rows_where(map(BUSINESS_TIME_NAMES.__contains__, times.names)))
-        messages, proses = _inner_texts(run, texts, proses, are_json)
-        odd = OddRows(proses)
-        irregular.update(odd.layered, filter(are_json.__getitem__, odd.doubtful))
-        odd.keep_originals(run, irregular)
-        times.clear(irregular)
+            singles.update(rows_where(map(BUSINESS_TIME_NAMES.__contains__, times.names)))
+        messages, texts_to_parse = _inner_texts(run, texts, texts_to_parse, are_json)
+        special = SpecialRows(texts_to_parse)
+        # The text inside JSON is always searched for layers, so there a suspicion is enough.
+        singles.update(special.layered, filter(are_json.__getitem__, special.maybe_layered))
+        special.keep_originals(run, singles)
+        times.clear(singles)
 
+        # Change the columns for all records. `_finish` overwrites the singles with what their originals give.
         run.texts = _stored_texts(run, texts, messages, are_json)
         texts.remove_from(objects)
-        replaced = self._take_times(run, objects, times)
-        outer = run.fields
-        names, unfinished = self._merge(run, objects, replaced)
-        unfinished |= _unfinished_rows(run, messages, names, odd)
-        odd.unusual |= unfinished | (odd.logfmt & replaced.keys())  # a replaced time follows the fields of logfmt
-        flat = self._flattened(run, odd.unusual)
-        if not flat or _may_depend_on_flattening(run, flat.names):
+        replaced_times = self._take_times(run, objects, times)
+        outer_fields = run.fields
+        names, unfinished = self._merge(run, objects, replaced_times)
+        unfinished |= _unfinished_rows(run, messages, names, special)
+        special.encoded_apart |= unfinished
+        special.encoded_apart |= special.logfmt & replaced_times.keys()  # that time must follow the fields of logfmt
+        flat = self._flattened(run, special.encoded_apart)
+        if not flat or _may_depend_on_flattening(run, flat.names):  # the merge by column cannot be trusted
             flat = None
             unfinished = set(range(len(objects)))
-        for row in unfinished - odd.originals.keys():
+
+        # Merge the unfinished records again, one by one, from the fields that they had before.
+        for row in unfinished - special.originals.keys():
             checkpoint()
             record = run.record(row)
-            record.fields = outer[row]
+            record.fields = outer_fields[row]
             if are_json[row]:
                 self._add(record, objects[row])
-            if row in replaced:
-                self._add_replaced_times(record, [replaced[row]])
-            self.complete(record, messages[row], {}, has_job_of_line=record.has_job_of_line or JOB not in outer[row])
+            if row in replaced_times:
+                self._add_replaced_times(record, [replaced_times[row]])
+            has_job_of_line = record.has_job_of_line or JOB not in outer_fields[row]
+            self.complete(record, messages[row], {}, has_job_of_line=has_job_of_line)
             run.put(row, record)
-        if flat and shapes:
-            forms_of_fields = flat.forms or [map(form_of, _usual_fields(run, odd.unusual))]
-            _note_forms(run, lines, [shapes, *forms_of_fields], texts, times)
-        self._finish(run, flat, names, odd)
+
+        if flat and names_by_line:
+            of_fields = flat.signatures or [map(signature_of, _fields_to_encode(run, special.encoded_apart))]
+            _note_signatures(run, lines, [names_by_line, *of_fields], texts, times)
+        self._finish(run, flat, names, special)
 
     def _take_times(self, run: RecordRun, objects: list[Members], times: MemberColumn) -> dict[int, ReplacedTime]:
-        """`_take_members` for the times in the objects. Those that stay members are cleared from `times`.
+        """Give the records the times in their JSON objects, where those are the better ones.
 
-        Returns the times that they have replaced, by row.
+        A time is removed from its object if the record takes it, or has almost the same one. Any other time stays a
+        member, and is cleared from `times`. `LineReader._take_members` does the same for one record.
+
+        Returns:
+            By row, the time that a record had before, if it differs enough to be kept as a field.
         """
-        if not (rows := rows_where(times.names)):
+        rows = rows_where(times.names)
+        if not rows:
             return {}
+        # `written`, `inner_ns`, `delays_ns` and `may_take` have an item for each of `rows`, not for each record.
         written = picked(times.values, rows)
         inner_ns = ns_of_each(written)
-        outer_ns = run.ns()
+        outer_ns = run.ns()  # the run's own cache, which must change together with `run.times`
         delays_ns = list(map(sub, picked(outer_ns, rows), inner_ns))
         differing: Iterable[int] = range(len(rows))
         if run.pushes:  # a pushed time is more precise than one that only rounds it
             differing = rows_where(map(not_, are_roundings(inner_ns, delays_ns)))
         may_take = self._may_take(written, inner_ns, picked(run.dated, rows))
-        replaced, kept = {}, []
+        replaced = {}
+        staying = []
         for index in differing:
             row = rows[index]
             is_close = -SAME_TIME_NS < delays_ns[index] < SAME_TIME_NS
             if may_take[index]:
                 if not is_close:
-                    replaced[row] = run.time_fields[row] or "time", run.times[row]
+                    replaced[row] = (run.time_fields[row] or "time", run.times[row])
                 run.times[row] = outer_ns[row] = inner_ns[index]
                 run.time_fields[row] = times.names[row]
             elif not is_close:
-                kept.append(row)
-        times.clear(kept)
+                staying.append(row)
+        times.clear(staying)
         times.remove_from(objects)
         return replaced
 
     def _may_take(self, written: list[Any], times_ns: list[int], dated: list[Dated]) -> list[bool]:
-        """Whether each time replaces the one that its record has."""
+        """Whether each time may replace that of its record.
+
+        It may if the record's time is only a shipper's, and if it is exact (independent of a zone) and can be stored.
+        """
         are_shipped = list(map(is_, dated, repeat(Dated.SHIPPED)))
         if not any(are_shipped):
             return are_shipped
+        # Usually all times are valid, which a few of them are enough to show.
         kinds = set(map(type, written))
+        if str not in kinds:
+            are_all_exact = True
+        elif kinds == {str}:
+            are_all_exact = all(map(is_exact, samples_of(written)))
+        else:
+            are_all_exact = all(map(is_exact, written))
         storable_ns = self._storable_ns
-        are_exact = str not in kinds or all(map(is_exact, samples_of(written) if kinds == {str} else written))
-        if are_exact and min(times_ns) in storable_ns and max(times_ns) in storable_ns:
+        if are_all_exact and min(times_ns) in storable_ns and max(times_ns) in storable_ns:
             return are_shipped
         are_valid = [is_exact(time) and time_ns in storable_ns for time, time_ns in zip(written, times_ns, strict=True)]
         return list(map(and_, are_shipped, are_valid))
 
     def _merge(
-        self, run: RecordRun, objects: list[Members], replaced: dict[int, ReplacedTime]
+        self, run: RecordRun, objects: list[Members], replaced_times: dict[int, ReplacedTime]
     ) -> tuple[set[str], set[int]]:
-        """Add the members of the objects to the fields. Returns all names, and the rows that need `_add` instead."""
+        """Add to the fields of each record the members of its JSON object, and the time that was replaced.
+
+        Returns:
+            The names of all fields, and the rows with a conflict. The fields of those rows are not final: the caller
+            must merge them again with `LineReader._add`.
+        """
         outer = cast("list[Members]", run.fields)
         labels = run.shared
         outer_names = set[str]().union(*outer)
         inner_names = set[str]().union(*objects)
         names = outer_names | inner_names
+        # Both ways make new dicts, so the caller still has the parts for a second merge.
         fields = list(map(or_, outer, objects) if outer_names else map(dict.copy, objects))
-        unmerged = set[int]()
-        if len(names) + len(labels) > self._most_fields:
-            unmerged.update(row for row, own in enumerate(fields) if len(own) + len(labels) > self._most_fields)
-        for name in inner_names & outer_names:
+
+        conflicts = set[int]()
+        room = self._most_fields - len(labels)
+        if len(names) > room:
+            conflicts.update(row for row, merged in enumerate(fields) if len(merged) > room)
+        for name in inner_names & outer_names:  # a member may only repeat the text that the field has
             for row in rows_with(objects, name):
-                if type(value := objects[row][name]) is not str or value != outer[row].get(name):
-                    unmerged.add(row)
+                value = objects[row][name]
+                if type(value) is not str or value != outer[row].get(name):
+                    conflicts.add(row)
         for name in (inner_names - outer_names) & labels.keys():
             renamed = name + EXTRACTED
             is_free = renamed not in names and renamed not in labels
-            unmerged.update(_set_beside_label(fields, name, labels[name], renamed if is_free else ""))
+            conflicts.update(_set_beside_label(fields, name, labels[name], renamed if is_free else ""))
             names.add(renamed)
-        for row, (name, time) in replaced.items():
+        for row, (name, time) in replaced_times.items():
             if name in fields[row] or name in labels:
-                unmerged.add(row)
+                conflicts.add(row)
             else:
                 fields[row][name] = time
         run.fields = [*fields]
-        return names, unmerged
+        return names, conflicts
 
     def _encoder_of(self, run: RecordRun) -> FieldEncoder:
         if run.shared is not self._shared or not self._encoder:
             self._shared, self._encoder = run.shared, FieldEncoder(self._limits, run.shared, self._defaults)
         return self._encoder
 
-    def _flattened(self, run: RecordRun, unusual: set[int]) -> FlatRecords | None:
-        """The `_usual_fields`, flattened; None if they need repair."""
+    def _flattened(self, run: RecordRun, encoded_apart: set[int]) -> FlatRecords | None:
+        """The flattened result of `_fields_to_encode`; None if a record needs repair."""
         checkpoint()
         with suppress(ValueError):
-            return self._encoder_of(run).flattened(_usual_fields(run, unusual))
+            return self._encoder_of(run).flattened(_fields_to_encode(run, encoded_apart))
         return None
 
-    def _finish(self, run: RecordRun, flat: FlatRecords | None, names: set[str], odd: OddRows) -> None:
-        """Add the pairs, read the records that are left, and encode all fields.
+    def _finish(self, run: RecordRun, flat: FlatRecords | None, names: set[str], special: SpecialRows) -> None:
+        """Add the pairs, read the remaining records singly, and encode all fields into `run.encoded`.
 
-        `flat` is the result of `_flattened`, and `names` has the names of all fields before they were flattened.
+        If a record needs repair, nothing is encoded here, and `maker` does that later.
+
+        Args:
+            run: the records.
+            flat: the result of `_flattened`.
+            names: the names of all fields before they were flattened.
+            special: the rows that need more than the work on columns.
         """
-        plain = self._plain_pairs(run, flat, names, odd.pairs) if flat and odd.pairs else {}
-        plain = {row: added for row, added in plain.items() if row not in odd.unusual}
-        for row, added in plain.items():
-            run.fields[row] = {**run.fields[row], **added}
-        singles = {row: record for row, record in odd.originals.items() if row not in plain}
+        plain_pairs: dict[int, Members] = {}
+        if flat and special.pairs:
+            candidates = self._plain_pairs(run, flat, names, special.pairs)
+            plain_pairs = {row: pairs for row, pairs in candidates.items() if row not in special.encoded_apart}
+        for row, pairs in plain_pairs.items():
+            run.fields[row] = {**run.fields[row], **pairs}
+        singles = {row: record for row, record in special.originals.items() if row not in plain_pairs}
         self._read_singly(run, singles)
+
         encoder = self._encoder_of(run)
-        others = sorted(odd.unusual.union(singles))
         if not flat or len(encoder.shared_json) * len(run.texts) > COPIED_CHARACTERS:
             return
-        with suppress(ValueError):  # `maker` repairs them
-            encoded = encoder.encode_flat(run.texts, flat, plain)
-            if others:
-                flat_others = encoder.flattened(picked(run.fields, others), are_alike=False)
-                of_others = encoder.encode_flat([""], flat_others)  # the size of all texts was checked above
-                list(map(encoded.__setitem__, others, of_others))
+        # In these rows, `flat` has a stand-in or outdated fields. So they are encoded again.
+        apart = sorted(special.encoded_apart.union(singles))
+        with suppress(ValueError):  # a record needs repair
+            encoded = encoder.encode_flat(run.texts, flat, plain_pairs)
+            if apart:
+                flat_apart = encoder.flattened(picked(run.fields, apart), are_alike=False)
+                encoded_apart = encoder.encode_flat([""], flat_apart)  # the size of all texts was checked above
+                list(map(encoded.__setitem__, apart, encoded_apart))  # assigns each row without a loop in Python
             run.encoded = encoded
-        for row in others if run.forms else ():
-            run.forms[row] = None
+        if run.signatures:
+            for row in apart:
+                run.signatures[row] = None
 
     def _plain_pairs(
         self, run: RecordRun, flat: FlatRecords, names: set[str], pairs: dict[int, Members]
     ) -> dict[int, Members]:
-        """The pairs that only add fields: each has a name that is free and cannot pass for a level or a source."""
+        """Those rows of `pairs` that can simply be appended to the fields of their record.
+
+        There must be room for them, and each name must be unused and must not pass for a level, a service or a host.
+        """
         if _may_depend_on_flattening(run, flat.names) or not self._encoder_of(run).is_apart_from(flat):
             return {}
-        common = [*leaves_of(run.shared), *leaves_of(self._defaults)]
-        taken = {*names, *flat.names, *run.shared, *(name for name, _ in common)}
+        common_fields = [*leaves_of(run.shared), *leaves_of(self._defaults)]
+        forbidden = {*names, *flat.names, *run.shared, *(name for name, _ in common_fields)}
+        forbidden.update(filterfalse(_is_plain_name, set[str]().union(*pairs.values())))
         widest = max(flat.width, *map(len, run.fields))
-        room = self._most_fields - widest - len(common) - len(run.shared) - len(HIDDEN)
-        taken.update(filterfalse(_is_plain_name, set[str]().union(*pairs.values())))
-        return {row: added for row, added in pairs.items() if len(added) <= room and taken.isdisjoint(added)}
+        room = self._most_fields - widest - len(common_fields) - len(run.shared) - len(HIDDEN)
+        return {row: added for row, added in pairs.items() if len(added) <= room and forbidden.isdisjoint(added)}
 
 
-def _usual_fields(run: RecordRun, unusual: set[int]) -> list[Mapping[str, Any]]:
-    """The fields of a run. A usual record stands in for the others, because their names would be columns for all."""
+def _fields_to_encode(run: RecordRun, encoded_apart: set[int]) -> list[Mapping[str, Any]]:
+    """The fields of each record, with those of an ordinary record as a stand-in for the rows that are encoded apart.
+
+    Without that, each rare name in those rows would become a column, and so take time in every record.
+    """
     fields = list(run.fields)
-    stand_in = next((own for row, own in enumerate(fields) if row not in unusual), {})
-    for row in unusual:
+    stand_in = next((of_row for row, of_row in enumerate(fields) if row not in encoded_apart), {})
+    for row in encoded_apart:
         fields[row] = stand_in
     return fields
 
 
 def _set_beside_label(fields: list[Members], name: str, label: object, renamed: str) -> Iterator[int]:
-    """Remove a member that repeats a label, and rename one that contradicts it. Yields the doubtful rows."""
+    """Settle the members that have the name of a label, and yield the rows in which that is not simple.
+
+    A member that repeats the label is removed. One that contradicts it gets the name `renamed`, unless that is "".
+    """
     for row in rows_with(fields, name):
         value = fields[row][name]
         kind = type(value)
@@ -325,28 +386,34 @@ def _rows_without_own_time(run: RecordRun) -> list[int]:
 
 
 def _inner_texts(
-    run: RecordRun, texts: MemberColumn, proses: list[str], are_json: list[bool]
+    run: RecordRun, texts: MemberColumn, texts_to_parse: list[str], are_json: list[bool]
 ) -> tuple[list[str], list[str]]:
-    """The innermost text of each record, in two lists. The second has "" for a text that is not to be read further."""
-    if all(texts.names):
-        messages = inner = lines_of(texts.values)
+    """The innermost text of each record: the one inside its JSON, or else its whole line.
+
+    Returns two lists: these texts, and the same with "" for each one that must not be parsed any further.
+    """
+    if all(texts.names):  # every line is JSON with a text
+        messages = to_parse = lines_of(texts.values)
     else:
-        messages = lines_of([text or "" for text in texts.values])
-        inner = [text if is_json else prose for text, is_json, prose in zip(messages, are_json, proses, strict=True)]
-        messages = [message or line for message, line in zip(messages, run.texts, strict=True)]
-    if not DATA_NAMES.isdisjoint(texts.names):
-        inner = ["" if name in DATA_NAMES else text for name, text in zip(texts.names, inner, strict=True)]
-    return messages, inner
+        inside = lines_of([text or "" for text in texts.values])
+        rows = zip(inside, are_json, texts_to_parse, strict=True)
+        to_parse = [inner if is_json else whole for inner, is_json, whole in rows]
+        messages = [inner or whole for inner, whole in zip(inside, run.texts, strict=True)]
+    if not DATA_NAMES.isdisjoint(texts.names):  # such a member may hold what a visitor has sent
+        to_parse = ["" if name in DATA_NAMES else text for name, text in zip(texts.names, to_parse, strict=True)]
+    return messages, to_parse
 
 
 def _stored_texts(run: RecordRun, texts: MemberColumn, messages: list[str], are_json: list[bool]) -> list[str]:
-    """The text that each record keeps; see `Reading`."""
+    """The text that is stored for each record. That is its innermost text, unless its `Reading` says otherwise."""
     stored = list(messages)
-    for row in rows_where(map(is_, run.readings, repeat(Reading.KEEP))) if Reading.KEEP in run.readings else ():
-        stored[row] = run.texts[row]
-    for row in () if all(texts.names) else rows_where(map(not_, texts.names)):
-        if are_json[row] and run.readings[row] is Reading.DOCKER:
-            stored[row] = line_of(json_in(run.texts[row]))
+    if Reading.KEEP in run.readings:
+        for row in rows_where(map(is_, run.readings, repeat(Reading.KEEP))):
+            stored[row] = run.texts[row]
+    if not all(texts.names):
+        for row in rows_where(map(not_, texts.names)):
+            if are_json[row] and run.readings[row] is Reading.DOCKER:  # an object without a text is stored compactly
+                stored[row] = line_of(json_in(run.texts[row]))
     return stored
 
 
@@ -355,25 +422,31 @@ def _is_plain_name(name: str) -> bool:
     return not has_special_meaning(name) and name not in _NAMES_TO_COMPLETE
 
 
-def _unfinished_rows(run: RecordRun, texts: list[str], names: set[str], odd: OddRows) -> set[int]:
+def _unfinished_rows(run: RecordRun, texts: list[str], names: set[str], special: SpecialRows) -> set[int]:
     """The rows that need `LineReader.complete`, given the innermost texts and the names of all fields.
 
-    It is not needed for the usual lines of Serilog, which get their level here.
+    These are the records that have no time yet, or a field that may give a level or is reserved. Lines of Serilog
+    without a level would be among them, but they are so frequent that the simple ones get the level `info` here.
     """
     fields = cast("list[Members]", run.fields)
-    rows = set(() if all(run.times) else rows_where(map(not_, run.times)))
+    rows = set[int]()
+    if not all(run.times):
+        rows.update(rows_where(map(not_, run.times)))
     for name in names.intersection(_NAMES_TO_COMPLETE):
         rows.update(rows_with(fields, name))
-    if "status" in names and str in set(map(type, map(dict.get, fields, repeat("status")))):
+    if "status" in names and str in set(map(type, map(dict.get, fields, repeat("status")))):  # Datadog's level
         rows.update(rows_where(map(may_have_level, fields)))
     if SERILOG_TIME not in run.time_fields:
         return rows
-    lacking = [row for row, name in enumerate(run.time_fields) if name == SERILOG_TIME and "@l" not in fields[row]]
-    if any(map(may_state, names - {"@l"} | run.shared.keys())):
-        return rows.union(lacking)
-    rows.update(lacking[index] for index in levels.texts_that_may_name_level(picked(texts, lacking)))
-    rows.update(odd.logfmt.intersection(lacking))  # the level follows the fields of logfmt
-    for row in set(lacking) - rows:
+
+    # Serilog leaves out its level `@l` for Information.
+    no_level = [row for row, name in enumerate(run.time_fields) if name == SERILOG_TIME and "@l" not in fields[row]]
+    other_names = (names - {"@l"}) | run.shared.keys()
+    if any(map(may_state, other_names)):  # another field may state the level
+        return rows.union(no_level)
+    rows.update(no_level[index] for index in levels.texts_that_may_name_level(picked(texts, no_level)))
+    rows.update(special.logfmt.intersection(no_level))  # the level must follow the fields of logfmt
+    for row in set(no_level) - rows:
         fields[row] = {**fields[row], "level": levels.INFO}
     return rows
 
@@ -391,19 +464,27 @@ def _may_depend_on_flattening(run: RecordRun, names: Collection[str]) -> bool:
     return any(name in dotted for name, _ in leaves_of(run.shared))
 
 
-def _note_forms(
+def _note_signatures(
     run: RecordRun, lines: DecodedLines, members: list[Iterable[Hashable]], texts: MemberColumn, times: MemberColumn
 ) -> None:
-    """Tell `layouts` which pushed lines differ only in their values, given what tells their members apart."""
+    """Set `run.signatures`, from which `layouts` learns which pushed lines differ only in their values.
+
+    `members` has further columns for the signatures: the names in each line, then what stands for its fields.
+    """
     sent = [push.line for push in run.pushes]
     ends = repeat("") if sent == lines.texts else map(str.removeprefix, sent, lines.texts)
-    styles = lines.styles()
-    run.forms = list(zip(texts.names, times.names, styles, ends, map(type, times.values), *members, strict=False))
+    separators = lines.styles()
+    time_types = map(type, times.values)
+    # The order of these columns is that of LineSignature.
+    run.signatures = list(zip(texts.names, times.names, separators, ends, time_types, *members, strict=False))
     run.line_times = times.values
-    for row in () if all(styles) else rows_where(map(not_, styles)):
-        run.forms[row] = None
+
+    # A line gets no signature if it cannot be rebuilt from its stored values.
+    if not all(separators):
+        for row in rows_where(map(not_, separators)):
+            run.signatures[row] = None
     given = list(filter(None, texts.values))
-    if lines_of(given) is not given:  # some have a line break, and may have lost it at their end
+    if lines_of(given) is not given:  # some texts have a line break, and may have lost it at their end
         for row in compress(range(len(sent)), texts.values):
             if texts.values[row] != run.texts[row]:
-                run.forms[row] = None
+                run.signatures[row] = None

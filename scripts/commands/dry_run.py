@@ -20,7 +20,7 @@ from facade.ingest.filters.topic import Filters
 from facade.ingest.formats import native
 from facade.ingest.formats.table import FormatOptions
 from facade.ingest.maker import MessageMaker
-from facade.ingest.records import ExactRecord, LogRecord, RecordShape
+from facade.ingest.records import ExactRecord, LogRecord, MemberNames
 from scripts.client.printing import Format
 from scripts.client.records import KEY, MSG, TIME
 from scripts.shared import output
@@ -63,10 +63,10 @@ class DryRun:
         self, lines: Iterable[bytes], *, are_records: bool = False, **_retries: object
     ) -> Iterator[dict[str, Any]]:
         """As `Client.store`, but a result also has its `outcome`, and the message as it would be stored."""
-        shape = RecordShape(MSG, TIME, KEY) if are_records else None
+        member_names = MemberNames(MSG, TIME, KEY) if are_records else None
         for line in lines:
             try:
-                record = native.parse(JSON, line, self._maker.limits, shape)
+                record = native.parse(JSON, line, self._maker.limits, member_names)
                 if isinstance(record, LogRecord | ExactRecord):
                     yield self._result(record)
                 else:

@@ -22,7 +22,7 @@ from facade.ingest.formats import table, urlencoded
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts
 from facade.ingest.formats.table import Format, FormatOptions
-from facade.ingest.records import RecordShape
+from facade.ingest.records import MemberNames
 
 PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field", "parse", "drop")
 
@@ -47,14 +47,14 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
             "/v1/ingest has no Idempotency-Key; use /v1/messages or `threefold send --parse --retry 60s`"
         )
     timestamps = timestamps_of(params)
-    shape = RecordShape(query.field_name(params, "msg_field"), query.field_name(params, "time_field"))
+    member_names = MemberNames(query.field_name(params, "msg_field"), query.field_name(params, "time_field"))
     counts = LineCounts()
     options = FormatOptions(
         request.content_type,
         reads_lines(request),
         added_fields(request),
         timestamps,
-        shape,
+        member_names,
         counts=counts,
         drop=drop_conditions(services, request),
     )
@@ -76,18 +76,20 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
 
 
 def _without_topic(request: falcon.Request) -> query.Parameters:
-    """The record attributes in the query of an HTTPHandler. `request.params` keeps only the `topic` of the URL.
+    """Separate the `topic` of the URL from a record's attribute `topic`, in the query of Python's HTTPHandler.
 
-    The handler appends the attributes of a record to its URL, beginning with `name`. One of them may be `topic`, too.
+    The handler appends the attributes of a record to its URL, beginning with `name`. This returns the parameters with
+    only the record's `topic`, and changes `request.params` so that it has only that of the URL.
     """
-    url, _, attributes = f"&{request.query_string}".partition("&name=")
-    others = {name: value for name, value in request.params.items() if name != "topic"}
-    of_request = cast("dict[str, str | list[str]]", request.params)
-    of_request.pop("topic", None)
-    for params, text in ((of_request, url), (others, attributes)):
-        if (value := parse_query_string(text, keep_blank=True).get("topic")) is not None:
-            params["topic"] = value
-    return others
+    of_url, _, of_record = f"&{request.query_string}".partition("&name=")
+    record_params = {name: value for name, value in request.params.items() if name != "topic"}
+    request_params = cast("dict[str, str | list[str]]", request.params)
+    request_params.pop("topic", None)
+    for params, query_string in ((request_params, of_url), (record_params, of_record)):
+        topic = parse_query_string(query_string, keep_blank=True).get("topic")
+        if topic is not None:
+            params["topic"] = topic
+    return record_params
 
 
 def timestamps_of(params: dict[str, str]) -> Timestamps:
@@ -109,8 +111,13 @@ def added_fields(request: falcon.Request) -> dict[str, object]:
 
 
 def _respond(request: falcon.Request, response: falcon.Response, batch: BatchOutcome, lines: LineCounts) -> None:
-    """A partly valid batch is a 200 that says so: after an error, shippers would send its stored records again."""
-    if isinstance(error := batch.error, ServiceError):
+    """Answer with the numbers of stored, rejected and dropped records, or with an error.
+
+    A batch that is only partly valid gets a 200 that says so, because after an error a shipper would send the stored
+    records again.
+    """
+    error = batch.error
+    if isinstance(error, ServiceError):
         if not batch.stored:
             raise error
         message = f"{batch.stored} records are stored, but {len(batch.unconfirmed)} are not confirmed: {error}"
@@ -118,12 +125,12 @@ def _respond(request: falcon.Request, response: falcon.Response, batch: BatchOut
         return
     count = IngestCount(batch.stored)
     if batch.refused:
-        index, reason = next(iter(batch.refused.items()))
+        index, reason = next(iter(batch.refused.items()))  # the first one
         count = IngestCount(batch.stored, len(batch.refused), f"record {index + 1}: {reason}")
         if not batch.stored and not batch.dropped:
-            kind = TooLargeError if isinstance(batch.outcomes[index], TooLargeError) else RequestError
-            raise kind(f"nothing is stored; {count.message}")
-    count = msgspec.structs.replace(
+            error_type = TooLargeError if isinstance(batch.outcomes[index], TooLargeError) else RequestError
+            raise error_type(f"nothing is stored; {count.message}")
+    count = msgspec.structs.replace(  # the response leaves out a number that is 0
         count, undated=lines.undated or UNSET, broken_json=lines.broken_json or UNSET, dropped=batch.dropped or UNSET
     )
     response.data = msgspec.json.encode(count)

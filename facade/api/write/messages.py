@@ -19,7 +19,7 @@ from facade.ingest.batch import BatchOutcome
 from facade.ingest.filters.dropping import Dropped
 from facade.ingest.formats import native, table
 from facade.ingest.formats.table import FormatOptions
-from facade.ingest.records import ExactRecord, LogRecord, RecordShape
+from facade.ingest.records import ExactRecord, LogRecord, MemberNames
 
 RESULTS_BYTES = 3_000  # Fluent Bit takes a response of over 4,096 bytes, with its headers, as a failure, and retries
 RESULTS_THAT_FIT = 80  # more results are always longer than that
@@ -39,13 +39,14 @@ def post_facade(services: Services, request: falcon.Request, response: falcon.Re
 
 def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store one message, or a batch."""
-    params, key = other_parameters(services.topics, request), request.get_header("Idempotency-Key")
-    shape = _shape(params) if params else None
-    options = FormatOptions(request.content_type, reads_lines=False, shape=shape)
+    params = other_parameters(services.topics, request)
+    key = request.get_header("Idempotency-Key")
+    member_names = _member_names(params) if params else None
+    options = FormatOptions(request.content_type, reads_lines=False, member_names=member_names)
     with open_upload(services, request, table.MESSAGES, options) as (upload, parsed):
         if isinstance(parsed, (LogRecord, ExactRecord)):
             parsed.key = native.key_of(key, parsed.key, services.maker.limits)
-            stored = upload.store_one(parsed, retries.same_line if shape else None)
+            stored = upload.store_one(parsed, retries.same_line if member_names else None)
             _acknowledge(response, stored, schema.StoredMessage(stored.id, ids.time_text(stored.id)))
             response.status = falcon.HTTP_201  # also for a dropped one: to clients, 200 means the results of a batch
             if isinstance(stored, Acknowledgement):
@@ -57,7 +58,9 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
             )
         batch = upload.store(parsed)
     set_headers(response, batch)
-    body: dict[str, Any] = _summary(batch) if shape and "results" not in params else {"results": list(_results(batch))}
+    # A request that names its members comes from a shipper, which may not accept a long response.
+    is_summarised = member_names and "results" not in params
+    body: dict[str, Any] = _summary(batch) if is_summarised else {"results": list(_results(batch))}
     if batch.dropped:
         body["dropped"] = batch.dropped
     if error := batch.error:
@@ -66,24 +69,26 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
         response.data = msgspec.json.encode(body)
 
 
-def _shape(given: Mapping[str, str]) -> RecordShape | None:
-    """Where the records of a POST have their text and time, None if they are messages.
+def _member_names(params: Mapping[str, str]) -> MemberNames | None:
+    """The members in which the records of a POST have their text, time and key; None if they are our own messages.
 
     Raises:
-        RequestError: a parameter is unknown, or time_field is given without msg_field.
+        RequestError: a parameter is unknown or invalid, or time_field or key_field is given without msg_field.
     """
-    query.refuse_unknown(given, ("msg_field", "time_field", "key_field", "results"))
-    if given.get("results", "all") != "all":
+    query.refuse_unknown(params, ("msg_field", "time_field", "key_field", "results"))
+    if params.get("results", "all") != "all":
         raise RequestError("results must be `all`, which returns a result for every record")
-    text, moment, key = (given.get(name, "") for name in ("msg_field", "time_field", "key_field"))
-    if not text and given.keys() - {"results"}:
+    msg_field = params.get("msg_field", "")
+    time_field = params.get("time_field", "")
+    key_field = params.get("key_field", "")
+    if not msg_field and params.keys() - {"results"}:
         raise RequestError("msg_field must name the member that holds the text, such as msg_field=log")
-    names = [name for name in (text, moment, key) if name]
+    names = [name for name in (msg_field, time_field, key_field) if name]
     if len(set(names)) < len(names):
         raise RequestError("msg_field, time_field and key_field must name different members")
     if any(len(name) > NAME_CHARACTERS for name in names):
         raise RequestError(f"msg_field, time_field and key_field have at most {NAME_CHARACTERS} characters")
-    return RecordShape(text, moment, key) if text else None
+    return MemberNames(msg_field, time_field, key_field) if msg_field else None
 
 
 def _acknowledge(response: falcon.Response, stored: Acknowledgement | Dropped, body: msgspec.Struct) -> None:
@@ -110,18 +115,23 @@ def _summary(batch: BatchOutcome) -> dict[str, Any]:
 
 
 def _results(batch: BatchOutcome) -> Iterator[dict[str, Any]]:
-    millisecond = time = "none"
+    """The result of each message of a batch, in its order."""
+    # An id begins with its millisecond. Consecutive ids mostly share that, so its text is made only when it changes.
+    id_prefix = "none"  # no id begins like this
+    time = ""
     for index, outcome in enumerate(batch.outcomes):
         if not isinstance(outcome, _ACCEPTED):
             yield _failure(batch, index)
             continue
-        if not outcome.id.startswith(millisecond):
-            millisecond, time = outcome.id[:13], ids.time_text(outcome.id)
-        result = {"id": outcome.id, "time": time}
+        if not outcome.id.startswith(id_prefix):
+            id_prefix = outcome.id[:13]
+            time = ids.time_text(outcome.id)
+        result: dict[str, Any] = {"id": outcome.id, "time": time}
         if isinstance(outcome, Dropped):
-            yield result | {"dropped": True}
-        else:
-            yield result | {"replayed": True} if outcome.replayed else result
+            result["dropped"] = True
+        elif outcome.replayed:
+            result["replayed"] = True
+        yield result
 
 
 def _failure(batch: BatchOutcome, index: int) -> dict[str, Any]:

@@ -46,7 +46,7 @@ class Filters:
         dropper = Dropper(conditions, topic, offload) if conditions else None
         masker = None
         if masks := self._masks.get(topic):
-            key_field = options.shape.key_field if options.shape else ""
+            key_field = options.member_names.key_field if options.member_names else ""
             masker = Masker(masks, options.default_fields, are_read=options.reads_lines, key_field=key_field)
         return UploadFilter(masker, dropper, limits, options.default_fields)
 

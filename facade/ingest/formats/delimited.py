@@ -51,24 +51,29 @@ class Table:
     """
 
     def __init__(self, header: str, separator: str, timestamps: Timestamps, named: tuple[str, str]) -> None:
-        self._header, self._separator, self._timestamps = header, separator, timestamps
+        self._header = header
+        self._separator = separator
+        self._timestamps = timestamps
         mark = re.escape(separator)
-        self._cell = re.compile(rf'{_QUOTED}" *+(?={mark}|\Z)|([^{mark}]*+)')
+        self._cell = re.compile(rf'{_QUOTED}" *+(?={mark}|\Z)|([^{mark}]*+)')  # group 1 if it is quoted, else group 2
         # An atomic group, because before Python 3.11.5 `(...)*+` keeps the characters of a repetition that fails.
         self._ends_in_quotes = re.compile(rf'(?>(?:(?:{_QUOTED}" *+|(?! *")[^{mark}]*+){mark})*){_QUOTED}\Z').match
         self._names = [name.strip() for name in self._cells(header.removeprefix("# "))]
+
+        # The index of each column that has a meaning; None if there is no such column.
         keys = list(map(_key, self._names))
-        self._text, self._time = (
-            self._names.index(name) if name and name in self._names else _column(keys, usual)
-            for name, usual in zip(named, (_TEXTS, _TIMES), strict=True)
-        )
+        text_name, time_name = named
+        self._text = self._names.index(text_name) if text_name and text_name in self._names else _column(keys, _TEXTS)
+        self._time = self._names.index(time_name) if time_name and time_name in self._names else _column(keys, _TIMES)
         self._date = _column(keys, ("date", "day"))
+        # A column with a usual name for a level needs no help: its field is read as the level anyway.
         self._level = None if level_fields(tuple(self._names)) else _column(keys, _LEVELS)
+        self._zone_column = _column(keys, ZONE_NAMES)
+
         zone = None if self._time is None else _ZONE.search(self._names[self._time])
         self._zone = zone[0] if zone else ""  # as in "Time (CET)"
-        self._zone_column = _column(keys, ZONE_NAMES)
         self._open: list[str] = []  # the lines of a row whose quoted cell has not ended
-        self._characters = 0
+        self._characters = 0  # the size of those lines
 
     @classmethod
     def find(cls, lines: Sequence[str], timestamps: Timestamps, named: tuple[str, str]) -> tuple[int, Self] | None:
@@ -85,44 +90,65 @@ class Table:
         return None
 
     def add(self, line: str) -> Iterator[dict[str, object]]:
-        """Take a line without its line end, and yield the row that it completes."""
+        """Take a line without its line end, and yield the rows that it completes.
+
+        A row goes on in the next line while a quoted cell is open. If that quote turns out to be an ordinary character,
+        each of the waiting lines is a row of its own.
+        """
         if self._open and self._is_plain_row(line) and self._is_plain_row(self._open[0]):
-            yield from self.end()  # its quote was an ordinary character
+            yield from self.end()
+        # A line that continues a row begins inside quotes.
         is_open = self._ends_in_quotes(f'"{line}' if self._open else line)
         self._open.append(line)
         self._characters += len(line) + 1
         if is_open and self._characters < ROW_CHARACTERS:
             return
         row = "\n".join(self._open)
-        if is_open or any("\n" in (cell[2] or "") for cell in self._matches(row) if len(self._open) > 1):
+        if is_open or (len(self._open) > 1 and self._has_unquoted_line_break(row)):
             yield from self.end()
         else:
-            self._open, self._characters = [], 0
+            self._open = []
+            self._characters = 0
             yield from self._objects(row)
 
     def end(self) -> Iterator[dict[str, object]]:
         """Yield each line after a quote that was never closed as a row of its own."""
-        lines, self._open, self._characters = self._open, [], 0
+        lines = self._open
+        self._open = []
+        self._characters = 0
         for line in lines:
             yield from self._objects(line)
 
+    def _has_unquoted_line_break(self, row: str) -> bool:
+        unquoted_cells = (cell[2] for cell in self._matches(row))
+        return any(cell and "\n" in cell for cell in unquoted_cells)
+
     def _is_header_of(self, lines: Sequence[str]) -> bool:
-        """A header has only names, some of them usual ones, and a row with a time or a level in its column."""
+        """True if our header is really one, judging by its cells and by the lines below it.
+
+        All its cells must look like names. It needs a column for the time, with something like a time below it. Or it
+        needs a column for the text, and a level in the first row.
+        """
         if not all(map(_NAME.fullmatch, self._names)):
             return False
         rows = [self._cells(line) for line in lines if line.strip(f" {self._separator}")]
         if self._text is not None and self._time is not None:
             if not rows or self._ends_in_quotes(lines[0]):
                 return True  # the first time has not been read yet
+            # Unquoted separators in a text may have moved the time to a later cell.
             return any(_TIME.search(cell) for row in rows for cell in row[self._time :])
+
+        # With fewer of the usual names, the first row must be complete and confirm the header.
         if not rows or len(rows[0]) < len(self._names):
             return False
+        first_row = rows[0]
         if self._time is not None:
-            return bool(_TIME.search(rows[0][self._time]))
-        cells = (
-            dict(zip(self._names, rows[0], strict=False)) if self._level is None else {"level": rows[0][self._level]}
-        )
-        return self._text is not None and bool(level_of("", cells))
+            return bool(_TIME.search(first_row[self._time]))
+        if self._level is None:
+            fields = dict(zip(self._names, first_row, strict=False))
+        else:
+            fields = {"level": first_row[self._level]}
+        return self._text is not None and bool(level_of("", fields))
 
     def _is_plain_row(self, line: str) -> bool:
         """True if a line is a row of its own, provided that quotes mean nothing in this file."""
@@ -137,6 +163,7 @@ class Table:
         return bool(_TIME.match(written)) or starts_with_timestamp(written)
 
     def _matches(self, row: str) -> Iterator[re.Match[str]]:
+        """A match of `_cell` for each cell of a row. After COLUMNS cells, one last match has all the rest."""
         position = 0
         for _ in range(COLUMNS):
             if position > len(row) or not (cell := self._cell.match(row, position)):
@@ -152,51 +179,74 @@ class Table:
         return [cell[2] if cell[1] is None else cell[1].replace('""', '"') for cell in self._matches(row)]
 
     def _objects(self, row: str) -> Iterator[dict[str, object]]:
-        """The object of a row; none for an empty row or a repeated header. One that does not fit is its own text."""
-        cells, width = self._cells(row), len(self._names)
+        """Yield the object of a row, or nothing for an empty row or a repeated header.
+
+        If the cells may not be under their columns, the whole row becomes the text, so that nothing is lost.
+        """
+        cells = self._cells(row)
         if row == self._header or not any(map(str.strip, cells)):
             return
+        width = len(self._names)
         if len(cells) < width == row.count(self._separator) + 1 and "\n" not in row and self._is_plain_row(row):
             cells = row.split(self._separator)  # quotes in two cells have looked like a pair
         if len(cells) == 1:
             yield {"message": row}
             return
-        text_column, fits = self._text, len(cells) >= width and not any(map(str.strip, cells[width:]))
-        is_shifted = not fits and len(cells) > width
-        if len(cells) > width and text_column in (None, width - 1):  # unquoted separators, or Windows' unnamed text
-            text_column = text_column or (width if self._text is None else 0)
-            pairs = map(self._separator.join, pairwise(cells[: text_column + 1]))
-            is_shifted = is_shifted and (any(map(_THOUSANDS.fullmatch, pairs)) or '\\"' in row)
+
+        text_column = self._text
+        has_surplus = any(map(str.strip, cells[width:]))  # blank cells beyond the header do no harm
+        fits = len(cells) >= width and not has_surplus
+        is_shifted = has_surplus  # a separator inside a value may have moved the later cells to the right
+        if len(cells) > width and text_column in (None, width - 1):
+            # The further cells are rather one text: the last column with unquoted separators, or a column that Windows
+            # exports without a name. Only a number like 1,200 before it, or an escaped quote, speaks against that.
+            text_column = width if text_column is None else text_column
+            neighbours = map(self._separator.join, pairwise(cells[: text_column + 1]))
+            is_shifted = has_surplus and (any(map(_THOUSANDS.fullmatch, neighbours)) or '\\"' in row)
             cells[text_column:] = [self._separator.join(cells[text_column:]).rstrip(self._separator)]
-        values = {index: value for index, cell in enumerate(cells) if (value := cell.strip())}
-        text = cells[text_column].strip(" ") if text_column is not None and values.pop(text_column, "") else row
+
+        values = {column: value for column, cell in enumerate(cells) if (value := cell.strip())}
+        text = row
+        if text_column in values:
+            del values[text_column]
+            text = cells[text_column].strip(" ")
         time_ns = self._pop_time(values)
-        may_be_other_line = not fits and not time_ns and self._time is not None
-        members: dict[str, object] = {"message": row if is_shifted or may_be_other_line else text}
+        may_be_no_row = not fits and not time_ns and self._time is not None  # such as a line of a stack trace
+        members: dict[str, object] = {"message": row if is_shifted or may_be_no_row else text}
         if time_ns:
             members["@timestamp"] = time_ns
-        if self._level in values and len(level := values[self._level]) > 1 and level.lower() in NAMES:
+        level = "" if self._level is None else values.get(self._level, "")
+        if len(level) > 1 and level.lower() in NAMES:
             members["level"] = level
-        for index, value in values.items():
-            name = (self._names[index] if index < width else "") or f"column_{index + 1}"
+        for column, value in values.items():
+            name = self._names[column] if column < width else ""
+            name = name or f"column_{column + 1}"
             while name in members:
-                name += f"_{index + 1}"
+                name += f"_{column + 1}"
             members[name] = int(value) if _INTEGER.fullmatch(value) else value
         yield members
 
     def _pop_time(self, values: dict[int, str]) -> int | None:
-        """The time of a row, which may take two columns, or None. Its cells are removed if it says all that they do."""
+        """The time of a row in nanoseconds since 1970, or None. `values` has its cells by column.
+
+        The cells of the time are removed from `values`, unless they hold more than the time, or it is in the future.
+        """
         if self._time not in values:
             return None
         columns = [self._time]
         if self._date in values and self._date != self._time and _CLOCK.match(values[self._time]):
-            columns.insert(0, self._date)
-        text = " ".join(values[column] for column in columns)
-        zone = self._zone or ("" if self._zone_column is None else values.get(self._zone_column, ""))
-        if zone and ":" in text and not is_exact(text):
-            text += f" {zone if '/' in zone or ' ' in zone else zone.upper()}"
-        time_ns = self._timestamps.of_value(text, EARLIEST_NS)
-        if time_ns and not says_more(text) and time_ns <= time.time_ns():
+            columns.insert(0, self._date)  # the column of the time has only the time of day
+        written = " ".join(values[column] for column in columns)
+
+        zone = self._zone
+        if not zone and self._zone_column is not None:
+            zone = values.get(self._zone_column, "")
+        if zone and ":" in written and not is_exact(written):
+            is_abbreviation = "/" not in zone and " " not in zone
+            written += f" {zone.upper() if is_abbreviation else zone}"
+
+        time_ns = self._timestamps.of_value(written, EARLIEST_NS)
+        if time_ns and not says_more(written) and time_ns <= time.time_ns():
             for column in columns:
                 del values[column]
         return time_ns

@@ -1,4 +1,8 @@
-"""Makes records of JSON values and log lines whose layout nobody has described, by the conventions of loggers."""
+"""Makes records of JSON values and log lines whose structure nobody has described, by the conventions of loggers.
+
+An *envelope* is an object that wraps a *batch*, an array of records: {"host":"web-1","logs":[...]}. A *run* holds many
+consecutive records as one list for each attribute, and a *row* is an index into these lists.
+"""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -24,9 +28,9 @@ from facade.ingest.records import (
     VALUES,
     Dated,
     LogRecord,
+    MemberNames,
     Reading,
     RecordRun,
-    RecordShape,
     is_blank,
     line_of,
     lines_of,
@@ -43,7 +47,7 @@ Inferred = LogRecord | RequestError | None
 
 _BATCH = re.compile(rf'\{{\s*"(?:{"|".join(BATCH_NAMES)})"\s*:\s*\[')
 _EMPTY_LINES = ("", "\n", "\r", "\r\n")
-_shape = lru_cache(maxsize=256)(RecordShape)
+_member_names = lru_cache(maxsize=256)(MemberNames)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +56,7 @@ class Inference:
 
     Attributes:
         timestamps: reads times without an offset or a year.
-        msg_field, time_field: the members with the text and the time, if the user has named them; as in RecordShape.
+        msg_field, time_field: the members with the text and the time, if the user has named them; as in MemberNames.
         has_batches: a line may be a batch or a request. If not, each entry is one record, and none is an error.
         may_be_shipped: a shipper may have written the objects, so that `job` may be its label.
     """
@@ -66,76 +70,92 @@ class Inference:
     def of_entries(self, entries: Iterable[LogEntry]) -> Iterator[Inferred]:
         """The records of the entries of a log file; a line that only resembles JSON is text."""
         for text, time_ns in entries:
-            value = json_in(text) if time_ns is None else None
+            value = json_in(text) if time_ns is None else None  # an entry that was dated is not a line of JSON
             if value is not None and (self.has_batches or isinstance(value, dict)):
                 yield from self.of_value(value)
-            elif self.has_batches and text.startswith(("{", "[{")) and (error := _broken_json(text)):
-                yield error
-            else:
-                yield LogRecord(text, {}, time_ns, dated=Dated.GUESSED)
+                continue
+            may_be_broken_json = self.has_batches and text.startswith(("{", "[{"))
+            error = _broken_json(text) if may_be_broken_json else None
+            yield error or LogRecord(text, {}, time_ns, dated=Dated.GUESSED)
 
     def of_value(self, value: object) -> Iterator[Inferred]:
-        """The records of a JSON value: one record, an array, or an object that wraps an array.
+        """The records of a JSON value: one record, an array, or an envelope.
 
-        An empty array counts as a blank line, so that the limit on records applies to it.
+        An empty array counts as one blank line, [""], so that the limit on records applies to it.
         """
         has_text = type(value) is dict and type(value.get("msg") or value.get("message") or value.get("log")) is str
         if has_text or not self.has_batches:
             yield self.of_object(value)  # the usual case: an object with a text wraps nothing
         elif isinstance(value, list):
             for item in value or [""]:
-                yield from self.of_value(item) if isinstance(item, dict) else self.of_batch([item])
+                if isinstance(item, dict):
+                    yield from self.of_value(item)
+                else:
+                    yield from self.of_batch([item])
         elif isinstance(value, dict) and (path := self.batch_path(value)):
-            yield from self.of_batch(pop_path(value, path) or [""], value)
+            batch = pop_path(value, path)
+            yield from self.of_batch(batch or [""], shared=value)
         else:
             yield _other_protocol(value) or self.of_object(value)
 
     def of_values(self, values: list[Any]) -> Iterator[Inferred | RecordRun]:
-        """`of_value` of each value, but consecutive regular objects are a run. The objects are modified."""
-        has_plain_names = "." not in self.msg_field + self.time_field and (
-            not self.time_field or self.time_field not in (self.msg_field, *wrappers.TEXT_NAMES)
-        )
-        for kind, same_kind in groupby(values, type):
-            some = list(same_kind)
-            if kind is dict and len(some) >= SHORTEST_RUN and has_plain_names:
-                yield from self._of_objects(some)
+        """The records of several JSON values, as from `of_value`, but in runs where possible. Objects are modified."""
+        # The code for runs finds no nested members, and cannot take the text and the time from the same member.
+        may_be_nested = "." in self.msg_field or "." in self.time_field
+        time_may_be_text = self.time_field and self.time_field in (self.msg_field, *wrappers.TEXT_NAMES)
+        allows_runs = not may_be_nested and not time_may_be_text
+        for kind, group in groupby(values, type):
+            same_kind = list(group)
+            if kind is dict and len(same_kind) >= SHORTEST_RUN and allows_runs:
+                yield from self._of_objects(same_kind)
             else:
-                for value in some:
+                for value in same_kind:
                     yield from self.of_value(value)
 
     def _of_objects(self, objects: list[dict[str, Any]]) -> Iterator[Inferred | RecordRun]:
-        """An object is regular if it has a visible text, and a usual time or none."""
+        """The records of consecutive objects, in order: runs of the common ones, and the others one by one.
+
+        An object is common if it has a text that is not blank, and a time in RFC 3339, as a number, or not at all.
+        """
         names = set[str]().union(*objects)
-        irregular = set[int]()
+        singles = set[int]()  # the rows that go to `of_value`
         if not names.isdisjoint(wrappers.HOISTED_NAMES):
-            irregular.update(_hoist(objects))
+            singles.update(_hoist(objects))
             names = set[str]().union(*objects)
-        texts = texts_in(objects, [name for name in (self.msg_field, *wrappers.TEXT_NAMES) if name and name in names])
+        text_names = [name for name in (self.msg_field, *wrappers.TEXT_NAMES) if name and name in names]
         time_names = [self.time_field] if self.time_field else [name for name in wrappers.TIME_NAMES if name in names]
+        texts = texts_in(objects, text_names)
         times = times_in(objects, time_names, self.timestamps)
-        irregular.update(times.irregular, rows_where(map(not_, texts.names)))
+        singles.update(times.undecided)
+        singles.update(rows_where(map(not_, texts.names)))
         if self.time_field:
-            irregular.update(rows_where(map(not_, times.names)))
-        texts.clear(irregular)
-        times.clear(irregular)
+            singles.update(rows_where(map(not_, times.names)))
+
+        # Without its text and its time, an object is the fields of its record. The singles must stay whole.
+        texts.clear(singles)
+        times.clear(singles)
         texts.remove_from(objects)
         times.remove_from(objects)
 
+        # One run is made of all objects, with placeholders in the rows of the singles.
         count = len(objects)
-        lines = lines_of([text or "" for text in texts.values] if irregular else texts.values)
-        run = RecordRun(lines, [*objects], times.values, times.names, [""] * count)
+        lines = lines_of([text or "" for text in texts.values] if singles else texts.values)
+        run = RecordRun(texts=lines, fields=[*objects], times=times.values, time_fields=times.names, keys=[""] * count)
         reading_by_name = {name: self._reading(name) for name in set(texts.names)}
         run.readings = list(map(reading_by_name.__getitem__, texts.names))
         run.dated = self._dated(times.names, objects, names)
-        for row in rows_with(objects, JOB) if JOB in names else ():
-            run.have_job_of_line[row] = self._is_job_of_line(objects[row][JOB])
+        if JOB in names:
+            for row in rows_with(objects, JOB):
+                run.have_job_of_line[row] = self._is_job_of_line(objects[row][JOB])
+
         start = 0
-        for row in (*sorted(irregular), count):
+        for row in sorted(singles):
             if start < row:
                 yield run.between(start, row)
-            if row < count:
-                yield from self.of_value(objects[row])
+            yield from self.of_value(objects[row])
             start = row + 1
+        if start < count:
+            yield run.between(start, count)
 
     def _dated(self, time_names: list[str], objects: list[dict[str, Any]], names: set[str]) -> list[Dated]:
         """Where the time of each object comes from, given the names of all their members."""
@@ -144,10 +164,11 @@ class Inference:
         by_name = {name: Dated.by(name, {}) if name else Dated.SHIPPED for name in set(time_names)}
         dated = list(map(by_name.__getitem__, time_names))
         if Dated.SHIPPED in by_name.values():
-            logged = Dated.LOGGED  # for an object with a level, as in `Dated.by`
+            logged = Dated.LOGGED  # as in `Dated.by`, an object with a level is an application's
             for name in names.intersection(LEVEL_NAMES):
                 for row in rows_with(objects, name):
-                    dated[row] = logged if time_names[row] else dated[row]
+                    if time_names[row]:
+                        dated[row] = logged
         return dated
 
     def _reading(self, text_name: str) -> Reading:
@@ -170,50 +191,64 @@ class Inference:
     def of_batch(self, values: Iterable[object], shared: Mapping[str, Any] = NO_FIELDS) -> Iterator[Inferred]:
         """A record for each object or string, with the `shared` members of their envelope as further fields.
 
-        A record without a time gets that of the envelope. If all are blank, an envelope with data is the record.
+        A record without a time gets the one at the start of its text, or else that of the envelope. If all records are
+        blank but the envelope has data, the envelope itself becomes a record.
         """
-        time = self._time(dict(shared))[1] if shared else None
+        envelope_time = None
+        if shared:
+            _, envelope_time, _ = self._time(dict(shared))
         are_blank = True
         for value in values:
-            record = self.of_object(json_in(value) or {"msg": line_of(value)} if isinstance(value, str) else value)
+            if isinstance(value, str):  # a line of JSON, or of text
+                record = self.of_object(json_in(value) or {"msg": line_of(value)})
+            else:
+                record = self.of_object(value)
             if isinstance(record, LogRecord):
                 record.shared = shared
-                if isinstance(value, str):  # a line, whose members no shipper has written
+                if isinstance(value, str):  # no shipper has written the members of a line, so its `job` is no label
                     record.has_job_of_line = True
-                if time and not record.time:
-                    record.time = self.timestamps.leading(record.text) or time
-            are_blank = are_blank and record is None
+                if envelope_time and not record.time:
+                    record.time = self.timestamps.leading(record.text) or envelope_time
+            if record is not None:
+                are_blank = False
             yield record
         if are_blank and not is_blank("", shared):
             yield self.of_object(dict(shared))
 
     def of_object(self, value: object) -> Inferred:
-        """The record of a JSON object; an error for any other value."""
+        """The record of a JSON object; None if it is a blank line, and an error for any other value."""
         if not isinstance(value, dict):
-            return record_of(value, _shape(""))
-        time_names, time, written = self._time(wrappers.hoisted(value))
-        text_name = self.text_name(value) if self.msg_field else wrappers.text_name(value)
+            return record_of(value, _member_names(""))  # makes the error
+        time_names, time, written = self._time(wrappers.hoisted(value))  # two names if date and time of day are apart
         time_name = time_names[0] if time_names else ""
+        text_name = self.text_name(value) if self.msg_field else wrappers.text_name(value)
         text = value.get(text_name)
+
         record: Inferred
-        if type(text) is str and text.strip() and not self.time_field:  # as `record_of`, in half the time
+        if type(text) is str and text.strip() and not self.time_field:
+            # The common case gives the same result as `record_of`, in half the time.
             fields = value.copy()
             del fields[text_name]
             if time_name:
                 fields.pop(time_name, None)
             record = LogRecord(text.removesuffix("\n").removesuffix("\r"), fields, None, time_name)
         else:
-            record = record_of(value, _shape(text_name, time_name))
-        if isinstance(record, LogRecord):
-            record.time = time
-            if time_names:
-                record.dated = Dated.LOGGED if self.time_field else Dated.by(time_names[0], value)
-            record.has_job_of_line = JOB in value and self._is_job_of_line(value[JOB])
-            if written is not time and says_more(written):
-                record.fields = {**record.fields, **{name: value.get(name, written) for name in time_names}}
-            elif time_names[1:]:
-                record.fields = {name: member for name, member in record.fields.items() if name not in time_names}
-            record.reading = Reading.VERBATIM if text in _EMPTY_LINES else self._reading(text_name)
+            record = record_of(value, _member_names(text_name, time_name))
+        if not isinstance(record, LogRecord):
+            return record
+
+        record.time = time
+        if self.time_field:  # the user has named it, so no time inside the text replaces it
+            record.dated = Dated.LOGGED
+        elif time_names:
+            record.dated = Dated.by(time_name, value)
+        record.has_job_of_line = JOB in value and self._is_job_of_line(value[JOB])
+        if written is not time and says_more(written):
+            # There is more than a time in these members, so they are put back as fields.
+            record.fields = {**record.fields, **{name: value.get(name, written) for name in time_names}}
+        elif len(time_names) > 1:  # only the first has been removed so far
+            record.fields = {name: member for name, member in record.fields.items() if name not in time_names}
+        record.reading = Reading.VERBATIM if text in _EMPTY_LINES else self._reading(text_name)
         return record
 
     def text_name(self, members: Mapping[str, object]) -> str:
@@ -246,18 +281,24 @@ class Inference:
         return not is_dated and bool(level_fields(tuple(members)))
 
     def _batch_name(self, members: Mapping[str, object], *, is_strict: bool) -> str:
+        """The name of the first member that is a batch; "" if there is none.
+
+        The signs of a batch are a usual name, and a text in its first item. Both together always suffice. One suffices
+        unless `is_strict` is set, or the object looks like a record itself.
+        """
         for name, items in members.items():
             if type(items) is not list or name in DETAIL_NAMES:
                 continue
             first = items[0] if items else ""
-            is_usual = name in BATCH_NAMES
+            has_usual_name = name in BATCH_NAMES
             has_text = isinstance(first, dict) and bool(self.text_name(first))
-            if is_usual and has_text:
+            if has_usual_name and has_text:
                 return name
-            if is_strict or not (is_usual or has_text) or self._is_undated_record(members):
+            if is_strict or not (has_usual_name or has_text) or self._is_undated_record(members):
                 continue
             if isinstance(first, dict):
                 return name
+            # An array of lines that is empty or blank is a batch only if the object has nothing else.
             if isinstance(first, str) and (len(members) == 1 or any(str(item).strip() for item in items)):
                 return name
         return ""

@@ -23,8 +23,8 @@ from facade.ingest.records import (
     ExactRun,
     Item,
     LogRecord,
+    MemberNames,
     RecordRun,
-    RecordShape,
     are_keys,
     json_type,
     records_of,
@@ -49,40 +49,47 @@ def parse_legacy(content_type: str | None, body: bytes, limits: Limits) -> LogRe
         TooLargeError: the body or the text exceeds its limit.
         RequestError: the body is not a JSON object with a non-empty string in `msg`.
     """
-    charset = _allowed_type(content_type, (JSON,))[1]
+    _, charset = _allowed_type(content_type, (JSON,))
     value = STRICT.decode(as_utf8(_within(body, limits.body_bytes), charset))
     text = _pop_text(value, limits, hint="")  # its clients compare the error message
     return LogRecord(text, value) if value else ExactRecord(text)
 
 
 def parse(
-    content_type: str | None, body: bytes, limits: Limits, shape: RecordShape | None = None
+    content_type: str | None, body: bytes, limits: Limits, member_names: MemberNames | None = None
 ) -> LogRecord | ExactRecord | Iterator[Item]:
     """The body of `POST /v1/messages`: one record, or the items of a batch.
 
     One record is a JSON object or plain text. A batch is a JSON array of objects, or objects that follow each other,
-    such as NDJSON. With a `shape`, each object is a record of a shipper.
+    such as NDJSON. With `member_names`, each object is a record of a shipper.
 
     Raises:
         MediaTypeError: the Content-Type is none of these, or its charset is unknown.
         TooLargeError: the body exceeds its limit, or the text of a single message does.
         RequestError: a single message is not valid, or a batch is malformed, empty or too long.
     """
-    dialect, most = (LENIENT, RECORDS) if shape else (STRICT, limits.batch_messages)
+    dialect = LENIENT if member_names else STRICT
+    most = RECORDS if member_names else limits.batch_messages
     media_type, charset = _allowed_type(content_type, (JSON, NDJSON, TEXT))
     if media_type == TEXT:
         text = _text(_within(body, limits.body_bytes), charset)
-        return LogRecord(text, {}) if shape and text else ExactRecord(_checked_text(text, limits))
+        if member_names and text:
+            return LogRecord(text, {})
+        return ExactRecord(_checked_text(text, limits))
+
     body = as_utf8(body, charset)
+    # An array is accepted even under the type NDJSON. But a first line like `[INFO] started` must not pass for one.
     if kind(body) == b"[" and (media_type == JSON or b"\n" not in body.strip() or _is_array(body, dialect)):
-        return _items(dialect.array_in_lists(body, most), most, limits, shape)
+        return _items(dialect.array_in_lists(body, most), most, limits, member_names)
     if media_type == NDJSON:
-        return _items(dialect.lines(body, most), most, limits, shape)
-    items = _items(dialect.values(body), most, limits, shape)
+        return _items(dialect.lines(body, most), most, limits, member_names)
+
+    # The body is one object, or several that follow each other. Its first two items tell which.
+    items = _items(dialect.values(body), most, limits, member_names)
     first, *more = itertools.islice(items, 2)
     if more or first is None or isinstance(first, RecordRun | ExactRun):
         return itertools.chain([first], more, items)
-    _within(body, limits.batch_bytes if shape else limits.body_bytes)
+    _within(body, limits.batch_bytes if member_names else limits.body_bytes)
     if isinstance(first, RequestError):
         raise first
     return first
@@ -103,14 +110,18 @@ def key_of(header: str | None, key: str, limits: Limits) -> str:
     return header
 
 
-def _items(lists: Iterator[list[Any]], most: int, limits: Limits, shape: RecordShape | None) -> Iterator[Item]:
+def _items(lists: Iterator[list[Any]], most: int, limits: Limits, member_names: MemberNames | None) -> Iterator[Item]:
     """The items of the values in the lists; raises RequestError unless there are 1 to `most` values."""
     count = 0
     try:
         for values in lists:
-            if (count := count + len(values)) > most:
+            count += len(values)
+            if count > most:
                 break
-            yield from records_of(values, shape, limits.key_characters) if shape else _messages(values, limits)
+            if member_names:
+                yield from records_of(values, member_names, limits.key_characters)
+            else:
+                yield from _messages(values, limits)
     except TooLargeError as error:
         if count:
             raise
@@ -131,31 +142,49 @@ def _messages(values: list[Any], limits: Limits) -> Iterator[Item]:
 
 
 def _ordinary_messages(values: list[Any], limits: Limits) -> ExactRun | None:
-    """`_message` of each value, column by column; None if one is not valid or is unusual, or only some have keys."""
-    if set(map(type, values)) != {dict} or not (names := set[str]().union(*values)) <= _MEMBERS:
+    """Validate and encode many messages at once, which is faster than `_message` for each.
+
+    Returns None if any of them is invalid or needs more than the common case, or if only some have keys. The caller
+    then takes them one by one, which also finds the error of each.
+    """
+    if set(map(type, values)) != {dict}:
+        return None
+    names = set[str]().union(*values)
+    if not names <= _MEMBERS:
         return None
     try:
         texts = list(map(itemgetter("msg"), values))
         keys = list(map(itemgetter("key"), values)) if "key" in names else [""] * len(values)
         objects = [value.get("fields", {}) for value in values]
-        members = list(itertools.chain.from_iterable(map(dict.values, objects)))
-        kinds, field_names = set(map(type, members)), set[str]().union(*objects)
-        fields = fields_json_of_each(objects)
-        is_ordinary = (
-            all(texts)
-            and not exceeds(texts, limits.message_bytes)
-            and ("key" not in names or are_keys(keys, limits.key_characters))
-            and kinds <= _SCALARS
-            and (float not in kinds or all(map(is_plain_float, [item for item in members if type(item) is float])))
-            and (Numeral not in kinds or all(math.isfinite(item) for item in members if type(item) is Numeral))
-            and all(1 <= len(name) <= NAME_CHARACTERS for name in field_names)
-            and SPELLINGS not in field_names
-            and max(map(len, objects)) <= limits.fields
-            and not exceeds(fields, limits.fields_bytes)
-        )
+        has_valid_texts = all(texts) and not exceeds(texts, limits.message_bytes)
+        has_valid_keys = "key" not in names or are_keys(keys, limits.key_characters)
+        if not (has_valid_texts and has_valid_keys and _are_ordinary_fields(objects, limits)):
+            return None
+        encoded = fields_json_of_each(objects)
+        if exceeds(encoded, limits.fields_bytes):
+            return None
     except (KeyError, TypeError, ValueError, RecursionError):  # a member is missing, or has another type
         return None
-    return ExactRun(texts, ["" if text == "{}" else text for text in fields], keys) if is_ordinary else None
+    return ExactRun(texts, ["" if fields == "{}" else fields for fields in encoded], keys)
+
+
+def _are_ordinary_fields(objects: list[Any], limits: Limits) -> bool:
+    """True if the fields of all messages are valid, and `fields_json_of_each` can encode them.
+
+    Raises TypeError if one of the objects is no dict.
+    """
+    values = list(itertools.chain.from_iterable(map(dict.values, objects)))
+    kinds = set(map(type, values))
+    if not kinds <= _SCALARS:
+        return False
+    if float in kinds and not all(map(is_plain_float, [value for value in values if type(value) is float])):
+        return False
+    if Numeral in kinds and not all(math.isfinite(value) for value in values if type(value) is Numeral):
+        return False
+    names = set[str]().union(*objects)
+    if SPELLINGS in names or not all(1 <= len(name) <= NAME_CHARACTERS for name in names):
+        return False
+    return max(map(len, objects)) <= limits.fields
 
 
 def _is_array(body: bytes, dialect: JsonDialect) -> bool:
@@ -178,6 +207,7 @@ def _message(value: Any, limits: Limits) -> LogRecord | ExactRecord:
     encoded = _checked_fields(fields, limits) if fields else ""
     if not value:
         return ExactRecord(text, encoded, key)
+    # The other members become fields, too. One that contradicts a member of `fields` is named extra.NAME.
     others = [(name if fields.get(name) in (None, item) else f"extra.{name}", item) for name, item in value.items()]
     return LogRecord(text, unique([*fields.items(), *others]), key=key)
 
@@ -227,7 +257,8 @@ def _checked_fields(fields: Mapping[str, object], limits: Limits) -> str:
         raise TooLargeError(f"fields has {len(fields)} members, over the limit of {limits.fields}")
     text = fields_json(fields) if fields else ""
     if SPELLINGS in text and _utf8_bytes(text, "fields") > limits.fields_bytes:
-        text = canonical(fields)  # the note never causes a refusal
+        # Leave out the hidden field with the spelling of numbers like 19.90: it must never cause a refusal.
+        text = canonical(fields)
     if (length := _utf8_bytes(text, "fields")) > limits.fields_bytes:
         raise TooLargeError(f"fields has {length} bytes of JSON, over the limit of {limits.fields_bytes}")
     return text

@@ -12,7 +12,7 @@ from common.query.tree import Condition
 from facade.ingest.formats import auto, elastic, loki, native, otlp
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts
-from facade.ingest.records import NO_FIELDS, Item, RecordShape
+from facade.ingest.records import NO_FIELDS, Item, MemberNames
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -25,7 +25,7 @@ class FormatOptions(Struct, frozen=True):
         reads_lines: records get the fields and the time that their lines hold.
         default_fields: for the records that lack them.
         timestamps: reads times without an offset or a year.
-        shape: the members with the text, the time and the key, if the producer has named them.
+        member_names: the members with the text, the time and the key, if the producer has named them.
         index, document_id: of Elasticsearch, for documents that name none.
         keeps_times: a time inside a line never replaces the one that Loki's shipper has pushed.
         counts: the format adds the lines that it could not read fully.
@@ -37,7 +37,7 @@ class FormatOptions(Struct, frozen=True):
     reads_lines: bool = True
     default_fields: Mapping[str, Any] = NO_FIELDS
     timestamps: Timestamps = field(default_factory=Timestamps)
-    shape: RecordShape | None = None
+    member_names: MemberNames | None = None
     index: str = ""
     document_id: str = ""
     counts: LineCounts | None = None
@@ -63,24 +63,23 @@ class Format(Generic[T_co]):
 
 
 def _detect(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[Item]:
-    shape = options.shape or RecordShape("")
+    member_names = options.member_names or MemberNames("")
     parse = auto.parse if options.reads_lines else auto.parse_none
-    return parse(
-        options.content_type, Inference(options.timestamps, shape.msg_field, shape.time_field), body, options.counts
-    )
+    inference = Inference(options.timestamps, member_names.msg_field, member_names.time_field)
+    return parse(options.content_type, inference, body, options.counts)
 
 
 def _pushed(items: Iterator[Item], options: FormatOptions) -> Iterator[Item]:
     return loki.with_senders_times(items) if options.keeps_times else items
 
 
-DETECTED = Format(_detect)  # a log file, CSV, JSON of any layout, or a form
+DETECTED = Format(_detect)  # a log file, CSV, JSON of any structure, or a form
 OTLP = Format(lambda body, options, _: otlp.parse(options.content_type, body))
 LOKI_JSON = Format(lambda body, options, _: _pushed(loki.parse_json(body), options))
 LOKI_PROTOBUF = Format(lambda body, options, _: _pushed(loki.parse_protobuf(body), options), is_snappy=True)
 # Our own API: one record for `Upload.store_one`. MESSAGES may also be a batch.
 MESSAGE = Format(lambda body, options, limits: native.parse_legacy(options.content_type, body, limits), is_single=True)
-MESSAGES = Format(lambda body, options, limits: native.parse(options.content_type, body, limits, options.shape))
+MESSAGES = Format(lambda body, options, limits: native.parse(options.content_type, body, limits, options.member_names))
 # Items with their indexes, for `Upload.store_indexed`.
 ELASTIC_BULK = Format(lambda body, options, _: elastic.BulkRequest(body, options.index))
 ELASTIC_DOCUMENT = Format(lambda body, options, _: [elastic.parse_document(body, options.index, options.document_id)])

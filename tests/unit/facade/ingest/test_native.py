@@ -15,13 +15,13 @@ from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.protocol.content import MESSAGE_BYTES, Message
 from facade.coding import JSON, NDJSON, TEXT
 from facade.ingest.formats import native
-from facade.ingest.records import RecordShape
+from facade.ingest.records import MemberNames
 from tests.support.ingest import converted
 
 
-def read(content_type, body, shape=None, limits=None):
+def read(content_type, body, member_names=None, limits=None):
     """Text and fields of the only message, or of each of a batch; the text of each error."""
-    parsed = native.parse(content_type, body, limits or Limits(), shape)
+    parsed = native.parse(content_type, body, limits or Limits(), member_names)
     if not isinstance(parsed, Iterator):
         return converted([parsed], limits)[0][1:3]
     return [item[1:3] if isinstance(item, Message) else item and str(item) for item in converted(parsed, limits)]
@@ -198,7 +198,7 @@ def test_an_odd_value_never_costs_a_record(record, expected):
     if record != b"{":  # then an array has no end
         bodies_of_both.append((JSON, b"[%b]" % b",".join(lines)))
     for content_type, body in bodies_of_both:
-        found = read(content_type, body, RecordShape("log"))
+        found = read(content_type, body, MemberNames("log"))
 
         assert [("first", ""), ("last", "")] == found[::2]
         assert found[1] == expected or expected in found[1]
@@ -206,7 +206,7 @@ def test_an_odd_value_never_costs_a_record(record, expected):
 
 def test_a_number_of_any_length_is_kept_as_far_as_it_fits():
     """Python reads no number of over 4,300 digits."""
-    found = read(JSON, b'{"log":"a","n":' + b"9" * 70_000 + b"}", RecordShape("log"))
+    found = read(JSON, b'{"log":"a","n":' + b"9" * 70_000 + b"}", MemberNames("log"))
 
     assert found[1].startswith('{"n":"99999')
     assert found[1].endswith('99","threefold.cut":"n"}')
@@ -217,13 +217,13 @@ def test_a_number_of_any_length_is_kept_as_far_as_it_fits():
 )
 def test_an_array_may_be_sent_as_lines(body):
     """Some shippers do."""
-    assert [("a", ""), ("b", ""), ("c", "")] == read(NDJSON, body, RecordShape("log"))
+    assert [("a", ""), ("b", ""), ("c", "")] == read(NDJSON, body, MemberNames("log"))
 
 
 def test_records_are_limited_by_their_bytes():
     """A shipper cannot send them in smaller batches."""
-    assert 15_000 == len(read(NDJSON, b'{"log":"a"}\n' * 15_000, RecordShape("log")))
-    assert 15_000 == len(read(JSON, b"[%b]" % b",".join([b'{"log":"a"}'] * 15_000), RecordShape("log")))
+    assert 15_000 == len(read(NDJSON, b'{"log":"a"}\n' * 15_000, MemberNames("log")))
+    assert 15_000 == len(read(JSON, b"[%b]" % b",".join([b'{"log":"a"}'] * 15_000), MemberNames("log")))
 
 
 @pytest.mark.parametrize("mark", ["\ufeff", ""])
@@ -240,8 +240,8 @@ def test_a_text_in_utf_16_is_read_or_refused(mark):
 def test_a_name_with_dots_finds_a_nested_member():
     """For the text and for the time."""
     record = b'{"log":{"message":"a","level":"x"},"event":{"created":"2026-11-24T08:00:00Z"}}'
-    shape = RecordShape("log.message", "event.created")
-    (found,) = converted([native.parse(JSON, record, Limits(), shape)])
+    member_names = MemberNames("log.message", "event.created")
+    (found,) = converted([native.parse(JSON, record, Limits(), member_names)])
 
     assert "a" == found.msg
     assert '{"log.level":"x"}' == found.fields
@@ -251,13 +251,13 @@ def test_a_name_with_dots_finds_a_nested_member():
 @pytest.mark.parametrize("first", [b"[INFO] started", b"[1]"])
 def test_a_first_line_that_begins_like_an_array_costs_itself_alone(first):
     """The lines after it are stored."""
-    assert [("a", "")] == read(NDJSON, first + b'\n{"log":"a"}', RecordShape("log"))[1:]
+    assert [("a", "")] == read(NDJSON, first + b'\n{"log":"a"}', MemberNames("log"))[1:]
 
 
 @pytest.mark.parametrize("body", ['\ufeff{"log":"a"}\r\n\ufeff{"log":"b"}', r'{"log":"\x61"}{"log":"\x62"}'])
 def test_records_that_were_joined_are_read_as_each_alone(body):
     """Files of Windows after `cat`, and lines of nginx after `curl -d`."""
-    assert [("a", ""), ("b", "")] == read(NDJSON, body.encode(), RecordShape("log"))
+    assert [("a", ""), ("b", "")] == read(NDJSON, body.encode(), MemberNames("log"))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-be", "utf-32-le", "utf-32-be"])
@@ -267,8 +267,10 @@ def test_a_text_is_read_by_its_mark(encoding):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("shape", [RecordShape("log", "time"), RecordShape("log"), RecordShape("log", "k.t", "id")])
-def test_a_record_of_a_run_is_read_as_it_is_alone(shape):
+@pytest.mark.parametrize(
+    "member_names", [MemberNames("log", "time"), MemberNames("log"), MemberNames("log", "k.t", "id")]
+)
+def test_a_record_of_a_run_is_read_as_it_is_alone(member_names):
     """Also beside blank lines, odd texts and odd times."""
     draw = random.Random(3)
     odd = [{"log": text} for text in ("", " \n", None, 5, {"a": 1}, "a\r\n", "b\r")] + [{"time": "soon"}, {"time": 0}]
@@ -279,14 +281,16 @@ def test_a_record_of_a_run_is_read_as_it_is_alone(shape):
     ]
     lines = [json.dumps(value).encode() for value in (*records, [], {"log": ""})]
 
-    assert [read(NDJSON, line, shape)[0] for line in lines[:-2]] == read(NDJSON, b"\n".join(lines), shape)[:-2]
-    assert ["a record must be a JSON object, not an array", None] == read(NDJSON, b"\n".join(lines), shape)[-2:]
+    assert [read(NDJSON, line, member_names)[0] for line in lines[:-2]] == read(
+        NDJSON, b"\n".join(lines), member_names
+    )[:-2]
+    assert ["a record must be a JSON object, not an array", None] == read(NDJSON, b"\n".join(lines), member_names)[-2:]
 
 
 ODD_VALUES = ["", "é\n", "a b", "\ud800", "x" * 70_000, None, 0, 1e30, 1e-7, 1.5, True, 10**30, [], [1], {}, {"": 1}]
 
 
-@pytest.mark.parametrize("shape", [None, RecordShape("msg", key_field="key")])
+@pytest.mark.parametrize("member_names", [None, MemberNames("msg", key_field="key")])
 @pytest.mark.parametrize(
     "member",
     [
@@ -297,11 +301,11 @@ ODD_VALUES = ["", "é\n", "a b", "\ud800", "x" * 70_000, None, 0, 1e30, 1e-7, 1.
         pytest.param("fields.a", marks=pytest.mark.slow),
     ],
 )
-def test_a_message_among_many_ordinary_ones_is_read_as_it_is_alone(member, shape):
+def test_a_message_among_many_ordinary_ones_is_read_as_it_is_alone(member, member_names):
     """Ordinary messages are converted column by column."""
 
     def items(values):
-        parsed = native.parse(NDJSON, "\n".join(map(json.dumps, values)).encode(), Limits(), shape)
+        parsed = native.parse(NDJSON, "\n".join(map(json.dumps, values)).encode(), Limits(), member_names)
         return [item[1:4] if isinstance(item, Message) else str(item) for item in converted(parsed)]
 
     ordinary = {"msg": "text", "key": "k", "fields": {"a": 1.5, "b": "é"}}

@@ -1,4 +1,9 @@
-"""Finds the records of a run whose texts have layers or pairs, so that `runs` can read all others by column."""
+"""Finds the records of a run whose texts need parsing, so that `runs` can read all the others by column.
+
+A *run* is a batch of records held as lists, and a *row* is the index of one. A text needs parsing if it has *layers*
+(colours, a prefix such as syslog's, JSON, logfmt or an access line), or if it ends with *pairs* (`name=value`).
+*Plain logfmt* has no member with a text, a status or a time, so it only adds fields, just as pairs do.
+"""
 
 from itertools import compress, filterfalse
 
@@ -20,45 +25,46 @@ _MARKS_OF_LAYERS = (ESCAPE, '] "', '"" [')  # anywhere in a text: of colours, an
 _READ_IN_LOGFMT = frozenset(("msg", "message", "status", *LOGFMT_TIME_NAMES))
 
 
-class OddRows:
+class SpecialRows:
     """The records of a run that need more than the work on whole columns.
 
     Args:
-        texts: the innermost text of each record, or "" if that is not to be read.
+        texts: the innermost text of each record, or "" if that is not to be parsed.
 
     Attributes:
-        doubtful: the rows whose texts may have a prefix or another layer, apart from plain logfmt.
-        layered: the doubtful rows that `LineReader` would search for layers.
+        maybe_layered: the rows whose texts may have a prefix or another layer, apart from plain logfmt.
+        layered: those of them that `LineReader` would search for layers.
         pairs: by row, the pairs of a text that is not layered. They end the text, or all of it is plain logfmt.
         logfmt: the rows whose texts are plain logfmt.
         originals: by row, the unchanged records that may have to be read singly.
-        unusual: the rows whose fields are encoded apart from the others.
+        encoded_apart: the rows whose fields are encoded apart from the others.
     """
 
     def __init__(self, texts: list[str]) -> None:
-        self.doubtful: set[int] = set()
+        self.maybe_layered: set[int] = set()
         self.logfmt: set[int] = set()
-        self.unusual: set[int] = set()
+        self.encoded_apart: set[int] = set()
         self.pairs: dict[int, Members] = {}
         self.originals: dict[int, LogRecord] = {}
         joined = "".join(texts)
         for mark in _MARKS_OF_LAYERS:
             if mark[0] in joined and mark[-1] in joined and mark in joined:  # one character is found much faster
-                self.doubtful.update(rows_with(texts, mark))
+                self.maybe_layered.update(rows_with(texts, mark))
+
         for row in rows_where(map(_MAY_START_LAYER.match, texts)):
             self._add_start(row, texts[row])
-        self.layered = {row for row in self.doubtful if may_have_layers(texts[row])}
-        self.doubtful -= {row for row in self.doubtful - self.layered if _is_only_text(texts[row])}
+        self.layered = {row for row in self.maybe_layered if may_have_layers(texts[row])}
+        self.maybe_layered -= {row for row in self.maybe_layered - self.layered if _is_only_text(texts[row])}
         if "=" in joined:
             self._add_pairs(texts)
 
     def keep_originals(self, run: RecordRun, singles: set[int]) -> None:
         """Call this before the run is changed. `singles` are the rows that will certainly be read singly."""
-        self.unusual |= singles
+        self.encoded_apart |= singles
         self.originals = {row: run.record(row) for row in (*singles, *self.pairs)}
 
     def _add_pairs(self, texts: list[str]) -> None:
-        """Programs repeat their texts, so each distinct one is read once."""
+        """Find the pairs at the end of the other texts. Programs repeat their texts, so each is parsed only once."""
         settled = self.logfmt | self.layered
         rows = list(filterfalse(settled.__contains__, rows_with(texts, "=")))
         candidates = picked(texts, rows)
@@ -70,20 +76,20 @@ class OddRows:
         self.pairs.update(compress(zip(rows, pairs_of_each, strict=True), pairs_of_each))
 
     def _add_start(self, row: int, text: str) -> None:
-        """Classify a text that starts like a layer: as plain logfmt, as doubtful, or as an ordinary text."""
-        if row in self.doubtful or not STARTS_WITH_PAIR.match(text):
-            self.doubtful.add(row)
+        """Classify a text that starts like a layer: as plain logfmt, as maybe layered, or as an ordinary text."""
+        if row in self.maybe_layered or not STARTS_WITH_PAIR.match(text):
+            self.maybe_layered.add(row)
         elif members := logfmt_line(text.partition("\n")[0]):
             checkpoint()
             if members.keys().isdisjoint(_READ_IN_LOGFMT):
                 self.logfmt.add(row)
                 self.pairs[row] = members
             else:
-                self.doubtful.add(row)
+                self.maybe_layered.add(row)
 
 
 def _is_only_text(text: str) -> bool:
-    """True if a doubtful text has no layers. That also holds inside JSON, whose message is always searched."""
+    """True if a suspected text has no layers. That also holds inside JSON, whose message is always searched."""
     checkpoint()
     if '] "' in text or WITHOUT_COLON.match(text):  # a prefix without a colon depends on the known hosts
         return False
