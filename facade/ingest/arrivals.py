@@ -36,7 +36,9 @@ class ChunkDater:
     """
 
     def __init__(self, storable: StorableTimes, backlog: float, *, is_history: bool, since_ns: int = 0) -> None:
-        self._storable, self._backlog, self._since_ns = storable, backlog, since_ns
+        self._storable = storable
+        self._backlog = backlog  # how many of the next records are backlog
+        self._since_ns = since_ns
         self._recent_ns = storable.stop - RECENT_DAYS * DAY_MS * 1_000_000
         self._held: list[LogRecord] = []  # undated records that have got an expired time from a neighbour
         self.is_history = is_history and backlog > 0
@@ -46,6 +48,7 @@ class ChunkDater:
         if self._since_ns and self._backlog > 0:
             runs = gathered(self._wanted(runs, self._backlog))
         for run in runs:
+            # Usually all times are recent, and the run passes as it is.
             if not self.is_history and min(run.ns()) >= max(self._recent_ns, self._storable.start + MARGIN_NS):
                 self._backlog -= len(run.texts)
                 yield run
@@ -71,27 +74,39 @@ class ChunkDater:
         yield from undated
 
     def _add(self, record: LogRecord, time_ns: int) -> list[LogRecord]:
-        """The records that are decided now."""
+        """Take the next record with its time, and return the records whose times are decided now.
+
+        A record that is returned with an expired time will be rejected when its message is made.
+        """
         storable = self._storable
         is_backlog = self._backlog > 0
         self._backlog -= 1
         if storable.days and 0 < time_ns < storable.start + MARGIN_NS:
-            storable.verify()
+            storable.verify()  # the cluster may keep messages for longer, which moves `start`
         is_expired = storable.days and 0 < time_ns < storable.start + MARGIN_NS
+
         if is_expired and is_backlog and self.is_history:
-            if _has_own_time(record):
-                held, self._held = self._held, []
-                return [*held, record]
-            if len(self._held) < FLAT_LINES:
+            if _has_own_time(record):  # it is certainly old, and so are the undated records before it
+                return [*self._pop_held(), record]
+            if len(self._held) < FLAT_LINES:  # its time is only a neighbour's, so the next dated record decides
                 self._held.append(record)
                 return []
-        if self.is_history and not is_expired and self._recent_ns <= time_ns < storable.stop:
-            # A line of last year looks recent if its year is guessed.
+
+        is_recent = not is_expired and self._recent_ns <= time_ns < storable.stop
+        if self.is_history and is_recent:
+            # The history ends only at a certain time. A line of last year looks recent if its year is guessed.
             self.is_history = lacks_year(record.text) or not _has_own_time(record)
-        if is_expired or (not is_backlog and 0 < time_ns < self._recent_ns):
+        arrived_with_old_time = not is_backlog and 0 < time_ns < self._recent_ns
+        if is_expired or arrived_with_old_time:
             record = _dated_now(record)
-        held, self._held = self._held, []
-        return [*map(_dated_now, held), record] if held else [record]
+        if not self._held:
+            return [record]
+        return [*map(_dated_now, self._pop_held()), record]
+
+    def _pop_held(self) -> list[LogRecord]:
+        held = self._held
+        self._held = []
+        return held
 
 
 def _has_own_time(record: LogRecord) -> bool:
@@ -99,6 +114,7 @@ def _has_own_time(record: LogRecord) -> bool:
 
 
 def _dated_now(record: LogRecord) -> LogRecord:
+    """Remove the time of a record, so that it gets that of its arrival. A time of its own is kept as a field."""
     if _has_own_time(record):
         written = record.time
         if type(written) is int and written >= EARLIEST_NS:  # a parser has converted it

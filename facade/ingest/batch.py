@@ -36,8 +36,10 @@ class PreparedBatch:
         self.columns = MessageRun([], [], [], [])
         self.skipped: dict[int, RequestError | Dropped | None] = {}
         self.is_fresh = True
-        self._counts, self._sizes = [0], [0]  # the number and the bytes of the messages up to the end of each run
-        self._topics: list[str] = []  # of each run
+        # A run is the messages of one call of `add`.
+        self._counts = [0]  # the number of messages up to the end of each run
+        self._sizes = [0]  # their bytes
+        self._topics: list[str] = []  # the topic of each run
 
     @property
     def count(self) -> int:
@@ -72,12 +74,13 @@ class PreparedBatch:
 
     def reuse_ids(self, item_ids: str) -> bool:
         """Take the `item_ids` of an earlier batch of the same body; True if each message has got one."""
-        if len(of_items := item_ids.split(",")) != self.count:
+        of_items = item_ids.split(",")
+        if len(of_items) != self.count:
             return False
         earlier = [message_id for index, message_id in enumerate(of_items) if index not in self.skipped]
         for index, fields in enumerate(self.columns.fields):
-            # A layout's clock is restored from the id. If the first attempt used another time, such as its
-            # arrival time, its id would give a wrong line.
+            # The time in a line from Loki's API may be restored from the id. If the first attempt used another time,
+            # such as that of its arrival, its id would give a wrong line.
             has_clock = CLOCK_MARK in fields and LAYOUT in fields
             if has_clock and earlier[index] and ids.time_ns(earlier[index]) != ids.time_ns(self.columns.ids[index]):
                 earlier[index] = ""
@@ -122,23 +125,29 @@ class PreparedBatch:
         They are `Packed`, unless only some of them have keys or their ids are not fresh.
         """
         message_ids, texts, fields, keys, topic = self.columns
-        stop = start if keys[start] else self._end(start, int(CHUNK_MESSAGES * share), int(CHUNK_BYTES * share))
+        # The higher limits apply only to a chunk that certainly stays packed: many fresh messages without keys.
+        stop = start
+        if not keys[start]:
+            stop = self._end(start, int(CHUNK_MESSAGES * share), int(CHUNK_BYTES * share))
         may_become_list = stop - start < WORTH_PACKING or any(keys[start:stop]) or not self.is_fresh
-        if may_become_list:  # which has lower limits
+        if may_become_list:
             stop = self._end(start, int(PAGE_MESSAGES * share), int(LIST_BYTES * share))
         rows = slice(start, stop)
-        if any(keys[rows]) != all(keys[rows]) or not self.is_fresh:
+        only_some_have_keys = any(keys[rows]) and not all(keys[rows])
+        if only_some_have_keys or not self.is_fresh:
             return self.columns.messages(start, stop)
         return Packed.of(message_ids[rows], texts[rows], fields[rows], keys[rows] if keys[start] else (), topic=topic)
 
     def _end(self, start: int, most: int, most_bytes: int) -> int:
         """The index after the last message that fits a chunk."""
         stop = min(start + most, len(self.columns.ids))
-        before, last = bisect_right(self._counts, start) - 1, bisect_left(self._counts, stop)
+        before = bisect_right(self._counts, start) - 1
+        last = bisect_left(self._counts, stop)
         if self._sizes[last] - self._sizes[before] <= most_bytes:  # even the whole runs that it overlaps would fit
             return stop
         sizes = map(text_bytes, map(add, self.columns.texts[start:stop], self.columns.fields[start:stop]))
-        return start + max(1, sum(1 for _ in itertools.takewhile(most_bytes.__ge__, itertools.accumulate(sizes))))
+        totals_that_fit = itertools.takewhile(most_bytes.__ge__, itertools.accumulate(sizes))
+        return start + max(1, sum(1 for _ in totals_that_fit))
 
 
 class BatchOutcome:
@@ -158,25 +167,33 @@ class BatchOutcome:
     """
 
     def __init__(self, batch: PreparedBatch, chunks: list[Iterable[Outcome]]) -> None:
-        message_ids, skipped = batch.columns.ids, batch.skipped
-        self._chunks, self._skipped = chunks, skipped
-        self.count, self.stored = batch.count, 0
-        self.nodes: dict[str, None] = {}
+        self._chunks = chunks
+        self._skipped = skipped = batch.skipped
+        self.count = batch.count
+
+        self.stored = 0
+        self.nodes: dict[str, None] = {}  # an ordered set
         for chunk in chunks:
-            if isinstance(chunk, Acknowledgements):
+            if isinstance(chunk, Acknowledgements):  # one node has stored all of it, so no outcome needs a look
                 self.stored += len(chunk.entries)
                 self.nodes[chunk.appended.node] = None
             else:
                 nodes = [outcome.node for outcome in chunk if isinstance(outcome, Acknowledgement)]
                 self.stored += len(nodes)
                 self.nodes |= dict.fromkeys(nodes)
+
+        # Some items were never sent, because they are invalid or dropped.
         self.refused = {index: str(error) for index, error in skipped.items() if isinstance(error, RequestError)}
         self.dropped = sum(isinstance(item, Dropped) for item in skipped.values())
+
+        # Others have become messages, which the nodes have refused or not confirmed.
         self.unconfirmed: dict[int, str] = {}
+        message_ids = batch.columns.ids
         if self.stored < len(message_ids):
-            indexes = itertools.filterfalse(skipped.__contains__, range(self.count))
-            for index, message_id in zip(indexes, message_ids, strict=True):
-                if isinstance(outcome := self.outcomes[index], RequestError):
+            indexes_of_messages = itertools.filterfalse(skipped.__contains__, range(self.count))
+            for index, message_id in zip(indexes_of_messages, message_ids, strict=True):
+                outcome = self.outcomes[index]
+                if isinstance(outcome, RequestError):
                     self.refused[index] = str(outcome)
                 elif isinstance(outcome, ServiceError):
                     self.unconfirmed[index] = message_id

@@ -33,7 +33,7 @@ LARGE_BODY_BYTES = 262_144  # `memory` admits only a few larger bodies at once
 COUNTED_BYTES = 1_500_000  # the lines of a larger body are counted before any is decoded
 SAFE_BYTES = 2 * VALUES  # a shorter text cannot have too many values
 COMMAS = 1_200_000  # an array with fewer is split in one call, which takes up to 70 MB for a moment
-FEW_LINES = 32  # are decoded one by one if one of them needs that
+FEW_LINES = 32  # Up to so many lines are decoded one by one, if one of them needs the slow decoder.
 DIGITS = 300  # a longer integer in a record becomes text; the largest float has about as many
 
 # A line filter uses the indexes of stored values. It allows for the escapes \n, \r and \t, and for no other letters.
@@ -46,6 +46,7 @@ _TOKEN = re.compile(_STRING + rb"|(?P<open>[\[{])|(?P<close>[\]}])|(?P<comma>,)"
 _NESTED_TOKEN = re.compile(  # skips to the next bracket
     rb'(?!\Z)(?:[^"\[\]{}]{1,1000}+|%b){0,100}(?:(?P<open>[\[{])|(?P<close>[\]}]))?' % _STRING, re.DOTALL
 )
+_DEPTH_CHANGES = {"open": 1, "close": -1, "comma": 0}  # by the group of a token
 _NAME = re.compile(rb"\s*+(%b)\s*+:" % _STRING, re.DOTALL)
 _VISIBLE, _VISIBLE_TEXT = re.compile(rb"\S"), re.compile(r"[^\s\x1e]")
 # The escaped bytes of one character; or an escaped backslash, which begins no other escape.
@@ -95,13 +96,15 @@ class JsonDialect:
         if len(body) > COUNTED_BYTES and body.count(b"\n") >= most and any(islice(_LINE.finditer(body), most, None)):
             raise TooLargeError(TOO_MANY_RECORDS)
         for chunk in _chunks(body, _NEWLINE, chunk_bytes(body)):
-            lines = len(chunk) - len(chunk[:-1].replace(b"\n", b""))  # several times as fast as `count`
-            if (values := self._fast(chunk)) and len(values) == lines:
+            line_count = len(chunk) - len(chunk[:-1].replace(b"\n", b""))  # several times as fast as `count`
+            values = self._fast(chunk)
+            if values and len(values) == line_count:
                 yield from short_lists(values)
                 continue
-            # Concatenated files have a byte order mark at the start of each.
-            found = _LINE.finditer((b"\n" + chunk).replace(b"\n" + codecs.BOM_UTF8, b"\n"))
-            yield from slices(value for line in found for values in self.values(line[0]) for value in values)
+            # Some line is invalid or needs the slow decoder, so each is decoded by itself. Concatenated files have a
+            # byte order mark at the start of each.
+            lines = _LINE.finditer((b"\n" + chunk).replace(b"\n" + codecs.BOM_UTF8, b"\n"))
+            yield from slices(value for line in lines for values in self.values(line[0]) for value in values)
 
     def values(self, body: bytes) -> Iterator[list[Any]]:
         """Values that follow each other, with any white space in and between them; in lists, as `lines`."""
@@ -120,12 +123,14 @@ class JsonDialect:
         if kind(raw) != b"[":
             raise _invalid("expected an array")
         for some in _chunks_of_items(items(raw, most), chunk_bytes(raw)):
-            if len(some) > 1 and (arrays := self._fast(b"[%b]" % b",".join(some))) and len(arrays[0]) == len(some):
+            arrays = self._fast(b"[%b]" % b",".join(some)) if len(some) > 1 else []
+            if arrays and len(arrays[0]) == len(some):
                 yield arrays[0]
             else:
                 yield from slices(map(self._item, some))
 
     def _item(self, item: Raw) -> Any:
+        """An item of an array. Its error is returned if it affects only this item, but raised for a syntax error."""
         try:
             return self.decode(item)
         except RequestError as error:
@@ -140,7 +145,10 @@ class JsonDialect:
         return self.round_trip(data)[0]
 
     def round_trip(self, data: bytes) -> tuple[list[Any], bytes]:
-        """The same, with the values as lines of compact JSON."""
+        """Decode with msgspec. Returns the values, and the same encoded again as lines of compact JSON.
+
+        Both are empty if the slow decoder is needed. The second encoding shows whether msgspec has lost anything.
+        """
         try:
             values = _decode_lines(data) if len(data) < SAFE_BYTES else []
             encoded = _encode_lines(values)
@@ -151,8 +159,9 @@ class JsonDialect:
     def _slow(self, data: bytes) -> Iterator[Any]:
         """The values up to the first error."""
         try:
-            text, end = self._as_text(_limited(data)), 0
-            while (start := _VISIBLE_TEXT.search(text, end)) or not end:
+            text = self._as_text(_limited(data))
+            end = 0
+            while (start := _VISIBLE_TEXT.search(text, end)) or not end:  # a blank text is decoded for its error
                 value, end = self._decoder.raw_decode(text, start.start() if start else 0)
                 yield value
         except TooLargeError as error:
@@ -198,6 +207,7 @@ class DecodedLines:
         return styles
 
     def _decode(self, texts: list[str]) -> None:
+        """Decode lines in one call. If that fails, try each quarter of them, and at last each line."""
         data = "\n".join(texts).encode("utf-8", "replace")
         values, encoded = LENIENT.round_trip(data)
         # No valid value has `} {`, so if each line ends with a brace, it has at least one whole value.
@@ -250,13 +260,16 @@ def items(raw: Raw, most: int = RECORDS) -> Iterator[Raw]:
         return iter(())
     if len(raw) < COMMAS or bytes(raw).count(b",") < COMMAS:
         with contextlib.suppress(*_ERRORS):
-            if len(found := _decode_items(raw)) > most:
-                del found  # the traceback would keep it
+            all_items = _decode_items(raw)
+            if len(all_items) > most:
+                del all_items  # the traceback would keep it
                 raise TooLargeError(TOO_MANY_RECORDS)
-            return map(memoryview, found)
-    bounds, view = array("Q", chain.from_iterable(islice(_split(raw, b"[]"), most + 1))), memoryview(raw)
+            return map(memoryview, all_items)
+    # msgspec has refused the array, or might take too much memory. Only the start and the end of each item are kept.
+    bounds = array("Q", chain.from_iterable(islice(_split(raw, b"[]"), most + 1)))
     if len(bounds) > 2 * most:
         raise TooLargeError(TOO_MANY_RECORDS)
+    view = memoryview(raw)
     return (view[start:end] for start, end in zip(bounds[::2], bounds[1::2], strict=True))
 
 
@@ -269,21 +282,25 @@ def members(raw: Raw, *names: str) -> dict[str, Raw]:
     checkpoint()
     if kind(raw) != b"{":
         return {}
+    # msgspec is fast, but silently keeps only the last value of a repeated name, which would lose records.
     with contextlib.suppress(*_ERRORS):
         values = msgspec.structs.astuple(_decoder_of(names).decode(raw))
         last: dict[str, Raw] = {name: memoryview(value) for name, value in zip(names, values, strict=True) if value}
         if not _may_repeat(raw, last):
             return last
-    found: dict[str, Raw] = {}
+
+    wanted: dict[str, Raw] = {}
     for start, end in _split(raw, b"{}"):
         checkpoint()
-        if not (named := _NAME.match(raw, start, end)):
+        name_and_colon = _NAME.match(raw, start, end)
+        if not name_and_colon:
             raise _invalid("expected the name of a member")
-        if (name := LENIENT.decode(named[1])) in found:
+        name = LENIENT.decode(name_and_colon[1])
+        if name in wanted:
             raise RequestError(f"an object has {name} twice; send one {name} with all values")
         if name in names:
-            found[name] = memoryview(raw)[named.end() : end]
-    return found
+            wanted[name] = memoryview(raw)[name_and_colon.end() : end]
+    return wanted
 
 
 def as_utf8(body: bytes, charset: str) -> bytes:
@@ -309,12 +326,15 @@ def chunk_bytes(body: Raw) -> int:
     return LONG_CHUNK_BYTES if len(body) > LARGE_BODY_BYTES and has_long_turns() else CHUNK_BYTES
 
 
-def _may_repeat(raw: Raw, found: dict[str, Raw]) -> bool:
-    """False if an object certainly has each of these members only once."""
-    if len(raw) <= sum(len(name) + len('"": , ') + len(value) for name, value in found.items()) + len("\r\n"):
+def _may_repeat(raw: Raw, last: dict[str, Raw]) -> bool:
+    """False if an object certainly has each of some members only once. `last` has the last value of each."""
+    known_bytes = sum(len(name) + len('"": , ') + len(value) for name, value in last.items())
+    if len(raw) <= known_bytes + len("\r\n"):  # there is no room for another member
         return False
-    whole, inner = bytes(raw), b"".join(found.values())
-    return any(whole.count(quoted := f'"{name}"'.encode()) > inner.count(quoted) + 1 for name in found)
+    whole = bytes(raw)
+    inner = b"".join(last.values())
+    quoted_names = (f'"{name}"'.encode() for name in last)
+    return any(whole.count(quoted) > inner.count(quoted) + 1 for quoted in quoted_names)
 
 
 @functools.cache
@@ -342,11 +362,14 @@ def _chunks(data: bytes, boundary: re.Pattern[bytes], least_bytes: int) -> Itera
 
     A short rest stays with the last piece, because each piece has a fixed cost.
     """
-    start, position = 0, least_bytes
+    start = 0
+    position = least_bytes
     while position + least_bytes // 2 < len(data):
-        if (found := boundary.search(data, position, position + 2 * CHUNK_BYTES)) and found.end() < len(data):
-            yield data[start : found.end()]
-            start, position = found.end(), found.end() + least_bytes
+        match = boundary.search(data, position, position + 2 * CHUNK_BYTES)  # bounded, so that checkpoints come often
+        if match and match.end() < len(data):
+            yield data[start : match.end()]
+            start = match.end()
+            position = start + least_bytes
         else:
             position += CHUNK_BYTES
         checkpoint()
@@ -354,25 +377,41 @@ def _chunks(data: bytes, boundary: re.Pattern[bytes], least_bytes: int) -> Itera
 
 
 def _split(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
-    """Start and end of each comma-separated part of an object or of consecutive arrays; parts are not validated."""
-    view, depth, start, position, count = memoryview(raw), 0, 0, 0, 0
+    """The start and the end of each member of an object, or of each item of one or more consecutive arrays.
+
+    `brackets` is b"{}" or b"[]". Only the nesting is followed, so the parts themselves may be invalid. Raises
+    RequestError if the brackets do not match, or if anything but white space stands outside them.
+    """
+    view = memoryview(raw)
+    opening = brackets[:1]
+    closing = brackets[1:]
+    depth = 0
+    start = 0  # of the current part; at depth 0, the end of the previous array
+    position = 0
+    count = 0
     while token := (_NESTED_TOKEN if depth > 1 else _TOKEN).search(raw, position):
-        role, position, count = token.lastgroup, token.end(), count + 1
+        role = token.lastgroup  # "open", "close" or "comma"; None for a string or other skipped text
+        position = token.end()
+        count += 1
         if not count % 2:
             checkpoint()
         if not role:
             continue
+        # Each `break` leaves unread text or an open bracket, which the check after the loop reports.
         if depth == 0:
-            if token[0] != brackets[:1] or kind(view[start : token.start()]) or (start and brackets == b"{}"):
+            is_second_object = start and brackets == b"{}"
+            if token[0] != opening or kind(view[start : token.start()]) or is_second_object:
                 break
-            start = token.end()
+            start = position
         elif depth == 1 and role != "open":
-            if role == "close" and token[0] != brackets[1:]:
+            if role == "close" and token[0] != closing:
                 break
-            if role == "comma" or view[start - 1] != brackets[0] or kind(view[start : position - 1]):  # else: empty
-                yield start, position - 1
-            start = token.end()
-        depth += (role == "open") - (role == "close")
+            end = position - 1
+            is_empty = role == "close" and view[start - 1] == opening[0] and not kind(view[start:end])  # [] or {}
+            if not is_empty:
+                yield start, end
+            start = position
+        depth += _DEPTH_CHANGES[role]
     if depth or kind(view[start:]):
         raise _invalid(f"it is truncated or malformed after byte {start}")
 
@@ -382,7 +421,8 @@ def _limited(data: bytes) -> bytes:
     if len(data) >= SAFE_BYTES:
         count = 0
         for token in _TOKEN.finditer(data):
-            count += token.lastgroup in ("open", "comma")
+            if token.lastgroup in ("open", "comma"):  # a value follows each of these
+                count += 1
             checkpoint()
             if count > VALUES:
                 raise TooLargeError(TOO_MANY_VALUES)

@@ -42,8 +42,10 @@ class CutRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         """Make a record, whose line has not been read, the rest of this one."""
         fields = json_in(self.fields)
         record.fields = {**(fields if isinstance(fields, dict) else {}), **record.fields}
-        record.time, record.nearby_time = self.time_ns or None, None
-        record.reading, record.dated = Reading.VERBATIM, Dated.LOGGED
+        record.time = self.time_ns or None
+        record.nearby_time = None
+        record.reading = Reading.VERBATIM
+        record.dated = Dated.LOGGED
 
 
 class Divider:
@@ -79,34 +81,46 @@ class Divider:
                 yield from map(RecordRun.of, slices(part for record in run.records() for part in self.parts(record)))
 
     def parts(self, record: LogRecord, before: int = 0, *, is_cut: bool = False) -> Iterator[LogRecord]:
-        """The parts of a record. An earlier request has stored `before` of them, and more follow if it `is_cut`."""
+        """The parts of a record, each of which fits a message; only the record if it fits, and none if it is dropped.
+
+        Args:
+            record: a record whose line has been read.
+            before: how many of its parts an earlier request has stored.
+            is_cut: it continues in a later request, so the number of its parts is not known yet.
+        """
         checkpoint()
         is_whole = not before and not is_cut
-        if is_whole and PART in record.fields and self._drops(record):  # it looks like a part, so no later step asks
+        # Later steps drop no parts. So a record that only looks like one must be tested here.
+        if is_whole and PART in record.fields and self._drops(record):
             return
         if is_whole and self._encoder.encode_ordinary([record.text], [record.fields]):
             yield record
             return
-        leaves, most_bytes = list(_paced(leaves_of(record.fields))), self._limits.message_bytes
-        texts, fields = [*_pieces(record.text, most_bytes)], record.fields
+
+        # The text is cut into pieces. The fields that do not fit follow it as further text.
+        most_bytes = self._limits.message_bytes
+        leaves = list(_paced(leaves_of(record.fields)))  # the fields with their dotted names
+        texts = [*_pieces(record.text, most_bytes)]
+        first_fields = record.fields
         has_room = self._free_fields > 0 and self._free_bytes > 0  # else even the shortest line would be divided
-        if has_room and not self._are_stored_whole(fields, leaves):
-            fields, others = self._chosen(leaves, self._free_bytes)
-            texts += _pieces(_as_text(others, record.text), most_bytes)
+        if has_room and not self._are_stored_whole(record.fields, leaves):
+            first_fields, too_large = self._chosen(leaves, self._free_bytes)
+            texts += _pieces(_as_text(too_large, record.text), most_bytes)
         if is_whole and len(texts) == 1:
-            yield msgspec.structs.replace(record, fields=fields)
+            yield msgspec.structs.replace(record, fields=first_fields)
             return
         if not before and self._drops(record):
             return
-        repeated = self._repeated(record.text, fields, leaves)
+
+        repeated_fields = self._repeated(record.text, first_fields, leaves)
         total = "?" if is_cut else before + len(texts)
         for number, text in enumerate(texts, 1):
             checkpoint()
             # The first part keeps the key, and no other record's key depends on how many parts there are.
-            key, own = (record.key, fields) if number == 1 else (f"{record.key}.{number}", repeated)
-            yield msgspec.structs.replace(
-                record, text=text, fields={**own, PART: f"{before + number}/{total}"}, key=key
-            )
+            key = record.key if number == 1 else f"{record.key}.{number}"
+            fields = first_fields if number == 1 else repeated_fields
+            with_number = {**fields, PART: f"{before + number}/{total}"}
+            yield msgspec.structs.replace(record, text=text, fields=with_number, key=key)
 
     def cut_record(self, record: LogRecord, parts: int, *, is_in_line: bool) -> CutRecord:
         """What the rest of a record needs, after so many parts; after none, the record has been dropped."""
@@ -131,16 +145,23 @@ class Divider:
         return bool(stored) and CUT not in stored and (DROPPED not in stored or REST in stored)
 
     def _chosen(self, leaves: list[Leaf], free_bytes: int) -> tuple[dict[str, Any], list[Leaf]]:
-        """The fields that fit into so many bytes, and the others."""
-        ranks = []
+        """Choose the fields that fit into so many bytes. Returns them and the others, both in their order.
+
+        The small fields come first, and among them the important ones. The larger ones follow from the smallest on.
+        """
+        candidates = []
         for index, (name, value) in enumerate(leaves):
             checkpoint()
-            if len(name) <= STEM_CHARACTERS:
-                size = len(as_unicode(canonical(as_unicode(name)) + json_of(scalar(value))).encode()) + len(":,_99")
-                size *= 2 if type(value) is Numeral else 1  # a note repeats its spelling
-                ranks.append((max(size, SMALL_BYTES), not IMPORTANT.fullmatch(name), index, size))
+            if len(name) > STEM_CHARACTERS:
+                continue
+            encoded = as_unicode(canonical(as_unicode(name)) + json_of(scalar(value))).encode()
+            size = len(encoded) + len(":,_99")  # the punctuation, and a suffix in case its name is taken
+            if type(value) is Numeral:  # a note repeats its spelling
+                size *= 2
+            priority = (max(size, SMALL_BYTES), not IMPORTANT.fullmatch(name))
+            candidates.append((priority, index, size))
         kept = set[int]()
-        for _, _, index, size in sorted(ranks):
+        for _, index, size in sorted(candidates):
             if size <= free_bytes and len(kept) < self._free_fields:
                 kept.add(index)
                 free_bytes -= size
@@ -155,11 +176,17 @@ def word_end(data: bytes) -> int:
         if (start := data.rfind(line_end, half)) >= 0:
             return start + len(line_end)
     separator = max(data.rfind(mark, half) for mark in b" ,")
-    return separator + 1 or max(1, len(data) - 4, len(data.rstrip(bytes(range(0x80, 0xC0)))) - 1)
+    if separator >= 0:
+        return separator + 1
+    continuation_bytes = bytes(range(0x80, 0xC0))  # a character of UTF-8 ends with up to three of them
+    last_character = len(data.rstrip(continuation_bytes)) - 1
+    return max(1, len(data) - 4, last_character)
 
 
 def _pieces(text: str, most_bytes: int) -> Iterator[str]:
-    data, start = as_unicode(text).encode(), 0
+    """Cut a text into pieces of at most so many bytes, between lines or words if possible."""
+    data = as_unicode(text).encode()
+    start = 0
     while piece := data[start : start + most_bytes]:
         size = word_end(piece) if start + most_bytes < len(data) else len(piece)
         yield piece[:size].decode(errors="replace")
@@ -180,4 +207,5 @@ def _as_text(leaves: list[Leaf], text: str) -> str:
         return f"{name}: {value if isinstance(value, str) else json_of(value)}"
 
     in_text = {line(*leaf) for layer in layers(text, json_in) for leaf in _paced(leaves_of(layer.members))}
-    return "\n".join(written for leaf in leaves if (written := line(*leaf)) not in in_text)
+    lines = (line(name, value) for name, value in leaves)
+    return "\n".join(written for written in lines if written not in in_text)

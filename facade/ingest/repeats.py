@@ -58,13 +58,14 @@ class _Delivery:
 
     def __init__(self, scheduler: Scheduler, sample: int) -> None:
         self.sample = sample
-        self.attempts: list[Attempt] = []  # that run or wait
+        self.attempts: list[Attempt] = []  # those that run or wait
         self.turn = Semaphore(scheduler, 1, queue=WAITING)
         self.item_ids = ""  # see `PreparedBatch.item_ids`; empty while nothing can have been stored
         self.node = ""  # set once all messages are stored under these ids
-        self.is_confirmed = False  # to a client
+        self.is_confirmed = False  # a client that was still there has been told that all is stored
         self.overtaken: Collection[HttpPeer] = ()  # closed clients whose bodies were unparsed at the confirmation
-        self.digest, self.expires_s = b"", 0.0  # while it is remembered
+        self.digest = b""  # this and the next are set while it is remembered
+        self.expires_s = 0.0
 
 
 class Repeats:
@@ -109,26 +110,37 @@ class Repeats:
                     self._remember(delivery, attempt.digest())
 
     def _find(self, attempt: Attempt, sample: int, batch: PreparedBatch) -> _Delivery | None:
-        """The delivery that a request belongs to. After a pause of the facade, a repeat may overtake its original."""
+        """The running or remembered delivery that a request is another attempt at; None if it is a new one.
+
+        A request joins a delivery only if at most one of their clients can receive a confirmation: either the earlier
+        ones have gone unconfirmed, or its own client has gone. The latter happens after a pause of the facade, when a
+        repeat has overtaken its original.
+        """
+        # Cheap tests come first, because most requests are no repeats.
         peers = self._running_peers(sample)
         if not peers and sample not in self._remembered:
             return None
         closed = [peer for peer in (*peers, attempt.peer) if peer.has_closed()]
-        if not (peers and closed) and not self._remembered_for(attempt, sample):
+        may_join_running = peers and closed
+        if not may_join_running and not self._remembered_for(attempt, sample):
             return None
+
         # A client that never waits for a response does not retry: its equal lines without a time are new events.
         is_dated = ids.time_ms(min(batch.columns.ids)) < attempt.began_ms
         if not is_dated and len(attempt.body) < BUFFERED_BYTES and not attempt.peer.is_patient(self._scheduler.sleep):
             return None
+
+        # A client that has closed its side may still read. Only a probe, which waits, tells whether it has gone.
         for peer in closed:
             if peer is attempt.peer or peer in self._running_peers(sample):  # it may have been answered meanwhile
                 peer.probe(self._scheduler.sleep)
+
         # Nothing waits from here on, so no other request can take the same delivery.
         for delivery in self._running.get(sample, ()):
             first = delivery.attempts[0]
             is_abandoned = not delivery.is_confirmed and all(other.peer.is_gone() for other in delivery.attempts)
             may_join = is_abandoned or attempt.peer.is_gone()
-            if may_join and (first.source, first.body) == (attempt.source, attempt.body):
+            if may_join and first.source == attempt.source and first.body == attempt.body:
                 return delivery
         digest = attempt.digest()
         for delivery in self._remembered_for(attempt, sample):
@@ -146,30 +158,40 @@ class Repeats:
     def _store_in_turn(
         self, delivery: _Delivery, peer: HttpPeer, batch: PreparedBatch, send: Callable[[PreparedBatch], BatchOutcome]
     ) -> BatchOutcome:
+        """Wait for the earlier attempts, store the batch under their ids, and note what a later attempt needs."""
         if not delivery.turn.acquire(WAIT_S):
             raise OverloadError("an earlier attempt of this request is still being stored; send it again")
         try:
-            has_same_ids = bool(delivery.item_ids) and batch.reuse_ids(delivery.item_ids)
-            if has_same_ids and delivery.node:
+            has_same_ids = False
+            if delivery.item_ids:
+                has_same_ids = batch.reuse_ids(delivery.item_ids)
+            if has_same_ids and delivery.node:  # an earlier attempt has stored all of it, so nothing is sent
                 stored = [Acknowledgement(message_id, delivery.node) for message_id in batch.columns.ids]
                 outcome = BatchOutcome(batch, [stored])
             else:
                 outcome = send(batch)
+
+            # `probe` is true if the client has gone, and so will not get the confirmation.
             if not outcome.unconfirmed and not peer.probe(self._scheduler.sleep):
                 delivery.is_confirmed = True
-                if closed := [other for other in self.preparing if other.has_closed()]:
+                # A request that is still being parsed, and whose client has closed, may be the original of this one.
+                closed = [other for other in self.preparing if other.has_closed()]
+                if closed:
                     delivery.overtaken = WeakSet(closed)
+
             may_be_repeated = not delivery.is_confirmed or delivery.overtaken or len(delivery.attempts) > 1
             if may_be_repeated and outcome.may_have_stored:
                 delivery.item_ids = batch.item_ids()
-                is_stored = outcome.stored == len(batch.columns.ids) and not any(batch.columns.keys)
-                delivery.node = next(iter(outcome.nodes)) if is_stored else ""
+                # A message with a key may be stored under the id of an earlier request, so it must be sent again.
+                is_stored_under_ids = outcome.stored == len(batch.columns.ids) and not any(batch.columns.keys)
+                delivery.node = next(iter(outcome.nodes)) if is_stored_under_ids else ""
             return outcome
         finally:
             delivery.turn.release()
 
     def _remember(self, delivery: _Delivery, digest: bytes) -> None:
-        delivery.digest, delivery.expires_s = digest, self._scheduler.time() + REMEMBER_S
+        delivery.digest = digest
+        delivery.expires_s = self._scheduler.time() + REMEMBER_S
         self._remembered.setdefault(delivery.sample, []).append(delivery)
         self._by_age[delivery] = None
         self._free_bytes -= DELIVERY_BYTES + len(delivery.item_ids)

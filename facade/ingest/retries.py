@@ -1,7 +1,11 @@
-"""Recognises the retry of a record that is stored in another form, which nodes take for a conflict of keys.
+"""Recognises the retry of a record that is stored with other bytes, which nodes take for a conflict of keys.
 
 Nodes compare bytes. But `/facade` compares only the text, and a record may have been stored under other limits, or by
 an earlier release that parsed less. Such a retry is sent again with the stored content, so that the node replays it.
+
+Each function `same_*` takes the retry and the stored message that has its idempotency key. If both stem from the same
+record, it returns the retry with the stored content, and otherwise None. In a truncated message, the field CUT names
+the values that were shortened, DROPPED counts the fields that were left out, and REST has what fitted of those.
 """
 
 import json
@@ -36,7 +40,7 @@ _SUFFIX = re.compile(r"(?:_extracted)++(?=\.|\Z)")
 Reconcile = Callable[[Message, Message | None], Message | None]
 
 
-def may_have_other_form(message: Message) -> bool:
+def may_be_stored_differently(message: Message) -> bool:
     """False for a message that earlier releases stored in the same way by default."""
     fields = message.fields
     if _KEPT_SINCE_0_3.search(fields) or _KEPT_SINCE_0_3.search(message.msg):
@@ -45,25 +49,33 @@ def may_have_other_form(message: Message) -> bool:
 
 
 def same_record(retry: Message, stored: Message | None) -> Message | None:
-    """Reconcile a retry with a truncated version of itself, or with what 0.3.0 kept of it."""
+    """The retry with the stored content, if that is a truncated version of it or what 0.3.0 kept of it; else None."""
     if stored is None or _have_other_digits(retry, stored):
         return None
-    kept, fields = _without_notes(stored.fields), _without_notes(retry.fields)
-    if _is_lossy_version(retry.msg, fields, stored.msg, kept):
-        return retry._replace(msg=stored.msg, fields=stored.fields)
-    cut, dropped = str(kept.pop(CUT, "")), kept.pop(DROPPED, 0)
-    kept.pop(REST, None)
-    matches = (
-        (cut or dropped)
-        and (stored.msg == retry.msg or (cut.startswith("msg") and _same_start(stored.msg, retry.msg)))
-        and all(
-            _was_stored_as(fields[name], value) or (cut and _same_start(value, fields[name]))
-            if name in fields
-            else DROPPED in fields
-            for name, value in kept.items()
-        )
-    )
-    return retry._replace(msg=stored.msg, fields=stored.fields) if matches else None
+    as_stored = retry._replace(msg=stored.msg, fields=stored.fields)
+    stored_fields = _without_notes(stored.fields)
+    retry_fields = _without_notes(retry.fields)
+    if _is_lossy_version(retry.msg, retry_fields, stored.msg, stored_fields):
+        return as_stored
+
+    # Otherwise the stored message must have been truncated, and all that is left of it must agree with the retry.
+    cut_names = str(stored_fields.pop(CUT, ""))
+    dropped = stored_fields.pop(DROPPED, 0)
+    stored_fields.pop(REST, None)
+    if not cut_names and not dropped:
+        return None
+    is_text_cut = cut_names.startswith("msg")
+    if stored.msg != retry.msg and not (is_text_cut and _same_start(stored.msg, retry.msg)):
+        return None
+
+    def agrees(name: str, stored_value: object) -> bool:
+        if name not in retry_fields:  # the retry may have been truncated, too
+            return DROPPED in retry_fields
+        if _was_stored_as(retry_fields[name], stored_value):
+            return True
+        return bool(cut_names) and _same_start(stored_value, retry_fields[name])
+
+    return as_stored if all(agrees(name, value) for name, value in stored_fields.items()) else None
 
 
 def same_line(retry: Message, stored: Message | None) -> Message | None:
@@ -75,25 +87,32 @@ def same_line(retry: Message, stored: Message | None) -> Message | None:
 
 
 def same_document(retry: Message, stored: Message | None, limits: Limits) -> Message | None:
-    """Like `same_record`; the stored message may also lack what its line holds, which 4a33425 did not read.
+    """Like `same_record`; the stored message may also lack the fields of its line, which 4a33425 did not parse.
 
     Times are not compared, as in any retry: a member that was a field then may be the time of the record now.
     """
     if stored is None or _have_other_digits(retry, stored):
         return None
-    encoder, kept = FieldEncoder(limits), _without_notes(stored.fields)
+    encoder = FieldEncoder(limits)
+    stored_fields = _without_notes(stored.fields)
     if stored.msg != retry.msg:
-        if "MESSAGE" not in kept or unwrapped(stored.msg)[0] != unwrapped(retry.msg)[0]:
+        # The texts differ for one known reason: the journal's MESSAGE was an array of bytes, so the whole record
+        # became the text.
+        if "MESSAGE" not in stored_fields or unwrapped(stored.msg)[0] != unwrapped(retry.msg)[0]:
             return same_record(retry, stored)
-        del kept["MESSAGE"]  # it was an array of bytes, so the whole record became the text
+        del stored_fields["MESSAGE"]
+    as_stored = retry._replace(msg=stored.msg, fields=stored.fields)
+
+    # Parse the stored record as it would be parsed today, in each way that a route may do so.
     for reading, time_field in ((Reading.KEEP, "time"), (Reading.VERBATIM, "time"), (Reading.KEEP, SERILOG_TIME)):
-        record = LineReader().read(LogRecord(retry.msg, kept, time_field=time_field, reading=reading))
-        if _undated(encoder.encode_one(record.text, record.fields)[1]) == _undated(retry.fields):
-            return retry._replace(msg=stored.msg, fields=stored.fields)
+        record = LineReader().read(LogRecord(retry.msg, stored_fields, time_field=time_field, reading=reading))
+        _, fields_today = encoder.encode_one(record.text, record.fields)
+        if _undated(fields_today) == _undated(retry.fields):
+            return as_stored
     if _lacks_prefix(retry, stored, encoder) or _lacks_prefix(stored, retry, encoder):
-        return retry._replace(msg=stored.msg, fields=stored.fields)
+        return as_stored
     if _is_crowded_version(retry.fields, _without_notes(stored.fields)) or _is_misread(retry, stored, encoder):
-        return retry._replace(msg=stored.msg, fields=stored.fields)
+        return as_stored
     return same_record(retry, stored)
 
 
@@ -116,9 +135,9 @@ def _have_other_digits(*messages: Message) -> bool:
 
 def _is_lossy_version(text: str, fields: dict[str, object], kept_text: str, kept: dict[str, object]) -> bool:
     """True if 0.3.0 would store a record as `kept`: with respelled numbers, and one value of a repeated name."""
-    last: dict[str, object] = {}
+    last: dict[str, object] = {}  # the fields that 0.3.0 would have kept
     for name, value in fields.items():
-        plain = _NUMBERED.sub("", name)
+        plain = _NUMBERED.sub("", name)  # NAME for NAME_2
         if name not in kept and name.startswith("extra.") and name.removeprefix("extra.") in kept:
             continue  # a member of a message that its `fields` contradict
         if name in kept or not _is_repeat(name, fields):
@@ -139,6 +158,10 @@ def _is_repeat(name: str, fields: dict[str, object]) -> bool:
 
 
 def _was_stored_as(value: object, kept: object, *, is_text: bool = False) -> bool:
+    """True if an earlier release would have stored a value as `kept`.
+
+    It replaced bytes that are not UTF-8, respelled numbers, and kept only one value of a repeated name in JSON.
+    """
     if not isinstance(value, str) or value == kept:
         return type(value) is type(kept) and value == kept
     if isinstance(kept, str) and "\N{REPLACEMENT CHARACTER}" in kept:
@@ -176,43 +199,72 @@ def _one_value_each(text: str, is_displaced: Callable[[str], bool] = lambda _nam
 
 
 def _lacks_prefix(message: Message, other: Message, encoder: FieldEncoder) -> bool:
-    """True if a message would be like the other, had an earlier line of its request named the host in its prefix."""
-    if not (bare := WITHOUT_COLON.search(other.msg, 0, LINE_CHARACTERS)):
+    """True if two messages differ only because the syslog prefix of their line was recognised for `other` alone.
+
+    A prefix without a colon is recognised if an earlier line of the request has named its host. So the same line can
+    give other fields in a retry that is batched differently.
+    """
+    prefix = WITHOUT_COLON.search(other.msg, 0, LINE_CHARACTERS)
+    if not prefix:
         return False
 
-    def of_line(*hosts: str) -> set[tuple[str, str]]:
+    def fields_of_line(*known_hosts: str) -> set[tuple[str, str]]:
         reader = LineReader()
-        reader.hosts.names.update(hosts)
-        return _undated(encoder.encode_one(other.msg, reader.read(LogRecord(other.msg, {})).fields)[1])
+        reader.hosts.names.update(known_hosts)
+        record = reader.read(LogRecord(other.msg, {}))
+        _, encoded = encoder.encode_one(other.msg, record.fields)
+        return _undated(encoded)
 
-    fields, other_fields = _undated(message.fields), _undated(other.fields)
-    with_host, without_host = of_line(bare["bare_host"]), of_line()
-    is_read_otherwise = with_host != without_host and fields - other_fields <= without_host
-    return is_read_otherwise and other_fields - fields <= with_host
+    with_host = fields_of_line(prefix["bare_host"])
+    without_host = fields_of_line()
+    fields = _undated(message.fields)
+    other_fields = _undated(other.fields)
+    only_in_message = fields - other_fields
+    only_in_other = other_fields - fields
+    return with_host != without_host and only_in_message <= without_host and only_in_other <= with_host
 
 
 def _is_misread(retry: Message, stored: Message, encoder: FieldEncoder) -> bool:
     """True if two messages differ only in fields that their text gives, which 0.3.0 may have read wrongly."""
-    text, given, kept = retry.msg, _undated(retry.fields), _undated(stored.fields)
-    of_line = _undated(encoder.encode_one(text, LineReader().read(LogRecord(text, {})).fields)[1])
-    names = {name for name, _ in of_line} | ({"method", "path", "status", "bytes"} if '] "' in text else set())
-    agreed = {name for name, _ in given & kept}
-    return given - kept <= of_line and all(
-        (name not in agreed and (name in names or f" {name}=" in text))
-        or (ESCAPE in value and value in text)  # 0.4.0 kept the colours of a pair
-        for name, value in kept - given
-    )
+    text = retry.msg
+    retry_fields = _undated(retry.fields)
+    stored_fields = _undated(stored.fields)
+    _, encoded = encoder.encode_one(text, LineReader().read(LogRecord(text, {})).fields)
+    fields_of_line = _undated(encoded)
+
+    # What only the retry has must come from its text.
+    if not retry_fields - stored_fields <= fields_of_line:
+        return False
+
+    # What only the stored message has must have a name that the text can give.
+    names_of_line = {name for name, _ in fields_of_line}
+    if '] "' in text:  # it may have been taken for an access line
+        names_of_line |= {"method", "path", "status", "bytes"}
+    agreed_names = {name for name, _ in retry_fields & stored_fields}
+    for name, value in stored_fields - retry_fields:
+        is_from_text = name not in agreed_names and (name in names_of_line or f" {name}=" in text)
+        has_colours = ESCAPE in value and value in text  # 0.4.0 kept the colours of a pair
+        if not is_from_text and not has_colours:
+            return False
+    return True
 
 
-def _is_crowded_version(fields: str, kept: dict[str, object]) -> bool:
-    """True if `fields` were truncated, perhaps to make room for parsed ones, and otherwise agree with `kept`."""
-    given = _without_notes(fields)
-    cut, dropped = given.pop(CUT, ""), given.pop(DROPPED, 0)
-    return bool(cut or dropped) and all(
-        value == given[name] or (cut and _same_start(value, given[name])) if name in given else dropped
-        for name, value in kept.items()
-        if name not in (CUT, DROPPED, REST) and not _is_time(name, value)
-    )
+def _is_crowded_version(fields: str, stored_fields: dict[str, object]) -> bool:
+    """True if a retry's fields were truncated, perhaps for parsed ones, and otherwise agree with the stored fields."""
+    retry_fields = _without_notes(fields)
+    cut = retry_fields.pop(CUT, "")
+    dropped = retry_fields.pop(DROPPED, 0)
+    if not cut and not dropped:
+        return False
+    for name, value in stored_fields.items():
+        if name in (CUT, DROPPED, REST) or _is_time(name, value):
+            continue
+        if name not in retry_fields:
+            if not dropped:
+                return False
+        elif value != retry_fields[name] and not (cut and _same_start(value, retry_fields[name])):
+            return False
+    return True
 
 
 def _undated(fields: str) -> set[tuple[str, str]]:
@@ -229,6 +281,7 @@ def _is_time(name: str, value: object) -> bool:
 
 
 def _same_start(first: object, second: object) -> bool:
+    """True if two texts may be the same before truncation: up to any GAP, one is the start of the other."""
     if not isinstance(first, str) or not isinstance(second, str):
         return False
     first, second = first.partition(GAP)[0], second.partition(GAP)[0]

@@ -90,7 +90,8 @@ class Sink:
     """Stores the uploads of a facade, which share its memory budget. Call it in a greenlet of the scheduler."""
 
     def __init__(self, client: Client, maker: MessageMaker, filters: Filters | None = None) -> None:
-        self._client, self._maker = client, maker
+        self._client = client
+        self._maker = maker
         self._filters = filters or Filters()
         self._budget = UploadSlots(client.scheduler, maker.limits.batch_bytes, client.memory)
         self._repeats = Repeats(client.scheduler)
@@ -112,20 +113,24 @@ class Sink:
             RequestError: the body cannot be decompressed or parsed, or (TooLargeError) exceeds its limit.
             OverloadError: see `Reservation.grow_to`.
         """
-        client, limits, memory = self._client, self._maker.limits, Reservation(self._budget)
+        client = self._client
+        limits = self._maker.limits
+        memory = Reservation(self._budget)
         limit_bytes = limits.body_bytes if body_format.is_single else limits.batch_bytes
-        if producer.peer:
+        if producer.peer:  # its repeat may overtake this request while it waits for memory
             self._repeats.preparing.add(producer.peer)
         try:
             data = _read(body, memory, limit_bytes, is_snappy=body_format.is_snappy)
-            attempt = producer.peer and Attempt((producer.token, *producer.source), data, producer.peer, ids.now_ms())
-            deliver = partial(self._repeats.store, attempt) if attempt else None
+            deliver = None
+            if producer.peer:  # the request may be a shipper's repeat, which must not be stored twice
+                attempt = Attempt((producer.token, *producer.source), data, producer.peer, ids.now_ms())
+                deliver = partial(self._repeats.store, attempt)
             upload = Upload(
                 client,
                 self._maker,
                 producer,
                 options,
-                lambda size: memory.grow_to(len(data) + size),
+                reserve=lambda size: memory.grow_to(len(data) + size),
                 filters=self._filters,
                 deliver=deliver,
             )
@@ -158,9 +163,12 @@ class Upload:
         filters: Filters,
         deliver: Callable[[PreparedBatch, Callable[[PreparedBatch], BatchOutcome]], BatchOutcome] | None = None,
     ) -> None:
-        self._client, self._maker = client, maker
-        self._producer, self._options = producer, options
-        self._reserve, self._deliver = reserve, deliver
+        self._client = client
+        self._maker = maker
+        self._producer = producer
+        self._options = options
+        self._reserve = reserve
+        self._deliver = deliver
         self._has_failed = False  # nothing more is sent then, because each attempt would take a whole deadline
         self._filters = filters
         self._filter_of: dict[str, UploadFilter] = {}  # by topic
@@ -203,39 +211,50 @@ class Upload:
         return self._send(self._prepare([(self._producer.topic_of(""), items)]))
 
     def store_keyed(self, items: Iterable[Item]) -> Iterator[BatchOutcome]:
-        """As `store` for records with keys, but in parts, which nodes store while the next one is parsed.
+        """Store records that all have keys, and yield the outcome of each part of them in order.
+
+        Unlike `store`, it sends each part while the next is parsed. A failure may thus leave some parts stored, but
+        their keys make it safe to send the request again.
 
         Raises:
             OutcomeUnknownError: some parts may be stored. After any other ServiceError, none is.
         """
-        scheduler, context = self._client.scheduler, request_context.current()
+        scheduler = self._client.scheduler
+        context = request_context.current()
         sending: deque[Future[BatchOutcome]] = deque()
-        has_stored, first_id = False, ""
+        may_have_stored = False
+        first_id = ""
 
         def send(batch: PreparedBatch) -> BatchOutcome:
-            with request_context.use(context):
+            with request_context.use(context):  # it runs in another greenlet
                 return self._send_topics(batch)
 
         def finish(*, leave: int) -> Iterator[BatchOutcome]:
-            nonlocal has_stored
+            """Wait for the oldest parts, until only `leave` are still being sent."""
+            nonlocal may_have_stored
             while len(sending) > leave:
                 outcome = scheduler.wait(sending.popleft())
-                has_stored |= outcome.may_have_stored
-                if isinstance(error := outcome.error, ServiceError):
+                if outcome.may_have_stored:
+                    may_have_stored = True
+                error = outcome.error
+                if isinstance(error, ServiceError):
                     raise error
                 yield outcome
 
         try:
             for part in _parts(items):
                 batch = self._prepare([(self._producer.topic_of(""), part)])
-                first_id = first_id or next(iter(batch.columns.ids), "")
+                if not first_id and batch.columns.ids:
+                    first_id = batch.columns.ids[0]
                 sending.append(scheduler.started(partial(send, batch)))
+                # A large part is finished before the next is made, which bounds the memory of those under way.
                 is_large = batch.memory_bytes > MEDIUM_BYTES // CHUNKS_AT_ONCE
                 yield from finish(leave=0 if is_large else CHUNKS_AT_ONCE - 1)
             yield from finish(leave=0)
         except ServiceError as error:
-            others = [scheduler.wait(outcome).may_have_stored for outcome in sending]
-            if (has_stored or any(others)) and not isinstance(error, OutcomeUnknownError):
+            # The error may claim that nothing is stored. Whether that is true also depends on the other parts.
+            others_may_have_stored = [scheduler.wait(future).may_have_stored for future in sending]
+            if (may_have_stored or any(others_may_have_stored)) and not isinstance(error, OutcomeUnknownError):
                 raise OutcomeUnknownError(first_id, f"a part of the request has failed: {error}") from error
             raise
 
@@ -245,16 +264,19 @@ class Upload:
         return self._send(self._prepare((topic, map(itemgetter(1), group)) for topic, group in groups))
 
     def _prepare(self, groups: Iterable[tuple[str, Iterable[Item]]]) -> PreparedBatch:
-        """Make all messages. Each group is a topic with consecutive items for it."""
-        batch, maker, options = PreparedBatch(), self._maker, self._options
+        """Make all messages, without sending any. Each group is a topic with consecutive items for it."""
+        batch = PreparedBatch()
+        maker = self._maker
+        options = self._options
         for topic, items in groups:
+            # These steps are generators. They only run in the loop below, a few hundred records at a time.
             reader = RunReader(maker.limits, options.timestamps, maker.storable_ns(topic), options.default_fields)
             records = reader.read_all(items) if options.reads_lines else items
-            of_topic = self._filter_in(topic)
-            if of_topic.masker and not options.is_divided:
-                records = of_topic.masker.masked_items(records)
-            runs = maker.runs(records, self._producer.token, of_topic.defaults, topic)
-            for run in of_topic.sifted(runs, keeps_parts=options.is_divided):
+            topic_filter = self._filter_in(topic)
+            if topic_filter.masker and not options.is_divided:  # a format that divides records has masked them itself
+                records = topic_filter.masker.masked_items(records)
+            runs = maker.runs(records, self._producer.token, topic_filter.defaults, topic)
+            for run in topic_filter.sifted(runs, keeps_parts=options.is_divided):
                 batch.add(run)
                 if options.counts and isinstance(run, UndatedRun):
                     options.counts.undated += len(run.ids)
@@ -278,7 +300,8 @@ class Upload:
         """Send the topics of a batch side by side, and `default` last: it gets nothing if another topic fails."""
         if not batch.has_several_topics:
             return BatchOutcome(batch, self._send_topic(batch))
-        batches, context = batch.by_topic(), request_context.current()
+        batches = batch.by_topic()
+        context = request_context.current()
         outcomes: dict[str, Iterator[Outcome]] = {}
 
         def send_topics(topics: Iterable[str]) -> None:
@@ -286,28 +309,39 @@ class Upload:
                 for topic in topics:
                     outcomes[topic] = itertools.chain.from_iterable(self._send_topic(batches[topic]))
 
-        self._client.scheduler.all([partial(send_topics, filter(None, batches))] * TOPICS_AT_ONCE)
+        # The topic `default` has the name "". The greenlets share one iterator, so each topic is sent by one of them.
+        named_topics = filter(None, batches)
+        self._client.scheduler.all([partial(send_topics, named_topics)] * TOPICS_AT_ONCE)
         send_topics(batches.keys() & {""})
         return BatchOutcome(batch, [batch.in_order(outcomes)])
 
     def _send_topic(self, batch: PreparedBatch) -> list[Iterable[Outcome]]:
-        """Send one topic's messages in chunks. Beside single posts, a large batch sends one small chunk at a time."""
+        """Send the messages of one topic in chunks, and return the outcomes of each chunk in order.
+
+        Usually CHUNKS_AT_ONCE are under way. While single posts wait, a large batch is throttled to one small chunk at
+        a time, so that it does not delay them. After a failure, the remaining messages get the outcome NOT_SENT.
+        """
         if batch.is_small and not self._has_failed:
-            return [self._send_chunk(batch.chunk(0, 1), batch)]
+            return [self._send_chunk(batch.chunk(start=0, share=1), batch)]
         outcomes: list[Iterable[Outcome]] = []
-        count, is_large = len(batch.columns.ids), batch.memory_bytes > MEDIUM_BYTES
-        context, sent = request_context.current(), 0
+        count = len(batch.columns.ids)
+        is_large = batch.memory_bytes > MEDIUM_BYTES
+        context = request_context.current()
+        sent = 0
 
         def must_throttle() -> bool:
             return is_large and self._client.posts.has_single_posts()
 
         def send_chunks(*, throttled: bool) -> None:
+            """Send one chunk after another, until none is left or the other mode is needed."""
             nonlocal sent
             with request_context.use(context):
                 while sent < count and not self._has_failed and throttled == must_throttle():
-                    index, chunk = len(outcomes), batch.chunk(sent, THROTTLED_SHARE if throttled else 1)
+                    chunk = batch.chunk(sent, THROTTLED_SHARE if throttled else 1)
                     sent += len(chunk)
-                    outcomes.append(())  # keeps its place while others are sent
+                    # The chunk reserves its place, because other greenlets append theirs while this one waits.
+                    index = len(outcomes)
+                    outcomes.append(())
                     outcomes[index] = self._send_chunk(chunk, batch)
 
         while sent < count and not self._has_failed:
@@ -319,14 +353,17 @@ class Upload:
 
     def _send_chunk(self, chunk: Sequence[Message], batch: PreparedBatch) -> Iterable[Outcome]:
         """The final outcomes of a chunk. If no node confirms any of it, the upload has failed."""
-        posts, timing = self._client.posts, self._producer.timing
+        posts = self._client.posts
+        timing = self._producer.timing
         if batch.is_small and isinstance(chunk, Packed):
             outcomes = posts.outcomes_of_small(chunk, batch.size_bytes, timing)
         else:
             outcomes = posts.outcomes_of(chunk, timing, fresh=batch.is_fresh)
-        if isinstance(outcomes, Acknowledgements):
+        if isinstance(outcomes, Acknowledgements):  # all are stored
             return outcomes
-        self._has_failed |= all(isinstance(outcome, ServiceError) for outcome in outcomes)
+        if all(isinstance(outcome, ServiceError) for outcome in outcomes):
+            self._has_failed = True
+        # A refused message may be the retry of one that is stored with other bytes.
         reconcile = partial(retries.same_document, limits=self._maker.limits) if self._options.reads_lines else None
         return [
             self._after_refusal(message, outcome, reconcile) if isinstance(outcome, RequestError) else outcome
@@ -334,18 +371,25 @@ class Upload:
         ]
 
     def _after_refusal(self, message: Message, outcome: Outcome, reconcile: retries.Reconcile | None) -> Outcome:
-        """The final outcome of a refused message. It is replayed if its key belongs to another form of its record."""
+        """The final outcome of a message that a node has refused.
+
+        If its key is taken by the same record, stored with other bytes, it is sent again with those, and so replayed.
+        `reconcile` decides that; by default `retries.same_record` does.
+        """
         if self._has_failed:
             return NOT_SENT
-        if isinstance(outcome, KeyTakenError) and (reconcile or retries.may_have_other_form(message)):
+        if isinstance(outcome, KeyTakenError) and (reconcile or retries.may_be_stored_differently(message)):
             timing = self._producer.timing
+            reconcile = reconcile or retries.same_record
             try:
                 stored, _ = self._client.find(outcome.message_id, timing)  # the owner of a key is in its topic
-                if retry := (reconcile or retries.same_record)(message, stored):
+                retry = reconcile(message, stored)
+                if retry:
                     outcome = self._client.posts.outcome_of(retry, timing)
             except ServiceError as error:
                 outcome = error
-            self._has_failed |= isinstance(outcome, ServiceError)
+            if isinstance(outcome, ServiceError):
+                self._has_failed = True
         return outcome
 
 
@@ -356,8 +400,10 @@ def _parts(items: Iterable[Item]) -> Iterator[Iterator[Item]]:
     def part_of(item: Item) -> int:
         nonlocal number, records
         size = len(item.texts) if isinstance(item, RecordRun) else 1
-        if (records := records + size) > PAGE_MESSAGES:
-            number, records = number + 1, size
+        records += size
+        if records > PAGE_MESSAGES:  # this item starts the next part
+            number += 1
+            records = size
         return number
 
     return map(itemgetter(1), itertools.groupby(items, part_of))

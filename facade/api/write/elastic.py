@@ -85,45 +85,64 @@ def handshake(_services: Services, _request: falcon.Request, response: falcon.Re
 
 
 def bulk(services: Services, request: falcon.Request, response: falcon.Response, index: str = "") -> None:
-    """Store the documents, and answer with a result for each action."""
+    """Store the documents, and answer with a result for each action. The module's docstring explains the shippers."""
     began_s = time.monotonic()
     options = FormatOptions(reads_lines=reads_lines(request), index=index)
     with open_upload(services, request, table.ELASTIC_BULK, options) as (upload, documents):
-        batch, actions = upload.store_indexed(documents), documents.actions
+        batch = upload.store_indexed(documents)
         set_headers(response, batch)
         agent = (request.user_agent or "").lower()
-        is_fluent_bit, error = agent.startswith("fluent-bit"), batch.error
-        fails = isinstance(error, ServiceError) and (not batch.stored or is_fluent_bit or agent.startswith("vector/"))
+        is_fluent_bit = agent.startswith("fluent-bit")
+
+        # If some documents are unconfirmed, the whole request fails when nothing is stored, or when the client would
+        # not retry single items.
+        error = batch.error
+        retries_only_requests = is_fluent_bit or agent.startswith("vector/")
+        fails = isinstance(error, ServiceError) and (not batch.stored or retries_only_requests)
         if error and fails and agent:
             raise error
-        has_errors, items = _items(_samples(actions, batch) if is_fluent_bit else _results(actions, batch, agent))
+
+        results = _samples(documents.actions, batch) if is_fluent_bit else _results(documents.actions, batch, agent)
+        has_errors, items = _items(results)
         body = {"errors": has_errors, "took": round(1_000 * (time.monotonic() - began_s)), "items": items}
-        if error and fails:
+        if error and fails:  # there is no User-Agent, so it may be rsyslog, which needs the items even in a 503
             middleware.set_error(request, response, error)
             body |= _failure(response.status_code, str(error))
         _respond(response, body)
 
 
 def other(services: Services, request: falcon.Request, response: falcon.Response, index: str, rest: str = "") -> None:
-    """Store a single document, answer a check, or explain that the rest of the API does not exist."""
-    path, is_read = f"{index}/{rest}".rstrip("/"), request.method in ("GET", "HEAD")
+    """Store a single document, answer a shipper's check or setup, or explain that the rest of the API does not exist.
+
+    `index` is the first segment of the path below /elastic, and `rest` is what follows it.
+    """
+    path = f"{index}/{rest}".rstrip("/")
+    is_read = request.method in ("GET", "HEAD")
+    setup = _SETUP.fullmatch(path)
+    may_be_document = request.method in ("POST", "PUT") and not index.startswith("_")
+    document = _BELOW_INDEX.fullmatch(rest) if may_be_document else None
+
     if is_read and path in _CHECKS:
         _respond(response, _CHECKS[path])
     elif is_read and path in _HEALTH:
-        response.status = status = services.documents["/readyz"]({}).status
+        status = services.documents["/readyz"]({}).status
+        response.status = status
         _respond(response, {"cluster_name": "threefold", "status": "green" if status == HTTPStatus.OK else "red"})
     elif is_read and path == "_nodes/http":
         _respond(response, _nodes(request))
-    elif request.method != "DELETE" and (setup := _SETUP.fullmatch(path)):
+    elif setup and request.method != "DELETE":  # pretend that the template or policy exists, or has been installed
         response.set_header("Warning", _IGNORED)  # the official clients log it
-        _respond(response, {setup["name"] or path: {}} if is_read else {"acknowledged": True})
-    elif request.method not in ("POST", "PUT") or index.startswith("_") or not (match := _BELOW_INDEX.fullmatch(rest)):
+        if is_read:
+            _respond(response, {setup["name"] or path: {}})
+        else:
+            _respond(response, {"acknowledged": True})
+    elif not document:
         raise MissingError(f"there is no {request.method} {request.path[:100]}: {INGESTION_ONLY}; read at /v1/messages")
-    elif match["id"] == "_bulk":
+    elif document["id"] == "_bulk":  # INDEX/TYPE/_bulk, as before version 7
         bulk(services, request, response, index)
     else:
-        creates = match["type"] == "_create" or request.params.get("op_type") == "create"
-        _store_one(services, request, response, action_of("create" if creates else "index", index, match["id"]))
+        creates = document["type"] == "_create" or request.params.get("op_type") == "create"
+        _store_one(services, request, response, action_of("create" if creates else "index", index, document["id"]))
 
 
 def failure(_content_type: str | None, status: int, reason: str) -> tuple[str, bytes]:
@@ -162,9 +181,11 @@ def _store_one(services: Services, request: falcon.Request, response: falcon.Res
 
 def _items(results: Iterable[tuple[str, dict[str, Any]]]) -> tuple[bool, msgspec.Raw]:
     """Whether any result is an error, and the JSON array of all. It takes far less memory than the objects would."""
-    items, has_errors = io.BytesIO(), False
+    items = io.BytesIO()
+    has_errors = False
     for name, result in results:
-        has_errors |= "error" in result
+        if "error" in result:
+            has_errors = True
         items.write((b"," if items.tell() else b"[") + msgspec.json.encode({name: result}))
     items.write(b"]")
     return has_errors, msgspec.Raw(items.getbuffer())
@@ -204,7 +225,8 @@ def _result(action: BulkAction, outcome: Outcome | Dropped | None) -> dict[str, 
         case KeyConflictError():
             status, reason = 409, "another document has this _id, and stored messages cannot be changed"
         case _:
-            status, reason = 400 if isinstance(outcome, RequestError) else 429, str(outcome)
+            status = 400 if isinstance(outcome, RequestError) else 429
+            reason = str(outcome)
     return {**result, "status": status, "error": _cause(status, reason)}
 
 

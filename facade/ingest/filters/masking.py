@@ -2,14 +2,15 @@
 
 A value may stand in several parts of a record: in its text, in a field that was parsed from it, in a label, in the line
 that Loki's shipper has pushed, in a time that cannot be stored, and in its key. So a record is masked in two passes.
-The first finds values by names and patterns (`secrets`). The second replaces them, and also their `copies`.
+The first finds values by names and patterns (`secrets`). The second replaces them, and also their *copies*: the places
+where the record has the same value without its name. An *edit* is a range of a text that is to be replaced.
 """
 
 import hashlib
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -58,8 +59,10 @@ class Masker:
         self._reads_lines = not are_read and any(map(masks.names.has, _UNNAMED))
         self._has_masked_keys = masks.names.has(key_field)
         self.defaults, self._copies_of_defaults = self._masked_common(defaults, Copies(()))
-        self._shared: Mapping[str, Any] = NO_FIELDS  # of the previous record
-        self._masked_shared, self._copies_of_shared = NO_FIELDS, self._copies_of_defaults
+        # The shared fields of the previous record, the same masked, and a search for copies of their masked values.
+        self._shared: Mapping[str, Any] = NO_FIELDS
+        self._masked_shared = NO_FIELDS
+        self._copies_of_shared = self._copies_of_defaults
 
     def masked_items(self, items: Iterable[Item]) -> Iterator[Item]:
         for item in items:
@@ -86,7 +89,7 @@ class Masker:
         if not self._reads_lines and not self._masks.may_match(f"{record.text}\n{record.fields}\n{record.key}"):
             return record
         fields = json_in(record.fields) or {}
-        if fields.pop(SPELLINGS, None):
+        if fields.pop(SPELLINGS, None):  # a note has the spelling of numbers like 19.90, which patterns must see
             fields |= json_in(as_sent(record.fields))
             fields.pop(SPELLINGS, None)
         given = LogRecord(record.text, fields, key=record.key)
@@ -94,16 +97,26 @@ class Masker:
         return record if masked == given else masked
 
     def masked(self, record: LogRecord, *, has_random_key: bool = False) -> LogRecord:
-        """The masked record. Its key is replaced by its hash if it has a masked value."""
+        """A copy of the record with its secret values masked; the record itself if it has none.
+
+        An idempotency key that contains such a value is replaced by its hash, so that it still recognises a retry.
+        """
         shared = self.masked_shared(record.shared)
-        text, push = record.text, record.push
+        push = record.push  # the original line, labels and metadata, if it came through Loki's API
         key = "" if has_random_key else record.key  # a random key contains no value
-        # A time that cannot be stored becomes a field. Parsing a text is slow, so that waits until there is a match.
-        may_become_field = isinstance(record.time, str) or _becomes_field(record.time)
-        time_fields = {record.time_field or "time": record.time} if may_become_field else NO_FIELDS
-        line_fields = LineReader().read(LogRecord(text, {})).fields if self._reads_lines else NO_FIELDS
-        texts = [text, push.line] if push and push.line != text else [text]
-        objects = [dict(members) for members in (record.fields, line_fields, push and push.metadata) if members]
+
+        # Collect all parts of the record in which a value may stand.
+        texts = [record.text]
+        if push and push.line != record.text:
+            texts.append(push.line)
+        # A time that cannot be stored becomes a field. Parsing a text is slow, so any text is included for now.
+        time_fields = NO_FIELDS
+        if isinstance(record.time, str) or _becomes_field(record.time):
+            time_fields = {record.time_field or "time": record.time}
+        line_fields = LineReader().read(LogRecord(record.text, {})).fields if self._reads_lines else NO_FIELDS
+        metadata = push.metadata if push else NO_FIELDS
+        objects = [dict(members) for members in (record.fields, line_fields, metadata) if members]
+
         # Most records have nothing to mask, which one search in all their parts shows.
         everything = "\n".join([*texts, key, json_of([*objects, dict(time_fields)])])
         has_copy = bool(self._copies_of_shared.edits(everything))
@@ -111,21 +124,25 @@ class Masker:
             if shared is record.shared:
                 return record
             return replace(record, shared=shared, push=push and replace(push, labels=shared))
+
         checkpoint()
-        time_fields = time_fields if _becomes_field(record.time) else NO_FIELDS
+        if not _becomes_field(record.time):
+            time_fields = NO_FIELDS
         search = _Search(self._masks, [*objects, time_fields], texts, self._copies_of_shared)
         if key and (self._has_masked_keys or search.masked_text(key) != key):
             key = hashlib.sha256(key.encode()).hexdigest()
-        masked_time = search.masked_fields(time_fields)
-        return replace(
+        is_time_masked = search.masked_fields(time_fields) is not time_fields
+        masked = replace(
             record,
-            text=search.masked_text(text),
+            text=search.masked_text(record.text),
             fields=search.masked_fields(record.fields),
-            time=record.time if masked_time is time_fields else MASK,
+            time=MASK if is_time_masked else record.time,
             key=key or record.key,
             shared=shared,
-            push=push and Push(search.masked_text(push.line), shared, search.masked_fields(push.metadata)),
         )
+        if push:
+            masked.push = Push(search.masked_text(push.line), shared, search.masked_fields(push.metadata))
+        return masked
 
     def masked_shared(self, shared: Mapping[str, Any]) -> Mapping[str, Any]:
         """Mask the fields that the next records share. The result is cached, so that it is encoded only once."""
@@ -149,6 +166,14 @@ class Masker:
         return search.masked_fields(fields), search.copies
 
 
+class _EditedLine(NamedTuple):
+    """A line before and after its edits; each as it is written, and then after each layer of escapes is decoded."""
+
+    before: list[str]
+    after: list[str]
+    edits: list[Edit]
+
+
 class _Search:
     """Finds the masked values in the objects and the texts of one record, and replaces them in any part of it.
 
@@ -157,8 +182,9 @@ class _Search:
     """
 
     def __init__(self, masks: Masks, objects: Sequence[Mapping[str, Any]], texts: Sequence[str], known: Copies) -> None:
-        self._masks, self._texts = masks, texts
-        self._found: list[str] = []
+        self._masks = masks
+        self._texts = texts
+        self._found: list[str] = []  # the values to be masked; each search for edits adds to them
         self._edits: dict[tuple[str, str], list[Edit]] = {}  # by name and value
         self._edits_by_text: dict[str, list[Edit]] = {}  # the results of `_all_edits`
         self._value_fields = {field for members in objects for field in _value_fields_of_pairs(masks, members)}
@@ -193,8 +219,8 @@ class _Search:
 
     def _masked_value(self, name: str, value: object) -> object:
         text = _as_text(value)
-        own = self._edits_of_field(name, value) + self.copies.edits(text)
-        edits = own + self._edits_from_line(text, own)
+        edits = self._edits_of_field(name, value) + self.copies.edits(text)
+        edits += self._edits_from_line(text, edits)
         return edited(text, merged(edits)) if edits else value
 
     def _edits_of(self, name: str, text: str) -> list[Edit]:
@@ -204,7 +230,9 @@ class _Search:
         return self._edits[name, text]
 
     def _edits_of_field(self, name: str, value: object) -> list[Edit]:
-        masks, text = self._masks, _as_text(value)
+        """The edits of a field's value: all of it if the field is masked, else those that it has as a text."""
+        masks = self._masks
+        text = _as_text(value)
         if (name, text) in self._edits:
             return self._edits[name, text]
         if not text or not (masks.names.has(name) or name in self._value_fields or masks.match_member(name, value)):
@@ -215,24 +243,32 @@ class _Search:
         self._edits[name, text] = [Edit(0, len(text), 0)]
         return self._edits[name, text]
 
-    def _edits_from_line(self, value: str, own: list[Edit]) -> list[Edit]:
-        """The edits of a field that was parsed from a masked place, as `pin` is where a pattern covers `pin=1234`."""
-        for before, after, edits in self._edited_lines:
-            if value and _has(before, value) and not _has(after, _blanked(value, own)):
-                if (start := next(places(value, before[0]), None)) is None:  # the line has it with escapes
-                    return [Edit(0, len(value), 0)]
-                inside = (edit for edit in edits if edit.start < start + len(value) and start < edit.end)
-                return [Edit(max(edit.start - start, 0), min(edit.end - start, len(value)), 0) for edit in inside]
+    def _edits_from_line(self, value: str, known_edits: list[Edit]) -> list[Edit]:
+        """The edits of a field's value that was parsed from a masked place in the line.
+
+        An example is the field `pin` where a pattern covers `pin=1234`: the value `1234` matches no pattern by itself.
+        Such a value is in the line before masking, but not afterwards. `known_edits` are its edits so far.
+        """
+        for line in self._edited_lines:
+            if not value or not _has(line.before, value) or _has(line.after, _blanked(value, known_edits)):
+                continue
+            start = next(places(value, line.before[0]), None)
+            if start is None:  # the line has it only with escapes, so the positions do not correspond
+                return [Edit(0, len(value), 0)]
+            end = start + len(value)
+            overlapping = (edit for edit in line.edits if edit.start < end and start < edit.end)
+            return [Edit(max(edit.start, start) - start, min(edit.end, end) - start, 0) for edit in overlapping]
         return []
 
     @cached_property
-    def _edited_lines(self) -> list[tuple[list[str], list[str], list[Edit]]]:
-        """For each edited text: the readings of the part that gives fields, before and after, and the edits."""
+    def _edited_lines(self) -> list[_EditedLine]:
+        """The texts that have edits in their first LINE_CHARACTERS, from which alone fields are parsed."""
         lines = []
         for text in self._texts:
-            if edits := [edit for edit in self._all_edits(text) if edit.start < LINE_CHARACTERS]:
+            edits = [edit for edit in self._all_edits(text) if edit.start < LINE_CHARACTERS]
+            if edits:
                 line = text[:LINE_CHARACTERS]
-                lines.append((list(readings(line)), list(readings(_blanked(line, edits))), edits))
+                lines.append(_EditedLine(list(readings(line)), list(readings(_blanked(line, edits))), edits))
         return lines
 
 

@@ -105,16 +105,24 @@ class Names:
 
     def values_in(self, text: str) -> Iterator[tuple[int, int, int]]:
         """For each value of one of the names: where that name starts, and where the value starts and ends."""
+        # Names before their values, as in `password=x` or `<password>x`.
         position = 0
         while name := self._in_text.search(text, position):
             start, end = _value_after(name, text)
             if start < end:
-                has_opener = name["quote"] or name["element"]  # a quote or `<`, which counts as a part of the name
-                yield max(name.start() - 1, 0) if has_opener else name.start(), start, end
+                name_start = name.start()
+                if name["quote"] or name["element"]:  # the opening quote or `<` counts as a part of the name
+                    name_start = max(name_start - 1, 0)
+                yield name_start, start, end
             position = max(end, name.end())
+
+        # Names that are strings themselves, as in `("password", "x")`.
         for name in self._in_list.finditer(text):
-            if (quoted := _QUOTED.match(text, name.end())) and quoted["value"]:
+            quoted = _QUOTED.match(text, name.end())
+            if quoted and quoted["value"]:
                 yield name.start(), *quoted.span("value")
+
+        # Dotted names: `user.email` is searched as `email` between the brackets that follow `user`.
         for parent, members in self._nested:
             position = 0
             while name := parent.search(text, position):
@@ -129,14 +137,14 @@ def _name_in_text(name: str) -> re.Pattern[str]:
     index = r"\[\d*+\]|\]|\)(?==\()"  # `password[0]`, `user[password]`, and `Key (password)=(x)` of Postgres
     attributes = r'(?: [\w:-]++="[^"<>]*+")*+'
     headers = r"(?:\r?\nContent-[^\r\n]*+){0,4}"
-    forms = (
+    syntaxes = (
         rf"""{name}(?:{index})?(?P<quote>["'`]\]?)?(?P<sign>{_SIGN})""",  # password=x, env['password'] = x
         rf"--{name}[ \t]++(?!-)",  # --password x
         rf"{name} ++(?=(?-i:[EN])?{_QUOTE}[^\s,)\]}}])",  # PASSWORD 'x'
         rf"(?<=[<:]){name}(?P<element>{attributes}>)",  # <password>x
         rf'(?<=name="){name}(?P<form_part>"{headers}\r?\n\r?\n)',  # name="password", an empty line, and x
     )
-    return re.compile(rf"(?<!\w)(?<!\w-)(?:{'|'.join(forms)})", re.IGNORECASE)
+    return re.compile(rf"(?<!\w)(?<!\w-)(?:{'|'.join(syntaxes)})", re.IGNORECASE)
 
 
 def _name_in_list(name: str) -> re.Pattern[str]:
@@ -146,13 +154,13 @@ def _name_in_list(name: str) -> re.Pattern[str]:
     credentials = rf"{SCHEME.pattern}|{_PAIR}"  # of the headers Authorization and Cookie
     name_is = rf"{_QUOTE}?(?:name|key){_QUOTE}?{_SIGN}"
     value_is = rf"{_QUOTE}?value{_QUOTE}?{_SIGN}"
-    forms = (
+    syntaxes = (
         rf"[\[(]\s*+b?{quoted},\s*+(?={last_string})",  # ("password", "x")
         rf"[\[,]\s*+{quoted},\s*+(?={_QUOTE}(?:{credentials}))",  # [..., "authorization", "Bearer x", ...]
         rf"[\[,]\s*+{_QUOTE}--{name}{_QUOTE},\s*+(?={_QUOTE}[^-])",  # ["--password", "x"]
         rf"[{{, ]{name_is}{quoted},?\s*+{value_is}(?={_QUOTE})",  # {"name": "password", "value": "x"}
     )
-    return re.compile("|".join(forms), re.IGNORECASE)
+    return re.compile("|".join(syntaxes), re.IGNORECASE)
 
 
 def _nested(parent: str, member: str) -> tuple[re.Pattern[str], Names]:
@@ -194,6 +202,7 @@ def _has_no_value(name: re.Match[str], text: str) -> bool:
 
 
 def _end_of_unquoted(name: re.Match[str], text: str, start: int) -> int:
+    """The end of a value without quotes that begins at `start`. The syntax around its name tells how far it goes."""
     sign = name["sign"] or ""
     before = text[max(name.start() - 2, 0) : name.start()]
     # A list or an object is a part of the value, whatever it contains.
@@ -204,7 +213,7 @@ def _end_of_unquoted(name: re.Match[str], text: str, start: int) -> int:
         end = _end_of_phrase(name, text, rest, before)
     else:
         end = _end(_WORD, text, rest)
-        if before.endswith((", ", "(", "{")):
+        if before.endswith((", ", "(", "{")):  # an attribute in the `repr` of an object may have blanks
             end = max(end, _end(_ATTRIBUTE, text, rest))
     without_closers = rest + len(text[rest:end].rstrip(_CLOSERS))
     return max(without_closers, min(start + 1, end))  # a value that consists of closers keeps its first character

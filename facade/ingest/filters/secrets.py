@@ -121,28 +121,37 @@ class Masks:
         return False
 
     def edits(self, text: str, found: list[str], path: str = "", depth: int = 0) -> list[Edit]:
-        """The edits of a text, in any order. They may overlap.
+        """The edits that mask a text, in any order. They may overlap.
 
         Args:
             text: a line, or the value of a field.
-            found: gets the values that the edits replace.
-            path: the name of that field.
-            depth: the number of layers that have been decoded.
+            found: a list to which the values that the edits replace are appended.
+            path: the dotted name of that field.
+            depth: the number of layers of escapes that have been decoded.
         """
-        if depth > MOST_LAYERS:
+        if depth > MOST_LAYERS:  # it cannot be searched to its end, so all of it is masked
             return [Edit(0, len(text), 0)]
-        if outer_layer(text) is COLOURS:  # they may stand anywhere in a name, a value or the syntax of JSON
+        if outer_layer(text) is COLOURS:  # they go first: they may stand inside a name, a value or the syntax of JSON
             return in_source(COLOURS, text, self.edits(COLOURS.decode(text), found, path, depth + 1))
+
+        # The strings of JSON are searched as texts of their own.
         json = _JsonScan(self, text, found, depth)
-        json.run(path)
+        json.search_all(path)
+
+        # Then the whole text is searched, without the matches that begin in those strings.
         named = (Edit(start, end, origin) for origin, start, end in self.names.values_in(text))
-        plain = [edit for edit in named if not json.has_string_at(edit.origin + 1)]
-        plain += [edit for edit in _matches(self._patterns, text) if not json.has_value_at(edit.origin)]
-        found += (text[edit.start : edit.end] for edit in plain)
-        edits = json.edits + plain
+        outside_json = [edit for edit in named if not json.has_string_at(edit.origin + 1)]
+        outside_json += [edit for edit in _matches(self._patterns, text) if not json.has_value_at(edit.origin)]
+        found += (text[edit.start : edit.end] for edit in outside_json)
+        edits = json.edits + outside_json
+
+        # The text outside those strings may hide more behind escapes, such as %3D in a URL.
         rest = json.without_strings()
-        if (layer := outer_layer(rest)) and self.may_match(decoded := layer.decode(rest)):
-            edits += in_source(layer, rest, self.edits(decoded, found, path, depth + 1))
+        layer = outer_layer(rest)
+        if layer:
+            decoded = layer.decode(rest)
+            if self.may_match(decoded):
+                edits += in_source(layer, rest, self.edits(decoded, found, path, depth + 1))
         return edits
 
 
@@ -154,18 +163,24 @@ class _JsonScan:
     """
 
     def __init__(self, masks: Masks, text: str, found: list[str], depth: int) -> None:
-        self._masks, self._text, self._found, self._depth = masks, text, found, depth
-        self._starts: list[int] = []  # of the content of each string
+        self._masks = masks
+        self._text = text
+        self._found = found
+        self._depth = depth
+        self._starts: list[int] = []  # where the content of each string starts
         self._strings: list[tuple[int, bool]] = []  # its end, and whether it is a value instead of a name
         self.edits: list[Edit] = []
 
-    def run(self, path: str) -> None:
+    def search_all(self, path: str) -> None:
+        """Search each object or array in the text. `path` is the dotted name of the field that has this text."""
         position = 0
-        while start := _JSON_START.search(self._text, position):
+        while opening := _JSON_START.search(self._text, position):
+            start = opening.start()
             outer = _Member(path, 0 if self._masks.names.has(path) else None)
-            if name := _NAME_BEFORE.search(self._text, max(position, start.start() - 64), start.start()):
+            name = _NAME_BEFORE.search(self._text, max(position, start - 64), start)
+            if name:  # in `user={"email": "x"}`, the member is user.email
                 outer = self._member(outer, name[1], name.start())
-            position = self._scan(start.start(), outer)
+            position = self._scan(start, outer)
 
     def has_string_at(self, position: int) -> bool:
         index = bisect_right(self._starts, position) - 1
@@ -185,9 +200,13 @@ class _JsonScan:
         return edited(self._text, blanks)
 
     def _scan(self, position: int, member: _Member) -> int:
-        """Search one object or array, and return the position at which it ends, or stops being JSON."""
-        parents: list[_Member] = []
-        count, earlier_strings = 0, len(self._starts)
+        """Search one object or array, and return the position at which it ends, or stops being JSON.
+
+        `member` is the one whose value it is. During the scan, it is always the member that the next value belongs to.
+        """
+        parents: list[_Member] = []  # the member of each open object or array
+        count = 0
+        earlier_strings = len(self._starts)
         while token := _JSON_TOKEN.match(self._text, position):
             position = token.end()
             if token["open"]:
@@ -218,22 +237,25 @@ class _JsonScan:
         return _Member(path, position if is_masked_here else parent.origin)
 
     def _search(self, token: re.Match[str], group: str, member: _Member) -> None:
-        source, (start, end) = token[group], token.span(group)
+        """Add the edits for a value of a member. `group` is the group of _JSON_TOKEN that has it: string or scalar."""
+        source = token[group]
         if not source:
             return
+        start, end = token.span(group)
         is_escaped = group == "string" and "\\" in source
         value = BACKSLASHES.decode(source) if is_escaped else source
-        is_literal = group == "scalar" and (value in ("true", "false") or _NUMBER.fullmatch(value))
-        if member.origin is not None:
+        # A number or a boolean must become a string when it is masked, or the JSON would be invalid.
+        needs_quotes = group == "scalar" and (value in ("true", "false") or _NUMBER.fullmatch(value))
+        if member.origin is not None:  # its name or an outer one is masked, so all of the value is
             self._found.append(value)
-            self.edits.append(Edit(start, end, member.origin, QUOTED_MASK if is_literal else MASK))
+            self.edits.append(Edit(start, end, member.origin, QUOTED_MASK if needs_quotes else MASK))
         elif self._masks.may_match(value):
             edits = self._masks.edits(value, self._found, member.path, self._depth + 1)
-            if edits and is_literal:
+            if edits and needs_quotes:
                 edits = [Edit(0, len(value), 0, f'"{edited(value, merged(edits))}"')]
             elif is_escaped:
                 edits = in_source(BACKSLASHES, source, edits)
-            for edit in edits:
+            for edit in edits:  # from positions in the value to positions in the whole text
                 self.edits.append(Edit(start + edit.start, start + edit.end, start + edit.origin, edit.replacement))
 
 

@@ -45,7 +45,8 @@ class Filters:
         conditions = [*self._conditions.get(topic, ()), *options.drop]
         dropper = Dropper(conditions, topic, offload) if conditions else None
         masker = None
-        if masks := self._masks.get(topic):
+        masks = self._masks.get(topic)
+        if masks:
             key_field = options.member_names.key_field if options.member_names else ""
             masker = Masker(masks, options.default_fields, are_read=options.reads_lines, key_field=key_field)
         return UploadFilter(masker, dropper, limits, options.default_fields)

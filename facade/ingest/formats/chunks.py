@@ -3,8 +3,12 @@
 A chunk is cut before its last entry, which may be unfinished, and the collector sends the rest again. The cut and the
 keys of the records depend only on the request, so each facade treats a repeat in the same way.
 
-An entry is one record, whatever it holds: it is never a batch or a request. It is not rejected for its size (`parts`),
-nor for its time unless it is history (`arrivals`).
+An *entry* is a line with the lines that continue it, such as a stack trace. It is one record, whatever it holds: it is
+never a batch or a request. It is not rejected for its size, but divided into *parts* (`parts`).
+
+*Backlog* is what the collector has found already written, and has not seen arriving. *History* is the backlog before
+the first recent record. A record is rejected for its time only if it is history (`arrivals`). The *head* is the start
+of the file, which comes with each chunk because it tells the encoding and the columns.
 """
 
 import hashlib
@@ -44,11 +48,11 @@ from facade.ingest.runs import RunReader
 from facade.ingest.turns import checkpoint
 
 BODY_BYTES = 2_097_152  # a request is decoded in one step
-STEP_LINES = 250  # are parsed between two checkpoints
+STEP_LINES = 250  # So many lines are parsed between two checkpoints.
 LAST_LINES = 8  # the last entry usually starts among these
 CUTS = 8  # limit on the places that are tried as the start of the last entry
-LOOKAHEAD_BYTES = 16_384  # after the cut of a line, in which a pattern may match the rest of a masked value
-KEY_TIME = 12  # characters at the start of a key, which make keys ascend
+LOOKAHEAD_BYTES = 16_384  # So much is left after the cut of a line, so that a pattern can match all of a masked value.
+KEY_TIME = 12  # A request's key begins with so many characters of a time, which make the keys ascend.
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
 _LAST_DIGITS = [f"{number:02x}" for number in range(256)]  # of the number in a key
@@ -147,12 +151,16 @@ class ChunkReader:
             request = msgspec.json.decode(body, type=CollectRequest)
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise RequestError(f"this is no request of `threefold collect`; files go to /v1/ingest: {error}") from error
-        self._chunks, self._limits, self._defaults = request.chunks, limits, defaults
+        self._chunks = request.chunks
+        self._limits = limits
+        self._defaults = defaults
         self._since_ns = since_ns
         self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False)
-        # The hash keeps a reader of stored keys from using their series.
+
+        # The key of a record is a series, which is the same for the whole request, and the record's number. The series
+        # is a hash, so that somebody who can read stored keys cannot send a request that takes keys of the same series.
         series = (request.key[:KEY_TIME] + hashlib.sha256(request.key.encode()).hexdigest())[:32]
-        # A key ends with its number in 8 digits. Appending the last two from a table is faster than formatting each.
+        # The number has 8 digits. Appending the last two from a table is faster than formatting each.
         starts = map(f"{series}{{:06x}}".format, itertools.count())
         self._keys = chain.from_iterable(map(start.__add__, _LAST_DIGITS) for start in starts)
         self.results: list[ChunkResult] = []
@@ -163,7 +171,8 @@ class ChunkReader:
         count = 0
         for chunk in map(_without_admin_token, self._chunks):
             checkpoint()
-            self.results.append(result := ChunkResult())
+            result = ChunkResult()
+            self.results.append(result)
             for run in self._of_chunk(chunk, result, storable, filters):
                 run.is_read = True
                 count += len(run.texts)
@@ -173,52 +182,65 @@ class ChunkReader:
     def reject(self, index: int, reason: str) -> None:
         """Count a record that is not stored in the result of its chunk."""
         result = self.results[bisect(self._ends, index)]
-        result.rejected, result.message = (result.rejected or 0) + 1, result.message or reason
+        result.rejected = (result.rejected or 0) + 1
+        result.message = result.message or reason
 
     def _of_chunk(
         self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes, filters: UploadFilter
     ) -> Iterator[RecordRun]:
+        """The records of a chunk's entries and data: read, dated, masked, and divided to fit. Fills in `result`."""
         reader = RunReader(self._limits, self._inference.timestamps, storable, self._defaults)
-        if own_host := str(self._defaults.get(COLLECTOR_HOST, "")):
-            reader.hosts.names |= {own_host, own_host.partition(".")[0]}
-        divider = Divider(
-            self._limits,
-            filters.masker.masked_shared(chunk.fields) if filters.masker else chunk.fields,
-            filters.defaults,
-            filters.drops_whole,
-        )
+        collector_host = str(self._defaults.get(COLLECTOR_HOST, ""))
+        if collector_host:  # a prefix of syslog may have it with or without its domain
+            reader.hosts.names |= {collector_host, collector_host.partition(".")[0]}
+        masker = filters.masker
+        shared = masker.masked_shared(chunk.fields) if masker else chunk.fields
+        divider = Divider(self._limits, shared, filters.defaults, filters.drops_whole)
 
-        def dated(items: Iterable[Item], backlog: float) -> Iterator[RecordRun]:
-            dater = ChunkDater(storable, backlog, is_history=chunk.is_history, since_ns=self._since_ns)
+        def prepared(items: Iterable[Item], backlog_records: float) -> Iterator[RecordRun]:
+            """Read, date and mask records, of which the first `backlog_records` are backlog."""
+            dater = ChunkDater(storable, backlog_records, is_history=chunk.is_history, since_ns=self._since_ns)
             runs = dater.dated(gathered(self._read(items, reader, chunk.fields)))
-            yield from map(partial(filters.masker.masked_run, has_random_keys=True), runs) if filters.masker else runs
-            if chunk.backlog and backlog and chunk.is_history and not dater.is_history:
+            if masker:
+                runs = map(partial(masker.masked_run, has_random_keys=True), runs)
+            yield from runs
+            began_in_history = chunk.backlog and backlog_records and chunk.is_history
+            if began_in_history and not dater.is_history:
                 result.ends_history = True
 
         if chunk.entries:
-            yield from divider.divided(dated(*self._of_entries(chunk, result)))
+            entries, backlog_records = self._of_entries(chunk, result)
+            yield from divider.divided(prepared(entries, backlog_records))
         if chunk.data:
             try:
                 file = _GrowingFile(chunk, self._inference)
-            except RequestError as error:
+            except RequestError as error:  # only this file is refused, not the other chunks of the request
                 result.refused = str(error)
                 return
-            result.taken = file.complete_bytes(filters.masker)
+            result.taken = file.complete_bytes(masker)
             file.show_hosts(reader.hosts)
             backlog_end = file.backlog_end(result.taken)
+            # Counting means parsing twice, which is not needed if all records are backlog.
+            backlog_records = math.inf if backlog_end == result.taken else file.count_records(backlog_end)
             items = file.continued(file.records(chunk.data[: result.taken], backlog_end))
-            runs = dated(items, math.inf if backlog_end == result.taken else file.count_records(backlog_end))
-            yield from file.divided(runs, divider, result)
+            yield from file.divided(prepared(items, backlog_records), divider, result)
 
     def _of_entries(self, chunk: FileChunk, result: ChunkResult) -> tuple[list[Item], float]:
-        """An item for each entry that is complete, and how many of them are backlog."""
-        texts, values = [], []
+        """The items for a chunk's messages of syslog or entries of the journal, and how many of them are backlog.
+
+        Lines of the journal that belong together are joined. Those that may still continue go into `result.left`.
+        """
+        texts = []
+        objects = []  # None for an entry that is no JSON object
         for entry in chunk.entries:
             checkpoint()
-            texts.append("\n".join(lines_within(entry.rstrip(b"\0\r\n"))))
-            values.append(value if isinstance(value := json_in(texts[-1]), dict) else None)
-        joined = join_entries(values, is_open=chunk.end == "open", entry_bytes=BODY_BYTES)
+            text = "\n".join(lines_within(entry.rstrip(b"\0\r\n")))
+            value = json_in(text)
+            texts.append(text)
+            objects.append(value if isinstance(value, dict) else None)
+        joined = join_entries(objects, is_open=chunk.end == "open", entry_bytes=BODY_BYTES)
         result.left = joined.left or UNSET
+
         items: list[Item] = []
         for index, value in joined.values.items():
             checkpoint()
@@ -227,21 +249,26 @@ class ChunkReader:
             elif texts[index].strip():
                 items += self._inference.of_entries([LogEntry(texts[index])])
             else:
-                items.append(None)
-        if chunk.backlog is UNSET:  # the journal has a history, but syslog has none
-            return items, math.inf if any(values) else 0
-        is_backlog = (index < chunk.backlog for index, item in zip(joined.values, items, strict=True) if item)
-        return items, sum(is_backlog)
+                items.append(None)  # a blank line
+
+        if chunk.backlog is UNSET:  # then all of the journal, which is JSON, is backlog, but syslog has none
+            is_journal = any(objects)
+            return items, (math.inf if is_journal else 0)
+        indexes_of_records = (index for index, item in zip(joined.values, items, strict=True) if item)
+        return items, sum(1 for index in indexes_of_records if index < chunk.backlog)
 
     def _read(
         self, items: Iterable[Item], reader: RunReader, fields: Mapping[str, str]
     ) -> Iterator[LogRecord | RecordRun]:
+        """Give each record its key and the chunk's fields, and take what its line holds."""
         for item in items:
             if isinstance(item, LogRecord):
-                item.key, item.shared = next(self._keys), fields
+                item.key = next(self._keys)
+                item.shared = fields
                 yield reader.read(item)
             elif isinstance(item, RecordRun):
-                item.keys, item.shared = list(itertools.islice(self._keys, len(item.texts))), fields
+                item.keys = list(itertools.islice(self._keys, len(item.texts)))
+                item.shared = fields
                 yield item if item.is_read else reader.read_run(item)
             else:
                 next(self._keys)  # a blank line had a key in 0.4.0, whose request may be repeated here
@@ -251,22 +278,36 @@ class _GrowingFile:
     """Parses a chunk as a part of its file. Raises RequestError if the file is not text."""
 
     def __init__(self, chunk: FileChunk, inference: Inference) -> None:
-        self._chunk, self._inference = chunk, inference
+        self._chunk = chunk
+        self._inference = inference
+
+        # The head tells the encoding and the line ends.
         head = (chunk.head or chunk.data)[:ENTRY_BYTES]
-        self._utf_16 = next((name for name, start in _UTF_16.items() if start.match(head)), "")
+        self._utf_16 = next((name for name, start in _UTF_16.items() if start.match(head)), "")  # "" for UTF-8
         if not self._utf_16:
-            next(text_lines([head]), None)
-            if bytes(4) in head.lstrip(b"\0").partition(b"\n")[0]:  # such as wtmp
+            next(text_lines([head]), None)  # raises RequestError if it is no text
+            first_line = head.lstrip(b"\0").partition(b"\n")[0]
+            if b"\0\0\0\0" in first_line:  # such as wtmp
                 raise RequestError("the input is a binary file")
         self._ends_with_cr = not self._utf_16 and b"\r" in head[:-1] and b"\n" not in head
+        # The lines of the head are kept only if the data does not begin with them.
         self._head = [] if chunk.is_first or not chunk.head else self._lines(head)
-        # A header below other lines is rather something that a program has printed into its log.
-        found = Table.find(self._lines(head) if chunk.is_first else self._head, inference.timestamps, ("", ""))
-        self._is_table = bool(found and (found[0] == 0 or _TABLE_NAME.search(chunk.fields.get(PATH, "")[-255:])))
+
+        # It also tells whether the file is CSV. A header below other lines is rather something that a program has
+        # printed into its log, unless the name of the file says otherwise.
+        first_lines = self._lines(head) if chunk.is_first else self._head
+        header = Table.find(first_lines, inference.timestamps, ("", ""))
+        self._is_table = False
+        if header:
+            header_index, _ = header
+            self._is_table = header_index == 0 or bool(_TABLE_NAME.search(chunk.fields.get(PATH, "")[-255:]))
         self._table_head = self._head if self._is_table else []
+
+        # The record that was cut at the end of the previous chunk, if this chunk continues it.
         self._earlier = chunk.cut if chunk.cut and self._continues(chunk.cut) else None
-        # `complete_bytes` may end within an entry that fills the chunk, or even within a line.
-        self._is_cut = self._is_cut_in_line = False
+        # `complete_bytes` sets these if it must cut an entry that fills the chunk.
+        self._is_cut = False
+        self._is_cut_in_line = False
         self._is_cut_in_value = False  # a masked value fills the chunk, so the rest of its record is not stored
 
     def show_hosts(self, hosts: Hosts) -> None:
@@ -292,27 +333,37 @@ class _GrowingFile:
         return sum(len(item.texts) if isinstance(item, RecordRun) else item is not None for item in items)
 
     def complete_bytes(self, masker: Masker | None) -> int:
-        """The length of the part that can be stored now."""
-        data, end = self._chunk.data, self._chunk.end
+        """How many bytes of the data can be stored now. `FileChunk.end` says what must be left for the next chunk.
+
+        If one entry fills a chunk that has reached its limit, it is cut, and the attributes `_is_cut*` say how.
+        """
+        data = self._chunk.data
+        end = self._chunk.end
         if end == "close":
             return len(data)
         if not self._is_table and not self._utf_16 and not self._ends_with_cr and _ends_with_json(data):
-            return data.rindex(b"\n") + 1
+            return data.rindex(b"\n") + 1  # nothing continues a line of JSON, so no parsing is needed
         offsets = self._line_offsets()
         if end == "pause":
             return offsets[-1]
-        count, start = len(offsets) - 1, self._context_start(offsets)
-        cut = self._last_entry(offsets, start, max(start, count - LAST_LINES))
-        if not cut and count > LAST_LINES:
+
+        # Find the start of the last entry: first among the last few lines, then among all.
+        line_count = len(offsets) - 1
+        start = self._context_start(offsets)
+        cut = self._last_entry(offsets, start, max(start, line_count - LAST_LINES))
+        if not cut and line_count > LAST_LINES:
             cut = self._last_entry(offsets, 0, 0)
         if cut or end == "open":
             return cut
-        if not count:
+
+        # One entry fills the chunk, and the collector cannot send more at once. So some of it must be taken.
+        if not line_count:
             self._is_cut = self._is_cut_in_line = True
             return self._cut_in_line(masker)
         last_lines = offsets[-3:]  # the unfinished one, and the two before it
         if any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines):
-            starts_entry = self._last_entry([*offsets, len(data)], 0, count)  # the unfinished line
+            # This looks like a stack trace. It goes on in the next chunk, unless the unfinished line starts an entry.
+            starts_entry = self._last_entry([*offsets, len(data)], 0, line_count)
             self._is_cut = not starts_entry
         return offsets[-1]
 
@@ -343,44 +394,53 @@ class _GrowingFile:
     def _parts(
         self, records: Iterator[LogRecord], divider: Divider, result: ChunkResult
     ) -> Iterator[LogRecord | RecordRun]:
-        before = self._earlier.parts if self._earlier else 0
+        """Divide the records of a chunk whose first continues one of the previous chunk, or whose last is cut."""
+        earlier_parts = 0  # how many parts of the first record are stored already
         if self._earlier and self._earlier.is_dropped:
-            before = 0
             records = self._after_dropped(self._earlier, records, result)
+        elif self._earlier:
+            earlier_parts = self._earlier.parts
+
         if not self._is_cut:
             for first in itertools.islice(records, 1):
-                yield from divider.parts(first, before)
+                yield from divider.parts(first, earlier_parts)
             yield from divider.divided(gathered(records))
             return
         all_records = list(records)  # usually one
         for record in all_records:
             is_last = record is all_records[-1]
-            parts = list(divider.parts(record, before, is_cut=is_last))
-            if is_last:
-                result.cut = divider.cut_record(record, before + len(parts), is_in_line=self._is_cut_in_line)
+            parts = list(divider.parts(record, earlier_parts, is_cut=is_last))
+            if is_last:  # the collector sends this back with the next chunk
+                result.cut = divider.cut_record(record, earlier_parts + len(parts), is_in_line=self._is_cut_in_line)
                 if self._is_cut_in_value:
                     result.cut = msgspec.structs.replace(result.cut, is_dropped=True)
-            before = 0
+            earlier_parts = 0
             yield from parts
 
     def _cut_in_line(self, masker: Masker | None) -> int:
         """Where to cut a line that fills the chunk. A masked value stays in one piece, so that it is recognised."""
-        data, encoding = self._chunk.data, self._utf_16 or "utf-8"
-        end = max(len(data) - LOOKAHEAD_BYTES, len(data) // 2) if masker else len(data)
+        data = self._chunk.data
+        half = len(data) // 2
+        end = max(len(data) - LOOKAHEAD_BYTES, half) if masker else len(data)
         if self._utf_16:
-            cut = end // 2 * 2
+            cut = end // 2 * 2  # between two code units
         else:
             # Some text is left over, so that the record gets a last part even if its line ends here.
             last_text = len(data[:end].rstrip()) - 1
-            cut = word_end(data[: max(last_text, len(data) // 2)])
+            cut = word_end(data[: max(last_text, half)])
         if not masker:
             return cut
-        errors = "surrogatepass" if self._utf_16 else "surrogateescape"  # they keep the number of bytes
+
+        # The masker works on characters. These error handlers keep the number of bytes when the text is encoded again.
+        encoding = self._utf_16 or "utf-8"
+        errors = "surrogatepass" if self._utf_16 else "surrogateescape"
+        decodable = 2 * half if self._utf_16 else len(data)
         before = data[:cut].decode(encoding, errors)
-        after = data[cut : len(data) // 2 * 2 if self._utf_16 else None].decode(encoding, errors)
-        safe = before[: masker.safe_cut(before + after, len(before))].encode(encoding, errors)
-        self._is_cut_in_value = not safe
-        return len(safe) or cut
+        after = data[cut:decodable].decode(encoding, errors)
+        safe_characters = masker.safe_cut(before + after, len(before))
+        safe_bytes = len(before[:safe_characters].encode(encoding, errors))
+        self._is_cut_in_value = not safe_bytes
+        return safe_bytes or cut
 
     def _after_dropped(self, cut: CutRecord, records: Iterator[LogRecord], result: ChunkResult) -> Iterator[LogRecord]:
         """The records without the first, which is the rest of a dropped one, and may go on in the next chunk."""
@@ -405,20 +465,24 @@ class _GrowingFile:
         return [0, *accumulate(len(line) + 1 for line in lines[:-1])]
 
     def _context_start(self, offsets: list[int]) -> int:
-        """The index of a line such that no earlier one decides where the last entry starts."""
-        data = self._chunk.data
-        near = max(0, bisect(offsets, offsets[-1] - 2 * ENTRY_BYTES) - 1)
+        """The index of the line from which parsing is enough to find the last entry. 0 is always right, but slow."""
         if self._table_head or self._utf_16:
             return 0
+        data = self._chunk.data
+        near_end = max(0, bisect(offsets, offsets[-1] - 2 * ENTRY_BYTES) - 1)  # the line two full entries from the end
         if any(mark in data for mark in _CONTAINER):  # its wrappers make an entry longer than its text
-            return 0 if _CONTINUED.search(data) else near
-        for index in range(len(offsets) - 1)[-LAST_LINES : -2 * LAST_LINES : -1]:
+            return 0 if _CONTINUED.search(data) else near_end
+
+        # A line of JSON or a dated line starts an entry whatever precedes it. Look for one just before the last lines.
+        line_indexes = range(len(offsets) - 1)
+        for index in line_indexes[-LAST_LINES : -2 * LAST_LINES : -1]:
             line = "".join(self._lines(data[offsets[index] : offsets[index + 1]]))
             if line.startswith('{"') or (DOTNET_INDENT not in line and self._is_dated(line)):
                 return index
-        around = data[max(0, offsets[near] - ENTRY_BYTES) : offsets[near] + ENTRY_BYTES]
+
+        around = data[max(0, offsets[near_end] - ENTRY_BYTES) : offsets[near_end] + ENTRY_BYTES]
         may_be_in_trace = any(indent in around for indent in (b"\n ", b"\n\t", b"\n#", DOTNET_INDENT.encode()))
-        return 0 if may_be_in_trace else near
+        return 0 if may_be_in_trace else near_end
 
     def _is_dated(self, line: str) -> bool:
         return bool(line[:1].strip() and LineReader(self._inference.timestamps).read(LogRecord(line, {})).time)
@@ -429,19 +493,31 @@ class _GrowingFile:
         return bool(lines and MAY_JOIN.match(lines[0])) and not any(map(self._is_dated, lines))
 
     def _last_entry(self, offsets: list[int], start: int, first: int) -> int:
-        """The offset of the entries that wait for further lines; 0 if it is not that of line `first` or a later one.
+        """The offset at which the entries begin that still wait for further lines; the end of the lines if none does.
 
-        The lines from `start` on are parsed. One that completes a record is likely to start the next. It is the place
-        to cut if the lines from there give all the waiting entries.
+        The lines from index `start` on are parsed, and those from index `first` on are tried as that beginning. The
+        result is 0 if none of them is.
         """
-        data, file, cuts = self._chunk.data, self._new_file(self._chunk.data[offsets[start] : offsets[-1]]), []
-        _texts(self._add(file, data[offsets[start] : offsets[first]]))
+        data = self._chunk.data
+        end = offsets[-1]
+        file = self._new_file(data[offsets[start] : end])
+        _texts(self._add(file, data[offsets[start] : offsets[first]]))  # only brings the parser into its state
+
+        # A line that completes a record is likely to start the next one. In a table, it is the end of its own row.
+        candidates = []
         for index in range(first, len(offsets) - 1):
-            if _texts(self._add(file, data[offsets[index] : offsets[index + 1]])):
-                cuts += [offsets[index + 1 if self._table_head else index]]
-        if not (waiting := _texts(file.end())):
-            return offsets[-1]
-        return next((cut for cut in cuts[: -CUTS - 1 : -1] if waiting <= self._texts_from(cut, offsets[-1])), 0)
+            completed = _texts(self._add(file, data[offsets[index] : offsets[index + 1]]))
+            if completed:
+                candidates.append(offsets[index + 1] if self._table_head else offsets[index])
+        waiting = _texts(file.end())
+        if not waiting:
+            return end
+
+        # A candidate is right if parsing from there, as the next request will, gives all the waiting entries again.
+        for cut in reversed(candidates[-CUTS:]):
+            if waiting <= self._texts_from(cut, end):
+                return cut
+        return 0
 
     def _texts_from(self, start: int, end: int) -> set[str]:
         return _texts(self.records(self._chunk.data[start:end]))
@@ -455,6 +531,7 @@ class _GrowingFile:
             may_be_table=self._is_table,
             entry_bytes=BODY_BYTES,
         )
+        # The parser is given lines only for their effect on its state. `_texts` consumes the records that they yield.
         if self._table_head:
             _texts(chain(file.add(self._table_head), file.end(), file.forget_time()))
         elif self._is_undated_trace(data) and any(map(self._is_dated, self._head[:FLAT_LINES])):
@@ -487,6 +564,7 @@ def _ends_with_json(data: bytes) -> bool:
 
 
 def _texts(items: Iterable[Item]) -> set[str]:
+    """Consume some items, and return the texts of their records. An item of any other kind counts as an empty text."""
     texts = set[str]()
     for item in items:
         if isinstance(item, RecordRun) and not item.is_read:

@@ -38,21 +38,27 @@ class BulkRequest:
     """
 
     def __init__(self, body: bytes, default_index: str) -> None:
-        self._body, self._index = jsontext.as_utf8(body, ""), default_index
+        self._body = jsontext.as_utf8(body, "")
+        self._index = default_index
         self.actions: list[BulkAction] = []
 
     def __iter__(self) -> Iterator[tuple[str, Item]]:
+        """Read the body: a line with an action, then one with its document, and so on. A `delete` has no document."""
         if self._body.count(b"\n") > 3 * RECORDS:  # an action, a document and perhaps a blank line
             raise TooLargeError(TOO_MANY_RECORDS)
         lines = (line[0] for line in _LINE.finditer(self._body))
-        previous, names_bytes = b"", 0
+        previous_line = b""
+        names_bytes = 0
         for line in lines:
-            action = self.actions[-1] if line == previous else _action_in(line, self._index, len(self.actions) + 1)
+            # Shippers repeat the same action for each document, so it is decoded only when it changes.
+            action = self.actions[-1] if line == previous_line else _action_in(line, self._index, len(self.actions) + 1)
             self.actions.append(action)
-            previous, names_bytes = line, names_bytes + len(msgspec.json.encode(action))
+            previous_line = line
+            names_bytes += len(msgspec.json.encode(action))
             if names_bytes > NAMES_BYTES:
                 raise TooLargeError(f"indexes and ids are over the limit of {NAMES_BYTES} bytes; send smaller batches")
-            if (document := b"" if action.name == "delete" else next(lines, None)) is None:
+            document = b"" if action.name == "delete" else next(lines, None)
+            if document is None:
                 raise RequestError('the last action lacks its line with a document, such as {"message":"disk full"}')
             if action.name in ("index", "create"):
                 yield parse_document(document, action.target, action.id)

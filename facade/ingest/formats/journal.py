@@ -1,6 +1,8 @@
 """Joins what systemd's journal has taken apart: the pieces of a long line, and the lines of a stack trace.
 
-Each line that a service prints is an entry of the journal, and those of other services come in between.
+Each line that a service prints is an entry of the journal, and those of other services come in between. So the lines
+are first sorted by their *stream* (the process and its priority), and then into *bursts*: lines of one stream without a
+pause between them. Only lines of one burst are joined.
 """
 
 from collections.abc import Iterator, Sequence
@@ -33,26 +35,36 @@ class _Line(Struct):
 
 
 def join_entries(values: Sequence[Any], *, is_open: bool, entry_bytes: int = ENTRY_BYTES) -> JoinedEntries:
-    """Join the printed lines among JSON values, and keep all others. More may follow if the input `is_open`."""
+    """Join the printed lines among JSON values that belong together, and keep all other values as they are.
+
+    If the input `is_open`, more values may follow. The lines of an entry that they might continue are then left out,
+    and their indexes returned, so that they can be sent again.
+    """
     complete: dict[int, Any] = {}
-    bursts: dict[str, list[list[_Line]]] = {}  # by stream; a pause starts the next burst
+    bursts_by_stream: dict[str, list[list[_Line]]] = {}
     for index, value in enumerate(values):
         checkpoint()
-        if line := _printed_line(index, value):
-            _add(bursts.setdefault(repr([*map(value.get, _STREAM)]), []), line)
+        line = _printed_line(index, value)
+        if line:
+            stream = repr([*map(value.get, _STREAM)])
+            _add(bursts_by_stream.setdefault(stream, []), line)
         else:
             complete[index] = value
-    now_ns = next(filter(None, map(_time_ns, reversed(values))), 0) if bursts else 0
+
+    # The time of the last value stands for the present, so that the result depends only on the input.
+    now_ns = next(filter(None, map(_time_ns, reversed(values))), 0) if bursts_by_stream else 0
     left: list[int] = []
-    for stream in bursts.values():
-        for burst in stream:
-            may_continue = is_open and burst is stream[-1] and abs(now_ns - burst[-1].time_ns) <= TRACE_GAP_NS
-            for text, indexes, is_last in _entries(burst, entry_bytes):
-                if is_last and may_continue:
+    for bursts in bursts_by_stream.values():
+        for burst in bursts:
+            may_continue = is_open and burst is bursts[-1] and abs(now_ns - burst[-1].time_ns) <= TRACE_GAP_NS
+            for text, indexes, may_change in _entries(burst, entry_bytes):
+                if may_change and may_continue:
                     left += indexes
                     continue
-                entry = complete[indexes[0]] = values[indexes[0]]
-                for index in indexes[1:]:
+                # The first line's value gets the joined text, and any member that only a later line has.
+                first, *later = indexes
+                entry = complete[first] = values[first]
+                for index in later:
                     entry |= values[index] | entry | {"MESSAGE": text}
     return JoinedEntries(dict(sorted(complete.items())), sorted(left))
 
@@ -83,17 +95,21 @@ def _add(bursts: list[list[_Line]], line: _Line) -> None:
     elif (last := bursts[-1][-1]).is_unfinished:
         last.indexes += line.indexes
         last.pieces += line.pieces
-        last.time_ns, last.is_unfinished = line.time_ns, line.is_unfinished
+        last.time_ns = line.time_ns
+        last.is_unfinished = line.is_unfinished
     else:
         bursts[-1].append(line)
 
 
 def _entries(burst: list[_Line], entry_bytes: int) -> Iterator[tuple[str, list[int], bool]]:
     """The text and the indexes of each entry, and whether a further line could change it."""
-    joiner, start = EntryJoiner(None, entry_bytes=entry_bytes), 0
-    for line in (*burst, None):
+    joiner = EntryJoiner(None, entry_bytes=entry_bytes)
+    start = 0
+    for line in (*burst, None):  # None stands for the end, at which the joiner is flushed
         checkpoint()
         for entry in joiner.add("".join(line.pieces)) if line else joiner.flush():
             lines = burst[start : start + entry.text.count("\n") + 1]
             start += len(lines)
-            yield entry.text, [index for part in lines for index in part.indexes], not line or lines[-1].is_unfinished
+            indexes = [index for part in lines for index in part.indexes]
+            may_change = not line or lines[-1].is_unfinished
+            yield entry.text, indexes, may_change

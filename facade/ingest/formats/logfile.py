@@ -1,4 +1,9 @@
-"""Cuts a log file into records, for `/v1/ingest` and `threefold send --parse`. What a record means is inferred."""
+"""Cuts a log file into records, for `/v1/ingest` and `threefold send --parse`. What a record means is inferred.
+
+The rows of a CSV file go to `Table`, and the lines of containers to `ContainerLines`. All other lines go to
+`EntryJoiner`, which makes an *entry* of a line and those that continue it, such as a stack trace. Many consecutive
+lines of one format take a faster way to the same result, and become a *run*: records held as a list for each attribute.
+"""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -65,8 +70,10 @@ class LogFile:
         may_be_table: bool = True,
         entry_bytes: int = ENTRY_BYTES,
     ) -> None:
-        self._inference, self._counts, self._joins_containers = inference, counts, joins_containers
-        text_column = inference.msg_field and "message"  # a table renames the columns of the text and the time
+        self._inference = inference
+        self._counts = counts
+        self._joins_containers = joins_containers
+        text_column = "message" if inference.msg_field else ""  # a table renames the columns of the text and the time
         self._row_inference = replace(inference, msg_field=text_column, time_field="", may_be_shipped=False)
         self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of, entry_bytes)
         self._reader = LineReader(inference.timestamps)
@@ -74,7 +81,8 @@ class LogFile:
         self._gathers = gathers
         self._may_be_table = may_be_table
         self._table: Table | None = None
-        self._has_started = self._is_in_container = False
+        self._has_started = False
+        self._is_in_container = False  # the previous line was that of a container
         self.latest_time: object = None
         self._text_time: object = None  # `latest_time` if that record is plain text; undated lines inherit it
 
@@ -101,38 +109,44 @@ class LogFile:
             yield from self._counted(self._of_rows(self._table.end()))
 
     def _of_lines(self, lines: list[str]) -> Iterator[Item]:
+        """The records that some lines complete. The first call looks for the header of a table."""
         inference = self._inference
         if not self._has_started:
             self._has_started = True
-            named = inference.msg_field, inference.time_field
-            if self._may_be_table and (found := Table.find(lines, inference.timestamps, named)):
-                header, self._table = found
-                titles = (line for line in lines[:header] if line.strip(' \t,;|"') and not _NOT_A_TITLE.match(line))
+            named = (inference.msg_field, inference.time_field)
+            header = Table.find(lines, inference.timestamps, named) if self._may_be_table else None
+            if header:
+                header_index, self._table = header
+                # A title above the header is a record of its own.
+                above = lines[:header_index]
+                titles = (line for line in above if line.strip(' \t,;|"') and not _NOT_A_TITLE.match(line))
                 yield from inference.of_entries(map(LogEntry, titles))
-                lines = lines[header + 1 :]
+                lines = lines[header_index + 1 :]
             else:
                 self._joiner.look_ahead(lines)
         if self._table:
             for line in lines:
                 checkpoint()
                 yield from self._of_rows(self._table.add(line))
-            return
-        for some in short_lists(lines) if lines else ():
-            checkpoint()
-            yield from self._by_format(some)
+        elif lines:
+            for some in short_lists(lines):
+                checkpoint()
+                yield from self._by_format(some)
 
     def _by_format(self, lines: list[str]) -> Iterator[Item]:
-        """The records of some lines. Consecutive lines with one format are taken together."""
-        start = end = 0
-        for line_format, alike in groupby(self._formats_of(lines) if self._gathers else ()):
-            count = len(list(alike))
-            end += count
-            if line_format and count >= SHORTEST_RUN:
-                yield from self._of_texts(lines[start : end - count])
+        """The records of some lines. Many consecutive lines of JSON or of a container are taken together."""
+        formats = self._formats_of(lines) if self._gathers else []
+        next_line = 0  # the first one that has not been taken
+        end = 0
+        for line_format, alike in groupby(formats):
+            start = end
+            end += len(list(alike))
+            if line_format and end - start >= SHORTEST_RUN:
+                yield from self._of_texts(lines[next_line:start])
                 read = self._of_json if line_format is _JSON else self._of_container
-                yield from read(lines[end - count : end])
-                start = end
-        yield from self._of_texts(lines[start:])
+                yield from read(lines[start:end])
+                next_line = end
+        yield from self._of_texts(lines[next_line:])
 
     def _formats_of(self, lines: list[str]) -> list[str | None]:
         """For each line _JSON, _WRAPPED, _CRI, or else None."""
@@ -152,8 +166,9 @@ class LogFile:
         if self._is_in_container:
             yield from self._of_log(lines[:1])
             lines = lines[1:]
+        # The first line ends the waiting entry. The joiner returns that line itself last, but it is decoded below.
         yield from self._inference.of_entries(self._joiner.add(lines[0])[:-1])
-        self._joiner.add(lines[-1])
+        self._joiner.add(lines[-1])  # undated lines that follow inherit its time
         decoded = DecodedLines(lines)
         start = 0
         for row in decoded.invalid:
@@ -180,6 +195,7 @@ class LogFile:
                 yield from self._of_log(part)
 
     def _of_log(self, lines: list[str]) -> Iterator[Item]:
+        """The records of any lines, which are taken one by one."""
         remaining = iter(lines)
         while True:
             wrapped: list[object] = []
@@ -205,8 +221,8 @@ class LogFile:
         joiner = self._joiner
         for line in lines:
             checkpoint()
-            value = None
-            if " std" in line[20:40]:
+            value = None  # the object of the line, if it is that of a container
+            if " std" in line[20:40]:  # in CRI, stdout or stderr follows the time
                 value = cri_line(line)
             elif line.startswith(_WRAPPERS) and self._joins_containers and _is_wrapped(line):
                 value = json_in(line)
@@ -231,7 +247,10 @@ class LogFile:
         return map(self._row_inference.of_object, rows)
 
     def _counted(self, records: Iterable[Item]) -> Iterator[Item]:
-        """Count each record. Its time is known only after it was yielded, when `LineReader` has read its line."""
+        """Pass the records on, offer undated ones the time of their neighbour, and count those that stay undated.
+
+        The time of a record is known only after it was yielded, when the caller's `LineReader` has read its line.
+        """
         for record in records:
             if type(record) is RecordRun and not record.is_read:
                 yield from self._counted_run(record)
@@ -240,13 +259,14 @@ class LogFile:
                 self._text_time = None
                 yield record
                 continue
-            if record.dated is Dated.GUESSED and record.text.startswith(('{"', '[{"', '{ "')):
+            is_text = record.dated is Dated.GUESSED  # as opposed to a decoded JSON object
+            if is_text and record.text.startswith(('{"', '[{"', '{ "')):
                 self._counts.broken_json += 1
                 record.nearby_time = self.latest_time
-            elif record.dated is Dated.GUESSED and record.time:
+            elif is_text and record.time:
                 self._text_time = record.time
-            elif self._text_time and record.dated is Dated.GUESSED and shows_time(record.text):
-                self._text_time = None
+            elif is_text and self._text_time and shows_time(record.text):
+                self._text_time = None  # its time is unreadable, so neither it nor later lines may inherit an older one
             else:
                 record.nearby_time = self._text_time
             yield record
@@ -258,19 +278,22 @@ class LogFile:
                 self._counts.undated += 1
 
     def _counted_run(self, run: RecordRun) -> Iterator[Item]:
+        """The same as `_counted` for a run, whose times the caller may change while it is yielded."""
         if run.dated[0] is Dated.GUESSED:  # dated texts
             shown = run.times[-1]
             yield run
             self.latest_time = run.times[-1]
             self._text_time = shown if shown == self.latest_time else None
             return
-        start, end = 0, len(run.texts)
+        start = 0
+        end = len(run.texts)
         while self._text_time and start < end:  # the first records may inherit it
             checkpoint()
             yield from self._counted([run.record(start)])
             start += 1
         if start < end:
-            yield (run := run.between(start, end))
+            run = run.between(start, end)
+            yield run
             self.latest_time = next(filter(None, reversed(run.times)), self.latest_time)
             self._counts.undated += sum(map(not_, run.times))
 

@@ -62,7 +62,11 @@ _LABEL = re.compile(r'\s*+("[^"]*+"|[^\s=,"]++)\s*+=\s*+("(?:[^"\\]++|\\.)*+")\s
 
 
 def parse_json(body: bytes) -> Iterator[Item]:
-    """The records of JSON, also in its early form with `labels` and `entries`: python-logging-loki's default."""
+    """The records of a push request in JSON.
+
+    A stream has its labels in `stream`, and its lines in `values`. Loki's early API, which python-logging-loki uses by
+    default, calls them `labels` and `entries`. If a stream has both, both count.
+    """
     streams = jsontext.members(jsontext.as_utf8(body, ""), "streams").get("streams", b"")
     if jsontext.kind(streams) != b"[":
         raise RequestError(f"expected a push request like {EXAMPLE}")
@@ -71,11 +75,15 @@ def parse_json(body: bytes) -> Iterator[Item]:
         labels: dict[str, Any] = {}
         for name in filter(stream.get, ("stream", "labels")):
             given = LENIENT.decode(stream[name]) or {}
-            if not isinstance(given, str | dict):
+            if isinstance(given, str):  # such as {app="web"}
+                given = _labels(given)
+            elif not isinstance(given, dict):
                 raise RequestError(_INVALID_STREAM)
-            given = _labels(given) if isinstance(given, str) else given
             labels = merged(labels, given) if labels else given
-        for entries in [stream[name] for name in ("values", "entries") if name in stream] or [b""]:
+        lists = [stream[name] for name in ("values", "entries") if name in stream]
+        if not lists:
+            raise RequestError(_INVALID_STREAM)
+        for entries in lists:
             if jsontext.kind(entries) == b"[":
                 yield from _of_entries(entries, labels)
             elif jsontext.kind(entries) != b"n":  # Go writes null for an empty list

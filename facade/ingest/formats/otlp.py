@@ -50,11 +50,14 @@ def parse(content_type: str | None, body: bytes) -> Iterator[Item]:
         MediaTypeError: the Content-Type is neither protobuf nor JSON.
         RequestError: the body is not such a request, or (TooLargeError) exceeds a limit.
     """
-    media_type = type_and_charset(content_type)[0]
+    media_type, _ = type_and_charset(content_type)
     if media_type not in (JSON, PROTOBUF):
         raise MediaTypeError(f"Content-Type must be {PROTOBUF} or {JSON}, not {(content_type or 'missing')[:100]}")
     try:
-        yield from _of_json(jsontext.as_utf8(body, "")) if media_type == JSON else _of_protobuf(body)
+        if media_type == JSON:
+            yield from _of_json(jsontext.as_utf8(body, ""))
+        else:
+            yield from _of_protobuf(body)
     except TooLargeError:
         raise
     except RequestError as error:
@@ -65,7 +68,15 @@ def parse(content_type: str | None, body: bytes) -> Iterator[Item]:
 def _record(
     body: Any, time: Any, built_in: dict[str, Any], attributes: dict[str, Any], resource: dict[str, Any]
 ) -> LogRecord | None:
-    """A record of either encoding. An attribute whose name is taken gets the prefix `attributes.`."""
+    """The record for an OTLP log record of either encoding; None if it is only a blank line.
+
+    Args:
+        body: its text, or any other JSON value, or None.
+        time: in nanoseconds since 1970, if it is valid.
+        built_in: the values for the names in _BUILT_IN. Empty ones are left out.
+        attributes: its further fields. One whose name is taken gets the prefix `attributes.`.
+        resource: the fields that it shares with the other records of its scope.
+    """
     if is_blank(body, attributes) and not any(value for name, value in built_in.items() if name != "scope"):
         return None
     fields = {name: value for name, value in built_in.items() if value}
@@ -74,16 +85,22 @@ def _record(
     else:
         names = [f"attributes.{name}" if name in fields or name in resource else name for name in attributes]
         fields |= object_of(list(zip(names, attributes.values(), strict=True)))
-    if body is not None and (text := line_of(body)):
-        return LogRecord(text, fields, time, "time", "", resource)
+
+    text = "" if body is None else line_of(body)
+    if text:
+        return LogRecord(text, fields, time, shared=resource)
+    # A message needs a text, so the name of the event stands in, or else the JSON of the fields. It is not parsed,
+    # which would only give the same fields again.
     text = line_of(built_in["event"] or "") or line_of(attributes or fields)
-    return LogRecord(text, fields, time, "time", "", resource, Reading.VERBATIM)
+    return LogRecord(text, fields, time, shared=resource, reading=Reading.VERBATIM)
 
 
 def _with_scope(resource: dict[str, Any], version: object, attributes: dict[str, Any]) -> dict[str, Any]:
     """The shared fields of the records of a scope."""
     described = merged({"version": version}, attributes) if version else attributes
-    return resource | {f"scope.{name}": value for name, value in described.items()} if described else resource
+    if not described:
+        return resource
+    return resource | {f"scope.{name}": value for name, value in described.items()}
 
 
 def _resource(attributes: dict[str, Any]) -> dict[str, Any]:
@@ -108,8 +125,12 @@ def _of_protobuf(request: bytes) -> Iterator[Item]:
 
 
 def _of_log_records(records: list[Any], scope: str, resource: dict[str, Any]) -> Iterator[Item]:
-    """Reads the records column by column. They are one run if all have a text, and no attribute needs a prefix."""
-    rows = [
+    """The records for some decoded protobuf messages of one scope, as `_record` makes them.
+
+    If they are many, all have a text, and no attribute needs a prefix, they are yielded as one RecordRun. That holds
+    them as a list for each attribute, and takes no call for each record.
+    """
+    built_in_rows = [  # in the order of _BUILT_IN; None is not stored
         (
             record.severity_text.decode("utf-8", AS_WINDOWS_1252) or _SEVERITIES.get(record.severity_number),
             record.severity_number or None,
@@ -122,22 +143,34 @@ def _of_log_records(records: list[Any], scope: str, resource: dict[str, Any]) ->
     ]
     texts = [record.body.string_value.decode("utf-8", AS_WINDOWS_1252) for record in records]
     times = [record.time_unix_nano or record.observed_time_unix_nano for record in records]
-    fields: list[Any] = list(map(_attributes, records))
-    if (count := len(records)) >= FEWEST_ROWS and all(map(str.strip, texts)):
-        used = {name: column for name, column in zip(_BUILT_IN, zip(*rows, strict=True), strict=True) if any(column)}
-        if set().union(*fields).isdisjoint([*used, *resource]):
-            if used:
-                built_in = map(dict, map(zip, repeat(used), zip(*used.values(), strict=True)))
-                fields = list(map(ior, built_in, fields))
-            yield RecordRun(lines_of(texts), fields, times, ["time"] * count, [""] * count, resource)
+    all_attributes: list[Any] = list(map(_attributes, records))
+
+    count = len(records)
+    if count >= FEWEST_ROWS and all(map(str.strip, texts)):
+        columns = zip(*built_in_rows, strict=True)
+        used = {name: column for name, column in zip(_BUILT_IN, columns, strict=True) if any(column)}
+        attribute_names = set().union(*all_attributes)
+        if attribute_names.isdisjoint([*used, *resource]):
+            fields = all_attributes
+            if used:  # for each record: a dict of the used names and its values, then `|=` its attributes
+                used_rows = zip(*used.values(), strict=True)
+                built_in_dicts = map(dict, map(zip, repeat(used), used_rows))
+                fields = list(map(ior, built_in_dicts, all_attributes))
+            yield RecordRun(lines_of(texts), fields, times, ["time"] * count, keys=[""] * count, shared=resource)
             return
-    for record, text, time, row, attributes in zip(records, texts, times, rows, fields, strict=True):
-        yield _record(text or _value(record.body), time, dict(zip(_BUILT_IN, row, strict=True)), attributes, resource)
+
+    for record, text, time, row, attributes in zip(records, texts, times, built_in_rows, all_attributes, strict=True):
+        built_in = dict(zip(_BUILT_IN, row, strict=True))
+        yield _record(text or _value(record.body), time, built_in, attributes, resource)
 
 
 def _attributes(owner: Any) -> dict[str, Any]:
-    attributes = dict(map(_cache.__getitem__, encoded := owner.attributes[:]))
-    return attributes if len(attributes) == len(encoded) else object_of(list(map(_cache.__getitem__, encoded)))
+    """The attributes of a resource, a scope or a log record."""
+    encoded = owner.attributes[:]
+    attributes = dict(map(_cache.__getitem__, encoded))
+    if len(attributes) == len(encoded):
+        return attributes
+    return object_of(list(map(_cache.__getitem__, encoded)))  # a name is repeated
 
 
 class _AttributeCache(dict[bytes, tuple[str, Any]]):
@@ -148,7 +181,8 @@ class _AttributeCache(dict[bytes, tuple[str, Any]]):
             self.clear()
             checkpoint()
         pair = protobuf.decode(_KEY_VALUE, raw)
-        attribute = _text(pair.key) or "unnamed", _text((value := pair.value).string_value) or _value(value)
+        value = pair.value
+        attribute = (_text(pair.key) or "unnamed", _text(value.string_value) or _value(value))
         if len(raw) <= CACHED_BYTES:
             self[raw] = attribute
         return attribute
@@ -201,37 +235,47 @@ _RESOURCE, _SCOPE, _SCOPE_LOGS, _KEY_VALUE = _tolerant_types(
 )
 
 
-# JSON. The library's own reader would refuse a whole request for one odd value.
+# JSON. The library's own reader would refuse a whole request for one invalid value.
 
 
 def _of_json(request: bytes) -> Iterator[Item]:
+    """The records of a request, which has resources, each with scopes, each with log records.
+
+    The lists stay undecoded until their turn, so that a large request takes bounded memory.
+    """
     if jsontext.kind(request) != b"{":
         raise RequestError(f"it must be a JSON object, not {json_type(LENIENT.decode(request))}")
     _, resources = _json_level(request, "", "resourceLogs")
-    # For an empty list, Go writes null and Lua {}.
-    if jsontext.kind(resources) != b"[" and (value := LENIENT.decode(resources)) not in (None, {}):
-        raise RequestError(f"resourceLogs must be a list, not {json_type(value)}")
+    if jsontext.kind(resources) != b"[":
+        value = LENIENT.decode(resources)
+        if value not in (None, {}):  # for an empty list, Go writes null and Lua {}
+            raise RequestError(f"resourceLogs must be a list, not {json_type(value)}")
     for resource_logs in jsontext.items(resources):
-        described, scopes = _json_level(resource_logs, "resource", "scopeLogs")
-        resource = _resource(_json_attributes(_list(described, "attributes")))
+        resource, scopes = _json_level(resource_logs, "resource", "scopeLogs")
+        resource_fields = _resource(_json_attributes(_list(resource, "attributes")))
         for scope_logs in jsontext.items(scopes):
-            described, records = _json_level(scope_logs, "scope", "logRecords")
-            scope = name if isinstance(name := _member(described, "name"), str) else ""
-            attributes = _json_attributes(_list(described, "attributes"))
-            shared = _with_scope(resource, _member(described, "version"), attributes)
-            for record in LENIENT.array(records) if jsontext.kind(records) == b"[" else ():
-                yield record if isinstance(record, RequestError) else _json_record(record, scope, shared)
+            scope, records = _json_level(scope_logs, "scope", "logRecords")
+            name = _member(scope, "name")
+            scope_name = name if isinstance(name, str) else ""
+            attributes = _json_attributes(_list(scope, "attributes"))
+            shared = _with_scope(resource_fields, _member(scope, "version"), attributes)
+            if jsontext.kind(records) == b"[":
+                for record in LENIENT.array(records):
+                    yield record if isinstance(record, RequestError) else _json_record(record, scope_name, shared)
 
 
 def _json_level(raw: Raw, description: str, listed: str) -> tuple[Any, Raw]:
     """Two members of an object: its description, decoded, and its list, undecoded."""
     members = jsontext.members(raw, description, listed, _snake_case(listed))
-    return LENIENT.decode(members[description]) if description in members else None, _member(members, listed) or b"null"
+    decoded = LENIENT.decode(members[description]) if description in members else None
+    return decoded, _member(members, listed) or b"null"
 
 
 def _json_record(record: Any, scope: str, resource: dict[str, Any]) -> Item:
+    """The record for a log record in JSON; None for a blank one, and an error if it is no object."""
     if not isinstance(record, dict):
         return RequestError(f"a log record must be a JSON object, not {json_type(record)}")
+    # JSON may give an enum as its number, or as its name, such as SEVERITY_NUMBER_WARN.
     given = _json_integer(_member(record, "severityNumber"))
     name = given.removeprefix("SEVERITY_NUMBER_").removeprefix("UNSPECIFIED") if isinstance(given, str) else ""
     number = given if type(given) is int else _SEVERITY_NUMBERS.get(f"SEVERITY_NUMBER_{name}", 0)
@@ -259,12 +303,12 @@ def _json_attributes(pairs: Iterable[Any], depth: int = 0) -> dict[str, Any]:
 
 
 def _json_value(value: Any, depth: int = 0) -> Any:
-    """An AnyValue as a plain JSON value. Null and unknown members are ignored."""
+    """An AnyValue, such as {"intValue":"7"}, as a plain JSON value. Null and unknown members are ignored."""
     if depth > DEPTH:
         return TOO_DEEP
-    if not isinstance(value, dict):
+    if not isinstance(value, dict):  # a bare value is accepted as it is, unless it is empty
         return None if value in ("", []) else value
-    for name, inner in value.items():
+    for name, inner in value.items():  # the first known member gives the type and the value
         if name in _KINDS and inner is not None:
             break
     else:
@@ -278,7 +322,8 @@ def _json_value(value: Any, depth: int = 0) -> Any:
             inner = _json_integer(inner)
         case "doubleValue" if not isinstance(inner, float):
             with contextlib.suppress(TypeError, ValueError, OverflowError):
-                inner = inner if type(inner) is int and float(inner) != inner else float(inner)
+                would_lose_digits = type(inner) is int and float(inner) != inner
+                inner = inner if would_lose_digits else float(inner)
     return inner
 
 

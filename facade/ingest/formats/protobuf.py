@@ -27,20 +27,26 @@ def fields(raw: bytes | memoryview, number: int) -> Iterator[memoryview]:
     Raises:
         RequestError: the message is not valid, or (TooLargeError) has over FIELDS fields.
     """
-    view, wanted = memoryview(raw), number << 3 | _LENGTH_DELIMITED
+    view = memoryview(raw)
+    wanted = number << 3 | _LENGTH_DELIMITED
     for tag, start, end in _fields(view):
         if tag == wanted:
             yield view[start:end]
 
 
 def pieces(raw: memoryview, most_bytes: int) -> Iterator[memoryview]:
-    """A message as shorter ones of its type: up to SLICE_ITEMS fields in `most_bytes`, or one. Raises as `fields`."""
-    start = end = count = 0
-    for _, _, next_end in _fields(raw):
-        if count == SLICE_ITEMS or (next_end - start > most_bytes and count):
+    """Cut a message between its fields into shorter messages of the same type. Raises as `fields`.
+
+    Each has up to SLICE_ITEMS fields within `most_bytes`, or a single longer field.
+    """
+    start = end = count = 0  # the bounds of the current piece, and the number of its fields
+    for _, _, field_end in _fields(raw):
+        if count == SLICE_ITEMS or (field_end - start > most_bytes and count):
             yield raw[start:end]
-            start, count = end, 0
-        end, count = next_end, count + 1
+            start = end
+            count = 0
+        end = field_end
+        count += 1
     yield raw[start:]
 
 
@@ -64,34 +70,50 @@ def decode_whole(message_type: Any, raw: bytes | memoryview) -> Any:
 
 
 def _fields(view: memoryview) -> Iterator[tuple[int, int, int]]:
-    """The tag of each field of a message, and the start and end of its content."""
-    position, end = 0, len(view)
+    """The tag of each field of a message, and the start and end of its content. Raises as `fields`.
+
+    A tag has the wire type in its lowest three bits, and the number of the field above them.
+    """
+    position = 0
+    end = len(view)
     for count in range(FIELDS):
         if not count % 32:
             checkpoint()
         if position == end:
             return
-        tag, position = (tag, position + 1) if (tag := view[position]) < _MORE else _varint(view, position)
-        if tag & 7 == _LENGTH_DELIMITED:
-            length, position = _varint(view, position)
-        elif tag & 7 == _VARINT:
-            length, position = 0, _varint(view, position)[1]
+        tag = view[position]
+        if tag < _MORE:  # most tags have one byte, which spares a call
+            position += 1
         else:
-            length = _FIXED_BYTES.get(tag & 7, end)
-        start, position = position, position + length
-        if position > end or not tag >> 3:
+            tag, position = _varint(view, position)
+        wire_type = tag & 7
+        if wire_type == _LENGTH_DELIMITED:
+            length, position = _varint(view, position)
+        elif wire_type == _VARINT:  # no caller needs its value, so it is skipped
+            _, position = _varint(view, position)
+            length = 0
+        else:
+            length = _FIXED_BYTES.get(wire_type, end)  # an unknown type gets a length that fails the check below
+        start = position
+        position += length
+        if position > end or tag >> 3 == 0:
             raise RequestError(_INVALID)
         yield tag, start, position
     raise TooLargeError(TOO_MANY_RECORDS)
 
 
 def _limit_nested(descriptor: Any, raw: bytes | memoryview) -> None:
-    stack, count = [(descriptor, raw)], 0
+    """Raise TooLargeError if a message contains over VALUES messages at any depth."""
+    stack = [(descriptor, raw)]
+    count = 0
     while stack:
         descriptor, raw = stack.pop()
         for field in descriptor.fields:
-            for nested in fields(raw, field.number) if field.message_type else ():
-                if (count := count + 1) > VALUES:
+            if not field.message_type:
+                continue
+            for nested in fields(raw, field.number):
+                count += 1
+                if count > VALUES:
                     raise TooLargeError(TOO_MANY_VALUES)
                 stack.append((field.message_type, nested))
 
@@ -101,7 +123,9 @@ def _varint(view: memoryview, position: int) -> tuple[int, int]:
     value = shift = 0
     try:
         while (byte := view[position]) >= _MORE and shift < 63:  # noqa: PLR2004 (the last of 64 bits)
-            value, shift, position = value | (byte - _MORE) << shift, shift + 7, position + 1
+            value |= (byte - _MORE) << shift
+            shift += 7
+            position += 1
     except IndexError as error:
         raise RequestError(_INVALID) from error
     return value | byte << shift, position + 1

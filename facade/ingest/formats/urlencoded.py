@@ -60,13 +60,16 @@ def record_in(form: dict[str, str]) -> dict[str, str]:
 
 
 def _formatted(template: str, arguments: str) -> str:
-    """The template with its arguments; "" if that is not possible. Nothing is evaluated but literals."""
+    """`template % arguments`, given the `repr` of the arguments; "" if that fails. Only literals are evaluated."""
     if len(arguments) > ARGUMENT_CHARACTERS or template.count("%") > PLACEHOLDERS or _HUGE_WIDTH.search(template):
         return ""
+    # A `repr` such as <User 7> is no Python. Outside of strings, it is put into quotes.
     source = _STRING_OR_OBJECT.sub(lambda match: repr(match[1]) if match[1] else match[0], arguments)
     with suppress(SyntaxError, ValueError, TypeError, LookupError, OverflowError, RecursionError, MemoryError):
         tree = ast.parse(source, mode="eval").body
-        return template % (tuple(map(_value, tree.elts)) if isinstance(tree, ast.Tuple) else ast.literal_eval(tree))
+        # The arguments are a tuple, or else a dict for placeholders such as %(name)s.
+        values: object = tuple(map(_value, tree.elts)) if isinstance(tree, ast.Tuple) else ast.literal_eval(tree)
+        return template % values
     return ""
 
 
