@@ -22,7 +22,7 @@ _UNMARKED = {  # UTF-16 without a byte order mark, recognised by four Latin char
     re.compile(rb"(?:[^\0]\0){4}"): codecs.BOM_UTF16_LE,
     re.compile(rb"(?:\0[^\0]){4}"): codecs.BOM_UTF16_BE,
 }
-_ODD_BYTES = b"\0\r\x1a"  # only a line with one of these needs `_decoded`
+_SPECIAL_BYTES = b"\0\r\x1a"  # only a line with one of these needs `_decoded`
 _CELL = re.compile(rb'"[^"]*+"')  # a spreadsheet keeps LF inside of quotes, whatever ends its rows
 _UTF_16 = re.compile(rb"(?:[^\0]\0){4}|\xff\xfe.\0|\xfe\xff\0")  # a line that PowerShell's >> has added to another file
 
@@ -44,6 +44,8 @@ def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[l
     if not verbatim and journal.is_export(first):
         yield from journal.json_lines(itertools.chain([first], source))
         return
+
+    # `arriving_lines` recognises UTF-16 only by a byte order mark, so a missing one is added.
     mark = next((mark for pattern, mark in _UNMARKED.items() if pattern.match(first)), b"")
     source = itertools.chain([mark + first], source)
     if b"\r" in first[:-1] and b"\0" not in first and b"\n" not in _CELL.sub(b"", first):  # lines end with CR alone
@@ -57,7 +59,9 @@ def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[l
 
 def lines_within(data: bytes) -> list[str]:
     """The lines of bytes from the middle of a file, where nothing is a signature of its type."""
-    if not any(byte in data for byte in _ODD_BYTES) and not (codecs.BOM_UTF8[0] in data and codecs.BOM_UTF8 in data):
+    if not any(byte in data for byte in _SPECIAL_BYTES) and not (
+        codecs.BOM_UTF8[0] in data and codecs.BOM_UTF8 in data
+    ):
         lines = data.decode("utf-8", AS_WINDOWS_1252).split("\n")
         return lines if lines[-1] else lines[:-1]
     # A first line of our own keeps `text_lines` from looking for a signature.
@@ -66,18 +70,23 @@ def lines_within(data: bytes) -> list[str]:
 
 def _decoded_lines(lines: list[bytes]) -> list[str]:
     joined = b"\n".join(lines)
-    if any(byte in joined for byte in _ODD_BYTES):
+    if any(byte in joined for byte in _SPECIAL_BYTES):
         return list(map(_decoded, lines))
     return joined.decode("utf-8", AS_WINDOWS_1252).split("\n")
 
 
 def _decoded(line: bytes) -> str:
+    """Decode a line that has one of _SPECIAL_BYTES. It may be UTF-16 in a file that otherwise is not."""
     line = line.lstrip(b"\0").rstrip(b"\r\x1a")  # the hole that logrotate's copytruncate leaves; the end mark of DOS
-    if 0 in line and _UTF_16.match(line) and 3 * line.count(0) > len(line):
-        # Big-endian text has lost its first NUL, and ends with that of the newline. The wrong order has less ASCII.
-        units = line.removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE + b"\0")
-        units += bytes(len(units) % 2)
-        readings = units.decode("utf-16-le", "replace"), (b"\0" + units[:-1]).decode("utf-16-be", "replace")
-        best = readings[0] if units[-1] else max(readings, key=lambda text: len(text.encode("ascii", "ignore")))
-        return best.removesuffix("\r")
-    return line.decode("utf-8", AS_WINDOWS_1252)
+    is_utf_16 = 0 in line and _UTF_16.match(line) and 3 * line.count(0) > len(line)
+    if not is_utf_16:
+        return line.decode("utf-8", AS_WINDOWS_1252)
+    units = line.removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE + b"\0")
+    if len(units) % 2:
+        units += b"\0"
+    # Big-endian text has lost its first NUL, and ends with that of the newline. The wrong order has less ASCII.
+    text = units.decode("utf-16-le", "replace")
+    if units[-1] == 0:
+        big_endian = (b"\0" + units[:-1]).decode("utf-16-be", "replace")
+        text = max(text, big_endian, key=lambda reading: len(reading.encode("ascii", "ignore")))
+    return text.removesuffix("\r")

@@ -54,11 +54,11 @@ class PairReader:
 
     def read(self, record: LogRecord, pairs: dict[str, Any], *, has_job_of_line: bool) -> None:
         """Add the result of `pairs_in`, and the notes. With `has_job_of_line`, a field `job` is no label."""
-        doubtful = self._take_pairs(record, pairs) if pairs else ()
+        misleading = self._take_pairs(record, pairs) if pairs else ()
         if has_job_of_line and JOB in record.fields:
-            doubtful = (*doubtful, JOB)
-        if doubtful:
-            self._note_sources(record, doubtful)
+            misleading = (*misleading, JOB)
+        if misleading:
+            self._note_sources(record, misleading)
 
     def _take_pairs(self, record: LogRecord, pairs: dict[str, Any]) -> tuple[str, ...]:
         """Add pairs to the fields. Returns the added names that might pass for a service or a host."""
@@ -72,20 +72,20 @@ class PairReader:
         record.fields = _with_pairs(record.fields, added)
         return tuple(_SOURCE_FIELDS.intersection(added))
 
-    def _note_sources(self, record: LogRecord, doubtful: tuple[str, ...]) -> None:
-        """Add notes with the true service and host of a record, so that the fields `doubtful` do not pass for them.
+    def _note_sources(self, record: LogRecord, misleading: tuple[str, ...]) -> None:
+        """Add notes with the true service and host of a record, so that some misleading fields do not pass for them.
 
         Those fields come from the record's text. A note is added only for what one of them could be mistaken for.
         """
-        other_fields = {name: value for name, value in record.fields.items() if name not in doubtful}
+        other_fields = {name: value for name, value in record.fields.items() if name not in misleading}
         trusted = _flat(self._defaults, record.shared, other_fields)
         # A pair that is called just `service` or `host` is believed, but only if no trusted field gives that name.
-        plain = {name: record.fields[name] for name in _PLAIN_SOURCES if name in doubtful}
+        plain = {name: record.fields[name] for name in _PLAIN_SOURCES if name in misleading}
         for subject, note in sources.NOTE_OF.items():
-            if any(name in sources.FIELDS[subject] for name in doubtful):
+            if any(name in sources.FIELDS[subject] for name in misleading):
                 name = _source(subject, record.text, trusted) or _source(subject, "", plain)
                 record.fields = {**record.fields, note: name or sources.DENIALS[note]}
-        if any(name in SERVICE_LABELS for name in doubtful):  # LogQL derives its `service_name` by rules of its own
+        if any(name in SERVICE_LABELS for name in misleading):  # LogQL derives its `service_name` by rules of its own
             name = _service_name(trusted) or _service_name(plain) or DEFAULTS[SERVICE_NAME]
             record.fields = {**record.fields, SERVICE_NAME_NOTE: name}
 

@@ -40,15 +40,20 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     chunks = Format(
         lambda body, _, limits: ChunkReader(body, limits, options.timestamps, options.default_fields, since_ns)
     )
-    count = stored = differing = 0
+    earlier_records = 0  # in the batches before the current one
+    stored = 0
+    differing = 0
     with open_upload_with_random_keys(services, request, chunks, options) as (upload, reader):
         for batch in upload.store_keyed(reader.records(upload.storable_ns(), upload.filter)):
             for index, reason in batch.refused.items():
-                if isinstance(batch.outcomes[index], KeyConflictError):  # such as a time that was in the future then
+                if isinstance(batch.outcomes[index], KeyConflictError):
+                    # The keys are random, so an earlier attempt has stored this same record. It came out differently
+                    # then, for example because its time was still in the future.
                     differing += 1
                 else:
-                    reader.reject(count + index, reason)
-            count, stored = count + batch.count, stored + batch.stored
+                    reader.reject(earlier_records + index, reason)
+            earlier_records += batch.count
+            stored += batch.stored
     dropped = upload.filter.dropped
     set_dropped_header(response, dropped)
     result = CollectResult(stored + differing, reader.results, differing or UNSET, dropped or UNSET)

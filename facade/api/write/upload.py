@@ -78,7 +78,8 @@ def drop_conditions(services: Services, request: falcon.Request) -> tuple[Condit
     queries = (given,) if isinstance(given, str) else tuple(given)
     if len(queries) > MOST_DROP_QUERIES:
         raise RequestError(f"drop may be given {MOST_DROP_QUERIES} times; join queries with OR")
-    budget, conditions = TimeBudget(query.PARSE_S), []
+    budget = TimeBudget(query.PARSE_S)  # for all queries together
+    conditions = []
     for number, text in enumerate(queries, 1):
         try:
             with budget:
@@ -117,7 +118,9 @@ def _body(request: falcon.Request) -> Body:
 
 
 def _producer(services: Services, request: falcon.Request) -> Producer:
-    context, topic_of = request.context, _TopicChoice(services.topics, request).topic
+    """The sender of a request. For a shipper, it also has what is needed to recognise a repeat of the request."""
+    context = request.context
+    topic_of = _TopicChoice(services.topics, request).topic
     if not context.route.serves_shipper(request.query_string):
         return Producer(context.client, topic_of, context.timing)
     source = (context.topics, *map(request.env.get, _SOURCE))
@@ -125,7 +128,9 @@ def _producer(services: Services, request: falcon.Request) -> Producer:
 
 
 class _TopicChoice:
-    """The first of: `?topic=`, the header, the index of a document, the first topic of the token, and `default`.
+    """Chooses the topic of a write.
+
+    It is the first of: `?topic=`, TENANT_HEADER, the index of a document, the first topic of the token, and `default`.
 
     A header or an index that names no permitted topic is passed over, because shippers drop a batch after a 4xx.
 
@@ -138,7 +143,8 @@ class _TopicChoice:
     """
 
     def __init__(self, declared: Collection[str], request: falcon.Request) -> None:
-        self._declared, self._request = declared, request
+        self._declared = declared
+        self._request = request
         self._by_index: dict[str, str] | None = None
         # Without [topics], the routes that refuse unknown parameters have checked this one, and the others ignore it.
         given = request.params.get("topic") if any(declared) else None
@@ -163,7 +169,8 @@ class _TopicChoice:
                 self._by_index = {shown_name(topic): topic for topic in topics.permitted(self._declared, self._request)}
             if index in self._by_index:
                 return self._by_index[index]
-        first: str = (self._request.context.topics or ("",))[0]
+        of_token = self._request.context.topics
+        first: str = of_token[0] if of_token else ""  # "" is the stored name of `default`
         if first not in self._declared:  # not a 4xx: the shipper keeps its batch until the configuration is mended
             raise UnavailableError(f"the topic {first} of this token", f"this server has no [topics.{first}]")
         return first

@@ -1,4 +1,4 @@
-"""Drops the messages that some queries find. They are tested in their stored form, by the matcher of live searches."""
+"""Drops the messages that some queries find. The matcher of live searches tests them as they would be stored."""
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -51,18 +51,23 @@ class Dropper:
         else:
             is_found = self._offload(work, partial(self._satisfies_in_time, message))
             checkpoint()
-        self.count += is_found
+        if is_found:
+            self.count += 1
         return is_found
 
     def sifted(self, run: MessageRun, *, keeps_parts: bool = False) -> Iterator[MessageRun | Dropped]:
-        """The same messages, with Dropped in place of some. `keeps_parts` if their whole records have been tested."""
+        """The same messages in order, with Dropped in place of those that a query finds.
+
+        With `keeps_parts`, the parts of a divided record are not tested, because the whole record has been.
+        """
         verdicts = [
             not (keeps_parts and PART_MEMBER in fields) and self.drops(text, fields)
             for text, fields in zip(run.texts, run.fields, strict=True)
         ]
         end = 0
         for is_dropped, group in groupby(verdicts):
-            start, end = end, end + len(list(group))
+            start = end
+            end += len(list(group))
             rows = slice(start, end)
             if is_dropped:
                 yield from map(Dropped, run.ids[rows])

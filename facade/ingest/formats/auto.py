@@ -38,24 +38,28 @@ def parse(
 
     The lines of containers are joined, unless `joins` is false or the user has named their member.
     """
-    joins, counts = joins and not inference.msg_field, counts or LineCounts()
+    joins = joins and not inference.msg_field
+    counts = counts or LineCounts()
     media_type, charset = type_and_charset(content_type)
     if media_type.startswith("multipart/"):
         raise MediaTypeError("send the file itself as the body, such as with `curl --data-binary @app.log`")
     if media_type.endswith(("msgpack", "protobuf")):
         raise MediaTypeError("send text or JSON, such as with `format json` in Fluent Bit; OTLP goes to /v1/logs")
-    if not body.startswith(bytes(4)) and not journal.is_export(body):  # a hole in a file is not UTF-32
+    # Zero bytes usually show UTF-16 or UTF-32. But a hole at the start of a file has them too, as has a journal.
+    if not body.startswith(b"\0\0\0\0") and not journal.is_export(body):
         body = jsontext.as_utf8(body, charset)
     if media_type == urlencoded.MEDIA_TYPE and (form := urlencoded.parse(body)):
         yield from _counted([inference.of_object(urlencoded.record_in(form))], counts)
     elif _is_arrays(body):
         lists = LENIENT.array_in_lists(body)
-        for values in joined(lists) if joins else lists:
+        if joins:
+            lists = joined(lists)
+        for values in lists:
             yield from _counted(inference.of_array(values), counts)
     elif _is_objects(body, media_type):
         yield from _counted(_of_objects(body, inference), counts)
     else:
-        if "json" not in media_type:  # a shipper says that it sends JSON
+        if "json" not in media_type:  # a shipper would say that it sends JSON, so these lines are an application's
             inference = replace(inference, may_be_shipped=False)
         file = LogFile(inference, counts, joins_containers=joins)
         for lines in _lines(body):
@@ -90,10 +94,13 @@ def _counted(items: Iterable[Item], counts: LineCounts) -> Iterator[Item]:
 
 def _is_arrays(body: bytes) -> bool:
     """True for JSON arrays, false for a log file, in which other lines may follow a line with an array."""
-    if not _ARRAY.match(body, 0, CHUNK_BYTES):
+    if not _ARRAY.match(body, 0, CHUNK_BYTES):  # an array of anything but objects must be valid as a whole
         return jsontext.kind(body[:CHUNK_BYTES]) == b"[" and _is_one_value(body)
-    end = body.find(b"\n", 0, CHUNK_BYTES)
-    return not (end > 0 and _OTHER_LINE.search(body, end) and jsontext.json_in(body[:end].decode("latin-1")))
+    first_line_end = body.find(b"\n", 0, CHUNK_BYTES)
+    if first_line_end <= 0 or not _OTHER_LINE.search(body, first_line_end):
+        return True
+    # If the first line is a whole array, the other lines are those of a log. If not, they are the rest of the array.
+    return not jsontext.json_in(body[:first_line_end].decode("latin-1"))
 
 
 def _is_objects(body: bytes, media_type: str) -> bool:
@@ -115,17 +122,22 @@ def _is_one_value(body: bytes) -> bool:
 
 
 def _of_objects(body: bytes, inference: Inference) -> Iterator[Item]:
-    """The records of consecutive objects. A large wrapped batch is decoded one record at a time."""
+    """The records of consecutive JSON objects.
+
+    A large body may be one envelope around a batch, as in {"logs":[...]}. That is decoded one record at a time.
+    """
     path, array = _large_array(body) if len(body) > CHUNK_BYTES else ((), b"")
     if path:
         values = LENIENT.array(array)
-        first = list(islice(values, 1))
+        first_item = list(islice(values, 1))  # empty if the array is
+        # The first item decides whether this is a batch, so the envelope is decoded with only that in its array. An
+        # item that cannot be decoded counts as a record without a text.
         envelope = LENIENT.decode(body.replace(array, b"[]", 1))
-        # The first item decides whether this is a batch. One that cannot be decoded counts as a record without a text.
-        reduce(getitem, path, envelope).extend({} if isinstance(item, RequestError) else item for item in first)
+        emptied_array = reduce(getitem, path, envelope)
+        emptied_array.extend({} if isinstance(item, RequestError) else item for item in first_item)
         if inference.batch_path(envelope) == path:
             pop_path(envelope, path)
-            yield from inference.of_batch(chain(first, values), envelope)
+            yield from inference.of_batch(chain(first_item, values), shared=envelope)
             return
     for some in LENIENT.values(body):
         yield from inference.of_values(some)
@@ -137,7 +149,8 @@ def _large_array(body: bytes) -> tuple[tuple[str, ...], Raw]:
     value: Raw = body
     with suppress(RequestError):  # there are several objects
         while len(path) < ENVELOPES and (members := jsontext.members(value, *BATCH_NAMES, *ENVELOPE_NAMES)):
-            name, value = max(members.items(), key=lambda member: len(member[1]))
+            name = max(members, key=lambda name: len(members[name]))  # descend into the largest member
+            value = members[name]
             path += (name,)
             if len(value) > len(body) // 2 and jsontext.kind(value) == b"[" and name in BATCH_NAMES:
                 return path, value
@@ -145,6 +158,7 @@ def _large_array(body: bytes) -> tuple[tuple[str, ...], Raw]:
 
 
 def _lines(body: bytes, *, verbatim: bool = False) -> Iterator[list[str]]:
+    """The lines of a body, in lists that are each parsed in one step; raises TooLargeError for over LINES lines."""
     if len(body) > LINES and len(body) - len(body.replace(b"\n", b"")) > LINES:  # several times as fast as `count`
         raise TooLargeError(f"the body is over the limit of {LINES} lines; use `threefold send --parse`")
     pieces = (body[start : start + CHUNK_BYTES] for start in range(0, len(body), CHUNK_BYTES))

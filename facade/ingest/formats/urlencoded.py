@@ -43,11 +43,11 @@ def record_in(form: dict[str, str]) -> dict[str, str]:
     """The members of a record. For Python's HTTPHandler, the text is formatted and empty attributes are dropped."""
     if not is_of_handler(form):
         return form
-    members = {
-        name: value
-        for name, value in form.items()
-        if name not in _REDUNDANT and not (name in _OPTIONAL and value in ("None", "()"))
-    }
+    members = {}
+    for name, value in form.items():
+        is_empty = name in _OPTIONAL and value in ("None", "()")  # the handler has applied `str` to each value
+        if name not in _REDUNDANT and not is_empty:
+            members[name] = value
     text = members.pop("msg")
     if "message" in members:  # another handler has formatted the record
         text = members.pop("message")
@@ -56,7 +56,8 @@ def record_in(form: dict[str, str]) -> dict[str, str]:
         text = formatted
         del members["args"]
     traces = [members.pop(name) for name in ("exc_text", "stack_info") if name in members]
-    return merged({"message": "\n".join((text, *traces)), "@timestamp": members.pop("created")}, members)
+    created = members.pop("created")
+    return merged({"message": "\n".join((text, *traces)), "@timestamp": created}, members)
 
 
 def _formatted(template: str, arguments: str) -> str:
