@@ -52,9 +52,7 @@ def parse(
         yield from _counted([inference.of_object(urlencoded.record_in(form))], counts)
     elif _is_arrays(body):
         lists = LENIENT.array_in_lists(body)
-        if joins:
-            lists = joined(lists)
-        for values in lists:
+        for values in joined(lists) if joins else lists:
             yield from _counted(inference.of_array(values), counts)
     elif _is_objects(body, media_type):
         yield from _counted(_of_objects(body, inference), counts)
