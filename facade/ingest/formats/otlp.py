@@ -89,8 +89,7 @@ def _record(
     text = "" if body is None else line_of(body)
     if text:
         return LogRecord(text, fields, time, shared=resource)
-    # A message needs a text, so the name of the event stands in, or else the JSON of the fields. It is not parsed,
-    # which would only give the same fields again.
+    # A message needs a text, so the name of the event stands in, or else the JSON of the fields. It is not parsed.
     text = line_of(built_in["event"] or "") or line_of(attributes or fields)
     return LogRecord(text, fields, time, shared=resource, reading=Reading.VERBATIM)
 
