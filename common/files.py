@@ -12,7 +12,7 @@ from typing import IO, Any
 from common.errors import FatalError
 
 CHUNK_BYTES = 65_536  # limit of one read
-CHECK_INTERVAL_S = 1.0  # between two looks at what may have changed
+CHECK_INTERVAL_S = 1.0  # The time between two looks at what may have changed.
 # The encoding of a text that begins with such a mark; Windows writes them. That of UTF-32 begins like that of UTF-16.
 MARKS = {
     codecs.BOM_UTF8: "utf-8",

@@ -12,8 +12,9 @@ from msgspec import Meta, Struct
 DEFAULT = "default"
 MOST_TOPICS = 100  # limit on the declared topics
 MOST_RETENTION_DAYS, MOST_RETENTION_GB = 36_500, 1_000_000
-MOST_DROP_QUERIES = 32  # of one topic, and of one request
-NAME = "[a-z0-9][a-z0-9_-]{0,63}"  # of a declared topic; it is safe in file names, SQL literals and URLs
+MOST_DROP_QUERIES = 32  # One topic, or one request, may have this many queries that drop messages.
+# What the name of a declared topic may be. It is safe in file names, SQL literals and URLs.
+NAME = "[a-z0-9][a-z0-9_-]{0,63}"
 NAME_RULE = "1 to 64 lower-case letters, digits, `-` and `_`, beginning with a letter or a digit"
 INTERNAL = "_"  # begins the name of a topic for the cluster's own records, which a read covers only by name
 ERASURES_TOPIC = f"{INTERNAL}erasures"  # has the records of erasures by query

@@ -19,7 +19,8 @@ ANSWER_S = 1.0  # timeout for a peer that is asked for its clock
 # A message must be too old in each of the last LOOKS looks. A clock that is wrong for some minutes removes nothing,
 # even if all nodes share it.
 LOOKS = 10
-DOUBT_MS = 86_400_000  # for which a lone host ignores a jump of its clock; an operator has a day to see the warning
+# A lone host ignores a jump of its clock for this long, so an operator has a day to see the warning.
+DOUBT_MS = 86_400_000
 
 
 class _Look(NamedTuple):

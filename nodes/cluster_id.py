@@ -27,7 +27,7 @@ from nodes.storage.journal import SqliteJournal
 
 log = structlog.get_logger()
 
-BACKOFF = Backoff(0.05, 1.0)  # between two rounds
+BACKOFF = Backoff(0.05, 1.0)  # The pauses between two rounds of asking the peers.
 
 
 @cache

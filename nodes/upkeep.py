@@ -17,7 +17,7 @@ log = structlog.get_logger()
 
 PAUSE_S = 60.0  # after a failure, and at least between two checks or measurements
 SCRUB_S = 0.5  # least pause between two looks for removed messages
-CHECK_SHARE = 0.1  # of the time in which a check reads messages: 16 s for 1,000,000 messages
+CHECK_SHARE = 0.1  # A check reads messages during this share of the time: 16 s for 1,000,000 messages.
 CHECK_REST = 100  # the pause after a check, as a multiple of its duration; at least PAUSE_S, at most a day
 # A check also reads the catalog, so it is put off by CATALOG_REST_S for each full CATALOG_SEGMENTS, up to a day.
 CATALOG_SEGMENTS, CATALOG_REST_S = 1_000, 300.0

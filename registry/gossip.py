@@ -19,8 +19,9 @@ from registry.directory import Directory
 
 log = structlog.get_logger()
 
-GOSSIP_S = 1.0  # between two rounds while a host may have another roster; a change starts one at once
-AGREED_S = 30.0  # between two rounds while all have the same; a host that starts, or has a change, calls the others
+GOSSIP_S = 1.0  # The time between two rounds while a host may have another roster; a change starts one at once.
+# The time between two rounds while all have the same; a host that starts, or has a change, calls the others.
+AGREED_S = 30.0
 NOTIFY_S = 60.0  # how long a removed host is told about it; later its address may belong to another cluster
 SHARE_S = 1.0  # timeout of one exchange, which may include a flush
 

@@ -204,14 +204,22 @@ class InSyncDirectory:
         return not self._live() or not self._challengers(self._live_lineages()).isdisjoint(request.members)
 
     def _reply(self, request: Renew | Fence | Admit | Bootstrap) -> Renewed:
+        """The answer to any request of a replica: the current set, and where that replica stands in it."""
+        if self.starting:
+            return Renewed(registry=self.id, standing=Standing.STARTING, in_sync=self.in_sync, live=(), contested=False)
         member = self.in_sync.find(Identity(request.node, request.incarnation))
-        standing = Standing.OUTSIDE if member is None else Standing.LISTED if member.listed else Standing.JOINING
+        if member is None:
+            standing = Standing.OUTSIDE
+        elif member.listed:
+            standing = Standing.LISTED
+        else:
+            standing = Standing.JOINING
         return Renewed(
             registry=self.id,
-            standing=Standing.STARTING if self.starting else standing,
+            standing=standing,
             in_sync=self.in_sync,
-            live=() if self.starting else tuple(other.address for other in self._live()),
-            contested=not self.starting and bool(self._challengers(self._live_lineages())),
+            live=tuple(other.address for other in self._live()),
+            contested=bool(self._challengers(self._live_lineages())),
         )
 
     # The choice of the current set
@@ -234,18 +242,22 @@ class InSyncDirectory:
         return True
 
     def _end_start(self, now_s: float) -> None:
-        """Adopt the newest set of the replicas, once all members of their sets have renewed, or after STARTING_S."""
-        renews = [lease.renew for lease in self.leases.values() if lease.renew.node in self._renewed]
-        ready = [renew for renew in renews if renew.ready]
-        named = {member.address for renew in renews for member in renew.in_sync.members}
+        """End the start of this registry if it has heard enough, and adopt the newest set that the replicas hold.
+
+        It waits until every replica that some renewal names has renewed itself, but no longer than STARTING_S.
+        """
+        renewals = [lease.renew for lease in self.leases.values() if lease.renew.node in self._renewed]
+        of_ready_replicas = [renewal for renewal in renewals if renewal.ready]
+        named = {member.address for renewal in renewals for member in renewal.in_sync.members}
         waited_s = now_s - self._starting_since_s
-        complete = named <= self._renewed and (ready or waited_s >= FIRST_RENEWALS_S)
-        if not complete and waited_s < STARTING_S:
+        # As long as no replica is ready, one that is may not have renewed yet. It gets FIRST_RENEWALS_S to do so.
+        has_heard_all = named <= self._renewed and (of_ready_replicas or waited_s >= FIRST_RENEWALS_S)
+        if not has_heard_all and waited_s < STARTING_S:
             return
         self.starting = False
-        for renew in ready:
-            self._take_newer(renew)
-        if not any(self._has_lease(member) for member in self.in_sync.listed):
+        for renewal in of_ready_replicas:
+            self._take_newer(renewal)
+        if not any(self._has_lease(member) for member in self.in_sync.listed):  # nobody of that set is alive
             self.in_sync = InSyncSet(self.in_sync.term, ())
 
     def _take_newer(self, request: Renew) -> None:

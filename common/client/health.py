@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from common.telemetry.metrics import quantile
 
 SUSPECTS = 1_000  # most suspected addresses: as many as one answer of a registry can have
-RECENT_ANSWERS = 1_000  # of each node whose durations are kept
+RECENT_ANSWERS = 1_000  # The durations of this many answers are kept for each node.
 NODES = 200  # most addresses that are counted; further addresses are ignored
 
 

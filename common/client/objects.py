@@ -22,7 +22,7 @@ from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Append, Appended, Arrived, Erased, ReadSince
 from common.protocol.position import BEGINNING
 
-APPEND_BYTES = 500_000  # of the texts in one request
+APPEND_BYTES = 500_000  # The limit on the texts in one request.
 SPARE_BYTES = 128_000  # a topic is compacted when it has this much more than twice the size of its live entries
 MESSAGE_OVERHEAD = 300  # bytes that are counted for each message, so that many small ones are compacted, too
 KEEP_MS = 7 * 86_400_000  # tombstones are kept for a split that lasts this long

@@ -26,8 +26,8 @@ from common.rpc.pipeline import Watcher
 from common.rpc.server import DirectHandler, Handler
 
 PROFILE_S = 0.3  # timeout for a profile; a registry asks for some before it answers a node, which waits for 0.5 s
-COMMAND_PROFILE_S = 2.0  # the same for a command, which does not try again
-ATTEMPTS = 3  # of one call: it is repeated with an id that was just learned
+COMMAND_PROFILE_S = 2.0  # The timeout for a profile in a command, which does not try again.
+ATTEMPTS = 3  # A call is made at most this often, because it is repeated with an id that was just learned.
 REVIEWS = 8  # limit on the reviews under way
 THREADS = 16
 

@@ -19,7 +19,7 @@ from common.rpc.client import AsyncTransport
 log = structlog.get_logger()
 
 ANSWER_S = 0.5  # timeout of any request to one registry; then the next registry is asked
-PUBLISH_PAUSE_S = 0.05  # between two attempts to send a new in-sync set to one registry
+PUBLISH_PAUSE_S = 0.05  # The time between two attempts to send a new in-sync set to one registry.
 PUBLISH_S = LEASE_S  # limit for all attempts; after it the leases that the registry granted have lapsed
 
 

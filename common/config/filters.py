@@ -11,10 +11,10 @@ from common.query import sources
 from common.query.dropping import parse_drop
 from common.query.tree import PATTERN_INSTRUCTIONS, compiled
 
-SHOWN_CHARACTERS = 80  # of a wrong value
+SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.
 MOST_STARS = 2  # in a name; each multiplies the time of a search
 ORDINARY_TEXTS = ("a", "Z", "7", "order")  # a pattern that matches all of them is taken to match any word
-VALUE_GROUP = "value"  # of a pattern; if it has this group, the rest of a match stays
+VALUE_GROUP = "value"  # If a pattern has a group of this name, only that part of a match is masked.
 
 
 def check_filters(config: Config) -> None:

@@ -22,8 +22,9 @@ from common.topics import (
 )
 from common.topics import NAME as TOPIC_NAME
 
-PREFIX = "THREEFOLD_"  # of the environment variables that override keys
-MAP_SHARE = 0.4  # of a member's heap; the rest is for Hazelcast itself, migrations and garbage
+PREFIX = "THREEFOLD_"  # The environment variables that override keys begin with this.
+# The map may take this share of a member's heap. The rest is for Hazelcast itself, migrations and garbage.
+MAP_SHARE = 0.4
 
 S = TypeVar("S", bound=Struct)
 Seconds = Annotated[float, Meta(gt=0, le=600)]

@@ -54,7 +54,8 @@ SCANNERS = 8  # limit on the nodes for which one scan is cut
 CUT_ROUNDS = 4  # limit on the cuts in a reply, for each of these nodes
 PAGE_BYTES = 1_048_576  # limit on the texts and fields of one page; a page ends after the message that reaches it
 REQUEST_BYTES = 1_048_576  # limit on one frame to a server; fits a batch of PAGE_MESSAGES
-LIST_BYTES = 524_288  # of texts and fields in a list of messages; with ids and keys it stays below REQUEST_BYTES
+# The limit on the texts and fields in a list of messages. With ids and keys, it stays below REQUEST_BYTES.
+LIST_BYTES = 524_288
 REPLY_BYTES = 4_194_304  # limit on one frame to a client: PAGE_BYTES, one more message, 128 bytes for each message
 
 Name = Annotated[str, Meta(min_length=1, max_length=64)]

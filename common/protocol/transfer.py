@@ -9,7 +9,7 @@ from common.protocol.messages import PAGE_MESSAGES, Name, WireMessage, WireReply
 from common.protocol.replication import Record
 from common.topics import Topics
 
-CHUNK_BYTES = 524_288  # of one Chunk; heartbeats wait behind it on a slow link
+CHUNK_BYTES = 524_288  # The size of one Chunk. Heartbeats wait behind it on a slow link.
 
 
 class TakeSnapshot(WireMessage, frozen=True, kw_only=True):

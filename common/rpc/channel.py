@@ -20,7 +20,8 @@ IN_FLIGHT = 64  # default limit on the unanswered requests to one address
 RECONNECT_MS, RECONNECT_MAX_MS = 20, 200  # a restarted server is reached within 0.2 s; at most 50 attempts a second
 CONNECT_WAIT_S = 0.25  # longest wait of a request for the first connection; on a LAN it takes less than 5 ms
 REPLACE_S = 0.5  # a socket is replaced if libzmq announces no reconnect within once or twice this time
-RECHECK_S = 10.0  # between two lookups of a connected host name: its address may belong to another host by now
+# The time between two lookups of a connected host name: its address may belong to another host by now.
+RECHECK_S = 10.0
 BROKEN = "the connection broke before the reply"
 UNRESOLVED = "no connection: the host name is not resolved"
 

@@ -24,9 +24,9 @@ from common.topics import NAME as TOPIC_NAME
 
 log = structlog.get_logger()
 
-NAME = "^[A-Za-z0-9._-]{1,64}$"  # of a token
-TOKEN_BYTES = 32  # of randomness in a token: it cannot be guessed, so a fast hash is enough
-KEY_BYTES = 32  # of the key that seals positions
+NAME = "^[A-Za-z0-9._-]{1,64}$"  # What the name of a token may be.
+TOKEN_BYTES = 32  # A token has this many random bytes. It cannot be guessed, so a fast hash is enough.
+KEY_BYTES = 32  # The size of the key that seals positions.
 MOST_TOKENS = 10_000
 PRINTED_PREFIX = "FACADE_TOKEN="  # before the admin token in the output of a host's first start
 

@@ -33,7 +33,7 @@ log = structlog.get_logger()
 STOP_S = 2.0  # limit on finishing the requests under way, and on storing their results
 WRITE_BACKOFF = Backoff(0.25, 8.0)  # after a commit that has failed
 PROBLEM_S = 5.0  # commits that fail for this long are reported
-RECONCILE_S = 15.0  # between two comparisons of what the destinations were told with the states of the groups
+RECONCILE_S = 15.0  # The time between two comparisons of what the destinations were told with the states of the groups.
 
 
 class Outbox:

@@ -14,8 +14,9 @@ from common.backoff import Backoff
 from common.errors import DeliveryError, FailureScope
 from nodes.alerts.destinations import DeliveryLimits
 
-BACKOFF = Backoff(1.0, 30.0)  # of a destination, unless its service asks for more, and of one refused delivery
-RUN_FAILURES = 6  # so many in a row are a run; occasional bad messages rarely reach that
+# The pauses of a destination, unless its service asks for more, and of one refused delivery.
+BACKOFF = Backoff(1.0, 30.0)
+RUN_FAILURES = 6  # This many failures in a row count as a run. Occasional bad messages rarely reach that.
 PROBE_STRIKES = 3  # one or two bad messages make a pause too short to change what is sent after it
 
 

@@ -31,7 +31,7 @@ log = structlog.get_logger()
 # A node holds a Tail for 1 s. The evaluator repeats a whole round after a failure. It keeps its node, because Tail
 # follows the journal of one node.
 POLICY = RetryPolicy(attempt_timeout_s=2.5, deadline_s=60.0, rounds=1, is_sticky=True, stalled_s=30.0)
-ELECTION_S = 2.0  # between two looks at the other nodes
+ELECTION_S = 2.0  # The time between two looks at the other nodes.
 RETRY_S = 0.25  # after a round that no logging node has served, and while waiting for a handover
 PROBLEM_RETRY_S = 1.0  # after such a round, once the failures have lasted
 DEFECT_S = 10.0  # after a round that a defect has ended

@@ -37,7 +37,7 @@ CONNECT_S = 3.0  # timeout for connecting to one member, which usually takes 0.1
 REQUEST_S = 30.0  # timeout of a request; the client itself waits for a hung member until the connection is closed
 REPORTED_ATTEMPTS = 12  # failed connection attempts for each warning: some fail while the members start
 AWAY_S = 30.0  # a client that was disconnected for so long is replaced, because it may be waiting for a hung member
-PAUSE_S = 1.0  # between two clients
+PAUSE_S = 1.0  # The time between two clients.
 CLOSE_S = 1.0  # timeout for closing a client
 SWEEP_S = 10.0  # interval of the client's own search for requests on closed connections; see `_fail_on_close`
 # A silent connection is closed after 50 to 65 s. The defaults, 5 and 60 s, take as long with three times the pings.

@@ -36,7 +36,8 @@ AUDITED_PER_S = 100  # a larger map is audited less often: 300,000 messages ever
 AUDIT_BACKOFF = Backoff(1.0, 61.0)
 FLOOD_MESSAGES, FLOOD_BYTES = 1_000, 2_000_000  # arrivals a second from which the feeder yields fully to ingestion
 FLOOD_REST = 15  # in a flood, each step is followed by a rest of so many times its duration
-READER_REST = 3  # the same after a step during which a client has read a page; both need the interpreter lock
+# The rest is this many times as long as a step during which a client has read a page. Both need the interpreter lock.
+READER_REST = 3
 LONGEST_REST_S = 5.0  # so that an erasure does not wait long after a step that a hung member has delayed
 RATE_S = 3.0  # period over which the arrival rate is measured; longer than the gaps between large batches
 

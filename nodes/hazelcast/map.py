@@ -32,7 +32,7 @@ HUNG_S = 0.5  # while a request has been open for longer, posts and reads bypass
 # A node puts posts itself up to this burst and rate. A long text counts once more for each OCCASIONAL_CHARACTERS.
 OCCASIONAL, OCCASIONAL_CHARACTERS = RateLimit(burst=15, interval_s=1 / 6), 8_192
 LONGEST_DEBT_S = 0.5  # after frequent posts have ended, the bucket of that limit begins to fill within this time
-ELECTION_S = 0.5  # between two checks of whether this node is the feeder, if nobody reports changes
+ELECTION_S = 0.5  # The time between two checks of whether this node is the feeder, if nobody reports changes.
 RETRY_S = 2.0  # pause after a feeder has failed
 SIZE_S = 10.0  # a node that is not the feeder counts the map for its report at most this often
 

@@ -28,9 +28,9 @@ CONFIGURATION = Path(__file__).with_name("member.yaml")
 # Checking that file against its schema takes a seventh of a start, so only `scripts.prepare` does it.
 VALIDATE_SCHEMA = "hazelcast.config.schema.validation.enabled"
 START_S = 300.0  # limit of a start, which takes 2 s alone; nothing waits for it, so a busy machine gets the time
-POLL_S = 0.1  # between two health checks while a member starts; one costs 1 ms
+POLL_S = 0.1  # The time between two health checks while a member starts; one costs 1 ms.
 HEALTH_S = 5.0  # timeout of a health check
-CHECK_S = 40.0  # between two health checks of a member that has started
+CHECK_S = 40.0  # The time between two health checks of a member that has started.
 HUNG_CHECKS = 3  # a member that fails so many in a row, in 2 to 3 minutes, is killed and started again
 STOP_S = 5.0  # from SIGTERM to SIGKILL; a member needs 0.2 s, because the others have all entries
 BACKOFF = Backoff(1.0, 60.0)  # before a member is started again
@@ -39,8 +39,8 @@ STEADY_S = 300.0  # a member that ran for so long is started again after the fir
 PARTITIONS = 31
 # The feeder keeps the map below this. Hazelcast enforces it on other writers.
 ENTRIES_PER_MB = 2_500
-REGISTRY_PAUSE_S = 0.5  # between two attempts to ask a registry
-ERROR_BYTES = 65_536  # of the end of a member's log, in which its last error is searched
+REGISTRY_PAUSE_S = 0.5  # The time between two attempts to ask a registry.
+ERROR_BYTES = 65_536  # The last error of a member is searched in this much of the end of its log.
 
 
 class MemberProcess:

@@ -16,8 +16,8 @@ from nodes.cluster_id import IdKeeper
 
 log = structlog.get_logger()
 
-WATCH_S = 1.0  # between two checks while Hazelcast is stopped, or waits for its turn to restart
-STAGGER_S = 20.0  # between the restarts of two members, in which the first gets its copy of the map again
+WATCH_S = 1.0  # The time between two checks while Hazelcast is stopped, or waits for its turn to restart.
+STAGGER_S = 20.0  # The time between the restarts of two members, in which the first gets its copy of the map again.
 
 
 async def run_apart(hosts: RosterFile | None, identity: IdKeeper, work: Callable[[], Awaitable[object]]) -> Never:
@@ -87,15 +87,21 @@ class RemovedHosts:
         return self._due_s is not None
 
     def why_restart(self) -> str:
-        """A reason, once, when the restart is due; else an empty string."""
-        if not self._hosts or (roster := self._hosts.roster).is_removed:
+        """The reason for a restart once it is due, after a host was removed; else "". Each is returned only once."""
+        if not self._hosts:
             return ""
-        if not (removed := {host.node for host in roster.removed} - self._forgotten):
+        roster = self._hosts.roster
+        if roster.is_removed:  # this host itself
+            return ""
+        removed = {host.node for host in roster.removed} - self._forgotten
+        if not removed:
             return ""
         if self._due_s is None:
+            # The hosts restart in turns, so that the map survives. If another cluster has the address, none waits.
             turn = 0 if removed & self._strangers() else roster.active.index(roster.own)
             self._due_s = self._clock() + turn * STAGGER_S
         if self._clock() < self._due_s:
             return ""
-        self._forgotten, self._due_s = self._forgotten | removed, None
+        self._forgotten = self._forgotten | removed
+        self._due_s = None
         return f"{', '.join(sorted(removed))} was removed, so it is restarted without that address"

@@ -45,8 +45,8 @@ from nodes.storage.journal import SqliteJournal
 
 log = structlog.get_logger()
 
-TICK_S = 0.05  # between two ticks while the core waits for an answer
-IDLE_S = 0.25  # between two ticks while it does not, so that an idle node uses little CPU
+TICK_S = 0.05  # The time between two ticks while the core waits for an answer.
+IDLE_S = 0.25  # The pause between two ticks while the core waits for nothing, so that an idle node uses little CPU.
 FORWARDS = 32  # batches of forwarded appends in flight to one peer; the rest is for records and heartbeats
 REQUEST_S = 5.0  # timeout for a peer's answer; a peer that is silent is fenced long before
 FORWARD_S = HOLD_S + 1  # timeout for a forwarded append; the owner's own limit comes first, so the reply has a reason

@@ -21,8 +21,8 @@ from nodes.storage.journal import SqliteJournal
 
 log = structlog.get_logger()
 
-DECIDE_S = 5.0  # between two decisions, unless the peers change earlier
-DECIDED_S = 60.0  # that pause once every peer has answered, and nothing is awaited
+DECIDE_S = 5.0  # The time between two decisions, unless the peers change earlier.
+DECIDED_S = 60.0  # The pause between two decisions once every peer has answered, and nothing is awaited.
 INSPECT_S = 2.0  # timeout for the report of a peer
 OFF = (Sealing.OFF, Sealing.OPT_IN)
 

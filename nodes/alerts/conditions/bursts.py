@@ -17,7 +17,7 @@ from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GroupState, MatchRange
 from nodes.alerts.conditions.tracing import Row
 
-REMEMBERED_BURSTS = 200  # of a group; a late record in an older one reports it again
+REMEMBERED_BURSTS = 200  # A group remembers this many bursts. A late record in an older one reports it again.
 
 
 class BurstPhase(enum.Enum):

@@ -12,8 +12,9 @@ from common.query import masking
 from common.query.reducers import templates
 from common.query.reducers.known_kinds import GroupForm, MessageKind
 
-GATHER_MS = (2_000, 15_000)  # the time without a further new kind that ends their wait, and the longest wait
-FLOOD_GATHER_MS = (10_000, 120_000)  # the same, if there were more than FLOOD_KINDS within FLOOD_MS
+# New kinds are reported when no further one has come for the first of these times, and at the latest after the second.
+GATHER_MS = (2_000, 15_000)
+FLOOD_GATHER_MS = (10_000, 120_000)  # These times apply instead if there were more than FLOOD_KINDS within FLOOD_MS.
 FLOOD_MS = 300_000
 REPORTED_MS = 3_600_000  # For this long, a reported form keeps further variants of it from being reported.
 # This many variants of one text are reported. A third shows that a word varies, although Patterns waits for a fourth.

@@ -160,13 +160,17 @@ def tallied_dimensions(rule: Rule) -> tuple[str, ...]:
     """The dimensions by which Match can tell the groups of a rule apart; () if a table computes them."""
     if rule.kind is not RuleKind.COMPUTED:
         return rule.by
+    # Match sees only the messages. So the rule must group once, and by plain fields, without functions or times.
     stats, *later = _grouping(rule)
-    if later or not isinstance(stats, Stats):
+    if later or not isinstance(stats, Stats) or len(stats.by) > dimensions.DIMENSIONS:
         return ()
-    sources = [dimension.value.source for dimension in stats.by if not dimension.value.function]
-    names = tuple(name for name in sources if not isinstance(name, Builtin) and name not in (TIME, ID))
-    is_tallied = len(names) == len(stats.by) <= dimensions.DIMENSIONS
-    return names if is_tallied and all(len(name) <= NAME_CHARACTERS for name in names) else ()
+    names = []
+    for dimension in stats.by:
+        name = dimension.value.source
+        if dimension.value.function or isinstance(name, Builtin) or name in (TIME, ID) or len(name) > NAME_CHARACTERS:
+            return ()
+        names.append(name)
+    return tuple(names)
 
 
 def _request(rule: Rule, span: Span, plan: Plan) -> Tabulate:

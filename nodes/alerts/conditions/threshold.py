@@ -70,12 +70,14 @@ class Threshold(Windows):
         return False
 
     async def _rows(self, tables: Tables, window: Span) -> dict[Group, Row]:
+        """The groups that exceed the threshold in a window, each with the ids of some of its matches."""
         rows = await tables.counts(self.rule, window, self._above // 2)
         if window[0] == self._timing.windows_of(self._open_steps)[0]:
             self._counts = {group: row.messages for group, row in rows.items()}
         over = {
             group: self._with_lines(group, row, window) for group, row in rows.items() if row.messages > self._above
         }
+        # A group that begins to fire needs lines for its notification. A few of those that lack them get a search.
         lacking = [group for group, row in over.items() if len(row.ids) < min(row.messages, LINES)]
         for group in [group for group in lacking if not self._is_in_burst(group)][-SEARCHED_GROUPS:]:
             self._samples[group] = await tables.lines(self.rule, group, window)

@@ -13,8 +13,8 @@ from common.query.masking import ERROR_FIELDS
 from common.query.text import fields_of
 
 PREAMBLE_CHARACTERS = 24  # a longer one is left out; a shorter one is hardly more than the level
-LEAD_CHARACTERS = 50  # of the text before a cause, so that the cause is seen too
-READ_CHARACTERS = 1_000  # of the first line
+LEAD_CHARACTERS = 50  # The text before a cause is cut to this length, so that the cause is seen too.
+READ_CHARACTERS = 1_000  # At most this much of the first line is read.
 
 # What loggers write between the time and the text
 _PREAMBLE = re.compile(

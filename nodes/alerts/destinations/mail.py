@@ -22,7 +22,7 @@ from nodes.alerts.destinations.rendering import Layout, headline
 REPLY_LINES = 1_000  # limit on what a server says in one session; smtplib limits only the length of each line
 LAYOUT = Layout(90_000)  # Gmail clips a message at 102 KB
 PERMANENT, TOO_LARGE = 500, 552  # reply codes of RFC 5321; one below PERMANENT asks for a retry
-WRONG_LOGIN = 535  # of RFC 4954
+WRONG_LOGIN = 535  # The reply code for wrong credentials, in RFC 4954.
 _LABEL = "[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?"
 _FULL_NAME = re.compile(rf"(?:{_LABEL}\.)+(?!\d|(?i:localdomain)\d?\Z){_LABEL}")
 
@@ -142,11 +142,15 @@ def _greeting_name(hostname: str, address: str) -> str:
 
 
 def _failure(error: smtplib.SMTPResponseException, access: DestinationAccess) -> DeliveryError:
-    """Only a permanent refusal of the content or its size is about the message."""
-    code, reply = error.smtp_code, error.smtp_error
-    subject, scope = "the session", FailureScope.DESTINATION
+    """Translate a server's refusal. Only a permanent one of the content or its size is blamed on the message."""
+    code = error.smtp_code
+    reply = error.smtp_error
+    subject = "the session"
+    scope = FailureScope.DESTINATION
     if isinstance(error, smtplib.SMTPDataError) or code == TOO_LARGE:
-        subject, scope = "the message", FailureScope.MESSAGE if code >= PERMANENT else FailureScope.DESTINATION
+        subject = "the message"
+        if code >= PERMANENT:
+            scope = FailureScope.MESSAGE
     elif isinstance(error, smtplib.SMTPAuthenticationError):
         subject = "the login"
     elif isinstance(error, smtplib.SMTPSenderRefused):

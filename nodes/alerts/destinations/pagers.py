@@ -14,7 +14,8 @@ from nodes.alerts.destinations.links import named_links, search_link
 from nodes.alerts.destinations.rendering import LINE_BYTES, NAME_BYTES, Layout, headline, plain, without_mentions
 
 ALERTS_PATH = "/api/v2/alerts"
-LIFETIME_MS = 900_000  # of an alert that is not sent again; outlasts a takeover, group_wait and group_interval
+# An alert that is not sent again ends after this time. It outlasts a takeover, group_wait and group_interval.
+LIFETIME_MS = 900_000
 SKEW_MS = 30_000  # an end is dated back by this, because Alertmanager ignores one that is in its future
 PROMPT_MS = 5_000  # a firing that has waited for longer does not wait for group_wait too
 GROUP_WAIT_MS = 60_000  # such a firing is dated back by at least this; Alertmanager's default is 30 s

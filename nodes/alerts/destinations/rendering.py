@@ -26,13 +26,13 @@ from nodes.alerts.destinations.error_line import error_line
 
 # In bytes of UTF-8
 TITLE_BYTES = 250
-ERROR_BYTES = 100  # of the error in a headline
+ERROR_BYTES = 100  # The limit on the error in a headline.
 PREVIEW_BYTES = 120  # about what a phone shows of a body
 LINE_BYTES = 400
-FIELDS_BYTES = 200  # of the fields beside a line
-FACT_BYTES = 300  # of the query, the labels, and the computed values
-VALUE_BYTES = 120  # of a group value
-NAME_BYTES = 60  # of a dimension, the list of topics, and the value of a field
+FIELDS_BYTES = 200  # The limit on the fields beside a line.
+FACT_BYTES = 300  # The limit on the query, on the labels, and on the computed values.
+VALUE_BYTES = 120  # The limit on a group value.
+NAME_BYTES = 60  # The limit on a dimension, on the list of topics, and on the value of a field.
 SAMPLES_BYTES = 1_000  # what a summary leaves for its lines and their ids, at least
 
 _MAIN_FIELDS = {"level", "status", "error", *itertools.chain(*sources.FIELDS.values())}
@@ -167,11 +167,18 @@ def headline(contents: Contents) -> str:
     """The title with the error in it, for where people see only one line, as in a subject or on a pager."""
     whole = combined(contents)
     rule, event, group = _title_parts(contents)
-    details = [group, "already over" if len(contents) == 1 and whole.is_past_burst else ""]
-    if error := _error(whole):
-        details.insert(0, event)
-    detail = ", ".join(filter(None, details))
-    return _header(f"{rule}: {error or event}" + (f" ({detail})" if detail else ""))
+    error = _error(whole)
+    details = []
+    if error and event:  # the error takes the place of the event, which moves into the parentheses
+        details.append(event)
+    if group:
+        details.append(group)
+    if len(contents) == 1 and whole.is_past_burst:
+        details.append("already over")
+    text = f"{rule}: {error or event}"
+    if details:
+        text += f" ({', '.join(details)})"
+    return _header(text)
 
 
 def count_within(room: int, sizes: Iterable[int]) -> int:

@@ -11,9 +11,9 @@ from nodes.alerts.destinations import rendering
 from nodes.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined
 from nodes.alerts.destinations.links import search_link
 
-LINE_BYTES = 4_000  # of the text of a line in JSON, and of its fields
-SUMMARY_BYTES = 50_000  # of the list of notifications; the whole body stays below 128 KiB
-KINDS_BYTES = 80_000  # the same for a summary of new kinds, which has only one line
+LINE_BYTES = 4_000  # The limit on the text of a line in JSON, and on its fields.
+SUMMARY_BYTES = 50_000  # The limit on the list of notifications. The whole body stays below 128 KiB.
+KINDS_BYTES = 80_000  # The limit on that list in a summary of new kinds, which has only one line.
 
 
 def post(envelope: Envelope) -> Post:

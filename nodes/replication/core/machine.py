@@ -357,13 +357,17 @@ class Core:
     def _commit(self) -> None:
         """Commit what waits. Without room for records, a new set is still stored: the journal has a place for that."""
         replica = self.replica
+        if self._committing:
+            return
         adopting = replica.adopting if replica.now_s >= self._retry_set_s else None
-        if self._committing or not (adopting or (self.records.unwritten and not replica.read_only)):
+        has_records = self.records.unwritten and not replica.read_only
+        if not adopting and not has_records:
             return
         lineage = None
         if self._must_repeat_lineage or (adopting and replica.inherited != self._stored_lineage):
             lineage = self._stored_lineage = replica.inherited
             self._must_repeat_lineage = False
-        self._committing = Commit(() if replica.read_only else self.records.take_writes(), adopting, lineage)
+        writes = () if replica.read_only else self.records.take_writes()
+        self._committing = Commit(writes, adopting, lineage)
         self._commit_began_s = replica.now_s
         replica.effects.append(self._committing)

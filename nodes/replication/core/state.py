@@ -21,7 +21,8 @@ from nodes.replication.core.effects import Effect, Send, Settings
 from nodes.storage.values import Opened
 
 HOPS = 4  # times that a process waits for a processor between a request and its answer: two at each end
-COMMITS = 3  # that records may wait for at a sound peer: the one that runs, one of another origin, and their own
+# At a sound peer, records may wait for this many commits: the running one, one of another origin, and their own.
+COMMITS = 3
 CALM_S = 60.0  # a slow answer lengthens the patience with a peer for this time
 Versions = dict[int, int]  # a version vector: for each incarnation, the sequence number up to which it is complete
 

@@ -14,7 +14,8 @@ from .reports import Reports
 from .streams import Gap, Stream
 
 DELETED_S = 5.0  # idle time after which nobody is expected to write to a deleted file
-MOVED_S = 300.0  # the same for a file that was renamed so that no pattern lists it
+# After this idle time, nobody is expected to write to a file that was renamed so that no pattern lists it.
+MOVED_S = 300.0
 COPYING_S = 2.0  # idle time after which a copy is assumed to be complete
 IN_USE_S = 1.0  # a file that was written so shortly before its truncation may have had lines that were never seen
 

@@ -20,7 +20,7 @@ from typing import NamedTuple, Protocol
 from .journalctl import ENTRY_BYTES, FOLDERS, Cursor, Entry, Header, Journalctl, header_of, machine_of, running_boot
 from .reports import Reports
 
-WATCH_S = 1.0  # between two looks at the headers of the files
+WATCH_S = 1.0  # The time between two looks at the headers of the files.
 
 
 class Position(NamedTuple):

@@ -18,10 +18,10 @@ from typing import Any, NamedTuple
 
 from .listing import Name
 
-SAMPLE_BYTES = 1_024  # of each place at which contents are compared
+SAMPLE_BYTES = 1_024  # Contents are compared by samples of this size.
 BLOCK_BYTES = 65_536
-COMPARED_BYTES = 262_144  # of a file's start, which are compared without gaps
-PREFIX_BYTES = 4_096  # of a file's start, which `OpenFile.prefix` covers
+COMPARED_BYTES = 262_144  # This much of a file's start is compared without gaps.
+PREFIX_BYTES = 4_096  # `OpenFile.prefix` covers this much of a file's start.
 PIECE_BYTES = 32  # after the first sample, the prefix has a checksum for each piece of this size
 PIECE_DIGITS = 3  # hexadecimal digits of such a checksum
 COMPRESSING_S = 1.0  # idle time before an archive is read; each attempt decompresses all of it

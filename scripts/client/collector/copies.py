@@ -15,7 +15,8 @@ from .uniqueness import has_distinctive_content, is_unique, repeats_itself
 
 SECOND_NS = 10**9
 ROTATION_S = 5.0  # a rotation truncates or deletes the original within this time after copying it
-SLOW_ROTATION_S = 60.0  # the same on a slow machine; a file waits so long only if it is likely to be a copy
+# On a slow machine, a rotation may take this long. A file waits so long only if it is likely to be a copy.
+SLOW_ROTATION_S = 60.0
 
 
 class Rank(NamedTuple):

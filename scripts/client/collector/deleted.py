@@ -7,7 +7,7 @@ from .content import OpenFile
 from .streams import Stream
 
 DEFAULT_BYTES = 1_000_000_000
-DEFAULT_SHARE = 0.1  # of a file system; the default budget if that is less than DEFAULT_BYTES
+DEFAULT_SHARE = 0.1  # This share of a file system is the default budget, if it is less than DEFAULT_BYTES.
 STALLED_S = 10.0  # a file is given up only if none of its lines were stored for this long
 
 

@@ -21,7 +21,8 @@ from .reports import Reports
 from .source import Batch, Source
 from .state import State, StateError
 
-REQUEST_BYTES = 524_288  # of logs; in Base64 they stay below the 1 MiB that proxies allow by default
+# The limit on the logs in one request. In Base64 they stay below the 1 MiB that proxies allow by default.
+REQUEST_BYTES = 524_288
 FEWEST_BYTES = 256
 GROW_AFTER = 1_000  # a 413 halves the request size; it doubles again every so many requests
 REFUSED_S = 60.0  # how long a refused query string lets others go first; each new request writes to the state

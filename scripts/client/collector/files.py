@@ -15,7 +15,8 @@ from .streams import Stream
 from .workloads import with_workload
 
 PAUSE_S = 1.0  # idle time after which an entry is complete
-MID_LINE_S = 5.0  # the same if the last line is unfinished, because the writer's buffer may hold more of the entry
+# The idle time that completes an entry whose last line is unfinished: the writer's buffer may hold more of it.
+MID_LINE_S = 5.0
 UNFINISHED_S = 300.0  # idle time after which a line is stored without its line end
 # Each chunk also carries the start of its file, which tells a server the encoding and the columns.
 HEAD_BYTES = 8_192

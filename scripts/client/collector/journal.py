@@ -26,8 +26,8 @@ from .state import State
 QUEUE_BYTES = 2_097_152
 BLOCKED_S = 5.0  # then journalctl is ended: only a new one reveals that entries were vacuumed meanwhile
 RESTART_S = 2.0
-PAUSE_S = 1.0  # without a new entry, after which a stack trace is complete
-LEFT_SHARE = 0.9  # of a batch; left entries that need more are stored as they are
+PAUSE_S = 1.0  # After this time without a new entry, a stack trace is complete.
+LEFT_SHARE = 0.9  # Left entries that need more than this share of a batch are stored as they are.
 FEW_ENTRIES = 8  # up to this number in a batch, their fields are sorted; for more, that takes too long
 
 _FIELDS = {SERVICE: "journal"}

@@ -172,11 +172,14 @@ def _check_exit(process: subprocess.Popen[bytes]) -> None:
 def _entries_of(output: IO[bytes]) -> Iterator[Entry]:
     """An entry for each line. Of a line over ENTRY_BYTES only the cursor is kept, which bounds the memory."""
     while line := output.readline(ENTRY_BYTES):
-        cursor, entry = _CURSOR.search(line), line
-        while not line.endswith(b"\n"):
-            if not (more := output.readline(ENTRY_BYTES)):
+        entry = line
+        cursor = _CURSOR.search(line)
+        while not line.endswith(b"\n"):  # the line is too long, so its rest is only searched for the cursor
+            more = output.readline(ENTRY_BYTES)
+            if not more:
                 return
-            line, entry = line[-_CURSOR_BYTES:] + more, b""
+            entry = b""
+            line = line[-_CURSOR_BYTES:] + more  # the cursor may span two reads
             cursor = cursor or _CURSOR.search(line)
         if cursor:
             yield entry, Cursor.parse(cursor[1].decode())

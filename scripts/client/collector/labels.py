@@ -20,9 +20,12 @@ _GENERIC = re.compile(r"(?i)access|errors?|err|out(put)?|std(out|err)|debug|curr
 
 
 def fields_of(label: str) -> dict[str, str]:
+    """The fields that the path of a log gives its records: the service, and those of a container or a pod."""
     path = Path(printable(label))
-    if (match := _DOCKER.match(path.name)) and match[1] == path.parent.name:
-        return {"container_id": match[1][:12], SERVICE: match[1][:12], **_of_container(path.parent)}
+    docker_log = _DOCKER.match(path.name)
+    if docker_log and docker_log[1] == path.parent.name:  # both the file and its folder are named by the container's id
+        short_id = path.parent.name[:12]
+        return {"container_id": short_id, SERVICE: short_id, **_of_container(path.parent)}
     fields = {"log.file.path": str(path), SERVICE: _service(path)}
     for pattern in _KUBERNETES:
         if match := pattern.match(str(path)):

@@ -135,9 +135,10 @@ class Settings:
     def addresses(self) -> list[tuple[str, int]]:
         addresses = []
         for text in self.syslog:
-            if not (match := re.fullmatch(r"(?:\[(.+)\]|([^:]+)):([0-9]{1,5})", text)) or int(match[3]) not in PORTS:
+            match = re.fullmatch(r"(?:\[(?P<ipv6>.+)\]|(?P<host>[^:]+)):(?P<port>[0-9]{1,5})", text)
+            if not match or int(match["port"]) not in PORTS:
                 raise ValueError(f"--syslog needs an address such as 127.0.0.1:5514 or [::]:514, not {text!r}")
-            addresses.append((match[1] or match[2], int(match[3])))
+            addresses.append((match["ipv6"] or match["host"], int(match["port"])))
         return addresses
 
     def since_s(self) -> float | None:

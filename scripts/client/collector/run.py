@@ -27,7 +27,7 @@ from .syslog import Syslog
 
 POLL_S = 0.5
 STOP_S = 5.0  # after a signal, for the request under way and the queue of syslog
-ONCE_S = 30.0  # of failures, after which --once gives up
+ONCE_S = 30.0  # --once gives up when requests have failed for this long.
 RETRY_AFTER_S = 60.0  # limit on a pause that a server asks for
 NEW_PARAMETERS = {"drop": "word", "since": "1"}  # those that release 0.4.0 refuses, each with a valid value
 

@@ -19,10 +19,10 @@ MESSAGE_BYTES = 262_144  # a longer message is split between words; each connect
 READ_BYTES = 65_536  # no datagram is longer
 CONNECTIONS = 256  # one more closes the connection that has been silent for longest
 KERNEL_BYTES = 4_194_304  # for bursts of datagrams; net.core.rmem_max may allow less
-READS = 200  # of one socket, before the others get a turn
+READS = 200  # One socket is read this often before the others get a turn.
 WAIT_S = 0.25
-REPORT_S = 10.0  # between two reports of dropped datagrams
-CROWDED_S = 600.0  # between two reports of too many connections
+REPORT_S = 10.0  # The time between two reports of dropped datagrams.
+CROWDED_S = 600.0  # The time between two reports of too many connections.
 
 _PRIORITY = re.compile(rb"<\d{1,3}>")
 _COUNT = re.compile(rb"([1-9]\d{0,8}) (?=<\d)")

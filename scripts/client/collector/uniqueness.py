@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 
 from .content import SAMPLE_BYTES, OpenFile
 
-SEARCHED_BYTES = 65_536  # of a file's start
+SEARCHED_BYTES = 65_536  # This much of a file's start is searched for times.
 RECENT_S = 2 * 86_400  # a line's date is recent within this time of the last write, which allows for any zone
 ENOUGH_TIMES = 8  # different times that make a log unique
 ENOUGH_LINES = 50  # different lines with a time that do so, even if all have the same time

@@ -16,14 +16,14 @@ from ..errors import Error, RefusedError, UnavailableError
 from ..records import line_of
 
 WAITING = 10_000  # limit on the queued records
-WAITING_BYTES = 33_554_432  # the same in bytes
+WAITING_BYTES = 33_554_432  # The limit on the bytes of the queued records.
 BATCH, BATCH_BYTES = 500, 524_288  # a request ends at either limit
-GATHER_S = 0.05  # for which the first record of a batch waits for others
-IDLE_S = 5.0  # without a record; then the thread ends, so that a discarded handler leaves nothing behind
-STALLED_S = 3.0  # after which log calls stop waiting for a request; far longer than a failover
-BACKOFF = Backoff(0.2, 2.0, jitter=0.5)  # between retries: several fit into the time that an exit waits
+GATHER_S = 0.05  # The first record of a batch waits this long for others.
+IDLE_S = 5.0  # The thread ends after this time without a record, so that a discarded handler leaves nothing behind.
+STALLED_S = 3.0  # Log calls stop waiting for a request after this time, which is far longer than a failover.
+BACKOFF = Backoff(0.2, 2.0, jitter=0.5)  # The pauses between retries. Several fit into the time that an exit waits.
 LONGEST_RETRY_AFTER_S = 300.0  # limit on the pause that a server may ask for
-REPORT_S = 60.0  # between two lines on stderr about the same kind of failure
+REPORT_S = 60.0  # The time between two lines on stderr about the same kind of failure.
 
 _local = threading.local()
 
