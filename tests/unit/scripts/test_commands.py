@@ -155,3 +155,24 @@ def test_erase_removes_only_the_named_message(shop, run):
 
     assert ["erasable neighbour"] == texts(run("read", "erasable", "-o", "ndjson"))
     run("get", secret.id, code=1)
+
+
+def test_erase_by_query_needs_consent_and_keeps_to_its_limit(shop, run):
+    with Client(shop, topic="other") as client:
+        client.send_many(["doomed one", "doomed two", "doomed-looking but spared"])
+    erase = ("erase", "--query", "doomed -spared")
+
+    assert 0 != threefold("--url", shop, *erase).returncode
+    assert 0 != threefold("--url", shop, *erase, "--yes", "--at-most", 1).returncode
+    assert "3\n" == run("count", "doomed").stdout
+    run(*erase, "--yes", "--at-most", 2)
+    assert ["doomed-looking but spared"] == texts(run("read", "doomed", "-o", "ndjson"))
+
+
+def test_the_python_client_keeps_to_the_time_range_and_the_topic(shop):
+    minutes_2_and_3 = {"since": MINUTE_2, "until": MINUTE_4}
+    with Client(shop) as client:
+        assert [[50]] == client.table("| stats sum(took)", **minutes_2_and_3).rows
+        assert {"a": 1, "b": 1} == client.fields(**minutes_2_and_3).fields["host"].values
+        assert [2] == [kind.messages for kind in client.patterns(**minutes_2_and_3).patterns]
+        assert 0 == client.in_topic("other").count(**minutes_2_and_3).messages

@@ -650,7 +650,6 @@ async def test_erased_values_leave_the_history_and_the_topic(kind, is_taken_over
         assert not any("ada!" in message.msg for message in world.logs["c"].between(internal=True))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stats", "is_taken_over"),
     [
@@ -660,9 +659,17 @@ async def test_erased_values_leave_the_history_and_the_topic(kind, is_taken_over
         ),
         ("last(msg) if (user=*) as gone, last(msg) as kept by hostname", True),
         ("first(user) as u, last(msg) as m by hostname | stats last(u) as gone, last(m) as kept", False),
-        ("values(msg) as gone, last(msg) as kept by hostname", False),
-        ("values(msg) as all, last(msg) as m by hostname | stats last(all) as gone, last(m) as kept", False),
-        ("first(user) as u, last(msg) as kept | math lower(u) as low | rename low as gone | fields kept, gone", False),
+        pytest.param("values(msg) as gone, last(msg) as kept by hostname", False, marks=pytest.mark.slow),
+        pytest.param(
+            "values(msg) as all, last(msg) as m by hostname | stats last(all) as gone, last(m) as kept",
+            False,
+            marks=pytest.mark.slow,
+        ),
+        pytest.param(
+            "first(user) as u, last(msg) as kept | math lower(u) as low | rename low as gone | fields kept, gone",
+            False,
+            marks=pytest.mark.slow,
+        ),
     ],
 )
 @in_virtual_time

@@ -1,0 +1,90 @@
+"""Tests of scripts.launcher.supervisor, with stand-ins for the processes."""
+
+import pytest
+
+from common.errors import FatalError
+from scripts.launcher.supervisor import Supervisor
+
+
+class FakeProcess:
+    """Runs until a test gives it an exit `status`."""
+
+    pid = 0
+
+    def __init__(self, name, events):
+        self.status = None
+        self._name = name
+        self._events = events
+
+    def poll(self):
+        return self.status
+
+    def terminate(self):
+        self._events.append(f"stop {self._name}")
+
+    def wait(self, _timeout_s=None):
+        return 0
+
+
+class FakeForks:
+    """Notes each start and stop in `events`, and keeps the latest process of each program."""
+
+    def __init__(self):
+        self.events = []
+        self.processes = {}
+
+    def start(self, arguments, _environ):
+        [name] = arguments
+        self.events.append(f"start {name}")
+        self.processes[name] = FakeProcess(name, self.events)
+        return self.processes[name]
+
+
+@pytest.fixture
+def forks():
+    return FakeForks()
+
+
+@pytest.fixture
+def supervisor(forks):
+    """It has started a registry and a node."""
+    started = Supervisor({"registry": ["registry"], "node": ["node"]}, {}, forks)
+    started.check()
+    return started
+
+
+def test_programs_start_once_in_their_order_and_stop_in_the_opposite_one(supervisor, forks):
+    supervisor.check()
+    assert supervisor.all_run
+
+    supervisor.stop()
+
+    assert ["start registry", "start node", "stop node", "stop registry"] == forks.events
+
+
+def test_a_paused_program_starts_only_after_it_is_resumed(supervisor, forks):
+    supervisor.pause("node")
+    supervisor.check()
+    assert not supervisor.all_run
+
+    supervisor.resume("node")
+    supervisor.check()
+
+    assert ["stop node", "start node"] == forks.events[2:]
+
+
+def test_an_error_during_the_start_is_fatal(supervisor, forks):
+    forks.processes["node"].status = 1
+
+    with pytest.raises(FatalError, match="node could not start"):
+        supervisor.check(is_starting=True)
+
+
+@pytest.mark.parametrize(("status", "is_starting"), [(1, False), (0, False), (-9, True)])
+def test_any_other_end_leads_to_a_restart(supervisor, forks, logged, status, is_starting):
+    forks.processes["node"].status = status
+
+    supervisor.check(is_starting=is_starting)
+
+    assert not supervisor.all_run
+    assert ["node"] == [line["process"] for line in logged if line["pause_s"] > 0]
