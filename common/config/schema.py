@@ -214,7 +214,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class NotifySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A [destination](../../docs/destinations.md) of alerts. Its files are relative to the folder of config.toml."""
+    """A [destination](destinations.md) of alerts. Its files are relative to the folder of config.toml."""
 
     kind: Annotated[
         Literal["webhook", "slack", "ntfy", "alertmanager", "email", "teams", "telegram", "discord", "pagerduty"],
@@ -242,7 +242,7 @@ class NotifySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class AlertSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The links in notifications, and the [heartbeat](../../docs/destinations.md#the-heartbeat)."""
+    """The links in notifications, and the [heartbeat](destinations.md#the-heartbeat)."""
 
     public_url: Annotated[
         str, Meta(description="URL at which people open the web page, for links; empty: this host's server")
@@ -281,7 +281,7 @@ class Archive(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Memory(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The [memory](../../docs/small-hosts.md) of this host."""
+    """The [memory](small-hosts.md) of this host."""
 
     budget_mb: Annotated[
         int,
@@ -374,7 +374,7 @@ class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class SsoSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """[Single sign-on](../../docs/hardening.md#single-sign-on) by a reverse proxy."""
+    """[Single sign-on](hardening.md#single-sign-on) by a reverse proxy."""
 
     secret_sha256: Annotated[
         str,
