@@ -86,20 +86,20 @@ def linked(result):
 
 def test_which_endpoint_became_slow_and_since_when(agent, now):
     """Learn the fields, chart the duration by endpoint, and ask for the first slow request."""
-    assert {"path", "rt"} <= {field["name"] for field in agent.ask("fields")["data"]["fields"]}
+    assert {"path", "request_time"} <= {field["name"] for field in agent.ask("fields")["data"]["fields"]}
 
-    chart = agent.ask("table", query="rt=* | stats p50(rt) by @shape(path)", step="30m")
+    chart = agent.ask("table", query="request_time=* | stats p50(request_time) by @shape(path)", step="30m")
     medians = {}
     for _, endpoint, median in chart["data"]["rows"]:
         medians.setdefault(endpoint, []).append(median)
     [slow] = [endpoint for endpoint, series in medians.items() if series[-1] > 5 * series[0]]
 
-    onset = agent.ask("table", query=f"path={slow} rt>{5 * medians[slow][0]} | stats min(@time)")
+    onset = agent.ask("table", query=f"path={slow} request_time>{5 * medians[slow][0]} | stats min(@time)")
     [[since]] = onset["data"]["rows"]
     assert slow == "/api/orders/*"
     assert abs(now - cases.SLOW_SINCE - datetime.fromisoformat(since)) < timedelta(minutes=1)
     assert chart["left_out"] == []
-    assert linked(chart) == {"q": "rt=* | stats p50(rt) by @shape(path)", "step": "30m"}
+    assert linked(chart) == {"q": "request_time=* | stats p50(request_time) by @shape(path)", "step": "30m"}
     agent.assert_within_budget()
 
 
@@ -130,7 +130,7 @@ def test_all_tools_are_read_only(agent):
 
 
 def test_compare_names_what_slow_requests_have_in_common(agent):
-    findings = agent.ask("compare", query="rt>0.5", since="80m")["data"]["findings"]
+    findings = agent.ask("compare", query="request_time>0.5", since="80m")["data"]["findings"]
     assert findings[0]["value"] == "/api/orders/*"
 
 
@@ -148,11 +148,11 @@ def test_context_keeps_the_nearest_neighbours_in_order(agent, client, log):
 
 @pytest.mark.parametrize("limit", [30, 1_000])
 def test_a_search_continues_without_a_gap_where_its_limit_or_its_size_ended_it(agent, log, limit):
-    pages = [agent.ask("search", query="service=cart", limit=limit)]
+    pages = [agent.ask("search", query="@service=cart", limit=limit)]
     while after := pages[-1].get("next"):
-        pages.append(agent.ask("search", query="service=cart", limit=limit, after=after))
+        pages.append(agent.ask("search", query="@service=cart", limit=limit, after=after))
     with Client(url(log)) as client:
-        expected = [message.id for message in client.read("service=cart", newest_first=True)]
+        expected = [message.id for message in client.read("@service=cart", newest_first=True)]
     assert [message["id"] for page in pages for message in page["data"]["messages"]] == expected
     assert bool(pages[0]["left_out"])
     assert pages[-1]["left_out"] == []
@@ -204,7 +204,7 @@ def test_a_hint_is_passed_on(agent):
         ("search", {"q": "disk"}, "query"),
         ("search", {"since": "soon" * 9_000}, "1h"),
         ("search", {"limit": 5_000}, "1000"),
-        ("table", {"query": "| stats average(rt)"}, "mean("),
+        ("table", {"query": "| stats average(request_time)"}, "mean("),
         ("table", {"query": "| stats count()", "step": "often"}, "5m"),
         ("erase", {}, "search"),
     ],
