@@ -59,9 +59,10 @@ def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[l
 
 def lines_within(data: bytes) -> list[str]:
     """The lines of bytes from the middle of a file, where nothing is a signature of its type."""
-    if not any(byte in data for byte in _SPECIAL_BYTES) and not (
-        codecs.BOM_UTF8[0] in data and codecs.BOM_UTF8 in data
-    ):
+    is_plain = not any(byte in data for byte in _SPECIAL_BYTES)
+    if is_plain and codecs.BOM_UTF8[0] in data:  # One byte is found much faster than three.
+        is_plain = codecs.BOM_UTF8 not in data
+    if is_plain:
         lines = data.decode("utf-8", AS_WINDOWS_1252).split("\n")
         return lines if lines[-1] else lines[:-1]
     # A first line of our own keeps `text_lines` from looking for a signature.
@@ -69,6 +70,7 @@ def lines_within(data: bytes) -> list[str]:
 
 
 def _decoded_lines(lines: list[bytes]) -> list[str]:
+    """Decode at least one line. Unless one has _SPECIAL_BYTES, a single call decodes them all."""
     joined = b"\n".join(lines)
     if any(byte in joined for byte in _SPECIAL_BYTES):
         return list(map(_decoded, lines))

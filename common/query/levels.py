@@ -123,10 +123,12 @@ def level_of(text: str, fields: Mapping[str, object]) -> str:
 
 def texts_that_may_name_level(texts: list[str]) -> list[int]:
     """The indexes of the texts for which `level_of` may find a level. One search rules out most of the others."""
-    lines = [text.replace("\n", ESCAPE) for text in texts]  # either makes a text a candidate
+    # Each text must be one line. A line break makes it a candidate, and so does ESCAPE, which can thus stand for one.
+    lines = [text.replace("\n", ESCAPE) for text in texts]
     data = "\n".join(lines).encode(errors="replace")
     indexes: list[int] = []
-    index = position = 0
+    position = 0  # where the search goes on, which is the start of a line
+    index = 0  # the number of that line
     while match := _may_name_level_in_lines().search(data, position):
         index += data.count(b"\n", position, match.start())
         indexes.append(index)

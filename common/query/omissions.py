@@ -1,6 +1,14 @@
 """Finds the terms of a search that may leave out messages which its author wants.
 
-A facade looks for an example, to give a hint. Nodes tell it when their scan has shown that there is none.
+An *omission* pairs such a term with what was probably meant. There are three kinds:
+
+    kind    term         also meant
+    source  service=web  @service=web, which also looks at other fields; the same for `host`
+    level   level=error  a status of 5xx in a message without a level
+    pair    user=eve     a text that contains `user=eve` or `user="eve"`
+
+A facade searches for one message that such a term has missed, to give a hint. Nodes tell it when their scan has shown
+that there is none.
 """
 
 from collections.abc import Iterator, Sequence
@@ -28,8 +36,8 @@ from common.query.tree import (
     Wildcard,
 )
 
-MOST_OMISSIONS = 12  # limit on what one search looks for
-PAIR_CHARACTERS = 100  # limit on a `name=value` that is looked for in texts
+MOST_OMISSIONS = 12  # At most this many omissions of one search are checked.
+PAIR_CHARACTERS = 100  # A longer `name=value` is not looked for in texts.
 
 SERVER_ERROR = And((Compare("status", ">=", "500"), Compare("status", "<", "600"), Not(Contains(Builtin.LEVEL, ""))))
 
@@ -53,42 +61,43 @@ class Omission(NamedTuple):
 
 
 def omissions_of(condition: Condition) -> list[Omission]:
-    required = list(_required_terms(condition))
-    return [*_of_sources(required), *_of_levels(required), *_of_pairs(required)][:MOST_OMISSIONS]
+    """The omissions of a search, of all three kinds."""
+    terms = list(_positive_terms(condition))
+    return [*_of_sources(terms), *_of_levels(terms), *_of_pairs(terms)][:MOST_OMISSIONS]
 
 
 def omitted_sources(condition: Condition) -> list[Omission]:
     """Only the omissions of terms on the fields `service` and `host`."""
-    return list(_of_sources(list(_required_terms(condition))))[:MOST_OMISSIONS]
+    return list(_of_sources(list(_positive_terms(condition))))[:MOST_OMISSIONS]
 
 
-def _required_terms(condition: Condition) -> Iterator[Term]:
+def _positive_terms(condition: Condition) -> Iterator[Term]:
     """The terms that can make a message match: neither negated, nor beside something that is always true."""
     match condition:
         case And(operands) | Or(operands):
             if isinstance(condition, And) or EVERYTHING not in operands:
                 for operand in operands:
-                    yield from _required_terms(operand)
+                    yield from _positive_terms(operand)
         case Term() if not label_of(condition.subject):
             yield condition
 
 
-def _of_sources(required: Sequence[Term]) -> Iterator[Omission]:
-    for term in required:
+def _of_sources(terms: Sequence[Term]) -> Iterator[Omission]:
+    for term in terms:
         if isinstance(term, Equals | OneOf | Wildcard | Regex) and (derived := f"@{term.subject}") in SUBJECTS:
             yield Omission(term, replace(term, subject=SUBJECTS[derived]))
 
 
-def _of_levels(required: Sequence[Term]) -> Iterator[Omission]:
-    """`level>=info` includes errors too, but is no search for them."""
-    if Equals(Builtin.LEVEL, INFO) not in required:
+def _of_levels(terms: Sequence[Term]) -> Iterator[Omission]:
+    """The omissions of a search for errors. One that also asks for the level info, as `level>=info` does, has none."""
+    if Equals(Builtin.LEVEL, INFO) not in terms:
         for term in (Equals(Builtin.LEVEL, ERROR), Contains(Builtin.ANY_TEXT, ERROR)):
-            if term in required:
+            if term in terms:
                 yield Omission(term, SERVER_ERROR)
 
 
-def _of_pairs(required: Sequence[Term]) -> Iterator[Omission]:
-    for term in required:
+def _of_pairs(terms: Sequence[Term]) -> Iterator[Omission]:
+    for term in terms:
         if not (isinstance(term, Equals) and isinstance(term.subject, str) and term.text):
             continue
         if len(plain := f"{term.subject}={term.text}") <= PAIR_CHARACTERS:

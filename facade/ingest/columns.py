@@ -81,7 +81,7 @@ def signature_of(members: Mapping[str, Any]) -> Hashable:
 def samples_of(times: list[str]) -> Iterable[str]:
     """One sample for each notation among some times. Times have the same notation if only their digits differ."""
     notations = _with_zeros(times)
-    if not notations:
+    if not notations:  # All have the same one.
         return times[:1]
     return dict(zip(notations, times, strict=True)).values()
 
@@ -89,7 +89,8 @@ def samples_of(times: list[str]) -> Iterable[str]:
 def rows_by_notation(times: list[str]) -> Iterable[Sequence[int]]:
     """Group the rows of times that differ only in their digits, and have the same offset from UTC."""
     keys: Sequence[object] = _with_zeros(times)
-    if any("+" in time[-6:] or "-" in time[-6:] for time in samples_of(times)):
+    has_offsets = any("+" in time[-6:] or "-" in time[-6:] for time in samples_of(times))  # such as +01:00
+    if has_offsets:  # The notation has the sign of an offset, but not its digits.
         offsets = map(itemgetter(slice(-5, None)), times)
         keys = list(zip(keys or repeat(""), offsets, strict=False))
     if not keys:
@@ -98,6 +99,7 @@ def rows_by_notation(times: list[str]) -> Iterable[Sequence[int]]:
 
 
 def rows_by_key(keys: Iterable[T]) -> dict[T, list[int]]:
+    """The ascending indexes at which each key occurs."""
     rows = defaultdict(list)
     for row, key in enumerate(keys):
         rows[key].append(row)

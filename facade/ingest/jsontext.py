@@ -188,23 +188,23 @@ class DecodedLines:
             texts = [text if is_json else "{}" for text, is_json in zip(texts, are_json, strict=True)]
         self._decode(texts)
 
-    def styles(self) -> list[str]:
+    def separators(self) -> list[str]:
         """For each line the separator of its members, if it is written as encoders write its values; else "".
 
         That rules out other blanks, needless escapes, and the escapes of rare control characters.
         """
-        styles: list[str] = []
+        separators: list[str] = []
         for texts, data, encoded in self._pieces:
             if not encoded:
-                styles += [""] * len(texts)
+                separators += [""] * len(texts)
             elif encoded.startswith(data) and data.isascii():
-                styles += [","] * len(texts)
+                separators += [","] * len(texts)
             else:
-                styles += map(_style, texts, encoded.decode().split("\n"))
+                separators += map(_separator_of, texts, encoded.decode().split("\n"))
         for row in rows_with(self.texts, "\\"):
             if RARE_ESCAPE.search(self.texts[row]):
-                styles[row] = ""
-        return styles
+                separators[row] = ""
+        return separators
 
     def _decode(self, texts: list[str]) -> None:
         """Decode lines in one call. If that fails, try each quarter of them, and at last each line."""
@@ -228,7 +228,8 @@ class DecodedLines:
                 self.objects.append(members or {})
 
 
-def _style(line: str, compact: str) -> str:
+def _separator_of(line: str, compact: str) -> str:
+    """The separator with which an encoder writes `line`, given the same value as compact JSON; "" if none does."""
     if line == compact:
         return ","
     return ", " if line == msgspec.json.format(compact, indent=0) else ""

@@ -317,9 +317,8 @@ def _known_line_part(run: RecordRun, row: int, time_hole: Hole | Clock, labels_p
     items = run.signatures[row]
     if not items:
         return ""
-    signature = LineSignature._make(
-        items[: len(LineSignature._fields)]
-    )  # the further items compare only within this run
+    # The items after those of LineSignature are comparable only within this run, so the key has `signature_of` instead.
+    signature = LineSignature._make(items[: len(LineSignature._fields)])
     key = signature, signature_of(run.fields[row]), time_hole, labels_part
     if (line_part := _line_parts.get(key)) is None:
         line_part = _line_part_of_signature(run, row, signature, time_hole)

@@ -15,7 +15,9 @@ from common.formats.values import Numeral
 from facade.ingest.columns import samples_of
 
 EARLIEST_S = 100_000_000  # 1973; a smaller number is rather an uptime, a count of days, or a date such as 20261124
-LARGEST_S, SMALLEST_NS = 10**10, 10**18  # the years 2286 and 2001: the unit of such numbers is clear
+# The shortcuts take only numbers whose unit is clear: seconds up to the year 2286, and nanoseconds from 2001 on.
+LARGEST_S = 10**10
+SMALLEST_NS = 10**18
 
 _AS_NANOSECONDS = 2  # an option of `msgpack`
 _NANOSECONDS = re.compile(r":..[.,][0-9]{6}([0-9]{1,3})")  # which `datetime` drops

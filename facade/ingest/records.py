@@ -25,7 +25,7 @@ from facade.ingest.turns import slices
 
 RECORDS = 200_000  # limit on the records of one request: 20 MiB of short ones
 VALUES = 100_000  # limit on the values in one record, which is decoded in one step: up to 20 MB and 50 ms
-SHORTEST_RUN = 6  # fewer records are read faster one by one
+SHORTEST_RUN = 6  # Fewer texts are parsed faster one by one. FEWEST_ROWS is that limit for flattening fields.
 TOO_MANY_RECORDS = f"the body is over the limit of {RECORDS} records; send smaller batches"
 TOO_MANY_VALUES = f"a record is over the limit of {VALUES} values"
 KEY = re.compile("[!-~]+")  # visible ASCII
@@ -391,6 +391,7 @@ def line_of(text: object) -> str:
 
 
 def lines_of(texts: list[str]) -> list[str]:
+    """`line_of` each text. If no text has a line break, it returns the same list, and callers test for that."""
     joined = "".join(texts)
     return [text.removesuffix("\n").removesuffix("\r") for text in texts] if "\n" in joined or "\r" in joined else texts
 

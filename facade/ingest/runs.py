@@ -179,9 +179,9 @@ class RunReader(LineReader):
             self.complete(record, messages[row], {}, has_job_of_line=has_job_of_line)
             run.put(row, record)
 
-        if flat and names_by_line:
-            of_fields = flat.signatures or [map(signature_of, _fields_to_encode(run, special.encoded_apart))]
-            _note_signatures(run, lines, [names_by_line, *of_fields], texts, times)
+        if flat and names_by_line:  # Pushed lines get *signatures*, so that `layouts` need not examine each of them.
+            field_signatures = flat.signatures or [map(signature_of, _fields_to_encode(run, special.encoded_apart))]
+            _note_signatures(run, lines, [names_by_line, *field_signatures], texts, times)
         self._finish(run, flat, names, special)
 
     def _take_times(self, run: RecordRun, objects: list[Members], times: MemberColumn) -> dict[int, ReplacedTime]:
@@ -380,6 +380,7 @@ def _contradicts(value: str, label: object) -> bool:
 
 
 def _rows_without_own_time(run: RecordRun) -> list[int]:
+    """The rows whose time is missing or only guessed."""
     if all(run.times) and Dated.GUESSED not in run.dated:
         return []
     return [row for row, time in enumerate(run.times) if not time or run.dated[row] is Dated.GUESSED]
@@ -473,7 +474,7 @@ def _note_signatures(
     """
     sent = [push.line for push in run.pushes]
     ends = repeat("") if sent == lines.texts else map(str.removeprefix, sent, lines.texts)
-    separators = lines.styles()
+    separators = lines.separators()
     time_types = map(type, times.values)
     # The order of these columns is that of LineSignature.
     run.signatures = list(zip(texts.names, times.names, separators, ends, time_types, *members, strict=False))

@@ -30,14 +30,14 @@ class OmissionCheck:
         gets_hints = isinstance(request, Read | Count | Tabulate) and pruning.uses_indexes(request.search)
         self._omissions = omissions_of(condition_of(request.search)) if gets_hints else []
         self.omits_nothing = True if self._omissions else None
-        self._counter = cache(_counter_of)
+        self._counter_of = cache(_counter_of)
 
         # Most parts have no text with `name=`. That fact is cached, and rules out the pairs for every value.
         self._prefixes = {folded(f"{term.subject}=") for term, _, pair in self._omissions if pair}
         self._not_pairs = [omission for omission in self._omissions if not omission.pair]
 
     def add_part(self, part: PartIndex) -> None:
-        """Note all messages of a part."""
+        """Check all messages of a part, by its index alone."""
         if not self.omits_nothing:
             return
         may_have_pairs = any(_may_have_prefix(prefix, part) for prefix in self._prefixes)
@@ -47,12 +47,12 @@ class OmissionCheck:
                 return
 
     def add(self, batch: Batch, budget: TimeBudget) -> None:
-        """Note a batch of stored messages."""
+        """Check a batch of stored messages. Only unsealed ones are evaluated; for a file, its index must do."""
         if not self.omits_nothing:
             return
         if batch.index:
             self.add_part(batch.index)
-        elif batch.allows_threads:  # a file without an index
+        elif batch.allows_threads:  # It is from a file without an index, so nothing can be ruled out.
             self.omits_nothing = False
         else:
             missed = tree.Or(tuple(omission.missed for omission in self._omissions))
@@ -60,14 +60,18 @@ class OmissionCheck:
                 self.omits_nothing = False
 
     def _may_miss(self, omission: Omission, part: PartIndex) -> bool:
+        """False if the index proves that the term misses no message of a part. The cheaper proofs come first."""
         term, meant, pair = omission
         is_source = not pair and isinstance(meant, tree.Term)  # the same term on `@service` or `@host`
         if is_source and sources.is_named_by(str(term.subject), part):
             return False
         if not pruning.may_match(omission.missed, part):
             return False
-        counted = self._counter(omission).steps(part)
-        return counted is None or bool(counted)  # None if no cube can tell
+        # The index may have a cube, a table of counts by field values, that counts the missed messages exactly.
+        missed_counts = self._counter_of(omission).steps(part)
+        if missed_counts is None:
+            return True
+        return bool(missed_counts)
 
 
 def _may_have_prefix(prefix: str, part: PartIndex) -> bool:
@@ -75,4 +79,5 @@ def _may_have_prefix(prefix: str, part: PartIndex) -> bool:
 
 
 def _counter_of(omission: Omission) -> CubeCounter:
+    """A counter of the messages that an omission's term misses, in one step for all time and without groups."""
     return CubeCounter(Search.of(omission.missed), Steps(ALL_MS, "").at, ())

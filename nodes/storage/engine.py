@@ -64,8 +64,9 @@ START_MESSAGES = 10_000  # The opening verifies this many of the newest messages
 START_S = 0.05  # It takes at most this long for them.
 START_BYTES = 2_000_000  # Up to this size, the opening also checks the structure of the file.
 START_SEGMENTS = 1_000  # Up to this many segments, it checks the catalog, which takes 5 ms.
-# The event loop's thread commits, which saves a hand-over, while one of the last RECENT_COMMITS took at most SHORT_S,
-# and the very last one at most LATE_FACTOR times that. On a busy machine, many commits wait for a core, not the disk.
+# While the disk is fast, short commits run in the event loop's thread, which saves a hand-over to the writer's thread.
+# The disk counts as fast if one of the last RECENT_COMMITS took at most SHORT_S, and the very last one took at most
+# LATE_FACTOR times that. One fast commit is enough, because on a busy machine many wait for a core, not for the disk.
 SHORT_S = 0.002
 RECENT_COMMITS = 8
 LATE_FACTOR = 10
@@ -392,6 +393,7 @@ class StorageEngine:
         return done
 
     def _is_disk_fast(self) -> bool:
+        """True if the recent commits allow one in the event loop's thread; see SHORT_S and STALL_FACTOR."""
         if time.perf_counter() - self._stalled_s < STALL_MEMORY_S:
             return False
         return self._slow_commits < RECENT_COMMITS and self._commit_s <= LATE_FACTOR * self._short_s

@@ -29,8 +29,8 @@ SET_DIGITS = 12  # The id of a set has this many hexadecimal digits.
 # No merge bridges a pause that is longer than GAP_MS, and GAP_RATIO times as long as the rest of its time.
 GAP_MS = 24 * HOUR_MS
 GAP_RATIO = 8
-NO_IDS = IdRange(ABOVE_ALL, "")
 WIDENING = 1.25  # Late messages may lengthen the time of a set by at most this factor.
+NO_IDS = IdRange(ABOVE_ALL, "")  # This range is empty.
 
 
 class Merge(NamedTuple):
@@ -38,7 +38,8 @@ class Merge(NamedTuple):
 
     Attributes:
         inputs: the files or objects that are replaced.
-        is_large: the new files may be larger than a normal segment. Without a `run_set`, they are a new set of runs.
+        is_large: the new files may be larger than a normal segment. With a `run_set`, the result is one file. Without
+            one, the rows are divided by source into a new set of runs.
         run_set: if one run is rewritten, the id of its set, which the new files keep. Otherwise empty.
     """
 
@@ -95,13 +96,14 @@ def rewrite_of(segment: Segment, limits: SegmentLimits) -> Merge:
     A run or a large file stays one file, unless retention or an upload has begun to remove it from its first row on.
     Then it is cut into pieces once, so that it is not rewritten for each further eighth.
     """
-    is_expiring = not (segment.urgent or segment.visible()[0])
+    # If the segment is urgent, an erasure may have hidden its first row.
+    is_expiring = not segment.urgent and not segment.visible()[0]
     stays_whole = bool(segment.run_set or is_large(segment, limits)) and not is_expiring
-    return Merge([segment], stays_whole, segment.run_set)
+    return Merge([segment], is_large=stays_whole, run_set=segment.run_set)
 
 
 def is_large(segment: Segment, limits: SegmentLimits) -> bool:
-    """True if a segment has more than a normal one can."""
+    """True if a segment has more rows or more content than a normal one can have."""
     return segment.length > limits.segment_rows or segment.content_bytes > 2 * limits.segment_bytes
 
 
@@ -200,14 +202,13 @@ def _duration(segments: Sequence[Segment]) -> int:
 def _small(ordered: Sequence[Segment], limits: SegmentLimits, *, eager: bool) -> Sequence[Segment]:
     """The first series of small neighbours that fits into one segment.
 
-    None may have more than half of its messages, so a message is rewritten only a logarithmic number of times.
+    Unless the merge is `eager`, the series must be balanced.
     """
     for neighbours in _small_neighbours(ordered, limits):
         for start in range(len(neighbours)):
             series = list(_fitting(neighbours[start : start + LONGEST_SERIES], limits, 1))
-            series = series[: _before_gap(series)]
-            sizes = [segment.messages for segment in series]
-            is_due = len(series) >= SHORTEST_SERIES and 2 * max(sizes) <= sum(sizes)
+            series = series[: _count_before_gap(series)]
+            is_due = len(series) >= SHORTEST_SERIES and _is_balanced(series)
             if is_due or (eager and len(series) > 1):
                 return series
     return ()
@@ -235,16 +236,13 @@ def _large(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange, 
         series = list(_fitting(narrow[start : start + LONGEST_SERIES], limits, limits.large_parts))
         file_bytes = list(itertools.accumulate(segment.share(segment.size_bytes) for segment in series))
         series = series[: bisect.bisect(file_bytes, limits.large_bytes)]
-        series = series[: _before_gap(series)]
+        series = series[: _count_before_gap(series)]
         is_complete = start + len(series) < len(narrow)  # It has been cut, so later segments cannot lengthen it.
         while series and _is_small(series[-1], limits):
             series.pop()
         if len(series) <= 1 or series[-1].last_id > history.last:
             continue
-        # If one segment has most of the messages, the merge would rewrite much to gain little.
-        sizes = [segment.messages for segment in series]
-        is_balanced = 2 * max(sizes) <= sum(sizes)
-        if eager or (is_complete and is_balanced):
+        if eager or (is_complete and _is_balanced(series)):
             return series
     return ()
 
@@ -255,6 +253,15 @@ def _undivided(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRan
         if is_large(segment, limits) and not segment.run_set and history.first <= segment.first_id:
             return [segment]
     return ()
+
+
+def _is_balanced(series: Sequence[Segment]) -> bool:
+    """True if no segment has more than half of the messages of a series.
+
+    A merge then at least doubles the segment of each message, which is so rewritten only a logarithmic number of times.
+    """
+    sizes = [segment.messages for segment in series]
+    return 2 * max(sizes) <= sum(sizes)
 
 
 def _is_small(segment: Segment, limits: SegmentLimits) -> bool:
@@ -290,12 +297,13 @@ def _fitting(segments: Iterable[Segment], limits: SegmentLimits, count: int) -> 
         yield segment
 
 
-def _before_gap(series: Sequence[Segment]) -> int:
+def _count_before_gap(series: Sequence[Segment]) -> int:
     """The number of segments before a pause in time that dwarfs the rest of a series; all if there is none."""
     ends = list(itertools.accumulate((time_ms(segment.last_id) for segment in series), max))
     for index, segment in enumerate(series[1:], 1):
         gap_ms = time_ms(segment.first_id) - ends[index - 1]
-        if gap_ms > max(GAP_MS, GAP_RATIO * (ends[-1] - time_ms(series[0].first_id) - gap_ms)):
+        duration_ms = ends[-1] - time_ms(series[0].first_id)
+        if gap_ms > max(GAP_MS, GAP_RATIO * (duration_ms - gap_ms)):
             return index
     return len(series)
 

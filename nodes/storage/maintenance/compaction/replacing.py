@@ -29,7 +29,9 @@ class Replacement:
     """
 
     def __init__(self, journal: JobHost, inputs: Sequence[Segment], steps: "Iterator[NewSegment | None]") -> None:
-        self._journal, self._inputs, self._steps = journal, inputs, steps
+        self._journal = journal
+        self._inputs = inputs
+        self._steps = steps
         self._written: list[NewSegment] = []
 
     @classmethod
@@ -51,13 +53,18 @@ class Replacement:
         return any(not now or now.mask != old.mask for now, old in zip(entries, inputs, strict=True))
 
     async def advance(self) -> bool:
-        """Do one step; True if the inputs are replaced. It never pauses with a file, which a sweep would delete."""
-        if await self._journal.in_thread(self._step) and not self._written:
+        """Do one step. Returns True if the inputs have been replaced.
+
+        Once a file is written, all remaining steps follow, because a sweep would delete a file that is not listed.
+        """
+        has_stepped = await self._journal.in_thread(self._step)
+        if has_stepped and not self._written:
             return False
         await self.finish()
         return True
 
     async def finish(self) -> None:
+        """Do all remaining steps, and replace the inputs in the catalog."""
         while await self._journal.in_thread(self._step):
             pass
         await self._journal.in_transaction(self._swap)
@@ -77,7 +84,8 @@ class Replacement:
         entries = log.require_unchanged(self._inputs)
         for segment in entries:
             log.drop(segment.name)
-        stale, has_claims = max(segment.stale for segment in entries), all(segment.has_claims for segment in entries)
+        stale = max(segment.stale for segment in entries)
+        has_claims = all(segment.has_claims for segment in entries)
         for _, segment, spans, sums in self._written:
             log.add(segment._replace(stale=stale, has_claims=has_claims), spans, sums)
 
@@ -93,7 +101,8 @@ class LargeMerger:
         self._prepare = prepare
         self._pace = LargeMergePace(journal.last_arrival, _now_s)
         self._current: Replacement | None = None
-        self._due_s, self._was_interrupted = -math.inf, False
+        self._due_s = -math.inf  # After a failure, only an eager merge starts before this time.
+        self._was_interrupted = False  # The last merge was given up because an input had changed.
 
     @property
     def is_running(self) -> bool:
@@ -115,7 +124,8 @@ class LargeMerger:
         return True
 
     async def advance(self) -> None:
-        current, self._current = self._current, None
+        """Do the next step of the running merge, or give it up if an input has changed."""
+        current, self._current = self._current, None  # It is put back only if it goes on, so any error ends it.
         if not current:
             return
         self._was_interrupted = await current.is_outdated()

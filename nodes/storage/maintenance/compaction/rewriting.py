@@ -1,8 +1,7 @@
 """Encodes the visible rows of some segments as new ones: normal segments that do not overlap, or the runs of a set.
 
-Columns stay columns throughout. A large merge has two passes. The first reads its inputs in id order, and deals the
-rows out to the runs, which keep them compressed in memory. The second writes one run after the other. So only one part
-is decoded at a time, however many runs there are.
+`encode_merge` takes its rows from files, and keeps their columns as columns. `encode` takes RECORDS, whose fields are
+JSON. A *part* is as many rows as fit into a normal segment. It becomes a file of its own, or one part of a run.
 """
 
 from collections import deque
@@ -25,7 +24,7 @@ from nodes.storage.values import SegmentLimits
 _COMPRESSED = pa.ipc.IpcWriteOptions(compression="zstd", use_threads=False)
 _ONE_THREAD = pa.ipc.IpcReadOptions(use_threads=False)
 
-Rest = Callable[[], None]  # is called between the steps of encoding
+Rest = Callable[[], None]  # It is called between the steps of encoding, and may pause the thread.
 
 
 class NewSegment(NamedTuple):
@@ -46,6 +45,7 @@ class _PendingRun:
         self._compressed = deque[pa.Buffer]()
 
     def add(self, rows: pa.RecordBatch) -> None:
+        """Keep some rows. Their checksums are only needed for the sums, and are dropped."""
         self.outline.add(rows)
         self.sums += merging.sums_of_rows(rows)
         rows = rows.drop_columns(CHECKSUM)
@@ -89,7 +89,7 @@ def encode_merge(
     """
     if merge.is_large:
         return _encode_large(merge, readers, limits, rest, change)
-    if merge.run_set:  # all runs of a set expire at once, so each has short pieces
+    if merge.run_set:  # Retention cuts all runs of a set at once, so each is cut into pieces of only one row group.
         limits = limits._replace(segment_rows=min(limits.run_group_rows, limits.segment_rows))
     parts = ([*map(change, part)] for part in parts_of(readers, limits, rest))
     return encode_parts(parts, limits, rest, merge.run_set)
@@ -105,7 +105,7 @@ def parts_of(readers: Sequence[FileReader], limits: SegmentLimits, rest: Rest) -
 def encode_parts(
     parts: Iterable[Sequence[pa.RecordBatch]], limits: SegmentLimits, rest: Rest, run_set: str = ""
 ) -> Iterator[NewSegment]:
-    """Encode each result of `parts_of` as a file."""
+    """Encode each part that `parts_of` has yielded as a file. With a `run_set`, the files belong to that set."""
     for part in parts:
         sums = total(hour for rows in part for hour in merging.sums_of_rows(rows))
         yield NewSegment(*writer.encode_rows(part, limits, rest, run_set), sums)
@@ -121,8 +121,10 @@ def _encode_large(
 ) -> Iterator[NewSegment | None]:
     """Encode a large merge, in two passes. It yields None at each pause, and then the new files.
 
-    The first pass deals the rows out to runs, which keep them in memory. The second writes each run as one file. The
-    files come only after the last pause, because a sweep would delete one that is written but not yet listed.
+    The first pass deals the rows out to runs, which keep them compressed in memory. The second writes each run as one
+    file. So only one part is decoded at a time, however many runs there are.
+
+    The files come only after the last pause, because a sweep would delete one that is written but not yet listed.
     """
     plan = RunPlan.single() if merge.run_set else RunPlan.for_files(readers, limits, rest)
     runs = [_PendingRun() for _ in range(plan.run_count)]
@@ -146,7 +148,7 @@ def _encode_large(
         file = writer.FileWriter(outline, limits, rest, merge.run_set or merge.new_run_set)
         for part in ordering.in_parts(run.take_batches(), outline.length, outline.content_bytes, limits):
             file.add_part(part)
-            part.clear()
+            part.clear()  # Otherwise its rows would stay in memory during the pause.
             _release_memory()
             yield None
         files.append(NewSegment(*file.finish(), total(run.sums)))

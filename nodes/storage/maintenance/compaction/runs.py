@@ -22,11 +22,12 @@ from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.parquet.field_columns import most_frequent
 from nodes.storage.values import SegmentLimits, Stored
 
-SMALL_SHARE = 1 / 16  # of a full segment. A source with fewer rows is small.
-COUNTED_SOURCES = 1_000  # limit on the sources that are counted in one part; further ones are small there
+RUN_SHARE = 1 / 16  # A source needs this share of the rows of a full segment for its own run. Otherwise it is small.
+COUNTED_SOURCES = 1_000  # In each part of a file, only this many of the most frequent sources are counted.
 
 _POD_FIELDS = ("kubernetes.pod_name", "kubernetes.pod.name", "kubernetes.pod", "resource.k8s.pod.name", "pod")
-SOURCE_FIELDS = (*FIELDS[Builtin.SERVICE], *_POD_FIELDS, *FIELDS[Builtin.HOST])  # the first that a message has counts
+# The first of these fields that a message has names its source.
+SOURCE_FIELDS = (*FIELDS[Builtin.SERVICE], *_POD_FIELDS, *FIELDS[Builtin.HOST])
 
 
 class RunPlan:
@@ -35,12 +36,17 @@ class RunPlan:
     Each source that is not small gets its own, as far as the limit on runs allows. The small ones share the last run,
     so that thousands of them cost no more than one.
 
+    Args:
+        counts: the number of rows of each source.
+        limits: the size of a full segment, and the limit on runs.
+
     Attributes:
         run_count: the number of runs. The last one may stay empty.
     """
 
     def __init__(self, counts: Counter[str], limits: SegmentLimits) -> None:
-        least_rows = SMALL_SHARE * limits.segment_rows
+        least_rows = RUN_SHARE * limits.segment_rows
+        # Each run is its number of rows with its sources, so the heap has the smallest run first.
         runs = [(rows, [source]) for source, rows in counts.items() if rows >= least_rows]
         heapq.heapify(runs)
         # Leave room for the run of the small sources. Joining the two smallest slows the fewest messages down.
@@ -49,6 +55,7 @@ class RunPlan:
             more_rows, more_sources = heapq.heappop(runs)
             heapq.heappush(runs, (rows + more_rows, sources + more_sources))
         self.run_count = len(runs) + 1
+        # These two arrays are a table: each source that is not small, and the number of its run.
         self._sources = pa.array([source for _, sources in runs for source in sources], pa.string())
         self._run_numbers = pa.array([run for run, (_, sources) in enumerate(runs) for _ in sources], pa.int32())
 
@@ -73,8 +80,8 @@ class RunPlan:
         if self.run_count == 1:
             yield 0, rows
             return
-        known = pc.index_in(_sources_of(RowBatch(rows)), self._sources)
-        run_numbers = self._run_numbers.take(known).fill_null(self.run_count - 1)
+        source_indices = pc.index_in(_sources_of(RowBatch(rows)), self._sources)  # null for a small source, or none
+        run_numbers = self._run_numbers.take(source_indices).fill_null(self.run_count - 1)
         order = pc.array_sort_indices(run_numbers)  # stable, so each run keeps the order of ids
         rows = rows.take(order)
         starts = pc.search_sorted(run_numbers.take(order), pa.arange(0, self.run_count + 1).cast(pa.int32()))

@@ -121,6 +121,7 @@ def _with_sizes_and_checksums(rows: pa.RecordBatch) -> pa.RecordBatch:
     has_no_fields = pc.equal(fields, "")
     if has_no_fields.true_count:
         fields = pc.if_else(has_no_fields, None, fields)
+    # This is `values.checksum_of` for whole columns. The two must give the same numbers.
     messages = pc.binary_join_element_wise(rows["id"], rows["msg"], fields, _SPACE, null_handling="skip")
     checksums = array.array("I", map(zlib.crc32, messages.view(pa.binary()).to_pylist()))
     column = pa.Array.from_buffers(pa.uint32(), len(rows), [None, pa.py_buffer(checksums)])
