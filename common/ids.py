@@ -155,6 +155,20 @@ def following(message_id: str) -> str:
     return "" if number >> 128 else str(uuid.UUID(int=number))
 
 
+def around(message_id: str) -> tuple[str, str]:
+    """The exclusive bounds between which only this id lies."""
+    return previous(message_id), following(message_id)
+
+
+def only_between(after: str, before: str) -> str | None:
+    """The id for which `around` gives these bounds; None if there is none."""
+    try:
+        message_id = following(after)
+        return message_id if around(message_id) == (after, before) else None
+    except ValueError:  # A bound need not be an id: "" is below all of them.
+        return None
+
+
 def last_id(until_ms: int) -> str:
     """The highest possible id of the millisecond `until_ms`."""
     stamp = f"{until_ms:012x}"

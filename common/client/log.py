@@ -234,7 +234,8 @@ class LogClient:
         """The messages with these ids, without those that were removed; raises UnavailableError."""
         messages: list[Message] = []
         for message_id in message_ids:
-            request = Read(after=ids.previous(message_id), before=ids.following(message_id), limit=1, topics=topics)
+            after, before = ids.around(message_id)
+            request = Read(after=after, before=before, limit=1, topics=topics)
             messages += (await self.ask(request, Page)).entries
         return messages
 

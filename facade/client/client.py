@@ -196,7 +196,8 @@ class Client:
 
         Asking one node is enough, because a listed node has every acknowledged message.
         """
-        page = self.page(ids.previous(message_id), limit=1, timing=timing)
+        after, before = ids.around(message_id)
+        page = self.ask(LOGGING, Read(after=after, before=before, limit=1), Page, timing=timing)
         return next((message for message in page.entries if message.id == message_id), None), page.node
 
     def tail(self, journal: str, after: int, node: str, prefetch: str = "") -> Tailed:

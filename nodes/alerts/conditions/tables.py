@@ -81,7 +81,8 @@ class Tables:
         traced = TracedPlan(_grouping(rule) if is_computed else [_count_by(rule.by)], 1)
         time_ms = ids.time_ms(message_id)
         request = _request(rule, (time_ms, time_ms + 1), traced.plan)
-        answer = await self._ask(replace(request, after=ids.previous(message_id), before=ids.following(message_id)))
+        after, before = ids.around(message_id)
+        answer = await self._ask(replace(request, after=after, before=before))
         for group in traced.groups(answer):
             return group if is_computed else normalised(rule.by, group)
         return None

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterable
 
+from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
@@ -12,7 +13,13 @@ from nodes.storage.values import Matches, Stored
 
 def page(log: Log, after: str, before: str, limit: int, *, newest_first: bool) -> Matches:
     """The first messages between two exclusive ids."""
-    messages, last = _fill(log, log.between(after, before, newest_first=newest_first, read_ahead=limit), limit)
+    source: Iterable[Stored]
+    if message_id := ids.only_between(after, before):
+        # This is how one id is asked for. An ordered read would decode the ids of every segment that overlaps there.
+        source = log.get([message_id]).values()
+    else:
+        source = log.between(after, before, newest_first=newest_first, read_ahead=limit)
+    messages, last = _fill(log, source, limit)
     return Matches(messages, last.record.id if last else None)
 
 

@@ -38,3 +38,12 @@ def test_last_id_is_above_all_ids_of_its_millisecond_and_below_the_next():
 
     assert 1_700_000_000_123 == ids.time_ms(bound)
     assert "018bcfe5-687b-7fff-bfff-ffffffffffff" < bound < "018bcfe5-687c-7000-8000-000000000000"
+
+
+def test_only_the_bounds_around_an_id_name_it():
+    message_id = ids.new_id()
+    after, before = ids.around(message_id)
+
+    assert ids.only_between(after, before) == message_id
+    for wider in ((after, ids.following(before)), (after, ""), ("", before), (after, f"{before}~"), (f"{after}~", "~")):
+        assert ids.only_between(*wider) is None, wider

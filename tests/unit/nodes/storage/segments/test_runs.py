@@ -3,6 +3,7 @@
 import pyarrow.parquet as pq
 import pytest
 
+from common import ids
 from common.protocol.content import canonical
 from common.protocol.search import Search
 from common.query import tree
@@ -91,6 +92,29 @@ async def test_thousands_of_sources_give_one_file(path):
 
     (file,) = files(path)
     assert 2_200 == len(services_in(file))
+
+
+async def test_a_page_of_one_id_decodes_the_ids_of_one_run(path, monkeypatch):
+    with sealing(path, SIZES) as journal:
+        await compacted(journal, UNEVEN)
+    decoded, read = set(), FileReader._tables
+
+    def noting(reader, groups, names, **options):
+        if "id" in names:
+            decoded.add(reader.segment.name)
+        return read(reader, groups, names, **options)
+
+    async def page_of(message_id):
+        after, before = ids.around(message_id)
+        page, _ = await journal.read(after, 1, before=before)
+        return bare(page)
+
+    monkeypatch.setattr(FileReader, "_tables", noting)
+    wanted = UNEVEN[60]
+    with sealing(path, SIZES) as journal:
+        assert [wanted] == await page_of(wanted.id)
+        assert [] == await page_of(ids.following(wanted.id))
+    assert {run_of(path, "checkout").name} == decoded
 
 
 @pytest.mark.slow
