@@ -93,30 +93,30 @@ class ExcessSearch:
         # The catalog alone proves that everything before the id `_start` is in excess.
         starts = [segment.first_id for segment in oldest]
         self._start = max((start for start in starts if self._min_bytes_from(start) > limit_bytes), default="")
-        self._unsealed = None  # It stays None if `bound` need not measure anything.
+        self._unsealed = None  # It stays None if the catalog has settled the question, so that nothing is measured.
         may_have_more_excess = self._max_bytes_from(self._start) > limit_bytes + tolerance_bytes
         if self._start < self._until and may_have_more_excess:
             self._unsealed = _as_segment(log, topic, tiny, journal.sizes) if seals else _as_rows(log, topic)
 
     async def bound(self) -> str:
         """Return the highest id up to which the messages are known to be in excess; "" if none is."""
-        bound = ids.previous(self._start) if self._start else ""
-        if not self._unsealed:
-            return bound
+        last_in_excess = ids.previous(self._start) if self._start else ""
+        if self._unsealed is None:  # The catalog has settled it.
+            return last_in_excess
         tolerated_bytes = self._limit + self._tolerance
         low_bytes = await self._bytes_from(self._start)
         if low_bytes <= tolerated_bytes:
-            return bound
-        oldest = [old for old in self._reaching(self._start) if self._max_bytes_from(old.first_id) > self._limit]
-        candidates = await self._candidates(oldest, self._unsealed.message_ids)
+            return last_in_excess
+        doubtful = [old for old in self._reaching(self._start) if self._max_bytes_from(old.first_id) > self._limit]
+        candidates = await self._candidates(doubtful, self._unsealed.message_ids)
 
         # Search between two indices of `candidates`: the size from `low` on exceeds the limit, and that from `high` on
         # does not. Only `low` decides what is removed, and it is always measured, so an estimate will do for
-        # `high_bytes`. A small run reaches far beyond the other candidates, and the catalog alone would then make each
-        # of them seem too large.
+        # `high_bytes`. The catalog's lower bound alone is a poor one: if the last candidate lies in a small run that
+        # spans a long time, that bound leaves out all the runs beside it, and the first guesses fall far too low.
         low = -1
         high = len(candidates)
-        candidate_bytes = sum(old.share(old.size_bytes) for old in oldest) + self._unsealed_bytes
+        candidate_bytes = sum(old.share(old.size_bytes) for old in doubtful) + self._unsealed_bytes
         high_bytes = max(self._min_bytes_from(max(candidates, default="")), low_bytes - candidate_bytes)
         for step in itertools.count(1):
             if high - low == 1 or low_bytes <= tolerated_bytes:
@@ -132,15 +132,17 @@ class ExcessSearch:
             middle_bytes = await self._bytes_from(candidates[middle])
             if middle_bytes > self._limit:
                 low, low_bytes = middle, middle_bytes
-                bound = candidates[middle]
+                last_in_excess = candidates[middle]
             else:
                 high, high_bytes = middle, middle_bytes
-        return bound
+        return last_in_excess
 
     def _is_whole(self, segment: Segment, start: str) -> bool:
+        """True if all rows of a segment count for the size from an id on."""
         return start <= segment.first_id and segment not in self._with_hidden_rows
 
     def _reaching(self, start: str) -> list[Segment]:
+        """The examined segments that may have messages from an id on."""
         return [segment for segment in self._segments if segment.messages and segment.last_id >= start]
 
     def _min_bytes_from(self, start: str) -> int:
@@ -229,6 +231,7 @@ def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
 
 
 def _as_rows(log: Log, topic: str) -> _UnsealedSizes:
+    """Measure the unsealed messages as SQLite stores them."""
     oldest = dict(itertools.islice(unsealed.oldest(log, ABOVE_ALL, topic), OLDEST_ROWS))
     message_ids, total_bytes = list(oldest), unsealed.row_bytes(log, topic)
     sizes = [total_bytes - older for older in itertools.accumulate(oldest.values(), initial=0)]
@@ -237,6 +240,7 @@ def _as_rows(log: Log, topic: str) -> _UnsealedSizes:
 
 
 def _tiny_files(log: Log, topic: str, limits: SegmentLimits) -> list[Segment]:
+    """The newest files of a topic that are so small that their size says little about their messages."""
     newest = catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=SEALED, topic=topic)
     files = (segment for segment in itertools.islice(newest, NEWEST_FILES) if not log.segments.is_remote(segment))
     # A small run stays as it is, so it counts with its own size.
@@ -297,6 +301,7 @@ def _without_whole_groups(reader: "FileReader") -> tuple[int, Segment]:
 
 
 def _encoded_bytes(parts: "Iterable[pa.RecordBatch]", limits: SegmentLimits) -> int:
+    """The size of some batches of records, if each were sealed as a file."""
     from nodes.storage.segments import writer  # noqa: PLC0415 (imports pyarrow)
 
     return sum(len(writer.encode(records, limits, lambda: None).data) for records in parts if len(records))
