@@ -7,7 +7,6 @@ Those that talk to a server are in `scripts.commands`. The others are imported o
 # ruff: noqa: E402
 from common import startup
 from scripts import shortcut
-from scripts.client.printing import FORMATS, Format
 
 if __name__ == "__main__":
     shortcut.serve_if_named()
@@ -34,6 +33,7 @@ from scripts.api import ApiError, field_options, own_errors
 from scripts.client import Client
 from scripts.client.client import TRUNCATED
 from scripts.client.errors import HttpsRequiredError
+from scripts.client.printing import FORMATS, Format
 from scripts.commands.alerts import alerts
 from scripts.commands.collect import collect
 from scripts.commands.compare import compare

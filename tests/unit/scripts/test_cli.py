@@ -243,6 +243,20 @@ def test_a_command_of_the_client_imports_no_library_of_a_server():
     assert [] == [library for library in LIBRARIES if library in imported]
 
 
+def test_serve_is_started_before_the_client_is_imported():
+    """A host would keep those modules in memory for as long as it runs."""
+    program = (
+        "import runpy, sys; from scripts import shortcut\n"
+        "shortcut.serve_if_named = lambda: sys.exit(print(*sys.modules))\n"
+        "runpy.run_module('scripts.cli', run_name='__main__')"
+    )
+    command = [sys.executable, "-c", program]
+    imported = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, check=True, timeout=60).stdout.split()
+
+    assert "scripts.shortcut" in imported
+    assert "scripts.client" not in imported
+
+
 def test_the_help_has_each_command_under_one_task():
     listed = [name for names in cli.TASKS.values() for name in names]
 
