@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, NoReturn
 
 from . import light
-from .collector.options import HELP
+from .collector.options import HELP, OPTIONS
 from .errors import Error
 from .printing import escaped
 
@@ -55,8 +55,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def _command_index(arguments: list[str]) -> int | None:
     """The index of the command, which options may precede. None if there is none."""
+    take_values = {"--url", "--ca-file", "--token", *(option.name for option in OPTIONS if option.metavar)}
     for index, (previous, argument) in enumerate(itertools.pairwise(["", *arguments])):
-        if argument in COMMANDS and previous not in ("--url", "--ca-file", "--token"):
+        if argument in COMMANDS and previous not in take_values:  # In `--topic search`, that word is a value.
             return index
     return None
 

@@ -103,6 +103,13 @@ def test_another_command_is_refused_with_the_package_that_has_it(capsys):
     assert "the package threefold" in capsys.readouterr().err
 
 
+def test_the_value_of_an_option_before_the_command_is_no_command(capsys):
+    with pytest.raises(SystemExit, match="0"):
+        main(["--topic", "search", "collect", "--help"])
+
+    assert capsys.readouterr().out.startswith("usage: threefold collect")
+
+
 def test_both_programs_escape_the_same_characters(monkeypatch):
     terminal = io.StringIO()
     monkeypatch.setattr(terminal, "isatty", lambda: True)
