@@ -64,7 +64,7 @@ def facade_documents(
         client: asks the logging nodes for their states.
         collector: provides the status of the cluster.
         limits: the limits that clients can read.
-        draining: returns True when this server is stopping; use another one, or wait for its restart.
+        draining: returns True when this server is stopping.
     """
     readiness = _readiness(client, draining)
 

@@ -30,9 +30,8 @@ from facade.scheduler import connection_closed, set_from_call
 AHEAD_PER_NODE = 2  # For each node, this many splits of one scan may run ahead or hold an unread reply.
 MOST_AHEAD = 24  # All scans of a facade together may have this many. A reply has about PAGE_BYTES at most.
 MOST_SPLITS = 100  # A scan that has this many splits asks for no further cuts.
-FEW_SPLITS = (
-    3  # While more splits than this have not started, one that slightly exceeds its time is continued, not cut.
-)
+# While more splits than this have not started, one that slightly exceeds its time is continued, not cut.
+FEW_SPLITS = 3
 PROBE_WORK = 0.25  # A probe does this share of the work of an ordinary split.
 
 ReplyT = TypeVar("ReplyT", bound=BaseScanReply)

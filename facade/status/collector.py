@@ -56,9 +56,8 @@ from facade.status.schema import (
 log = structlog.get_logger()
 
 ANSWER_S = 0.2  # A collection waits this long, twice, so hanging processes delay the page by at most 0.5 s.
-SILENCE_S = (
-    2.0  # A listed process is down after this long without an answer. The peers of a hung node unlist it sooner.
-)
+# A listed process is down after this long without an answer. The peers of a hung node unlist it sooner.
+SILENCE_S = 2.0
 SINGLE_SILENCE_S = 15.0  # A single host gets longer: it may be slow, and no old report can make it look safe.
 # A node's view of the Hazelcast members is judged once it has been the same for this long. A member starts within 5 s,
 # and three on one busy machine within 15 s.

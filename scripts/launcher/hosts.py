@@ -161,9 +161,8 @@ class HostsClient:
                 f"{stored.own} still runs, so this data folder is a copy. To add it as a further host, "
                 f"delete {FILE} in it, and start with --peers {stored.own} instead of --moved-from"
             )
-        return replace(
-            stored.without(stored.own).without(this_host), own=this_host
-        ).joined()  # `this_host` may be another host's old one
+        others = stored.without(stored.own).without(this_host)  # The new address may be another host's old one.
+        return replace(others, own=this_host).joined()
 
     def remove(self, roster: Roster, name: str, *, force: bool, min_in_sync: int) -> tuple[str, Roster]:
         """Remove the host that is called `name` (host or host:port); returns its address and the new roster.

@@ -44,9 +44,8 @@ RANGE_S = 15.0
 HISTORY_S = 20.0
 EXAMPLES_S = 10.0
 NAMES_S = 4.0  # When the groups of a count are named, the scan and the examples each get this long.
-MOST_FORMS = (
-    30_000  # With this many forms, a scan of the range ends, and one of the history only looks for recent ones.
-)
+# With this many forms, a scan of the range ends, and one of the history only looks for recent ones.
+MOST_FORMS = 30_000
 MOST_CHARACTERS = 3_000_000  # The same happens when the forms have this many characters together.
 EXAMPLE_CHARACTERS = 4_000
 EXAMPLES_AT_ONCE = 4
