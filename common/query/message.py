@@ -175,7 +175,7 @@ class DecodedMessage:
         return {name: [(0, len(as_text(self.fields[str(name)])))] for name in names}
 
     def _word_spans(self, word: Contains) -> dict[Subject, list[Span]]:
-        """Where a word matches. The search of the fields ends when all its occurrences are value_spans."""
+        """Where a word matches. The search of the fields ends when all its occurrences are found."""
         spans: dict[Subject, list[Span]] = {}
         remaining = self._all_text.count(word.text)
         for subject, value in self._texts.items():
