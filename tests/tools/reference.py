@@ -23,9 +23,15 @@ _HEAD = """# Configuration keys
 """
 _LANGUAGE_HEAD = """# Stages and functions
 
-[Tables](tables.md) explains how they work together. The stages for each row also work in
-[searches](search.md#stages-in-a-search). `make docs` generates this page from the code; do not edit it.
-Contributors can [add a stage or a function](../common/query/DESIGN.md) in one file.
+A query begins with a [search](search.md), and each stage after a `|` works on the rows of the one before it:
+`level>=error | stats count() as n by host | sort n desc`. [Tables](tables.md) explains how they work together. The
+stages for each row also work in [searches](search.md#stages-in-a-search).
+
+Below, words in capitals and `x` stand for what you fill in, and `…` means that you may list several. `from NAME`,
+`by NAME` and `desc` are optional. Without `from`, `extract` and `regexp` read the text of the message;
+[Fields from plain text](search.md#fields-from-plain-text) has their rules.
+
+`make docs` generates this page from the code; do not edit it.
 """
 _FIELD_NAMES = """# Field names that Threefold knows
 
