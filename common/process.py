@@ -74,11 +74,14 @@ def entry(name: str, main: Callable[P, None], *, serves: bool = False, umask: in
         except FatalError as error:
             sys.exit(f"{name}: {printable(str(error), sys.stderr)}")
         except OSError as error:
-            unread = error.errno == errno.EPIPE and not serves
-            if not unread and (error.errno not in _OUTPUT_ERRORS or error.filename is not None):
-                raise
-            discard_output()
-            sys.exit(0 if unread else f"{name}: the output cannot be written: {error.strerror}")
+            if error.errno == errno.EPIPE and not serves:  # Nobody reads the output any more, which is no failure.
+                discard_output()
+                sys.exit(0)
+            # Nothing marks an error as one of stdout. So any write error that names no file counts as one.
+            if error.errno in _OUTPUT_ERRORS and error.filename is None:
+                discard_output()
+                sys.exit(f"{name}: the output cannot be written: {error.strerror}")
+            raise
 
     return run
 

@@ -204,7 +204,8 @@ class Client:
         """The messages that a journal received after the number `after`, as a long poll.
 
         Asks `node` first. If it does not answer, another node returns the end of its own journal. Returns when there
-        are new messages, or after TAIL_S.
+        are new messages, or after TAIL_S. With a position as `prefetch`, `after` only decides when the wait ends, and
+        the reply has the messages after that position.
 
         Raises:
             UnavailableError: no node answered.

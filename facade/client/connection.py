@@ -178,11 +178,16 @@ class ClusterConnection:
         run(self.discovery.probe_suspects())
 
     def probe_session(self) -> None:
-        """Check that some replica covers the session, so that a restore is noticed while no client reads."""
+        """Check that some replica covers the session, so that a restore is noticed while no client reads.
+
+        The session is the version vector of all that this facade has written or read. A replica *covers* it if it has
+        those records, and only then answers a read. After a backup was restored, none may ever do so again. The
+        session then resets itself, once replicas have been behind it for some seconds.
+        """
         session = self._session
         if not session.vector or self._clock() - session.covered_s < SESSION_PROBE_S:
             return
-        ping = Ping(session=session.vector)
+        ping = Ping(session=session.vector)  # A ready node treats it as a read, and refuses it if it is behind.
         failures = list[PeerError]()
         for address in self.discovery.detector.suspects_last(self.discovery.listed.get(LOGGING, ())):
             try:
@@ -191,7 +196,7 @@ class ClusterConnection:
                     return
             except PeerError as error:
                 failures.append(error)
-        session.note_failed_round(failures)
+        session.note_failed_round(failures)  # This is where it may reset itself.
         self.addresses(LOGGING)  # other nodes may be listed by now
 
     def _look_up_if_late(self) -> None:

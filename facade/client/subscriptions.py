@@ -42,7 +42,8 @@ class FeedDelivery:
     """Messages in the order of arrival. Followers that share a batch also share the work of filtering and encoding it.
 
     Attributes:
-        entries, positions, next, truncated: as in Arrived.
+        entries, positions, truncated: as in Arrived.
+        next: the position after the batch, from which a reader goes on.
         start: the position before the first message; "" if the batch is not shared.
     """
 
@@ -257,7 +258,11 @@ class Subscriptions:
             subscription.end()
 
     def _follow(self) -> None:
-        """Read until there are no subscriptions. A long poll at one journal tells when there is something to read."""
+        """Read new messages and deliver them, until there are no subscriptions.
+
+        Each request carries two cursors. `position` selects the messages of the reply, and is valid at every node.
+        The other one only tells a node when to reply: it waits until its journal has grown beyond an arrival number.
+        """
         position = NOW
         resets = self._client.session.resets
         # A poll waits at `node` until its `journal` grows beyond `arrival`. Without a journal, it is answered at once.
@@ -273,10 +278,11 @@ class Subscriptions:
                     resets = self._client.session.resets
                     journal = ""
                     continue
-                self._deliver(FeedDelivery(page.entries, page.positions, page.position, page.truncated, start=position))
-                position = page.position
-                journal = "" if page.more else page.journal
-                arrival = page.next
+                next_position = page.position
+                self._deliver(FeedDelivery(page.entries, page.positions, next_position, page.truncated, start=position))
+                position = next_position
+                journal = "" if page.more else page.journal  # If the node has more, the next poll must not wait.
+                arrival = page.next  # Unlike the `next` of a FeedDelivery, this is an arrival number.
                 node = page.node
                 if page.entries and not page.more:
                     self._scheduler.sleep(GATHER_S)

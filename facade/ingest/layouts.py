@@ -155,6 +155,7 @@ class _Filling:
     """
 
     def __init__(self, skeleton: "_Skeleton", holes: Sequence[Hole | Clock]) -> None:
+        """Prepare the checks of `take`. `skeleton` is the text around the values, and `holes` says where each is."""
         self.line_part = notes.encode_line(skeleton.literals, holes)
         # These are indexes into the values of a line.
         self._in_remainder = [index for index, hole in enumerate(holes) if notes.has_remainder(hole)]
@@ -169,18 +170,22 @@ class _Filling:
         self._is_verifiable = verifiable == len(holes)
 
         # A template for `str.format`, such as `,"id":{1},"path":"{2}",`. With the values of a line, it gives a part of
-        # the encoded fields. "\1" marks the places of the values until the braces in the names are escaped.
-        members = "".join(skeleton.member(index, "\1").removesuffix(",") for index in in_fields) + ","
-        pieces = members.replace("{", "{{").replace("}", "}}").split("\1")
-        with_places = (f"{piece}{{{index}}}" for piece, index in zip(pieces, in_fields, strict=False))
-        self._members = "".join(with_places) + pieces[-1]
+        # the encoded fields.
+        marker = "\1"  # It stands for the value while braces are escaped. JSON never has it unescaped in a name.
+        members = []
+        for index in in_fields:
+            member = skeleton.member(index, marker).removesuffix(",")  # The next member begins with this comma.
+            escaped = member.replace("{", "{{").replace("}", "}}")  # `format` must not interpret a brace in a name.
+            placeholder = "{" + str(index) + "}"
+            members.append(escaped.replace(marker, placeholder))
+        self._members_template = "".join(members) + ","
 
     def take(self, values: list[str], time_ns: int, text: str, encoded: str) -> bool:
         """True if a line without rare escapes has its values in these same places.
 
         Its time in `values` is then replaced by the digits that the clock cannot restore.
         """
-        if not self._is_verifiable or self._members.format(*values) not in encoded:
+        if not self._is_verifiable or self._members_template.format(*values) not in encoded:
             return False
         for index in self._in_text:
             if f'"{values[index]}"' != encode(text).decode():

@@ -4,7 +4,11 @@ One task repeats a round: wait for the log to change, read the topic, match the 
 are due, and hand notifications and progress to the outbox. A rule's position and state change together, with no `await`
 between, and are never stored before its notifications. So whichever commit a successor starts from, it misses no match.
 
-A rule goes through its entries in order, each up to the position at which the next one changed what is watched.
+An *entry* is a message in the topic that creates, changes or removes a rule. Its `origin` is the version of the entry
+that created the rule, so it tells the rule from an earlier one of the same name. A rule goes through its entries in
+order, each up to the position at which the next one changed what is watched.
+
+A *split* is a network partition, during which each side may have an evaluator of its own.
 """
 
 import asyncio
@@ -196,7 +200,7 @@ class RuleEvaluator:
 
     async def _read_topic(self) -> None:
         """Start, change and drop rules as the topic says. Where another evaluator has got further, go on from there."""
-        await self.outbox.read()
+        await self.outbox.read()  # The outbox shares `_store`, and brings it up to date.
         self._is_topic_read = True
         self._follow_clock()
         store = self._store
@@ -213,9 +217,12 @@ class RuleEvaluator:
             if last.rule is None:  # the tombstone of a removed rule
                 continue
             if name not in self._rules:
-                stored = store.progress(last)
-                entry = store.entries_from(last, stored.entry if stored else "")[0]
-                self._rules[name] = ActiveRule.load(entry, entry.rule or last.rule, stored, now_ms)
+                # It resumes with the entry that its stored progress had reached, or else with its oldest one.
+                progress = store.progress(last)
+                reached_version = progress.entry if progress else ""
+                entry = store.entries_from(last, reached_version)[0]
+                rule = entry.rule or last.rule  # Only for the type checker: none of these entries is a tombstone.
+                self._rules[name] = ActiveRule.load(entry, rule, progress, now_ms)
             elif self._rules[name].entry.version == last.version:
                 continue
             active = self._rules[name]

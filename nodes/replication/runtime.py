@@ -94,7 +94,10 @@ class Replicator:
         self._tasks: set[asyncio.Task[None]] = set()
         self.broken = asyncio.Event()
         self._on_change = on_change
-        self._woken = self._stopped = self._idle = self._stood_still = False
+        self._woken = False
+        self._stopped = False
+        self._idle = False
+        self._is_tick_deferred = False  # True from noticing a standstill until the tick in the next turn
         self._next_tick: asyncio.Handle | None = None
         self._due: asyncio.TimerHandle | None = None
         self._seen: tuple[Phase, InSyncSet, str] | None = None
@@ -146,8 +149,9 @@ class Replicator:
             return [((), await self.append(entries))]
         if len(keyed_places) == len(entries):
             return await self._append_keyed(request, keyed_places, own_address, request.owners)
+        # Only a forwarded request names `owners`, and it has only keyed messages. So a mixed one has none to pass on.
         keyed_results, plain_finish = await asyncio.gather(
-            self._append_keyed(request, keyed_places, own_address, ()),
+            self._append_keyed(request, keyed_places, own_address, owners=()),
             self.append([entry for entry in entries if not entry.key]),
         )
         return [*keyed_results, ((), plain_finish)]
@@ -273,12 +277,20 @@ class Replicator:
         self._next_tick = self._loop.call_at(due_s, self._tick, due_s)
 
     def _tick(self, due_s: float) -> None:
-        """Tick the core; after a standstill only in the next turn, because messages that have arrived come first."""
-        now_s, standstill_s = self._loop.time(), self.core.replica.settings.standstill_s
+        """Tick the core, which was due at `due_s`.
+
+        A very late call means that the process stood still. It then only tells the core so, and defers the tick to a
+        second call in the next turn of the loop, because the messages that have arrived meanwhile come first.
+        """
+        now_s = self._loop.time()
+        standstill_s = self.core.replica.settings.standstill_s
         late_s = now_s - due_s
-        self._stood_still = late_s > standstill_s and not self._stood_still
+        if self._is_tick_deferred:
+            self._is_tick_deferred = False  # This is the second call. It has the same `due_s`, but must tick.
+        elif late_s > standstill_s:
+            self._is_tick_deferred = True
         try:
-            if self._stood_still:
+            if self._is_tick_deferred:
                 log.warning("this process stood still", seconds=round(late_s, 3))
                 self.core.stood_still(late_s, now_s)
             else:
@@ -287,7 +299,7 @@ class Replicator:
         except Exception as error:
             self._end_node(error)
         self._wake()
-        if self._stood_still:
+        if self._is_tick_deferred:
             self._next_tick = self._loop.call_soon(self._tick, due_s)
         else:
             self._schedule_tick()

@@ -2,6 +2,8 @@
 
 `SqliteJournal` has what replication, handlers and queries need. Three groups of its members serve the rest of a node:
 `ClusterNotes`, `JournalHealth` and `JournalMaintenance`. Queries read through `nodes.storage.snapshot`.
+
+A `topic` is the name that records carry, which is "" for the topic that users call `default`.
 """
 
 import asyncio
@@ -19,7 +21,7 @@ from common.memory import ROOMY, MemoryShares
 from common.protocol.content import Message
 from common.protocol.position import Position, draw_incarnation
 from common.protocol.replication import HourDigest, InSyncSet, Lineage, Record
-from common.topics import Topics, is_internal
+from common.topics import DEFAULT, Topics, is_internal, stored_name
 from nodes.storage.db import tables
 from nodes.storage.db.files import Files
 from nodes.storage.engine import SHORT_S, StorageEngine
@@ -306,7 +308,7 @@ class SqliteJournal:
             if not search:
                 continue
             until = await search.bound()
-            if until and not topic:  # In `default`, the newest messages are spared for followers.
+            if until and topic == stored_name(DEFAULT):  # Its newest messages are spared for followers.
                 spare = partial(excess.sparing_newest, until=until, limits=self.engine.sizes)
                 return await self.engine.in_background(spare)
             return until

@@ -15,7 +15,8 @@ from typing import Any, NoReturn
 
 from common.errors import QueryError
 from common.query import dialects, levels, masking, membership, numbers, quantities, sources
-from common.query.dimensions import LEVEL, TOPIC
+from common.query.dimensions import LEVEL as LEVEL_NAME
+from common.query.dimensions import TOPIC
 from common.query.text import composed, folded
 from common.query.tree import (
     EVERYTHING,
@@ -122,7 +123,7 @@ class ConditionParser:
         start = self.position
         if self.take(_LOOSE_OPERATOR):
             self.fail("an operator follows a field name without a space", "status>=500", start)
-        subject: Subject
+        subject: Subject  # A name is `composed` (Unicode form C), so that "é" as one or two code points is one name.
         bare_name = self.take(_NAME)  # It matches only before an operator.
         if bare_name:
             subject = self._builtins.get(bare_name[0], composed(bare_name[0]))
@@ -133,6 +134,7 @@ class ConditionParser:
             subject = composed(phrase)
         operator_match = self.take(_OPERATOR)
         if not operator_match:  # Then the quotes hold a phrase to search for, and not the name of a field.
+            # Like a bare word, it is found in any text. If it spells a number, it also finds an equal number.
             return numbers.word(folded(str(subject)))
 
         operator = operator_match[0]
@@ -142,7 +144,7 @@ class ConditionParser:
         # Only bare names are special. In quotes, "@pattern" and "@level" are ordinary fields.
         if bare_name and subject == "@pattern" and relation == "=":
             condition = self._pattern()
-        elif bare_name and subject == LEVEL:
+        elif bare_name and subject == LEVEL_NAME:  # This is `@level`. A bare `level` is Builtin.LEVEL by now.
             condition = self._stored_or_derived_level(relation)
         else:
             condition = self._condition(subject, relation)
@@ -184,12 +186,14 @@ class ConditionParser:
             derived = self._condition(Builtin.LEVEL, relation)
         except QueryError:
             self.position = start
-            return self._condition(LEVEL, relation)
+            return self._condition(LEVEL_NAME, relation)
         if relation in RELATIONS:  # `<`, `>` and their kin compare levels.
             return derived
         # The value is parsed again for the stored field. The level counts only for a message without that field.
         self.position = start
-        return Or((self._condition(LEVEL, relation), And((Not(Contains(LEVEL, "")), derived))))
+        stored = self._condition(LEVEL_NAME, relation)
+        lacks_field = Not(Contains(LEVEL_NAME, ""))
+        return Or((stored, And((lacks_field, derived))))
 
     def _bare_word(self) -> Condition:
         """A word matches any part of a text, so a `*` at its start or end changes nothing.

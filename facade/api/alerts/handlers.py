@@ -159,7 +159,7 @@ def mute(services: Services, request: falcon.Request, response: falcon.Response,
     now_ms = ids.now_ms()
     if body.group is None:
         entry = replace(entries.with_mute(entry, duration_ms, now_ms), muted_by=request.context.client)
-        alert = _amend(services, request, entry, None)
+        alert = _amend(services, request, entry, expected_to_fire=None)
     else:
         group = validation.group(body.group, rule)
         mutes = stored.mutes.of(entry)
@@ -167,8 +167,9 @@ def mute(services: Services, request: falcon.Request, response: falcon.Response,
         if duration_ms and others >= MOST_MUTES:
             raise RequestError(f"{MOST_MUTES:,} groups are muted, which is the limit; mute the whole rule instead")
         muted = entries.group_mute(entry, group, mutes.get(group), duration_ms, now_ms)
-        # A duration of 0 ends the mute. Then it does not matter whether the group fires.
-        alert = _amend(services, request, replace(muted, author=request.context.client), group if duration_ms else None)
+        muted = replace(muted, author=request.context.client)
+        # Muting a group that does not fire may be a typo, and gets a hint. Ending a mute (duration 0) gets none.
+        alert = _amend(services, request, muted, expected_to_fire=group if duration_ms else None)
     json_body.answer(response, alert)
     log.info("alert rule muted", rule=name, seconds=duration_ms / 1_000, client=request.context.client)
 
@@ -184,7 +185,7 @@ def retire(services: Services, request: falcon.Request, response: falcon.Respons
     group = validation.group(body.group, rule)
     retirement = entries.retirement(entry, group, stored.retirements.of(entry).get(group), ids.now_ms())
     retirement = replace(retirement, author=request.context.client, topics=rule.topics)
-    alert = _amend(services, request, retirement, group)
+    alert = _amend(services, request, retirement, expected_to_fire=group)
     if alert.hint and rule.kind is RuleKind.ABSENT:
         stopped = _senders(services, request, entry, rule, stored, report=None).stopped()
         if group in stopped.last_ms:
@@ -300,9 +301,13 @@ def _find(services: Services, request: falcon.Request, name: str) -> tuple[RuleE
 
 
 def _amend(
-    services: Services, request: falcon.Request, amendment: RuleEntry | GroupMute | Retirement, group: Group | None
+    services: Services,
+    request: falcon.Request,
+    amendment: RuleEntry | GroupMute | Retirement,
+    *,
+    expected_to_fire: Group | None,
 ) -> Alert:
-    """Store a mute or a retirement. Returns the rule as it is then, with a hint if the group did not fire."""
+    """Store a mute or a retirement. Returns the rule as it is then, with a hint if the expected group did not fire."""
     client = services.client
     name = amendment.name
     report = alerts.report(client, name)
@@ -314,6 +319,8 @@ def _amend(
     state = views.state_of(report, name)
     alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=state)
     # A report may list only some of the firing groups. Only a complete list shows that this one is not among them.
-    if group and state and state.firing == len(state.groups) and all(firing.group != group for firing in state.groups):
+    if not expected_to_fire or not state or state.firing != len(state.groups):
+        return alert
+    if all(firing.group != expected_to_fire for firing in state.groups):
         return replace(alert, hint="No group with these values fires now. Values must match exactly, also in case.")
     return alert

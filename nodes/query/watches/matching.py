@@ -212,7 +212,8 @@ class _Scan:
             position = Position.parse(watch_range.position)
         reported_gaps_hash = position.named.pop(GAPS, 0)  # GAPS is a pseudo-origin that carries this hash.
 
-        # A record counts as read if any of the positions covers it.
+        # A record counts as read if any of the positions covers it. A position has only a hash for its older origins,
+        # so a node cannot always tell what it covers: `vector` is the least that it may cover, and `bound` the most.
         got = {origin: upto for origin, upto in position.vector(stored).items() if upto}
         for other_position in watch_range.also:
             for origin, upto in Position.parse(other_position).vector(stored).items():
@@ -223,7 +224,9 @@ class _Scan:
         missing_records = 0
         if watch_range.until is not None:
             bound = stored if watch_range.until == NOW else Position.parse(watch_range.until).bound(stored)
+            # What was read beyond `until` does not count. An origin that `until` lacks gets no entry.
             got = {origin: min(upto, bound[origin]) for origin, upto in got.items() if bound.get(origin)}
+            # The cursor reads up to `until`, as far as this node has the records. The others are missing.
             end = {origin: min(upto, bound.get(origin, 0)) for origin, upto in stored.items()}
             missing_records = min(sum(bound.values()) - sum(end.values()), 2**63 - 1)  # The wire has 64 bits for it.
 

@@ -189,6 +189,19 @@ def _join(
 ) -> _Joined | None:
     """Compare consecutive rows of a new object with the local `files`, and with `others` that keep their messages.
 
+    The object must show each message that the node should have, but none that it has removed or shows elsewhere:
+
+        the node has the row's id                        the object's row is
+        in a local file, as the same message             shown, and takes over from the file
+        in a local file, with another content or key     hidden, because the file keeps its message
+        as erased, or merged into another message        hidden
+        in one of `others`                               hidden, because that one shows it
+        nowhere                                          shown
+
+    Two messages are *merged* if they have the same idempotency key and content: only one of their ids is still shown.
+    An id is *unresolved* if a commit has erased it or may have stored it twice, and the compactor has yet to look for
+    its sealed copies. Such an id is compared only with the local files, and the compactor decides the rest later.
+
     Returns None if the node still has some of these messages in SQLite. They must be sealed first.
     """
     identities = reader.identities(rows)
@@ -196,30 +209,31 @@ def _join(
     unresolved = set(log.pending.unresolved_between(*id_range))
 
     def rows_of(message_ids: Collection[str]) -> set[int]:
-        """The object's rows with these ids. Unresolved ids are left to the compactor, which decides about them."""
+        """The object's rows with these ids, except for the unresolved ones."""
         wanted = pa.array([message_id for message_id in message_ids if message_id not in unresolved], pa.string())
         return set(identities["row"].filter(pc.is_in(identities["id"], wanted)).to_pylist())
 
     if rows_of(unsealed.ids_between(log, *id_range)):
         return None
     matches: list[_Match] = []
-    matched = set[int]()
+    in_local_files = set[int]()  # the object's rows whose ids a local file has, whether they are shown or hidden
     hidden = set[int]()
     for file in files:
         if not (file.messages and id_range.overlaps(file.first_id, file.last_id)):
             continue
-        if match := _match(log.file_reader(file), reader, identities):
+        match = _match(log.file_reader(file), reader, identities)
+        if match:
             matches.append(match)
-            matched.update(match.object_rows, match.different)
+            in_local_files.update(match.object_rows, match.different)
             hidden.update(match.different)
 
-    # A message that is in no local file may have been erased here, or merged into its twin.
-    erased = rows_of(tombstones.between(log, *id_range)) - matched
-    merged = rows_of(aliases.merged_between(log, *id_range)) - matched
+    # A message that is in no local file may have been erased here, or merged into another message.
+    erased = rows_of(tombstones.between(log, *id_range)) - in_local_files
+    merged = rows_of(aliases.merged_between(log, *id_range)) - in_local_files
     hidden |= erased | merged
 
     # Or another object already shows it: the archive has a message twice if it changed after its upload.
-    unmatched = sorted(set(rows) - matched - hidden)
+    unmatched = sorted(set(rows) - in_local_files - hidden)
     others = [other for other in others if other.messages and id_range.overlaps(other.first_id, other.last_id)]
     damage = None
     if unmatched and others:

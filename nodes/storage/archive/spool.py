@@ -125,8 +125,11 @@ def up_to_vector(spooled: Spooled) -> Spooled:
 def collect_ahead(log: Log, vector: Mapping[int, int], present: Spooled, damaged: Collection[str]) -> list[Record]:
     """Collect the AHEAD records of a new spool: the messages of compacted internal topics beyond a vector, by id.
 
-    A message of the `present` spool that this journal lacks stays, unless a cut-off explains that. It may come from the
-    other side of a split, or be in one of the files that `damaged` names.
+    Compaction copies the live messages of such a topic, and cuts off the originals. A restore applies that cut-off even
+    if it is beyond the archive's `vector`, so without the copies it would lose those messages.
+
+    A message of the `present` spool that this journal lacks stays, unless a cut-off explains that. It may come from a
+    node on the other side of a network partition, or be in one of the files that `damaged` names.
     """
     records: list[Record] = []
     earlier = present.get(AHEAD, [])

@@ -43,7 +43,7 @@ class MessageCheck:
         """Go on verifying for STEP_S: first the blocks, then the rows, the newest first. False when all are done."""
         ends_s = time.perf_counter() + STEP_S
         for block in catalog.blocks_before(connection, self._before_block):
-            blocks.read(connection, block)
+            blocks.read(connection, block)  # Reading it compares its checksum; the content is not needed.
             self._before_block = block.last_arrival
             if time.perf_counter() > ends_s:
                 return True
@@ -51,7 +51,8 @@ class MessageCheck:
         for row in connection.execute(self._query, (self._before,)):
             record = checked(Record(*row[:-2]), row[-2])  # A row ends with its checksum and its arrival number.
             self._before = row[-1]
-            # The checksum leaves these two out. Without a key they must be 0, and with one, an index has copies.
+            # The checksum does not cover `term` and `arrived_ms`. In a record without a key, both must be 0. Those of a
+            # record with a key are not checked here: the index `messages_by_key` has copies of them.
             if record.key is None and (record.term, record.arrived_ms) != (0, 0):
                 raise UnusableError(f"the message {record.id} is damaged")
             self.messages += 1

@@ -85,22 +85,30 @@ def windows(
     may_match, is_summarised, index_cost = shortcuts or Shortcuts()
     shortcuts = Shortcuts(cache(may_match), cache(is_summarised), index_cost)
     needs_rows = partial(_needs_rows, shortcuts, (after, before))
+    # When the scan misses a segment that is in the bucket, `read_ahead` plans the further downloads from this.
     log.course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts, needs_rows=needs_rows)
 
-    usual_cost = usual_cost or cost
-    worst_case_groups = MOST_GROUPS / cost  # Below 1, a window has only that fraction of a row group.
-    most_row_bytes = ROW_BYTES * min(1, worst_case_groups)
-    uncut_groups = MOST_OVERLAP / usual_cost if reads_all and worst_case_groups >= 1 else 0
+    # The worst-case `cost` limits the first window, and the bytes of SQLite rows in every window.
+    worst_case_groups = MOST_GROUPS / cost
+    share_of_group = min(1, worst_case_groups)  # Below 1, even a single row group is too much work.
+    most_row_bytes = ROW_BYTES * share_of_group
     row_limit = FIRST_ROWS
-    group_limit = worst_case_groups if likely_end else min(1, worst_case_groups)
+    group_limit = worst_case_groups if likely_end else share_of_group
+
+    # The usual cost limits how far later windows grow, and how long a window may get to avoid cutting a part.
+    usual_cost = usual_cost or cost
+    largest_group_limit = MOST_GROUPS / usual_cost
+    uncut_groups = 0.0
+    if reads_all and worst_case_groups >= 1:
+        uncut_groups = MOST_OVERLAP / usual_cost
+
     listing = _Listing(log, after, before, newest_first=newest_first)
     has_rows = True  # False once the rest of the range has no SQLite rows
     while True:
         # `end` is the last id of the window, or None if it takes all that is left. The segments may shorten it.
         end = None
         if has_rows:
-            end, row_limit = _end_of_rows(log, (after, before), row_limit, most_row_bytes, newest_first)
-            has_rows = row_limit > 0
+            end, row_limit, has_rows = _end_of_rows(log, (after, before), row_limit, most_row_bytes, newest_first)
         bounds = _bounds(after, before, end, newest_first)
         size = _WindowSize(group_limit, cost, uncut_groups)
         end = _end_of_groups(log, listing, bounds, size, shortcuts=shortcuts, goal=likely_end) or end
@@ -114,7 +122,7 @@ def windows(
         else:
             after = end
         row_limit = min(GROWTH * row_limit, MOST_ROWS)
-        group_limit = min(GROWTH * group_limit, MOST_GROUPS / usual_cost)
+        group_limit = min(GROWTH * group_limit, largest_group_limit)
 
 
 class _Listing:
@@ -158,28 +166,36 @@ def _bounds(after: str, before: str, end: str | None, newest_first: bool) -> tup
     """The exclusive bounds of the window that includes `end`."""
     if end is None:
         return after, before
-    return (ids.previous(end), before) if newest_first else (after, f"{end}~")
+    if newest_first:
+        return ids.previous(end), before
+    return after, f"{end}~"  # This text sorts after `end`, and before every higher id.
 
 
-def _end_of_rows(
-    log: Log, bounds: tuple[str, str], limit: int, most_bytes: float, newest_first: bool
-) -> tuple[str | None, int]:
-    """Find where a window must end to have at most `limit` SQLite rows, with at most `most_bytes`.
+class _RowsEnd(NamedTuple):
+    """Where the SQLite rows make a window end.
 
-    Returns: the id of the last row that fits, or None if all do; and `limit`, lowered as far as their size required.
-        That is 0 if the range has no rows.
+    Attributes:
+        last_id: the id of the last row that fits; None if all do.
+        limit: the limit on the number of rows, lowered as far as their size required.
+        has_rows: False if the whole range has no rows.
     """
+
+    last_id: str | None
+    limit: int
+    has_rows: bool
+
+
+def _end_of_rows(log: Log, bounds: tuple[str, str], limit: int, most_bytes: float, newest_first: bool) -> _RowsEnd:
+    """Find where a window must end to have at most `limit` SQLite rows, with at most `most_bytes`."""
     query = _EXTENT.format(log.topic_filter.condition, "DESC" if newest_first else "ASC")
     while True:
         count, size_bytes, lowest_id, highest_id = log.sql.execute(query, (*bounds, limit)).fetchone()
         if size_bytes <= most_bytes or count == 1:
             break
         limit = max(1, int(0.9 * count * most_bytes / size_bytes))
-    if not count:
-        return None, 0
     if count < limit:
-        return None, limit
-    return (lowest_id if newest_first else highest_id), limit
+        return _RowsEnd(None, limit, has_rows=count > 0)
+    return _RowsEnd(lowest_id if newest_first else highest_id, limit, has_rows=True)
 
 
 class _WindowSize(NamedTuple):
@@ -235,17 +251,25 @@ def _end_of_groups(
 
     It goes through the ends of the row groups of all segments in the order of the scan, and adds up their work. The row
     group that reaches the id `goal` is the last in any case.
+
+    An end in one segment may lie inside a part of another, which the next window must then open again. Such an end is
+    accepted only after more work, so the function keeps track of the part that each segment is in.
     """
     after, before = bounds
     newest_first = listing.newest_first
     ends_within = partial(_group_ends, limit=size.groups, newest_first=newest_first)
-    # For each open segment, the bounds of the last part that it has reached and that may match. An end may cut those.
+    # By the name of a segment, the ids of the last part that `ends` has entered there and that may match. The merge
+    # holds one end of each segment in advance. So while the loop below judges an end, the generator of every other
+    # segment is paused at its next end, and the only part of it that the judged end can cut is the one noted here.
     open_parts: dict[str, IdRange] = {}
 
     def ends(segment: Segment) -> Iterator[tuple[str, _End]]:
         """Yield the possible ends in one segment, and keep its entry in `open_parts` up to date."""
         reader = log.reader(segment)
         most_indexes = MOST_FETCHED if log.segments.is_remote(segment) else MOST_INDEXES
+        # A part of which only the index is read counts as a small fraction of a row group. It is chosen so that a
+        # window is full after `most_indexes / shortcuts.cost` such parts, because a costly test of an index takes
+        # longer. The `min` raises that number for a large window: one of MOST_GROUPS always takes `most_indexes`.
         index_work = min(size.groups * shortcuts.cost, MOST_GROUPS) / most_indexes
         index_only = _End(segment.name, index_work, ends_part=True, reads_rows=False)
         if not reader.indexes:  # A segment without an index counts as one part, all of which must be read.
@@ -259,7 +283,10 @@ def _end_of_groups(
             if may_match:
                 open_parts[segment.name] = IdRange(first_id, last_id)
             if may_match and not _is_summarised(shortcuts, bounds, reader, part):
-                yield from ends_within(reader, max(after, first_id[:-1]), min(before, f"{last_id}~"))
+                # The bounds are exclusive. An id sorts after its own prefix, and before itself with a suffix.
+                before_part = first_id[:-1]
+                beyond_part = f"{last_id}~"
+                yield from ends_within(reader, max(after, before_part), min(before, beyond_part))
             else:  # Its index rules the part out or answers for it. That is little work, and has a single end.
                 yield (first_id if newest_first else last_id), index_only
         open_parts.pop(segment.name, None)
@@ -267,12 +294,15 @@ def _end_of_groups(
     # The merge opens a segment only when it reaches the id at which that begins.
     segments = listing.overlapping(after, before)
     sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
+    sort_key = descending_id if newest_first else str
     work = 0.0
-    for end_id, end in merge(iter(()), sources, descending_id if newest_first else str):
+    # `first` is for a source that is open from the start. Here there is none.
+    for end_id, end in merge(first=iter(()), others=sources, key=sort_key):
         if not after < end_id < before:
             break
         work += end.work
-        if after < goal <= end_id or _is_good_end(end_id, end, open_parts, work, size):
+        has_reached_goal = after < goal <= end_id
+        if has_reached_goal or _is_good_end(end_id, end, open_parts, work, size):
             return str(end_id)
     return None
 

@@ -29,7 +29,7 @@ _COUNT = re.compile(rb"([1-9]\d{0,8}) (?=<\d)")
 _LINE_END = re.compile(rb"[\n\0]")  # Python's SysLogHandler ends a message with NUL
 # Lines without a priority, such as those of a stack trace, continue a message if they arrive with it.
 _MESSAGE_END = re.compile(rb"\0|\n(?=(?:\d{1,9} )?<\d{1,3}>|\Z)")
-_INSIDE_CHARACTER = bytes(range(0x80, 0xC0))  # of UTF-8
+_CONTINUATION_BYTES = bytes(range(0x80, 0xC0))  # In UTF-8, these follow the first byte of a character.
 _SO_MEMINFO, _DROPS = 55, slice(32, 36)  # Linux's counters of a socket, and the place of its dropped packets
 
 
@@ -50,12 +50,9 @@ class Framer:
                 self._remaining = int(count[1])
                 del buffer[: count.end()]
             size = self._remaining or self._marked_size()
-            if min(size, len(buffer)) > MESSAGE_BYTES:
-                # It is too long, so it is split: after the last blank in its second half, or else between characters.
-                size = max(buffer.rfind(blank, MESSAGE_BYTES // 2, MESSAGE_BYTES) for blank in b" \n") + 1
-                if not size:
-                    last_character_start = len(buffer[: MESSAGE_BYTES + 1].rstrip(_INSIDE_CHARACTER)) - 1
-                    size = max(last_character_start, MESSAGE_BYTES - 3)  # a character has at most 4 bytes
+            # A message whose mark has not arrived counts as too long. It is split only when that much has arrived.
+            if size > MESSAGE_BYTES and len(buffer) > MESSAGE_BYTES:
+                size = self._first_piece_size()
             if data and len(buffer) < size:
                 return  # the rest has yet to arrive; at the end of the connection, it is yielded as it is
             yield bytes(buffer[:size])
@@ -65,7 +62,19 @@ class Framer:
     def _marked_size(self) -> int:
         """The size of the first message with its end mark; over MESSAGE_BYTES if there is none so far."""
         mark = _MESSAGE_END if _PRIORITY.match(self._buffer) else _LINE_END
-        return end.end() if (end := mark.search(self._buffer, 0, MESSAGE_BYTES)) else MESSAGE_BYTES + 1
+        match = mark.search(self._buffer, 0, MESSAGE_BYTES)
+        return match.end() if match else MESSAGE_BYTES + 1
+
+    def _first_piece_size(self) -> int:
+        """Where to split a message that is too long: after a blank near the limit, or else between two characters."""
+        last_blank = max(self._buffer.rfind(blank, MESSAGE_BYTES // 2, MESSAGE_BYTES) for blank in b" \n")
+        if last_blank >= 0:
+            return last_blank + 1
+        # The character that has the first byte beyond the limit begins the next piece. Without its continuation
+        # bytes, it is only its first byte, which is then the last one that is left.
+        up_to_first_byte = self._buffer[: MESSAGE_BYTES + 1].rstrip(_CONTINUATION_BYTES)
+        character_start = len(up_to_first_byte) - 1
+        return max(character_start, MESSAGE_BYTES - 3)  # Only invalid UTF-8 has more than 3 continuation bytes.
 
 
 class Syslog(QueuedSource[str]):

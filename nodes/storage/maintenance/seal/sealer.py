@@ -176,6 +176,7 @@ class Sealer:
                 journal.needs_scrub = True
             by_topic = sorted((block for block in due if block.messages), key=attrgetter("topic"))
             for _, of_topic in itertools.groupby(by_topic, attrgetter("topic")):
+                # Each batch fills one segment. `max_bytes` limits the sum of the weights, which are in rows here.
                 for blocks in batched(of_topic, weight, max_bytes=limits.segment_rows, max_items=limits.segment_rows):
                     await self._seal(partial(sealing.read_blocks, blocks=blocks, limits=limits, rest=self._rest))
 
