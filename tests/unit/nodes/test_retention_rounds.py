@@ -1,0 +1,292 @@
+"""The rounds of nodes.retention at one node, whose journal and peers give prepared answers."""
+
+import asyncio
+import contextlib
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import pytest
+
+from common.config import TopicSettings
+from common.errors import PeerError, StoreError
+from common.protocol.admin import Excess, FindExcess
+from common.protocol.replication import InSyncSet, Member
+from nodes.retention import GB, KEY_BYTES, QUIET_S, RETRY_S, WAIT_S, RetentionJob, expire
+from nodes.storage.maintenance.jobs import ChangeSignal
+from nodes.storage.values import Usage
+from nodes.storage.write.retention import record_of
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.storage.segments.journals import messages
+
+IDS = [message.id for message in messages(4)]
+MB = 1_000_000
+STEP = MB  # A round is due after a quarter of a segment, and the segments here have 4 MB.
+
+
+class Node:
+    """Stands in for all that a RetentionJob uses. The topic `app` has a limit of 100 MB.
+
+    Attributes:
+        excess: by address, the id up to which a node finds an excess, or the error with which it fails.
+        removed_until: the bound of each removal that the job has planned.
+    """
+
+    def __init__(self, own="", **peers):
+        self.excess = {"own": own, **peers}
+        self.removed_until = []
+        self.usage = Usage(100 * MB, 0, 4 * MB)
+        self.limits = TopicSettings(retention_gb=100 * MB / GB)
+        self.gate = SimpleNamespace(is_off=False, sealing_peers=frozenset())
+        self.core = SimpleNamespace(replica=SimpleNamespace(own="own", pending={}), why_not_written=lambda: "")
+        self.core.in_sync = InSyncSet(1, tuple(Member(address, 1, 1, listed=True) for address in self.excess))
+        self.journal = SimpleNamespace(
+            changes=ChangeSignal(),
+            maintenance=AsyncMock(),
+            usages=AsyncMock(side_effect=lambda _topics: {"app": self.usage}),
+            find_excess=AsyncMock(side_effect=lambda *_, **__: self.excess["own"]),
+            plan_cutoffs=AsyncMock(side_effect=lambda until, **_: self.removed_until.append(until)),
+        )
+        self.ask_members = AsyncMock()
+        self.topics = {"app": self.limits}
+        self.peers = []
+        self.job = RetentionJob(self.journal, self, self, self, self.gate, now_ms=lambda: 0)
+
+    def is_lone(self):
+        return False
+
+    def of_topic(self, _topic):
+        return self.limits
+
+    async def until(self, condition):
+        while not condition():
+            await asyncio.sleep(0.1)
+
+    async def call(self, peer, _request, **_):
+        if isinstance(self.excess[peer], Exception):
+            raise self.excess[peer]
+        return Excess(until=self.excess[peer])
+
+    def grow_to(self, stored_bytes):
+        self.usage = self.usage._replace(stored_bytes=stored_bytes)
+        self.journal.changes.note()
+
+    @contextlib.asynccontextmanager
+    async def running(self):
+        """Run the job; the block begins after its first round."""
+        task = asyncio.create_task(self.job.run())
+        await asyncio.sleep(0.5)
+        try:
+            yield
+        finally:
+            task.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await task
+
+
+@pytest.mark.parametrize("order", [(0, 1, 2), (1, 0, 2), (2, 1, 0)])
+@in_virtual_time
+async def test_a_size_limit_removes_only_what_every_node_finds_in_excess(order):
+    own, first, second = (IDS[index] for index in order)
+    node = Node(own, first=first, second=second)
+    async with node.running():
+        assert [IDS[0]] == node.removed_until
+
+
+@pytest.mark.parametrize(("own", "peer"), [("", IDS[1]), (IDS[1], "")])
+@in_virtual_time
+async def test_nothing_is_removed_while_one_node_has_room(own, peer):
+    node = Node(own, peer=peer)
+    async with node.running():
+        assert [] == node.removed_until
+
+
+@in_virtual_time
+async def test_a_node_that_is_still_joining_has_no_say():
+    node = Node(IDS[1], joining="")
+    own, joining = node.core.in_sync.members
+    node.core.in_sync = InSyncSet(2, (own, joining._replace(listed=False)))
+    async with node.running():
+        assert [IDS[1]] == node.removed_until
+
+
+@in_virtual_time
+async def test_a_peer_that_fails_stops_the_removal_and_is_reported_until_it_answers(logged):
+    node = Node(IDS[1], peer=PeerError("peer", "it is busy"))
+    async with node.running():
+        await asyncio.sleep(2 * RETRY_S)
+        assert [] == node.removed_until
+        assert "it is busy" in node.job.problem("app")
+        assert "" == node.job.problem("other")
+        assert 1 == sum("could not be removed" in line["event"] for line in logged)
+
+        node.excess["peer"] = IDS[1]
+        await asyncio.sleep(RETRY_S)
+        assert [IDS[1]] == node.removed_until
+        assert "" == node.job.problem("app")
+
+
+@in_virtual_time
+async def test_a_node_that_does_not_seal_decides_only_together_with_one_that_does():
+    """Its rows are much larger than the segments of the others."""
+    node = Node(IDS[1], peer=IDS[1])
+    node.gate.is_off = True
+    node.gate.sealing_peers = frozenset({"away"})
+    async with node.running():
+        assert [] == node.removed_until
+        assert "only away can measure" in node.job.problem("app")
+
+        node.gate.sealing_peers = frozenset({"away", "peer"})
+        await asyncio.sleep(RETRY_S)
+        assert [IDS[1]] == node.removed_until
+        assert node.journal.find_excess.call_args.kwargs["seals"] is False
+
+
+@in_virtual_time
+async def test_a_limit_that_is_not_in_force_removes_nothing():
+    node = Node(IDS[1])
+    node.limits = TopicSettings()
+    async with node.running():
+        assert [] == node.removed_until
+        assert "" == (await node.job.find_excess(FindExcess(topic="app"))).until
+        assert "" == (await node.job.find_excess(FindExcess(topic="unlimited"))).until
+
+
+@pytest.mark.parametrize(("exact", "tolerance_bytes"), [(True, MB), (False, 3 * MB)])
+@in_virtual_time
+async def test_a_round_may_leave_one_percent_if_it_is_exact_and_else_most_of_a_segment(exact, tolerance_bytes):
+    node = Node(IDS[1])
+    assert IDS[1] == (await node.job.find_excess(FindExcess(topic="app", exact=exact))).until
+    node.journal.find_excess.assert_awaited_once_with("app", 100 * MB, tolerance_bytes, seals=True)
+
+
+@pytest.mark.parametrize(
+    ("stored_bytes", "unsealed_bytes", "exact", "is_sealed"),
+    [
+        (101 * MB, 40_000, True, True),
+        (101 * MB, 30_000, True, False),
+        (101 * MB, 40_000, False, False),
+        (101 * MB, MB, False, True),
+        (100 * MB, MB, True, False),
+    ],
+)
+@in_virtual_time
+async def test_a_topic_is_sealed_for_measuring_only_if_it_is_too_large_and_that_is_worth_a_file(
+    stored_bytes, unsealed_bytes, exact, is_sealed
+):
+    node = Node()
+    node.usage = Usage(stored_bytes, unsealed_bytes, 4 * MB)
+    await node.job.find_excess(FindExcess(topic="app", exact=exact))
+    assert is_sealed == node.journal.maintenance.seal_topic.called
+
+
+@in_virtual_time
+async def test_a_full_disk_does_not_prevent_measuring():
+    node = Node(IDS[1])
+    node.usage = Usage(200 * MB, 10 * MB, 4 * MB)
+    node.journal.maintenance.seal_topic.side_effect = StoreError("the disk is full")
+    assert IDS[1] == (await node.job.find_excess(FindExcess(topic="app"))).until
+
+
+@in_virtual_time
+async def test_growth_by_a_step_starts_a_rough_round_and_a_pause_an_exact_one():
+    node = Node()
+
+    def tolerances():
+        return [call.args[2] for call in node.journal.find_excess.call_args_list]
+
+    async with node.running():
+        node.grow_to(100 * MB + STEP)
+        await asyncio.sleep(5)
+        assert [MB] == tolerances()
+        node.grow_to(100 * MB + 2 * STEP)
+        await asyncio.sleep(QUIET_S / 2)
+        assert [MB, 3 * MB] == tolerances()
+        await asyncio.sleep(5)
+        assert [MB, 3 * MB, MB] == tolerances()
+
+
+@in_virtual_time
+async def test_a_lower_limit_is_applied_without_waiting_for_the_next_round():
+    node = Node()
+    async with node.running():
+        node.limits = TopicSettings(retention_gb=99.5 * MB / GB)
+        node.journal.changes.note()
+        await asyncio.sleep(0.5)
+        assert pytest.approx(99.5 * MB) == node.journal.find_excess.call_args.args[1]
+
+
+@pytest.mark.parametrize(("limit_bytes", "key_bytes"), [(100 * MB, 5 * MB), (2 * MB, KEY_BYTES)])
+@in_virtual_time
+async def test_the_keys_of_removed_messages_may_take_a_twentieth_of_the_limit_or_a_megabyte(limit_bytes, key_bytes):
+    node = Node()
+    node.limits = TopicSettings(retention_gb=limit_bytes / GB)
+    async with node.running():
+        node.journal.maintenance.forget_removed_keys.assert_awaited_with("app", pytest.approx(key_bytes))
+
+
+@pytest.mark.parametrize(
+    ("over_bytes", "flooded", "waited_s"), [(MB, (), 0), (4 * MB, ("app",), 0), (5 * MB, ("app",), WAIT_S)]
+)
+@in_virtual_time
+async def test_a_batch_waits_for_a_while_only_if_its_topic_outgrows_the_rounds(over_bytes, flooded, waited_s):
+    node, clock = Node(), asyncio.get_running_loop().time
+    node.grow_to(100 * MB + over_bytes)
+    await node.job.wait_if_behind(["other"])
+    assert 0 == clock()
+    await node.job.wait_if_behind(["app", "other"])
+    assert waited_s == clock()
+    assert flooded == node.job.flooded(["app", "other"])
+    assert () == node.job.flooded(["other"])
+
+
+@in_virtual_time
+async def test_a_batch_does_not_wait_for_rounds_that_fail():
+    node, clock = Node(IDS[1], peer=PeerError("peer", "it is busy")), asyncio.get_running_loop().time
+    node.grow_to(200 * MB)
+    async with node.running():
+        began_s = clock()
+        await node.job.wait_if_behind(["app"])
+        assert began_s == clock()
+
+
+def planning(*bounds, refusal=""):
+    """A journal that plans a cut-off for each bound in turn, and a replicator that appends them."""
+    journal, replicator = AsyncMock(), AsyncMock()
+    journal.plan_cutoffs.side_effect = [[record_of(0, 11, 1, bound)] for bound in bounds] + [[]]
+    replicator.core.replica.pending = {}
+    replicator.append.return_value.reason = refusal
+    return journal, replicator
+
+
+def appended_bounds(replicator):
+    return [call.args[0][0].id for call in replicator.append.call_args_list]
+
+
+@in_virtual_time
+async def test_a_removal_goes_in_steps_and_ends_at_its_bound():
+    """Older messages that arrive afterwards need a decision of their own."""
+    journal, replicator = planning(IDS[1], IDS[2], IDS[0])
+    assert await expire(journal, replicator, IDS[2])
+    assert IDS[1:3] == appended_bounds(replicator)
+    journal.maintenance.apply_cutoffs.assert_awaited_once()
+
+
+@in_virtual_time
+async def test_a_removal_ends_when_its_decision_becomes_invalid_while_it_waits_for_confirmations():
+    journal, replicator = planning(IDS[1], IDS[2])
+    await expire(journal, replicator, IDS[2], is_valid=lambda: replicator.may_be_shown.await_count < 2)
+    assert [IDS[1]] == appended_bounds(replicator)
+
+
+@in_virtual_time
+async def test_a_removal_of_nothing_says_so():
+    assert not await expire(*planning(), IDS[2])
+
+
+@pytest.mark.parametrize(("refusal", "reason"), [("", "has not taken effect"), ("no room", "no room")])
+@in_virtual_time
+async def test_a_cutoff_that_is_refused_or_has_no_effect_is_not_repeated(refusal, reason):
+    journal, replicator = planning(IDS[1], IDS[1], refusal=refusal)
+    with pytest.raises(StoreError, match=reason):
+        await expire(journal, replicator, IDS[2])
+    assert [IDS[1]] == appended_bounds(replicator)
