@@ -6,11 +6,15 @@ from functools import partial
 
 import pytest
 
+from common.config.schema import SsoSettings
 from common.errors import CrossSiteError, ForbiddenError, MisdirectedError, RateError, UnauthenticatedError
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.api.routes import ROUTES
-from facade.auth.access import Access
+from facade.auth import cookie
+from facade.auth.access import SIGNED_IN_STREAM_S, Access, has_credentials
 from facade.auth.origins import Origins
+from facade.auth.principal import Principal
+from facade.auth.sso import SingleSignOn
 from scripts import tokens
 from tests.support.waiting import ManualClock
 
@@ -360,3 +364,64 @@ def test_a_page_of_an_allowed_site_may_not_erase_or_manage_alerts(system, path):
     assert "urn:problem-type:threefold:cross-site" == refused.json["type"]
     assert [] == system.attempts()
     assert 403 != post(headers={"Host": LOCAL, "Sec-Fetch-Site": "same-origin"}).status_code
+
+
+PROXY = {"X-Proxy-Secret": "proxy", "Remote-User": "boss"}
+
+
+def with_sso(file, rate=""):
+    return Access(Tokens(file), rate, SingleSignOn(SsoSettings(secret_sha256=digest_of("proxy")), ()))
+
+
+@pytest.mark.parametrize(("via", "ends"), [("token", False), ("cookie", True), ("proxy", True)])
+def test_a_stream_ends_after_three_minutes_unless_a_token_was_sent(via, ends):
+    clock = ManualClock()
+    must_end = Access(clock=clock).limit_stream(Principal("ada", via, ()), lambda: False)
+    clock.now_s += SIGNED_IN_STREAM_S - 1
+    assert not must_end()
+    clock.now_s += 1
+    assert ends == must_end()
+
+
+def test_the_stream_of_a_browser_still_ends_early_for_other_reasons():
+    assert Access().limit_stream(Principal("ada", "cookie", ()), lambda: True)()
+
+
+def test_a_token_precedes_the_cookie_and_the_cookie_precedes_the_proxy(file):
+    access = with_sso(file)
+    signed_in = PROXY | {"Cookie": f"{cookie.NAME}={access.sign_in('reader', '10.0.0.1')}"}
+
+    def via(headers):
+        return access.authenticate(headers.get, "10.0.0.1").via
+
+    assert "token" == via(signed_in | {"Authorization": "Bearer writer"})
+    assert "cookie" == via(signed_in | {"Authorization": "Bearer for-the-proxy"})
+    assert "proxy" == via(PROXY | {"Authorization": "Bearer for-the-proxy"})
+
+
+def test_a_user_and_a_token_with_one_name_have_their_own_rates(file):
+    access = with_sso(file, "1/hour")
+    access.authenticate(sent("Bearer boss"), "10.0.0.1")
+    access.authenticate(PROXY.get, "10.0.0.1")
+    with pytest.raises(RateError):
+        access.authenticate(PROXY.get, "10.0.0.2")
+
+
+def test_the_checks_of_a_running_stream_do_not_count_for_the_rate(file):
+    access = Access(Tokens(file), "1/hour")
+    assert access.is_allowed(Scope.READ, sent("Bearer boss"))
+    access.check(Scope.READ, sent("Bearer boss"), "10.0.0.1")
+    assert access.is_allowed(Scope.READ, sent("Bearer boss"))
+
+
+def test_the_positions_of_a_limited_user_are_sealed_without_a_token_file():
+    access = Access(sso=SingleSignOn(SsoSettings(secret_sha256=digest_of("proxy")), ()))
+    assert access.seal(("web",)).key
+    assert access.seal(("web",)).is_needed
+    assert not access.seal(None).is_needed
+
+
+def test_each_kind_of_credentials_is_noticed_before_it_is_checked():
+    for headers in ({"Authorization": "x"}, {"X-Proxy-Secret": "x"}, {"Cookie": f"a=b; {cookie.NAME}=x"}):
+        assert has_credentials(headers.get), headers
+    assert not has_credentials({"Cookie": "theme=dark"}.get)

@@ -6,7 +6,7 @@ from common import ids
 from common.protocol.messages import Code, ReadSince, failure
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from facade.auth.access import Access
-from facade.auth.cluster_tokens import ClusterTokens
+from facade.auth.cluster_tokens import MAX_AGE_S, ClusterTokens
 from scripts import tokens
 from tests.support.facade import NODES, MemorySystem
 from tests.support.memory_node import MemoryNode
@@ -148,3 +148,64 @@ def test_unreadable_entries_cause_a_warning_and_no_lockout(server, other_log, tm
 
     assert [401, 200] == restarted.statuses("leaked", "root")
     assert "cannot read" in restarted.cluster.warnings()[0]
+
+
+def test_a_request_waits_for_a_revocation_that_is_two_seconds_old(system, server):
+    assert [200] == server.statuses("leaked")
+    leaked = Token("leaked", (Scope.ADMIN,), digest_of("leaked"))
+    server.cluster.store(TokenEntry(leaked, ids.new_id(), "root", is_revoked=True))
+    system.advance(MAX_AGE_S)
+    assert [401] == server.statuses("leaked")
+
+
+def test_an_added_token_stays_valid_when_later_entries_are_read(server):
+    for name in ("first", "second"):
+        server.cluster.store(TokenEntry(Token(name, (Scope.READ,), digest_of(name)), ids.new_id(), "root"))
+        server.cluster.refresh()
+    assert [200, 200] == server.statuses("first", "second")
+
+
+def test_a_restore_does_not_bring_back_the_added_tokens_that_it_has_lost(server, other_log, tmp_path):
+    server.add("app", "secret")
+    assert [401] == Server(other_log, tmp_path / "first").statuses("secret")
+
+
+def test_a_copy_that_cannot_be_written_is_a_warning_until_it_is_written(server, tmp_path):
+    copy = tmp_path / "first" / "copy"
+    copy.mkdir()
+    server.revoke("leaked")
+    (warning,) = server.cluster.warnings()
+    assert str(copy) in warning
+    copy.rmdir()
+    server.cluster.refresh()
+    assert [] == server.cluster.warnings()
+    assert copy.is_file()
+
+
+def test_a_token_cannot_be_added_again_with_other_scopes_or_under_another_name(server):
+    assert 201 == server.add("app", "secret", scopes=["read"])
+    assert 400 == server.add("app", "secret", scopes=["admin"])
+    assert 400 == server.add("other", "secret", scopes=["read"])
+    assert 400 == server.add("other", "root")
+
+
+def test_a_change_is_answered_with_only_that_token_and_when_all_servers_must_know_it(system, server):
+    began_s = system.now_s
+    answer = server.ask("PUT", "/v1/tokens/app", body={"scopes": ["read"], "sha256": digest_of("secret")}).json
+    assert system.now_s - began_s >= MAX_AGE_S
+    (token,) = answer["tokens"]
+    assert "cluster" == token["state"]
+    assert "warning" not in answer
+
+
+def test_a_repeated_revocation_keeps_its_first_author(server):
+    server.add("app", "secret")
+    server.revoke("app")
+    (token,) = server.ask("DELETE", "/v1/tokens/app", "leaked").json["tokens"]
+    assert "root" == token["changed_by"]
+
+
+def test_a_limited_admin_does_not_count_as_the_last_admin(server):
+    server.add("auditor", "secret", topics=["audit"])
+    server.revoke("leaked")
+    assert "--scope admin" in server.ask("DELETE", "/v1/tokens/root").json["warning"]

@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from common.errors import RequestError
+from facade.ingest.formats.elastic import BulkRequest, action_of, parse_document
 from tests.support.facade import NODES, MemorySystem
 from tests.support.ingest import stored
 from tests.support.memory_node import MemoryNode
@@ -212,3 +214,43 @@ def test_each_shipper_is_told_to_retry_in_the_way_that_it_understands(agent, con
     assert status == response.status_code
     assert (status == 503) == ("Retry-After" in response.headers)
     assert item_statuses == {item["index"]["status"] for item in response.json.get("items", ())}
+
+
+def test_an_id_is_a_key_only_within_its_index():
+    def key(index, document_id):
+        _, record = parse_document(b'{"message":"a"}', index, document_id)
+        return record.key
+
+    assert key("web", "1") == key("web", "1")
+    assert key("web", "1") != key("db", "1")
+    assert key("web", "1") != key("web", "2")
+    assert key("web1", "1") != key("web", "11")
+    assert "" == key("web", "")
+
+
+def test_the_index_of_an_action_precedes_that_of_the_path_and_a_delete_has_no_document():
+    body = b'{"index":{"_index":"db"}}\n{"message":"a"}\n{"delete":{"_id":"1"}}\n{"create":{}}\n{"message":"b"}\n'
+    indexes, items = zip(*BulkRequest(body, "web"), strict=True)
+    assert ("db", "web", "web") == indexes
+    assert isinstance(items[1], RequestError)
+    assert "b" == items[2].text
+
+
+def test_an_index_and_an_id_have_the_limits_of_elasticsearch_in_bytes():
+    action_of("index", "i" * 255, "é" * 256)
+    with pytest.raises(RequestError, match="_index"):
+        action_of("index", "i" * 256, "1")
+    with pytest.raises(RequestError, match="_id"):
+        action_of("index", "i", "é" * 257)
+
+
+@pytest.mark.parametrize(("path", "status"), [("_doc/1", 200), ("_create/1", 409), ("_doc/1?op_type=create", 409)])
+def test_a_repeated_document_is_a_conflict_only_for_create(http, path, status):
+    assert 201 == http.simulate_put(f"/elastic/logs/{path}", json={"message": "a"}).status_code
+    assert status == http.simulate_put(f"/elastic/logs/{path}", json={"message": "a"}).status_code
+
+
+def test_the_health_of_elasticsearch_is_red_while_the_server_stops(system):
+    response = system.http(draining=lambda: True).simulate_get("/elastic/_cluster/health")
+    assert 503 == response.status_code
+    assert "red" == response.json["status"]

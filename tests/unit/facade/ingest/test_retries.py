@@ -8,7 +8,7 @@ from common import ids
 from common.config import Limits
 from common.protocol.content import Message, canonical
 from facade.ingest.fields import CUT, DROPPED
-from facade.ingest.retries import same_document
+from facade.ingest.retries import same_document, same_line, same_record, same_text
 from tests.support.facade import MemorySystem
 
 RECORDS = "/v1/messages?msg_field=msg&key_field=key"
@@ -69,3 +69,38 @@ def test_a_retry_has_no_colours_in_a_pair_that_0_4_0_has_stored():
 
     assert same_document(stored._replace(fields='{"user":"ada","user_extracted":"eve"}'), stored, Limits())
     assert not same_document(stored._replace(fields='{"user":"bob","user_extracted":"eve"}'), stored, Limits())
+
+
+def message_of(text, fields):
+    return Message("id", text, json.dumps(fields))
+
+
+@pytest.mark.parametrize(
+    ("text", "fields", "is_same"),
+    [
+        ("disk full", {"user": "ada", DROPPED: 1}, True),
+        ("disk full", {"user": "ada"}, False),
+        ("disk full", {"user": "bob", DROPPED: 1}, False),
+        ("disk full", {"user": "ad", DROPPED: 1}, False),
+        ("disk full", {"other": "x", DROPPED: 1}, False),
+        ("disk full", {"user": "ada", "sql": "sel", CUT: "sql"}, True),
+        ("disk full", {"user": "ada", "sql": "upd", CUT: "sql"}, False),
+        ("disk", {"user": "ada", "sql": "select", CUT: "msg"}, True),
+        ("disk", {"user": "ada", "sql": "sel", CUT: "sql"}, False),
+        ("fan", {"user": "ada", "sql": "select", CUT: "msg"}, False),
+    ],
+)
+def test_a_truncated_message_is_that_of_a_retry_only_if_all_that_is_left_agrees(text, fields, is_same):
+    kept = message_of(text, fields)
+    reconciled = same_record(message_of("disk full", {"user": "ada", "sql": "select"}), kept)
+    assert (kept if is_same else None) == reconciled
+
+
+def test_a_stored_line_may_differ_by_its_final_newline_alone():
+    assert "a\n" == same_line(message_of("a", {}), message_of("a\n", {})).msg
+    assert same_line(message_of("a", {}), message_of("b\n", {})) is None
+
+
+def test_the_first_interface_compares_only_the_text_of_a_retry():
+    reconciled = same_text(message_of("a", {"user": "ada"}), message_of("b", {"user": "bob"}))
+    assert message_of("a", {"user": "bob"}) == reconciled

@@ -1,0 +1,104 @@
+"""Tests of facade.api.alerts.entries and views: what a change of a rule keeps, and what a response shows of it."""
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from common import ids
+from common.protocol.alert_rules import GroupMute, Rule
+from common.protocol.alerts import AlertReport, RuleReport
+from common.protocol.search import NO_SEARCH
+from facade.api.alerts import entries, views
+
+RULE = Rule(name="r", query="", search=NO_SEARCH, notify=("ops",), by=("host",), absent_ms=60_000)
+MADE, CHANGED = ids.first_id(1_000), ids.first_id(2_000)
+ENTRY = entries.with_rule(None, RULE, MADE, "start", 1_000)
+FUTURE_MS = 4_000_000_000_000
+
+
+def changed(old=ENTRY, **options):
+    return entries.with_rule(old, replace(old.rule, **options), CHANGED, "later", 2_000)
+
+
+def shown(entry=ENTRY, topics=None, mutes=None, problem="", **state):
+    request = SimpleNamespace(context=SimpleNamespace(topics=topics))
+    report = AlertReport(node="n", is_evaluating=True, rules=(RuleReport(name="r", **state),), problem=problem)
+    return views.alert_in_detail(request, entry, RULE, mutes or {}, report)
+
+
+@pytest.mark.parametrize("options", [{"notify": ("mail",)}, {"cooldown_ms": 5}, {"absent_ms": 30_000}])
+def test_a_change_that_watches_the_same_keeps_the_revision_and_the_mute(options):
+    entry = changed(entries.with_mute(ENTRY, 500, 1_000), **options)
+    assert ENTRY.revision == entry.revision
+    assert 0 == entry.by_changed_ms
+    assert 1_500 == entry.muted_until_ms
+
+
+@pytest.mark.parametrize("options", [{"topics": ("web",)}, {"by": ("app",)}, {"absent_ms": 90_000}])
+def test_a_change_of_what_a_rule_watches_is_a_revision_from_the_present_position(options):
+    entry = changed(**options)
+    assert CHANGED == entry.revision
+    assert "later" == entry.changed_at
+    assert MADE == entry.origin
+    assert (2_000 if "by" in options else 0) == entry.by_changed_ms
+
+
+def test_a_longer_absence_without_groups_is_no_revision():
+    whole = entries.with_rule(None, replace(RULE, by=()), MADE, "start", 1_000)
+    assert whole.revision == changed(whole, absent_ms=90_000).revision
+
+
+def test_a_removed_rule_starts_afresh():
+    removed = replace(ENTRY, rule=None, muted_until_ms=5)
+    entry = entries.with_rule(removed, RULE, CHANGED, "later", 2_000)
+    assert CHANGED == entry.origin
+    assert "later" == entry.position
+    assert 0 == entry.muted_until_ms
+
+
+def test_a_mute_hides_the_state_only_until_it_ends():
+    assert "muted" == shown(replace(ENTRY, muted_until_ms=FUTURE_MS), firing=1).state
+    expired = shown(replace(ENTRY, muted_until_ms=1, muted_by="ada"), firing=1)
+    assert "firing" == expired.state
+    assert expired.muted_until is None
+    assert expired.muted_by is UNSET
+
+
+def test_only_the_groups_that_are_still_muted_are_listed():
+    mutes = {
+        (host,): GroupMute("r", MADE, "", (host,), MADE, until_ms)
+        for host, until_ms in {"a": 1, "b": FUTURE_MS}.items()
+    }
+    assert [{"host": "b"}] == [mute.group for mute in shown(mutes=mutes).muted_groups]
+
+
+def test_the_error_of_a_rule_precedes_the_problem_of_its_evaluator():
+    assert "own" == shown(problem="general", error="own").error
+    assert "general" == shown(problem="general").error
+
+
+def test_a_limited_token_sees_no_counts_of_other_topics():
+    state = {"behind": 9, "pending": 3, "hidden_pending": 1, "failed": 5, "hidden_failed": 4}
+    limited = shown(topics=("web",), **state)
+    assert 0 == limited.behind
+    assert 2 == limited.pending
+    assert 1 == limited.failed
+    assert 9 == shown(**state).behind
+
+
+@pytest.mark.parametrize(
+    ("state", "is_shown"),
+    [
+        ({"pending": 2, "hidden_pending": 2}, False),
+        ({"pending": 2, "hidden_pending": 1}, True),
+        ({"failed": 2, "hidden_failed": 2}, False),
+        ({"failed": 2, "hidden_failed": 1}, True),
+        ({"pending": 1, "failed": 2, "hidden_failed": 2}, True),
+        ({"pending": 2, "hidden_pending": 2, "is_broken": True}, True),
+        ({}, True),
+    ],
+)
+def test_a_limited_token_sees_an_error_unless_it_can_only_be_about_hidden_deliveries(state, is_shown):
+    assert ("refused" if is_shown else None) == shown(topics=("web",), error="refused", **state).error

@@ -1,0 +1,101 @@
+"""Tests of facade.ingest.arrivals: which old records of the collector keep their times, and which get today's."""
+
+import pytest
+
+from facade.ingest.arrivals import ChunkDater
+from facade.ingest.maker import DAY_MS, StorableTimes
+from facade.ingest.records import Dated, LogRecord, RecordRun
+
+NOW_MS = 1_795_507_200_000  # 2026-11-24T08:00:00Z
+
+
+def ago(days):
+    return (NOW_MS - days * DAY_MS) * 10**6
+
+
+def line(text, days):
+    return LogRecord(text, {}, ago(days))
+
+
+def undated(text, days):
+    """A line that has only the time of a neighbour."""
+    return LogRecord(text, {}, ago(days), dated=Dated.GUESSED)
+
+
+def dater(backlog, *, retention_days=90, in_force=None, is_history=True, since_ns=0):
+    return ChunkDater(
+        StorableTimes(NOW_MS, retention_days, in_force), backlog, is_history=is_history, since_ns=since_ns
+    )
+
+
+def dated(chunk, *records):
+    return [record for run in chunk.dated([RecordRun.of([*records])]) for record in run.records()]
+
+
+def times(chunk, *records):
+    """The time of each record by its text; None stands for the time of arrival."""
+    return {record.text: record.time for record in dated(chunk, *records)}
+
+
+@pytest.mark.parametrize("retention_days", [0, 90])
+def test_an_arriving_line_keeps_its_time_for_thirty_days(retention_days):
+    chunk = dater(0, retention_days=retention_days)
+    assert {"late": ago(29), "old": None} == times(chunk, line("late", 29), line("old", 31))
+
+
+def test_a_replaced_time_becomes_a_field_unless_it_was_a_neighbours():
+    own, guessed = dated(dater(0), LogRecord("a", {}, ago(31) + 250_000_000, "ts"), undated("b", 31))
+    assert {"ts": "2026-10-24T08:00:00.25Z"} == own.fields
+    assert {} == guessed.fields
+
+
+def test_only_the_backlog_keeps_an_old_time_that_can_be_stored():
+    assert {"backlog": ago(60), "arrived": None} == times(dater(1), line("backlog", 60), line("arrived", 60))
+
+
+def test_recent_lines_count_as_backlog_too():
+    runs = [RecordRun.of([line("backlog", 1)]), RecordRun.of([line("arrived", 60)])]
+    *_, last = dater(1, is_history=False).dated(runs)
+    assert [None] == last.times
+
+
+def test_expired_lines_are_left_to_be_rejected_until_the_first_recent_one():
+    chunk = dater(3)
+    result = times(chunk, line("history", 100), line("recent", 1), line("stray", 100))
+    assert {"history": ago(100), "recent": ago(1), "stray": None} == result
+    assert not chunk.is_history
+
+
+@pytest.mark.parametrize(
+    "record", [line("storable but old", 60), undated("no time", 1), line("Nov 23 08:00:00 web cron: no year", 1)]
+)
+def test_a_line_that_is_not_certainly_recent_does_not_end_the_history(record):
+    chunk = dater(1)
+    dated(chunk, record)
+    assert chunk.is_history
+
+
+def test_an_undated_line_is_history_only_if_an_expired_one_follows():
+    assert ago(100) == times(dater(2), undated("banner", 100), line("old", 100))["banner"]
+    assert {"banner": None, "new": ago(1)} == times(dater(2), undated("banner", 100), line("new", 1))
+    assert {"banner": None} == times(dater(1), undated("banner", 100))
+
+
+def test_the_longer_retention_of_the_cluster_decides_what_has_expired():
+    chunk = dater(1, in_force=lambda: 365, is_history=False)
+    assert {"old": ago(100)} == times(chunk, line("old", 100))
+
+
+def test_since_leaves_out_the_earlier_backlog_and_nothing_that_has_arrived():
+    records = line("before", 6), line("at", 5), line("arrived", 6)
+    assert ["at", "arrived"] == [*times(dater(2, since_ns=ago(5)), *records)]
+
+
+def test_since_leaves_out_an_undated_line_only_if_an_earlier_record_follows():
+    records = undated("a", 6), line("before", 6), undated("b", 6), line("after", 1), undated("c", 6)
+    assert ["b", "after", "c"] == [*times(dater(5, since_ns=ago(5)), *records)]
+
+
+def test_the_lines_that_since_leaves_out_count_as_backlog():
+    records = undated("banner", 80), line("before", 80), line("arrived", 60)
+    assert {"arrived": None} == times(dater(2, since_ns=ago(70)), *records)

@@ -1,0 +1,54 @@
+"""Tests of facade.ingest.memory: which uploads need a slot."""
+
+import pytest
+
+from common.errors import TooLargeError
+from facade.ingest.memory import LARGE_BYTES, MEDIUM_BYTES, SMALL_BYTES, Reservation, UploadSlots
+from facade.memory import ServerMemory
+from facade.scheduler import Scheduler
+
+ROOMY = ServerMemory.of(2**32)
+
+
+class CountedSlots:
+    """Stands in for a semaphore that never waits."""
+
+    taken = 0
+
+    def acquire(self, _timeout_s):
+        self.taken += 1
+        return True
+
+    def release(self):
+        self.taken -= 1
+
+
+@pytest.fixture
+def scheduler():
+    scheduler = Scheduler()
+    yield scheduler
+    scheduler.close()
+
+
+@pytest.mark.parametrize(
+    ("size", "taken"),
+    [(SMALL_BYTES, [0, 0]), (SMALL_BYTES + 1, [1, 0]), (MEDIUM_BYTES, [1, 0]), (MEDIUM_BYTES + 1, [1, 1])],
+)
+def test_a_request_takes_each_slot_that_it_needs_once_and_releases_all(scheduler, size, taken):
+    budget = UploadSlots(scheduler, 2**20, ROOMY)
+    budget.tiers = [(above_bytes, CountedSlots()) for above_bytes, _ in budget.tiers]
+    reservation = Reservation(budget)
+    reservation.grow_to(size)
+    reservation.grow_to(size)
+    assert taken == [slots.taken for _, slots in budget.tiers]
+    reservation.release()
+    assert [0, 0] == [slots.taken for _, slots in budget.tiers]
+
+
+def test_the_limit_of_a_request_grows_with_that_of_a_batch_but_not_beyond_a_small_host(scheduler):
+    assert LARGE_BYTES == UploadSlots(scheduler, 2**20, ROOMY).limit_bytes
+    assert 800 * 2**20 == UploadSlots(scheduler, 100 * 2**20, ROOMY).limit_bytes
+    reservation = Reservation(UploadSlots(scheduler, 100 * 2**20, ROOMY._replace(upload_bytes=1_000)))
+    reservation.grow_to(1_000)
+    with pytest.raises(TooLargeError, match="budget_mb"):
+        reservation.grow_to(1_001)
