@@ -7,6 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from common import config
+from common.config.live import IGNORED_EDIT, LiveConfig
 from common.errors import ConfigError
 from scripts.launcher.processes import ROOT
 
@@ -303,3 +304,58 @@ def test_the_option_precedes_the_environment_and_that_the_default():
     assert "/etc/two.toml" == shown("--config", "/etc/two.toml", THREEFOLD_CONFIG="/etc/one.toml")
     assert "/etc/one.toml" == shown(THREEFOLD_CONFIG="/etc/one.toml")
     assert str(config.CHECKOUT) == shown()
+
+
+def test_a_running_process_follows_valid_edits_of_the_destinations_only(tmp_path):
+    path, destination = tmp_path / "config.toml", '[notify.ops]\nkind = "webhook"\nurl = "https://ops.test/"\n'
+    path.write_text(destination + "[storage]\nretention_days = 3\n")
+    live = LiveConfig(config.load(), path)
+    assert 0 == live.current.storage.retention_days
+    path.write_text("[broken")
+    assert live.is_invalid
+    assert ["ops"] == list(live.current.notify)
+    path.write_text("# no destinations")
+    assert not live.is_invalid
+    assert not live.current.notify
+    path.write_text(IGNORED_EDIT)
+    assert live.is_invalid
+
+
+@pytest.mark.parametrize(
+    ("tables", "message"),
+    [
+        ({"facade": {"tls_cert": "c.pem"}}, "tls_cert is set without tls_key"),
+        ({"facade": {"tls_key": "k.pem"}}, "tls_key is set without tls_cert"),
+        ({"sso": {"secret_sha256": "0" * 64}}, "needs a role"),
+        ({"roles": {"staff": {"groups": ["*"], "scopes": ["read"], "topics": ["*"]}}}, "needs .sso. secret_sha256"),
+        ({"hazelcast": {"heap_mb": 256, "map_mb": 256}}, "of heap_mb"),
+        ({"limits": {"message_bytes": 2_000, "body_bytes": 1_999}}, "over body_bytes"),
+        ({"limits": {"message_bytes": 2_000, "body_bytes": 100_000, "batch_bytes": 99_999}}, "over batch_bytes"),
+        ({"topics": {"default": {}}}, "cannot be declared"),
+        ({"topics": {"_own": {}}}, "a name has"),
+        ({"topics": {f"t{number}": {} for number in range(101)}}, "over the limit"),
+        ({"alerts": {"public_url": "https://logs.test/?a"}}, "no query"),
+        ({"alerts": {"heartbeat_url": "https://user:secret@beat.test/"}}, "must not contain a user"),
+        ({"alerts": {"heartbeat_url": "https://beat.test:0/"}}, "and a host"),
+        ({"storage": {"mask_fields": ["Message"]}}, "the text of a record is no field"),
+        ({"storage": {"mask_fields": ["*a*b*"]}}, "at most two stars"),
+        ({"storage": {"mask_fields": ["user.*"]}}, "without the dot"),
+        ({"storage": {"mask_patterns": ["x*"]}}, "matches the empty text"),
+        ({"topics": {"web": {"mask_patterns": [r"\w+"]}}}, r"\[topics.web\].*every word"),
+    ],
+)
+def test_a_setting_that_cannot_work_is_refused(tables, message):
+    with pytest.raises(ConfigError, match=message):
+        config.check(tables)
+
+
+def test_a_variable_with_a_pattern_is_not_split_at_its_commas(load):
+    loaded = load("# defaults", THREEFOLD_STORAGE__MASK_PATTERNS="[0-9]{13,16}")
+    assert ("[0-9]{13,16}",) == loaded.storage.mask_patterns
+
+
+@pytest.mark.parametrize("line", ['url = "https://hooks.test/hunter2', "token = hunter2", "password = hunter2"])
+def test_a_syntax_error_shows_no_secret(load, line):
+    with pytest.raises(ConfigError, match="not valid TOML") as caught:
+        load(f"[notify.ops]\n{line}\n")
+    assert "hunter2" not in str(caught.value)

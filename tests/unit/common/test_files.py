@@ -2,6 +2,7 @@
 
 import pytest
 
+from common import files
 from common.files import MARKS, arriving_lines, read_text, why_no_text
 
 
@@ -64,3 +65,18 @@ def test_a_file_in_another_encoding_is_named_by_its_line(tmp_path):
     for ends in ("\r\n", "\r"):
         file.write_bytes(f"one{ends}twö".encode("utf-16"))
         assert "one\ntwö" == read_text(file)
+
+
+def test_a_private_file_stays_private_despite_a_draft_that_a_crash_has_left(tmp_path):
+    (tmp_path / "secret.new").write_text("old")
+    (tmp_path / "secret.new").chmod(0o644)
+    files.write_private(tmp_path / "secret", "new")
+    assert "new" == (tmp_path / "secret").read_text()
+    assert 0o600 == (tmp_path / "secret").stat().st_mode & 0o777
+
+
+def test_a_flushed_file_keeps_nothing_of_a_longer_one(tmp_path):
+    files.write_flushed(tmp_path / "file", b"a long text")
+    files.write_flushed(tmp_path / "file", b"short")
+    assert b"short" == (tmp_path / "file").read_bytes()
+    assert 0o600 == (tmp_path / "file").stat().st_mode & 0o777

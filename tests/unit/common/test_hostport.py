@@ -50,3 +50,20 @@ def test_a_server_that_others_reach_is_warned_about(host, beyond_this_machine, p
     assert all(address in one and "[security] tokens" in one for one in facade)
     assert all(address in one and "[security] keys" in one for one in server)
     assert () == hostport.facade_warnings(address, authenticates=True) == hostport.server_warnings(address, keys=True)
+
+
+@pytest.mark.parametrize(
+    ("listener", "tls", "url"),
+    [
+        ("0.0.0.0:80", False, "http://127.0.0.1:80/"),
+        ("[::]:80", False, "http://[::1]:80/"),
+        ("logs.test:443", True, "https://logs.test:443/"),
+    ],
+)
+def test_the_local_url_of_a_listener_is_one_that_can_be_reached(listener, tls, url):
+    assert url == hostport.local_url(listener, tls=tls)
+
+
+def test_a_mapped_ipv4_address_is_as_local_as_the_plain_one():
+    assert hostport.is_loopback("[::ffff:127.0.0.1]:1")
+    assert not hostport.is_loopback("[::ffff:192.0.2.1]:1")

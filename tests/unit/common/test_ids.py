@@ -3,6 +3,8 @@
 import time
 import uuid
 
+import pytest
+
 from common import ids
 
 
@@ -47,3 +49,24 @@ def test_only_the_bounds_around_an_id_name_it():
     assert ids.only_between(after, before) == message_id
     for wider in ((after, ids.following(before)), (after, ""), ("", before), (after, f"{before}~"), (f"{after}~", "~")):
         assert ids.only_between(*wider) is None, wider
+
+
+def test_records_of_one_time_sort_by_their_arrival_at_any_facade():
+    made = [ids.RecordIds().ids_at([10**18], 10**12 + late_ms)[0] for late_ms in range(0, 10_000, 1_000)]
+    assert sorted(made) == made
+
+
+def test_records_of_one_time_keep_their_order_when_the_clock_steps_back():
+    maker = ids.RecordIds()
+    made = maker.ids_at([10**18] * 2, 10**12 + 5_000) + maker.ids_at([10**18], 10**12)
+    assert sorted(set(made)) == made
+
+
+@pytest.mark.parametrize("fraction_ns", [0, 1, 244, 245, 500_000, 999_999])
+def test_the_first_id_of_a_nanosecond_divides_earlier_from_later_ids(fraction_ns):
+    first = ids.first_id_at(10**18 + fraction_ns)
+    assert ids.time_ns(ids.previous(first)) < 10**18 + fraction_ns <= ids.time_ns(first)
+
+
+def test_a_time_after_the_year_9999_is_shown_as_its_end():
+    assert "9999-12-31T23:59:59.999Z" == ids.text_of_ms(ids.HIGHEST_MS)

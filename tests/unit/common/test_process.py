@@ -1,5 +1,6 @@
 """Tests of common.process."""
 
+import asyncio
 import io
 import json
 import os
@@ -134,3 +135,23 @@ def test_the_configuration_may_be_named_anywhere(arguments, left, path):
     printed = subprocess.run(command, cwd=ROOT, env=environ, capture_output=True, check=True, timeout=30).stdout
 
     assert [left, path] == json.loads(printed)
+
+
+@pytest.mark.parametrize(
+    "security", [{"require_token": True}, {"admin_token": "x" * 43}, {"admin_token_file": "admin"}]
+)
+def test_a_server_does_not_run_open_if_its_settings_ask_for_a_token(tmp_path, security):
+    with pytest.raises(ConfigError, match="only with `threefold serve`"):
+        process.tokens_of(config.check({"security": security}), tmp_path)
+
+
+async def test_a_crash_of_a_background_task_is_logged_and_a_cancellation_is_not(logged):
+    async def crash():
+        raise ZeroDivisionError
+
+    crashing, waiting = process.in_background(crash(), asyncio.Event().wait())
+    await asyncio.wait([crashing])
+    assert not waiting.done()
+    waiting.cancel()
+    await asyncio.wait([waiting])
+    assert ["error"] == [line["log_level"] for line in logged]

@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from common.cluster import roster as rosters
 from common.cluster.roster import FILE, Roster, RosterFile, ports_of, read_roster, write_roster
 from common.errors import FatalError
 from common.protocol.hosts import HostEntry
@@ -80,3 +81,26 @@ def test_a_process_follows_the_file_and_survives_its_damage(tmp_path):
     assert second == file.roster
     with pytest.raises(FatalError, match=r"is damaged.*--peers"):
         read_roster(tmp_path)
+
+
+def test_a_removed_host_uses_itself_last_and_others_do_not_use_it():
+    entries = (HostEntry("a:5000", 0), HostEntry("b:5000", 0))
+    removed, other = (rosters.Roster(own, entries).without("a:5000") for own in ("a:5000", "b:5000"))
+    assert ("b:5005", "a:5005") == removed.registries
+    assert () == removed.removed
+    assert ("b:5002",) == other.nodes
+    assert ["a:5002"] == [host.node for host in other.removed]
+
+
+def test_a_host_stays_if_all_were_removed():
+    roster = rosters.Roster("a:5000", (HostEntry("a:5000", 0), HostEntry("b:5000", 0))).without("a:5000")
+    assert ("b:5000",) == roster.with_any_host().active
+    assert ("a:5000",) == roster.without("b:5000").with_any_host().active
+
+
+def test_an_invited_host_is_awaited_until_it_has_joined_once():
+    entries = (HostEntry("a:5000", 0), HostEntry("b:5000", 1))
+    roster = rosters.Roster("a:5000", entries, invited=("b:5000", "c:5000"))
+    assert ("c:5000",) == roster.without("b:5000").awaited
+    assert not roster.has_joined
+    assert rosters.Roster("b:5000", entries).has_joined

@@ -2,8 +2,10 @@
 
 import pytest
 
+from common.cluster.token_digest import UNREADABLE, TokenDigest
 from common.errors import ConfigError
-from common.security.tokens import Scope, Token, Tokens, digest_of
+from common.security import tokens as token_files
+from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from scripts import tokens
 from tests.support.waiting import ManualClock
 
@@ -51,3 +53,74 @@ def test_a_facade_does_not_start_with_an_invalid_file(tmp_path, content, message
 
     with pytest.raises(ConfigError, match=message):
         Tokens(file)
+
+
+def token_named(name, scopes=(Scope.READ,), topics=None):
+    return Token(name, scopes, digest_of(name), topics)
+
+
+def test_the_entries_of_the_cluster_outlast_a_change_of_the_file(tmp_path):
+    clock, file = ManualClock(), tmp_path / "tokens.toml"
+    tokens.write(file, [token_named("revoked")])
+    loaded = Tokens(file, clock=clock)
+    loaded.apply(
+        [TokenEntry(token_named("added"), "1", "me"), TokenEntry(token_named("revoked"), "2", "me", is_revoked=True)]
+    )
+    tokens.write(file, [token_named("revoked"), token_named("new")])
+    clock.now_s += RELOAD_S
+
+    assert {"new", "added"} == {token.name for token in loaded.current()}
+    assert loaded.find("revoked") is None
+
+
+def test_positions_are_sealed_by_the_key_of_the_file_or_else_the_oldest_of_the_cluster(tmp_path):
+    file = tmp_path / "tokens.toml"
+    entries = [
+        TokenEntry(token_named(version), version, "me", key=key)
+        for version, key in (("3", "33"), ("1", ""), ("2", "22"))
+    ]
+    for file_key, expected in (("", "22"), ("ab" * 32, "ab" * 32)):
+        token_files.write(file, [token_named("a")], file_key)
+        loaded = Tokens(file)
+        loaded.apply(entries)
+        assert expected == loaded.position_key.hex()
+
+
+def test_a_limited_token_gets_a_position_key_and_keeps_it(tmp_path):
+    file, limited = tmp_path / "tokens.toml", token_named("a", topics=("default", "audit"))
+    token_files.write(file, [limited])
+    key = token_files.load(file).position_key
+    assert key
+    token_files.write(file, [limited], key)
+    assert key == token_files.load(file).position_key
+    assert ("", "audit") == token_files.read(file)[0].stored_topics
+
+
+def test_a_printed_token_is_masked_without_moving_the_text():
+    secret = token_files.new_secret().encode()
+    masked = token_files.mask_printed(b"FACADE_TOKEN=%s\nFACADE_TOKEN=yours\n" % secret)
+    assert b"FACADE_TOKEN=%s\nFACADE_TOKEN=yours\n" % (b"*" * len(secret)) == masked
+
+
+def test_the_digest_of_a_file_depends_on_what_its_tokens_allow(tmp_path):
+    file = tmp_path / "tokens.toml"
+
+    def digest(*written, key="a"):
+        token_files.write(file, written, key * 64)
+        return TokenDigest(file, is_required=True).current()
+
+    both, other = token_named("a", (Scope.READ, Scope.WRITE)), token_named("b")
+    limited = token_named("b", topics=("audit",))
+    assert digest(both, other) == digest(other, token_named("a", (Scope.WRITE, Scope.READ)), key="b")
+    assert digest(both) != digest(token_named("a"))
+    assert digest(limited) != digest(token_named("b", topics=("debug",)))
+    assert digest(limited) != digest(limited, key="b")
+
+
+def test_a_missing_file_is_unreadable_only_where_a_facade_needs_it(tmp_path):
+    file = tmp_path / "tokens.toml"
+    optional = TokenDigest(file, is_required=False)
+    assert "" == optional.current()
+    assert UNREADABLE == TokenDigest(file, is_required=True).current()
+    file.write_text("nonsense")
+    assert UNREADABLE == optional.current()

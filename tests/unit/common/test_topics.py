@@ -2,6 +2,7 @@
 
 import pytest
 
+from common import topics
 from common.topics import includes, intersection, is_within, key_prefix
 
 
@@ -26,3 +27,10 @@ def test_a_limit_to_no_topics_allows_none():
     assert not is_within(("audit",), ())
     assert () == intersection((), None)
     assert () == intersection(None, ())
+
+
+def test_a_limit_must_allow_every_topic_of_a_read():
+    assert topics.is_within(("a",), ("a", "b"))
+    assert not topics.is_within(("a", "c"), ("a", "b"))
+    assert not topics.is_within(None, ("a", "b"))
+    assert topics.is_within(None, None)

@@ -5,10 +5,14 @@ from itertools import islice
 
 import pytest
 
+from common import ids
 from common.client.discovery import LOGGING, Discovery
-from common.client.log import BACKOFF, LogClient, RetryPolicy, loop_time
+from common.client.health import LookupOutcome
+from common.client.log import BACKOFF, FRESH_S, REFUSAL_S, AheadError, LogClient, RetryPolicy, loop_time
+from common.client.progress import Progress
 from common.client.quarantine import QUARANTINE_S
 from common.client.session import Session
+from common.cluster.roster import Roster
 from common.errors import (
     AttemptUnknownError,
     Cause,
@@ -19,7 +23,9 @@ from common.errors import (
     UnavailableError,
     UnlistedError,
 )
-from common.protocol.messages import Append, Appended, Code, Lookup, LookupResult, Page, Read, failure
+from common.protocol.content import Message
+from common.protocol.hosts import HostEntry
+from common.protocol.messages import Append, Appended, Code, Lookup, LookupResult, Page, Read, State, Status, failure
 from common.protocol.search import Search
 from tests.support.virtual_time import in_virtual_time
 
@@ -246,3 +252,108 @@ async def test_a_query_on_which_two_nodes_have_died_reaches_no_third_for_a_while
 @in_virtual_time
 async def test_a_query_survives_the_loss_of_two_nodes_that_it_has_not_caused(script):
     assert "c" == (await SlowNetwork(script=script).client.ask(SEARCH, Page)).node
+
+
+FRESH_APPEND = Append(entries=(Message(ids.id_at(10**18, 1), "text"),), fresh=True)
+
+
+@in_virtual_time
+async def test_a_preferred_node_is_tried_first_unless_it_is_suspected():
+    network = Network()
+    await network.client.ask(READ, Page, first="c")
+    network.discovery.detector.suspect("c")
+    await network.client.ask(READ, Page, first="c")
+    assert "RcRa" == network.asked
+
+
+@in_virtual_time
+async def test_a_node_whose_clock_is_behind_is_asked_to_store_last_for_a_while():
+    network = Network("ab")
+    network.faults = {"a": failure(Code.AHEAD, "ahead")}
+    await network.client.ask(FRESH_APPEND, Page)
+    network.faults, network.asked = {}, ""
+    await network.client.ask(FRESH_APPEND, Page)
+    assert "Rb" == network.asked
+    assert "a" == (await network.read()).node, "it still serves reads"
+    await asyncio.sleep(REFUSAL_S + 1)
+    assert "a" == (await network.client.ask(FRESH_APPEND, Page)).node
+
+
+@in_virtual_time
+async def test_a_message_that_is_ahead_of_all_clocks_is_not_sent_again():
+    network = Network("ab")
+    network.faults = dict.fromkeys("ab", failure(Code.AHEAD, "ahead"))
+    with pytest.raises(AheadError, match="clocks of a, b"):
+        await network.client.ask(FRESH_APPEND, Appended)
+    assert "Rab" == network.asked
+
+
+@pytest.mark.parametrize(("delay_s", "is_fresh"), [(FRESH_S - 1, True), (FRESH_S + 1, False)])
+@in_virtual_time
+async def test_a_late_retry_does_not_call_its_ids_fresh(delay_s, is_fresh):
+    network = Network("ab", RetryPolicy(60.0, 60.0))
+    network.faults = {"a": delay_s}
+    await network.client.ask(FRESH_APPEND, Page)
+    assert is_fresh == network.last_request.fresh
+
+
+@in_virtual_time
+async def test_the_wait_in_a_queue_counts_toward_the_deadline():
+    network = Network("a")
+    network.faults = {"a": 99.0}
+    with pytest.raises(UnavailableError):
+        await network.client.ask(READ, Page, waited_s=7.0)
+    assert pytest.approx(POLICY.deadline_s - 7.0) == loop_time()
+
+
+@in_virtual_time
+async def test_an_optional_request_does_not_wait_long_for_the_only_node():
+    network = Network("a", RetryPolicy(1.0, 10.0, rounds=1, is_optional=True))
+    network.faults = {"a": 99.0}
+    with pytest.raises(UnavailableError):
+        await network.read()
+    assert pytest.approx(1.0) == loop_time()
+
+
+@in_virtual_time
+async def test_a_success_is_progress_for_the_requests_that_wait():
+    progress = Progress(loop_time)
+    await asyncio.sleep(5)
+    await Network().client.ask(READ, Page, progress=progress)
+    await asyncio.sleep(2)
+    assert pytest.approx(2) == progress.stalled_s(began_s=0)
+    assert pytest.approx(1) == progress.stalled_s(began_s=6)
+
+
+@in_virtual_time
+async def test_lookups_are_counted_by_outcome_and_skip_hung_registries():
+    network = Network()
+    await network.discovery.addresses(LOGGING)
+    network.faults = dict.fromkeys("RS", 0.0)
+    for _ in range(2):
+        await network.discovery.addresses(LOGGING)
+    assert "RRS" == network.asked
+    with pytest.raises(UnavailableError, match="no registry answers"):
+        await network.discovery.addresses("messages-service")
+    counts = {LookupOutcome.ANSWERED: 1, LookupOutcome.STALE: 2, LookupOutcome.FAILED: 1}
+    assert counts == network.discovery.statistics.lookups
+
+
+@in_virtual_time
+async def test_a_probe_clears_ready_nodes_and_registries_and_skips_removed_hosts():
+    network = Network()
+    network.faults = {
+        "a": Status(service=LOGGING, state=State.READY),
+        "b": Status(service=LOGGING, state=State.STARTING),
+        "c": 0.0,
+        "R": Status(service="registry", state=State.STARTING),
+    }
+    network.discovery.use_roster(
+        Roster("own:5000", (HostEntry("own:5000", 0), HostEntry("gone:5000", 0))).without("gone:5000")
+    )
+    for address in (*network.faults, "gone:5002"):
+        network.discovery.detector.suspect(address)
+    await network.discovery.probe_suspects()
+    assert ("b", "c") == network.discovery.detector.suspects()
+    assert "gone" not in network.asked
+    assert ("own:5005",) == network.discovery.registries

@@ -52,3 +52,10 @@ def test_a_session_is_reset_when_replicas_have_been_behind_without_a_break(inter
     assert resets == session.resets
     assert (resets == 0) == ((1, 5) in session.vector)
     assert (2, 1) in session.vector
+
+
+def test_a_full_session_forgets_the_origin_that_has_not_advanced_for_longest():
+    session = Session()
+    session.observe((origin, 1) for origin in range(1, SESSION_ORIGINS + 1))
+    session.observe([(1, 2), (SESSION_ORIGINS + 1, 1)])
+    assert {1, *range(3, SESSION_ORIGINS + 2)} == set(dict(session.vector))

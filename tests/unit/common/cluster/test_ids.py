@@ -1,6 +1,7 @@
 """Tests of the rules for cluster ids; tests/simulation runs them under faults."""
 
 import pytest
+from msgspec.structs import replace
 
 from common.cluster import ids
 from common.cluster.ids import NO_ID, ClusterId
@@ -70,3 +71,40 @@ def test_a_process_without_a_journal_follows_the_majority_of_those_most_like_it(
     assert "c" == ids.profile_to_follow(facade, [stranger, intruder, *ours], 0.0).cluster_id
     assert ids.profile_to_follow(facade, [stranger], ids.similarity(facade, ours[0])) is None
     assert ids.profile_to_follow(facade, [node(1, "1", "a", FINAL)], 0.0) is None
+
+
+def test_an_id_that_only_a_registry_calls_final_is_not_final_yet():
+    registry = replace(node(2, cluster_id="b", certainty=FINAL), address="2:5005")
+    assert ClusterId("b", PROVISIONAL) == ids.id_for_node(node(1), [registry], node(1).nodes)
+
+
+def test_a_node_outside_the_configuration_makes_no_id_final():
+    others = [node(number, cluster_id="b") for number in (1, 2, 3)]
+    assert ClusterId("b", PROVISIONAL) == ids.id_for_node(node(4), others, node(1).nodes)
+
+
+def test_a_follower_keeps_its_id_in_a_tie_and_ignores_majorities_of_provisional_ids():
+    tied = [node(1, "123", "a", FINAL), node(2, "123", "b", FINAL)]
+    assert "b" == ids.profile_to_follow(node(9, cluster_id="b"), tied, 0.0).cluster_id
+    provisional = [node(1, "123", "b"), node(2, "123", "b"), node(3, "123", "a")]
+    assert "a" == ids.profile_to_follow(node(9), provisional, 0.0).cluster_id
+    assert "b" == ids.profile_to_follow(node(9), [provisional[2], tied[1]], 0.0).cluster_id
+
+
+def test_only_known_ids_of_different_families_have_an_order_of_age():
+    older, younger = ids.new_id(1_000, 2**64 - 1), ids.new_id(1_001, 0)
+    assert ids.is_younger(younger, older)
+    assert not ids.is_younger(older, younger)
+    assert not ids.is_younger(f"{older}.copy", older)
+    assert not ids.is_younger(older, "")
+    assert "" == ClusterId("a.x", PROVISIONAL).family
+    assert "a" == ClusterId("a.x", COPIED).family
+
+
+def test_founders_decide_about_a_common_origin_before_the_lists_of_nodes():
+    assert ids.have_common_origin(node(1, "12"), node(1, "123"))
+    assert ids.have_common_origin(node(1, "123"), node(1, "12"))
+    assert not ids.have_common_origin(node(1, "124"), node(1, "123"))
+    first = replace(node(1), founders=("1:5002",))
+    assert not ids.have_common_origin(first, replace(node(2), founders=("1:5002", "2:5002")))
+    assert ids.have_common_origin(first, replace(node(1, "14"), founders=("1:5002",)))

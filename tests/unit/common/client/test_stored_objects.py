@@ -1,0 +1,98 @@
+"""Tests of the objects in internal topics: versions, tombstones, compaction, and the stored form of rules."""
+
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from common import ids
+from common.client.alert_groups import GroupTable
+from common.client.alert_rules import RuleTable
+from common.client.object_kinds import RULES
+from common.client.objects import KEEP_MS, CompactedTopic, ObjectTable, new_version
+from common.protocol.alert_rules import GroupMute, Rule, RuleEntry
+from common.protocol.alerts import Forget
+from common.protocol.content import Message
+from common.protocol.messages import Append, ReadSince
+from common.protocol.search import Search
+
+RULE = Rule(name="errors", query="", search=Search(), notify=("ops",))
+
+
+def id_of(time_ms):
+    return ids.id_at(time_ms * 1_000_000, 0)
+
+
+def entry_at(time_ms, rule=RULE, name="errors", **options):
+    return RuleEntry(name=name, version=id_of(time_ms), rule=rule, **options)
+
+
+def test_only_tombstones_expire():
+    live, expired, recent = entry_at(1), entry_at(1, None, "expired"), entry_at(2, None, "recent")
+    table = ObjectTable(RULES, map(RULES.encode, (live, expired, recent)))
+    assert [RULES.encode(live), RULES.encode(recent)] == table.prune(now_ms=2 + KEEP_MS)
+
+
+def test_a_change_wins_over_an_entry_from_a_clock_that_is_ahead():
+    replaced = entry_at(ids.HIGHEST_MS - 10)
+    assert new_version(replaced) > replaced.version
+
+
+@pytest.mark.parametrize("option", ["delay_ms", "for_ms", "new_ms"])
+def test_an_option_that_the_previous_release_lacks_is_stored_in_the_search(option):
+    entry = entry_at(1, replace(RULE, **{option: 5}))
+    text = RULES.encode(entry)
+    assert option not in text
+    assert entry == RuleTable([text]).entries["errors"]
+
+
+def test_a_mute_by_release_0_3_keeps_what_that_release_does_not_know():
+    complete = entry_at(1, replace(RULE, severity="info"), edited_ms=1)
+    table = RuleTable(map(RULES.encode, (complete, entry_at(2, muted_until_ms=9))))
+    assert "info" == table.entries["errors"].rule.severity
+    assert 9 == table.entries["errors"].muted_until_ms
+    edited = entry_at(3, replace(RULE, notify=("others",)))
+    table.add([RULES.encode(edited)])
+    assert edited == table.entries["errors"]
+
+
+def test_the_newest_mute_of_a_group_counts_until_the_groups_or_topics_change():
+    rule = entry_at(1, origin="origin")
+
+    def mute(host, version):
+        return msgspec.json.encode(
+            GroupMute("errors", "origin", GroupMute.scope_of(rule), (host,), version, 9)
+        ).decode()
+
+    table = GroupTable(GroupMute, [mute("a", "2"), mute("a", "1"), mute("b", "1")])
+    assert {("a",): "2", ("b",): "1"} == {group: entry.version for group, entry in table.of(rule).items()}
+    assert not table.of(replace(rule, by_changed_ms=5))
+    assert not table.of(replace(rule, origin="made again"))
+    assert not table.of(replace(rule, rule=replace(RULE, topics=("audit",))))
+    assert [mute("a", "2")] == table.prune(lambda entry: entry.group == ("b",))
+    assert [("a",)] == list(table.of(rule))
+
+
+class OnePageLog:
+    """A client of a log that has one large message, written at 5 s."""
+
+    def __init__(self):
+        self.requests = []
+
+    async def ask(self, request, _expect):
+        self.requests.append(request)
+        if isinstance(request, ReadSince):
+            return SimpleNamespace(entries=[Message(id_of(5_000), "x" * 200_000)], next=request.position, more=False)
+        return None
+
+
+async def test_a_compaction_copies_before_it_removes_and_its_ids_follow_those_read():
+    client = OnePageLog()
+    topic = CompactedTopic("_alerts", client, now_ms=lambda: 1_000)
+    await topic.read(lambda _texts: None)
+    assert topic.needs_compaction
+    await topic.compact(["live"])
+    assert [ReadSince, Append, Forget] == [type(request) for request in client.requests]
+    assert client.requests[1].entries[0].id > id_of(5_000)
+    assert not topic.needs_compaction

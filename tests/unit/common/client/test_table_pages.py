@@ -1,0 +1,38 @@
+"""Tests of common.client.table_pages: a table from the replies of nodes that may fail."""
+
+import pytest
+
+from common.client.table_pages import RUNS, TablePages
+from common.errors import TableLimitError, UnavailableError
+from common.protocol.tables import Tabulate, Tabulated
+
+
+@pytest.fixture
+def table():
+    return TablePages(Tabulate(plan="[]"))
+
+
+def test_the_pages_of_another_computation_replace_the_earlier_ones(table):
+    table.add(Tabulated(rows=b"old", run=1, pages=2))
+    assert 1 == table.request.page
+    table.add(Tabulated(rows=b"", run=2, pages=0))
+    assert 0 == table.request.page
+    table.add(Tabulated(rows=b"first", run=2, pages=2))
+    assert not table.is_complete
+    table.add(Tabulated(rows=b"second", run=2, pages=2))
+    assert table.is_complete
+    assert [b"first", b"second"] == [page.rows for page in table.pages]
+
+
+def test_a_table_is_given_up_after_too_many_computations(table):
+    for run in range(1, RUNS + 1):
+        table.add(Tabulated(rows=b"", run=run, pages=0))
+    with pytest.raises(UnavailableError, match="attempts at the table"):
+        table.add(Tabulated(rows=b"", run=RUNS + 1, pages=0))
+    table.add(Tabulated(rows=b"[]", run=RUNS + 2))
+    assert table.is_complete, "a complete table is never discarded"
+
+
+def test_the_refusal_of_a_node_ends_the_table(table):
+    with pytest.raises(TableLimitError, match="too many groups"):
+        table.add(Tabulated(rows=b"", refusal="too many groups"))

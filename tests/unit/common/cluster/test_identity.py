@@ -1,0 +1,85 @@
+"""Tests of common.cluster.identity: whom a process follows, and what it reports of strangers."""
+
+from msgspec.structs import replace
+
+from common.cluster.identity import LASTING_S, QUIET_S, REVIEW_S, IdFollower, Mismatch, with_hosts
+from common.cluster.roster import Roster
+from common.protocol.hosts import HostEntry
+from common.protocol.identity import Certainty, Profile
+from tests.support.waiting import ManualClock
+
+PROFILE = Profile(name="logs", cluster_id="ours", nodes=("a:5002", "b:5002", "c:5002"), registries=("a:5005", "b:5005"))
+STRANGER = Mismatch("theirs", "x:5002")
+ROSTER = Roster("b:5000", (HostEntry("a:5000", 0), HostEntry("b:5000", 1)), invited=("c:5000",))
+
+
+def test_calls_of_another_cluster_are_reported_from_when_they_last_until_they_stop(logged):
+    clock = ManualClock()
+    identity = IdFollower(PROFILE, clock=clock)
+    identity.refusal(STRANGER)
+    assert "" == identity.report().foreign_calls
+    clock.now_s += LASTING_S
+    for _ in range(2):
+        identity.refusal(Mismatch("theirs", ""))
+    assert "x:5002" in identity.report().foreign_calls
+    assert 1 == len(logged)
+    clock.now_s += QUIET_S
+    assert "" == identity.foreign_calls()
+    identity.refusal(STRANGER)
+    assert "" == identity.foreign_calls(), "a call after a pause counts as new"
+
+
+def test_an_outdated_peer_is_logged_once_and_reported_while_it_is_met(logged):
+    clock = ManualClock()
+    identity = IdFollower(PROFILE, clock=clock)
+    for _ in range(2):
+        identity.note_outdated("a:5002")
+        clock.now_s += QUIET_S - 1
+    assert ("a:5002",) == identity.report().outdated
+    assert 1 == len(logged)
+    clock.now_s += 1
+    assert () == identity.outdated()
+
+
+def test_the_same_mismatch_is_reviewed_again_only_after_a_pause():
+    clock = ManualClock()
+    identity = IdFollower(PROFILE, clock=clock)
+    identity.reviewed(STRANGER, [])
+    assert not identity.should_review(STRANGER)
+    assert identity.should_review(Mismatch("third", "x:5002"))
+    assert not identity.should_review(Mismatch("ours", "x:5002"))
+    clock.now_s += REVIEW_S
+    assert identity.should_review(STRANGER)
+
+
+def test_a_registry_follows_the_nodes_and_others_follow_the_registries():
+    assert ["a:5005", "b:5005", "x:1"] == IdFollower(PROFILE).sources("x:1")
+    assert list(PROFILE.nodes) == IdFollower(PROFILE, is_registry=True).sources("b:5002")
+    starting = IdFollower(replace(PROFILE, cluster_id=""), is_registry=True)
+    assert ["b:5002"] == starting.sources("b:5002"), "it must not wait for hung nodes"
+
+
+def test_a_process_of_a_host_follows_that_host_alone():
+    assert ["b:5002"] == IdFollower(PROFILE, ROSTER, is_registry=True).sources("x:1")
+    identity = IdFollower(PROFILE, ROSTER)
+    identity.learn(
+        [replace(PROFILE, address="a:5005", cluster_id="other"), replace(PROFILE, address="b:5005", cluster_id="")]
+    )
+    assert "ours" == identity.profile.cluster_id
+    identity.learn([replace(PROFILE, address="b:5005", cluster_id="new")])
+    assert "new" == identity.profile.cluster_id
+
+
+def test_a_less_similar_process_at_the_address_of_a_dead_one_is_not_followed():
+    identity = IdFollower(PROFILE)
+    identity.learn([PROFILE])
+    identity.learn(
+        [replace(PROFILE, cluster_id="theirs", certainty=Certainty.FINAL, nodes=("a:5002", "b:5002", "x:5002"))]
+    )
+    assert "ours" == identity.profile.cluster_id
+
+
+def test_a_profile_has_removed_and_invited_hosts_and_names_the_founders():
+    profile = with_hosts(Profile(name="logs"), ROSTER.without("a:5000"))
+    assert ("a:5002", "b:5002", "c:5002") == profile.nodes
+    assert ("a:5002",) == profile.founders

@@ -1,0 +1,44 @@
+"""Tests of common.formats.zones: which zone the word after a time of day means."""
+
+from datetime import datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from common.formats.zones import zone_in
+from common.times import zone_of
+
+
+@pytest.mark.parametrize(
+    ("written", "given"),
+    [
+        (" CST", "America/Chicago"),
+        (" CDT", "America/Chicago"),
+        (" CT", "America/Chicago"),
+        (" CST6CDT", "America/Chicago"),
+        (" BST", "Europe/London"),
+        (" ACST", "Australia/Adelaide"),
+        (" ICT", "Asia/Bangkok"),
+        (" IST", "Asia/Kolkata"),
+        (" Pacific Standard Time", "America/Los_Angeles"),
+    ],
+)
+def test_an_ambiguous_name_means_the_zone_that_the_user_gave(written, given):
+    assert zone_of(given) == zone_in(written, zone_of(given))
+
+
+@pytest.mark.parametrize(
+    ("written", "given"), [(" CST", "UTC"), (" CDT", "Europe/Berlin"), (" Pacific Standard Time", "UTC")]
+)
+def test_an_ambiguous_name_of_another_zone_is_refused(written, given):
+    with pytest.raises(ValueError, match="several meanings"):
+        zone_in(written, zone_of(given))
+
+
+@pytest.mark.parametrize(
+    ("written", "hours"),
+    [(" CEST", 2), (" Uhr MEZ", 1), (" (EST", -5), (" GMT+5:30", 5.5), ("-0330", -3.5), ("Z", 0), (" Asia/Tokyo", 9)],
+)
+def test_a_clear_name_overrules_the_zone_that_the_user_gave(written, hours):
+    zone = zone_in(written, ZoneInfo("America/Chicago"))
+    assert timedelta(hours=hours) == datetime(2026, 1, 1, tzinfo=zone).utcoffset()

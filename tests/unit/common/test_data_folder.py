@@ -1,0 +1,43 @@
+"""Tests of common.config.data_folder: how commands find the hosts of a configuration."""
+
+import fcntl
+
+import pytest
+
+from common.config import data_folder
+
+
+@pytest.fixture
+def path(tmp_path):
+    (tmp_path / "config.toml").write_text("# defaults")
+    return tmp_path / "config.toml"
+
+
+def test_a_host_has_a_subfolder_unless_the_directory_is_configured(path):
+    default = data_folder.default_folder(path, {})
+    assert "serve" == default.name
+    assert default.parent == data_folder.default_folder(path, {"THREEFOLD_STORAGE__DIRECTORY": str(default.parent)})
+
+
+def test_commands_use_the_configuration_of_a_host_only_while_it_runs(path):
+    folder = data_folder.default_folder(path, {})
+    folder.mkdir(parents=True)
+    with (folder / data_folder.LOCK).open("w") as lock:
+        assert path == data_folder.running_config(path, {})
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert folder / data_folder.CONFIG == data_folder.running_config(path, {})
+
+
+def test_a_configuration_finds_its_own_folders_with_the_default_first(path, tmp_path):
+    environ, other = {"XDG_STATE_HOME": str(tmp_path / "state")}, tmp_path / "other.toml"
+    other.write_text("# defaults")
+    default = data_folder.default_folder(path, environ)
+    for started_with, folder in ((path, tmp_path / "a"), (other, tmp_path / "b"), (path, default)):
+        folder.mkdir(parents=True)
+        (folder / data_folder.CONFIG).write_text(data_folder.started_with_line(started_with))
+        data_folder.remember(started_with, folder, environ)
+    assert [default, tmp_path / "a"] == data_folder.folders_of(path, environ)
+    assert data_folder.was_started_with(default, path)
+    assert not data_folder.was_started_with(default, other)
+    (default / data_folder.CONFIG).write_text("# of an earlier release")
+    assert data_folder.was_started_with(default, other)

@@ -1,0 +1,16 @@
+"""Tests of common.episodes: what `for` means in an alert rule."""
+
+from common.episodes import episodes, has_lasted
+
+
+def test_bursts_are_joined_up_to_a_gap_of_for():
+    assert [(0, 30), (41, 50)] == episodes([(41, 50), (0, 10), (20, 30)], for_ms=10)
+
+
+def test_a_burst_within_another_does_not_shorten_the_episode():
+    assert [(0, 30)] == episodes([(0, 30), (10, 20)], for_ms=0)
+
+
+def test_an_episode_lasts_from_the_end_of_its_first_window():
+    assert has_lasted((0, 30), step_ms=10, for_ms=20)
+    assert not has_lasted((0, 30), step_ms=10, for_ms=21)
