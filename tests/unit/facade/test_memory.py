@@ -1,11 +1,13 @@
 """Answers and uploads take their memory from the facade's share before they use it."""
 
+import math
 from contextlib import ExitStack
 
 import pytest
 
-from common.errors import TableLimitError, TooLargeError
-from common.memory import MIB
+from common.errors import OverloadError, QuerySizeError, TableLimitError, TooLargeError
+from common.memory import MIB, ROOMY
+from facade import memory as server_memory
 from facade.ingest.memory import Reservation, UploadSlots
 from facade.memory import LogqlMemory, MemoryPool, ServerMemory
 
@@ -69,3 +71,41 @@ def test_what_can_never_fit_is_refused_with_advice(system):
     slots = UploadSlots(system.scheduler, 20 * MIB, ServerMemory.of(40 * MIB))
     with pytest.raises(TooLargeError, match="smaller batches"):
         Reservation(slots).grow_to(40 * MIB)
+
+
+def test_only_a_small_host_limits_single_uploads_and_queries():
+    roomy, small = ServerMemory.of(ROOMY.server), ServerMemory.of(12 * MIB)
+    assert math.inf == roomy.upload_bytes == roomy.logql_bytes
+    assert server_memory.LEAST_UPLOAD_BYTES == small.upload_bytes
+    assert server_memory.SMALL_HOST_QUERIES == small.logql_queries
+    assert small.answer_bytes == small.logql_bytes
+
+
+def test_an_answer_that_nobody_wants_leaves_the_queue(system, monkeypatch):
+    monkeypatch.setattr(server_memory, "CHECK_S", 0.001)
+    pool = MemoryPool(system.scheduler, 100)
+    with pool.reserved(60) as shrink:
+        shrink(1_000)  # A reservation never grows.
+        with pytest.raises(OverloadError), pool.reserved(41, must_end=lambda: True):
+            pass
+        with pool.reserved(40, must_end=lambda: True):
+            pass
+
+
+def test_a_logql_query_is_limited_by_what_it_keeps_since_it_started_over(system):
+    limits = ServerMemory.of(40 * MIB)
+    with ExitStack() as held:
+        memory = LogqlMemory(MemoryPool(system.scheduler, limits.answer_bytes), limits, held, lambda: True)
+        memory.add(limits.logql_bytes)
+        memory.start_over()
+        memory.add(limits.logql_bytes)
+        with pytest.raises(QuerySizeError):
+            memory.add(1)
+
+
+def test_a_roomy_host_computes_several_large_logql_queries_at_once(system):
+    limits = ServerMemory.of(ROOMY.server)
+    pool = MemoryPool(system.scheduler, limits.answer_bytes)
+    with ExitStack() as held:
+        for _ in range(server_memory.ROOMY_TURNS):
+            LogqlMemory(pool, limits, held, lambda: True).add(limits.answer_bytes)

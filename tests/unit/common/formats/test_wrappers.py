@@ -1,5 +1,7 @@
 """Tests of common.formats.wrappers, and of how the command line shows what they find."""
 
+import json
+
 import pytest
 
 from common.formats.wrappers import unwrapped
@@ -36,3 +38,26 @@ def test_a_pipe_gets_the_stored_text(capsys, line):
     output.messages([{"time": TIME, "msg": line, "fields": {"host": "a"}}], "table")
 
     assert f"{TIME}  {line}  host=a\n" == capsys.readouterr().out
+
+
+def test_the_members_of_all_wrappers_are_kept():
+    inner = json.dumps({"msg": "done", "level": "error"})
+    text, members = unwrapped(json.dumps({"log": inner + "\r\n", "stream": "stdout"}))
+    assert "done" == text
+    assert {"level": "error", "stream": "stdout"} == members
+
+
+@pytest.mark.parametrize(
+    ("line", "text"),
+    [
+        ('{"text":"other","msg":"usual"}', "usual"),
+        ('{"body":"a=1 msg=forged"}', "a=1 msg=forged"),
+        ('{"log":"a=1 msg=inner"}', "inner"),
+        ('{"MESSAGE":[104,105]}', "hi"),
+        ('{"fields":{"message":"nested"}}', "nested"),
+        ('{"msg":"outer","fields":{"msg":"nested"}}', "outer"),
+        ('a=1 msg="failed"\n  at frame', "failed\n  at frame"),
+    ],
+)
+def test_the_message_is_found_by_the_usual_names_but_not_in_what_a_visitor_sent(line, text):
+    assert text == unwrapped(line)[0]

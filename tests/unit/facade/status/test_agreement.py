@@ -5,10 +5,12 @@ from msgspec.structs import replace
 
 from common import config
 from common.cluster.identity import profile_of
+from common.cluster.settings import DROP, NOT_SET
 from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import ArchiveReport, Report
+from common.protocol.identity import Profile
 from common.protocol.messages import UPGRADE_ADVICE, State
-from facade.status.agreement import agreement_warnings, disagreements
+from facade.status.agreement import agreement_warnings, disagreements, filter_warnings
 
 
 def report(tables=None, problem=None):
@@ -64,3 +66,15 @@ def test_one_warning_names_the_outdated_processes_that_any_process_has_met():
 
     assert outdated.endswith(f"a:1, b:1, d:1 and facade:1: {UPGRADE_ADVICE}")
     assert foreign.startswith("c:1")
+
+
+def test_a_server_warns_only_if_no_node_has_its_filters():
+    def node(settings):
+        return Report(service="x", state=State.READY, profile=Profile(name="logs", settings=settings))
+
+    nodes = {"new": node({DROP: "version 1"}), "previous release": node({})}
+    assert not list(filter_warnings(nodes, {DROP: "version 1"}))
+    assert not list(filter_warnings(nodes, {DROP: NOT_SET}))
+    assert not list(filter_warnings({}, {DROP: "version 2"}))
+    (warning,) = filter_warnings(nodes, {DROP: "version 2"})
+    assert "version 2 at this server" in warning

@@ -9,7 +9,7 @@ from common.protocol.alerts import AlertReport, InspectAlerts, RuleReport
 from common.protocol.content import Message
 from common.protocol.messages import LookupResult, Page, Read
 from common.protocol.search import NO_SEARCH
-from facade.status.alerts import LAG_S, MISSED_MS, RECOUNT_S, AlertStatus, alert_warnings
+from facade.status.alerts import LAG_S, MISSED_MS, RECOUNT_S, AlertStatus, alert_metrics, alert_warnings
 from facade.status.metrics import FacadeMetrics
 from tests.support.servers import metric_values
 from tests.support.waiting import eventually
@@ -144,3 +144,45 @@ def test_each_kind_of_trouble_is_one_warning(trouble, expected, count, names):
     warnings = [*alert_warnings(AlertStatus(len(reports), 1, reports), NOW_MS)]
 
     assert [True] * bool(expected) == [expected in text and names in text for text in warnings]
+
+
+def warning_about(*reports):
+    (warning,) = alert_warnings(AlertStatus(rules=len(reports), evaluators=1, reports=reports), NOW_MS)
+    return warning
+
+
+def test_a_warning_about_several_rules_has_the_worst_lag_and_the_latest_loss():
+    late = warning_about(RuleReport(name="a", lag_s=LAG_S, behind=9), RuleReport(name="b", lag_s=100.0, behind=2))
+    assert "a and b are up to 100 seconds behind the log, with 9 records" in late
+    missed = warning_about(
+        RuleReport(name="a", missed_ms=NOW_MS - 50_000), RuleReport(name="b", missed_ms=NOW_MS - 7_000)
+    )
+    assert "7 seconds ago" in missed
+
+
+@pytest.mark.parametrize("state", ["pending", "failed"])
+def test_deliveries_are_added_up_and_a_differing_error_names_its_rule(state):
+    warning = warning_about(
+        RuleReport(name="a", error="down", **{state: 2}), RuleReport(name="b", error="refused", **{state: 3})
+    )
+    assert "5 deliveries" in warning
+    assert warning.endswith("down (a)")
+
+
+def test_a_broken_rule_is_not_also_called_late_or_blocked():
+    assert "cannot be evaluated" in warning_about(RuleReport(name="a", is_broken=True, error="why", lag_s=LAG_S))
+
+
+def test_each_gauge_of_a_rule_has_its_own_figure():
+    rule = RuleReport(name="a", firing=2, lag_s=3.0, pending=4, failed=5, missed_ms=6_000)
+    metrics = alert_metrics(AlertStatus(rules=7, evaluators=1, reports=[rule], problem="it cannot read"))
+    assert {
+        "rules": 7,
+        "evaluators": 0,
+        "firing_groups": 2,
+        "lag_seconds": 3,
+        "broken": 0,
+        "deliveries_pending": 4,
+        "deliveries_failed": 5,
+        "missed_time_seconds": 6,
+    } == {metric.name.removeprefix("threefold_alert_"): metric.samples[0].value for metric in metrics}

@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 from common import VERSION
 from common.client.log import RetryPolicy
 from common.errors import InvalidMessageError
-from common.protocol.admin import HazelcastMember, Health, Inspect, LeaseInfo, Leases, Report
+from common.protocol.admin import HazelcastMember, Health, Inspect, LeaseInfo, Leases, MapReport, Report
 from common.protocol.identity import Profile
 from common.protocol.messages import Lookup, State
 from common.rpc.client import PooledTransport, WaitingTransport
@@ -415,3 +415,51 @@ def test_a_sample_has_the_rate_and_latencies_since_the_last_one(spent_s, seconds
         request_rate.last()
 
     assert SAMPLES == len(request_rate.samples())
+
+
+def test_the_most_favourable_lease_of_a_process_counts(cluster):
+    lapsed = [lease._replace(listed=False, alive=False) for lease in cluster.leases]
+    cluster.leases = [*lapsed, *cluster.leases, *lapsed]
+    assert cluster.collector.collect().safe
+
+
+def test_the_counts_of_the_map_come_from_its_feeder_and_a_member_is_described_by_its_own_node(cluster):
+    def view(*partitions):
+        return tuple(
+            HazelcastMember(f"uuid{number}", f"m:{number}", owned) for number, owned in enumerate(partitions, 1)
+        )
+
+    feeding = MapReport(shares=(("uuid1", 7),), unverified_s=0.0)
+    cluster.reports[NODES[0]] = replica_report(own_member="m:1", members=view(31), map=feeding, entries=7, messages=6)
+    cluster.reports[NODES[1]] = replica_report(own_member="m:2", members=view(16, 15), entries=99, messages=99)
+    hazelcast = cluster.collector.collect().hazelcast
+    assert NODES[0] == hazelcast.feeder
+    assert "6 of 6 messages in the map" == hazelcast.summary
+    assert [31, 15, 0] == [member.partitions for member in hazelcast.members]
+    assert [7, None, None] == [member.entries for member in hazelcast.members]
+    assert [[*NODES[:2]], [NODES[1]], []] == [member.seen_by for member in hazelcast.members]
+
+
+def test_a_busy_node_keeps_its_last_health_and_a_dead_one_does_not(cluster):
+    cluster.healths[NODES[0]] = Health(0, free_bytes=10**12)
+    cluster.collector.collect()
+    cluster.healths.clear()
+    assert 10**12 == cluster.collector.collect().logging_nodes[0].free_bytes
+    cluster.transport.kill(NODES[0])
+    assert cluster.collector.collect().logging_nodes[0].free_bytes is None
+
+
+def test_each_figure_of_a_report_has_its_place_in_the_status(cluster):
+    figures = {
+        "unconfirmed": 1,
+        "messages": 2,
+        "journal_bytes": 3,
+        "key_bytes": 4,
+        "erasure_bytes": 5,
+        "segments": 6,
+        "sealed_messages": 7,
+    }
+    cluster.reports[NODES[0]] = replica_report(served=8, synced_ms=9_000, started_ms=10_000, **figures)
+    node = msgspec.to_builtins(cluster.collector.collect().logging_nodes[0])
+    expected = figures | {"total": 8, "synced": "1970-01-01T00:00:09.000Z", "started": "1970-01-01T00:00:10.000Z"}
+    assert expected == {name: node[name] for name in expected}

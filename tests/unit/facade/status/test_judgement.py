@@ -3,10 +3,11 @@
 import msgspec
 import pytest
 
-from common.protocol.admin import HazelcastMember, MapReport, Report, Sealing
+from common.protocol.admin import ArchiveReport, HazelcastMember, MapReport, Report, Sealing
 from common.protocol.messages import State
 from facade.status.judgement import (
     BURST,
+    archive_warnings,
     changes,
     clock_warnings,
     disk_warnings,
@@ -14,6 +15,7 @@ from facade.status.judgement import (
     map_warnings,
     member_warnings,
     sealing_warnings,
+    some_names,
     why_not_safe,
 )
 from facade.status.schema import (
@@ -319,3 +321,49 @@ def test_sealing_is_recommended_once_and_its_obstacles_are_named(sealing, reason
     """An operator who has switched it off is left alone."""
     node = Report(service="x", state=State.READY, journal_bytes=10**11, sealing=sealing, sealing_reason=reason)
     assert all(part in text for part, text in zip(expected, sealing_warnings({A: node, B: node}), strict=True))
+
+
+def with_archive(problem, **figures):
+    well = dict.fromkeys(
+        ("messages", "size_bytes", "copied_bytes", "waiting", "lag_s", "requests", "received_bytes"), 0
+    )
+    return report("", archive=ArchiveReport(problem=problem, **well | figures))
+
+
+def test_each_problem_of_the_archive_is_one_warning_with_the_worst_figures():
+    reports = {
+        A: with_archive("denied", waiting=5, lag_s=10, damaged_objects=2),
+        B: with_archive("denied", waiting=9, lag_s=20),
+        C: with_archive("slow", lag_s=30),
+        "well:1": with_archive(""),
+    }
+    denied, slow = archive_warnings(reports)
+    assert f"{A} and {B}: denied; it is 20 seconds behind, and lacks 9 messages" in denied
+    assert "2 damaged or missing objects" in denied
+    assert "30 seconds behind, and lacks erasures" in slow
+
+
+def test_the_advice_to_seal_counts_only_what_the_largest_journal_can_save():
+    reports = {
+        A: report("", sealing=Sealing.OPT_IN, journal_bytes=10**9),
+        B: report("", sealing=Sealing.OPT_IN, journal_bytes=100 * 10**9, sealed_bytes=30 * 10**9, key_bytes=20 * 10**9),
+        C: report("", sealing=Sealing.WAITING, sealing_reason="it joins", state=State.JOINING),
+    }
+    (advice,) = sealing_warnings(reports)
+    assert "45.0 GB of 100.0 GB" in advice
+
+
+def test_a_long_list_of_names_ends_with_the_number_of_the_others():
+    assert "the topics a and b" == some_names("topic", "ab", limit=2)
+    assert "the topics a, b and 3 more" == some_names("topic", "abcde", limit=2)
+
+
+def test_a_new_reason_against_safety_is_an_event():
+    (event,) = changes(cluster_status(safe=False, reason="first"), cluster_status(safe=False, reason="second"))
+    assert "not-safe" == event.kind
+    assert "second" == event.text
+
+
+def test_old_failures_are_no_new_burst():
+    before, after = (cluster_status(logging_nodes=[node_status(A, errors=errors)]) for errors in (BURST, BURST + 1))
+    assert [] == list(changes(before, after))

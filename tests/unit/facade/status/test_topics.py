@@ -1,16 +1,20 @@
 """Tests of the topics in the status, in its metrics and in `threefold status`."""
 
 import shlex
+from pathlib import Path
 
 import msgspec
 import pytest
 
+from common import config
 from common.cluster.settings import UNDECLARED, settings_in_force
+from common.cluster.topic_metrics import topic_metrics
 from common.config import TopicSettings
 from common.protocol.admin import AbsentHost, Report, TopicReport
 from common.protocol.messages import State
 from facade.status.judgement import full_disk_advice
 from facade.status.metrics import FacadeMetrics
+from facade.status.topics import cluster_command, combined, plain_command, topic_warnings
 from scripts.launcher.confirmation import parse_limits
 from scripts.shared import output
 from tests.support.servers import metric_values
@@ -179,3 +183,58 @@ def test_retention_that_waits_is_a_warning():
     _, status = collected((DEFAULT, AUDIT), (DEFAULT, AUDIT), (DEFAULT, changed(AUDIT, problem="no answer")))
 
     assert [f"retention of the topic audit waits at {NODES[2]}: no answer"] == status["warnings"]
+
+
+def node_with(topic, state=State.READY, term=1):
+    return Report(service="logging-service", state=state, term=term, topics=(topic,))
+
+
+def test_the_figures_of_a_topic_come_from_the_ready_node_with_the_highest_term():
+    nodes = {
+        "joining": node_with(changed(AUDIT, messages=1), State.JOINING, term=9),
+        "fenced": node_with(changed(AUDIT, messages=2, declared=False), term=1),
+        "current": node_with(changed(AUDIT, messages=3), term=2),
+    }
+    (topic,) = combined(nodes)
+    assert 3 == topic.messages
+    assert topic.declared
+    assert 0 == topic.retention_days, "one host lacks the topic"
+
+
+def test_a_joining_node_that_has_not_asked_its_peers_switches_no_limit_off():
+    nodes = {
+        "joining": node_with(changed(AUDIT, in_force=UNDECLARED), State.JOINING),
+        "ready": node_with(changed(AUDIT, in_force=settings_of(AUDIT))),
+    }
+    assert 400 == combined(nodes)[0].retention_days
+
+
+def test_a_dead_host_that_forbids_erasures_is_named():
+    topic = changed(AUDIT, in_force=UNDECLARED, absent=(absent(retention_days=400.0, erasable=False),))
+    (warning,) = topic_warnings({"a:1": node_with(topic)}, plain_command)
+    assert "gone:1 is down, and its last settings allow no erasure in the topic audit" in warning
+    assert [] == list(
+        topic_warnings({"a:1": node_with(topic), "gone:1": node_with(AUDIT, State.JOINING)}, plain_command)
+    )
+
+
+def test_a_suggested_command_finds_the_cluster_of_this_server():
+    path, host = Path("/data/serve.toml"), config.check({"serve": {"host": "127.0.0.1:5000"}})
+    assert "threefold cluster status --data /data" == cluster_command(host, path, ["status"])
+    assert "threefold cluster --config /data/serve.toml status" == cluster_command(config.Config(), path, ["status"])
+
+
+def test_the_metrics_of_a_topic_have_the_limits_in_force_in_base_units():
+    topic = TopicReport(
+        topic="audit",
+        messages=2,
+        size_bytes=3,
+        retention_days=9.0,
+        in_force=TopicSettings(retention_days=1.0, retention_gb=2.0),
+    )
+    values = {
+        sample.name.removeprefix("threefold_topic_"): sample.value
+        for metric in topic_metrics([topic])
+        for sample in metric.samples
+    }
+    assert {"messages": 2, "bytes": 3, "retention_seconds": 86_400, "retention_bytes": 2e9} == values

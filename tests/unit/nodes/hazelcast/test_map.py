@@ -16,7 +16,16 @@ from common.protocol.content import Message
 from common.protocol.packed import Packed
 from nodes.hazelcast.client import MapEntry
 from nodes.hazelcast.codec import Text
-from nodes.hazelcast.feeder import NEARLY_EMPTY, ArrivalRate, Budget, Feeder, Source
+from nodes.hazelcast.feeder import (
+    FLOOD_BYTES,
+    FLOOD_MESSAGES,
+    NEARLY_EMPTY,
+    RATE_S,
+    ArrivalRate,
+    Budget,
+    Feeder,
+    Source,
+)
 from nodes.hazelcast.map import MessageMap, feeder_of
 from nodes.hazelcast.member import HazelcastCluster
 from nodes.hazelcast.window import ENTRY_BYTES
@@ -482,3 +491,62 @@ def test_each_group_of_members_has_one_feeder(listed, visible, feeder):
     """It is the first listed node whose member is in the group, or the first listed node."""
     cluster = HazelcastCluster("test", tuple("abc"), "a", dict(zip("123", "abc", strict=True)))
     assert feeder == feeder_of(cluster, list(listed), set(visible))
+
+
+@in_virtual_time
+async def test_an_overwritten_text_is_put_back_before_the_next_audit():
+    async with running() as node:
+        (message,) = node.log.add(new_entries("true"))
+        await asyncio.sleep(2)
+        node.client.texts[message.id] = "false"
+        node.client.on_overwritten(message.id, "false")
+        await asyncio.sleep(1)
+        assert {message.id: "true"} == node.client.texts
+
+
+@in_virtual_time
+async def test_a_cut_off_by_retention_leaves_the_map_and_its_report():
+    async with running() as node:
+        messages = node.log.add(new_entries(*"abcd"))
+        await asyncio.sleep(2)
+        node.log.expire([message.id for message in messages[:2]])
+        await asyncio.sleep(2)
+        assert map_items(messages[2:]) == node.client.texts
+        assert 2 == node.map.entries()
+        assert 2 == sum(count for _, count in node.map.report().shares)
+
+
+@in_virtual_time
+async def test_an_erasure_outlasts_a_failure_of_the_feeder():
+    async with running() as node:
+        (message,) = node.log.add(new_entries("secret"))
+        await asyncio.sleep(2)
+        node.client.failures = 1
+        node.log.erased.add(message.id)
+        node.log.remove([message.id])
+        await asyncio.sleep(4)
+        assert {} == node.client.texts
+
+
+@in_virtual_time
+async def test_a_node_that_is_no_longer_elected_stops_feeding():
+    async with running() as node:
+        await asyncio.sleep(1)
+        node.elect(elected=False)
+        await asyncio.sleep(0.1)
+        node.log.add(new_entries("a"))
+        await asyncio.sleep(2)
+        assert {} == node.client.texts
+        assert node.map.report() is None
+
+
+@pytest.mark.parametrize(
+    ("per_s", "text_bytes", "load"),
+    [(FLOOD_MESSAGES / 2, 1, 0.5), (10, FLOOD_BYTES / 20, 0.5), (2 * FLOOD_MESSAGES, 1, 1.0)],
+)
+def test_the_load_is_that_of_the_messages_or_of_their_bytes_until_they_stop(per_s, text_bytes, load):
+    rate = ArrivalRate()
+    rate.text_bytes = text_bytes
+    rate.load(0.0, 0)
+    assert pytest.approx(load) == rate.load(RATE_S, int(per_s * RATE_S))
+    assert 0 == rate.load(2 * RATE_S, int(per_s * RATE_S))

@@ -5,13 +5,17 @@ import contextlib
 
 import pytest
 
+from common.cluster.roster import Roster
 from common.errors import FatalError
+from common.protocol.hosts import HostEntry
 from common.rpc.client import PipelinedTransport
 from nodes.hazelcast import member
 from nodes.hazelcast.java import JavaRuntime
+from nodes.hazelcast.member import STEADY_S, cluster_of, keep_running
 from registry.directory import Directory
 from scripts.launcher.ports import free_addresses
 from tests.support.servers import serving
+from tests.support.virtual_time import in_virtual_time
 
 
 async def start(runtime, log_path):
@@ -58,3 +62,24 @@ def test_a_node_learns_its_member_from_the_registry():
         for unknown in ("h:3", "h:4"):  # one has no member, and the other is not configured
             with pytest.raises(FatalError, match=f"the registry knows no logging node {unknown} with a member"):
                 ask(unknown)
+
+
+@in_virtual_time
+async def test_the_pause_before_a_restart_doubles_until_a_member_has_run_steadily(logged):
+    lifetimes_s = iter([0, 0, 0, STEADY_S + 1, 10 * STEADY_S])
+
+    class FailingMember:
+        async def started(self):
+            await asyncio.sleep(next(lifetimes_s))
+            raise FatalError("it has ended")
+
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(keep_running(lambda: contextlib.nullcontext(FailingMember())), 2 * STEADY_S)
+    assert [1, 2, 4, 1] == [line["pause_s"] for line in logged]
+
+
+def test_the_members_are_those_of_the_hosts_that_are_not_removed():
+    roster = Roster("b:5000").merged(map(HostEntry, ("a:5000", "b:5000", "c:5000"))).without("c:5000")
+    cluster = cluster_of(roster, "logs")
+    assert "b:5701" == cluster.own
+    assert {"a:5002": "a:5701", "b:5002": "b:5701"} == cluster.member_of

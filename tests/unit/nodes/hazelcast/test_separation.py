@@ -53,3 +53,14 @@ def test_a_member_restarts_once_after_a_removal(tmp_path, strangers, wait_s):
     clock.now_s += wait_s
 
     assert [True, False] == [bool(removed.why_restart()) for _ in range(2)]
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_neither_an_earlier_removal_nor_that_of_this_host_restarts_a_member(tmp_path, is_own):
+    write_roster(tmp_path, Roster(A).merged(map(HostEntry, (A, B, C))).without(C))
+    hosts = RosterFile(tmp_path)
+    removed = RemovedHosts(hosts, set, ManualClock())
+    if is_own:
+        hosts.roster = hosts.roster.without(A).without(B)
+    assert "" == removed.why_restart()
+    assert not removed.is_waiting

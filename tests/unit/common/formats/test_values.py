@@ -1,0 +1,43 @@
+"""Tests of common.formats.values and colours: what a plain decoder would lose."""
+
+import pytest
+
+from common.formats.colours import locator, mentions_colours
+from common.formats.values import AS_WINDOWS_1252, number, unique
+
+
+@pytest.mark.parametrize("text", ["19.90", "1e3", "1E3", "-0", "0.00001", "0.12345678901234567891"])
+def test_a_number_keeps_a_spelling_that_a_float_lacks(text):
+    assert text == number(text).text
+
+
+@pytest.mark.parametrize(
+    ("pairs", "expected"),
+    [
+        ([("a", 1), ("a", 2), ("a", 3)], {"a": 1, "a_2": 2, "a_3": 3}),
+        ([("a", 1), ("a", 2), ("a_2", 3)], {"a": 1, "a_3": 2, "a_2": 3}),
+        ([("a", 7), ("a", "7"), ("a", None)], {"a": 7}),
+        ([("a", 1), ("a", 1.0)], {"a": 1, "a_2": 1.0}),
+        ([("a", None), ("a", ""), ("a", 1)], {"a": 1}),
+        ([("a", ""), ("a", None)], {"a": ""}),
+        ([("a", 0), ("a", 1)], {"a": 0, "a_2": 1}),
+    ],
+)
+def test_a_repeated_name_loses_no_value(pairs, expected):
+    assert expected == unique(pairs)
+
+
+def test_only_the_invalid_bytes_of_a_text_are_read_as_windows_1252():
+    assert "€ é\né\x81" == b"\x80 \xc3\xa9\n\xe9\x81".decode(errors=AS_WINDOWS_1252)
+
+
+def test_a_place_in_a_text_without_colours_is_found_in_the_stored_text():
+    text = "a\x1b[31mb\x1b[0m\x1b[Kc"
+    assert ["a", "b", "c"] == [text[locator(text)(index)] for index in range(3)]
+
+
+@pytest.mark.parametrize(
+    ("wanted", "mentions"), [("[31m", True), (r"\x1b", True), (r"\033", True), ("rate[5m]", False)]
+)
+def test_a_search_may_ask_for_colour_codes(wanted, mentions):
+    assert mentions == mentions_colours(wanted)

@@ -1,0 +1,56 @@
+"""Tests of facade.previous_release: what a facade does for nodes of release 0.4.0."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from common.protocol.admin import TopicReport
+from common.protocol.alerts import AlertReport
+from common.protocol.messages import Code, failure
+from common.topics import TopicSettings
+from facade import previous_release
+
+REFUSAL, REPORT = failure(Code.INVALID, "unknown field"), AlertReport(node="a:1", is_evaluating=True, rules=())
+
+
+class Replies:
+    """A transport that answers with these replies in turn."""
+
+    def __init__(self, *replies):
+        self._replies = iter(replies)
+
+    def call(self, _address, _request, *, timeout_s):
+        assert timeout_s > 0
+        return next(self._replies)
+
+
+@pytest.mark.parametrize(
+    ("replies", "lacks"),
+    [
+        ([REPORT], False),
+        ([REFUSAL, REPORT], True),
+        ([REFUSAL, REFUSAL], False),
+        ([failure(Code.STARTING, "wait"), REPORT], False),
+    ],
+)
+def test_a_node_lacks_the_options_of_rules_if_it_refuses_only_them(replies, lacks):
+    assert lacks == previous_release.lacks_rule_options(Replies(*replies), "a:1", 1.0)
+
+
+@pytest.mark.parametrize(
+    ("known", "unknown", "expected"), [(True, (), []), (False, None, ["a", "b"]), (True, None, ["b"])]
+)
+def test_unknown_ids_are_found_one_by_one_only_if_the_node_does_not_name_them(known, unknown, expected):
+    erased = SimpleNamespace(known=known, unknown=unknown)
+    assert expected == list(
+        previous_release.unknown_ids(erased, ["a", "b"], lambda name: SimpleNamespace(known=name == "a"))
+    )
+
+
+def test_upgraded_nodes_decide_and_others_apply_only_undisputed_settings():
+    old = TopicReport(topic="a", retention_days=3.0, retention_gb=5.0, disputed=("retention_gb",), dissenters=("b:1",))
+    new = TopicReport(topic="a", in_force=TopicSettings())
+    assert [new] == previous_release.with_settings_in_force([old, new])
+    (completed,) = previous_release.with_settings_in_force([old])
+    assert TopicSettings(retention_days=3.0) == completed.in_force
+    assert ["b:1"] == [host.address for host in completed.absent]
