@@ -1,0 +1,220 @@
+"""When a group of an `absent` rule fires."""
+
+from msgspec.structs import replace
+
+from common.protocol.alert_rules import Retirement
+from nodes.alerts.conditions import absence
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.alerts.conditions.rules import (
+    DB,
+    HOUR,
+    MINUTE,
+    SECOND,
+    START,
+    WEB,
+    LastMatches,
+    condition,
+    rule_of,
+    tally,
+)
+
+RULE = rule_of(absent_ms=10 * MINUTE)
+
+
+async def watching(*groups, rule=RULE):
+    """A condition whose groups have had a match at START."""
+    watcher = condition(rule)
+    await watcher.query(LastMatches())
+    read(watcher, START, *(tally(group, START) for group in groups))
+    return watcher
+
+
+def read(watcher, now_ms, *tallies, serving_ms=0):
+    watcher.observe(tallies)
+    watcher.advance(now_ms, serving_ms, is_last=False)
+
+
+def beat(watcher, group, now_ms):
+    read(watcher, now_ms)
+    read(watcher, now_ms, tally(group, now_ms))
+
+
+def firing(watcher):
+    return [group.group for group in watcher.groups.values() if group.is_firing]
+
+
+def assert_fires_at(watcher, due_ms, group=DB):
+    read(watcher, due_ms - 1)
+    assert group not in firing(watcher), "it fires too early"
+    read(watcher, due_ms)
+    assert group in firing(watcher), "it does not fire in time"
+
+
+@in_virtual_time
+async def test_a_group_fires_after_the_time_of_the_rule_plus_its_delay():
+    watcher = await watching(DB, rule=replace(RULE, delay_ms=MINUTE))
+    assert_fires_at(watcher, START + 11 * MINUTE)
+
+    read(watcher, START + HOUR)
+    assert START + 11 * MINUTE == watcher.firing_since_ms(watcher.groups[DB])
+
+
+@in_virtual_time
+async def test_an_outage_of_ours_does_not_count_as_silence():
+    watcher = await watching(DB)
+    read(watcher, START + MINUTE)
+    read(watcher, START + 4 * MINUTE, serving_ms=START + 4 * MINUTE)
+
+    assert_fires_at(watcher, START + 13 * MINUTE)
+
+
+@in_virtual_time
+async def test_after_an_outage_shippers_get_as_long_to_retry_but_at_most_a_minute():
+    for outage_ms, retry_ms in ((20 * SECOND, 20 * SECOND), (HOUR, MINUTE)):
+        watcher = await watching(DB)
+        down_ms = START + 10 * MINUTE - SECOND
+        read(watcher, down_ms)
+        read(watcher, down_ms + outage_ms, serving_ms=down_ms + outage_ms)
+
+        assert_fires_at(watcher, down_ms + outage_ms + retry_ms)
+
+
+@in_virtual_time
+async def test_an_outage_of_ours_resolves_no_group():
+    watcher = await watching(DB)
+    read(watcher, START + 10 * MINUTE)
+    read(watcher, START + HOUR, serving_ms=START + HOUR)
+
+    assert [DB] == firing(watcher)
+
+
+@in_virtual_time
+async def test_a_match_ends_the_silence_of_its_group_only_and_starts_the_time_again():
+    watcher = await watching(DB, WEB)
+    beat(watcher, DB, START + HOUR)
+
+    assert [WEB] == firing(watcher)
+    assert 1 == watcher.groups[DB].ending.messages
+    assert_fires_at(watcher, START + HOUR + 10 * MINUTE)
+
+
+@in_virtual_time
+async def test_a_gap_in_a_backlog_is_reported_although_it_has_ended():
+    watcher = await watching(DB, WEB)
+    steady = [tally(WEB, START + minutes * MINUTE) for minutes in (9, 18, 27)]
+    read(watcher, START + 27 * MINUTE, tally(DB, START + MINUTE), tally(DB, START + 27 * MINUTE), *steady)
+
+    assert [] == firing(watcher)
+    assert not watcher.groups[WEB].has_unreported
+    assert watcher.groups[DB].has_unreported
+    assert START + MINUTE == watcher.groups[DB].from_ms
+    assert START + 27 * MINUTE == watcher.groups[DB].to_ms
+
+
+@in_virtual_time
+async def test_a_longer_time_resolves_a_group_until_it_has_passed_too():
+    watcher = await watching(DB)
+    read(watcher, START + 10 * MINUTE)
+    watcher.amend(watcher.entry, replace(RULE, absent_ms=HOUR))
+
+    assert_fires_at(watcher, START + HOUR)
+
+
+@in_virtual_time
+async def test_a_jump_of_our_clock_neither_hastens_nor_delays_an_absence():
+    for jump_ms in (HOUR, -HOUR):
+        watcher = await watching(DB)
+        watcher.shift_clock(jump_ms)
+        read(watcher, START + jump_ms)
+
+        assert_fires_at(watcher, START + jump_ms + 10 * MINUTE)
+
+
+@in_virtual_time
+async def test_a_rule_without_any_match_fires_as_a_whole_until_a_group_appears():
+    watcher = await watching()
+    assert_fires_at(watcher, START + 10 * MINUTE, group=())
+
+    beat(watcher, DB, START + HOUR)
+    read(watcher, START + 2 * HOUR)
+    assert [DB] == firing(watcher)
+
+
+@in_virtual_time
+async def test_one_old_match_makes_no_group_but_a_sender_with_a_wrong_clock_does():
+    watcher = await watching(WEB)
+    read(watcher, START, tally(DB, START - 5 * HOUR))
+    assert DB not in watcher.groups
+
+    read(watcher, START + MINUTE)
+    read(watcher, START + MINUTE, tally(DB, START + MINUTE - 5 * HOUR))
+    assert_fires_at(watcher, START + 11 * MINUTE)
+
+
+@in_virtual_time
+async def test_a_new_rule_watches_the_groups_of_the_recent_log_and_gives_them_five_minutes():
+    watcher = condition(RULE)
+    await watcher.query(LastMatches({DB: START - 14 * MINUTE, WEB: START - MINUTE, ("gone",): START - HOUR}))
+
+    assert {DB, WEB} == set(watcher.groups)
+    assert_fires_at(watcher, START + 5 * MINUTE)
+    assert_fires_at(watcher, START + 9 * MINUTE, group=WEB)
+
+
+@in_virtual_time
+async def test_a_successor_finds_the_recent_groups_in_the_log_and_the_others_in_the_state(monkeypatch):
+    monkeypatch.setattr(absence, "STORED_GROUPS", 0)
+    watcher = await watching(DB, WEB)
+    beat(watcher, WEB, START + 8 * MINUTE)
+    state = watcher.stored()
+    assert [DB] == [group.group for group in state.groups if group.group]
+
+    successor = condition(RULE, state)
+    assert successor.needs_query
+    await successor.query(LastMatches({WEB: START + 8 * MINUTE}))
+    assert_fires_at(successor, START + 10 * MINUTE)
+    assert_fires_at(successor, START + 18 * MINUTE, group=WEB)
+
+
+@in_virtual_time
+async def test_an_edit_keeps_a_dead_host_whose_last_match_retention_has_removed():
+    watcher = await watching(DB)
+    read(watcher, START + HOUR)
+    edited = condition(RULE, replace(watcher.stored(), condition="earlier"))
+    await edited.query(LastMatches())
+
+    assert [DB] == firing(edited)
+
+
+@in_virtual_time
+async def test_a_retirement_spares_a_group_that_has_had_a_match_since():
+    watcher = await watching(DB, WEB)
+    beat(watcher, WEB, START + 2 * MINUTE)
+    for group in (DB, WEB):
+        watcher.retire(Retirement("r", "1", "", group, "2", at_ms=START + MINUTE))
+
+    assert DB not in watcher.groups
+    assert WEB in watcher.groups
+
+
+@in_virtual_time
+async def test_the_state_is_stored_each_minute_while_a_group_may_yet_fire():
+    watcher = await watching(DB)
+    watcher.must_store = False
+    read(watcher, START + MINUTE - 1)
+    assert not watcher.must_store
+    read(watcher, START + MINUTE)
+    assert watcher.must_store
+
+    watcher.must_store = False
+    read(watcher, START + HOUR)
+    assert not watcher.must_store, "all groups fire, so an idle cluster writes nothing"
+
+
+@in_virtual_time
+async def test_a_state_is_not_stored_between_a_match_and_its_evaluation():
+    watcher = await watching(DB)
+    watcher.observe([tally(DB, START)])
+
+    assert not watcher.is_storable
+    assert not watcher.is_settled

@@ -1,0 +1,101 @@
+"""When the windows of a group are announced as a burst."""
+
+from nodes.alerts.conditions import bursts
+from nodes.alerts.conditions.bursts import BurstEvent, BurstPhase, FiringWindow, phase_of
+from nodes.alerts.conditions.state import GroupState, MatchRange
+from nodes.alerts.conditions.tracing import Row
+from tests.unit.nodes.alerts.conditions.rules import DB, MINUTE, rule_of
+
+COMPUTED = rule_of(window_ms=MINUTE)
+THRESHOLD = rule_of(window_ms=MINUTE, above=0)
+LASTING = rule_of(window_ms=MINUTE, for_ms=3 * MINUTE)
+
+
+def announced(group, rule, *minutes, event=BurstEvent.FIRES):
+    """Let the windows of some minutes fire, each with that many matches. Returns those that are announced."""
+    result = []
+    for minute in minutes:
+        steps = minute * MINUTE, (minute + 1) * MINUTE
+        bursts.add_window(group, rule, FiringWindow(steps, steps, Row(minute, (), (("n", minute),))), event)
+        if group.has_unreported:
+            result.append(minute)
+        group.clear_unreported()
+    return result
+
+
+def finish(group):
+    bursts.end_burst(group)
+    bursts.finish_burst(group, MatchRange(1, (), 0, 1))
+
+
+def test_a_burst_is_announced_once_and_shows_its_latest_window():
+    group = GroupState(DB)
+
+    assert [10] == announced(group, COMPUTED, 10, 12, 11)
+    assert {"n": 12} == dict(group.values)
+    assert 13 * MINUTE == group.since_ms
+
+
+def test_a_threshold_reports_each_window_once_unless_its_windows_overlap():
+    assert [10, 11] == announced(GroupState(DB), THRESHOLD, 10, 10, 11)
+    assert [10] == announced(GroupState(DB), rule_of(window_ms=2 * MINUTE, every_ms=MINUTE, above=0), 10, 11)
+
+
+def test_with_for_an_episode_is_announced_when_it_has_lasted_in_spite_of_short_gaps():
+    assert [13] == announced(GroupState(DB), LASTING, 10, 11, 12, 13, 14)
+    assert [14] == announced(GroupState(DB), LASTING, 10, 14)
+    assert [] == announced(GroupState(DB), LASTING, 10, 15)
+
+
+def test_a_late_record_in_a_finished_burst_does_not_announce_it_again():
+    group = GroupState(DB)
+    announced(group, COMPUTED, 10, 12)
+    finish(group)
+
+    assert [] == announced(group, COMPUTED, 10, 11, event=BurstEvent.FIRED)
+    assert BurstPhase.QUIET is phase_of(group)
+    assert [5] == announced(group, COMPUTED, 5, event=BurstEvent.FIRED)
+    assert BurstPhase.ENDING is phase_of(group)
+
+
+def test_an_earlier_burst_does_not_end_the_present_one():
+    group = GroupState(DB)
+    announced(group, COMPUTED, 10)
+    announced(group, COMPUTED, 5, event=BurstEvent.FIRED)
+
+    assert group.is_firing
+    assert 10 == group.latest.messages
+
+
+def test_a_burst_whose_end_is_not_counted_yet_goes_on_with_an_adjoining_window_only():
+    for minute, expected in ((11, []), (12, [12])):
+        group = GroupState(DB)
+        announced(group, COMPUTED, 10)
+        bursts.end_burst(group)
+
+        assert expected == announced(group, COMPUTED, minute)
+        assert group.is_firing
+
+
+def test_the_oldest_bursts_are_forgotten_first(monkeypatch):
+    monkeypatch.setattr(bursts, "REMEMBERED_BURSTS", 2)
+    group = GroupState(DB)
+    announced(group, THRESHOLD, 10, 20, 30)
+
+    assert [10] == announced(group, THRESHOLD, 30, 20, 10)
+
+
+def test_a_burst_ends_earlier_if_its_last_window_no_longer_fires():
+    group = GroupState(DB)
+    announced(group, COMPUTED, 10, 11)
+    bursts.remove_window(group, (11 * MINUTE, 12 * MINUTE))
+
+    assert 11 * MINUTE == group.since_ms
+
+
+def test_a_burst_goes_on_unannounced_under_a_changed_rule():
+    group = GroupState(DB, is_firing=True)
+    bursts.keep_firing(group, (10 * MINUTE, 11 * MINUTE))
+
+    assert [] == announced(group, THRESHOLD, 10)
+    assert 11 * MINUTE == group.since_ms

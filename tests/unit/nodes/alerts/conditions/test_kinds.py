@@ -1,0 +1,110 @@
+"""What a rule for new kinds remembers, how it reads the past, and when it reports."""
+
+import pytest
+
+from common.errors import TableLimitError
+from common.protocol.notifications import FLOOD_KINDS
+from common.query.reducers.known_kinds import FormRow, GroupForm, MessageKind
+from nodes.alerts.conditions import kind_memory
+from nodes.alerts.conditions.kind_memory import KindMemory
+from nodes.alerts.conditions.kind_reports import RecentReports
+from nodes.alerts.conditions.past_forms import PastForms
+from nodes.alerts.conditions.state import MatchRange, digest
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START, WEB, rule_of
+
+FULL, LOST = GroupForm(DB, "disk full"), GroupForm(DB, "connection lost")
+
+
+def kind(text, group=DB):
+    return MessageKind(text, [GroupForm(group, text)])
+
+
+def test_a_complete_state_alone_decides_which_forms_have_occurred():
+    memory = KindMemory(HOUR, {digest(FULL): START}, has_all_digests=True)
+    for key in (FULL, LOST):
+        memory.learn(FormRow(key, 1, START + 1, START + 1), None)
+
+    assert {FULL: START} == memory.last_ms
+
+
+@pytest.mark.parametrize(
+    ("row", "known"),
+    [
+        pytest.param(FormRow(FULL, 2, 10, 20), {FULL: 20}, id="before them"),
+        pytest.param(FormRow(FULL, 2, 50, 60), {}, id="only they"),
+        pytest.param(FormRow(FULL, 2, 10, 60), {FULL: 10}, id="an older one too"),
+        pytest.param(FormRow(FULL, 3, 50, 60), {FULL: 50}, id="one more"),
+    ],
+)
+def test_late_messages_that_arrived_while_the_past_was_read_are_not_the_past(row, known):
+    memory = KindMemory(HOUR, {}, has_all_digests=False)
+    memory.learn(row, MatchRange(2, (), 50, 61))
+
+    assert known == memory.last_ms
+
+
+def test_the_oldest_digests_are_stored_until_they_expire(monkeypatch):
+    monkeypatch.setattr(kind_memory, "STORED_DIGESTS", 2)
+    memory = KindMemory(HOUR, {"inherited": 10}, has_all_digests=False)
+    memory.add(LOST, 30)
+    memory.add(FULL, 20)
+    assert not memory.fits_in_state
+    assert {"inherited": 10, digest(FULL): 20} == memory.digests()
+
+    memory.expire(15)
+    assert memory.fits_in_state
+    assert {digest(FULL): 20, digest(LOST): 30} == memory.digests()
+
+
+def test_new_kinds_are_gathered_for_2_quiet_seconds_and_at_most_15():
+    reports = RecentReports(HOUR)
+
+    assert START + 5 * SECOND == reports.due_ms([START, START + 3 * SECOND], 0, START)
+    assert START + 7 * SECOND == reports.due_ms([START], START + 5 * SECOND, START)
+    assert START + 15 * SECOND == reports.due_ms([START, START + 14 * SECOND], 0, START)
+
+
+def test_a_flood_is_gathered_for_longer_and_includes_the_reports_of_five_minutes():
+    reports, came_ms = RecentReports(HOUR), [START] * FLOOD_KINDS
+    assert START + 2 * SECOND == reports.due_ms(came_ms, 0, START)
+
+    reports.add(kind("disk full"), START - 5 * MINUTE + 1)
+    assert START + 10 * SECOND == reports.due_ms(came_ms, 0, START)
+    assert START + 2 * SECOND == reports.due_ms(came_ms, 0, START + 1)
+
+
+def test_a_third_variant_is_not_reported_for_an_hour_unless_it_names_a_trouble_or_has_another_group():
+    reports = RecentReports(24 * HOUR)
+    for name in ("ftp", "ssh"):
+        reports.add(kind(f"the job for {name} has finished"), START)
+    third = kind("the job for mail has finished")
+    others = [kind("the job for error has finished"), kind(third.template, WEB), kind("disk full")]
+    reports.expire(START + HOUR - 1)
+    assert others == reports.worth_reporting([third, *others])
+
+    reports.expire(START + HOUR)
+    assert [third] == reports.worth_reporting([third])
+
+
+class NarrowTables:
+    """Refuses the tables of more than five minutes. Each other one has a row with its span."""
+
+    async def forms(self, _rule, span, _limit):
+        if span[1] - span[0] > 5 * MINUTE:
+            raise TableLimitError("too many rows")
+        return [FormRow(FULL, 1, *span)]
+
+
+@in_virtual_time
+async def test_the_past_is_read_without_gaps_newest_first_and_held_for_two_rounds():
+    past = PastForms(START - 20 * MINUTE, START)
+    await past.read(NarrowTables(), rule_of())
+    ends, starts = [row.last_ms for row in past.rows], [row.first_ms for row in past.rows]
+
+    assert [START, *starts] == [*ends, START - 20 * MINUTE]
+    assert not past.is_read, "its rows have not been taken"
+    past.count_round()
+    assert past.is_held
+    past.count_round()
+    assert not past.is_held

@@ -1,0 +1,173 @@
+"""Which notifications follow from the state of a condition, and from what receivers were told."""
+
+import pytest
+from msgspec.structs import replace
+
+from common.protocol.alert_rules import Retirement
+from common.protocol.notifications import Occasion
+from nodes.alerts.conditions import any_match, notifier, sources
+from nodes.alerts.conditions.notifier import RuleNotifier
+from nodes.alerts.conditions.state import GroupState, MatchRange
+from tests.unit.nodes.alerts.conditions.rules import DB, MINUTE, START, WEB, condition, rule_of, tally
+
+ABSENT = rule_of(absent_ms=MINUTE, remind_ms=5 * MINUTE)
+
+
+def notifier_of(watcher, now_ms=START, told=(), known=(), *, is_settled=True):
+    last = {(watcher.rule.by, notification.group): notification for notification in told}
+    return RuleNotifier(watcher, last, set(known).__contains__, now_ms, is_settled=is_settled)
+
+
+def due(watcher, *arguments, **options):
+    return [*notifier_of(watcher, *arguments, **options).due()]
+
+
+def counts(notifications):
+    return {notification.group: notification.count for notification in notifications}
+
+
+def silent(rule=ABSENT):
+    """A condition in which DB fires."""
+    watcher = condition(rule)
+    watcher.groups[DB] = GroupState(DB, is_firing=True, since_ms=START - MINUTE, sources=("a",))
+    return watcher
+
+
+def test_a_cooldown_gathers_the_matches_of_its_group_and_holds_no_other():
+    watcher = condition(rule_of(cooldown_ms=MINUTE))
+    watcher.observe([tally(DB, START)])
+    assert {DB: 1} == counts(due(watcher))
+
+    watcher.observe([tally(DB, START + 5, messages=2), tally(DB, START + 1, messages=3), tally(WEB, START)])
+    assert {WEB: 1} == counts(due(watcher, START + MINUTE - 1))
+    (gathered,) = due(watcher, START + MINUTE)
+    assert 5 == gathered.count
+    assert START + 1 == gathered.from_ms
+    assert START + 6 == gathered.to_ms
+
+
+@pytest.mark.parametrize("cause", ["clock set back", "retirement"])
+def test_a_cooldown_ends_early(cause):
+    watcher = condition(rule_of(cooldown_ms=MINUTE))
+    watcher.observe([tally(DB, START)])
+    due(watcher)
+    watcher.observe([tally(DB, START + 1)])
+    if cause == "retirement":
+        watcher.retire(Retirement("r", "1", "", DB, "2", at_ms=START))
+
+    assert {DB: 1} == counts(due(watcher, START if cause == "retirement" else START - MINUTE))
+
+
+def test_a_successor_does_not_repeat_a_notification_and_keeps_no_idle_group():
+    first, successor = condition(rule_of()), condition(rule_of())
+    for watcher in (first, successor):
+        watcher.observe([tally(DB, START)])
+    (sent,) = due(first)
+
+    assert [] == due(successor, START + MINUTE, known=[sent.id])
+    assert {} == successor.groups
+
+
+def test_the_groups_beyond_the_limit_are_reported_together(monkeypatch):
+    monkeypatch.setattr(any_match, "GROUPS", 1)
+    watcher = condition(rule_of())
+    watcher.observe([tally(group, START) for group in (DB, WEB, ("mail",), DB)])
+
+    assert {DB: 2, (): 2} == counts(due(watcher))
+
+
+def test_a_reminder_is_due_after_its_time_and_has_a_new_id():
+    watcher = silent()
+    (firing,) = due(watcher)
+    assert [] == due(watcher, START + 5 * MINUTE - 1, [firing])
+    assert [] == due(silent(replace(ABSENT, remind_ms=0)), START + 5 * MINUTE, [firing])
+
+    (first,) = due(watcher, START + 5 * MINUTE, [firing])
+    (second,) = due(watcher, START + 10 * MINUTE, [first])
+    assert Occasion.REMINDER is first.occasion
+    assert 3 == len({firing.id, first.id, second.id})
+
+
+def test_a_state_that_changes_back_gets_a_new_id():
+    (earlier,) = due(silent())
+    (again,) = due(silent(), known=[earlier.id])
+
+    assert earlier.id != again.id
+
+
+def test_a_condition_that_has_not_caught_up_changes_no_state():
+    (firing,) = due(silent())
+    watcher = silent()
+    assert [] == due(watcher, is_settled=False)
+
+    watcher.groups[DB].is_firing = False
+    assert [] == due(watcher, START, [firing], is_settled=False)
+    assert [Occasion.RESOLVED] == [end.occasion for end in due(watcher, START, [firing])]
+
+
+def test_a_group_is_unwatched_if_the_settled_rule_lacks_it_or_reads_other_topics():
+    (firing,) = due(silent())
+
+    assert [] == notifier_of(condition(ABSENT), told=[firing], is_settled=False).unwatched
+    assert [(("host",), DB)] == notifier_of(condition(ABSENT), told=[firing]).unwatched
+    assert [(("host",), DB)] == notifier_of(silent(replace(ABSENT, topics=("audit",))), told=[firing]).unwatched
+
+
+def test_a_silence_that_has_ended_unreported_fires_and_resolves_at_once():
+    watcher = condition(ABSENT)
+    watcher.groups[DB] = GroupState(DB)
+    watcher.groups[DB].gather_event(MatchRange(0, (), START - MINUTE, START), START - MINUTE)
+    firing, end = due(watcher)
+
+    assert firing.is_over
+    assert Occasion.RESOLVED is end.occasion
+
+
+def test_a_respelled_group_ends_under_the_name_that_receivers_know():
+    (firing,) = due(silent())
+    watcher = condition(ABSENT)
+    watcher.groups[WEB] = GroupState(WEB, told_as=DB)
+    (end,) = due(watcher, START, [firing])
+
+    assert DB == end.group
+    assert ("a",) == end.sources
+    assert () == watcher.groups[WEB].told_as
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"), [({"topics": ("audit",)}, {DB: 1, WEB: 2}), ({"by": ("site",)}, {(): 3})], ids=str
+)
+def test_an_edit_reports_the_waiting_matches_and_without_values_if_the_grouping_changes(change, expected):
+    watcher = condition(rule_of())
+    watcher.observe([tally(DB, START), tally(WEB, START, messages=2)])
+    closing = due(condition(rule_of(**change), watcher.stored()))
+
+    assert expected == counts(closing)
+    assert {None} == {notification.topics for notification in closing}
+
+
+@pytest.mark.parametrize(
+    ("change", "kept_sources"),
+    [({"delay_ms": 1}, [("a",)]), ({"topics": ("audit",)}, [()]), ({"by": ("site",)}, []), ({"absent_ms": 0}, [])],
+    ids=str,
+)
+def test_an_edit_keeps_groups_of_the_same_kind_and_grouping_and_sources_of_the_same_topics(change, kept_sources):
+    edited = condition(replace(ABSENT, **change), silent().stored())
+
+    assert kept_sources == [group.sources for group in edited.groups.values() if group.is_firing]
+
+
+def test_the_matches_of_an_erased_group_are_reported_without_its_values():
+    watcher = condition(rule_of())
+    watcher.observe([tally(DB, START, messages=2), tally(WEB, START)])
+    notifier.forget(watcher, {DB}, START)
+
+    assert {(): 2, WEB: 1} == counts(due(watcher))
+
+
+def test_a_group_keeps_its_two_latest_sources():
+    group = GroupState(DB)
+    group.add_sources(("a", "b"))
+    group.add_sources(("c", "c"))
+
+    assert [(DB, "b"), (DB, "c")] == [*sources([group])]

@@ -1,0 +1,184 @@
+"""What is recorded and reported of deliveries, and when a destination is paused or told again."""
+
+import pytest
+from msgspec.structs import replace
+
+from common.backoff import Backoff
+from common.errors import DeliveryError, FailureScope
+from common.protocol.alert_rules import RuleKind
+from common.protocol.alerts import RuleReport
+from common.protocol.notifications import LabelSet, Notification, Occasion
+from nodes.alerts.deliveries import FAILED_MS, Receipt, StoredDelivery
+from nodes.alerts.delivery_report import history, with_deliveries
+from nodes.alerts.destinations import DeliveryLimits
+from nodes.alerts.ledger import HISTORY, Ledger
+from nodes.alerts.pause import RUN_FAILURES, DestinationPause
+from nodes.alerts.resending import Resending
+from tests.support.notifications import NOW_MS, content_of
+
+
+def delivery(number, occasion=Occasion.FIRING, host="db", kind=RuleKind.ABSENT, topics=None, **attributes):
+    notification = Notification(
+        id=str(number), rule="r", kind=kind, occasion=occasion, made_ms=NOW_MS, group=(host,), topics=topics
+    )
+    attributes = {"origin": "1", "destination": "ops", "by": ("host",), "sequence": number, **attributes}
+    return StoredDelivery(notification=notification, **attributes)
+
+
+def kept(ledger):
+    return [each.sequence for each in ledger.of_rule("r")]
+
+
+def test_a_finished_delivery_stays_finished_and_a_pending_one_keeps_its_furthest_copy():
+    ledger = Ledger()
+    ledger.adopt([delivery(1, state="delivered"), delivery(2, tried_s=5), delivery(3, delivered_to=("a",))])
+
+    assert [] == ledger.adopt([delivery(1, tried_s=9), delivery(2, tried_s=4), delivery(3, tried_s=9)])
+    assert [6] == [each.tried_s for each in ledger.adopt([delivery(2, tried_s=6)])]
+
+
+def test_an_older_state_does_not_replace_a_newer_one_and_new_ones_follow_all_that_was_read():
+    ledger = Ledger()
+    ledger.adopt([delivery(5, Occasion.RESOLVED, state="delivered", receipt=Receipt(9, "other"))])
+    ledger.adopt([delivery(4)])
+
+    assert {} == ledger.firing["r"]
+    assert 10 == ledger.next_sequence()
+
+
+def test_a_sign_off_at_one_destination_does_not_end_the_group_and_counts_even_if_it_is_given_up():
+    ledger, firing, sign_off = Ledger(), delivery(1), delivery(2, Occasion.UNWATCHED, is_sign_off=True)
+    ledger.confirm(firing, "")
+    ledger.give_up(sign_off, NOW_MS)
+
+    assert [firing.notification] == [*ledger.firing["r"].values()]
+    assert not ledger.is_open("ops", firing.subject)
+
+
+def test_an_end_that_is_given_up_leaves_the_alert_open():
+    ledger, firing = Ledger(), delivery(1)
+    ledger.confirm(firing, "")
+    ledger.give_up(delivery(2, Occasion.RESOLVED), NOW_MS)
+
+    assert ledger.is_open("ops", firing.subject)
+    assert not ledger.is_informed("ops", firing.subject)
+
+
+@pytest.mark.parametrize(("seen", "is_open"), [(2, True), (3, False)])
+def test_a_firing_may_have_arrived_last_unless_the_sender_of_the_end_knew_of_it(seen, is_open):
+    ledger, firing = Ledger(), delivery(1, state="delivered", receipt=Receipt(3, "a"))
+    ledger.adopt([firing, delivery(2, Occasion.RESOLVED, state="delivered", receipt=Receipt(4, "b", seen))])
+
+    assert is_open == ledger.is_open("ops", firing.subject)
+
+
+def test_a_state_gets_the_labels_of_its_open_alert_or_else_those_of_the_rule():
+    ledger, edited = Ledger(), content_of(severity="info").rule
+    end, again = delivery(2, Occasion.RESOLVED), delivery(3)
+    ledger.confirm(delivery(1, label_sets=(LabelSet("critical", ()),)), "")
+    ledger.pin_labels(end, edited)
+    ledger.confirm(end, "")
+    ledger.pin_labels(again, edited)
+
+    assert (LabelSet("critical", ()),) == end.label_sets
+    assert (LabelSet("info", ()),) == again.label_sets
+
+
+def test_pruning_keeps_what_is_pending_open_lately_failed_or_in_the_history():
+    ledger = Ledger()
+    ledger.confirm(delivery(1, host="web"), "")
+    ledger.record(delivery(2, kind=RuleKind.ANY))
+    ledger.give_up(delivery(3, kind=RuleKind.ANY), NOW_MS - FAILED_MS + 1)
+    ledger.give_up(delivery(4, kind=RuleKind.ANY), NOW_MS - FAILED_MS)
+    for number in range(5, 6 + HISTORY):
+        ledger.confirm(delivery(number, kind=RuleKind.ANY), "")
+    ledger.prune((), NOW_MS)
+    assert [1, 2, 3, *range(6, 6 + HISTORY)] == kept(ledger)
+
+    ledger.prune({"1"}, NOW_MS)
+    assert [2, 3] == kept(ledger), "a removed rule keeps no history and no alert"
+    assert not ledger.knows("1")
+
+
+def test_an_erased_group_loses_its_values_at_once_and_its_key_when_its_end_is_sent():
+    ledger, firing, end = Ledger(), delivery(1), delivery(2, Occasion.RESOLVED)
+    ledger.confirm(firing, "")
+    ledger.record(end)
+    ledger.forget({("r", ("db",))})
+    ledger.prune((), NOW_MS)
+    assert () == firing.notification.group
+    assert end.alert_key == firing.alert_key != ""
+
+    ledger.confirm(end, "")
+    ledger.prune((), NOW_MS)
+    assert end.alert_key == firing.alert_key == ""
+
+
+def test_a_report_counts_what_waits_at_a_failing_destination_and_the_failures_of_a_day():
+    deliveries = [
+        delivery(1, state="failed", failed_ms=NOW_MS - FAILED_MS),
+        delivery(2, state="failed", failed_ms=NOW_MS),
+        delivery(3, error="down"),
+        delivery(4, topics=("earlier",)),
+        delivery(5, destination="healthy"),
+    ]
+    report = with_deliveries(RuleReport(name="r"), deliveries, None, NOW_MS)
+
+    assert RuleReport(name="r", pending=2, hidden_pending=1, failed=1, error="ops: down") == report
+
+
+def test_a_report_shows_the_error_of_the_rule_or_the_oldest_pending_or_the_newest_failed_delivery():
+    failed = [delivery(number, state="failed", failed_ms=NOW_MS, error=f"failed {number}") for number in (1, 2)]
+    pending = [delivery(number, error=f"pending {number}") for number in (3, 4)]
+
+    def error(deliveries, of_rule=""):
+        return with_deliveries(RuleReport(name="r", error=of_rule), deliveries, None, NOW_MS).error
+
+    assert "broken" == error(failed + pending, "broken")
+    assert "ops: pending 3" == error(failed + pending)
+    assert "ops: failed 2" == error(failed)
+
+
+def test_the_history_has_the_newest_notifications_first_each_with_all_its_destinations():
+    deliveries = [delivery(number) for number in range(HISTORY + 1)]
+    shown = history([*deliveries, replace(deliveries[-1], destination="mail"), delivery(99, state="gathered")])
+
+    assert [*range(HISTORY, 0, -1)] == [int(each.notification.id) for each in shown]
+    assert ["ops", "mail"] == [each.destination for each in shown[0].deliveries]
+
+
+def pauses_s(scope, count, *, is_new=True, **error):
+    pause, limits, result = DestinationPause(), DeliveryLimits(pauses={429: Backoff(60, 600)}), []
+    for _ in range(count):
+        pause.note_failure(DeliveryError("no", scope=scope, **error), limits, 0, is_new=is_new)
+        result.append(pause.until_s)
+    return result
+
+
+def test_the_pause_of_a_destination_depends_on_the_scope_of_its_failures():
+    assert [1, 2, 4, 8, 16, 30] == pauses_s(FailureScope.DESTINATION, 6, is_new=False)
+    assert [1, 2, 4] == pauses_s(FailureScope.UNKNOWN, 3)
+    assert [1, 1, 1] == pauses_s(FailureScope.UNKNOWN, 3, is_new=False)
+    assert [0] * (RUN_FAILURES - 1) + [1, 2] == pauses_s(FailureScope.MESSAGE, RUN_FAILURES + 1)
+    assert not any(pauses_s(FailureScope.RECIPIENT, RUN_FAILURES + 1))
+
+
+def test_the_time_in_a_response_replaces_the_general_pause_of_its_service():
+    assert [60] == pauses_s(FailureScope.DESTINATION, 1, status=429)
+    assert [5] == pauses_s(FailureScope.DESTINATION, 1, status=429, retry_after_s=5)
+
+
+def test_open_alerts_are_sent_again_in_batches_once_in_each_interval():
+    told = {each.subject: each for each in (delivery(number, host=str(number)) for number in range(4))}
+    resending, limits = Resending(told, lambda each: each.sequence != 1), DeliveryLimits(batch=2, resend_s=60)
+
+    def sent(now_s):
+        batch = resending.next_batch(limits, now_s)
+        if batch:
+            resending.advance("r", len(batch))
+        return [each.sequence for each in batch]
+
+    assert [] == resending.next_batch(DeliveryLimits(), 0)
+    assert [[0, 2], [3], [], [], [0, 2], [3], []] == [sent(now_s) for now_s in (0, 1, 2, 59, 60, 61, 62)]
+    resending.hurry()
+    assert [0, 2] == sent(63)

@@ -1,0 +1,97 @@
+"""The requests that Alertmanager and PagerDuty get."""
+
+import json
+from datetime import datetime
+
+import pytest
+from msgspec.structs import replace
+
+from common.protocol.notifications import LabelSet, Occasion
+from nodes.alerts.destinations.content import Envelope, combined
+from nodes.alerts.destinations.pagers import alertmanager, pagerduty, pagerduty_fitting
+from tests.support.notifications import NOW_MS, content_of, silent_hosts
+
+
+def post(service, *contents, url="http://pager.example"):
+    return service(Envelope(contents, url, "token", "", "http://logs.example", NOW_MS))
+
+
+def body(service, *contents):
+    return json.loads(post(service, *contents).body)
+
+
+def backdated_s(*contents):
+    starts = (datetime.fromisoformat(alert["startsAt"]) for alert in body(alertmanager, *contents))
+    return [NOW_MS / 1_000 - start.timestamp() for start in starts]
+
+
+def test_no_log_line_can_change_the_labels_of_a_rule():
+    by = "severity", "team", "alertname", "threefold_kind", "k8s.pod", "empty"
+    group = "info", "nobody", "other", "fake", "web-1", None
+    content = content_of(by=by, group=group, severity="critical", labels=(("team", "payments"),))
+    (alert,) = body(alertmanager, content)
+
+    for labels in (alert["labels"], body(pagerduty, content)["payload"]["custom_details"]["labels"]):
+        assert "critical" == labels["severity"]
+        assert "payments" == labels["team"]
+        assert "other" == labels["by_alertname"]
+        assert "fake" == labels["by_threefold_kind"]
+        assert "web-1" == labels["k8s_pod"]
+        assert "empty" not in labels
+
+
+def test_an_open_alert_keeps_the_labels_with_which_it_began():
+    (content,) = silent_hosts(1, severity="info", runbook="https://wiki.example/r")
+    (alert,) = body(alertmanager, content._replace(label_sets=[LabelSet("critical", (("team", "a"),))]))
+
+    assert "critical" == alert["labels"]["severity"]
+    assert "a" == alert["labels"]["team"]
+    assert "https://wiki.example/r" == alert["annotations"]["runbook_url"]
+
+
+@pytest.mark.parametrize(("waited_s", "expected_s"), [(5, 0), (6, 60), (300, 300)])
+def test_a_firing_that_has_waited_is_dated_back_by_at_least_a_minute(waited_s, expected_s):
+    assert [expected_s] == backdated_s(silent_hosts(1)[0]._replace(waited_ms=1_000 * waited_s))
+
+
+def test_a_batch_names_all_groups_before_it_dates_back_and_a_match_is_never_dated_back():
+    late, prompt = silent_hosts(2)
+
+    assert [0, 0, 60] == backdated_s(late._replace(waited_ms=6_000), prompt)
+    assert [0] == backdated_s(content_of("a")._replace(waited_ms=300_000))
+
+
+@pytest.mark.parametrize("path", ["", "/", "/api/v2/alerts", "/api/v2/alerts/"])
+def test_the_url_of_alertmanager_may_have_its_path_or_not(path):
+    assert (
+        "http://pager.example/api/v2/alerts" == post(alertmanager, content_of(), url=f"http://pager.example{path}").url
+    )
+
+
+def test_pagerduty_gets_the_severity_of_the_rule_or_else_error():
+    assert "info" == body(pagerduty, content_of(severity="info"))["payload"]["severity"]
+    assert "error" == body(pagerduty, content_of())["payload"]["severity"]
+
+
+def test_a_past_burst_is_an_incident_apart_from_the_alert_of_its_group():
+    (firing,) = silent_hosts(1)
+    past = firing._replace(notification=replace(firing.notification, is_over=True))
+
+    assert body(pagerduty, firing)["dedup_key"] != body(pagerduty, past)["dedup_key"]
+
+
+def test_only_matches_share_an_event_of_pagerduty():
+    assert 2 == pagerduty_fitting([content_of(), content_of(), *silent_hosts(1), content_of()])
+    assert 1 == pagerduty_fitting(silent_hosts(2))
+
+
+def test_a_summary_fires_if_any_part_does_and_covers_all_of_them():
+    (end,), (_, firing) = silent_hosts(1, Occasion.RESOLVED), silent_hosts(2)
+    later = replace(firing.notification, count=6, from_ms=NOW_MS, to_ms=NOW_MS + 5)
+    summary = combined([end, firing._replace(notification=later)]).notification
+
+    assert Occasion.FIRING is summary.occasion
+    assert () == summary.group
+    assert end.notification.count + 6 == summary.count
+    assert end.notification.from_ms == summary.from_ms
+    assert NOW_MS + 5 == summary.to_ms

@@ -1,0 +1,62 @@
+"""How a node fetches the records of its damaged segments, and serves those of a peer."""
+
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+from common.ids import last_id
+from common.protocol.messages import Code
+from common.protocol.replication import Record
+from common.protocol.transfer import FetchedRecords, FetchRecords
+from nodes.replication.repair import SegmentRepair, damage_of
+from tests.support.nodes.peers import ScriptedPeers
+from tests.support.virtual_time import in_virtual_time
+
+
+def journal_of(*damaged):
+    """Each damaged segment has had the first three records of one origin."""
+    repairs = AsyncMock(damaged=set(damaged))
+    repairs.ids.return_value = last_id(1), last_id(3)
+    repairs.topics.return_value = None
+    repairs.spans.return_value = [(1, 0, 3)]
+    return SimpleNamespace(repairs=repairs, load=AsyncMock())
+
+
+def repair_of(journal, peers):
+    core = SimpleNamespace(replica=SimpleNamespace(vector={1: 5}), known_peers=lambda: [*peers.replies])
+    return SegmentRepair(core, journal, peers)
+
+
+def next_record(request):
+    number = request.after + 1
+    return FetchedRecords(upto=number, records=(Record(number, last_id(number), "text"),))
+
+
+@in_virtual_time
+async def test_a_segment_is_rebuilt_from_all_pages_and_a_peer_that_has_failed_is_asked_last():
+    journal = journal_of("one")
+    peers = ScriptedPeers({"down": None, "empty": FetchedRecords(upto=0, records=()), "good": next_record})
+
+    assert 3 == await repair_of(journal, peers).repair_all()
+    _name, ranges = journal.repairs.rebuild.call_args.args
+    assert [1, 2, 3] == [record.sequence for part in ranges for record in part.records]
+    assert ["down", "empty", "good", "good", "good"] == peers.asked
+
+
+@in_virtual_time
+async def test_a_segment_that_nobody_can_send_is_left_alone_and_the_next_is_tried():
+    journal, peers = journal_of("one", "two"), ScriptedPeers({"down": None})
+
+    assert 0 == await repair_of(journal, peers).repair_all()
+    assert ["down", "down"] == peers.asked
+    assert not journal.repairs.rebuild.called
+    assert "one and 1 more" in damage_of(journal)
+
+
+@in_virtual_time
+async def test_a_node_serves_only_the_records_that_it_has_received():
+    journal = journal_of()
+    journal.load.side_effect = lambda _origin, _after, upto, *_: SimpleNamespace(upto=upto, records=())
+    repair = repair_of(journal, ScriptedPeers())
+
+    assert 5 == (await repair.answer(FetchRecords(origin=1, after=4, upto=9))).upto
+    assert Code.BEHIND is (await repair.answer(FetchRecords(origin=1, after=5, upto=9))).code
