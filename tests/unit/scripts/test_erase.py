@@ -1,12 +1,16 @@
 """Tests of `threefold erase` and of the client's erasures, on a facade with nodes in memory."""
 
+import json
+
 import pytest
 
 from common import ids
-from scripts.client import Client, RefusedError
+from scripts.client import Client, RefusedError, UnavailableError, erasures
+from scripts.commands.erase import erase as erase_command
 from tests.support.commands import threefold
 from tests.support.facade import MemorySystem
 from tests.support.servers import serving_http
+from tests.unit.scripts.fakes import message_of, run_scripted, scripted_client
 
 
 @pytest.fixture
@@ -51,3 +55,82 @@ def test_a_list_of_ids_is_erased_only_if_all_are_valid(url, client):
     assert ended.returncode == 0
     assert "erased 6 messages" in ended.stdout
     assert texts(client) == ["served"]
+
+
+PREVIEW = {"messages": 2, "broad": False, "sample": [], "topics": [], "confirmation": "abc"}
+COMPLETE = {"state": "complete", "erased": 2, "messages": 2}
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        [],
+        ["an-id", "--list"],
+        ["--query", "a", "--query", "b"],
+        ["--query", "a", "--from", ""],
+        ["an-id", "--to", "1h"],
+        ["an-id", "--by-id"],
+        ["an-id", "--at-most", 0],
+    ],
+)
+def test_an_unclear_selection_sends_nothing(arguments):
+    assert 2 == run_scripted(erase_command, arguments).exit_code
+
+
+@pytest.mark.parametrize(
+    ("preview", "code"), [({"broad": True}, 1), ({"refusal": "not erasable"}, 1), ({"messages": 0}, 0)]
+)
+def test_yes_does_not_confirm_a_broad_refused_or_empty_selection(preview, code):
+    ended = run_scripted(erase_command, ["--query", "a", "--yes"], PREVIEW | preview, [COMPLETE])
+    assert code == ended.exit_code
+    assert 1 == len(ended.requests)
+
+
+def test_the_erasure_has_the_selection_of_its_preview_and_is_one_json_document():
+    arguments = [
+        "--query",
+        "a",
+        "--yes",
+        "--at-most",
+        0,
+        "--topic",
+        "t",
+        "--from",
+        "2024-01-01T00:00Z",
+        "--to",
+        "2024-01-02T00:00Z",
+    ]
+    ended = run_scripted(erase_command, arguments, PREVIEW, [COMPLETE], form="json")
+    selection = {
+        "query": "a",
+        "at_most": 0,
+        "topic": "t",
+        "from": "2024-01-01T00:00:00.000Z",
+        "to": "2024-01-02T00:00:00.000Z",
+    }
+    assert [selection, selection | {"confirm": True}] == [json.loads(request.body) for request in ended.requests]
+    assert 2 == json.loads(ended.stdout)["erased"]
+
+
+def test_the_client_needs_a_confirmation_and_a_complete_response():
+    client, _ = scripted_client([COMPLETE | {"state": "running", "erased": 1}])
+    with pytest.raises(ValueError, match="confirm"):
+        client.erase_matching("a", confirm="")
+    with pytest.raises(UnavailableError, match="at least 1 messages"):
+        client.erase_matching("a", confirm=True)
+
+
+def test_ids_count_once_in_any_case_and_their_batches_are_added_up(monkeypatch):
+    monkeypatch.setattr(erasures, "IDS_AT_ONCE", 2)
+    first, second, third = (message_of(number)["id"] for number in (10, 11, 12))
+    client, _ = scripted_client({"unknown": [first]}, {"unknown": [third]})
+    done = []
+    result = client.erase_ids([first, first.upper(), second, third], on_progress=lambda count, _all: done.append(count))
+    assert {"erased": 1, "unknown": [first, third]} == result
+    assert [2, 3] == done
+
+
+def test_the_list_of_erasures_has_all_pages_of_the_topic():
+    client, requests = scripted_client({"erasures": [1], "next": "a"}, {"erasures": [2], "next": None}, topic="t")
+    assert [1, 2] == list(client.erasures(by_id=True))
+    assert requests[1].query.items() >= {"topic": "t", "mode": "id", "after": "a"}.items()

@@ -6,10 +6,12 @@ import logging
 import threading
 from contextlib import closing
 from decimal import Decimal
+from types import SimpleNamespace
 
 import pytest
 
-from scripts.client import Client, Handler
+from scripts.client import Client, Handler, UnavailableError
+from scripts.client.handler import sender as sender_module
 from scripts.client.handler.sender import WAITING
 from tests.support.collector import collecting
 from tests.support.waiting import eventually
@@ -194,3 +196,63 @@ def test_a_batch_that_is_too_large_for_a_proxy_is_split(facade, handler):
     handler.flush()
 
     assert texts == facade.texts()
+
+
+def sender_with(store):
+    return sender_module.Sender(SimpleNamespace(store=lambda lines, **_: store(lines)), {})
+
+
+def test_a_record_that_is_dropped_during_a_request_is_told_in_the_next_one(monkeypatch):
+    monkeypatch.setattr(sender_module, "WAITING", 1)
+    batches = []
+
+    def store(lines):
+        batches.append(lines)
+        if lines == [b"first"]:
+            sender.put(b"dropped", 0.0)
+        return [{}] * len(lines)
+
+    sender = sender_with(store)
+    for line in (b"first", b"second", b"third"):
+        sender.put(line, 0.0)
+        assert sender.flush(600)
+    assert [1, 2, 1] == list(map(len, batches))
+    assert b"1 log records before this one were lost" in batches[1][1]
+
+
+def test_a_notice_of_losses_that_is_refused_is_sent_again_and_is_no_loss_itself(capsys):
+    answers, batches = [[{"message": "no"}], [{}, {"message": "no"}], [{}, {}]], []
+    sender = sender_with(lambda lines: batches.append(lines) or answers.pop(0))
+    for _ in range(3):
+        sender.put(b"line", 0.0)
+        sender.finish(600)
+    assert 1 == sender.lost
+    assert b"1 log records before" in batches[2][1]
+    assert 1 == capsys.readouterr().err.count("1 log records were not stored")
+
+
+def test_at_the_exit_an_outage_delays_only_the_first_record():
+    attempts = []
+
+    def store(lines):
+        attempts.append(lines)
+        raise UnavailableError("outage")
+
+    sender = sender_with(store)
+    sender.send_now(b"first", 0.0)
+    sender.send_now(b"second", 0.0)
+    assert [[b"first"]] == attempts
+    assert 2 == sender.lost
+
+
+def test_the_queue_and_each_request_are_limited_in_bytes(monkeypatch):
+    monkeypatch.setattr(sender_module, "WAITING_BYTES", 12)
+    monkeypatch.setattr(sender_module, "BATCH_BYTES", 8)
+    batches = []
+    sender = sender_with(lambda lines: batches.append(lines) or [{}] * len(lines))
+    with sender._changed:  # The thread must not begin before all are queued.
+        for _ in range(4):
+            sender.put(b"four", 0.0)
+    assert sender.flush(600)
+    assert [2, 1] == [batch.count(b"four") for batch in batches]
+    assert 1 == sender.lost

@@ -6,6 +6,7 @@ import pytest
 
 from scripts.client import Client
 from scripts.mcp_server.tools import Tools
+from tests.unit.scripts.fakes import message_of, page_of, scripted_client
 
 
 @pytest.fixture
@@ -71,3 +72,48 @@ def test_patterns_can_be_limited_to_new_kinds(ask):
 def test_a_wrong_time_is_named_with_an_example(ask):
     with pytest.raises(ValueError, match=r"until must be a time such as 1h"):
         ask("search", until="soon")
+
+
+def test_a_search_that_does_not_fit_continues_after_its_last_listed_message():
+    page = page_of(*range(40))
+    for message in page["messages"]:
+        message["msg"] = "x" * 900
+    result = json.loads(Tools(scripted_client(page)[0]).search(limit=40))
+    listed = result["data"]["messages"]
+    assert 1 < len(listed) < 40
+    assert listed[-1]["id"] == result["next"]
+
+
+def test_a_context_that_does_not_fit_keeps_the_nearest_neighbours_of_both_sides():
+    side = page_of(*range(20))
+    for message in side["messages"]:
+        message["msg"] = "x" * 900
+    result = json.loads(Tools(scripted_client(message_of(1), side, side)[0]).context(id="a", lines=20))
+    offsets = [neighbour["offset"] for neighbour in result["data"]["neighbours"]]
+    assert {-5, -1, 1, 5} <= set(offsets)
+    assert not {-20, 20} & set(offsets)
+
+
+def test_alerts_lists_the_firing_rules_first_then_the_doubtful_ones_and_no_quiet_one():
+    quiet = {"name": "quiet", "firing": 0, "error": None, "state": "ok", "groups": []}
+    broken, unknown = quiet | {"name": "broken", "error": "no"}, quiet | {"name": "unknown", "state": "unknown"}
+    firing = quiet | {"name": "firing", "firing": 11, "groups": list(range(11))}
+    client, requests = scripted_client({"alerts": [broken, quiet, unknown, firing]}, firing, broken, unknown)
+    result = json.loads(Tools(client).alerts())
+    assert ["firing", "broken", "unknown"] == [request.path.rpartition("/")[2] for request in requests[1:]]
+    assert result["data"].items() >= {"rules": 4, "firing_rules": 1}.items()
+    assert 10 == len(result["data"]["alerts"][0]["groups"])
+    assert "only 10 groups" in result["left_out"][0]
+
+
+@pytest.mark.parametrize(("firing", "has_more"), [(1, False), (2, True)])
+def test_one_rule_says_if_more_groups_fire_than_it_lists(firing, has_more):
+    client, _ = scripted_client({"name": "a", "firing": firing, "groups": [{}]})
+    assert has_more == bool(json.loads(Tools(client).alerts(name="a"))["left_out"])
+
+
+def test_a_comparison_passes_on_its_options_and_names_both_kinds_of_omission():
+    client, requests = scripted_client({"findings": [], "more_findings": True, "approximate": True})
+    result = json.loads(Tools(client).compare(query="a", topic="t", against="others", limit=3))
+    assert {"q": "a", "topic": "t", "against": "others", "top": "3"} == requests[0].query
+    assert 2 == len(result["left_out"])

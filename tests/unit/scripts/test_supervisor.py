@@ -1,5 +1,7 @@
 """Tests of scripts.launcher.supervisor, with stand-ins for the processes."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from common.errors import FatalError
@@ -88,3 +90,20 @@ def test_any_other_end_leads_to_a_restart(supervisor, forks, logged, status, is_
 
     assert not supervisor.all_run
     assert ["node"] == [line["process"] for line in logged if line["pause_s"] > 0]
+
+
+def test_the_pause_before_a_restart_grows_until_a_process_runs_steadily(forks, logged, monkeypatch):
+    clock = SimpleNamespace(now_s=0.0, monotonic=lambda: clock.now_s)
+    monkeypatch.setattr("scripts.launcher.supervisor.time", clock)
+    supervisor = Supervisor({"node": ["node"]}, {}, forks)
+    supervisor.check()
+    for ran_s in (1, 59, 61):
+        clock.now_s += ran_s
+        forks.processes["node"].status = 1
+        supervisor.check()
+        supervisor.check()
+        assert not supervisor.all_run
+        clock.now_s += logged[-1]["pause_s"]
+        supervisor.check()
+        assert supervisor.all_run
+    assert [0.25, 0.5, 0.25] == [line["pause_s"] for line in logged]

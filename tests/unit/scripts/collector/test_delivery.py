@@ -5,6 +5,9 @@ import json
 import pytest
 
 from scripts.client import RefusedError, UnavailableError
+from scripts.client.collector import delivery as module
+from scripts.client.collector.reports import Reports
+from tests.unit.scripts.collector.fakes import EndlessSource, MemoryState, MovedClock
 
 FIRST, SECOND, THIRD = (f"2026-01-01T00:00:0{number}Z INFO line {number}" for number in (1, 2, 3))
 
@@ -107,3 +110,73 @@ def test_a_request_that_outlives_its_key_is_reported_as_a_possible_duplicate(mac
     machine.run()
 
     assert doubts == len(machine.doubts())
+
+
+def delivery_of(*sources, clock=None):
+    """A delivery without files or a facade, and its reports."""
+    reports = Reports(state := MemoryState())
+    by_name = {source.name: source for source in sources}
+    return module.Delivery(by_name, state, reports, "general", clock or MovedClock()), reports
+
+
+def accept(_query, _body):
+    return {"chunks": [{}], "stored": 2, "dropped": 1}
+
+
+def failing(error):
+    def post(_query, _body):
+        raise error
+
+    return post
+
+
+def test_sources_take_turns_and_their_records_are_counted():
+    delivery, _ = delivery_of(EndlessSource("a"), EndlessSource("b", "topic=b"))
+    queries = []
+    for _ in range(3):
+        delivery.step(lambda query, body: queries.append(query) or accept(query, body))
+    assert ["general", "topic=b", "general"] == queries
+    assert 6 == delivery.stored
+    assert 3 == delivery.dropped
+
+
+@pytest.mark.parametrize(
+    ("status", "may_be_stored", "gives_way"),
+    [(400, False, True), (403, False, True), (401, False, False), (403, True, False)],
+)
+def test_a_refused_request_gives_way_for_a_minute_if_it_is_certainly_not_stored(status, may_be_stored, gives_way):
+    refused, clock = EndlessSource("a"), MovedClock()
+    delivery, _ = delivery_of(refused, EndlessSource("b", "topic=b"), clock=clock)
+    for error in (UnavailableError("outage", may_be_stored=may_be_stored), RefusedError(status, "refused")):
+        with pytest.raises(type(error)):
+            delivery.step(failing(error))
+    assert gives_way == delivery.has_refusals
+    delivery.step(accept)
+    delivery.step(accept)
+    assert ["withdrawn" if gives_way else "acknowledged"] == refused.events
+    clock.now_s += 60
+    delivery.step(accept)
+    assert ["acknowledged"] == refused.events[1:]
+    assert not delivery.has_refusals
+
+
+@pytest.mark.parametrize("may_be_stored", [False, True])
+def test_requests_are_halved_after_a_413_and_grow_back_to_their_limit(monkeypatch, may_be_stored):
+    monkeypatch.setattr(module, "GROW_AFTER", 2)
+    delivery, reports = delivery_of(source := EndlessSource("a"))
+    delivery.step(accept)
+    with pytest.raises(UnavailableError):
+        delivery.step(failing(UnavailableError("outage", may_be_stored=may_be_stored)))
+    delivery.step(failing(RefusedError(413, "too large")))
+    for _ in range(5):
+        delivery.step(accept)
+    assert [1, 1, 0.5, 0.5, 1, 1, 1] == [limit / module.REQUEST_BYTES for limit in source.limits]
+    assert "withdrawn" == source.events[1]
+    assert may_be_stored != reports.is_drained(), "only a request that may be stored leaves a doubt"
+
+
+@pytest.mark.parametrize(("name", "is_reported"), [("files", True), ("reports", False)])
+def test_a_rejected_record_is_a_loss_unless_it_is_a_report(name, is_reported):
+    delivery, reports = delivery_of(EndlessSource(name))
+    delivery.step(lambda *_: {"chunks": [{"rejected": 1, "message": "too old"}], "stored": 0})
+    assert is_reported == reports.has_failures

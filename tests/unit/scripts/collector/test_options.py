@@ -1,5 +1,7 @@
 """Wrong usage ends both command lines with code 2 and an example."""
 
+from urllib.parse import parse_qs
+
 import pytest
 from click.testing import CliRunner
 
@@ -45,3 +47,37 @@ def test_durations_are_spelled_as_everywhere():
     """The client may not import `common`. To repair this, copy common/durations.py to scripts/client."""
     assert (ROOT / "common/durations.py").read_text() == (ROOT / "scripts/client/durations.py").read_text()
     assert 7_200 == Settings(["a.log"], since="2 hours").since_s()
+
+
+@pytest.mark.parametrize(("text", "size"), [("0", 0), ("7B", 7), ("1.5kb", 1_500), ("2GiB", 2**31), ("5 M", 5 * 10**6)])
+def test_a_size_is_decimal_or_binary(text, size):
+    assert size == Settings(["a.log"], keep_deleted=text).deleted_bytes()
+
+
+def test_the_state_is_in_the_given_folder_or_else_in_that_of_xdg(monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", "/xdg")
+    assert "/xdg/threefold-collect" == str(Settings(["a.log"]).state_folder())
+    assert "/given" == str(Settings(["a.log"], state="/given").state_folder())
+
+
+def test_options_override_the_zone_and_the_name_of_the_machine(monkeypatch):
+    monkeypatch.setenv("TZ", ":Asia/Tokyo")
+    assert ["Asia/Tokyo"] == parse_qs(Settings(["a.log"]).query())["tz"]
+    settings = Settings(["a.log"], tz="UTC", field=["collector.host=a=b"], drop=["x", "y"])
+    assert {"tz": ["UTC"], "field.collector.host": ["a=b"], "drop": ["x", "y"]} == parse_qs(settings.source_query())
+
+
+def test_an_existing_file_is_no_pattern_and_a_relative_exclusion_starts_here(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "a[1].log").touch()
+    settings = Settings(["a[1].log", "b[1].log"], exclude=["x/y", "*/tmp/*", "debug.log"])
+    assert [f"{tmp_path}/a[[]1].log", f"{tmp_path}/b[1].log"] == settings.file_patterns()
+    assert [f"{tmp_path}/x/y", "*/tmp/*", "debug.log"] == settings.excluded()[:3]
+
+
+@pytest.mark.parametrize(
+    "values", [{"heartbeat": "999ms"}, {"syslog": ["a:0"]}, {"syslog": ["a:65536"]}, {"field": ["=a"]}]
+)
+def test_a_value_just_beyond_its_limit_is_refused(values):
+    with pytest.raises(ValueError, match="such as"):
+        Settings(["a.log"], **values)

@@ -1,17 +1,22 @@
 """Syslog's framing, and what is reported when its queue overflows."""
 
+import base64
 import re
 import socket
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
 from common.hostport import split
 from scripts.client import Error
+from scripts.client.collector import syslog
 from scripts.client.collector.reports import Reports
+from scripts.client.collector.source import HOST, Batch
 from scripts.client.collector.state import State
 from scripts.client.collector.syslog import MESSAGE_BYTES, Framer, Syslog
 from scripts.launcher.ports import free_addresses
+from tests.unit.scripts.collector.fakes import MemoryState
 
 
 def framed(data, step):
@@ -66,3 +71,82 @@ def test_dropped_datagrams_are_reported(tmp_path, capsys):
                 sender.sendto(b"x" * 60_000, address)
 
     assert re.search(r"(?s)\d{3} syslog datagrams are lost.* 1 syslog messages", capsys.readouterr().err)
+
+
+@pytest.fixture
+def listener():
+    """A listener without an address or a thread. `connect` and `deliver` take the steps of that thread."""
+    with closing(Syslog([], Reports(MemoryState()), query="topic=net")) as made:
+        yield made
+
+
+@pytest.fixture
+def connect(listener):
+    """Connects a peer, and returns a function that delivers its bytes and has the accepted socket as `accepted`."""
+    senders = []
+
+    def connected(peer):
+        sender, accepted = socket.socketpair()
+        senders.append(sender)
+        listener._accept(SimpleNamespace(accept=lambda: (accepted, (peer, 1))))
+
+        def deliver(data):
+            sender.sendall(data)
+            listener._receive(accepted)
+
+        deliver.accepted = accepted
+        return deliver
+
+    yield connected
+    for sender in senders:
+        sender.close()
+
+
+def by_host(batch):
+    return {chunk["fields"].get(HOST): list(map(base64.b64decode, chunk["entries"])) for chunk in batch.chunks}
+
+
+def test_one_connection_too_many_closes_the_most_silent_and_keeps_its_unfinished_line(
+    listener, connect, monkeypatch, capsys
+):
+    monkeypatch.setattr(syslog, "CONNECTIONS", 2)
+    busy, silent = connect("busy"), connect("silent")
+    silent(b"unfinished")
+    busy(b"more")
+    connect("third")
+    assert -1 == silent.accepted.fileno()
+    assert -1 != busy.accepted.fileno()
+    listener.poll(is_sending=False)
+    assert {"silent": [b"unfinished"]} == by_host(listener.read(1_000))
+    connect("fourth")
+    assert 1 == capsys.readouterr().err.count("syslog connections")
+
+
+def test_messages_wait_for_a_poll_and_get_the_address_of_a_remote_sender(listener, connect):
+    for peer in ("::ffff:192.0.2.1", "::1"):
+        connect(peer)(b"line\n")
+    assert listener.read(1_000) is None
+    listener.poll(is_sending=False)
+    assert listener.read(1_000, refused={"topic=net"}) is None
+    assert 10 == listener.backlog_bytes()
+    batch = listener.read(1_000)
+    assert {"192.0.2.1": [b"line\n"], None: [b"line\n"]} == by_host(batch)
+    listener.acknowledge(batch, [])
+    assert listener.is_drained()
+    assert 0 == listener.backlog_bytes()
+
+
+@pytest.mark.parametrize(("is_withdrawn", "lost"), [(False, 2), (True, 3)])
+def test_at_the_stop_all_messages_but_those_under_way_are_lost(listener, connect, capsys, is_withdrawn, lost):
+    connect("a")(b"a long line\nb\nc\n")
+    batch = listener.read(6)
+    assert {"a": [b"a long"]} == by_host(batch)
+    if is_withdrawn:
+        listener.withdraw(batch)
+    listener.close()
+    assert re.search(f"(?s)cut to the 6 bytes.* {lost} syslog messages are lost", capsys.readouterr().err)
+
+
+def test_a_batch_of_another_address_belongs_to_another_listener(listener):
+    assert not listener.has_made(Batch([], [["127.0.0.1", 514]]))
+    assert listener.has_made(Batch([])), "a batch of release 0.4.0 names no address"

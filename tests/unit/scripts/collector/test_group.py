@@ -1,0 +1,26 @@
+"""Tests of scripts.client.collector.group."""
+
+from scripts.client.collector.group import Group
+from tests.unit.scripts.collector.fakes import EndlessSource
+
+
+def test_members_take_turns_and_each_learns_only_of_its_own_batches():
+    members = {name: EndlessSource(name, f"topic={name}") for name in "ab"}
+    group = Group(members.values(), lambda batch: members.get(batch.position))
+    first, second = group.read(100), group.read(100)
+    group.acknowledge(first, [])
+    group.withdraw(second)
+    assert ["acknowledged"] == members["a"].events
+    assert ["withdrawn"] == members["b"].events
+    assert "topic=b" == group.query_for(second)
+    assert "b" == group.read(100, refused={"topic=a"}).position
+
+
+def test_a_group_is_behind_while_any_member_is():
+    done, busy = EndlessSource("done"), EndlessSource("busy")
+    done.drained = busy.starting = True
+    done.backlog, busy.backlog = 1, 2
+    group = Group([done, busy], lambda _batch: None)
+    assert group.is_starting()
+    assert not group.is_drained()
+    assert 3 == group.backlog_bytes()

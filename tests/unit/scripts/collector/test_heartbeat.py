@@ -1,0 +1,56 @@
+"""Tests of scripts.client.collector.heartbeat."""
+
+import base64
+import json
+
+import pytest
+
+from scripts.client import UnavailableError
+from scripts.client.collector.delivery import REQUEST_BYTES
+from scripts.client.collector.heartbeat import Heartbeat
+from scripts.client.collector.reports import Reports
+from tests.unit.scripts.collector.fakes import EndlessSource, MemoryState, MovedClock
+
+
+def heartbeat_of(source, clock):
+    clock.now_s = 0
+    return Heartbeat(60, "", [source], MemoryState(), Reports(MemoryState()), clock=clock)
+
+
+@pytest.mark.parametrize(
+    ("takes_s", "fails", "expected_s"), [(0, False, [5, 65, 125]), (50, False, [5, 85]), (50, True, [5, 60, 115])]
+)
+def test_heartbeats_keep_their_interval_leave_time_for_records_and_are_retried_soon(takes_s, fails, expected_s):
+    heartbeat, sent_s = heartbeat_of(EndlessSource("a"), clock := MovedClock()), []
+
+    def post(_query, _body):
+        sent_s.append(clock.now_s)
+        clock.now_s += takes_s
+        if fails:
+            raise UnavailableError("outage")
+
+    while clock.now_s < 130:
+        heartbeat.send_if_due(post)
+        clock.now_s += 1
+    assert expected_s == sent_s
+
+
+@pytest.mark.parametrize(
+    ("backlog", "has_sent", "starting", "behind_s"),
+    [
+        (REQUEST_BYTES, True, False, 10),
+        (REQUEST_BYTES + 1, True, False, 30),
+        (REQUEST_BYTES + 1, False, False, 10),
+        (0, False, True, 30),
+    ],
+)
+def test_a_collector_keeps_up_if_it_has_started_and_needs_at_most_one_request(backlog, has_sent, starting, behind_s):
+    heartbeat, bodies = heartbeat_of(source := EndlessSource("a"), clock := MovedClock()), []
+    source.backlog, source.starting = backlog, starting
+    clock.now_s = 20
+    heartbeat.note_step(has_sent=has_sent)
+    clock.now_s = 30
+    heartbeat.send_if_due(lambda _query, body: bodies.append(json.loads(body)))
+    record = json.loads(base64.b64decode(bodies[0]["chunks"][0]["entries"][0]))
+    assert behind_s == record["behind_s"]
+    assert backlog == record["backlog_bytes"]

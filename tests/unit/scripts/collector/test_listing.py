@@ -1,0 +1,81 @@
+"""Tests of scripts.client.collector.listing, and of the names of rotated files."""
+
+import os
+
+import pytest
+
+from scripts.client.collector import names
+from scripts.client.collector.listing import Listing, matches_path
+from scripts.client.collector.reports import Reports
+from tests.unit.scripts.collector.fakes import MemoryState
+
+
+def listing_of(folder, pattern, files, excluded=()):
+    for name in files:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).touch()
+    return Listing([f"{folder}/{pattern}"], excluded, Reports(MemoryState()), {})
+
+
+def labels(folder, listing):
+    return {os.path.relpath(name.path, folder): os.path.relpath(name.label, folder) for name in listing.names()}
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "app.log.1",
+        "app.log-20261124.gz",
+        "app.1.log",
+        "app-2026-11-24.log",
+        "app.log.old",
+        "app.log.bak",
+        "app.log.2.zst",
+    ],
+)
+def test_the_usual_rotated_names_lead_back_to_their_log(name):
+    assert "app.log" == names.unrotated(name)
+    assert names.is_rotated_name_of(f"/old/{name}", "/logs/app.log")
+
+
+def test_numbers_that_tell_logs_apart_are_no_rotation():
+    assert not names.has_stem_of("app2.log", "app.log")
+    assert not names.is_rotated_name_of("/old/app.log", "/logs/app.log")
+    assert "0/app-0.log" == names.series_of("2026-11/app-12.log.gz", "app.log")
+    assert "web2/app2.log.0" == names.series_of("web2/app2.log.1", "app2.log")
+
+
+def test_rotated_copies_are_listed_but_no_hidden_excluded_or_foreign_file(tmp_path):
+    wanted = ["a.log", "a.log.1.gz", "old/a.log.2"]
+    others = [".b.log", "debug.log", "debug.log.1", "old/c.log.1", "other/a.log.3", "a.txt"]
+    listing = listing_of(tmp_path, "*.log", wanted + others, excluded=["debug.log"])
+    assert dict.fromkeys(wanted, "a.log") == labels(tmp_path, listing)
+
+
+def test_a_link_to_the_file_of_the_day_has_the_other_days_too(tmp_path):
+    days = ["days/a-2026-01-01.log", "days/a-2026-01-02.log"]
+    listing = listing_of(tmp_path, "current", [*days, "days/b-2026-01-01.log"])
+    (tmp_path / "current").symlink_to(days[1])
+    assert dict.fromkeys(days, "current") == labels(tmp_path, listing)
+
+
+def test_a_pattern_without_files_is_named_once_and_a_new_folder_is_noticed(tmp_path, capsys):
+    listing = listing_of(tmp_path, "**", [])
+    os.utime(tmp_path, (1, 1))
+    assert not listing.names() + listing.names()
+    assert 1 == capsys.readouterr().err.count("no file matches")
+    assert not listing.has_changed()
+    listing_of(tmp_path, "**", ["a/b/c.log"])
+    assert listing.has_changed()
+    assert "a/b/c.log" in labels(tmp_path, listing)
+
+
+def test_neighbours_are_at_most_one_folder_deeper_and_not_excluded(tmp_path):
+    listing = listing_of(tmp_path, "*.log", ["a", "x/b", "x/y/c", "secret"], excluded=["secret"])
+    assert {"a", "b"} == set(map(os.path.basename, listing.neighbours(str(tmp_path), 0)))
+
+
+def test_only_two_stars_cross_folders():
+    assert not matches_path("/logs/*.log", "/logs/a/b.log")
+    assert matches_path("/logs/**/*.log", "/logs/a/b.log")
+    assert matches_path("/logs/**/*.log", "/logs/b.log")

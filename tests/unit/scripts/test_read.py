@@ -1,0 +1,138 @@
+"""Tests of `threefold read` and `tail`, with scripted responses."""
+
+import json
+
+import pytest
+
+from common.protocol.position import BEGINNING
+from scripts.client import UnavailableError
+from scripts.client.search import arriving_context, stored_context
+from scripts.commands.read import read, tail
+from tests.support.commands import objects
+from tests.unit.scripts.fakes import message_of, page_of, run_scripted
+
+
+def texts(ended):
+    return [message["msg"] for message in objects(ended.stdout)]
+
+
+def test_a_position_file_starts_at_the_beginning_and_keeps_what_was_printed_before_a_failure(tmp_path):
+    pages = page_of(1, following="first", more=True), UnavailableError("outage")
+    ended = run_scripted(read, ["--position-file", tmp_path / "file"], *pages, form="ndjson")
+    assert ["1"] == texts(ended)
+    assert [BEGINNING, "first"] == [request.query.get("since", "") for request in ended.requests]
+    assert "1000" == ended.requests[0].query["limit"], "the default of --limit does not apply"
+    assert "first\n" == (tmp_path / "file").read_text()
+
+
+def test_no_position_is_saved_for_a_json_array_that_was_not_printed(tmp_path):
+    run_scripted(
+        read,
+        ["--position-file", tmp_path / "file"],
+        page_of(1, following="a", more=True),
+        UnavailableError("outage"),
+        form="json",
+    )
+    assert not (tmp_path / "file").exists()
+
+
+def test_the_limit_and_the_notes_cover_all_pages_after_a_position(tmp_path):
+    pages = [page_of(*numbers, following="a", more=True, hint="odd", unmatched=2) for numbers in ([1, 2], [3])]
+    ended = run_scripted(read, ["--position-file", tmp_path / "file", "--limit", 3], *pages, form="json")
+    assert 3 == len(json.loads(ended.stdout))
+    assert ["3", "1"] == [request.query["limit"] for request in ended.requests]
+    assert 1 == ended.stderr.count("hint: odd")
+    assert "4 messages did not fit" in ended.stderr
+    assert "run the command again" in ended.stderr
+
+
+def test_a_follower_waits_only_once_it_has_a_fixed_position(tmp_path):
+    (tmp_path / "file").write_text("now\n")
+    ended = run_scripted(
+        tail, ["-f", "--position-file", tmp_path / "file"], page_of(1, following="a"), KeyboardInterrupt(), form="json"
+    )
+    assert 0 == ended.exit_code
+    assert ["0", "5"] == [request.query["wait"] for request in ended.requests]
+    assert ["1"] == texts(ended), "an array would never end, so each message is a line"
+
+
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [("now", "echo now"), ("1h", "--from 1h"), ("log", "does not contain"), ("/dev/null", "not a regular file")],
+)
+def test_what_is_no_position_file_is_refused(tmp_path, monkeypatch, name, advice):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "log").write_text("a line\n")
+    assert advice in str(run_scripted(read, ["--position-file", name]).exception)
+
+
+@pytest.mark.parametrize(
+    ("command", "option"),
+    [
+        (read, "--from=1h"),
+        (read, "--to=1h"),
+        (read, "--order=asc"),
+        (read, "--after=a"),
+        (read, "-C1"),
+        (tail, "-n1"),
+        (tail, "-C1"),
+    ],
+)
+def test_a_position_file_excludes_another_start(tmp_path, command, option):
+    assert 2 == run_scripted(command, ["--position-file", tmp_path / "file", option]).exit_code
+
+
+def test_tail_takes_its_position_first_and_prints_no_message_twice(monkeypatch):
+    monkeypatch.setattr(
+        "scripts.client.Client.events", lambda _client, **given: map(message_of, [2, int(given["position"])])
+    )
+    ended = run_scripted(tail, ["-fn", 2], page_of(following="3"), page_of(2, 1), form="ndjson")
+    assert ["1", "2", "3"] == texts(ended)
+
+
+def test_all_reads_beyond_the_limit_and_adds_up_the_notes():
+    pages = page_of(1, following=message_of(1)["id"], hint="odd", unmatched=1), page_of(2, unmatched=2)
+    ended = run_scripted(read, ["--all", "--limit", 1], *pages, form="ndjson")
+    assert ["1", "2"] == texts(ended)
+    assert "hint: odd" in ended.stderr
+    assert "3 messages did not fit" in ended.stderr
+
+
+def test_a_typed_time_is_rounded_up_to_a_millisecond():
+    ended = run_scripted(read, ["--from", "2024-01-01T00:00:00.0001Z"], page_of())
+    assert "2024-01-01T00:00:00.001Z" == ended.requests[0].query["from"]
+
+
+def sketch(messages):
+    """Such as `2 [3] 4 -- 6`: a match is in brackets, and dashes mark a gap."""
+    words = []
+    for message in messages:
+        words += ["--"] if message.get("gap") else []
+        words.append(message["msg"] if message.get("context") else f"[{message['msg']}]")
+    return " ".join(words)
+
+
+@pytest.mark.parametrize(
+    ("matches", "expected"),
+    [
+        ([0, 1], "[0] [1] 2"),
+        ([2, 4], "1 [2] 3 [4] 5"),
+        ([2, 5], "1 [2] 3 4 [5] 6"),
+        ([2, 6], "1 [2] 3 -- 5 [6] 7"),
+        ([6, 2], "7 [6] 5 -- 3 [2] 1"),
+    ],
+)
+def test_context_has_each_message_once_and_marks_only_real_gaps(matches, expected):
+    log = list(map(message_of, range(9)))
+
+    def find(query, limit):
+        place = [message["id"] for message in log].index(query["after"])
+        return (log[place + 1 :] if query["order"] == "asc" else log[:place][::-1])[:limit]
+
+    assert expected == sketch(stored_context(find, map(message_of, matches), 1, newest_first=matches[0] > matches[1]))
+
+
+def test_arriving_context_is_sorted_and_knows_the_matches_of_all_pages():
+    pages = [page_of(4, 3, 2, 1, following="a"), page_of(2, following="b", more=True), page_of(3, following="c")]
+    messages = arriving_context(lambda *_: pages.pop(0), "", {"q": "a"}, 1)
+    assert "1 [2] [3] 4" == sketch(next(messages) for _ in range(4))

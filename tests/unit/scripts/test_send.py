@@ -1,0 +1,96 @@
+"""Tests of `threefold send`, with scripted responses."""
+
+import json
+import sys
+
+import pytest
+
+from scripts.client import UnavailableError
+from scripts.client.sending import LINE_BYTES
+from scripts.commands import send
+from tests.support.commands import objects, threefold
+from tests.unit.scripts.fakes import run_scripted, scripted_client
+
+STORED = {"id": "an id", "time": "a time"}
+
+
+def sent(ended):
+    return [json.loads(line) for request in ended.requests for line in request.body.splitlines()]
+
+
+@pytest.mark.parametrize(
+    ("size", "form", "is_summed_up"), [(4, "table", True), (3, "table", False), (4, "ndjson", False)]
+)
+def test_a_large_file_on_a_terminal_ends_with_the_number_that_is_stored(
+    tmp_path, monkeypatch, capsys, size, form, is_summed_up
+):
+    monkeypatch.setattr(send, "LARGE_BYTES", 4)
+    for stream in (sys.stdout, sys.stderr):
+        monkeypatch.setattr(stream, "isatty", lambda: True)
+    (tmp_path / "log").write_bytes(b"x" * size)
+    report = send._Report(form)
+    with (tmp_path / "log").open("rb") as file:
+        report.print(report.of_file(file, lambda *_: [STORED, STORED | {"dropped": True}, STORED]))
+    printed = capsys.readouterr()
+    assert is_summed_up == ("2 messages stored" in printed.out)
+    assert is_summed_up != ("an id" in printed.out)
+    assert "dropped 1 of 3" in printed.err
+
+
+@pytest.mark.parametrize("parse", [[], ["--parse"]])
+@pytest.mark.parametrize("retry", [[], ["--retry", "1m"]])
+def test_messages_get_keys_and_may_be_repeated_only_with_retry(parse, retry):
+    ended = run_scripted(send.send, [*parse, *retry, "a line"], {"results": [STORED]})
+    [message] = sent(ended)
+    assert bool(retry) == bool(message.get("_key" if parse else "key"))
+    assert bool(retry) == ended.requests[0].options["may_repeat"]
+
+
+def test_a_line_that_is_too_long_is_not_sent_and_keeps_its_number():
+    ended = run_scripted(send.send, ["a", "x" * LINE_BYTES, "b"], {"results": [STORED] * 2})
+    assert ["a", "b"] == [message["msg"] for message in sent(ended)]
+    assert "message 2 is not stored" in ended.stderr
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["--tz", "UTC", "a"],
+        ["--drop", "a", "a"],
+        ["--topic", "", "a"],
+        ["--retry", "soon", "a"],
+        ["--dry-run", __file__],
+    ],
+)
+def test_wrong_usage_sends_nothing(arguments):
+    assert 2 == run_scripted(send.send, arguments).exit_code
+
+
+def test_the_name_of_a_file_is_a_text_with_a_note_and_a_missing_file_is_not_parsed_as_one():
+    assert "send <" in run_scripted(send.send, [__file__], {"results": [STORED]}).stderr
+    assert "cannot read absent.log" in str(run_scripted(send.send, ["--parse", "absent.log"]).exception)
+
+
+def test_a_parsed_line_keeps_its_own_fields_and_a_future_time_as_a_field():
+    line = json.dumps({"msg": "a", "time": "2099-01-01T00:00:00Z", "env": "own", "_key": "k"})
+    ended = run_scripted(send.send, ["--parse", "--field", "env=given", "--field", "b=c", line], {"results": [STORED]})
+    [record] = sent(ended)
+    assert record.items() >= {"env": "own", "b": "c", "time": "2099-01-01T00:00:00Z", "extra._key": "k"}.items()
+    assert record["_time"] is None
+    assert "1 line has no readable time" in ended.stderr
+
+
+def test_a_dry_run_counts_each_outcome_and_shows_no_id():
+    arguments = ["send", "--dry-run", "--drop", "noise", "-o", "ndjson", "kept", "noise", "more noise", "x" * 70_000]
+    ended = threefold(*arguments)
+    assert ["stored", "dropped", "dropped", "rejected"] == [result["outcome"] for result in objects(ended.stdout)]
+    assert "1 stored (0 of them masked), 2 dropped, 1 rejected" in ended.stderr
+    assert '"id"' not in ended.stdout
+
+
+def test_the_results_of_an_unconfirmed_batch_come_before_its_error():
+    client, _ = scripted_client(UnavailableError("outage", results=[STORED]))
+    results = client.store([b"{}\n"])
+    assert STORED == next(results)
+    with pytest.raises(UnavailableError):
+        next(results)
