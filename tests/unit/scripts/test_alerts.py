@@ -11,10 +11,12 @@ from common import ids
 from common.protocol.alerts import Delivery
 from common.protocol.content import Message
 from scripts import cli
-from scripts.client import Client
+from scripts.client import Client, UnavailableError
+from scripts.commands.alerts import alerts as alerts_command
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
 from tests.support.facade import MemorySystem
 from tests.support.servers import serving_http
+from tests.unit.scripts.fakes import run_scripted, scripted_client
 
 RULE = 'query = "x"\nnotify = ["ops"]\n'
 
@@ -173,3 +175,86 @@ def test_apply_changes_nothing_if_the_file_has_a_mistake(run, client, tmp_path):
         assert 1 == code, error
         assert expected in error, error
     assert ["kept"] == [alert["name"] for alert in client.alerts()]
+
+
+QUIET = {
+    "name": "a",
+    "state": "ok",
+    "query": "x",
+    "kind": "any",
+    "by": [],
+    "topic": None,
+    "notify": ["ops"],
+    "lag_s": 0.9,
+    "pending": 0,
+    "failed": 0,
+    "missed": None,
+    "error": None,
+    "muted_until": None,
+    "last_fired": None,
+}
+
+
+@pytest.mark.parametrize(
+    ("state", "problem"),
+    [
+        ({}, "-"),
+        ({"lag_s": 1}, "1 s behind"),
+        ({"pending": 2, "failed": 3}, "2 pending; 3 failed"),
+        ({"missed": "noon"}, "retention removed unread records at noon"),
+        ({"muted_groups": [{}]}, "muted groups: 1"),
+        ({"error": "a\nb", "warning": "c"}, "a b; c"),
+    ],
+)
+def test_the_list_names_each_problem_of_a_rule(state, problem):
+    assert run_scripted(alerts_command, ["list"], {"alerts": [QUIET | state]}).stdout.endswith(f"\t{problem}\n")
+
+
+def test_a_rule_that_cannot_be_checked_or_previewed_is_still_shown():
+    listed = run_scripted(
+        alerts_command,
+        ["list"],
+        {"alerts": [QUIET | {"kind": "absent", "absent": "1h"}, QUIET]},
+        UnavailableError("outage"),
+    )
+    assert "not checked for stopped groups: 1" in listed.stderr
+    added = run_scripted(
+        alerts_command, ["add", "a", "x"], QUIET | {"change": "created", "warning": "odd"}, UnavailableError("outage")
+    )
+    assert 0 == added.exit_code
+    assert "no preview" in added.stderr
+    assert "warning: odd" in added.stderr
+
+
+def test_show_counts_the_firing_groups_that_are_not_listed():
+    rule = QUIET | {"firing": 3, "groups": [{"since": None, "group": {"host": "a"}, "values": {}}]}
+    assert "host=a\nand 2 more" in run_scripted(alerts_command, ["show", "a"], rule).stdout
+
+
+def test_an_apply_that_fails_midway_tells_a_script_what_it_has_changed(tmp_path):
+    (tmp_path / "rules.toml").write_text("".join(f"[alerts.{name}]\n{RULE}" for name in "abc"))
+    plan = [{"change": change} for change in ("unchanged", "created", "created")]
+    ended = run_scripted(
+        alerts_command,
+        ["apply", tmp_path / "rules.toml"],
+        *plan,
+        {"alerts": []},
+        {},
+        UnavailableError("outage"),
+        form="json",
+    )
+    assert 1 == ended.exit_code
+    assert ["a", "b"] == [change["name"] for change in json.loads(ended.stdout)["changes"]]
+
+
+@pytest.mark.parametrize("options", [["--label", "team"], ["--label", "a=1", "--label", "a=2"]])
+def test_a_label_has_exactly_one_value(options):
+    assert 2 == run_scripted(alerts_command, ["add", "a", "x", *options]).exit_code
+
+
+def test_a_test_notification_is_never_repeated_and_unused_members_are_not_sent():
+    client, requests = scripted_client({"deliveries": []}, {})
+    client.test_alert("a")
+    client.put_alert("a", "x", notify="ops", above=0, window=timedelta(days=1))
+    assert not requests[0].options["may_repeat"]
+    assert {"query": "x", "notify": "ops", "above": 0, "window": 86_400} == json.loads(requests[1].body)

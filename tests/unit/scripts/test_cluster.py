@@ -5,14 +5,18 @@ import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
-from common.errors import ConfigError, FatalError
-from common.protocol.messages import State
+from common.errors import ConfigError, FatalError, RefusedError
+from common.protocol.admin import ConfirmLimits
+from common.protocol.messages import Code, State
 from common.protocol.replication import Verified
 from scripts import cluster
+from scripts.launcher import processes
 from scripts.launcher.cluster import Cluster, ProcessSpec, ProcessStatus
 from scripts.launcher.ports import write_config
 from tests.support.servers import handle, serving
@@ -204,3 +208,47 @@ def test_verify_reports_the_journals_as_they_are_after_all_repairs(down, monkeyp
     monkeypatch.setattr(down, "_own_nodes", lambda: (None, down.specs[3:5]))
     monkeypatch.setattr("scripts.launcher.cluster.ask", lambda *_, **__: next(replies))
     assert [(4, 0), (4, 1)] == [(row.messages, row.repaired) for row in down.verify()]
+
+
+def test_down_stops_the_facade_first_and_the_registry_last_and_spares_other_clusters(down, monkeypatch):
+    running = [(spec.arguments, spec.name.partition("-")[0]) for spec in down.specs[1:4] + down.specs[6:7]]
+    running.append((("registry", "--config", "/another/config.toml"), "foreign"))
+    signalled = []
+    monkeypatch.setattr(processes, "running", lambda: running)
+    monkeypatch.setattr(processes, "tree", lambda name: [name, "its child"])
+    monkeypatch.setattr(processes, "end", lambda names, how: how.__name__ == "terminate" and signalled.extend(names))
+    down.down()
+    assert ["facade", "logging", "messages", "registry"] == signalled
+
+
+@pytest.mark.parametrize(("members", "have_met"), [([3, 3, 3], True), ([3, 2, 3], False)])
+def test_the_members_have_met_when_every_node_sees_all(down, monkeypatch, members, have_met):
+    down.engine, said = "hazelcast", []
+    monkeypatch.setattr(down, "_status", lambda spec: SimpleNamespace(members=members[int(spec.name[-1]) - 1]))
+    down.wait_for_members(said.append, timeout_s=-1)
+    assert have_met == ("have met" in said[0])
+
+
+def test_limits_are_confirmed_only_for_a_node_that_is_down_and_an_old_node_is_no_failure(down, monkeypatch):
+    running, old, absent = down.specs[3:6]
+
+    def ask(_gate, address, *_, **_options):
+        if address == old.address:
+            raise RefusedError(address, "unknown request", Code.INVALID)
+        return "report"
+
+    monkeypatch.setattr(down, "_own_nodes", lambda: (None, [running, old]))
+    monkeypatch.setattr("scripts.launcher.cluster.ask", ask)
+    with pytest.raises(FatalError, match="is running"):
+        down.confirm_limits(ConfirmLimits(host=running.address, limits=()))
+    reports = down.confirm_limits(ConfirmLimits(host=absent.address, limits=()))
+    assert {running.address: "report", old.address: None} == reports
+
+
+@pytest.mark.parametrize(("difference", "code"), [({}, 0), ({"digest": 2}, 1), ({"messages": 2}, 1)])
+def test_verify_fails_for_any_difference_and_names_the_silent_node(config, down, monkeypatch, difference, code):
+    first = Verified(node=down.specs[3].address, messages=1, digest=1, repaired=0)
+    monkeypatch.setattr(Cluster, "verify", lambda _: [first, replace(first, node=down.specs[4].address, **difference)])
+    ended = run(config, "verify")
+    assert code == ended.exit_code
+    assert f"not compared: {down.specs[5].address}\n" in ended.stderr

@@ -126,3 +126,34 @@ def test_incomplete_highlights_are_marked(capsys):
     output.messages([complete, complete | {"matches": {"msg": [], "fields": {}, "incomplete": True}}], "table")
 
     assert [False, True] == ["not fully highlighted" in line for line in capsys.readouterr().out.splitlines()]
+
+
+@pytest.mark.parametrize(
+    ("status", "word"), [({"one_copy": True}, "one copy"), ({"one_copy": False}, "NOT SAFE"), ({}, "NOT SAFE")]
+)
+def test_a_single_host_is_healthy_but_not_called_safe(capsys, status, word):
+    output.cluster(status := CLUSTER | {"safe": False} | status, "table")
+    assert capsys.readouterr().out.startswith(word)
+    assert (word == "one copy") == output.is_healthy(status)
+
+
+def test_a_row_names_another_topic_and_quotes_what_is_no_single_word(capsys):
+    message = {"time": "t", "msg": "a"}
+    rows = [
+        message | {"topic": "default", "context": True},
+        message | {"topic": "web", "gap": True, "fields": {"b": "c", "d": "e f", "g": True}},
+    ]
+    output.messages(rows, "table", with_context=True)
+    assert ["  t  a", "--", '> t  a  @topic=web  b=c  d="e f"  g=true'] == capsys.readouterr().out.splitlines()
+
+
+def test_only_a_terminal_gets_the_inner_text_of_a_wrapper_and_each_property_once(capsys, monkeypatch):
+    text = json.dumps({"msg": "disk full", "time": "t", "http": {"status": 1}, "host": "a", "user": None})
+    message = {"time": "t", "msg": text, "fields": {"http.status": 1}, "matches": {"msg": [[14, 18]]}}
+    output.messages([message], "table")
+    assert text in capsys.readouterr().out
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    for no_color, expected in (("1", "t  disk full  http.status=1  host=a\n"), ("", "disk \x1b[31m\x1b[1mfull")):
+        monkeypatch.setenv("NO_COLOR", no_color)
+        output.messages([message], "table")
+        assert expected in capsys.readouterr().out

@@ -1,22 +1,31 @@
 """Tests of what `threefold serve` refuses before it starts a process; tests/cluster/test_serve.py starts them."""
 
+import errno
+import json
 import signal
+from contextlib import nullcontext
 from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from common import config
-from common.cluster.roster import Roster, write_roster
+from common.cluster.roster import Roster, ports_of, write_roster
+from common.cluster.settings import ARCHIVE_URL, NO_ARCHIVE
+from common.config.data_folder import CONFIG, EARLIER_LIMITS
 from common.errors import FatalError
 from common.protocol.hosts import HostEntry
+from common.protocol.identity import Profile
 from common.rpc.resolver import Resolver
 from common.rpc.sockets import public_half
 from common.security.keyring import Keyring
 from common.security.tokens import Tokens
-from scripts import cli
+from scripts import cli, serve
 from scripts.launcher import host_files, reachability, secret
+from scripts.launcher.admission import check_own_archive
 from scripts.launcher.ports import write_config
 
 A, B = "127.0.0.1:5000", "127.0.0.2:5000"
@@ -208,3 +217,107 @@ def test_a_bad_secret_is_refused(run, tmp_path):
     file.chmod(0o640)
 
     assert "is damaged" in run(*serve)[1]
+
+
+def test_every_spelling_of_a_host_is_one_address():
+    this_host, peers = serve._addresses("Logs1", " LOGS1:6000,[fd00:0::1], fd00::1,logs2:7000,", 6000)
+    assert "logs1:6000" == this_host
+    assert ["logs1:6000", "[fd00::1]:6000", "logs2:7000"] == peers
+
+
+@pytest.mark.parametrize(
+    ("host", "facade", "security", "engine", "expected"),
+    [
+        (A, A, {}, "hazelcast", []),
+        (A, "0.0.0.0:5000", {}, "embedded", ["without keys and tokens"]),
+        (A, "0.0.0.0:5000", {"tokens": "file"}, "embedded", []),
+        ("192.0.2.1:5000", A, {"tokens": "file"}, "embedded", ["without keys:"]),
+        ("192.0.2.1:5000", A, {"tokens": "file", "keys": "folder"}, "hazelcast", ["Hazelcast port"]),
+    ],
+)
+def test_each_listener_that_others_can_use_without_authentication_is_a_warning(
+    host, facade, security, engine, expected
+):
+    tables = {
+        "serve": {"host": host},
+        "facade": {"address": facade},
+        "security": security,
+        "storage": {"engine": engine},
+    }
+    with capture_logs() as warnings:
+        serve._warn_if_open(config.check(tables))
+    for text, warning in zip(expected, warnings, strict=True):
+        assert text in warning["event"]
+
+
+@pytest.mark.parametrize(
+    ("cluster_id", "theirs", "ours", "is_refused"),
+    [
+        ("a", "s3://x", "s3://x", True),
+        ("b", "s3://x", "s3://x", False),
+        ("a", "s3://x", "s3://y", False),
+        ("a", NO_ARCHIVE, NO_ARCHIVE, False),
+    ],
+)
+def test_a_copy_may_not_share_the_archive_of_its_running_original(cluster_id, theirs, ours, is_refused):
+    original = Profile(name="logs", cluster_id=cluster_id, settings={ARCHIVE_URL: theirs})
+    with pytest.raises(FatalError, match="its archive") if is_refused else nullcontext():
+        check_own_archive("a", {ARCHIVE_URL: ours}, {B: original})
+
+
+@pytest.mark.parametrize(
+    ("is_removed", "lack", "events", "outcome"),
+    [(True, "", ["pause"], True), (False, "", ["pause", "resume"], False), (True, "behind", ["pause"], "keep")],
+)
+def test_a_removed_host_stops_its_facade_and_ends_only_when_another_has_its_messages(is_removed, lack, events, outcome):
+    happened = []
+    supervisor = SimpleNamespace(pause=lambda _: happened.append("pause"), resume=lambda _: happened.append("resume"))
+    cluster = SimpleNamespace(folder="data", hosts_client=lambda _: SimpleNamespace(why_not_handed_over=lambda _: lack))
+    watch = SimpleNamespace(roster=lambda: SimpleNamespace(is_removed=is_removed))
+    with capture_logs(), pytest.raises(FatalError, match=outcome) if lack else nullcontext():
+        assert outcome == serve._hand_over(cluster, supervisor, watch, [signal.SIGTERM])
+    assert events == happened
+
+
+def test_removed_and_awaited_hosts_have_keys_too(monkeypatch):
+    hosts = []
+    monkeypatch.setattr(secret, "write_keys", lambda _folder, _key, _own, addresses: hosts.extend(addresses))
+    assert serve._write_keys(Path(), b"key", Roster(A, (HostEntry(A), HostEntry(B, removed=True)), invited=("c:5000",)))
+    assert {A, B, "c:5000"} == set(hosts)
+
+
+def test_a_restart_needs_room_on_the_disk_only_if_its_hosts_have_changed(tmp_path, monkeypatch):
+    def fail(*_):
+        raise FatalError("disk full")
+
+    write_roster(tmp_path, Roster(A, (HostEntry(A),)))
+    monkeypatch.setattr(serve, "write_roster", fail)
+    serve._store_roster(tmp_path, Roster(A, (HostEntry(A),), invited=(B,)))
+    with pytest.raises(FatalError, match="disk full"):
+        serve._store_roster(tmp_path, Roster(A, (HostEntry(A), HostEntry(B))))
+
+
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT, errno.EACCES])
+def test_only_a_full_disk_gets_a_file_rewritten_in_place(tmp_path, monkeypatch, number):
+    def fail(*_):
+        raise FatalError("cannot write") from OSError(number, "failed")
+
+    (file := tmp_path / "file").write_text("a longer text\n")
+    monkeypatch.setattr(host_files, "write_private", fail)
+    with pytest.raises(FatalError) if number == errno.EACCES else nullcontext():
+        host_files.update(file, "short")
+        assert "short\n" == file.read_text()
+        assert 0o600 == file.stat().st_mode & 0o777
+
+
+@pytest.mark.parametrize("is_earlier", [True, False])
+def test_only_the_limits_of_an_earlier_release_count_for_the_other_hosts(tmp_path, is_earlier):
+    default = "hot_messages = 1\n" if is_earlier else ""
+    (tmp_path / CONFIG).write_text(
+        f"[storage]\n{default}retention_days = 3\nretention_gb = 0\n[topics.a]\nretention_gb = 1"
+    )
+    host_files.keep_earlier_limits(tmp_path, Roster(A, (HostEntry(A), HostEntry(B))))
+    assert is_earlier == (tmp_path / EARLIER_LIMITS).exists()
+    if is_earlier:
+        limits = {"": {"retention_days": 3, "retention_gb": 0}, "a": {"retention_gb": 1}}
+        assert {ports_of(B).node: limits} == json.loads((tmp_path / EARLIER_LIMITS).read_text())

@@ -1,0 +1,93 @@
+"""What the content of one file says: scripts.client.collector.uniqueness, content and first_use."""
+
+import gzip
+import os
+
+import pytest
+
+from scripts.client.collector import uniqueness
+from scripts.client.collector.content import OpenFile
+from scripts.client.collector.first_use import FirstUse
+from scripts.client.collector.listing import Name
+from tests.unit.scripts.collector.fakes import MemoryState
+
+NEW_YEAR_S = 1_767_225_600  # 2026-01-01
+
+
+@pytest.fixture
+def opened(tmp_path):
+    """Makes an open file that was last written at NEW_YEAR_S."""
+    files = []
+
+    def make(data):
+        (path := tmp_path / str(len(files))).write_bytes(data if isinstance(data, bytes) else data.encode())
+        os.utime(path, (NEW_YEAR_S, NEW_YEAR_S))
+        files.append(OpenFile(os.open(path, os.O_RDONLY), Name(str(path), str(path), "*", is_matched=True), 0.0))
+        return files[-1]
+
+    yield make
+    for file in files:
+        file.close()
+
+
+@pytest.mark.parametrize(
+    ("line", "enough"),
+    [
+        ("10:00:0{} up\n", 8),
+        ("10:00:00 up {}\n", 50),
+        ("2020-01-01 10:00:00.10{} up\n", 2),
+        ("2020-01-01 10:00:0{}.000 up\n", 8),
+        ("2026-01-02 10:00:00.10{} up\n", 1),
+        ("160000000{}123 up\n", 2),
+    ],
+)
+def test_a_log_is_unique_from_the_line_with_which_it_has_enough_times(opened, line, enough):
+    lines = [line.format(number) for number in range(enough)]
+    file = opened("".join(lines))
+    assert uniqueness.is_unique(file, file.length())
+    assert not uniqueness.is_unique(file, file.length() - len(lines[-1]))
+
+
+@pytest.mark.parametrize(
+    ("text", "is_distinctive"),
+    [("up\n", False), ("10:00:00 up\n", True), ("x" * 1_024, True), ("ok\n" * 400, False)],
+    ids=["short", "time", "long", "repeats"],
+)
+def test_content_is_distinctive_by_a_time_or_its_length_unless_it_repeats_itself(opened, text, is_distinctive):
+    assert is_distinctive == uniqueness.has_distinctive_content(opened(text))
+
+
+@pytest.mark.parametrize(
+    ("data", "idle_s", "is_unfinished"),
+    [
+        (b"\x1f", 59, True),
+        (b"\x1f", 60, False),
+        (b"text", 0, False),
+        (gzip.compress(b"a"), 0.5, True),
+        (gzip.compress(b"a"), 1, False),
+        (gzip.compress(b"a")[:-4], 59, True),
+    ],
+    ids=range(6),
+)
+def test_an_archive_is_awaited_while_it_is_written_or_for_a_minute_while_it_ends_early(
+    opened, data, idle_s, is_unfinished
+):
+    file = opened(data)
+    file.written_s = 0.0
+    assert is_unfinished == file.is_being_compressed(idle_s)
+
+
+@pytest.mark.parametrize(
+    ("data", "offset"),
+    [(b"a\nb\nunfinished", 4), (b"unfinished", 0), ("a\nb".encode("utf-16-le"), 4), (b"a\n" + b"x" * 70_000, 70_002)],
+    ids=["lines", "no line", "UTF-16", "giant line"],
+)
+def test_since_starts_after_the_last_whole_line_of_an_old_file(opened, data, offset):
+    file = opened(data)
+    file.birth_ns = 0
+    assert offset == FirstUse(["*"], {"*": NEW_YEAR_S + 1}, MemoryState(), 0).first_offset(file)
+
+
+def test_since_is_kept_from_the_first_use_of_each_pattern():
+    FirstUse(["a", "b"], {"a": 1}, state := MemoryState(), 0)
+    assert {"a": 1, "c": 2} == FirstUse(["a", "b", "c"], dict.fromkeys("abc", 2), state.restarted(), 0).since
