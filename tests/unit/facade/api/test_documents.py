@@ -1,5 +1,13 @@
 """Tests of facade.api.documents: health, readiness and limits over HTTP."""
 
+from types import SimpleNamespace
+
+import falcon
+import falcon.testing
+import pytest
+
+from facade.api.documents import get_document
+from facade.api.responses import Document
 from tests.support.facade import NODES, OTHER_REGISTRY, REGISTRY
 
 
@@ -62,3 +70,23 @@ def test_the_limits_are_documented_for_clients(system):
     assert (65_536, 20_971_520, 10_000, 5.0) == tuple(
         limits[name] for name in ("message_bytes", "batch_bytes", "batch_messages", "receive_s")
     )
+
+
+def served(headers):
+    document = Document(b"plain", etag="v1", gzipped=b"compressed")
+    request, response = falcon.testing.create_req(headers=headers), falcon.Response()
+    request.uri_template = "/"
+    get_document(SimpleNamespace(documents={"/": lambda _: document}), request, response)
+    return response
+
+
+@pytest.mark.parametrize(("tags", "status"), [('W/"v1"', 304), ('"v0", "v1"', 304), ("*", 304), ('"v10"', 200)])
+def test_a_document_is_not_sent_again_to_a_client_that_has_it(tags, status):
+    assert status == served({"If-None-Match": tags}).status_code
+
+
+@pytest.mark.parametrize(("codings", "body"), [("gzip", b"compressed"), ("gzip;q=0", b"plain"), ("br", b"plain")])
+def test_a_document_is_compressed_only_for_a_client_that_accepts_it(codings, body):
+    response = served({"Accept-Encoding": codings})
+    assert body == response.data
+    assert "Accept-Encoding" == response.get_header("Vary")

@@ -116,3 +116,14 @@ def test_a_time_without_an_offset_is_asked_for_it(text):
     """A facade does not know the time zone of its client."""
     with pytest.raises(RequestError, match="from has no offset from UTC"):
         query.parse({"from": text})
+
+
+def test_a_cursor_outside_of_the_range_does_not_widen_it():
+    bounds = {"from": "2026-11-24T08:00:00Z", "to": "2026-11-24T09:00:00Z"}
+    whole = query.parse(bounds)
+    assert whole.after == query.parse(bounds | {"after": ids.first_id(1)}).after
+    assert whole.before == query.parse(bounds | {"after": ids.last_id(ids.HIGHEST_MS), "order": "desc"}).before
+
+
+def test_topics_may_be_repeated_and_have_commas():
+    assert ["web", "db", "audit"] == query.topic_names({"topic": ["web,db", "web", "audit"]})

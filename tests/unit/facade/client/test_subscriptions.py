@@ -3,6 +3,7 @@
 import asyncio
 import json
 import random
+import threading
 from functools import partial
 
 import pytest
@@ -233,3 +234,61 @@ def test_followers_are_told_when_the_shared_reader_is_overtaken(system, follow, 
     system.store_message("a")
 
     assert eventually(lambda: (batch := next(follower)).entries and batch, pause=bool).truncated
+
+
+def delivery(*topics, text="a"):
+    entries = [Message(ids.first_id(1), text, topic=topic) for topic in topics]
+    return FeedDelivery(entries, [f"p{number}" for number in range(len(topics))], "next", start="start")
+
+
+def attached(**options):
+    subscription = Subscription(threading.Event(), **options)
+    subscription.attach()
+    return subscription
+
+
+@pytest.mark.parametrize("limit", [{"backlog_messages": 2}, {"backlog_bytes": 2 * delivery("").content_bytes}])
+def test_only_what_a_follower_has_not_taken_counts_for_its_backlog(limit):
+    subscription = attached(**limit)
+    for _ in range(3):
+        subscription.put(delivery("", ""))
+        assert subscription.take()
+    subscription.put(delivery("", ""))
+    assert subscription.is_attached
+    subscription.put(delivery(""))
+    assert not subscription.is_attached
+    assert subscription.take() is None
+
+
+def test_empty_batches_count_for_the_backlog():
+    subscription = attached(backlog_messages=1)
+    subscription.put(delivery())
+    subscription.put(delivery())
+    assert not subscription.is_attached
+
+
+def test_a_follower_of_some_topics_gets_their_positions_and_the_end_of_the_whole_batch():
+    subscription = attached(topics=("web",))
+    subscription.put(delivery("db", "web", "db"))
+    batch = subscription.take()
+    assert ["p1"] == batch.positions
+    assert "next" == batch.next
+
+
+def test_an_ended_subscription_still_hands_out_its_backlog_but_takes_no_more():
+    subscription = attached()
+    subscription.put(delivery(""))
+    subscription.end()
+    subscription.put(delivery(""))
+    assert subscription.wait(0)
+    subscription.take()
+    assert not subscription.wait(0)
+
+
+def test_a_shared_batch_is_encoded_once_for_each_style():
+    def encode(_batch, style):
+        return [style]
+
+    batch = delivery("")
+    assert batch.encoded(encode, b"plain") is batch.encoded(encode, b"plain")
+    assert [b"with level"] == batch.encoded(encode, b"with level")

@@ -1,0 +1,72 @@
+"""Tests of facade.ingest.batch: the chunks of an upload, and the report of what became of its items."""
+
+import pytest
+
+from common import ids
+from common.errors import RequestError, ServiceError
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES
+from facade.client.posts import Acknowledgement
+from facade.ingest.batch import CHUNK_MESSAGES, NOT_SENT, BatchOutcome, PreparedBatch
+from facade.ingest.filters.dropping import Dropped
+from facade.ingest.maker import MessageRun
+
+
+def run(*message_ids, topic="", text="a", key=""):
+    count = len(message_ids)
+    return MessageRun([*message_ids], [text] * count, [""] * count, [key] * count, topic)
+
+
+def batch_of(*items):
+    batch = PreparedBatch()
+    for item in items:
+        batch.add(item)
+    return batch
+
+
+def test_outcomes_are_reported_by_the_places_of_their_items():
+    batch = batch_of(None, run("a", "b"), Dropped("c"), RequestError("invalid"), run("d", "e"))
+    failure = ServiceError("no node")
+    outcome = BatchOutcome(batch, [[Acknowledgement("a", "node"), RequestError("conflict")], [NOT_SENT, failure]])
+    assert 1 == outcome.stored
+    assert 1 == outcome.dropped
+    assert [2, 4] == [*outcome.refused]
+    assert {5: "d", 6: "e"} == outcome.unconfirmed
+    assert failure is outcome.error
+
+
+def test_a_batch_that_certainly_failed_has_stored_nothing():
+    assert not BatchOutcome(batch_of(run("a")), [[ServiceError("no node")]]).may_have_stored
+    assert BatchOutcome(batch_of(run("a")), [[Acknowledgement("a", "node")]]).may_have_stored
+
+
+def test_a_repeat_takes_the_earlier_id_of_each_item_that_had_one():
+    repeat = batch_of(run("x", "y"))
+    assert not repeat.reuse_ids(batch_of(RequestError("invalid"), run("b")).item_ids())
+    assert ["x", "b"] == repeat.columns.ids
+    assert not repeat.is_fresh
+    assert not repeat.is_small
+
+
+def test_the_batches_of_each_topic_know_that_their_ids_are_reused_and_give_outcomes_in_order():
+    batch = batch_of(run("x", topic="web"), run("y", "z"), run("w", topic="web"))
+    assert batch.reuse_ids("a,b,c,d")
+    by_topic = batch.by_topic()
+    assert ["a", "d"] == by_topic["web"].columns.ids
+    assert not any(part.is_fresh for part in by_topic.values())
+    assert [*"abcd"] == batch.in_order({topic: iter(part.columns.ids) for topic, part in by_topic.items()})
+
+
+@pytest.mark.parametrize(
+    ("key", "is_fresh", "most"), [("", True, CHUNK_MESSAGES), ("k", True, PAGE_MESSAGES), ("", False, PAGE_MESSAGES)]
+)
+def test_only_fresh_messages_without_keys_travel_in_large_chunks(key, is_fresh, most):
+    batch = batch_of(run(*[ids.first_id(1)] * 2_000, key=key))
+    batch.is_fresh = is_fresh
+    assert most // 2 == len(batch.chunk(0, 0.5))
+
+
+def test_a_chunk_is_limited_in_bytes_but_has_at_least_one_message():
+    batch = batch_of(run(*[ids.first_id(1)] * 5, text="é" * (LIST_BYTES // 50)))
+    assert 2 == len(batch.chunk(0, 0.1))
+    assert 1 == len(batch.chunk(0, 0.01))
+    assert 1 == len(batch.chunk(4, 0.1))

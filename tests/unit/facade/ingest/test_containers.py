@@ -1,0 +1,74 @@
+"""Tests of facade.ingest.formats.containers: which lines of containers are joined."""
+
+import pytest
+
+from facade.ingest.formats.containers import DOCKER_PIECE, INTERLEAVED_LINES, STREAMS, ContainerLines, joined
+
+HEAD, FRAME = "Traceback (most recent call last):", '  File "app.py", line 1, in <module>'
+
+
+def line(text, stream="stderr", second="00", **members):
+    return {"log": text, "stream": stream, "time": f"2026-11-24T08:00:{second}Z"} | members
+
+
+def texts(*lists):
+    return [value["log"] for values in joined(lists) for value in values]
+
+
+def test_a_joined_line_has_the_time_of_its_first_piece_and_is_not_partial():
+    pieces = [line("a", logtag="P"), line("b", second="05", logtag="F")]
+    assert [line("ab", logtag="F")] == [value for values in joined([pieces]) for value in values]
+
+
+def test_the_pieces_of_two_pods_stay_apart():
+    pieces = [line("a", pod="1", _p="P"), line("x", pod="2", _p="P"), line("b", pod="1"), line("y", pod="2")]
+    assert ["ab", "xy"] == texts(pieces)
+
+
+@pytest.mark.parametrize(("size", "count"), [(-1, 2), (0, 1), (12, 1), (13, 2)])
+def test_a_piece_of_docker_is_recognised_by_its_size(size, count):
+    assert count == len(texts([line("a" * (DOCKER_PIECE + size)), line("end\n")]))
+
+
+def test_a_line_of_the_size_of_a_piece_is_whole_if_it_has_its_end():
+    assert 2 == len(texts([line("a" * (DOCKER_PIECE - 1) + "\n"), line("next\n")]))
+
+
+def test_with_too_many_unfinished_lines_the_oldest_is_given_up():
+    lines = ContainerLines()
+    lines.add_all([line(f"{pod}", pod=pod, logtag="P") for pod in range(STREAMS + 1)])
+    complete = [*lines.add_all([line("+", pod=pod, logtag="F") for pod in (1, STREAMS)]), *lines.end()]
+    assert ["0", "1+", f"{STREAMS}+"] == [value["log"] for value in complete[:3]]
+
+
+def test_a_line_that_is_too_long_is_split_between_words_unless_it_is_json():
+    def split(start):
+        lines = ContainerLines(entry_bytes=12)
+        complete = lines.add_all([line(start, logtag="P"), line("ret end", logtag="F")])
+        return [value["log"] for value in (*complete, *lines.end())]
+
+    assert ["the ", "secret end"] == split("the sec")
+    assert ['{"a": secret end'] == split('{"a": sec')
+
+
+def test_a_trace_is_joined_across_lists_and_within_a_second():
+    assert [f"{HEAD}\n{FRAME}"] == texts([line(HEAD)], [line(FRAME, second="01")])
+    assert ["failed\n\tat A.b(A.java:1)"] == texts([line("failed")], [line("\tat A.b(A.java:1)")])
+    assert [HEAD, FRAME] == texts([line(HEAD), line(FRAME, second="01.001")])
+
+
+def test_stdout_follows_a_trace_on_stderr_unless_too_many_lines_come_between():
+    def between(count):
+        return [line("request", "stdout") for _ in range(count)]
+
+    within = texts([line(HEAD), *between(INTERLEAVED_LINES), line(FRAME), *between(INTERLEAVED_LINES), line(FRAME)])
+    assert [f"{HEAD}\n{FRAME}\n{FRAME}", *["request"] * 2 * INTERLEAVED_LINES] == within
+    assert HEAD == texts([line(HEAD), *between(INTERLEAVED_LINES + 1), line(FRAME)])[0]
+
+
+def test_ordinary_lines_of_both_streams_keep_their_order():
+    assert ["a", "b", "c", "d"] == texts([line("a"), line("b", "stdout"), line("c"), line("d", "stdout")])
+
+
+def test_log_beside_a_message_is_an_ordinary_field():
+    assert [HEAD, FRAME] == texts([line(HEAD, message="a"), line(FRAME, message="a")])

@@ -1,0 +1,82 @@
+"""Tests of facade.ingest.formats.delimited: the columns and the rows of CSV and TSV."""
+
+import pytest
+
+from common.formats.timestamps import Timestamps
+from facade.ingest.formats.delimited import Table
+
+TIME, TIME_NS = "2024-01-01T08:00:00Z", 1_704_096_000 * 10**9
+
+
+def rows(*lines, named=("", "")):
+    index, table = Table.find(lines, Timestamps(), named)
+    return [*(row for line in lines[index + 1 :] for row in table.add(line)), *table.end()]
+
+
+def test_the_most_usual_name_gives_the_text_unless_the_user_names_another():
+    lines = "time,event,message", f"{TIME},login,ok"
+    assert [{"message": "ok", "@timestamp": TIME_NS, "event": "login"}] == rows(*lines)
+    assert "login" == rows(*lines, named=("event", ""))[0]["message"]
+
+
+def test_the_user_may_name_the_column_of_the_time():
+    (row,) = rows("time,seen,message", f"2023-01-01T08:00:00Z,{TIME},ok", named=("", "seen"))
+    assert TIME_NS == row["@timestamp"]
+
+
+def test_a_date_and_a_time_of_day_are_one_time():
+    assert [{"message": "ok", "@timestamp": TIME_NS}] == rows("Date;Time;Message", "2024-01-01;08:00:00;ok")
+
+
+def test_the_zone_of_the_header_precedes_that_of_a_column_and_an_offset_precedes_both():
+    local, exact = rows("Time (CET),timezone,Message", "2024-01-01 09:00:00,Asia/Tokyo,a", f"{TIME},Asia/Tokyo,b")
+    assert TIME_NS == local["@timestamp"]
+    assert TIME_NS == exact["@timestamp"]
+
+
+def test_a_time_in_the_future_stays_a_field():
+    assert "2200-01-01T00:00:00Z" == rows("time,message", "2200-01-01T00:00:00Z,a")[0]["time"]
+
+
+def test_only_plain_integers_become_numbers_and_empty_cells_no_fields():
+    (row,) = rows("time,a,b,c,d,message", f"{TIME},-12,007,1234567890123456,,ok")
+    assert {"message": "ok", "@timestamp": TIME_NS, "a": -12, "b": "007", "c": "1234567890123456"} == row
+
+
+def test_columns_without_a_name_or_with_a_repeated_one_get_their_number():
+    (row,) = rows("time,,user,user,message", f"{TIME},x,ada,bob,ok")
+    assert {"column_2": "x", "user": "ada", "user_4": "bob"}.items() <= row.items()
+
+
+def test_a_repeated_header_and_an_empty_row_are_skipped():
+    assert 2 == len(rows("time,message", f"{TIME},a", ",", "time,message", f"{TIME},b"))
+
+
+def test_a_status_is_the_level_only_if_it_names_one():
+    levels = [
+        row.get("level") for row in rows("time,status,message", f"{TIME},Error,a", f"{TIME},E,b", f"{TIME},200,c")
+    ]
+    assert ["Error", None, None] == levels
+
+
+def test_a_quoted_cell_may_have_separators_quotes_and_lines():
+    assert 'a, "b"\nc' == rows("time,message", f'{TIME},"a, ""b""', 'c"')[0]["message"]
+
+
+def test_further_cells_belong_to_a_text_in_the_last_column_unless_a_number_was_split():
+    assert "a,b" == rows("time,bytes,message", f"{TIME},1,a,b")[0]["message"]
+    assert f"{TIME},1,200,ok" == rows("time,bytes,message", f"{TIME},1,200,ok")[0]["message"]
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ("time,message", "soon,ok"),
+        ("user,message", "ada,ok"),
+        (f"{TIME} started", "time,message", f"{TIME},ok"),
+        ('{"msg":"a"}', "time,message", f"{TIME},ok"),
+        ("title", "time,message"),
+    ],
+)
+def test_a_header_needs_a_confirming_row_and_no_log_line_above_it(lines):
+    assert Table.find(lines, Timestamps(), ("", "")) is None
