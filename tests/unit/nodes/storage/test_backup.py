@@ -8,15 +8,20 @@ from contextlib import closing
 import pytest
 from click.testing import CliRunner
 
+from common.cluster.ids import ClusterId
 from common.errors import StoreError
+from common.protocol.identity import Certainty
+from common.protocol.replication import InSyncSet, Member
 from nodes.storage.db.connections import exclusive
 from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
+from nodes.storage.segments.catalog import ending_of
 from scripts import cli
 from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.nodes.journals import (
+    ORIGIN,
     check_journal,
     commit_own,
     execute,
@@ -197,3 +202,90 @@ async def test_the_runs_of_a_large_backup_take_turns_to_verify_it(paths, monkeyp
 
     assert [2, 1, 1, 0] == [backup.back_up(path, folder)[1] for _ in range(4)]
     assert ENTRIES[:4] == await restored(folder)
+
+
+async def test_an_update_copies_new_and_overwritten_segments_and_deletes_merged_ones(paths, monkeypatch):
+    """The overwritten one has its old size, and it is not its turn to be verified."""
+    monkeypatch.setattr(backup, "VERIFIED_BYTES", 1)
+    path, folder = paths
+    with opened(path) as journal:
+        await add(journal, 0, 1)
+        await add(journal, 1, 2)
+        backup.back_up(path, folder)
+        overwritten = max(folder.rglob("*.parquet"))
+        overwritten.write_bytes(bytes(overwritten.stat().st_size))
+        later_s = (folder / backup.DATABASE).stat().st_mtime + 10
+        os.utime(overwritten, (later_s, later_s))
+        _, copied = backup.back_up(path, folder)
+        assert 1 == copied
+
+        await journal.engine.compactor.merge(eager=True)
+        manifest, _ = backup.back_up(path, folder)
+
+    assert 1 == len(manifest.segments)
+    assert manifest.segments == [file.name for file in folder.rglob("*.parquet")]
+    assert {0} == {file.stat().st_mode & 0o077 for file in (folder, *folder.rglob("*"))}
+
+
+async def test_a_backup_is_not_replaced_by_another_cluster_or_by_damaged_messages(paths):
+    path, folder = paths
+    with opened(path) as journal:
+        await add(journal, 0, 2, seal=False)
+        await journal.cluster.store_cluster_id(ClusterId("first", Certainty.COPIED))
+        good, _ = backup.back_up(path, folder)
+        await add(journal, 2, 3, seal=False)
+        await journal.cluster.store_cluster_id(ClusterId("second", Certainty.COPIED))
+        with pytest.raises(StoreError, match="another cluster"):
+            backup.back_up(path, folder)
+        await journal.cluster.store_cluster_id(good.cluster_id)
+    execute(path, "UPDATE messages SET msg = 'rot'")
+    with pytest.raises(StoreError, match="damaged"):
+        backup.back_up(path, folder)
+
+    assert good == backup.manifest_of(folder / backup.DATABASE)
+    assert [] == list(folder.glob("*.draft"))
+
+
+async def test_a_restored_journal_gets_a_new_name_and_keeps_only_an_in_sync_set_of_its_own(paths):
+    path, folder = paths
+    backed_up, latest = (InSyncSet(term, (Member("b:1", ORIGIN, 1, listed=True),)) for term in (1, 2))
+    with opened(path) as journal:
+        await journal.commit([range_of(ENTRIES[:1])], backed_up)
+        backup.back_up(path, folder)
+        await journal.commit([], latest)
+    backup.restore(folder, folder.parent / "new.sqlite")
+    backup.restore(folder, path)
+
+    assert "b:1" not in backup.nodes_of(folder.parent / "new.sqlite")
+    assert "b:1" in backup.nodes_of(path)
+    with opened(path) as replaced:
+        assert journal.name != replaced.name
+        assert latest == replaced.opened.in_sync
+        await add(replaced, 1, 2, seal=False)
+    with pytest.raises(StoreError, match="lacks records that this journal has"):
+        backup.restore(folder, path)
+
+
+async def test_a_journal_with_a_provisional_id_has_forgotten_its_in_sync_set(path):
+    with opened(path) as journal:
+        await journal.commit([], InSyncSet(1, (Member("b:1", ORIGIN, 1, listed=True),)))
+        await journal.cluster.store_cluster_id(ClusterId("first", Certainty.COPIED))
+    assert {"a:1", "b:1"} == backup.nodes_of(path)
+    backup.make_cluster_id_provisional(path)
+
+    assert ClusterId("first", Certainty.PROVISIONAL) == backup.cluster_id_of(path)
+    assert {"a:1"} == backup.nodes_of(path)
+
+
+@pytest.mark.parametrize(("prefix", "data"), [("1", b"rot"), ("../1", b"data")])
+def test_a_received_segment_must_match_its_hash_and_stay_in_its_folder(tmp_path, prefix, data):
+    with pytest.raises(StoreError, match="damaged"):
+        backup.write_segment(tmp_path / "node.sqlite", prefix + ending_of(b"data", "", ""), data)
+
+
+def test_removing_a_journal_takes_all_of_its_files_and_no_others(tmp_path):
+    for name in ("node.sqlite", "node.sqlite-wal", "node.sqlite.outdated", "reserve-node", "other.sqlite"):
+        (tmp_path / name).touch()
+    backup.write_segment(tmp_path / "node.sqlite", "1" + ending_of(b"data", "", ""), b"data")
+    backup.remove(tmp_path / "node.sqlite")
+    assert ["other.sqlite"] == [file.name for file in tmp_path.iterdir()]

@@ -1,10 +1,12 @@
 """A read that hangs is told from one that is slow, by whether the node computes meanwhile."""
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
 
 from nodes.storage.db import stalls
+from tests.support.virtual_time import in_virtual_time
 
 
 @pytest.mark.parametrize(
@@ -25,3 +27,15 @@ def test_a_long_step_hangs_only_if_nothing_computes_or_it_never_ends(monkeypatch
 
     assert is_stalled == bool(reason)
     assert "" == watch.reason(clocks.now_s)
+
+
+@in_virtual_time
+async def test_the_bucket_is_silent_only_while_no_download_ends():
+    watch, clock = stalls.StallWatch(), asyncio.get_running_loop().time
+    with watch.download():
+        assert "" == watch.reason(clock())
+        await asyncio.sleep(2 * stalls.SILENT_BUCKET_S)
+        with watch.download():
+            assert "bucket" in watch.reason(clock())
+        assert "" == watch.reason(clock())
+    assert "" == watch.reason(clock() + 60)

@@ -1,0 +1,123 @@
+"""What a journal reports about its content, wherever it stores the messages."""
+
+import pytest
+
+from common import ids
+from common.protocol.position import Position
+from nodes.storage.values import TopicSize, hour_of
+from nodes.storage.write import retention
+from tests.support.nodes.journals import ORIGIN, commit_own, expire, opened, range_of
+from tests.unit.nodes.storage.segments.journals import erase, everything, messages
+from tests.unit.nodes.storage.test_topic_cutoffs import new_journal
+
+TOPICS = 3 * ["app"] + 4 * [""] + 3 * ["_alerts"]
+ENTRIES = [message._replace(topic=topic) for message, topic in zip(messages(10), TOPICS, strict=True)]
+APP, DEFAULT, INTERNAL = ENTRIES[:3], ENTRIES[3:7], ENTRIES[7:]
+HOUR = hour_of(ENTRIES[0].id)
+
+in_rows_and_files = pytest.mark.parametrize("tier", ["rows", "files"])
+
+
+async def filled(tier):
+    journal = new_journal(tier)
+    await journal.commit([range_of(ENTRIES)], None)
+    return journal
+
+
+@in_rows_and_files
+async def test_internal_messages_count_only_for_the_comparison_of_replicas(tier):
+    journal = await filled(tier)
+    size = await journal.size()
+    assert 7 == size.messages
+    assert size.sealed_messages in (0, 7)
+    assert 7 == await journal.count_until(HOUR, ENTRIES[-1].id)
+    assert 10 == (await journal.hours(HOUR, ENTRIES[-1].id))[HOUR].messages
+    assert 5 == await journal.count_until(HOUR, ENTRIES[4].id)
+    assert 0 == await journal.count_until(HOUR + 1, ENTRIES[-1].id)
+
+
+@in_rows_and_files
+async def test_each_topic_has_its_own_count_size_and_oldest_time(tier):
+    journal = await filled(tier)
+    await erase(journal, APP[:1])
+    sizes = await journal.topic_sizes()
+    assert {"": 4, "app": 2, "_alerts": 3} == {topic: size.messages for topic, size in sizes.items()}
+    assert ids.time_ms(APP[1].id) == sizes["app"].oldest_ms
+    assert ids.time_ms(DEFAULT[0].id) == sizes[""].oldest_ms
+
+    usages = await journal.usages(["", "app", "unused"])
+    assert 0 < sizes["app"].bytes == usages["app"].stored_bytes
+    assert pytest.approx(sizes[""].bytes, rel=0.2) == usages[""].stored_bytes
+    assert 0 == usages["unused"].stored_bytes
+    growth = await journal.topic_growth(HOUR)
+    assert {"app": 2, "_alerts": 3} == {topic: count for topic, (count, _) in growth.items()}
+
+
+@in_rows_and_files
+async def test_of_the_empty_topics_only_default_is_listed(tier):
+    journal = await filled(tier)
+    await commit_own(journal, await journal.plan_cutoffs(ENTRIES[-1].id, topic="app"))
+    await expire(journal, ENTRIES[-1].id)
+    sizes = await journal.topic_sizes()
+    assert {"", "_alerts"} == sizes.keys()
+    assert TopicSize() == sizes[""]
+
+
+@in_rows_and_files
+async def test_forgetting_removes_a_topic_up_to_a_position_and_is_not_planned_twice(tier):
+    journal = await filled(tier)
+    position = Position({ORIGIN: 2}).text()
+    assert [] == await journal.plan_forgetting("_alerts", position)
+    await commit_own(journal, await journal.plan_forgetting("app", position))
+    assert ENTRIES[2:] == await everything(journal)
+    assert [] == await journal.plan_forgetting("app", position)
+
+
+@in_rows_and_files
+async def test_loads_and_erasures_keep_to_the_topics_that_they_are_given(tier):
+    journal = await filled(tier)
+    loaded = await journal.load(ORIGIN, 0, 10, topics=["app"])
+    assert [1, 2, 3] == [record.sequence for record in loaded.records]
+    assert 10 == loaded.upto
+    planned = await journal.plan_erasure(APP[0].id, DEFAULT[0].id, INTERNAL[0].id, topics=["app"])
+    assert {APP[0].id: "app"} == {erasure.id: erasure.topic for erasure in planned}
+    assert [] == await journal.plan_erasure(INTERNAL[0].id)
+
+
+@in_rows_and_files
+async def test_the_newest_bound_lies_just_below_a_number_of_messages_of_some_topics(tier):
+    journal = await filled(tier)
+    assert ENTRIES[-3].id == await journal.newest_bound(2)
+    assert APP[0].id == await journal.newest_bound(2, ("app",))
+    assert "" == await journal.newest_bound(3, ("app",))
+
+
+@pytest.mark.parametrize(("limit", "value", "last"), [("EXPIRE_MESSAGES", 2, 1), ("EXPIRE_BYTES", 1, 0)])
+async def test_one_decision_of_retention_covers_a_limited_batch_of_rows(monkeypatch, limit, value, last):
+    monkeypatch.setattr(retention, limit, value)
+    journal = new_journal()
+    await journal.commit([range_of(DEFAULT)], None)
+    assert [retention.record_of(0, ORIGIN, last + 1, DEFAULT[last].id)] == await journal.plan_cutoffs(DEFAULT[-1].id)
+
+
+async def test_a_watcher_learns_of_erased_ids_and_of_cutoffs_only_in_default():
+    journal, removed, bounds = await filled("rows"), set(), []
+    journal.watch_removals(removed.update, bounds.append)
+    await erase(journal, DEFAULT[-1:])
+    assert {DEFAULT[-1].id} == removed
+    await commit_own(journal, await journal.plan_cutoffs(ENTRIES[-1].id, topic="app"))
+    await expire(journal, DEFAULT[0].id)
+    assert [DEFAULT[0].id] == bounds
+
+
+async def test_the_notes_about_the_cluster_survive_a_restart(path):
+    with opened(path) as journal:
+        assert not journal.cluster.inherited
+        await journal.cluster.store_peer_topics("settings")
+        await journal.cluster.store_sealing_peers(frozenset({"b:1", "c:1"}))
+        await journal.cluster.mark_inherited()
+    with opened(path) as reopened:
+        for notes in (journal.cluster, reopened.cluster):
+            assert "settings" == notes.peer_topics
+            assert {"b:1", "c:1"} == notes.sealing_peers
+            assert notes.inherited
