@@ -1,12 +1,15 @@
 """Single decisions of the archiver and the uploader, each with a handful of messages."""
 
+import itertools
+
 import pytest
 
 from common.errors import DamagedError, StoreError
-from nodes.storage.archive import copies, manifest
+from nodes.storage.archive import copies, manifest, restore
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.uploader import LIST_S
 from tests.support.nodes.journals import commit_own, range_of
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, without_rewrites
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
 
@@ -165,3 +168,26 @@ async def test_the_objects_of_an_internal_topic_stay_while_a_node_is_away(node, 
     first.has_all_peers = True
     await first.settle()
     assert [] == objects(tmp_path)
+
+
+async def test_a_restore_has_spooled_messages_and_applies_erasures_that_no_object_shows_yet(node, tmp_path):
+    """A quiet topic beside a full segment gets no object. The restore needs all objects."""
+    entries = messages(22)
+    quiet = entries[-1]._replace(topic="quiet")
+    first = await uploader(node, entries[:1], local_bytes=ROOMY)
+    await first.journal.commit([range_of([quiet, *entries[1:-1]], after=1)], None)
+    await first.journal.engine.sealer.seal_all([""])
+    with without_rewrites():
+        while await first.archiver.step():
+            pass
+        await erase(first.journal, entries[1:2])
+        await first.archiver.step()
+    assert quiet.id not in archived_ids(tmp_path)
+
+    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, remote=first.bucket)
+    await restore.fill(journal, first.bucket)
+    assert [entries[0], *entries[2:-1], quiet] == await everything(journal)
+
+    objects(tmp_path)[0].unlink()
+    with pytest.raises(StoreError, match="is missing"):
+        await restore.fill(MemoryJournal(MemoryTables(), lambda: 100, remote=first.bucket), first.bucket)
