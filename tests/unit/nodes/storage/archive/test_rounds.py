@@ -80,11 +80,14 @@ async def test_a_sweep_deletes_orphans_and_leaves_foreign_files(node, tmp_path):
 
 
 async def test_a_node_that_lacks_archived_records_does_not_upload_and_says_so(node, tmp_path):
-    await uploader(node)
+    """Not even its erasures, because it may belong to another cluster of the same name."""
+    first = await uploader(node)
     second = node("second", leads=True)
-    await second.journal.commit([range_of(messages(4)[3:], origin=12)], None)
+    await second.journal.commit([range_of(messages(5)[3:], origin=12)], None)
+    await erase(second.journal, messages(5)[4:])
     await second.archiver.flush()
     assert IDS == archived_ids(tmp_path)
+    assert (await first.head()).number == manifest.numbers(second.bucket)[-1]
     assert "" == (await second.report()).problem
     second.now_s += BEHIND_S + 1
     assert "has records that this node lacks" in (await second.report()).problem

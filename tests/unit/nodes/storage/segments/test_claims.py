@@ -6,6 +6,7 @@ import pytest
 
 from common import ids
 from common.protocol.replication import Record
+from common.topics import key_prefix
 from nodes.storage.db import schema
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.segments import claims
@@ -69,3 +70,16 @@ def test_a_damaged_page_is_reported(stored):
     for read in (lambda: claims.check(connection), lambda: index.find(connection, ["key 0"])):
         with pytest.raises(UnusableError, match="damaged"):
             read()
+
+
+@pytest.mark.parametrize(
+    ("topics", "page_topic"), [(("app", "app"), "app"), (("app", "audit"), ""), (("audit", "app"), ""), (("", ""), "")]
+)
+def test_a_page_belongs_to_a_topic_only_if_all_of_its_keys_do(topics, page_topic):
+    """Such a page may be deleted early, when the messages of its topic are gone."""
+    (page,) = claims.pages_of(
+        record._replace(key=f"{key_prefix(topic)}key") for record, topic in zip(RECORDS, topics, strict=False)
+    )
+    assert page_topic == page.topic
+    assert BEGIN_MS + 1 == page.last_ms
+    assert (RECORDS[1].id if page_topic else "") == page.last_id

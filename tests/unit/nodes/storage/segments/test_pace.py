@@ -2,7 +2,7 @@
 
 import pytest
 
-from nodes.storage.maintenance.pace import Pace
+from nodes.storage.maintenance.pace import HELD_S, READING_S, Pace, RewritePace
 
 
 @pytest.mark.parametrize(
@@ -33,3 +33,19 @@ def test_work_that_somebody_waits_for_does_not_yield_to_readers():
     spent.append(0.1)
     pace.rest(for_readers=False)
     assert [0.1] == spent
+
+
+def test_a_job_rests_for_readers_only_while_they_keep_reading():
+    spent = []
+    pace = Pace(lambda: 0, spent.append, lambda: sum(spent), pages=lambda: min(len(spent), 1))
+    spent.append(0.1)
+    pace.rest()
+    assert pytest.approx(0.1 + READING_S, abs=0.05) == sum(spent)
+
+
+def test_rewrites_wait_for_a_busy_caller_but_not_for_ever():
+    pace = RewritePace(lambda: 0)
+    assert not pace.must_wait(0)
+    assert pace.must_wait(10, is_busy=True)
+    assert pace.must_wait(9 + HELD_S, is_busy=True)
+    assert not pace.must_wait(10 + HELD_S, is_busy=True)

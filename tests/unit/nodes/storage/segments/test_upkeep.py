@@ -63,7 +63,8 @@ async def test_counts_and_digests_are_the_same_before_and_after_removals_reach_t
 
 
 async def test_a_missing_file_holds_up_only_its_own_erasures():
-    journal, (older, _) = await with_two_files()
+    """An erased text leaves the other file, although the missing one overlaps it and may have that id, too."""
+    journal, (older, _) = await with_two_files([*ENTRIES[:3], ENTRIES[8], *ENTRIES[4:8]])
     erasures = await journal.plan_erasure(IDS[0], IDS[5])
     journal = lose(journal, older)
     await commit_own(journal, erasures)
