@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from common import ids
 from common.client.object_kinds import RULES
 from common.errors import InvalidMessageError
-from common.protocol.alert_rules import RuleKind
+from common.protocol.alert_rules import Retirement, RuleEntry, RuleKind
 from common.protocol.alerts import Delivery, FiringGroup, Notified, RuleReport
 from common.protocol.content import Message
 from common.protocol.notifications import Notification, Occasion
@@ -17,8 +17,9 @@ from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
 from facade.api.alerts import handlers, preview, senders
+from facade.api.alerts.senders import WatchFacts
 from facade.auth.access import Access
-from facade.client import objects
+from facade.client import alerts, objects
 from scripts import tokens
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
 from tests.support.facade import MESSAGES, MemorySystem
@@ -617,3 +618,83 @@ def test_a_rule_warns_of_a_field_that_no_recent_message_has(api):
     api.system.store([Message(ids.first_id(ids.now_ms()), "served", '{"upstream_time":2}')])
 
     assert "field upstram_time" in api("GET", "/a").json["warning"]
+
+
+def test_a_removed_rule_leaves_room_for_another(api, monkeypatch):
+    monkeypatch.setattr(handlers, "MOST_RULES", 1)
+    api("PUT", "/a", RULE)
+    api("DELETE", "/a")
+    assert 201 == api("PUT", "/b", RULE).status_code
+
+
+def test_only_other_groups_that_are_still_muted_count_for_the_limit(api, monkeypatch):
+    def mute(host, duration):
+        return api("POST", "/a/mute", {"for": duration, "group": {"host": host}}).status_code
+
+    monkeypatch.setattr(handlers, "MOST_MUTES", 1)
+    api("PUT", "/a", RULE | {"by": "host"})
+    assert 200 == mute("first", "1h")
+    assert 200 == mute("first", "2h")
+    assert 400 == mute("second", "1h")
+    assert 200 == mute("second", "0s")
+    assert 200 == mute("first", "0s")
+    assert 200 == mute("second", "1h")
+
+
+def test_a_mute_warns_of_a_typo_only_if_its_group_certainly_does_not_fire(api):
+    def has_hint(host, duration="1h", firing=1):
+        api.evaluator.rules = [RuleReport(name="a", firing=firing, groups=(FiringGroup(group=("web",), since_ms=1),))]
+        return "hint" in api("POST", "/a/mute", {"for": duration, "group": {"host": host}}).json
+
+    api("PUT", "/a", RULE | {"by": "host"})
+    assert has_hint("Web")
+    assert not has_hint("web")
+    assert not has_hint("Web", "0s")
+    assert not has_hint("unlisted", firing=2)
+
+
+def test_the_groups_of_an_earlier_revision_are_not_shown(api):
+    def groups(revision):
+        firing = (FiringGroup(group=("web",), since_ms=1),)
+        api.evaluator.rules = [RuleReport(name="a", firing=1, groups=firing, revision=revision)]
+        return api("GET", "/a").json["groups"]
+
+    api("PUT", "/a", RULE | {"by": "host"})
+    earlier = api.entries()["a"].revision
+    api("PUT", "/a", RULE | {"by": "customer"})
+    assert [] == groups(earlier)
+    assert 1 == len(groups(api.entries()["a"].revision))
+
+
+def test_a_test_is_sent_once_when_the_evaluator_has_read_the_rule(system, monkeypatch):
+    evaluator = ScriptedEvaluator(system, "other")
+    monkeypatch.setattr(system.scheduler, "sleep", lambda _s: evaluator.rules.append(RuleReport(name="a")))
+    assert evaluator.deliveries == alerts.send_test(system.client, "a")
+    assert 2 == len(evaluator.rules)
+    assert ["a"] == evaluator.tested
+
+
+def test_a_watch_starts_at_the_last_revision_unless_some_firing_groups_are_not_listed():
+    entry = RuleEntry(
+        name="a", version="", rule=None, origin=ids.first_id(1), revision=ids.first_id(3), by_changed_ms=2
+    )
+    assert 3 == WatchFacts.of(entry, RuleReport(name="a"), {}).start_ms
+    assert 2 == WatchFacts.of(entry, RuleReport(name="a", firing=1), {}).start_ms
+
+
+def test_a_group_is_retired_until_it_has_a_later_match():
+    watch = WatchFacts(0, set(), {("web",): Retirement("a", "", "", ("web",), "", 5)})
+    assert watch.is_retired(("web",), 5)
+    assert not watch.is_retired(("web",), 6)
+    assert not watch.is_retired(("db",), 5)
+
+
+def test_a_preview_lists_the_latest_firings_in_order_and_counts_all(api, monkeypatch):
+    monkeypatch.setattr(preview, "LISTED_FIRINGS", 2)
+    now_ms = ids.now_ms()
+    api.system.store(
+        [Message(ids.first_id(now_ms - hours * HOUR_MS), "ERROR", f'{{"h":{hours}}}') for hours in (1, 2, 3)]
+    )
+    answer = api("POST", "/a/preview", RULE | {"by": "h"}).json
+    assert ["2", "1"] == [firing["group"]["h"] for firing in answer["firings"]]
+    assert 3 == answer["notifications"]

@@ -1,5 +1,6 @@
 """Tests of `/v1/erasures`, with nodes in memory."""
 
+import itertools
 import json
 import re
 
@@ -8,12 +9,13 @@ from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from common import ids
-from common.errors import Cause
+from common.errors import Cause, UnavailableError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import NOT_ERASABLE, Code, Failure, failure
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.api import erasures, matched_fields
 from facade.auth.access import Access
+from facade.client.client import Client
 from scripts import tokens
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
@@ -347,3 +349,63 @@ def test_a_wrong_list_of_ids_erases_nothing(log):
     assert erase_ids(log, [1], confirm=False).status_code == 400
     assert erase_ids(log, [], ids=[ids.first_id(BEGIN_MS + 1), "4711"]).status_code == 400
     assert len(log.left()) == 8
+
+
+@pytest.mark.parametrize(("failures", "left"), [(2, [8]), (3, [*range(1, 9)])])
+def test_a_page_is_tried_three_times_before_the_erasure_is_interrupted(log, monkeypatch, failures, left):
+    attempts = itertools.count(1)
+    erase_all = Client.erase_all
+
+    def busy_at_first(client, message_ids, timing, **options):
+        if message_ids and next(attempts) <= failures:
+            raise UnavailableError("logging-service", "busy")
+        return erase_all(client, message_ids, timing, **options)
+
+    monkeypatch.setattr(Client, "erase_all", busy_at_first)
+    log.post(confirm=True)
+    (record,) = log.get("/v1/erasures")["erasures"]
+    assert left == log.left()
+    assert ("complete" if left == [8] else "interrupted") == record["state"]
+
+
+def test_at_most_also_holds_for_a_message_that_arrives_during_the_erasure(log, monkeypatch):
+    record_begin = erasures.erasure_records.record_begin
+
+    def with_late_message(*arguments):
+        log.add("ada", [0])
+        return record_begin(*arguments)
+
+    monkeypatch.setattr(erasures.erasure_records, "record_begin", with_late_message)
+    assert "interrupted" == log.post(confirm=True, at_most=7).json["state"]
+    assert 9 == len(log.left())
+
+
+def test_a_late_message_in_a_topic_that_was_not_checked_is_spared(log, monkeypatch):
+    record_begin = erasures.erasure_records.record_begin
+
+    def with_late_message(*arguments):
+        log.add("ada", [0], "audit")
+        return record_begin(*arguments)
+
+    monkeypatch.setattr(erasures.erasure_records, "record_begin", with_late_message)
+    log.post(confirm=True)
+    assert [0, 8] == log.left()
+
+
+def test_the_confirmation_of_an_empty_preview_erases_no_later_message(log):
+    confirmation = log.post(query="user=eve").json["confirmation"]
+    log.add("eve", [9])
+    assert 0 == log.post(query="user=eve", confirm=confirmation).json["erased"]
+
+
+def test_the_list_of_erasures_has_pages_with_the_newest_first(log):
+    older, newer = (log.post(query=f"user={user}", confirm=True).json["id"] for user in ("ada", "bob"))
+    first = log.get("/v1/erasures?limit=1")
+    last = log.get(f"/v1/erasures?limit=1&after={first['next']}")
+    assert [newer, older] == [record["id"] for record in first["erasures"] + last["erasures"]]
+    assert last["next"] is None
+
+
+def test_an_erasure_gives_back_its_stream(log):
+    for _ in range(5):  # one more than the facade has
+        assert 200 == log.post(query="user=eve", confirm=True).status_code

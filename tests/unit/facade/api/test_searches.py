@@ -62,3 +62,16 @@ def test_what_the_outline_gives_to_store_is_accepted(http, typed):
     stored = http.simulate_get("/v1/outline", params={"q": typed}).json["stored"]
 
     assert 201 == http.simulate_put("/v1/searches/a", json={"query": stored}).status_code
+
+
+def test_a_removed_search_leaves_room_and_its_name_is_new_again(http, monkeypatch):
+    monkeypatch.setattr(searches, "MOST_SEARCHES", 1)
+    for name in "aba":
+        assert 201 == http.simulate_put(f"/v1/searches/{name}", json={"query": ""}).status_code
+        http.simulate_delete(f"/v1/searches/{name}")
+
+
+def test_searches_are_listed_by_name(http):
+    for name in "ba":
+        http.simulate_put(f"/v1/searches/{name}", json={"query": ""})
+    assert ["a", "b"] == [search["name"] for search in http.simulate_get("/v1/searches").json["searches"]]

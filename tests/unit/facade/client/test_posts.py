@@ -12,7 +12,7 @@ from common.protocol.content import Message
 from common.protocol.messages import LIST_BYTES, Appended
 from common.protocol.packed import Packed, ids_of
 from common.telemetry.metrics import Timing
-from facade.client.posts import SINGLE_POSTS, Acknowledgement, Posts
+from facade.client.posts import CLOCKS_MS, FLOOD_S, RECENT_S, SINGLE_POSTS, Acknowledgement, Posts
 from tests.support.facade import NODES, ManualScheduler
 
 
@@ -269,3 +269,47 @@ def test_batches_of_several_topics_lose_only_what_is_ahead_of_the_nodes(system):
         expected = [message.id for message in batch if message.msg != "7"]
         assert expected == [outcome.id for outcome in acknowledged]
         assert sorted(expected) == ids_of(system.client.within((topic,)).page("").entries)
+
+
+class PromptNode:
+    """Posts of a facade in front of a node that answers at once."""
+
+    def __init__(self, system, **reply):
+        self.requests = []
+        self._reply = Appended(node="n:1", **reply)
+        self.posts = Posts(system.scheduler, self._ask, RetryPolicy(1.0, 10.0), lambda: system.now_s, lambda: 10**6)
+
+    def _ask(self, request, _expect, **_):
+        self.requests.append(request)
+        return self._reply
+
+
+def test_a_topic_counts_as_flooded_for_a_minute_after_a_node_has_said_so(system):
+    posts = PromptNode(system, flooded=("web",)).posts
+    posts.append_all([Message(ids.first_id(1), "a", topic="web")])
+    system.advance(FLOOD_S - 1)
+    assert posts.is_flooded("web")
+    assert not posts.is_flooded("db")
+    system.advance(1)
+    assert not posts.is_flooded("web")
+
+
+def test_batches_leave_room_only_for_a_moment_after_a_single_post(system):
+    posts = PromptNode(system).posts
+    posts.append_all([Message(ids.first_id(1), "batch")])
+    assert not posts.has_single_posts()
+    posts.append(Message(ids.first_id(2), "single", key="k"))
+    assert posts.has_single_posts()
+    system.advance(RECENT_S)
+    assert not posts.has_single_posts()
+
+
+@pytest.mark.parametrize(
+    ("key", "age_ms", "arrived_ms"), [("k", CLOCKS_MS + 1, 10**6), ("k", CLOCKS_MS, 0), ("", 10**5, 0)]
+)
+def test_nodes_are_told_when_an_old_message_with_a_key_has_arrived(system, key, age_ms, arrived_ms):
+    node = PromptNode(system)
+    node.posts.append_all(
+        [Message(ids.first_id(10**6), "a", key="new"), Message(ids.first_id(10**6 - age_ms), "b", key=key)]
+    )
+    assert arrived_ms == node.requests[0].arrived_ms

@@ -8,7 +8,7 @@ import pytest
 
 from common.config import Limits
 from common.protocol.content import canonical
-from facade.ingest.fields import CUT, DROPPED, FEWEST_ROWS, GAP, FieldEncoder, by_column
+from facade.ingest.fields import CUT, DROPPED, FEWEST_ROWS, GAP, REST, SHORTEST_BYTES, FieldEncoder, by_column
 from scripts.client.records import line_of
 
 IMPORTANT = {"level": "error", "service.name": "shop", "trace_id": "a" * 32, "spanId": "b" * 16}
@@ -131,3 +131,54 @@ def test_a_record_has_the_same_bytes_by_column_alone_and_repaired(monkeypatch):
 def test_a_name_that_is_too_long_gets_no_column():
     """The names of columns are cached, outside of any request's memory limit."""
     assert by_column([{"n" * 1_000: 1}] * FEWEST_ROWS) is None
+
+
+def fields_of(members, text="a", shared=None, defaults=None, **limits):
+    return json.loads(FieldEncoder(Limits(**limits), shared, defaults).encode_one(text, members)[1])
+
+
+def test_a_default_yields_to_a_shared_field_and_to_that_of_the_record():
+    defaults = {"env": "default", "app": "default", "team": "default"}
+    fields = fields_of({"env": "own"}, shared={"app": "shared"}, defaults=defaults)
+    assert {"env": "own", "app": "shared", "team": "default"} == fields
+
+
+def test_a_shared_field_stays_beside_that_of_the_record_although_it_has_a_default():
+    fields = fields_of({"app": "own"}, shared={"app": "shared"}, defaults={"app": "default"})
+    assert {"app": "own", "app_2": "shared"} == fields
+
+
+def test_a_record_at_the_limit_of_fields_is_whole_and_one_beyond_it_counts_what_it_lost():
+    members = {f"f{number}": number for number in range(8)}
+    assert members == fields_of(members, fields=8)
+    fields = fields_of(members | {"last": 8}, fields=8)
+    rest = json.loads(fields.pop(REST))
+    assert len(rest) == fields.pop(DROPPED)
+    assert members | {"last": 8} == fields | rest
+
+
+def test_the_notes_of_an_earlier_truncation_are_carried_over():
+    fields = fields_of({"user": "ada", CUT: "sql", DROPPED: 2}, "a" * 2_000, message_bytes=1_024)
+    assert {"user": "ada", CUT: "msg,sql", DROPPED: 2} == fields
+
+
+def test_only_the_longest_values_are_truncated_and_named():
+    fields = fields_of({"short": "a" * 100, "long": "b" * 900, "longer": "c" * 2_000}, fields_bytes=1_024)
+    assert "a" * 100 == fields["short"]
+    assert {"long", "longer"} == set(fields[CUT].split(","))
+
+
+def test_fields_are_dropped_before_an_id_is_truncated():
+    one_id = "x" * (SHORTEST_BYTES - 2)
+    fields = fields_of({f"f{number}": one_id for number in range(30)} | {"level": "info"}, fields_bytes=1_024)
+    assert {one_id} == {value for name, value in fields.items() if name.startswith("f")}
+    assert "f0" in fields
+    assert "info" == fields["level"]
+
+
+def test_shared_fields_that_fill_the_limit_leave_room_for_those_of_a_record():
+    assert "ada" == fields_of({"user": "ada"}, shared={f"f{number}": 1 for number in range(40)}, fields=32)["user"]
+
+
+def test_a_nested_member_and_a_dotted_name_keep_both_values():
+    assert {"a.b": 1, "a.b_2": 2, "unnamed": 3} == fields_of({"a.b": 1, "a": {"b": 2, "c": None}, "": 3})

@@ -15,7 +15,7 @@ from common.protocol.content import Message, check_fields
 from facade.coding import JSON
 from facade.ingest.fields import CUT, DROPPED
 from facade.ingest.formats import native
-from facade.ingest.maker import MessageMaker
+from facade.ingest.maker import FUTURE_MS, MARGIN_MS, MessageMaker, StorableTimes
 from facade.ingest.records import LogRecord
 from tests.support.ingest import converted
 
@@ -244,3 +244,23 @@ def test_each_record_of_a_batch_gets_its_own_time(odd):
     messages = converted([LogRecord("a", {}, text) for text in texts], maker=maker())
 
     assert [ids.id_at(times.ns_of_text(text, UTC), 0)[:18] for text in texts] == [m.id[:18] for m in messages]
+
+
+def test_a_time_can_be_stored_from_a_minute_within_retention_to_a_little_ahead():
+    now_ms = 100 * DAY_MS
+    storable = StorableTimes(now_ms, 7, None)
+    oldest_ns = (now_ms - 7 * DAY_MS + MARGIN_MS) * 10**6
+    assert oldest_ns in storable
+    assert oldest_ns - 1 not in storable
+    assert (now_ms + FUTURE_MS) * 10**6 in storable
+    assert (now_ms + FUTURE_MS + 1) * 10**6 not in storable
+
+
+def test_the_cluster_is_asked_for_its_retention_once_and_only_about_an_old_time():
+    asked = []
+    storable = StorableTimes(100 * DAY_MS, 7, lambda: asked.append(True) or 30)
+    assert 99 * DAY_MS * 10**6 in storable
+    assert [] == asked
+    assert 80 * DAY_MS * 10**6 in storable
+    assert 60 * DAY_MS * 10**6 not in storable
+    assert 1 == len(asked)

@@ -15,7 +15,7 @@ from common.protocol.identity import Profile
 from common.topics import FilterSettings
 from facade.ingest.filters.copies import Copies
 from facade.ingest.filters.masking import Masker
-from facade.ingest.filters.secrets import Masks
+from facade.ingest.filters.secrets import MASK, Masks
 from facade.ingest.filters.topic import Filters
 from facade.ingest.records import LogRecord
 from facade.status.agreement import agreement_warnings, filter_warnings
@@ -248,3 +248,32 @@ def test_a_dry_run_shows_the_effect_of_a_file_of_settings_without_a_server(tmp_p
     assert [line.split()[0] for line in ended.stdout.splitlines()] == ["dropped", "masked", "dropped", "stored"]
     assert "hunter2" not in ended.stdout
     assert "2 stored (1 of them masked), 2 dropped" in ended.stderr
+
+
+def test_a_key_with_a_masked_value_is_hashed_so_that_it_still_tells_records_apart():
+    def key(given, key_field=""):
+        masker = Masker(MASKS_OF_TEST, {}, are_read=True, key_field=key_field)
+        return masker.masked(LogRecord("a", {"password": "s3cr3t"}, key=given)).key
+
+    assert "order-1" == key("order-1")
+    assert "order-1" not in key("order-1", key_field="access_token")
+    assert "s3cr3t" not in key("s3cr3t-a")
+    assert key("s3cr3t-a") == key("s3cr3t-a")
+    assert key("s3cr3t-a") != key("s3cr3t-b")
+
+
+def test_the_value_of_a_masked_label_or_default_is_masked_in_its_own_records():
+    masker = Masker(MASKS_OF_TEST, {"password": "s3cr3t"}, are_read=True)
+    labelled = masker.masked(LogRecord("s3cr3t and t0k3n", {}, shared={"token": "t0k3n"}))
+    other = masker.masked(LogRecord("s3cr3t and t0k3n", {}, shared={"app": "web"}))
+    assert f"{MASK} and {MASK}" == labelled.text
+    assert f"{MASK} and t0k3n" == other.text
+    assert {"password": MASK} == masker.defaults
+
+
+def test_a_drop_query_cannot_find_a_masked_value(system):
+    filters = Filters({"": FilterSettings(mask_fields=("password",))})
+    body = {"message": "a", "password": "s3cr3t"}
+    assert {"stored": 1} == system.http(filters=filters).simulate_post(
+        "/v1/ingest?drop=password=s3cr3t", json=body
+    ).json

@@ -6,12 +6,14 @@ import time
 
 import pytest
 
+from common.config import Limits
 from facade import coding
 from facade.ingest.formats import table
 from facade.ingest.formats.table import FormatOptions
 from facade.ingest.maker import MessageMaker
 from facade.ingest.sink import Body, Producer, Sink
 from tests.support.facade import NODES
+from tests.support.filtering import collect_body
 from tests.support.ingest import stored
 
 
@@ -144,3 +146,42 @@ def test_a_listener_stores_without_http(system):
     assert 2 == batch.stored
     assert batch.error is None
     assert [{"level": "warn", "host": "db"}, {"host": "db"}] == [fields for *_, fields in stored(system.http())]
+
+
+@pytest.mark.parametrize("encode", [bytes, gzip.compress])
+@pytest.mark.parametrize(("size", "status"), [(65_536, 200), (65_537, 413)])
+def test_a_body_may_have_exactly_its_limit_also_after_decompression(system, encode, size, status):
+    http = system.http(maker=MessageMaker(Limits(batch_bytes=65_536)))
+    assert status == http.simulate_post("/v1/ingest", body=encode(b"a" * size)).status_code
+
+
+def test_a_field_of_the_query_precedes_a_header_of_syslog_ng(http):
+    headers = {"X-Syslog-Host": "header", "X-Syslog-Program": "cron"}
+    http.simulate_post("/v1/ingest?field.host=query", body="a", headers=headers)
+    (message,) = http.simulate_get("/v1/messages").json["messages"]
+    assert {"host": "query", "program": "cron"} == message["fields"]
+
+
+def test_a_record_whose_time_is_in_the_future_counts_as_undated(http):
+    assert 1 == http.simulate_post("/v1/ingest", json={"message": "a", "time": "2200-01-01T00:00:00Z"}).json["undated"]
+
+
+def test_a_request_of_only_dropped_and_invalid_records_is_no_error(http):
+    answer = http.simulate_post("/v1/ingest?drop=noise", json=[{"message": "noise"}, 5]).json
+    assert 1 == answer["dropped"]
+    assert 1 == answer["rejected"]
+    assert answer["message"].startswith("record 2:")
+
+
+def test_a_repeat_of_the_collector_in_another_form_counts_as_stored(http):
+    body = collect_body(b"disk full\n")
+    http.simulate_post("/v1/collect?field.env=a", json=body)
+    answer = http.simulate_post("/v1/collect?field.env=b", json=body).json
+    assert 1 == answer["stored"]
+    assert 1 == answer["differing"]
+    assert "rejected" not in answer["chunks"][0]
+
+
+def test_the_collector_may_leave_out_the_backlog_before_a_time(http):
+    body = collect_body(b"2024-01-01T07:59:59Z before\n2024-01-01T08:00:00Z since\n")
+    assert 1 == http.simulate_post("/v1/collect?since=2024-01-01T08:00:00Z", json=body).json["stored"]
