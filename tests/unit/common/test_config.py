@@ -1,5 +1,6 @@
 """Tests of common.config: the file, the environment that overrides it, and where programs find the file."""
 
+import asyncio
 from pathlib import Path
 
 import click
@@ -10,6 +11,7 @@ from common import config
 from common.config.live import IGNORED_EDIT, LiveConfig
 from common.errors import ConfigError
 from scripts.launcher.processes import ROOT
+from tests.support.virtual_time import in_virtual_time
 
 USER_CONFIG = """
 [service_ips]
@@ -359,3 +361,24 @@ def test_a_syntax_error_shows_no_secret(load, line):
     with pytest.raises(ConfigError, match="not valid TOML") as caught:
         load(f"[notify.ops]\n{line}\n")
     assert "hunter2" not in str(caught.value)
+
+
+@in_virtual_time
+async def test_a_follower_gets_each_edit_once(tmp_path):
+    path, used = tmp_path / "config.toml", []
+    path.write_text('[notify.ops]\nkind = "webhook"\nurl = "https://ops.test/"\n')
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(LiveConfig(config.Config(), path).follow(used.append), 5)
+    assert [["ops"]] == [list(settings.notify) for settings in used]
+
+
+def test_a_host_logs_writes_only_if_it_is_told_to():
+    host = {"serve": {"host": "127.0.0.1:5000"}}
+    assert config.Config().logs_writes
+    assert not config.check(host).logs_writes
+    assert config.check(host | {"logs": {"writes": True}}).logs_writes
+
+
+@pytest.mark.parametrize("key", ["heartbeat_url", "heartbeat_url_file", "heartbeat_url_env"])
+def test_a_heartbeat_may_be_configured_in_any_way(key):
+    assert config.AlertSettings(**{key: "x"}).has_heartbeat

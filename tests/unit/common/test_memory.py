@@ -86,3 +86,24 @@ def test_a_host_that_cannot_fit_names_the_limit(host):
     assert "80% of 128 MiB" in memory.why_too_small(host(64_000, 128))
     assert "only 512 MiB" in memory.why_too_small(host(64_000, 512, memory={"budget_mb": 4_000}))
     assert "hazelcast" in memory.why_too_small(host(64_000, 768, storage={"engine": "hazelcast"}))
+
+
+def test_the_working_memory_has_a_floor_and_only_by_default_a_ceiling(host):
+    assert memory.MemoryShares.of(memory.LEAST_WORKING_BYTES) == memory.shares(host(64_000, 128))
+    assert memory.ROOMY == memory.shares(host(64_000))
+    assert memory.shares(host(64_000, memory={"budget_mb": 8_000})).queries > memory.ROOMY.queries
+
+
+def test_a_budget_above_the_container_is_not_used(host):
+    assert memory.shares(host(64_000, 512, memory={"budget_mb": 512})) == memory.shares(
+        host(64_000, 512, memory={"budget_mb": 4_000})
+    )
+
+
+def test_the_workers_of_a_facade_divide_its_share():
+    assert memory.MemoryShares.of(4_000).server == 4 * memory.MemoryShares.of(4_000, servers=4).server
+
+
+def test_a_soft_limit_of_a_control_group_counts(tmp_path):
+    write(tmp_path, {"groups": "0::/\n", "memory.max": "900\n", "memory.high": "700\n"})
+    assert 700 == machine.container_bytes(tmp_path / "groups", tmp_path)

@@ -1,6 +1,7 @@
 """Tests of common.process."""
 
 import asyncio
+import errno
 import io
 import json
 import os
@@ -8,6 +9,7 @@ import resource
 import stat
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
@@ -155,3 +157,61 @@ async def test_a_crash_of_a_background_task_is_logged_and_a_cancellation_is_not(
     waiting.cancel()
     await asyncio.wait([waiting])
     assert ["error"] == [line["log_level"] for line in logged]
+
+
+@pytest.fixture
+def enter(monkeypatch):
+    """Runs a `main` as a program, without the changes that last for the whole process."""
+    for name in (
+        "logs",
+        "tracing",
+        "gc",
+        "startup",
+        "signal",
+        "discard_output",
+        "_open_standard_streams",
+        "_allow_descriptors",
+    ):
+        monkeypatch.setattr(process, name, Mock())
+    monkeypatch.setattr(os, "umask", Mock())
+    monkeypatch.setattr(sys, "argv", ["program"])
+    return lambda main, **options: process.entry("program", main, **options)()
+
+
+@pytest.mark.parametrize(
+    ("error", "code"),
+    [
+        (ConfigError("a wrong key"), "program: a wrong key"),
+        (OSError(errno.EPIPE, "broken"), 0),
+        (OSError(errno.ENOSPC, "full"), "program: the output cannot be written: full"),
+        (SystemExit(3), 3),
+    ],
+)
+def test_an_expected_error_ends_a_program_without_a_traceback(enter, error, code):
+    with pytest.raises(SystemExit) as caught:
+        enter(Mock(side_effect=error))
+    assert code == caught.value.code
+
+
+@pytest.mark.parametrize("error", [OSError(errno.EPIPE, "broken"), OSError(errno.ENOSPC, "full", "journal")])
+def test_a_server_hides_no_other_error_and_keeps_its_files_private(enter, error):
+    with pytest.raises(OSError, match=error.strerror):
+        enter(Mock(side_effect=error), serves=True)
+    os.umask.assert_called_once_with(0o077)
+    process.signal.signal.assert_called_once_with(process.signal.SIGHUP, process.signal.SIG_IGN)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "value", "rest"),
+    [
+        ("a --config=x b", "x", "a b"),
+        ("a --config x b", "x", "a b"),
+        ("a -- --config x", None, "a -- --config x"),
+        ("--config -- x", None, "--config -- x"),
+        ("--configs x", None, "--configs x"),
+    ],
+)
+def test_an_option_is_taken_from_anywhere_before_two_dashes(arguments, value, rest):
+    taken, others = process.take_option("--config", arguments.split())
+    assert value == taken
+    assert rest.split() == others

@@ -5,16 +5,18 @@ import contextlib
 
 from common.cluster.registry_client import (
     ANSWER_S,
+    PUBLISH_S,
     InSyncRegistries,
     Registration,
 )
 from common.errors import TimedOutError, UnreachableError
-from common.protocol.messages import Lookup, LookupResult
+from common.protocol.messages import LEASE_S, RENEWAL_S, Deregister, Lookup, LookupResult, Register
 from common.protocol.replication import Fence, Identity, InSyncSet, Member, Renew, Renewed, Standing
 from common.rpc.client import PipelinedTransport
 from registry.directory import Directory
 from scripts.launcher.ports import free_addresses
 from tests.support.servers import serving, until_connected
+from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import becomes
 
 NAME = "logging-service"
@@ -136,3 +138,35 @@ async def test_only_a_renewal_that_may_have_arrived_counts():
     began_s = asyncio.get_running_loop().time()
     assert (None, []) == await registries.ask(renewal())
     assert began_s <= registries.renewed_s <= asyncio.get_running_loop().time()
+
+
+@in_virtual_time
+async def test_a_registration_is_renewed_at_the_current_registries_until_it_ends():
+    answers = ScriptedTransport(first=renewed(), second=renewed())
+    registration = Registration(asyncio.get_running_loop(), answers, [FIRST], name=NAME, address="n:1")
+    registration.renew()
+    registration.use_registries([SECOND])
+    await asyncio.sleep(1.5 * RENEWAL_S)
+    registration.deregister()
+    await asyncio.sleep(LEASE_S)
+    assert [FIRST, SECOND, SECOND] == [address for address, _ in answers.asked]
+    assert [Register, Register, Deregister] == [type(request) for _, request in answers.asked]
+
+
+@in_virtual_time
+async def test_a_new_set_waits_for_a_hung_registry_until_its_leases_have_lapsed(logged):
+    await registries_of(ScriptedTransport(first=renewed(), second=hung)).ask(FENCE)
+    assert PUBLISH_S <= asyncio.get_running_loop().time() < 2 * PUBLISH_S
+    assert 1 == len(logged)
+
+
+@in_virtual_time
+async def test_a_dropped_registry_gets_new_sets_for_one_more_lease():
+    registries = registries_of(ScriptedTransport(first=renewed(), second=renewed(start=8)))
+    await registries.ask(renewal())
+    registries.use_registries([FIRST])
+    _reply, others = await registries.ask(FENCE)
+    assert [8] == [other.registry for other in others]
+    await asyncio.sleep(LEASE_S + 1)
+    _reply, others = await registries.ask(FENCE)
+    assert [] == others

@@ -1,5 +1,6 @@
 """Tests of common.cluster.roster."""
 
+import asyncio
 import itertools
 import random
 
@@ -9,6 +10,7 @@ from common.cluster import roster as rosters
 from common.cluster.roster import FILE, Roster, RosterFile, ports_of, read_roster, write_roster
 from common.errors import FatalError
 from common.protocol.hosts import HostEntry
+from tests.support.virtual_time import in_virtual_time
 
 A, B, C, D = (f"10.0.0.{number}:5000" for number in (1, 2, 3, 4))
 
@@ -104,3 +106,15 @@ def test_an_invited_host_is_awaited_until_it_has_joined_once():
     assert ("c:5000",) == roster.without("b:5000").awaited
     assert not roster.has_joined
     assert rosters.Roster("b:5000", entries).has_joined
+
+
+@in_virtual_time
+async def test_a_follower_gets_the_current_roster_and_then_each_new_one(tmp_path):
+    first, seen = rosters.Roster("a:5000").joined(), []
+    second = first.merged([HostEntry("b:5000", 1)])
+    rosters.write_roster(tmp_path, first)
+    following = rosters.RosterFile(tmp_path).follow(seen.append)
+    rosters.write_roster(tmp_path, second)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(following, 5)
+    assert [first, second] == seen

@@ -1,12 +1,16 @@
 """Tests of facade.assembly: the settings that protect a facade reach its application."""
 
 from contextlib import ExitStack
+from unittest.mock import Mock
 
 import pytest
 from falcon import testing
 
 from common import config
+from common.cluster.roster import Roster, RosterFile, write_roster
+from common.protocol.hosts import HostEntry
 from common.security.tokens import Scope, Token, Tokens, digest_of
+from facade import assembly
 from facade.assembly import Assembly
 from facade.scheduler import Scheduler
 from scripts import tokens
@@ -70,3 +74,42 @@ def test_an_open_facade_answers_browsers_only_for_the_configured_hosts_and_origi
     assert 421 == session(browser | {"Host": "other.example"}).status_code
     assert "access-control-allow-origin" in session(browser | {"Origin": "https://app.example"}).headers
     assert "access-control-allow-origin" not in session(browser | {"Origin": "https://other.example"}).headers
+
+
+@pytest.fixture
+def assemble(monkeypatch):
+    """Assembles a facade that sends nothing, because its transport and its Registration are mocks."""
+    monkeypatch.setattr(assembly, "PooledTransport", Mock())
+    monkeypatch.setattr(assembly, "Registration", Mock())
+    monkeypatch.setattr(assembly, "StatusCollector", Mock(wraps=assembly.StatusCollector))
+    scheduler = Scheduler()
+    monkeypatch.setattr(scheduler, "repeat", Mock())
+
+    def assemble(own, hosts=None):
+        Assembly(
+            scheduler, config.Config(), scheduler.event(), own=own, tokens=None, keys=None, warnings=[], hosts=hosts
+        )
+        return scheduler
+
+    yield assemble
+    scheduler.close()
+
+
+@pytest.mark.parametrize(("own", "registers"), [("127.0.0.1:5000", True), ("0.0.0.0:5000", False), (None, False)])
+def test_a_facade_registers_only_an_address_that_can_be_reached(assemble, own, registers):
+    assemble(own)
+    assert registers == assembly.Registration.return_value.renew.called
+
+
+def test_the_facade_of_a_host_registers_as_that_host_and_follows_the_roster(assemble, tmp_path):
+    roster = Roster("a:5000").joined()
+    write_roster(tmp_path, roster)
+    scheduler = assemble("0.0.0.0:5000", RosterFile(tmp_path))
+    is_single_host = assembly.StatusCollector.call_args.kwargs["is_single_host"]
+    assert "a:5000" == assembly.Registration.call_args.kwargs["address"]
+    assert is_single_host()
+    write_roster(tmp_path, roster.merged([HostEntry("b:5000", 1)]))
+    _pause_s, refresh, _stop = scheduler.repeat.call_args.args
+    refresh()
+    assembly.Registration.return_value.use_registries.assert_called_with(("a:5005", "b:5005"))
+    assert not is_single_host()

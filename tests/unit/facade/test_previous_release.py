@@ -1,12 +1,15 @@
 """Tests of facade.previous_release: what a facade does for nodes of release 0.4.0."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
+from common.errors import Cause
 from common.protocol.admin import TopicReport
 from common.protocol.alerts import AlertReport
-from common.protocol.messages import Code, failure
+from common.protocol.messages import Code, Count, failure
+from common.protocol.summaries import FinalSteps
 from common.topics import TopicSettings
 from facade import previous_release
 
@@ -54,3 +57,14 @@ def test_upgraded_nodes_decide_and_others_apply_only_undisputed_settings():
     (completed,) = previous_release.with_settings_in_force([old])
     assert TopicSettings(retention_days=3.0) == completed.in_force
     assert ["b:1"] == [host.address for host in completed.absent]
+
+
+@pytest.mark.parametrize(
+    ("reply", "calls"),
+    [(REFUSAL, 2), (failure(Code.INVALID, "slow", Cause.COSTLY_SEARCH), 1), (failure(Code.STARTING, "wait"), 1)],
+)
+def test_a_count_is_repeated_without_its_hint_only_if_the_node_does_not_know_that(reply, calls):
+    transport = Mock(**{"call.return_value": reply})
+    previous_release.call(transport, "a:1", Count(step_ms=1_000, final=FinalSteps("", "", ("50",), 1)), 1.0)
+    assert calls == transport.call.call_count
+    assert (calls == 2) == (transport.call.call_args.args[1].final is None)

@@ -1,7 +1,10 @@
 """Tests of facade.workers: processes that share a listening socket."""
 
+import itertools
+import signal
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
@@ -51,3 +54,25 @@ def test_an_address_of_another_machine_is_an_error_of_one_sentence():
     """The error has the reason that the system gives."""
     with pytest.raises(FatalError, match=r"cannot listen at 192\.0\.2\.1:5000: "):
         workers.listen("192.0.2.1", 5_000)
+
+
+def test_a_worker_is_replaced_until_a_signal_stops_all_of_them(monkeypatch, logged):
+    """The system is a mock, so no process is started or signalled."""
+    system, signals, on_stop = Mock(), Mock(SIGTERM=signal.SIGTERM), Mock()
+    system.fork.side_effect = itertools.count(101)
+
+    def ends():
+        yield 101, 1
+        _number, handler = signals.signal.call_args.args
+        handler()
+        yield 102, 0
+        yield 103, 0
+
+    system.wait.side_effect = ends()
+    for name, value in {"os": system, "signal": signals, "RESTART_S": 0}.items():
+        monkeypatch.setattr(workers, name, value)
+    workers.run(2, Mock(), on_stop=on_stop)
+    assert {102, 103} == {call.args[0] for call in system.kill.call_args_list}
+    assert 3 == system.fork.call_count == system.wait.call_count
+    assert [101] == [line["pid"] for line in logged]
+    on_stop.assert_called_once()

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from common.cluster.releases import OUTDATED_S, ReleaseCheckingNetwork, ReleaseCheckingTransport, is_outdated
+from common.cluster.releases import OUTDATED_S, SILENT_S, ReleaseCheckingNetwork, ReleaseCheckingTransport, is_outdated
 from common.errors import UnreachableError
 from common.protocol import codec
 from common.protocol.admin import Inspect, Report
@@ -100,3 +100,21 @@ async def test_a_replica_that_restarts_with_an_outdated_release_is_refused_and_n
     assert OUTDATED_REPLICA == await answer_after_restart("0.3.0")
     assert ANSWER == await answer_after_restart("0.4.0")
     assert [PEER] == named
+
+
+def test_a_silent_peer_counts_as_recent_and_is_asked_again_later():
+    peer, clock = Peer(None), ManualClock()
+    transport = ReleaseCheckingTransport(Blocking(peer), clock)
+    assert ANSWER == transport.call(PEER, READ, timeout_s=1.0)
+    peer.version = "0.3.0"
+    clock.now_s += SILENT_S - 1
+    assert ANSWER == transport.call(PEER, READ, timeout_s=1.0)
+    clock.now_s += 1
+    assert OUTDATED == transport.call(PEER, READ, timeout_s=1.0)
+
+
+async def test_no_join_is_sent_to_an_outdated_replica():
+    peer = Peer("0.3.0")
+    reply = await ReleaseCheckingNetwork(peer, lambda _address: None).send(PEER, JOIN, timeout_s=1.0)
+    assert OUTDATED == codec.decode_reply(reply)
+    assert JOIN not in peer.received

@@ -5,7 +5,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from common.formats.timestamps import Timestamps, as_time, says_more, time_in
+from common.formats.timestamps import Timestamps, as_time, lacks_year, says_more, time_in
 from facade.ingest.record_times import ns_of
 
 
@@ -147,3 +147,57 @@ def test_the_given_zone_explains_its_own_abbreviation():
     assert ns("2025-11-24T01:00") == Timestamps(ZoneInfo("Asia/Bangkok")).leading(f"{written} ICT up")
     assert expected == time_in({"datetime": {"date": written, "timezone": "America/Chicago"}}, BERLIN)[1]
     assert time_in({"time": f"{written} CST", "date": "2001-02-03"}, BERLIN)[1] is None
+
+
+@pytest.mark.parametrize(
+    ("line", "utc"),
+    [
+        ("2025-11-24 12:30:00 AM UTC", "2025-11-24T00:30"),
+        ("2025-11-24 12:30:00 PM UTC", "2025-11-24T12:30"),
+        ("01.02.2025 08:00:00Z", "2025-02-01T08:00"),
+        ("02/02/2025 08:00:00Z", "2025-02-02T08:00"),
+        ("2025-11-24 08:00:60Z", "2025-11-24T08:01"),
+    ],
+)
+def test_the_edges_of_a_day_and_a_month_are_read(line, utc):
+    assert ns(utc) == BERLIN.leading(line)
+
+
+@pytest.mark.parametrize("line", ["2025-11-24 08:00:61 up", 'time="2025-11-24 08:00:00 XYZ" up'])
+def test_a_timestamp_that_is_not_understood_whole_is_left_alone(line):
+    assert BERLIN.leading(line) is None
+
+
+def test_lines_of_one_minute_may_have_different_zones():
+    for zone, utc in (("Z", "08:00"), ("+02:00", "06:00"), ("", "07:00")):
+        assert ns(f"2025-11-24T{utc}") == BERLIN.leading(f"2025-11-24 08:00:00{zone} up")
+
+
+@pytest.mark.parametrize(
+    ("line", "lacks"),
+    [
+        ("Nov 24 08:00:00 a", True),
+        ("E1124 08:00:00.1 a", True),
+        ("Nov 24 08:00:00 2025 a", False),
+        ("Nov 24 08:00:00 UTC 2025 a", False),
+        ("a", False),
+    ],
+)
+def test_a_year_may_follow_the_time_or_its_zone(line, lacks):
+    assert lacks == lacks_year(line)
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        {"time": {"seconds": 1_763_971_200, "nanos": 0}},
+        {"t": {"$date": "2025-11-24T08:00:00Z"}},
+        {"date": "2025-11-24", "time": "10:00:00", "tz": "+02:00"},
+        {"date": "2025-11-24", "time": "08:00:00Z", "tz": "+02:00"},
+        {"time": 0.25, "ts": 1_763_971_200},
+        {"time": {"seconds": 7}, "ts": 1_763_971_200},
+    ],
+)
+def test_a_record_has_its_first_plausible_time(members):
+    _names, time, _written = time_in(members, BERLIN)
+    assert ns("2025-11-24T08:00") == ns_of(time)

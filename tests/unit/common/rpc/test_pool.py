@@ -11,11 +11,12 @@ import zmq
 from common.errors import DisconnectedError, PeerError, TimedOutError, UnlistedError, UnreachableError
 from common.hostport import split
 from common.protocol import codec
-from common.protocol.messages import Count, Lookup, LookupResult, Ping, Read
+from common.protocol.messages import Count, Lookup, LookupResult, Ping, Read, Tail
+from common.protocol.search import Search
 from common.rpc.blocking import POOL_SOCKETS
 from common.rpc.channel import Dialer
 from common.rpc.client import PooledTransport, SingleTransport
-from common.rpc.pool import LANE_SOCKETS, Lane, RequestPool
+from common.rpc.pool import LANE_SOCKETS, Lane, RequestPool, lane_of
 from scripts.launcher.ports import free_addresses
 from tests.support.servers import READY, handle, raw_server, serving_in_loop
 from tests.support.waiting import becomes
@@ -192,3 +193,17 @@ async def test_a_pool_that_cannot_open_sockets_shares_the_one_it_has():
 
                 await becomes([READY], pings)
                 assert [READY] * 50 == await pings(50)
+
+
+@pytest.mark.parametrize(
+    ("sent", "lane"),
+    [
+        (Ping(), Lane.CONTROL),
+        (Read(after="", limit=1), Lane.READ),
+        (Read(after="", limit=1, search=Search("word")), Lane.SCAN),
+        (Count(step_ms=1_000), Lane.SCAN),
+        (Tail(journal="", after=0), Lane.LONG_POLL),
+    ],
+)
+def test_slow_requests_have_lanes_of_their_own(sent, lane):
+    assert lane is lane_of(sent)

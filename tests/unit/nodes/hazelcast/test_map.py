@@ -26,7 +26,7 @@ from nodes.hazelcast.feeder import (
     Feeder,
     Source,
 )
-from nodes.hazelcast.map import MessageMap, feeder_of
+from nodes.hazelcast.map import SIZE_S, MessageMap, feeder_of
 from nodes.hazelcast.member import HazelcastCluster
 from nodes.hazelcast.window import ENTRY_BYTES
 from tests.support.nodes.entries import map_items
@@ -550,3 +550,21 @@ def test_the_load_is_that_of_the_messages_or_of_their_bytes_until_they_stop(per_
     rate.load(0.0, 0)
     assert pytest.approx(load) == rate.load(RATE_S, int(per_s * RATE_S))
     assert 0 == rate.load(2 * RATE_S, int(per_s * RATE_S))
+
+
+@in_virtual_time
+async def test_a_node_that_does_not_feed_counts_the_map_now_and_then():
+    async with running(elected=False) as node:
+
+        async def entries_soon():
+            node.map.entries()
+            await asyncio.sleep(1)
+            return node.map.entries()
+
+        assert 0 == await entries_soon()
+        node.client.texts["key"] = "text"
+        assert 0 == await entries_soon()
+        await asyncio.sleep(SIZE_S)
+        assert 1 == await entries_soon()
+        node.client.is_connected = False
+        assert -1 == node.map.entries()

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -10,6 +11,7 @@ from common.errors import FatalError
 from common.protocol.hosts import HostEntry
 from common.rpc.client import PipelinedTransport
 from nodes.hazelcast import member
+from nodes.hazelcast import member as members
 from nodes.hazelcast.java import JavaRuntime
 from nodes.hazelcast.member import STEADY_S, cluster_of, keep_running
 from registry.directory import Directory
@@ -83,3 +85,29 @@ def test_the_members_are_those_of_the_hosts_that_are_not_removed():
     cluster = cluster_of(roster, "logs")
     assert "b:5701" == cluster.own
     assert {"a:5002": "a:5701", "b:5002": "b:5701"} == cluster.member_of
+
+
+async def test_a_member_that_ends_is_explained_by_its_own_last_error(tmp_path):
+    earlier, log_path = "SEVERE: of the member before\n", tmp_path / "member.log"
+    ended = members.MemberProcess(Mock(returncode=1, wait=AsyncMock(return_value=1)), "m:1", log_path, len(earlier))
+    log_path.write_text(earlier + "INFO: starting\n")
+    with pytest.raises(FatalError, match="did not start: it reported no error"):
+        await ended.started()
+    log_path.write_text(earlier + "SEVERE: first\nOutOfMemoryError\nINFO: bye\n")
+    assert "ended with 1: OutOfMemoryError" in await ended.failed()
+
+
+async def test_a_member_is_hung_only_after_failed_checks_in_a_row(tmp_path, monkeypatch):
+    checks = [False] * (members.HUNG_CHECKS - 1) + [True] + [False] * members.HUNG_CHECKS
+    monkeypatch.setattr(members, "serves", Mock(side_effect=checks))
+    running = members.MemberProcess(Mock(wait=AsyncMock(side_effect=TimeoutError)), "m:1", tmp_path, 0)
+    assert "health checks" in await running.failed()
+    assert len(checks) == members.serves.call_count
+
+
+@pytest.mark.parametrize(("waits", "is_killed"), [([0], False), ([TimeoutError, -9], True)])
+async def test_a_member_is_killed_only_if_it_does_not_stop(tmp_path, waits, is_killed):
+    process = Mock(wait=AsyncMock(side_effect=waits))
+    await members.MemberProcess(process, "m:1", tmp_path, 0).stop()
+    process.terminate.assert_called_once()
+    assert is_killed == process.kill.called

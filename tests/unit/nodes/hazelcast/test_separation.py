@@ -1,13 +1,16 @@
 """Tests of when a node stops its Hazelcast member; tests/cluster/test_identity.py has real members."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
 from common.cluster.roster import Roster, RosterFile, write_roster
+from common.notifier import Notifier
 from common.protocol.hosts import HostEntry
 from nodes.hazelcast import separation
 from nodes.hazelcast.separation import STAGGER_S, RemovedHosts
+from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import ManualClock
 
 A, B, C = (f"10.0.0.{number}:5000" for number in (1, 2, 3))
@@ -64,3 +67,20 @@ def test_neither_an_earlier_removal_nor_that_of_this_host_restarts_a_member(tmp_
         hosts.roster = hosts.roster.without(A).without(B)
     assert "" == removed.why_restart()
     assert not removed.is_waiting
+
+
+@in_virtual_time
+async def test_a_removal_restarts_the_work_and_a_failure_of_the_work_is_raised(tmp_path):
+    write_roster(tmp_path, Roster(A).merged(map(HostEntry, (A, B))))
+    hosts, identity = RosterFile(tmp_path), Mock(foreign_calls=lambda: "", strangers=set(), changes=Notifier())
+
+    async def work():
+        if hosts.roster.removed:
+            raise ZeroDivisionError
+        await asyncio.sleep(1)
+        hosts.roster = hosts.roster.without(B)
+        identity.changes.notify()
+        await asyncio.Future()
+
+    with pytest.raises(ZeroDivisionError):
+        await asyncio.wait_for(separation.run_apart(hosts, identity, work), 60)

@@ -1,0 +1,54 @@
+"""Tests of `python -m facade`: what its settings decide. Its parts are mocks; test_main.py has real ones."""
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from facade import __main__ as program
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    """Runs the program with a configuration and options, and returns its parts."""
+    names = ("Assembly", "CertificateFiles", "HttpServer", "Scheduler", "logs", "signal", "worker_processes")
+    parts = SimpleNamespace(**{name: Mock() for name in names})
+    parts.CertificateFiles.return_value.warnings = ["it expires soon"]
+    for name in names:
+        monkeypatch.setattr(program, name, getattr(parts, name))
+
+    def start(text, *options):
+        (tmp_path / "config.toml").write_text(text)
+        program.main(["--config", str(tmp_path / "config.toml"), *options], standalone_mode=False)
+        return parts
+
+    return start
+
+
+def test_options_overrule_the_configured_port_and_workers(start):
+    workers = start("[facade]\nworkers = 2\n", "--port", "6000", "--workers", "3").worker_processes
+    workers.listen.assert_called_once_with("127.0.0.1", 6_000)
+    assert 3 == workers.run.call_args.args[0]
+    assert workers.listen.return_value.close == workers.run.call_args.kwargs["on_stop"]
+
+
+def test_a_facade_has_room_for_its_streams_and_lets_requests_finish_when_it_stops(start):
+    parts = start("[facade]\nworkers = 1\nthreads = 5\nstreams = 7\ndeadline_s = 20\n")
+    assert 12 == parts.HttpServer.call_args.kwargs["requests"]
+    assert parts.HttpServer.call_args.kwargs["tls"] is None
+    stopping = parts.HttpServer.return_value.run.call_args.kwargs
+    assert 20 + program.SENDING_S == stopping["drain_s"]
+    assert parts.Assembly.return_value.subscriptions.stop == stopping["on_stop"]
+
+
+def test_the_status_has_the_warnings_about_an_open_port_and_the_current_certificate(start, tmp_path):
+    parts = start('[facade]\nworkers = 1\naddress = "0.0.0.0:5000"\ntls_cert = "cert.pem"\ntls_key = "key.pem"\n')
+    certificates, warnings = parts.CertificateFiles.return_value, parts.Assembly.call_args.kwargs["warnings"]
+    assert [tmp_path / "cert.pem", tmp_path / "key.pem"] == list(parts.CertificateFiles.call_args.args)
+    assert certificates.current.context is parts.HttpServer.call_args.kwargs["tls"]()
+    assert "may read and write" in warnings[0]
+    assert ["it expires soon"] == warnings[1:]
+    certificates.warnings = []
+    _interval_s, refresh, _stop = parts.Scheduler.return_value.repeat.call_args_list[0].args
+    refresh()
+    assert 1 == len(warnings)
