@@ -16,7 +16,7 @@ from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
-from facade.api.alerts import handlers, preview, senders
+from facade.api.alerts import handlers, new_kinds, preview, senders
 from facade.api.alerts.senders import WatchFacts
 from facade.auth.access import Access
 from facade.client import alerts, objects
@@ -698,3 +698,18 @@ def test_a_preview_lists_the_latest_firings_in_order_and_counts_all(api, monkeyp
     answer = api("POST", "/a/preview", RULE | {"by": "h"}).json
     assert ["2", "1"] == [firing["group"]["h"] for firing in answer["firings"]]
     assert 3 == answer["notifications"]
+
+
+def test_a_dry_run_says_what_would_change_and_stores_nothing(api):
+    assert "created" == api("PUT", "/a?dry_run=true", RULE).json["change"]
+    assert 400 == api("PUT", "/a?dry_run=yes", RULE).status_code
+    assert {} == api.entries()
+
+
+def test_a_preview_reports_a_flood_of_new_kinds_once(api, monkeypatch):
+    monkeypatch.setattr(new_kinds, "FLOOD_KINDS", 1)
+    time_ms = ids.now_ms() - HOUR_MS
+    message_ids = ids.first_id(time_ms), ids.last_id(time_ms)
+    api.system.store([*map(Message, message_ids, ("ERROR disk full", "ERROR the fan has stopped turning"))])
+    (firing,) = api("POST", "/a/preview", RULE | {"new": "1d"}).json["firings"]
+    assert {"new_kinds": 2} == firing["values"]

@@ -9,6 +9,7 @@ from common import ids
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Read
 from facade.api.responses import StreamSemaphore
+from facade.api.write.messages import FAILURES
 from tests.support.facade import MESSAGES, NODES, MemorySystem
 from tests.support.memory_node import MemoryNode
 
@@ -461,3 +462,19 @@ def test_a_record_may_be_dated_before_2000_in_seconds(http):
     stored = http.simulate_post("/v1/messages?msg_field=log&time_field=at", json={"log": "a", "at": 900_000_000})
 
     assert "1998-07-09T16:00:00.000Z" == stored.json["time"]
+
+
+def test_a_short_answer_to_a_shipper_has_its_first_failures_unless_it_asks_for_all_results(http):
+    records = [{"log": "a"}, 5] * 41
+    short = http.simulate_post("/v1/messages?msg_field=log", json=records).json
+    whole = http.simulate_post("/v1/messages?msg_field=log&results=all", json=records).json
+    assert 41 == short["stored"]
+    assert [*range(1, 2 * FAILURES, 2)] == [result["index"] for result in short["results"]]
+    assert 82 == len(whole["results"])
+
+
+def test_each_result_of_a_batch_has_the_time_of_its_own_record(http):
+    times = ["2024-01-01T08:00:00.001Z", "2024-01-01T08:00:00.002Z"]
+    records = [{"log": "a", "at": time} for time in times]
+    results = http.simulate_post("/v1/messages?msg_field=log&time_field=at", json=records).json["results"]
+    assert times == [result["time"] for result in results]

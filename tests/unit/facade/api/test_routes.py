@@ -5,6 +5,7 @@ import re
 import pytest
 
 from common.security.tokens import Scope, Token, Tokens, digest_of
+from facade.api.routes import ROUTES
 from facade.auth.access import Access
 from scripts import tokens
 from tests.support import route_walk
@@ -104,3 +105,11 @@ def test_each_operation_refuses_the_tokens_that_lack_its_scope(system, tmp_path)
             response = http.simulate_request(method, url, headers={"Authorization": f"Bearer no-{scope}"})
             assert 403 == response.status_code, f"{method} {path}"
     assert [] == system.attempts()
+
+
+@pytest.mark.parametrize(
+    ("query", "is_shipper"),
+    [("msg_field=log", True), ("topic=a&msg_field=log", True), ("not_msg_field=log", False), ("", False)],
+)
+def test_a_post_of_messages_is_that_of_a_shipper_only_if_it_names_the_member_of_its_text(query, is_shipper):
+    assert is_shipper == ROUTES["/v1/messages"].serves_shipper(query)

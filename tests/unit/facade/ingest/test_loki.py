@@ -1,9 +1,13 @@
 """Tests of facade.ingest.formats.loki."""
 
+import json
+
 import cramjam
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from common.errors import RequestError
+from facade.ingest.formats import loki
 from facade.ingest.maker import MessageMaker
 from tests.support.ingest import field, stored
 
@@ -71,3 +75,32 @@ def test_an_empty_stream_does_not_affect_the_others(http):
 def test_json_without_its_content_type_is_explained(http):
     """As in Loki, any other type means protobuf."""
     assert "Content-Type: application/json" in http.simulate_post(PATH, body='{"streams":[]}').json["detail"]
+
+
+def records_of_stream(stream):
+    return [record for run in loki.parse_json(json.dumps({"streams": [stream]}).encode()) for record in run.records()]
+
+
+def test_a_stream_with_the_names_of_both_apis_keeps_all_labels_and_lines():
+    stream = {"stream": {"app": "web"}, "labels": '{dir="C:\\logs"}', "values": [["1", "a"]]}
+    first, second = records_of_stream(stream | {"entries": [{"ts": "2", "line": "b", "user": "ada"}]})
+    assert {"app": "web", "dir": "C:\\logs"} == first.shared
+    assert "2" == second.time
+    assert {"user": "ada"} == second.fields
+
+
+def test_a_blank_line_is_kept_and_shows_its_metadata():
+    records = records_of_stream({"stream": {}, "values": [["1", ""], ["2", "", {"user": "ada"}]]})
+    assert [" ", '{"user":"ada"}'] == [record.text for record in records]
+
+
+@pytest.mark.parametrize("stream", [{"stream": ["app"], "values": []}, {"stream": {}}, {"stream": {}, "values": "a"}])
+def test_a_stream_needs_labels_as_an_object_and_a_list_of_values(stream):
+    with pytest.raises(RequestError, match="a stream needs"):
+        records_of_stream(stream)
+
+
+def test_the_error_for_malformed_labels_does_not_repeat_them():
+    with pytest.raises(RequestError, match="label 2") as refused:
+        records_of_stream({"labels": '{app="web", password=s3cr3t}', "values": []})
+    assert "s3cr3t" not in str(refused.value)

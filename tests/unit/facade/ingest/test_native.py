@@ -14,8 +14,9 @@ from common.config import Limits
 from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.protocol.content import MESSAGE_BYTES, Message
 from facade.coding import JSON, NDJSON, TEXT
+from facade.ingest.fields import FEWEST_ROWS
 from facade.ingest.formats import native
-from facade.ingest.records import MemberNames
+from facade.ingest.records import MemberNames, is_blank, record_of
 from tests.support.ingest import converted
 
 
@@ -314,3 +315,63 @@ def test_a_message_among_many_ordinary_ones_is_read_as_it_is_alone(member, membe
     for odd in [without, *(ordinary | change for change in changes)]:
         assert items([ordinary]) * 30 + items([odd]) == items([ordinary] * 30 + [odd])
         assert items([odd]) * 30 == items([odd] * 30)
+
+
+TIGHT = Limits(message_bytes=8, fields=2, fields_bytes=100, key_characters=4)
+
+
+@pytest.mark.parametrize(
+    ("odd", "is_valid"),
+    [
+        ({"msg": "éééé", "key": "kkkk", "fields": {"a": 1, "b": 2}}, True),
+        ({"fields": {"a": 1, "b": 2, "c": None}}, True),
+        ({"msg": "éééée"}, False),
+        ({"msg": ""}, False),
+        ({"msg": 5}, False),
+        ({"key": "kkkkk"}, False),
+        ({"key": "k k"}, False),
+        ({"key": ""}, False),
+        ({"fields": {"a": 1, "b": 2, "c": 3}}, False),
+        ({"fields": {"a": "x" * 100}}, False),
+        ({"fields": {"a": [1]}}, False),
+        ({"fields": {"": 1}}, False),
+    ],
+    ids=str,
+)
+def test_a_message_among_many_ordinary_ones_has_the_limits_of_a_single_one(odd, is_valid):
+    ordinary = {"msg": "a", "key": "k"}
+    body = json.dumps([ordinary] * FEWEST_ROWS + [ordinary | odd]).encode()
+    *others, last = converted(native.parse("application/json", body, TIGHT), TIGHT)
+    assert is_valid != isinstance(last, RequestError)
+    assert ["a"] * FEWEST_ROWS == [message.msg for message in others]
+
+
+def test_a_further_member_of_a_message_among_many_becomes_a_field():
+    body = json.dumps([{"msg": "a"}] * FEWEST_ROWS + [{"msg": "a", "user": "ada"}]).encode()
+    assert '{"user":"ada"}' == converted(native.parse("application/json", body, Limits()))[-1].fields
+
+
+def test_the_key_of_a_header_and_that_of_a_message_must_agree():
+    assert "k" == native.key_of('"k"', "k", Limits())
+    with pytest.raises(RequestError, match="differ"):
+        native.key_of("other", "k", Limits())
+
+
+@pytest.mark.parametrize(("given", "key"), [("k", "k"), (7, "7"), ("k k", ""), ("kkkkk", ""), (1.5, "")])
+def test_a_key_of_a_shipper_that_is_not_valid_stays_a_field(given, key):
+    record = record_of({"log": "a", "id": given}, MemberNames("log", key_field="id"), 4)
+    assert key == record.key
+    assert ({} if key else {"id": given}) == record.fields
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_skipped"),
+    [
+        ({"host": {"name": "a"}, "stream": "stdout"}, True),
+        ({"user": ""}, True),
+        ({"user": 0}, False),
+        ({"a": {"b": 1}}, False),
+    ],
+)
+def test_an_empty_text_is_a_blank_line_only_if_its_fields_say_just_where_it_was_read(fields, is_skipped):
+    assert is_skipped == is_blank("\n", fields)

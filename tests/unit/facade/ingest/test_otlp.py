@@ -269,3 +269,35 @@ def test_a_long_list_in_protobuf_is_read_as_in_json(odd):
     assert [item and (item.id[:18], *item[1:]) for item in of_json] == [
         item and (item.id[:18], *item[1:]) for item in of_protobuf
     ]
+
+
+def record_in_json(record, resource=()):
+    request = {"resourceLogs": [{"resource": {"attributes": resource}, "scopeLogs": [{"logRecords": [record]}]}]}
+    (item,) = otlp.parse("application/json", json.dumps(request).encode())
+    return item
+
+
+def test_the_observed_time_counts_only_without_that_of_the_event():
+    record = {"body": {"stringValue": "a"}, "observedTimeUnixNano": "2"}
+    assert 1 == record_in_json(record | {"timeUnixNano": "1"}).time
+    assert 2 == record_in_json(record | {"timeUnixNano": "0"}).time
+
+
+def test_an_attribute_replaces_neither_a_built_in_field_nor_one_of_the_resource():
+    def attributes(*names):
+        return [{"key": name, "value": {"stringValue": "x"}} for name in names]
+
+    record = {"body": {"stringValue": "a"}, "severityText": "loud", "severityNumber": 17}
+    fields = record_in_json(record | {"attributes": attributes("severity", "resource.app")}, attributes("app")).fields
+    assert {
+        "severity": "loud",
+        "severity_number": 17,
+        "attributes.severity": "x",
+        "attributes.resource.app": "x",
+    } == fields
+
+
+def test_a_record_without_a_body_has_the_name_of_its_event_or_else_its_attributes_as_text():
+    record = {"attributes": [{"key": "n", "value": {"intValue": "1"}}]}
+    assert "login" == record_in_json(record | {"eventName": "login"}).text
+    assert '{"n":1}' == record_in_json(record).text

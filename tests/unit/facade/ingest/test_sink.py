@@ -1,13 +1,17 @@
 """Tests of facade.ingest.sink: many messages in one upload."""
 
 import gzip
+import itertools
 import json
 import time
 
 import pytest
 
 from common.config import Limits
+from common.errors import UnavailableError
 from facade import coding
+from facade.client.posts import Posts
+from facade.ingest import sink as sink_module
 from facade.ingest.formats import table
 from facade.ingest.formats.table import FormatOptions
 from facade.ingest.maker import MessageMaker
@@ -185,3 +189,36 @@ def test_a_repeat_of_the_collector_in_another_form_counts_as_stored(http):
 def test_the_collector_may_leave_out_the_backlog_before_a_time(http):
     body = collect_body(b"2024-01-01T07:59:59Z before\n2024-01-01T08:00:00Z since\n")
     assert 1 == http.simulate_post("/v1/collect?since=2024-01-01T08:00:00Z", json=body).json["stored"]
+
+
+def test_the_collector_learns_that_a_failed_request_may_be_partly_stored(http, monkeypatch):
+    calls = itertools.count()
+    outcomes_of = Posts.outcomes_of
+
+    def failing_second(posts, entries, *arguments, **options):
+        if next(calls):
+            return [UnavailableError("logging-service", "no node")] * len(entries)
+        return outcomes_of(posts, entries, *arguments, **options)
+
+    monkeypatch.setattr(Posts, "outcomes_of", failing_second)
+    monkeypatch.setattr(sink_module, "PAGE_MESSAGES", 1)  # each chunk is then a part
+    monkeypatch.setattr(sink_module, "CHUNKS_AT_ONCE", 1)
+    body = collect_body(b"disk full\n")
+    partly = http.simulate_post("/v1/collect", json=body | {"chunks": body["chunks"] * 2})
+    not_at_all = http.simulate_post("/v1/collect", json=collect_body(b"disk full\n"))
+    assert 503 == partly.status_code == not_at_all.status_code
+    assert "uuid" in partly.json
+    assert "uuid" not in not_at_all.json
+
+
+@pytest.mark.parametrize(
+    ("path", "headers"),
+    [
+        ("/v1/ingest", {"Idempotency-Key": "k"}),
+        ("/v1/ingest?parse=no", {}),
+        ("/v1/ingest?field.=a", {}),
+        ("/loki/api/v1/push?time=line", {}),
+    ],
+)
+def test_an_option_that_would_have_no_effect_is_refused(http, path, headers):
+    assert 400 == http.simulate_post(path, json={"streams": []}, headers=headers).status_code

@@ -243,3 +243,46 @@ def test_a_large_body_stays_in_memory_only_with_a_slot():
         assert [body, body] == [parser.get_body_stream().read() for parser in parsers]
         for parser in parsers * 2:
             parser.close()
+
+
+def parsed(sent, limits=DEFAULT):
+    parser = Parser(limits)
+    parse(parser, sent)
+    parser.close()
+    return parser
+
+
+@pytest.mark.parametrize(
+    ("version", "options", "closes"),
+    [(b"1.1", b"TE", False), (b"1.1", b"TE, Close", True), (b"1.0", b"TE", True), (b"1.0", b"Keep-Alive", False)],
+)
+def test_a_connection_is_kept_by_default_only_in_http_1_1(version, options, closes):
+    assert closes == parsed(request(b"GET / HTTP/" + version, b"Connection: " + options)).connection_close
+
+
+@pytest.mark.parametrize(("version", "waits"), [(b"1.1", True), (b"1.0", False)])
+def test_only_a_client_of_http_1_1_is_told_to_continue(version, waits):
+    assert waits == parsed(request(b"POST / HTTP/" + version, LENGTH, b"Expect: 100-Continue")).expect_continue
+
+
+def test_repeated_headers_are_joined_and_one_with_an_underscore_cannot_pass_for_another():
+    headers = parsed(request(POST, b"Remote-User: ada", b"Remote_User: root", b"Via: a ", b"via: b")).headers
+    assert {"HOST": "x", "REMOTE_USER": "ada", "VIA": "a, b"} == headers
+
+
+def test_only_a_url_of_loki_may_be_long():
+    query = b"?query=" + b"x" * 30_000
+    assert parsed(request(b"GET /loki/api/v1/query%b HTTP/1.1" % query)).error is None
+    assert parsed(request(b"GET /v1/loki/%b HTTP/1.1" % query)).error
+
+
+@pytest.mark.parametrize(("size", "error"), [(100, None), (101, Rejection(413))])
+def test_a_body_may_have_exactly_its_limit_with_or_without_chunks(size, error):
+    limits = Limits(batch_bytes=100)
+    assert error == parsed(request(POST, b"Content-Length: %d" % size), limits).error
+    assert error == parsed(request(POST, CHUNKED, body=b"%x\r\n%b\r\n0\r\n\r\n" % (size, bytes(size))), limits).error
+
+
+def test_the_lines_between_many_small_chunks_do_not_add_up_to_a_limit():
+    body = b"1\r\na\r\n" * 50 + b"0\r\n\r\n"
+    assert parsed(request(POST, CHUNKED, body=body), Limits(header_bytes=100)).error is None

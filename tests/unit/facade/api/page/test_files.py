@@ -25,3 +25,11 @@ def test_each_file_has_a_name_of_its_own():
     names = [file.name for file in pages.FOLDER.rglob("*") if file.suffix in pages.MEDIA_TYPES]
 
     assert sorted(set(names)) == sorted(names)
+
+
+def test_a_browser_must_revalidate_an_asset_and_is_told_of_a_missing_one():
+    asset = pages.page_documents()["/assets/{name}"]
+    name = next(file.name for file in sorted(pages.FOLDER.glob("*.js"), key=lambda file: file.stat().st_size))
+    assert "no-cache" == asset({"name": name}).headers["Cache-Control"]
+    assert "text/javascript" == asset({"name": name}).media_type
+    assert 404 == asset({"name": "index.html"}).status
