@@ -24,7 +24,7 @@ from common.protocol.messages import (
     Status,
 )
 from common.protocol.replication import NO_SET, Bootstrap, Fence, Identity, InSyncSet, Member, Renew, Renewed, Standing
-from registry.directory import ADDRESSES, FIRST_LEASE_S, Directory, parse_service_ips
+from registry.directory import FIRST_LEASE_S, Directory, parse_service_ips
 from registry.in_sync import FIRST_RENEWALS_S
 
 
@@ -170,16 +170,17 @@ def test_a_node_outside_the_configuration_can_register():
     assert ("b",) == leases.listed()
 
 
-def test_the_number_of_addresses_is_limited():
+def test_the_number_of_addresses_is_limited(monkeypatch):
     """Nobody can fill the memory of a registry with addresses."""
+    monkeypatch.setattr("registry.directory.ADDRESSES", 3)
     leases = MessagesLeases()
-    for number in range(ADDRESSES):
+    for number in range(3):
         leases.register(f"h:{number}")
     refused = leases.register("one more")
 
     assert isinstance(refused, Failure)
     assert Code.OVERLOADED is refused.code
-    assert ADDRESSES == len(leases.listed())
+    assert 3 == len(leases.listed())
     leases.now += 2 * LEASE_S  # lapsed leases make room
     assert LeaseGranted(seconds=LEASE_S) == leases.register("one more")
     assert ("one more",) == leases.listed()
@@ -273,3 +274,31 @@ async def test_the_answer_to_a_renewal_has_the_lowest_wire_version_of_all(earlie
     assert OLDEST_WIRE == (await directory.handle(later)).wire
     now_s[0] += LEASE_S
     assert WIRE == (await directory.handle(later)).wire
+
+
+async def test_a_crashed_process_of_an_older_release_holds_back_the_wire_version_only_for_its_lease():
+    """Its lease is of another service than the one that renews, or is configured, so it is never deleted."""
+    now_s = [0.0]
+    directory = Directory({"facade": (), "messages-service": ("m:1",)}, {}, clock=lambda: now_s[0])
+    await directory.handle(Register(name="messages-service", address="m:1"))
+    later = Register(name="facade", address="f:1", wire=WIRE)
+    assert OLDEST_WIRE == (await directory.handle(later)).wire
+
+    now_s[0] += LEASE_S
+    assert WIRE == (await directory.handle(later)).wire
+
+
+async def test_the_leases_show_a_dead_configured_node_but_no_facade_that_has_gone():
+    now_s = [0.0]
+    directory = Directory({"facade": (), "messages-service": ("m:1",)}, {}, clock=lambda: now_s[0])
+    await directory.handle(Register(name="facade", address="f:1"))
+    now_s[0] += LEASE_S
+
+    assert ["m:1"] == [lease.address for lease in (await directory.handle(ListLeases())).leases]
+
+
+async def test_an_address_that_is_no_known_node_is_never_listed():
+    directory = Directory({"messages-service": ("m:1", "gone:1")}, {}, is_known="m:1".__eq__, clock=lambda: 0.0)
+    await directory.handle(Register(name="messages-service", address="stranger:1"))
+
+    assert ("m:1",) == (await directory.handle(Lookup(name="messages-service"))).values

@@ -1,10 +1,17 @@
-"""The reply to an append that was stored in parts, or of which some ids were known."""
+"""Which messages of an append are stored, and the reply if it has several parts or known ids."""
+
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
 
 from common import ids
 from common.protocol.content import Message, VectorEntry
-from common.protocol.messages import Appended, Code
-from nodes.handlers.appends import ahead, appended, with_known
+from common.protocol.messages import Append, Appended, Code
+from common.topics import URGENT_TOPICS
+from nodes.handlers.appends import AppendHandler, ahead, appended, with_known
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
+from tests.support.virtual_time import in_virtual_time
 
 A, B, C, FIRST = map(ids.last_id, (1, 2, 3, 4))
 KEYED = [Message(message_id, "text")._replace(key=message_id) for message_id in (A, B, C)]
@@ -36,3 +43,63 @@ def test_the_reply_for_the_new_messages_is_extended_to_the_known_ones():
     assert (A, B, FIRST) == reply.stored_as
     assert (2,) == reply.conflicts
     assert {1: 9, 3: 7} == dict(reply.vector)
+
+
+class Node:
+    """The surroundings of a handler, whose log has the message A. `stored` has the requests that it replicates."""
+
+    def __init__(self, why_full="", why_not_written=""):
+        self.core = SimpleNamespace(replica=SimpleNamespace(own="a:1"), why_not_written=lambda: why_not_written)
+        self.health = SimpleNamespace(why_full=lambda: why_full, is_in_memory=False)
+        self.maintenance = AsyncMock()
+        self.stored = []
+
+    async def append(self, *entries, **options):
+        retention = Mock(flooded=lambda _topics: (), wait_if_behind=AsyncMock())
+        handler = AppendHandler(self, self, self, retention, logs_texts=False, now_ms=lambda: 10)
+        return await handler.append(Append(entries=entries, ticket=1, **options))
+
+    async def read(self, _request, read):
+        return await read(), (VectorEntry(3, 7),)
+
+    async def known_ids(self, message_ids):
+        return {A} & {*message_ids}
+
+    async def append_request(self, request):
+        self.stored.append(request)
+        return [((), FinishAppend(0, AppendOutcome.STORED, origin=1, upto=9))]
+
+
+@in_virtual_time
+async def test_a_repeated_import_stores_only_its_new_messages_and_its_session_covers_all():
+    node, new = Node(), Message(B, "new")
+    reply = await node.append(Message(A, "known"), new)
+
+    assert [(new,)] == [request.entries for request in node.stored]
+    assert {1: 9, 3: 7} == dict(reply.vector)
+
+
+@in_virtual_time
+async def test_a_node_that_cannot_write_does_not_acknowledge_a_known_message():
+    assert Code.STARTING is (await Node(why_not_written="too few nodes").append(Message(A, "known"))).code
+
+
+@pytest.mark.parametrize(
+    ("topics", "forwarded", "is_stored"),
+    [([""], False, False), ([""], True, True), (URGENT_TOPICS, False, True), (["", *URGENT_TOPICS], False, False)],
+    ids=["message", "forwarded", "urgent", "mixed"],
+)
+@in_virtual_time
+async def test_only_forwarded_and_urgent_messages_may_use_the_reserve_of_a_full_disk(topics, forwarded, is_stored):
+    node = Node(why_full="no space")
+    await node.append(*(Message(B, "text", topic=topic) for topic in topics), forwarded=forwarded)
+
+    assert is_stored == bool(node.stored)
+
+
+@in_virtual_time
+async def test_the_clock_of_a_sender_cannot_put_off_the_expiry_of_its_keys():
+    node = Node()
+    await node.append(KEYED[1], arrived_ms=100 * ids.AHEAD_MS)
+
+    assert [10 + ids.AHEAD_MS] == [request.arrived_ms for request in node.stored]

@@ -1,5 +1,7 @@
 """Tests of nodes.replication.core.membership: when a joiner is admitted and listed, and when a set is founded."""
 
+import dataclasses
+
 from common.protocol.content import VECTOR_ENTRIES, VectorEntry
 from common.protocol.replication import Admit, Bootstrap, Fence, InSyncSet, Join, Renew, Renewed, ReplicaState, Standing
 from nodes.replication.core.effects import Send
@@ -185,3 +187,85 @@ def test_nobody_founds_a_set_before_a_peer_has_reported_its_whole_vector():
             reply = ReplicaState(**state, ready=False, vector=part, pending=(), watermark=0)
             driven.core.answered(send.address, send.number, send.message, reply, driven.now_s)
     assert [] == driven.asked_registries(Bootstrap)
+
+
+def founders_after(seconds, *, last=None, peers=None, live=(), contested=False, settings=DEFAULT):
+    """The addresses of the set that B asks to found within some time; None if it does not ask.
+
+    `peers` has, by address, what each reachable replica says beyond that it can serve and is in no set.
+    """
+    driven = DrivenCore(opened=Opened(INCARNATION[B], {}, last), settings=settings)
+    reply = Renewed(registry=1, standing=Standing.OUTSIDE, in_sync=set_of(7, *live), live=live, contested=contested)
+    renewal = driven.core.replica.renewal(driven.core.in_sync)
+    for _ in range(round(seconds / 0.1)):
+        driven.core.registry_answered(renewal, reply, driven.now_s, renewed_s=driven.now_s)
+        driven.after(0.1)
+        for ask in driven.asked_registries(Bootstrap):
+            return [founder.address for founder in ask.message.members]
+        sends = [send for send in driven.effects_of(Send) if send.address in (peers or {})]
+        driven.clear_effects()
+        for send in sends:
+            state = {"ready": False, "can_serve": True, "in_sync": InSyncSet(0, ()), "vector": (), "pending": ()}
+            state |= peers[send.address]
+            answer = ReplicaState(node=send.address, incarnation=INCARNATION[send.address], watermark=0, **state)
+            driven.core.answered(send.address, send.number, send.message, answer, driven.now_s)
+    return None
+
+
+def test_the_founder_with_the_lowest_address_asks_for_all_that_can_serve():
+    assert [B, C] == founders_after(1, last=set_of(7, B, C), peers={C: {"in_sync": set_of(7, B, C)}})
+    assert founders_after(1, last=set_of(7, A, B), peers={A: {"in_sync": set_of(7, A, B)}}) is None
+
+
+def test_a_replica_that_lacks_records_of_a_reachable_one_founds_no_set():
+    ahead = {"in_sync": set_of(7, B, C), "vector": vector({C: 1})}
+
+    assert founders_after(1, last=set_of(7, B, C), peers={C: ahead}) is None
+
+
+def test_a_member_that_has_forgotten_the_last_set_makes_founders_wait_for_every_node():
+    """C has a new disk. With its old one it may have been in a later set with A."""
+    assert founders_after(1, last=set_of(7, B, C), peers={C: {}}) is None
+
+
+def test_a_newcomer_never_founds_an_empty_log_in_place_of_the_one_that_it_came_to_copy():
+    settings = dataclasses.replace(DEFAULT, assemble_s=0.5)
+
+    assert [B] == founders_after(1, settings=settings)
+    assert founders_after(1, settings=dataclasses.replace(settings, newcomer=True)) is None
+
+
+def test_only_a_contested_set_that_cannot_be_reached_is_replaced_and_only_by_one_that_can_write():
+    settings = dataclasses.replace(DEFAULT, contest_s=0.5)
+    contest = {"last": set_of(6, B), "live": (A, C), "contested": True, "settings": settings}
+
+    assert [B] == founders_after(1, **contest)
+    assert founders_after(0.3, **contest) is None
+    assert founders_after(1, **contest | {"contested": False}) is None
+    assert founders_after(1, **contest, peers={A: {"ready": True}}) is None
+    assert founders_after(1, **contest | {"settings": dataclasses.replace(settings, min_in_sync=2)}) is None
+
+
+def test_a_joiner_changes_its_source_if_that_sends_nothing():
+    driven = DrivenCore(settings=dataclasses.replace(DEFAULT, source_s=1.0))
+    sources = []
+    for _ in range(25):
+        driven.registry_renews(set_of(4, A, C), standing=Standing.OUTSIDE)
+        driven.after(0.1)
+        joins = driven.effects_of(Send)
+        driven.clear_effects()
+        for send in joins:
+            driven.answer(send, has={A: 5})
+        sources += [send.address for send in joins if send.message.wants_records]
+
+    assert {A, C} == set(sources)
+
+
+def test_a_joiner_is_not_listed_before_it_has_what_the_members_had_at_its_admission():
+    driven = admitted()
+    driven.beats(A, driven.core.in_sync, has={A: 2})
+    driven.beats(C, driven.core.in_sync)
+    assert not asks_to_be_listed(driven)
+
+    driven.replicates(A, term=5, origin=A, upto=2)
+    assert driven.asked_registries(Admit) or asks_to_be_listed(driven)

@@ -1,0 +1,107 @@
+"""The order of the deliveries that wait for a destination, and which of them are merged."""
+
+import pytest
+from msgspec.structs import replace
+
+from common.protocol.alert_rules import RuleKind
+from common.protocol.notifications import Occasion
+from nodes.alerts.backlog import GATHER_MATCHES, QueuedDelivery, RuleBacklog
+from nodes.alerts.paging import event_of, fires_again, present_state
+from tests.unit.nodes.alerts.test_ledger import delivery
+
+
+def queued(number, occasion=Occasion.FIRING, *, is_unsent=True, **attributes):
+    """A delivery whose number is also its count, its time and its turn."""
+    stored = delivery(number, occasion, **attributes)
+    stored.notification = replace(stored.notification, count=number, from_ms=number, to_ms=number + 1)
+    return QueuedDelivery(stored, turn_s=number, is_unsent=is_unsent)
+
+
+def match(number, **attributes):
+    return queued(number, kind=RuleKind.ANY, **attributes)
+
+
+def backlog_of(*deliveries):
+    backlog = RuleBacklog()
+    for waiting in deliveries:
+        backlog.put(waiting)
+    return backlog
+
+
+def gathered(backlog, new, *, is_muted=True, is_open=False):
+    return [each.sequence for each in backlog.gather(new, is_muted=is_muted, is_open=is_open)]
+
+
+def test_the_deliveries_of_a_group_go_in_order_but_overtake_a_refused_one():
+    first = queued(1)
+    backlog = backlog_of(queued(3), first, queued(2), queued(4, host="web"))
+    assert [1, 4] == [head.delivery.sequence for head in backlog.heads()]
+
+    first.is_refused = True
+    assert [1, 2, 4] == [head.delivery.sequence for head in backlog.heads()]
+    backlog.reset_backoff(0)
+    assert [1, 4] == [head.delivery.sequence for head in backlog.heads()]
+
+
+def test_in_a_long_queue_a_match_takes_over_the_count_range_and_turn_of_the_last_one():
+    backlog, new = backlog_of(*map(match, range(1, GATHER_MATCHES))), match(50)
+    assert [] == gathered(backlog, new, is_muted=False)
+
+    backlog.put(match(20))
+    assert [20] == gathered(backlog, new, is_muted=False)
+    assert 70 == new.delivery.notification.count
+    assert 20 == new.delivery.notification.from_ms
+    assert 51 == new.delivery.notification.to_ms
+    assert 20 == new.turn_s
+
+
+@pytest.mark.parametrize("other", [{"is_unsent": False}, {"host": "web"}, {"origin": "2"}, {"topics": ("a",)}], ids=str)
+def test_a_match_is_not_merged_with_an_attempted_one_or_one_of_another_group_rule_or_topic(other):
+    assert [1] == gathered(backlog_of(match(1)), match(2))
+    assert [] == gathered(backlog_of(match(1, **other)), match(2))
+
+
+def test_a_reminder_is_needless_behind_a_firing_and_does_not_hold_up_a_muted_end():
+    assert [2] == gathered(backlog_of(queued(1)), queued(2, Occasion.REMINDER), is_muted=False)
+    assert [1] == gathered(backlog_of(queued(1, Occasion.REMINDER)), queued(2, Occasion.RESOLVED))
+
+
+def test_only_an_unsent_absence_is_dropped_with_its_end_within_a_mute():
+    above = {"kind": RuleKind.ABOVE}
+
+    assert [1, 2] == gathered(backlog_of(queued(1)), queued(2, Occasion.RESOLVED))
+    assert [] == gathered(backlog_of(queued(1, is_unsent=False)), queued(2, Occasion.RESOLVED))
+    assert [] == gathered(backlog_of(queued(1, **above)), queued(2, Occasion.RESOLVED, **above))
+
+
+@pytest.mark.parametrize(("is_open", "expected"), [(True, []), (False, [1])])
+def test_the_end_of_what_was_announced_is_not_merged_with_a_later_end(is_open, expected):
+    end, firing, later_end = (
+        queued(number, occasion, kind=RuleKind.ABOVE)
+        for number, occasion in enumerate((Occasion.RESOLVED, Occasion.FIRING, Occasion.RESOLVED), 1)
+    )
+
+    assert expected == gathered(backlog_of(end, firing), later_end, is_open=is_open)
+
+
+def test_a_pager_gets_the_sum_of_the_firings_without_their_reminders():
+    waiting = [queued(1), queued(2, Occasion.REMINDER), queued(3, Occasion.RESOLVED), queued(4)]
+    dispatch = present_state(waiting, is_open=False)
+
+    assert waiting == dispatch.settled
+    assert 1 + 4 == dispatch.notification.count
+    assert fires_again(waiting)
+    assert not fires_again([*waiting, queued(5, origin="2")]), "the rule was made anew"
+
+
+def test_a_past_burst_is_one_event_and_its_end_is_sent_too_if_its_firing_was_attempted():
+    for is_unsent, settled in ((True, 2), (False, 1)):
+        dispatch = present_state([queued(1, is_unsent=is_unsent), queued(2, Occasion.RESOLVED)], is_open=False)
+
+        assert dispatch.notification.is_over
+        assert settled == len(dispatch.settled)
+
+
+def test_a_state_without_its_key_opens_no_alert_that_nothing_could_end():
+    assert event_of(queued(1, had_values=True)).notification.is_over
+    assert event_of(queued(2, Occasion.RESOLVED, had_values=True)).notification is None
