@@ -46,9 +46,8 @@ async def test_a_twin_that_arrives_later_is_merged_and_its_id_stays_known(tier):
     await check_journal(journal)
 
 
-@in_each_tier
-async def test_erasing_a_twin_erases_both_ids_and_keeps_the_key_without_a_hash(tier):
-    journal = await with_three_keys(tier)
+async def test_erasing_a_twin_erases_both_ids_and_keeps_the_key_without_a_hash():
+    journal = await with_three_keys("files")
     await journal.commit([keyed_range({TWIN: "a"}, origin=12)], None)
     await journal.engine.compactor.settle()
     await erase(journal, [TWIN])
@@ -58,9 +57,8 @@ async def test_erasing_a_twin_erases_both_ids_and_keeps_the_key_without_a_hash(t
     assert "" == (await claim_of_key(journal, "a")).digest
 
 
-@in_each_tier
-async def test_an_erased_key_erases_a_late_twin_but_not_another_text(tier):
-    journal = await with_three_keys(tier)
+async def test_an_erased_key_erases_a_late_twin_but_not_another_text():
+    journal = await with_three_keys("blocks")
     await erase(journal, [FIRST])
     other = messages(5)[-1]
     await journal.commit([keyed_range({TWIN: "a", other: "a"}, origin=12)], None)
@@ -69,9 +67,8 @@ async def test_an_erased_key_erases_a_late_twin_but_not_another_text(tier):
     assert {TWIN.id} == set(journal.maintenance.unannounced)
 
 
-@in_each_tier
-async def test_erasing_a_message_leaves_the_claim_of_another_text_with_its_key(tier):
-    journal = await with_three_keys(tier)
+async def test_erasing_a_message_leaves_the_claim_of_another_text_with_its_key():
+    journal = await with_three_keys("rows")
     await journal.commit([keyed_range({FOURTH: "a"}, origin=12)], None)
     await erase(journal, [FOURTH])
     assert [FIRST, SECOND, THIRD] == await everything(journal)

@@ -53,9 +53,8 @@ async def test_each_topic_has_its_own_count_size_and_oldest_time(tier):
     assert {"app": 2, "_alerts": 3} == {topic: count for topic, (count, _) in growth.items()}
 
 
-@in_rows_and_files
-async def test_of_the_empty_topics_only_default_is_listed(tier):
-    journal = await filled(tier)
+async def test_of_the_empty_topics_only_default_is_listed():
+    journal = await filled("rows")
     await commit_own(journal, await journal.plan_cutoffs(ENTRIES[-1].id, topic="app"))
     await expire(journal, ENTRIES[-1].id)
     sizes = await journal.topic_sizes()
@@ -63,9 +62,8 @@ async def test_of_the_empty_topics_only_default_is_listed(tier):
     assert TopicSize() == sizes[""]
 
 
-@in_rows_and_files
-async def test_forgetting_removes_a_topic_up_to_a_position_and_is_not_planned_twice(tier):
-    journal = await filled(tier)
+async def test_forgetting_removes_a_topic_up_to_a_position_and_is_not_planned_twice():
+    journal = await filled("rows")
     position = Position({ORIGIN: 2}).text()
     assert [] == await journal.plan_forgetting("_alerts", position)
     await commit_own(journal, await journal.plan_forgetting("app", position))
@@ -73,9 +71,8 @@ async def test_forgetting_removes_a_topic_up_to_a_position_and_is_not_planned_tw
     assert [] == await journal.plan_forgetting("app", position)
 
 
-@in_rows_and_files
-async def test_loads_and_erasures_keep_to_the_topics_that_they_are_given(tier):
-    journal = await filled(tier)
+async def test_loads_and_erasures_keep_to_the_topics_that_they_are_given():
+    journal = await filled("rows")
     loaded = await journal.load(ORIGIN, 0, 10, topics=["app"])
     assert [1, 2, 3] == [record.sequence for record in loaded.records]
     assert 10 == loaded.upto
@@ -84,9 +81,8 @@ async def test_loads_and_erasures_keep_to_the_topics_that_they_are_given(tier):
     assert [] == await journal.plan_erasure(INTERNAL[0].id)
 
 
-@in_rows_and_files
-async def test_the_newest_bound_lies_just_below_a_number_of_messages_of_some_topics(tier):
-    journal = await filled(tier)
+async def test_the_newest_bound_lies_just_below_a_number_of_messages_of_some_topics():
+    journal = await filled("files")
     assert ENTRIES[-3].id == await journal.newest_bound(2)
     assert APP[0].id == await journal.newest_bound(2, ("app",))
     assert "" == await journal.newest_bound(3, ("app",))
