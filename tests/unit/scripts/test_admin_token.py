@@ -8,12 +8,15 @@ from datetime import UTC, datetime
 import msgspec
 import pytest
 from click.testing import CliRunner
+from structlog.testing import capture_logs
 
 from common import config, process
 from common.errors import FatalError
+from common.security.tokens import Scope
 from scripts import cli, serve
 from scripts.client.keys import new_key
 from scripts.launcher import admin_token
+from scripts.tokens import append
 from tests.support.facade import MemorySystem
 
 SUPPLIED, ROTATED = "0123456789abcdef", "fedcba9876543210"
@@ -172,3 +175,15 @@ def test_the_printed_token_is_not_stored_when_the_output_is_collected(host):
     stored = http.simulate_get("/v1/messages").text
     assert len(chunks) == stored.count("FACADE_TOKEN=")
     assert line.partition("=")[2] not in stored
+
+
+def test_tokens_that_a_file_of_the_operator_locks_out_are_named(tmp_path):
+    append(tmp_path / admin_token.FILE, "copied", [Scope.READ])
+    (tmp_path / "theirs.toml").touch(0o600)
+    (tmp_path / "theirs.toml").write_text((tmp_path / admin_token.FILE).read_text())
+    append(tmp_path / admin_token.FILE, "forgotten", [Scope.READ])
+    with capture_logs() as warnings:
+        admin_token.AdminToken(
+            config.Config(), tmp_path / "config.toml", tmp_path, tmp_path / "theirs.toml", require=True
+        )
+    assert [["forgotten"]] == [warning["names"] for warning in warnings]

@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl
 import pytest
 
 from scripts.api import Api, ApiError
-from scripts.client import Client, RefusedError, Sent, TruncatedWarning, UnavailableError
+from scripts.client import Client, HintWarning, RefusedError, Sent, TruncatedWarning, UnavailableError
 from scripts.client import api as earlier
 from scripts.client.connection import checked_url
 from scripts.launcher.ports import free_addresses
@@ -23,6 +23,7 @@ from scripts.launcher.processes import ROOT
 from tests.support.collector import collecting
 from tests.support.servers import respond
 from tests.support.waiting import ManualClock
+from tests.unit.scripts.fakes import page_of, scripted_client
 
 NOBODY = "http://127.0.0.1:9"
 NOWHERE = "00000000-0000-0000-0000-000000000000"
@@ -456,3 +457,36 @@ assert threefold.Pattern is threefold.patterns.Pattern is pickle.loads(b"cthreef
 assert threefold.sender is handler.sender
 """
     assert 0 == subprocess.call([sys.executable, "-c", program], cwd=tmp_path)
+
+
+def test_a_search_is_saved_in_the_topics_of_the_client_under_a_name_without_a_slash():
+    client, requests = scripted_client({}, topic=["a", "b"])
+    with pytest.raises(ValueError, match="slash"):
+        client.remove_search("a/b")
+    client.save_search("Slow ones?", "took>1", view={"range": "1h"}, pinned=True)
+    [request] = requests
+    assert "/v1/searches/Slow%20ones%3F" == request.path
+    assert {"topic": "a,b"} == request.query
+    assert {"query": "took>1", "view": {"range": "1h"}, "pinned": True} == json.loads(request.body)
+
+
+@pytest.mark.parametrize("option", [{"since": "1h"}, {"until": "1h"}, {"newest_first": True}, {"context_lines": 1}])
+def test_a_position_excludes_another_start_or_order(option):
+    with pytest.raises(ValueError, match="leave out"):
+        scripted_client()[0].read(position="now", **option)
+
+
+def test_a_hint_is_issued_before_the_first_message_and_a_named_query_gets_one():
+    client, _ = scripted_client(page_of(1, 2, hint="odd"), page_of())
+    with pytest.warns(HintWarning, match="odd"):
+        next(client.read("a"))
+    with pytest.warns(HintWarning, match="without a name"):
+        list(client.read(query="a"))
+
+
+@pytest.mark.parametrize(("following", "has_more"), [(None, False), ("a cursor", True)])
+def test_an_empty_page_that_is_not_the_last_does_not_rule_out_more(following, has_more):
+    client, _ = scripted_client(page_of(1, following="a cursor"), page_of(following=following))
+    results = client.read(limit=1)
+    assert 1 == len(list(results))
+    assert has_more == results.has_more()

@@ -1,5 +1,8 @@
 """The defaults of the image. tests/cluster/containers runs it."""
 
+import os
+from unittest import mock
+
 import pytest
 
 from common import config
@@ -62,3 +65,43 @@ def test_no_value_of_an_option_is_taken_for_the_command():
     with_values = {name for option in cli.main.params if not option.is_flag for name in option.opts}
 
     assert with_values <= {*container.OPTIONS}
+
+
+@pytest.fixture
+def started(tmp_path, monkeypatch):
+    """Runs a command line in a container with a main command. Returns the modules that run, and FACADE_TOKEN."""
+
+    def start(main_command, *arguments, **environ):
+        modules = []
+        monkeypatch.setattr(container, "main_arguments", lambda: [main_command])
+        monkeypatch.setattr(container, "_run_module", lambda name, given: modules.append(" ".join([name, *given])))
+        monkeypatch.setattr("sys.argv", ["threefold", *arguments])
+        with mock.patch.dict(os.environ, environ, THREEFOLD_CONFIG=str(tmp_path / "absent.toml")):
+            container.run()
+            return modules, os.environ.get("FACADE_TOKEN")
+
+    return start
+
+
+@pytest.mark.parametrize(
+    ("main_command", "line", "expected"),
+    [
+        ("serve", "threefold status", ["scripts.cli status"]),
+        ("serve", "health --alive", ["scripts.launcher.ping --alive"]),
+        ("collect", "health", []),
+    ],
+)
+def test_the_health_check_asks_a_host_but_no_collector(started, main_command, line, expected):
+    modules, _ = started(main_command, *line.split())
+    assert expected == modules
+
+
+def test_a_token_comes_from_a_file_or_a_variable_and_no_error_shows_the_name_of_the_file(started, tmp_path):
+    (file := tmp_path / "token").write_text("sesame\n")
+    _, token = started("collect", "collect", FACADE_TOKEN_FILE=str(file))
+    assert "sesame" == token
+    with pytest.raises(SystemExit, match="both set"):
+        started("collect", "collect", FACADE_TOKEN_FILE=str(file), FACADE_TOKEN=token)
+    with pytest.raises(SystemExit, match="cannot read") as raised:
+        started("collect", "collect", FACADE_TOKEN_FILE=token)
+    assert "sesame" not in str(raised.value)

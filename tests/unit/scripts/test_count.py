@@ -4,8 +4,12 @@ from datetime import UTC, datetime
 
 import pytest
 
-from scripts.client import Step
+from scripts.client import Step, Table
+from scripts.commands import count as count_module
+from scripts.commands import table as table_module
+from scripts.commands.compare import compare
 from scripts.commands.count import count
+from scripts.commands.patterns import patterns
 from scripts.commands.shifts import Shift, onset
 from tests.support.commands import table
 from tests.unit.scripts.fakes import message_of, run_scripted, scripted_client
@@ -87,3 +91,77 @@ def test_a_change_starts_where_the_new_level_begins_to_prevail(before, after):
         for minute, median in enumerate(medians)
     ]
     assert 3 == onset(Shift((), "p50", steps[-1].time, None, before, after), steps).minute
+
+
+def hourly(*medians):
+    steps = [
+        {"time": f"2026-01-01T0{hour}:00:00Z", "messages": 99, "stats": {"count": 99, "p50": median}}
+        for hour, median in enumerate(medians)
+    ]
+    return {"step": "1h", "counts": steps, "next": None}
+
+
+def test_a_change_is_named_and_its_start_is_looked_for_in_its_step_and_the_one_before():
+    ended = run_scripted(count, ["--of", "took", "--step", "1h", "--tz", "UTC"], hourly(8, 8, 2, 8), hourly())
+    assert "4 times lower since about 2026-01-01T02:00:00+00:00 until the step at 2026-01-01T03:00" in ended.stderr
+    expected = {"from": "2026-01-01T01:00:00.000Z", "to": "2026-01-01T03:00:00.000Z", "step": "60s"}
+    assert ended.requests[1].query.items() >= expected.items()
+
+
+@pytest.mark.parametrize(
+    ("columns", "kept", "omitted"), [(37, "", []), (36, "", ["min"]), (36, "min", ["sum"]), (1, "sum", ["min", "max"])]
+)
+def test_a_narrow_terminal_first_shortens_times_and_then_drops_statistics_but_not_the_sorted_one(
+    monkeypatch, columns, kept, omitted
+):
+    monkeypatch.setenv("COLUMNS", str(columns))
+    header, row = ["time", "sum", "min", "max"], ["2026-11-24T08:30:00+01:00", "sum", "min", "max"]
+    assert omitted == count_module._fit_to_terminal(header, [row], first_statistic=1, has_times=True, kept=kept)
+    assert ["2026-11-24 08:30", *header[1:]] == row
+
+
+def test_a_terminal_gets_texts_on_the_left_and_rounded_numbers_on_the_right():
+    lines = table_module._aligned_lines(Table(["host", "n"], [["a", 0.123456], [None, 12.34567], ["b", 0]]))
+    assert ["host         n\n", "a       0.1235\n", "(none)  12.346\n", "b            0\n"] == list(lines)
+
+
+@pytest.mark.parametrize(
+    ("changes", "note"),
+    [
+        ({"messages": 5}, "none of 5 messages is of a new kind"),
+        ({}, "no message matches since 1h"),
+        ({"more_patterns": True}, "--top"),
+        ({"approximate": True, "note": "why"}, "partial. why"),
+        ({"unmatched": 1}, "1 message did not fit"),
+    ],
+)
+def test_patterns_says_why_its_list_is_empty_or_incomplete(changes, note):
+    empty = {
+        "messages": 0,
+        "patterns": [],
+        "trend": {"from": "2026-01-01T00:00:00Z", "step_s": 1},
+        "more_patterns": False,
+        "approximate": False,
+    }
+    assert note in run_scripted(patterns, ["--new-since", "1h"], empty | changes).stderr
+
+
+@pytest.mark.parametrize(("top", "advice"), [(1, "--top raises"), (2, "a narrower query")])
+def test_compare_has_each_share_in_its_column_and_says_how_to_see_more(top, advice):
+    shares = {"share": 0.5, "share_others": 0.00123, "share_before": None, "rate": 0.25, "rate_before": 0.0}
+    finding = {"field": "a", "value": "b", "within": {}, "query": "a=b", "kind": "new", "matches": 7} | shares
+    period = {"from": "2026-01-01T00:00:00Z", "to": "2026-01-02T00:00:00Z", "matches": 1, "others": 3}
+    response = {
+        "findings": [finding],
+        "against": "both",
+        "range": period,
+        "before": None,
+        "more_findings": True,
+        "approximate": False,
+        "notes": ["assumed"],
+    }
+    ended = run_scripted(compare, ["--top", top], response)
+    expected = {"share": "50.0%", "of others": "0.12%", "before": "-", "rate": "25.0%", "rate before": "0%"}
+    assert dict(zip(*table(ended), strict=True)).items() >= expected.items()
+    for note in ("4 messages, 1 match (25.0%)", "note: assumed", advice):
+        assert note in ended.stderr

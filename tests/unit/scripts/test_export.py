@@ -3,12 +3,13 @@
 import asyncio
 import json
 import random
+from types import SimpleNamespace
 
 import pytest
 
-from common import ids
+from common import config, ids
 from common.client.log import RetryPolicy
-from common.errors import FatalError
+from common.errors import FatalError, RequestError
 from common.protocol.content import MESSAGE_BYTES, Message
 from common.protocol.messages import PAGE_MESSAGES
 from facade.client.client import Client
@@ -142,3 +143,18 @@ def test_a_cluster_that_does_not_answer_is_an_error():
         world.export()
     with pytest.raises(FatalError, match="the import stopped after 0 messages and is safe to repeat: no logging node"):
         world.load(line(ids.new_id(), "x"))
+
+
+def test_an_import_that_has_rejections_fails_with_both_numbers(monkeypatch):
+    world = World()
+    monkeypatch.setattr(world.client, "append_all", lambda _batch: [None, RequestError("too old"), None])
+    with pytest.raises(FatalError, match="imported 2 messages, but 1 were rejected; first reason: too old"):
+        world.load(line(ids.new_id(), "x"))
+
+
+def test_an_import_warns_by_the_limit_in_force_and_not_by_the_configured_one(monkeypatch):
+    in_force = SimpleNamespace(retention_days={"": 2, "paused": 0}.get)
+    monkeypatch.setattr(export, "StatusCollector", lambda *_, **_options: in_force)
+    monkeypatch.setattr(ids, "now_ms", lambda: 10 * 86_400_000)
+    settings = config.check({"storage": {"retention_days": 1}, "topics": {"paused": {"retention_days": 1}}})
+    assert {"": ids.first_id(8 * 86_400_000), "paused": ""} == export._oldest_kept(None, settings)

@@ -2,6 +2,7 @@
 
 import enum
 import functools
+import json
 import logging
 import threading
 from contextlib import closing
@@ -11,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from scripts.client import Client, Handler, UnavailableError
+from scripts.client import handler as handler_module
 from scripts.client.handler import sender as sender_module
 from scripts.client.handler.sender import WAITING
 from tests.support.collector import collecting
@@ -256,3 +258,34 @@ def test_the_queue_and_each_request_are_limited_in_bytes(monkeypatch):
     assert sender.flush(600)
     assert [2, 1] == [batch.count(b"four") for batch in batches]
     assert 1 == sender.lost
+
+
+def test_what_a_request_logs_is_not_stored_except_for_the_warnings_of_the_program():
+    texts = []
+
+    def store(lines, **_):
+        if not texts:
+            for name, level in (("shop", logging.INFO), ("urllib3.x", logging.ERROR), ("shop", logging.WARNING)):
+                handler.handle(logging.LogRecord(name, level, "", 0, f"{name} {level}", (), None))
+        texts.extend(json.loads(line)["_msg"] for line in lines)
+        return [{}] * len(lines)
+
+    with closing(new_handler(SimpleNamespace(store=store))) as handler:
+        logger_of(handler).info("first")
+        handler.flush()
+    assert ["first", f"shop {logging.WARNING}"] == texts
+
+
+@pytest.mark.parametrize("situation", ["exit", "daemon"])
+def test_a_process_that_may_end_at_any_moment_stores_a_record_before_the_log_call_returns(monkeypatch, situation):
+    stored = []
+    monkeypatch.setattr(sender_module, "GATHER_S", 600)
+    monkeypatch.setattr(handler_module._process, "is_exiting", situation == "exit")
+    monkeypatch.setattr(
+        "multiprocessing.current_process", lambda: SimpleNamespace(daemon=situation == "daemon", name="a")
+    )
+    with closing(
+        new_handler(SimpleNamespace(store=lambda lines, **_: stored.extend(lines) or [{}]), wait_s=600)
+    ) as handler:
+        logger_of(handler).info("last words")
+        assert 1 == len(stored)

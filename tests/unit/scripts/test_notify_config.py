@@ -1,5 +1,7 @@
 """Tests of `[notify.NAME]` and `[alerts]`: their errors, and what commands show and write of them."""
 
+import os
+
 import pytest
 import tomli
 from click.testing import CliRunner
@@ -7,7 +9,7 @@ from click.testing import CliRunner
 from common import config
 from common.cluster.settings import differences, shared_settings
 from common.config.live import DestinationKinds, LiveConfig
-from common.errors import ConfigError
+from common.errors import ConfigError, FatalError
 from nodes.alerts.destinations import Destinations
 from scripts import config as command
 from scripts.launcher import host_files
@@ -132,3 +134,23 @@ def test_an_edit_of_notify_needs_no_restart_and_an_invalid_one_changes_nothing(t
     assert ({"new": "ntfy"}, True) == after("[notify.")
     assert ({"ops": "slack"}, False) == after(SLACK + "[limits]\nfields = 7")
     assert settings.limits == config.load(copy).limits
+
+
+def test_an_edit_that_cannot_be_relayed_is_tried_again_and_keeps_the_time_of_the_start(tmp_path, monkeypatch, logged):
+    def fail(*_, **_options):
+        raise FatalError("disk full")
+
+    (source := tmp_path / "config.toml").write_text("# nothing yet")
+    settings = config.load(source)
+    copy = host_files.write_config(tmp_path / "data", settings, source)
+    os.utime(copy, (1, 1))
+    relay = NotifyRelay(settings, tmp_path / "data", source)
+    source.write_text(SLACK)
+    with monkeypatch.context() as patch:
+        patch.setattr(host_files, "write_config", fail)
+        relay.check()
+        relay.check()
+    relay.check()
+    assert 1 == len([line for line in logged if line.get("reason") == "disk full"])
+    assert ["ops"] == list(config.load(copy).notify)
+    assert 1 == copy.stat().st_mtime

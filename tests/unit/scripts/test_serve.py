@@ -321,3 +321,34 @@ def test_only_the_limits_of_an_earlier_release_count_for_the_other_hosts(tmp_pat
     if is_earlier:
         limits = {"": {"retention_days": 3, "retention_gb": 0}, "a": {"retention_gb": 1}}
         assert {ports_of(B).node: limits} == json.loads((tmp_path / EARLIER_LIMITS).read_text())
+
+
+def test_a_host_keeps_the_users_facade_address_and_finds_its_keys_beside_the_configuration(tmp_path, logged):
+    path = tmp_path / "own.toml"
+    path.write_text('[facade]\naddress = "0.0.0.0:80"\n[security]\nkeys = "keys"\n[registry]\naddresses = ["a:1"]')
+    given = config.load(path, {})
+
+    def settings(secrets):
+        return serve._settings(given, path, B, tmp_path / "data", engine="embedded", secrets=secrets, tokens=None)
+
+    assert "0.0.0.0:80" == settings(None).facade.address
+    assert ["[registry] addresses"] == [line["key"] for line in logged if "key" in line]
+    assert [ports_of(B).registry] == list(settings(None).registry.addresses)
+    assert str(tmp_path / "keys") == settings(None).security.keys
+    assert str(tmp_path / "data" / secret.KEYS) == settings(tmp_path).security.keys
+
+
+@pytest.mark.parametrize(("needs_archive", "merges"), [(False, True), (True, False)])
+def test_a_host_with_an_archive_of_its_own_does_not_merge(monkeypatch, needs_archive, merges):
+    changed = []
+    monkeypatch.setattr(serve.backup, "manifest_of", lambda _: SimpleNamespace(needs_archive=needs_archive))
+    monkeypatch.setattr(serve.backup, "make_cluster_id_provisional", changed.append)
+    with nullcontext() if merges else pytest.raises(FatalError, match="two archives"):
+        serve._prepare_merge(Path("journal"))
+    assert merges == bool(changed)
+
+
+def test_under_nohup_a_hangup_does_not_stop_the_host(monkeypatch):
+    for action, stops in ((signal.SIG_IGN, False), (signal.SIG_DFL, True)):
+        monkeypatch.setattr(signal, "getsignal", lambda _number, action=action: action)
+        assert stops == (signal.SIGHUP in serve._stop_signals())

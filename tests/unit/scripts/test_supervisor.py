@@ -1,5 +1,6 @@
 """Tests of scripts.launcher.supervisor, with stand-ins for the processes."""
 
+import subprocess
 from types import SimpleNamespace
 
 import pytest
@@ -107,3 +108,15 @@ def test_the_pause_before_a_restart_grows_until_a_process_runs_steadily(forks, l
         supervisor.check()
         assert supervisor.all_run
     assert [0.25, 0.5, 0.25] == [line["pause_s"] for line in logged]
+
+
+def test_a_process_that_ignores_its_stop_is_killed(supervisor, forks, logged):
+    def wait(timeout_s=None):
+        if timeout_s:
+            raise subprocess.TimeoutExpired("node", timeout_s)
+
+    forks.processes["node"].wait = wait
+    forks.processes["node"].kill = lambda: forks.events.append("kill node")
+    supervisor.stop()
+    assert ["stop node", "kill node", "stop registry"] == forks.events[2:]
+    assert ["node"] == [line["process"] for line in logged]

@@ -1,5 +1,6 @@
 """Tests of scripts.tokens: the command that adds, lists and removes tokens."""
 
+import json
 import os
 import stat
 import tomllib
@@ -11,6 +12,7 @@ from common.errors import FatalError
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from scripts import tokens
 from scripts.launcher.ports import write_config
+from tests.unit.scripts.fakes import run_scripted
 
 
 def run(*arguments, config):
@@ -96,3 +98,39 @@ def test_the_position_key_outlives_limited_tokens(tmp_path):
     tokens.append(file, "auditor", [Scope.READ], ["audit"])
     assert 32 == len(key)
     assert key == Tokens(file).position_key
+
+
+def test_a_token_for_the_cluster_is_printed_and_only_its_hash_is_sent():
+    arguments = ["add", "ci", "--cluster", "--scope", "read", "--scope", "read", "--topic", "audit"]
+    ended = run_scripted(tokens.main, arguments, {"warning": "a host is down"})
+    expected = {"scopes": ["read"], "topics": ["audit"], "sha256": digest_of(ended.stdout.strip())}
+    assert expected == json.loads(ended.requests[0].body)
+    assert "a host is down" in ended.stderr
+
+
+def test_a_revocation_and_the_list_of_the_cluster_pass_on_its_warning():
+    token = {
+        "name": "ci",
+        "scopes": ["read", "write"],
+        "topics": None,
+        "state": "valid",
+        "changed": None,
+        "changed_by": "root",
+    }
+    revoked = run_scripted(tokens.main, ["remove", "ci", "--cluster"], {"warning": "a host is down"})
+    listed = run_scripted(tokens.main, ["list", "--cluster"], {"tokens": [token], "warning": "a host is down"})
+    assert "DELETE" == revoked.requests[0].method
+    assert "ci\tread,write\t(all)\tvalid\t-\troot" in listed.stdout
+    assert "warning: a host is down\n" == revoked.stderr == listed.stderr
+
+
+def test_searches_are_handed_from_the_first_token_to_the_second():
+    ended = run_scripted(tokens.main, ["hand-over", "old", "new"], {"searches": []})
+    assert "/v1/tokens/new/searches" == ended.requests[0].path
+    assert {"previous": "old"} == json.loads(ended.requests[0].body)
+    assert "old owns no saved search" in ended.stderr
+
+
+def test_a_server_and_a_token_file_are_never_both_selected(tmp_path):
+    for options in (["--url", "http://127.0.0.1:1"], ["--cluster"]):
+        assert 2 == run_scripted(tokens.main, ["remove", "ci", "--secrets", tmp_path, *options]).exit_code

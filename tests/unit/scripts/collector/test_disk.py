@@ -6,9 +6,12 @@ from contextlib import closing, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
+import pytest
+
 from scripts.client.collector import recent, state
+from scripts.client.collector.recent import RecentChanges
 from scripts.client.collector.reports import Reports
-from scripts.client.collector.state import State
+from scripts.client.collector.state import State, StateError
 
 
 def held_files(machine):
@@ -151,3 +154,21 @@ def test_recent_changes_do_not_undo_what_0_4_0_has_saved_since(tmp_path):
 
     with closing(State(tmp_path)) as saved:
         assert 2 == saved.load("value")
+
+
+def test_an_entry_without_room_does_not_spoil_the_next_one(tmp_path, monkeypatch):
+    monkeypatch.setattr("scripts.client.collector.recent.CAPACITY", 100)
+    with closing(RecentChanges(tmp_path / "recent", 1)) as recent:
+        assert not recent.append(bytes(range(200)))
+        assert recent.append(bytes(range(30)))
+    with closing(RecentChanges(tmp_path / "recent", 1)) as recent:
+        assert [bytes(range(30))] == recent.read()
+
+
+def test_the_state_is_private_and_that_of_a_newer_release_is_refused(tmp_path):
+    with closing(State(tmp_path / "state")) as state:
+        state.set("version", 2)
+        state.finish()
+    assert not [path for path in tmp_path.rglob("*") if path.stat().st_mode & 0o077]
+    with pytest.raises(StateError, match="newer release"):
+        State(tmp_path / "state")

@@ -13,10 +13,11 @@ import pytest
 
 from facade.ingest.maker import MessageMaker
 from scripts.client import UnavailableError
-from scripts.client.collector import delivery, journal
+from scripts.client.collector import boots, delivery, journal
 from scripts.client.collector.journalctl import Cursor, Journalctl
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import State
+from tests.unit.scripts.collector.fakes import MemoryState
 
 NOW_US = time.time_ns() // 1_000
 PYTHON = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\n    g()\nValueError: no'
@@ -243,3 +244,54 @@ def test_the_backlog_of_the_journal_keeps_its_times_after_a_recent_entry(machine
         assert collect(machine, entries, requests=4)
 
     assert "2017" == machine.messages("booted")[0]["time"][:4]
+
+
+def reader_of(source, put):
+    sink = SimpleNamespace(put=put, ended=lambda *_: None)
+    return boots.BootReader(source, sink, Reports(MemoryState()), positions={}, ends={}, start=None)
+
+
+def test_boots_are_read_from_the_oldest_on_and_a_damaged_one_holds_up_no_other(tmp_path, capsys):
+    class Damaged(ListedJournal):
+        def entries(self, boot, *options):
+            if int(boot, 16) == 3:
+                raise OSError("damaged")
+            return super().entries(boot, *options)
+
+    entries = [entry_at(boot, "", boot=boot, time_us=time_us) for boot, time_us in {1: 9, 2: 8, 3: 7, 4: 1}.items()]
+    read = []
+    source = Damaged(tmp_path / "system.journal", entries, 0)
+    assert reader_of(source, lambda _entry, position: not read.append(int(position.boot, 16))).read(follows=False)
+    assert [2, 1, 4] == read, "the latest boot goes last, whatever its clock says"
+    assert "cannot read the boot" in capsys.readouterr().err
+
+
+def test_a_reader_that_must_pause_continues_after_its_last_entry(tmp_path):
+    read = []
+    source = ListedJournal(tmp_path / "system.journal", [entry_at(1, "a"), entry_at(2, "b")], 0)
+    reader = reader_of(source, lambda entry, _position: read.append(json.loads(entry)["MESSAGE"]))
+    assert [False, False, True] == [reader.read(follows=False) for _ in range(3)]
+    assert ["a", "b"] == read
+
+
+@pytest.mark.parametrize("is_shown", [True, False])
+def test_a_follower_is_interrupted_only_for_an_entry_that_it_has_had_time_to_show(tmp_path, monkeypatch, is_shown):
+    class Following(ListedJournal):
+        def entries(self, boot, *options):
+            yield from super().entries(boot, *options)
+            if "--follow" in options and not self.kills:
+                grown = ListedJournal(tmp_path / "system.journal", [entry_at(1, "a"), entry_at(2, "b")], 0)
+                reader.watch()
+                assert not self.kills
+                yield from list(grown.entries(boot))[1:] if is_shown else ()
+                reader.watch()
+
+        def kill(self):
+            self.kills += 1
+
+    monkeypatch.setattr(boots, "WATCH_S", 0.0)
+    source = Following(tmp_path / "system.journal", [entry_at(1, "a")], 0)
+    source.kills = 0
+    reader = reader_of(source, lambda *_: True)
+    reader.read(follows=True)
+    assert is_shown != bool(source.kills)

@@ -5,7 +5,7 @@ import time
 from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta, timezone
 from types import SimpleNamespace
-from urllib.parse import urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
@@ -232,3 +232,39 @@ def test_a_collector_that_restarts_without_catching_up_stays_behind(machine, mon
 
     beats = machine.messages("@service=threefold-heartbeat")
     assert [10, 210, 410, 0] == [beat["fields"]["behind_s"] for beat in beats]
+
+
+def test_a_source_overrides_flags_which_override_the_top_of_the_file_but_lists_add_up(tmp_path):
+    sources = (
+        '[[source]]\npatterns = "a"\ntopic = "own"\ndrop = "own"\nexclude = ["x/y", "z"]\n[[source]]\ndocker_dir = "d"'
+    )
+    (tmp_path / "s.toml").write_text(f'topic = "top"\ntz = "UTC"\ndrop = "top"\nstate = "state"\n{sources}')
+    plan = plan_of(
+        {"sources": str(tmp_path / "s.toml"), "topic": "flag", "tz": None, "drop": ["flag"], "patterns": ["/b"]}
+    )
+    first, second, of_flags = plan.sources.values()
+    assert ["own", "flag", "flag"] == [source.topic for source in plan.sources.values()]
+    assert ["top", "flag", "own"] == first.drop
+    assert ["UTC"] == parse_qs(first.query())["tz"]
+    assert [f"{tmp_path}/x/y", "z"] == first.exclude
+    assert [f"{tmp_path}/d/containers/*/*-json.log*"] == second.file_patterns()
+    assert ["/b"] == of_flags.file_patterns()
+    assert tmp_path / "state" == plan.general.state_folder()
+
+
+@pytest.mark.parametrize(
+    ("text", "hint"),
+    [
+        ('token = "a"', "FACADE_TOKEN"),
+        ('keep_deleted = "1GB"\nkeep-deleted = "2GB"', "twice"),
+        ('[[source]]\npath = "a"', "did you mean patterns"),
+        (f"{REST}fields.version = 1.10", "a text"),
+        ("[[source]]\npatterns = [1]", "list of texts"),
+        ("[[source]]\njournal = true\n" * 2, "already read by"),
+    ],
+)
+def test_further_slips_in_the_file_are_named(tmp_path, monkeypatch, text, hint):
+    monkeypatch.setattr("shutil.which", lambda name: name)
+    (tmp_path / "s.toml").write_text(text)
+    with pytest.raises(ValueError, match=hint):
+        plan_of({"sources": str(tmp_path / "s.toml")})
