@@ -179,7 +179,6 @@ async def test_no_match_is_lost_in_changes_splits_and_kills(seed, monkeypatch):
         assert posted == set(reported(world))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("before", "ahead_ms", "fired"), [(2, 0, []), (4, 0, [4]), (4, 60_000, [13])])
 @in_virtual_time
 async def test_an_earlier_threshold_does_not_count_the_records_after_the_change(before, ahead_ms, fired):

@@ -22,7 +22,6 @@ def sent(world, occasion):
     return [notification for notification in notifications if notification.occasion == occasion]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", SLIDING)
 @in_virtual_time
 async def test_a_burst_across_the_edge_of_a_window_fires_once_and_ends_with_its_size(kind):
@@ -213,7 +212,6 @@ async def test_a_late_record_fires_its_window_once(by):
         assert "@pattern" in by or 4 == len(world.receivers.received["ops"][0].lines)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", SLIDING)
 @in_virtual_time
 async def test_an_edit_and_a_retirement_resolve_nothing(kind):

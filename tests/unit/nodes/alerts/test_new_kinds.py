@@ -171,7 +171,6 @@ async def test_a_late_record_that_arrives_while_the_past_is_read_is_new(monkeypa
         assert ["boom"] == told(world)
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_an_import_reports_nothing_but_teaches_and_a_late_record_is_reported():
     async with AlertWorld() as world:
@@ -189,7 +188,6 @@ async def test_an_import_reports_nothing_but_teaches_and_a_late_record_is_report
 
 
 @pytest.mark.parametrize("digests", [0, 100])
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_restart_neither_repeats_nor_loses_a_kind(monkeypatch, digests):
     monkeypatch.setattr(kind_memory, "STORED_DIGESTS", digests)
@@ -210,7 +208,6 @@ async def test_a_restart_neither_repeats_nor_loses_a_kind(monkeypatch, digests):
         assert ["boom (late)", "boom, waiting", "boom: told"] == sorted(told(world))
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_kind_stays_known_when_retention_has_removed_it():
     async with AlertWorld() as world:
@@ -225,7 +222,6 @@ async def test_a_kind_stays_known_when_retention_has_removed_it():
         assert ["boom again"] == told(world)
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_changed_rule_reports_what_waits_and_learns_the_past_of_its_new_query():
     async with AlertWorld() as world:
@@ -259,7 +255,6 @@ async def test_no_erased_text_is_sent_or_stays_stored():
         assert not any(word in stored + repr(world.report("r")) for word in ("mallory", "trudy", "acme"))
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_after_an_upgrade_that_changes_the_forms_the_log_tells_what_is_old(monkeypatch):
     async with AlertWorld() as world:
@@ -276,7 +271,6 @@ async def test_after_an_upgrade_that_changes_the_forms_the_log_tells_what_is_old
         assert ["boom again"] == told(world)
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_rule_learns_only_from_its_topics():
     async with AlertWorld() as world:

@@ -50,7 +50,6 @@ async def test_each_match_is_reported_once_and_soon():
         assert posted == report.history[0].notification.ids[0]
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_takeover_and_handover_repeat_nothing_that_was_stored():
     """What a cooldown has gathered survives the death of two hosts, and their return."""
@@ -256,7 +255,6 @@ async def test_a_dead_destination_delays_no_other_and_loses_no_count():
         assert first not in [line.id for line in receivers.received["ops"][0].lines]
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_delivery_is_retried_with_back_off_and_then_given_up(monkeypatch):
     """The wait that a destination asks for is kept. A destination that this host lacks is an error, too."""

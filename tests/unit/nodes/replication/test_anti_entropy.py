@@ -2,10 +2,13 @@
 
 import asyncio
 import contextlib
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from common import ids
+from common.errors import StoreError
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Page
 from common.protocol.replication import (
@@ -13,6 +16,7 @@ from common.protocol.replication import (
     REPEATED,
     Digest,
     Digested,
+    ListedErasures,
     ListEntries,
     ListErasures,
     Record,
@@ -25,8 +29,11 @@ from nodes.replication.anti_entropy import AntiEntropy
 from nodes.retention import expire
 from nodes.storage.values import HOUR_MS, Range
 from scripts.launcher.ports import free_addresses
+from tests.support.nodes.driven_core import A, B, set_of
 from tests.support.nodes.journals import messages_in
+from tests.support.nodes.peers import ScriptedPeers
 from tests.support.nodes.replicas import running, serving_registry
+from tests.support.virtual_time import in_virtual_time
 
 
 @contextlib.asynccontextmanager
@@ -258,3 +265,41 @@ async def test_the_daily_comparison_reaches_every_hour_in_steps(monkeypatch):
                 while entries != await messages_in(second.journal):
                     await asyncio.sleep(0.02)
             assert comparing.cancel()
+
+
+def comparison(list_erasures):
+    """The comparison of an empty journal with one peer, and the ids that it appends."""
+    appended = []
+
+    async def append(records):
+        appended.extend(record.id for record in records)
+        return SimpleNamespace(reason="")
+
+    def answer(request):
+        return list_erasures(request.after) if isinstance(request, ListErasures) else Digested(hours=())
+
+    core = SimpleNamespace(replica=SimpleNamespace(own=B), in_sync=set_of(1, A, B))
+    journal = AsyncMock(erased=set(), **{"hours.return_value": {}, "count_until.return_value": 0})
+    return AntiEntropy(SimpleNamespace(core=core, append=append), journal, ScriptedPeers({A: answer})), appended
+
+
+def erasure_page(*numbers):
+    return ListedErasures(records=tuple(Record(0, ids.last_id(number), "", term=ERASURE) for number in numbers))
+
+
+@in_virtual_time
+async def test_the_missing_erasures_of_all_pages_are_copied():
+    pages = {"": erasure_page(1), ids.last_id(1): erasure_page(2), ids.last_id(2): erasure_page()}
+    comparing, appended = comparison(pages.get)
+    await comparing.verify(ids.last_id(9))
+
+    assert [ids.last_id(1), ids.last_id(2)] == appended
+
+
+@in_virtual_time
+async def test_a_comparison_fails_if_a_list_of_erasures_breaks_off():
+    """Otherwise it could go on to copy an erased message from another replica."""
+    comparing, _appended = comparison({"": erasure_page(1)}.get)
+
+    with pytest.raises(StoreError, match="only some"):
+        await comparing.verify(ids.last_id(9))

@@ -406,3 +406,39 @@ def test_only_the_new_part_of_a_packed_batch_is_stored():
     driven.run()
 
     assert (Range(INCARNATION[A], 2, 3, (Record(3, id_of(3), "x"),)),) == driven.commits[0].ranges
+
+
+def test_an_append_is_refused_if_its_keys_cannot_be_looked_up():
+    driven = DrivenCore.in_sync()
+    driven.append_keyed(key_of(B))
+    driven.core.keys_found({}, driven.now_s, failed="the disk cannot be read")
+    driven.run()
+
+    assert [AppendOutcome.REFUSED] == driven.outcomes()
+
+
+def test_a_key_is_looked_up_again_in_a_new_set_once_its_members_have_reported():
+    driven, newer = DrivenCore.in_sync(), set_of(6, B, C)
+    driven.append_keyed(key_of(B))
+    driven.registry_renews(newer)
+    driven.clear_effects()
+    driven.core.keys_found({}, driven.now_s)
+    driven.run()
+    assert [] == driven.effects_of(FindKeys), "C may have a record of this key that B lacks"
+
+    driven.beats(C, newer)
+    assert 1 == len(driven.effects_of(FindKeys))
+    assert [] == driven.finished()
+
+
+def test_a_replica_is_stuck_only_while_a_commit_takes_too_long():
+    driven = DrivenCore.in_sync()
+    driven.disk_waits = True
+    driven.append()
+    driven.confirms(A)
+    driven.confirms(C)
+    assert "" == driven.core.why_stuck(driven.now_s + DEFAULT.stuck_s / 2)
+    assert "commit" in driven.core.why_stuck(driven.now_s + DEFAULT.stuck_s + 0.01)
+
+    driven.flush()
+    assert "" == driven.core.why_stuck(driven.now_s + DEFAULT.stuck_s + 0.01)
