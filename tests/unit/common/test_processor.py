@@ -1,12 +1,15 @@
 """Tests of the check of the processor; an emulator provides old ones."""
 
+import contextlib
 import os
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 
 from common import processor
+from common.errors import FatalError
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 
@@ -65,3 +68,16 @@ def test_without_glibc_linux_names_the_features(tmp_path, text, missing):
     if text:
         (tmp_path / "cpuinfo").write_text(text)
     assert missing == processor.missing_in_cpuinfo(tmp_path / "cpuinfo")
+
+
+@pytest.mark.parametrize(
+    ("machine", "by_glibc", "is_refused"), [("x86_64", None, True), ("x86_64", [], False), ("aarch64", None, False)]
+)
+def test_the_features_that_linux_lists_count_only_if_glibc_does_not_know_them(
+    monkeypatch, machine, by_glibc, is_refused
+):
+    monkeypatch.setattr(processor, "os", SimpleNamespace(uname=lambda: SimpleNamespace(machine=machine)))
+    monkeypatch.setattr(processor, "_missing_in_cpuid", lambda: by_glibc)
+    monkeypatch.setattr(processor, "missing_in_cpuinfo", lambda: ["sse4_2"])
+    with pytest.raises(FatalError, match=r"lacks SSE4\.2") if is_refused else contextlib.nullcontext():
+        processor.check()

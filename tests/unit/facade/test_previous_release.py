@@ -9,7 +9,8 @@ from common.errors import Cause
 from common.protocol.admin import TopicReport
 from common.protocol.alerts import AlertReport
 from common.protocol.messages import Code, Count, failure
-from common.protocol.summaries import FinalSteps
+from common.protocol.summaries import FinalSteps, SentNumbers, SentSummary
+from common.query.reducers.summaries import Summary
 from common.topics import TopicSettings
 from facade import previous_release
 
@@ -68,3 +69,23 @@ def test_a_count_is_repeated_without_its_hint_only_if_the_node_does_not_know_tha
     previous_release.call(transport, "a:1", Count(step_ms=1_000, final=FinalSteps("", "", ("50",), 1)), 1.0)
     assert calls == transport.call.call_count
     assert (calls == 2) == (transport.call.call_args.args[1].final is None)
+
+
+def test_the_numbers_of_a_small_group_are_added_again_exactly():
+    summary = Summary()
+    previous_release.add_summary(
+        SentSummary(3, numbers=(SentNumbers("", 0.1 + 0.1 + 0.1, 0.1, (0.1,), (3,)),)), summary
+    )
+    assert 3 == summary.messages
+    assert 0.3 == summary.numbers[""].statistic("sum")
+    assert not summary.numbers[""].is_rounded
+
+
+@pytest.mark.parametrize(("point", "is_rounded"), [(1.0, False), (0.1, True)])
+def test_the_sum_of_a_large_group_may_be_rounded_unless_its_numbers_are_whole(point, is_rounded):
+    summary, count = Summary(), previous_release.EXACT_NUMBERS + 1
+    previous_release.add_summary(
+        SentSummary(count, numbers=(SentNumbers("", point * count, point, (point,), (count,)),)), summary
+    )
+    assert is_rounded == summary.numbers[""].is_rounded
+    assert summary.numbers[""].has_close_points

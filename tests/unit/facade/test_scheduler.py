@@ -1,13 +1,16 @@
 """Tests of facade.scheduler."""
 
+import functools
 import weakref
+from contextlib import closing
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 from greenlet import getcurrent
 
 from common.telemetry import request_context
-from facade.scheduler import Scheduler, SingleFlight
+from facade.scheduler import Scheduler, Semaphore, SingleFlight
 from tests.support.facade import ManualScheduler
 from tests.support.waiting import ManualClock, eventually
 
@@ -208,3 +211,65 @@ def test_an_error_is_shared_only_by_those_that_wait():
     counted.fails = False
 
     assert [2] == counted.results(1)
+
+
+def test_a_semaphore_serves_a_limited_queue_in_order():
+    with closing(Scheduler()) as scheduler:
+        semaphore, order = Semaphore(scheduler, 1, queue=2), []
+
+        def take_turn(name):
+            with semaphore.held(60):
+                order.append(name)
+
+        with semaphore.held(60):
+            assert not semaphore.acquire(0), "a wait that has ended keeps no place in the queue"
+            waiting = [scheduler.started(functools.partial(take_turn, name)) for name in "ab"]
+            assert not scheduler.wait(scheduler.started(lambda: semaphore.acquire(60)), 5)
+        for future in waiting:
+            scheduler.wait(future, 5)
+        assert ["a", "b"] == order
+        assert semaphore.acquire(0)
+        assert not semaphore.acquire(0)
+
+
+def test_a_wait_for_a_semaphore_lasts_while_the_queue_moves():
+    scheduler = Mock()
+    semaphore = Semaphore(scheduler, 0)
+
+    def wait_of_first(_timeout_s):
+        return semaphore.acquire(1)
+
+    def wait_of_second(_timeout_s):
+        """The first timeout passes while the first in the queue gets its turn. The next wait succeeds."""
+        semaphore.release()
+        return second.wait.call_count > 1
+
+    second = Mock(wait=Mock(side_effect=wait_of_second))
+    scheduler.event.side_effect = [Mock(wait=wait_of_first), second]
+    assert semaphore.acquire(1)
+
+
+def test_repeated_work_outlasts_an_error_and_ends_with_its_event(logged):
+    with closing(Scheduler()) as scheduler:
+        stop, calls = scheduler.event(), []
+
+        def work():
+            calls.append(None)
+            if len(calls) == 1:
+                raise ZeroDivisionError
+            stop.set()
+
+        scheduler.repeat(0.0, work, stop)
+        assert stop.wait(5)
+        scheduler.sleep(0.002)
+    assert 2 == len(calls)
+    assert ["error"] == [line["log_level"] for line in logged]
+
+
+def test_work_that_is_not_needed_is_not_repeated():
+    with closing(Scheduler()) as scheduler:
+        stop, needed = scheduler.event(), scheduler.event()
+        scheduler.repeat(0.0, stop.set, stop, needed=needed)
+        assert not stop.wait(0.003)
+        needed.set()
+        assert stop.wait(5)

@@ -4,7 +4,7 @@ import pyarrow as pa
 import pytest
 import re2
 
-from common.formats.prefixes import MAY_NAME_HOST, MAY_NAME_SERVICE
+from common.formats.prefixes import MAY_NAME_HOST, MAY_NAME_SERVICE, Hosts, certain_host, split_prefix
 from common.formats.wrappers import MAY_WRAP, unwrapped
 from common.query.sources import SUBJECTS, source_of
 from facade.ingest.lines import LineReader
@@ -155,3 +155,33 @@ def test_json_may_follow_the_cookie_of_rsyslog(prefix):
     """It gives its fields and its text."""
     assert SHOP | {"n": 1} == fields_of(line := prefix + '{"msg":"paid","n":1}')
     assert "paid" == unwrapped(line)[0]
+
+
+@pytest.mark.parametrize(
+    ("host", "is_syslog", "is_host"),
+    [
+        ("debian", True, True),
+        ("debian", None, False),
+        ("web-1", None, True),
+        ("web-1", False, False),
+        ("worker-1", True, False),
+    ],
+)
+def test_the_source_of_a_line_decides_about_a_doubtful_host(host, is_syslog, is_host):
+    _text, fields = split_prefix(f"{BSD} {host} billing invoice 7", Hosts(is_syslog=is_syslog))
+    assert is_host == ("host" in fields)
+
+
+@pytest.mark.parametrize(
+    ("line", "host"),
+    [
+        (f"<11>1 {ISO} Tower shop - - - up", "Tower"),
+        (f"{BSD} box kernel: up", "box"),
+        (f"<11>{BSD} box shop: up", "box"),
+        (f"<11>{BSD} Tower shop: up", None),
+        (f"{BSD} box shop: up", None),
+        (f"{BSD} reading item[3]: ok", None),
+    ],
+)
+def test_a_host_is_certain_only_where_no_sentence_could_have_it(line, host):
+    assert host == certain_host(line)

@@ -6,7 +6,7 @@ import traceback
 import pytest
 
 from common.formats.timestamps import Timestamps
-from common.formats.traces import ENTRY_BYTES, EntryJoiner
+from common.formats.traces import ENTRY_BYTES, FLAT_LINES, EntryJoiner, from_logged_line
 
 LOGGED, NEXT = "2025-11-24 08:00:00 ERROR failed", "2025-11-24 08:00:01 INFO up"
 JAVA = """java.lang.IllegalStateException: no order
@@ -91,3 +91,54 @@ def test_an_endless_trace_is_split_without_loss():
 
     assert text == "\n".join(texts)
     assert max(map(len, texts)) < ENTRY_BYTES
+
+
+def texts_of(*texts):
+    return [entry.text for entry in entries(*texts)]
+
+
+def test_many_flat_lines_are_a_log_of_their_own():
+    flat = [f"line {number}" for number in range(FLAT_LINES)]
+    assert [f"{NEXT}\n  detail", *flat] == texts_of(NEXT, "  detail", *flat)
+    assert 1 == len(entries(NEXT, *flat[1:]))
+    assert 1 == len(entries(NEXT, *flat[1:], "  indented", "flat"))
+
+
+def test_a_time_in_an_indented_line_is_only_a_value():
+    assert [f"{LOGGED}\n  {NEXT}"] == texts_of(LOGGED, f"  {NEXT}")
+
+
+def test_a_line_with_a_level_is_a_new_entry_but_an_unreadable_time_inherits_none():
+    dated, levelled, unreadable = entries(NEXT, "WARN: slow", "01/02/2025 08:00:00 up")
+    assert dated.time_ns == levelled.time_ns
+    assert unreadable.time_ns is None
+
+
+def test_a_crash_is_split_off_once():
+    crash = "panic: first\nfatal error: second"
+    assert [NEXT, crash] == texts_of(NEXT, crash)
+
+
+def test_the_lines_of_another_compose_service_do_not_continue_an_entry():
+    first = f"web-1  | {LOGGED}\nweb-1  | detail"
+    assert [first, "db-1   | ready"] == texts_of(first, "db-1   | ready")
+
+
+def test_lines_before_the_first_timestamp_get_its_time():
+    joiner, lines = EntryJoiner(Timestamps()), ["a banner", NEXT]
+    joiner.look_ahead(lines)
+    (banner,) = [entry for line in lines for entry in joiner.add(line)]
+    assert Timestamps().leading(NEXT) == banner.time_ns
+
+
+def test_a_line_after_a_record_has_the_time_of_that_record():
+    joiner = EntryJoiner(Timestamps(), time_of_record=lambda _record: 7)
+    joiner.add('{"msg":"up"}')
+    joiner.add("plain")
+    assert [7] == [entry.time_ns for entry in joiner.flush()]
+
+
+def test_the_logged_line_of_dotnet_follows_its_header_and_its_scopes():
+    entry = "info: Shop.Cart[0]\n      => RequestPath:/pay\n      paid"
+    assert [entry, "plain"] == texts_of(entry, "plain")
+    assert "paid" == from_logged_line(entry)

@@ -14,12 +14,13 @@ from common.errors import InvalidMessageError
 from common.protocol import codec, content, messages
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
-from common.protocol.messages import Append, Code, Lookup, Page, Read, State, WireMessage
+from common.protocol.messages import Append, Code, Count, Lookup, Page, Read, State, WireMessage
 from common.protocol.replication import (
     Fence,
     Identity,
     Standing,
 )
+from common.protocol.search import Search
 from scripts.launcher.processes import ROOT
 
 KINDS = (*get_args(Request), *get_args(Reply))
@@ -134,3 +135,20 @@ def test_many_threads_may_make_the_first_message_of_a_type_at_once():
     assert 0 == ended.returncode
     assert "alive\n" == ended.stdout
     assert "" == ended.stderr
+
+
+@pytest.mark.parametrize(
+    "option",
+    [
+        {"search": Search("word")},
+        {"by": ("host",)},
+        {"by_level": True},
+        {"group": ("host",)},
+        {"of": "bytes"},
+        {"tz": "Asia/Kolkata"},
+        {"step_ms": 5_400_000},
+    ],
+)
+def test_only_plain_counts_of_whole_hours_need_no_scan(option):
+    assert not Count(step_ms=7_200_000).needs_scan
+    assert Count(**{"step_ms": 7_200_000} | option).needs_scan

@@ -7,6 +7,7 @@ import msgpack
 import pytest
 from msgspec.structs import replace
 
+from common import ids
 from common.errors import InvalidMessageError
 from common.ids import new_id, time_ms
 from common.protocol import codec
@@ -140,3 +141,12 @@ def test_runs_of_topics_must_fit_their_batch(fields):
     assert ["audit", ""] == [message.topic for message in Append(**valid).messages]
     with pytest.raises(InvalidMessageError, match="runs"):
         Append(**valid | fields)
+
+
+def test_chosen_messages_keep_their_topics():
+    message_ids = [ids.id_at(number, number) for number in range(3)]
+    mixed = Packed.of(message_ids, ["a", "b", "c"], [""] * 3).in_topic("", (("web", 2), ("audit", 1)))
+    assert {"a": "web", "c": "audit"} == {message.msg: message.topic for message in mixed.at([0, 2])}
+    assert {"web": ["a", "b"], "audit": ["c"]} == {
+        run.topic: [message.msg for message in run] for run in mixed.by_topic()
+    }

@@ -1,7 +1,9 @@
 """Tests of common.protocol.replication: who is a member of an in-sync set, and what fits a frame."""
 
+from common import ids
 from common.protocol import codec, messages
 from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.packed import Packed
 from common.protocol.replication import (
     MEMBERS,
     NO_SET,
@@ -10,6 +12,7 @@ from common.protocol.replication import (
     Identity,
     InSyncSet,
     Member,
+    PackedRecords,
     Renew,
 )
 
@@ -51,3 +54,16 @@ def test_the_digests_of_a_page_of_hours_fit_a_frame():
     frame = codec.encode(digested)
     assert len(frame) < messages.REPLY_BYTES / 4
     assert digested == codec.decode_reply(frame)
+
+
+def test_a_key_counts_from_its_arrival_only_if_its_id_is_older():
+    message_ids = [ids.id_at(time_ms * 1_000_000, 0) for time_ms in (4, 5, 6)]
+    records = PackedRecords(
+        10, Packed.of(message_ids, ["a", "b", "c"], [""] * 3, ["x", "y", "z"]), term=2, arrived_ms=5
+    )
+    assert [5, 0, 0] == records.arrivals == [record.arrived_ms for record in records]
+    earliest_ms, latest_ms = records.key_time_bounds
+    assert 5 == earliest_ms
+    assert 6 == latest_ms
+    assert [11, 12] == [record.sequence for record in records[1:]]
+    assert "z" == records[-1].key

@@ -1,5 +1,6 @@
 """Tests of common.telemetry.logs: the lines that a process writes, each from a process of its own."""
 
+import io
 import json
 import os
 import re
@@ -185,3 +186,24 @@ def test_failures_of_writes_are_logged_once_a_minute_unless_writes_are(shown, ex
         assert expected == [logs.shows_failure(kind, clock=clock) for kind in "aaba"]
     finally:
         logs.set_shows_writes(shown=True)
+
+
+def test_dropped_lines_are_counted_and_reported_once_there_is_room(monkeypatch):
+    written, is_full = bytearray(), True
+
+    def write_now(data):
+        if is_full:
+            raise BlockingIOError
+        written.extend(data)
+        return len(data)
+
+    monkeypatch.setattr(logs, "_non_blocking_write", lambda _stream: write_now)
+    writer = logs._LineWriter(io.TextIOWrapper(io.BytesIO()))
+    for _ in range(3):
+        writer.info("lost")
+    is_full = False
+    writer.info("first")
+    writer.info("second")
+    note, *lines = written.decode().strip().splitlines()
+    assert 3 == json.loads(note)["lines"]
+    assert ["first", "second"] == lines

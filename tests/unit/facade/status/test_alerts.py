@@ -1,5 +1,7 @@
 """Tests of facade.status.alerts: the warnings and metrics about alert rules."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from common import ids
@@ -9,7 +11,8 @@ from common.protocol.alerts import AlertReport, InspectAlerts, RuleReport
 from common.protocol.content import Message
 from common.protocol.messages import LookupResult, Page, Read
 from common.protocol.search import NO_SEARCH
-from facade.status.alerts import LAG_S, MISSED_MS, RECOUNT_S, AlertStatus, alert_metrics, alert_warnings
+from facade.status.alerts import LAG_S, MISSED_MS, RECOUNT_S, AlertInquiry, AlertStatus, alert_metrics, alert_warnings
+from facade.status.inquiry import TimedReply
 from facade.status.metrics import FacadeMetrics
 from tests.support.servers import metric_values
 from tests.support.waiting import eventually
@@ -186,3 +189,15 @@ def test_each_gauge_of_a_rule_has_its_own_figure():
         "deliveries_failed": 5,
         "missed_time_seconds": 6,
     } == {metric.name.removeprefix("threefold_alert_"): metric.samples[0].value for metric in metrics}
+
+
+def test_a_fresh_report_of_an_evaluator_goes_before_a_stale_one():
+    def answer(rule, *, is_stale):
+        return TimedReply(
+            AlertReport(node=MESSAGES, is_evaluating=True, rules=(RuleReport(name=rule),)), 0.0, 0, is_stale
+        )
+
+    inquiry = Mock(**{"replies.return_value": {"a": answer("old", is_stale=True), "b": answer("new", is_stale=False)}})
+    status = AlertInquiry(Mock(), inquiry, answer_s=0.0, clock=lambda: 0.0).status("ab", "ab")
+    assert ["new"] == [rule.name for rule in status.reports]
+    assert 2 == status.evaluators

@@ -1,10 +1,13 @@
 """Tests of nodes.hazelcast.client: the bytes of texts; tests/cluster/hazelcast/test_client.py has real members."""
 
 import asyncio
+import contextlib
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 from hazelcast.config import Config
 from hazelcast.hash import hash_to_index
+from hazelcast.lifecycle import LifecycleState
 from hazelcast.serialization.data import Data
 from hazelcast.serialization.service import SerializationServiceV1
 from hypothesis import given
@@ -15,6 +18,7 @@ from nodes.hazelcast import client as client_module
 from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.codec import Text, text_of
 from tests.support.nodes.texts import new_entries
+from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import becomes
 
 CLIENT = SerializationServiceV1(Config())
@@ -79,3 +83,65 @@ async def test_a_member_that_hangs_does_not_keep_a_node_from_the_others(monkeypa
         await becomes([1, 2] * 3, first_six)
         running.cancel()
         await asyncio.wait([running])
+
+
+@contextlib.asynccontextmanager
+async def connected(monkeypatch):
+    """A MapClient whose library is a mock with three partitions. Yields it, the library's class and its map."""
+    proxy = Mock(_register_listener=AsyncMock())
+    proxy._partition_service.partition_count = 3
+    library = MagicMock(
+        _start=AsyncMock(),
+        _internal_cluster_service=AsyncMock(),
+        get_map=AsyncMock(return_value=proxy),
+        shutdown=AsyncMock(),
+    )
+    library.partition_service.get_partition_count.return_value = 3
+    monkeypatch.setattr(client_module, "HazelcastClient", make := Mock(return_value=library))
+    client = MapClient("logs", ["m:1"])
+    running = asyncio.create_task(client.run())
+    await asyncio.sleep(1)
+    try:
+        yield client, make, proxy
+    finally:
+        running.cancel()
+        await asyncio.wait([running])
+
+
+@in_virtual_time
+async def test_a_client_is_replaced_only_if_it_stays_disconnected(monkeypatch):
+    async with connected(monkeypatch) as (client, make, _proxy):
+        (report_state,) = make.call_args.kwargs["lifecycle_listeners"]
+        report_state(LifecycleState.DISCONNECTED)
+        await asyncio.sleep(client_module.AWAY_S - 1)
+        assert not client.is_connected
+        assert [] == client.owners()
+        report_state(LifecycleState.CONNECTED)
+        await asyncio.sleep(2 * client_module.AWAY_S)
+        assert 1 == make.call_count
+        report_state(LifecycleState.DISCONNECTED)
+        await asyncio.sleep(2 * client_module.AWAY_S)
+        assert 2 == make.call_count
+        report_state(LifecycleState.SHUTDOWN)
+        assert client.is_connected, "the end of the replaced client does not count"
+
+
+@in_virtual_time
+async def test_a_put_has_one_request_for_each_partition_and_fails_with_any_of_them(monkeypatch):
+    messages = new_entries(*"x" * 20)
+    async with connected(monkeypatch) as (client, _make, proxy):
+        proxy._invoke_on_partition = AsyncMock(side_effect=[OSError("first line\nstack"), None, None])
+        with pytest.raises(StoreError, match=r"^first line$"):
+            await client.put(messages)
+    partitions = [call.args[1] for call in proxy._invoke_on_partition.call_args_list]
+    assert sorted({Text(message.id).partition(3) for message in messages}) == sorted(partitions)
+
+
+@in_virtual_time
+async def test_a_request_to_a_hung_member_fails_without_being_cancelled(monkeypatch):
+    async with connected(monkeypatch) as (client, _make, proxy):
+        proxy._invoke.return_value = request = asyncio.Future()
+        await client.remove([])
+        with pytest.raises(StoreError, match="did not respond"):
+            await client.remove(["key"])
+        assert not request.cancelled()

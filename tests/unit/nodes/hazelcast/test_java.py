@@ -1,5 +1,7 @@
 """Tests of nodes.hazelcast.java."""
 
+import os
+
 import pytest
 
 from common.errors import FatalError
@@ -110,3 +112,22 @@ def test_variables_of_hazelcast_do_not_reach_a_member():
     given = {"HZ_CLUSTERNAME": "other", "HZCLIENT_CLUSTERNAME": "other", "PATH": "/bin", "LC_ALL": "C"}
 
     assert {"PATH": "/bin", "LC_ALL": "C.UTF-8"} == java.environment(given)
+
+
+def test_a_replaced_jar_gets_another_archive(tmp_path):
+    jar = tmp_path / "x.jar"
+    jar.touch()
+    environ = {"JAVA_HOME": str(java_home(tmp_path / "java", "21")), "HAZELCAST_JAR": str(jar)}
+    before = java.find(environ).archive
+    assert before == java.find(environ).archive
+    os.utime(jar, (1, 1))
+    assert before != java.find(environ).archive
+
+
+@pytest.mark.parametrize(("missing", "is_installed"), [("", True), ("JAVA_HOME", False), ("HAZELCAST_JAR", False)])
+def test_hazelcast_is_installed_only_with_a_java_and_a_source_of_the_jar(tmp_path, monkeypatch, missing, is_installed):
+    environ = {"JAVA_HOME": str(java_home(tmp_path, "21")), "HAZELCAST_JAR": "x.jar"}
+    environ.pop(missing, None)
+    monkeypatch.setattr(java, "_packaged_java", lambda: None)
+    monkeypatch.setattr(java.importlib.util, "find_spec", lambda _name: None)
+    assert is_installed == java.is_installed(environ)
