@@ -15,6 +15,7 @@ const LINE_FIELDS = 12; // more do not fit into a closed line
 const TEXT_CHARACTERS = 40; // The leading fields of a closed line leave room for this much of its text.
 const NAME_CHARACTERS = 16; // A key field with a longer name shows only the part after its last dot.
 const CHARACTER_PX = 20; // of the window, for each character of a closed line's text that is certainly in sight
+const EXCESS_DECIMALS = /(\.0*[1-9]\d\d)\d{3,}/; // A duration such as 0.10531876358002037 needs only three of them.
 
 /** The fields of a message, each with `name`, `value` and the positions of its `matches`. */
 export function fieldsOf(message) {
@@ -146,17 +147,20 @@ function Pair({ field, onTerm }) {
   const isShortened = isKeyRank(rank) && name.length > NAME_CHARACTERS && name.includes(".");
   const label = isShortened ? `…${name.split(".").at(-1)}` : name;
   const hasInnerMatch = field.matches?.some(([begin]) => begin > 0); // a shortened id would hide it
+  const shownValue = rank === RANK.duration && !field.matches ? value.replace(EXCESS_DECIMALS, "$1…") : value;
   const classes = [
     isMember ? "member" : "value",
     isColumn && "in-column",
     isOpaqueId(value) && !hasInnerMatch && "opaque",
     (rank === RANK.status || rank === RANK.duration) && "whole",
+    rank === RANK.path && "path",
+    !isKeyRank(rank) && "minor",
     rank >= RANK.origin && "dim",
   ];
   const whole = visible(`${name}=${value.slice(0, 500)}`);
   const title = isMember ? whole : `${whole}\nClick: only this value. Shift and click: exclude it`;
   return html`<span class=${classes.filter(Boolean).join(" ")} title=${title} onClick=${(event) => isMember || onTerm(fieldTerm(field), event.shiftKey)}>
-    <i><bdi>${visible(label)}</bdi>=</i><${Value} ...${field} />
+    <i><bdi>${visible(label)}</bdi>=</i><${Value} ...${field} value=${shownValue} />
   </span>`;
 }
 

@@ -141,6 +141,26 @@ def test_one_request_is_followed_through_four_services(strict_page, log):
         expect(billing.nth(2)).to_be_in_viewport(ratio=1)
 
 
+def test_a_crowded_row_shows_its_whole_path(strict_page, log):
+    """A long service, a long text, an unrounded duration and the id that was searched for all compete with it."""
+    request_id = "b1f500eed291856a503fdd79eacd5e97"
+    fields = {
+        "service": "shop-backend-for-frontend",
+        "CorrelationId": request_id,
+        "RequestPath": "/v2/basket/2268",
+        "StatusCode": 200,
+        "Latency": 35.10625452667346,
+    }
+    post(log, {"msg": "HTTP {RequestMethod} {RequestPath} responded {StatusCode} in {Latency} ms", "fields": fields})
+    strict_page.set_viewport_size({"width": 1_280, "height": 800})
+    strict_page.goto(url(log, q=request_id))
+
+    shown = strict_page.locator(".leading .value")
+    expect(shown).to_contain_text(["RequestPath=/v2/basket/2268", "StatusCode=200", "Latency=35.106…"])
+    expect(shown.first.locator("> bdi")).to_be_in_viewport(ratio=0.99)
+    expect(shown.nth(2)).to_be_in_viewport(ratio=1)
+
+
 def test_numbers_and_ids_in_a_text_are_found_everywhere(strict_page, log):
     """A word alone would miss the fields that store the id as a number."""
     spelled = [{"job": 7700123}, {"jobId": 7700123}, {"task": "7700123"}, {"job": 7700124}]
