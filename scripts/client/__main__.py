@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import itertools
+import os
 import sys
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, NoReturn
@@ -32,6 +33,7 @@ COMMANDS = {
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a command line, and return its exit code."""
     arguments = list(sys.argv[1:] if arguments is None else arguments)
+    _replace_closed_streams()
     index = _command_index(arguments)
     if index is None:
         _exit_without_command(arguments)
@@ -51,6 +53,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 1
     except KeyboardInterrupt:
         return 1
+
+
+def _replace_closed_streams() -> None:
+    """Python has None for a stream that the caller has closed, as with `>&-`. The null device takes its place."""
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        if getattr(sys, name) is None:
+            setattr(sys, name, open(os.devnull, mode))  # noqa: PTH123, SIM115 (open until the program ends)
 
 
 def _command_index(arguments: list[str]) -> int | None:

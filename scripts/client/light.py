@@ -9,7 +9,7 @@ import contextlib
 import os
 import sys
 from collections.abc import Iterable, Iterator
-from datetime import date, datetime, time
+from datetime import date, datetime, time, timedelta
 from typing import Any
 
 from .client import Client, connection_of
@@ -22,6 +22,8 @@ from .flags import field_values, filter_parameters
 from .printing import FORMATS, MessageFormatter, cut_note, escaped, has_colour
 from .search import Time, stored_context, time_parameters
 from .sending import LINE_BYTES, failure_text, store_lines
+
+DAYS_AGO = {"today": 0, "yesterday": 1}
 
 
 def add_send_options(parser: argparse.ArgumentParser) -> None:
@@ -141,15 +143,19 @@ def _why_no_utf8(line: bytes) -> str:
 
 
 def _local_time(text: str) -> Time:
-    """A date or a time of day as a datetime, because the server does not know this machine's time zone.
+    """A day or a time of day as a datetime, because the server does not know this machine's time zone.
 
     Any other text, such as `1h`, is returned as it is, for the server to read.
     """
-    with contextlib.suppress(ValueError):
-        if text[4:5] == "-":  # 2026-11-24 or 2026-11-24T14:30
+    if text in DAYS_AGO:
+        return datetime.combine(date.today() - timedelta(days=DAYS_AGO[text]), time.min)
+    if text[4:5] == "-":  # 2026-11-24 or 2026-11-24T14:30
+        with contextlib.suppress(ValueError):
             return datetime.fromisoformat(text)
-        if text[2:3] == ":":  # 14:30
-            return datetime.combine(date.today(), time.fromisoformat(text))
+    hour, colon, rest = text.partition(":")
+    if colon:  # 14:30 or 9:30
+        with contextlib.suppress(ValueError):
+            return datetime.combine(date.today(), time.fromisoformat(f"{hour:0>2}:{rest}"))
     return text
 
 
@@ -167,13 +173,19 @@ def _count(text: str) -> int:
 
 
 def _print(line: str) -> bool:
-    """Print a line at once. Returns False if nobody reads the output any more, as after `| head -1`."""
+    """Print a line at once. Returns False if nobody reads the output any more, as after `| head -1`.
+
+    Raises:
+        Error: the output cannot be written, for example because the disk is full.
+    """
     try:
         sys.stdout.write(f"{line}\n")
         sys.stdout.flush()
-    except BrokenPipeError:
+    except OSError as error:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Else Python's flush at exit fails again.
-        return False
+        if isinstance(error, BrokenPipeError):
+            return False
+        raise Error(f"the output cannot be written: {error.strerror}") from error
     return True
 
 

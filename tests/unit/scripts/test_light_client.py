@@ -4,6 +4,7 @@ import io
 import json
 import sys
 from importlib import metadata
+from pathlib import Path
 from urllib.parse import parse_qsl
 
 import pytest
@@ -86,6 +87,33 @@ def test_read_gives_the_server_local_times_with_their_offset(server):
     parameters = dict(server.parameters[0])
     assert "1h" == parameters["from"]
     assert parameters["to"].startswith(("2026-11-24T00:00:00+", "2026-11-24T00:00:00-"))
+
+
+@pytest.mark.parametrize(("typed", "time_of_day"), [("9:30", "T09:30:00"), ("yesterday", "T00:00:00")])
+def test_a_time_without_a_date_gets_the_local_offset(server, typed, time_of_day):
+    """Without an offset, the server refuses it."""
+    main(["read", "--from", typed])
+
+    sent = dict(server.parameters[0])["from"]
+    assert f"{time_of_day}+" in sent or f"{time_of_day}-" in sent
+
+
+@pytest.mark.usefixtures("server")
+def test_a_full_disk_is_reported(capsys, monkeypatch):
+    with Path("/dev/full").open("w") as full_disk, monkeypatch.context() as patch:
+        patch.setattr(sys, "stdout", full_disk)
+        assert 1 == main(["read"])
+
+    assert "the output cannot be written" in capsys.readouterr().err
+
+
+def test_send_succeeds_with_a_closed_stdout(server, monkeypatch):
+    """A script that saw a failure would send the message again."""
+    monkeypatch.setattr(sys, "stdout", None)
+    assert 0 == main(["send", "one"])
+    sys.stdout.close()
+
+    assert ["one"] == [message["msg"] for message in server.messages]
 
 
 def test_the_version_is_that_of_the_installed_package(capsys, monkeypatch):
