@@ -50,3 +50,36 @@ def test_any_counts_have_a_finite_score():
         counts, rest = (MatchCounts(*rng.choices([0, 0, 1, 5, 1_000, 10**9], k=4)) for _ in range(2))
         expected = Expected(rng.choice([0, 0.1, 9]), rng.choice([1, 3]))
         assert 0 <= Model(against, counts + rest).score(kind, counts, expected) < math.inf
+
+
+def test_subtracting_an_estimate_leaves_no_negative_count():
+    assert MatchCounts(1, 5, 2, 2) - MatchCounts(3, 1, 2, 0) == MatchCounts(0, 4, 0, 2)
+
+
+def test_a_p_value_is_one_sided():
+    assert statistics.p_value(1.96**2) == pytest.approx(0.025, rel=0.01)
+    assert statistics.p_value(0) == 1
+
+
+def test_a_difference_counts_in_both_directions():
+    high, low = (100, 1_000), (10, 1_000)
+    assert statistics.difference_score(high, low) == statistics.difference_score(low, high) > statistics.CLEAR
+
+
+def test_a_stratum_passes_on_its_own_odds_only_if_they_clearly_differ():
+    whole = MatchCounts(earlier_matches=200, earlier_others=10_000)
+    unusual = MatchCounts(earlier_matches=100, earlier_others=100)
+    ordinary = MatchCounts(earlier_matches=3, earlier_others=100)
+    usual_odds = statistics.odds(whole.earlier)
+    assert statistics.inherited_odds([(1, unusual), (3, ordinary)], whole) == pytest.approx((1 + 3 * usual_odds) / 4)
+    assert statistics.inherited_odds([], whole) == usual_odds
+
+
+def test_a_dispersion_needs_enough_values_and_ignores_the_highest_quarter():
+    assert statistics.dispersion_among([50] * 5) == 1
+    assert statistics.dispersion_among([50] * 6) > 100
+    assert statistics.dispersion_among([0.4] * 6 + [500] * 2) == 1
+
+
+def test_a_burst_is_measured_from_the_median():
+    assert statistics.largest_burst([5, 90, 1, 7, 6]) == 84

@@ -98,6 +98,9 @@ def test_a_window_has_the_lines_from_after_its_start_to_its_end(
         ('max(vector(0) / 0 or rate({app="web"}[1m]) * 0)', ["0"]),
         ("1 < vector(5)", ["5"]),
         ("vector(5) < 1", []),
+        ("vector(1) % 0", ["NaN"]),
+        ("(0 - vector(10)) ^ 401", ["-Inf"]),
+        ("(0 - vector(10)) ^ 400", ["+Inf"]),
         ("vector(5) < bool 1", ["0"]),
         ('sum(rate({app="none"}[1m])) or vector(0)', ["0"]),
         ('sum(bytes_rate({app=~".+"}[1m] offset 1s))', ["4"]),
@@ -142,6 +145,19 @@ ADDRESS = having(1, at="db:5432")
         (f"stdvar by (host) ({PARTS})", {"host=a": 1, "host=b": 0}),
         (f"topk(2, {PARTS})", {"code=bad host=a": 3, "code=ok host=b": 5}),
         (f"sort_desc({PARTS} > 2)", {"code=ok host=b": 5, "code=bad host=a": 3}),
+        (f"sort({PARTS} > 2)", {"code=bad host=a": 3, "code=ok host=b": 5}),
+        (f"bottomk(1, {PARTS})", {"code=ok host=a": 1}),
+        (f"topk by (host) (1, {PARTS})", {"code=bad host=a": 3, "code=ok host=b": 5}),
+        (f"avg by (host) ({PARTS})", {"host=a": 2, "host=b": 5}),
+        (f"min without (code) ({PARTS})", {"host=a": 1, "host=b": 5}),
+        (f"{having(2, host='a', rack='old')} * on (host) group_left (rack) {TOTALS}", {"host=a rack=r1": 8}),
+        (f"{having(2, host='a', zone='old')} * on (host) group_left (zone) {TOTALS}", {"host=a": 8}),
+        (f"{TOTALS} / on (host) group_right (rack) {having(2, host='a', rack='old')}", {"host=a rack=r1": 2}),
+        (f"{TOTALS} or {having(9, host='a', rack='r1')}", {"host=a rack=r1": 4}),
+        (f"{TOTALS} < bool on (host) {having(2, host='a')}", {"host=a": 0}),
+        (f"{TOTALS} < on (host) {having(2, host='a')}", {}),
+        (f'label_replace({ADDRESS}, "to", "<$0>", "at", "db.*")', {"at=db:5432 to=<db:5432>": 1}),
+        ('absent_over_time({app="none", empty=""}[1m])', {"app=none": 1}),
     ],
     ids=itertools.count(),
 )
@@ -230,3 +246,25 @@ def test_a_quantile_becomes_approximate_before_it_is_refused(ask, monkeypatch):
     [sketched] = ask(query, grid)
 
     assert dict(exact.points) == pytest.approx(dict(sketched.points), rel=0.01)
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        'label_replace(count_over_time({app="web"}[1m]), "copy", "$1", "level", "(.*)")',
+        'topk by (app) (5, count_over_time({app="web"}[1m])) and on (level) count_over_time({app="web"}[1m])',
+    ],
+)
+def test_a_field_that_an_outer_function_names_becomes_a_label(ask, query):
+    assert [series.labels.get("level") for series in ask(query)] == ["error", "info"]
+
+
+def test_a_range_is_rounded_outwards_to_its_steps():
+    assert list(Grid.covering(15, 31, 10).times_ms) == [10, 20, 30, 40]
+    assert list(Grid.covering(10, 30, 10).times_ms) == [10, 20, 30]
+
+
+def test_a_range_has_at_most_11000_steps():
+    assert Grid.covering(0, 11_000, 1)
+    with pytest.raises(RequestError, match="longer step"):
+        Grid.covering(0, 11_001, 1)

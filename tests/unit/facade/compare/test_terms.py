@@ -1,0 +1,48 @@
+"""Findings are spelled as queries, and some fields are no causes."""
+
+import pytest
+
+from facade.compare import terms
+from facade.compare.model import Trait
+
+
+@pytest.mark.parametrize(
+    ("field", "text", "query"),
+    [
+        ("path", "/a/b", "path=/a/b"),
+        ("user", "a b*", 'user="a b*"'),
+        ("level", "30", '"level"=30'),
+        ("a b", "c", '"a b"=c'),
+        ("user", "\x1b\b", r'user="\u001b\u0008"'),
+        ("@pattern", "took 0", '@pattern="took <#>"'),
+    ],
+)
+def test_a_value_is_spelled_as_a_term(field, text, query):
+    assert terms.Terms(has_topics=False).query((Trait(field, text),)) == query
+
+
+def test_only_a_value_beyond_the_limit_is_selected_by_its_beginning():
+    longest = "x" * terms.TERM_CHARACTERS
+    speller = terms.Terms(has_topics=False)
+    assert speller.query((Trait("a", longest),)) == f"a={longest}"
+    assert speller.query((Trait("a", longest + "y"),)) == f'a="{longest}"*'
+    assert terms.shown(Trait("a", longest)) == longest
+    assert terms.shown(Trait("a", longest + "y")) == longest + "…"
+
+
+def test_a_clock_is_known_by_its_name_or_by_all_its_values():
+    assert terms.is_clock("created_at", ["5"])
+    assert terms.is_clock("when", ["2026-01-01T10:00", "10:15:00"])
+    assert not terms.is_clock("when", ["10:15:00", "never"])
+    assert not terms.is_clock("format", ["json"])
+
+
+def test_a_duration_with_few_values_may_be_a_setting():
+    assert terms.is_measurement("took_ms", terms.SETTING_VALUES + 1)
+    assert not terms.is_measurement("took_ms", terms.SETTING_VALUES)
+    assert not terms.is_measurement("customer", 1_000)
+
+
+def test_a_field_that_states_the_level_is_known_by_its_whole_name():
+    assert all(map(terms.states_level, ["level", "log.level", "severity_text", "levelname", "PRIORITY"]))
+    assert not terms.states_level("battery_level")
