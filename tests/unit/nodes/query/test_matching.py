@@ -263,3 +263,74 @@ async def test_forgetting_removes_what_a_position_covers_and_leaves_no_growing_r
     assert await node.journal.engine.in_background(
         lambda log: log.sql.execute("SELECT count(*) FROM cutoffs").fetchone()
     ) == (2,)
+
+
+@pytest.mark.parametrize("few_matches", [0, 100], ids=["in Arrow", "in Python"])
+@pytest.mark.parametrize("by", [(), ("host",)])
+async def test_a_tally_has_the_first_ids_and_the_times_of_its_step(by, few_matches, monkeypatch):
+    monkeypatch.setattr(match_tallies, "FEW_MATCHES", few_matches)
+    monkeypatch.setattr(match_tallies, "LINES", 2)
+    node = Node()
+    await node.add(messages := [message(ms=NOW_MS + offset, host="a") for offset in (1, 5, 999, 1_000)])
+
+    [result] = await node.match(watch_of(by=by, step_ms=1_000))
+
+    first, second = result.tallies
+    assert first.messages == 3
+    assert first.ids == (messages[0].id, messages[1].id)
+    assert first.first_ms == NOW_MS + 1
+    assert first.last_ms == NOW_MS + 999
+    assert second.ids == (messages[3].id,)
+
+
+async def test_a_tally_spans_its_matches_whatever_the_order_of_their_arrival():
+    node = Node()
+    for origin, offset in zip(ORIGINS, (5, 9, 1, 3), strict=False):
+        await node.add([message(ms=NOW_MS + offset)], origin, is_packed=True)
+
+    [result] = await node.match(watch_of())
+
+    assert counts_of([result]) == {(): 4}
+    assert result.tallies[0].first_ms == NOW_MS + 1
+    assert result.tallies[0].last_ms == NOW_MS + 9
+
+
+async def test_watches_in_one_request_see_only_their_own_topics():
+    node = Node()
+    await node.add([message(), message(topic="audit"), message(topic="audit")])
+    watches = (
+        watch_of(topics=("",)),
+        watch_of(topics=("audit",)),
+        watch_of("-@topic=audit"),
+        watch_of("@topic=a* OR text"),
+    )
+    assert [counts_of([result]).total() for result in await node.match(*watches)] == [1, 2, 1, 3]
+
+
+async def test_a_watch_learns_of_a_gap_only_in_its_own_topics_and_not_from_the_beginning():
+    node = Node()
+    await node.add([message()])
+    position = await node.now()
+    await node.add([message(topic="audit", ms=NOW_MS - 10), message(topic="audit")])
+    await node.remove(await node.journal.plan_cutoffs(ids.last_id(NOW_MS - 5), topic="audit"))
+
+    lost, other, new = await node.match(watch_of("", position), watch_of("", position, topics=("",)), watch_of())
+
+    assert lost.truncated
+    assert not other.truncated
+    assert not new.truncated
+    assert not (await node.match(watch_of("", lost.next)))[0].truncated
+
+
+@pytest.mark.parametrize("few_bytes", [0, 10_000], ids=["with a prefilter", "without"])
+async def test_many_watches_find_what_each_would_find_alone(few_bytes, monkeypatch):
+    monkeypatch.setattr(prefilter, "FEW_BYTES", few_bytes)
+    words = ["disk", "full", "strasse", "a.b", "kelvin", "absent", "net", "red", "di*k", "(absent OR full)", "-disk"]
+    node = Node()
+    await node.add(
+        [*map(message, ["Disk full", "DISK", "Straße", "axb", "\u212aelvin", "r\x1b[0med"]), message(a="net")]
+    )
+
+    results = await node.match(*map(watch_of, words))
+
+    assert [counts_of([result]).total() for result in results] == [2, 1, 1, 0, 1, 0, 1, 1, 2, 1, 5]

@@ -149,3 +149,70 @@ def test_a_term_selects_its_value_whatever_it_contains(name):
         messages = [Message(ids.first_id(1), "text", json.dumps({name: value})) for value in (text, "other")]
         assert term.isprintable() is True
         assert [matcher.matches(message) for message in messages] == [True, False]
+
+
+def stretch(length, errors):
+    """Some messages, of which the first are errors of one host."""
+    return [{"level": "error", "host": "bad"}] * errors + [{"level": "info", "host": "good"}] * (length - errors)
+
+
+def test_the_time_before_is_three_times_as_long_as_the_range_or_else_ten_minutes(store, get):
+    store(stretch(60, 0), every_ms=60_000)
+
+    long = get("compare", **{"from": ids.text_of_ms(BEGIN_MS + 50 * 60_000)})
+    assert long["range"]["matches"] == 10
+    assert long["before"]["matches"] == 28  # one in each minute of 27, and one at their start
+
+    store(stretch(30, 0), begin_ms=BEGIN_MS + 3_600_000)
+    store(stretch(5, 0), begin_ms=BEGIN_MS + 3_601_000)
+    short = get("compare", **{"from": ids.text_of_ms(BEGIN_MS + 3_601_000)})
+    assert short["before"]["from"] == ids.text_of_ms(BEGIN_MS + 3_600_030 - 600_000)
+
+
+def test_without_a_query_and_a_start_the_newest_quarter_is_compared_with_the_time_before(store, get):
+    store(stretch(100, 0))
+    answer = get("compare")
+    assert answer["against"] == "before"
+    assert answer["range"]["matches"] == 25
+    assert "are the selection" in " ".join(answer["notes"])
+
+
+@pytest.mark.parametrize(("earlier", "against"), [(19, "others"), (20, "both")])
+def test_the_time_before_counts_only_with_twenty_messages(store, get, earlier, against):
+    store(stretch(earlier, 5) + stretch(20, 5))
+    since = {"from": ids.text_of_ms(BEGIN_MS + earlier)}
+
+    answer = get("compare", q="level>=error", **since)
+
+    assert answer["against"] == against
+    assert ("too few matches before" in " ".join(answer["notes"])) == (against == "others")
+    assert get("compare", q="level>=error", against="others", **since)["before"] is None
+
+
+def test_a_finding_has_the_rate_at_which_its_messages_match(store, get):
+    store((stretch(20, 2) + [{"level": "info", "host": "bad"}] * 3) * 30)
+    [finding] = get("compare", q="level>=error")["findings"]
+    assert finding["query"] == "host=bad"
+    assert finding["kind"] == "higher"
+    assert finding["matches"] == 60
+    assert finding["rate"] == 0.4
+    assert finding["rate_before"] is None
+
+
+def test_paths_that_hardly_repeat_are_compared_by_their_skeletons(store, get):
+    store(
+        {"level": "info", "path": f"/items/{number}"} if number % 5 else {"level": "error", "path": f"/pay/{number}"}
+        for number in range(300)
+    )
+    answer = get("compare", q="level>=error")
+    assert queries(answer) == ['@shape(path)="/pay/*"']
+    assert "hardly repeat: path" in " ".join(answer["notes"])
+
+
+def test_a_range_with_too_many_messages_is_shortened_to_its_newest_part(store, get, monkeypatch):
+    monkeypatch.setattr(counting, "MOST_MESSAGES", 10)
+    store(stretch(40, 0))
+    answer = get("compare", q="host=good")
+    assert answer["range"]["from"] == ids.text_of_ms(BEGIN_MS + 30)
+    assert answer["range"]["matches"] == 10
+    assert answer["approximate"] is True

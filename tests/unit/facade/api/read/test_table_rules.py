@@ -1,5 +1,7 @@
 """What the stages and functions of tables promise for their special cases. Many queries share one small log."""
 
+import math
+
 import pytest
 
 from common import ids
@@ -23,6 +25,8 @@ def _whole_scans():
 @pytest.fixture(scope="module")
 def table():
     system = MemorySystem()
+    for node in system.nodes.values():
+        node.journal.scan_s = math.inf
     system.store(
         [
             Message(ids.id_at((BEGIN_MS + seconds * 1_000) * 10**6, 0), "text", canonical(fields))

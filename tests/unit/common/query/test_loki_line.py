@@ -1,0 +1,66 @@
+"""What each stage of LogQL does to one pushed line, as in Loki."""
+
+import pytest
+
+from common.query.loki.line import ERROR, ERROR_DETAILS, LabelledLine
+from facade.logql.parser import parse_log
+
+
+def after(stages, text):
+    """The labels that a line has besides those of its sender; None if a filter rejects it."""
+    line = LabelledLine(text, {"app": "web"}, {"trace": "t"})
+    if not all(map(line.apply, parse_log(f'{{app="web"}} {stages}').stages)):
+        return None
+    return dict(line.labels.items() - {("app", "web"), ("trace", "t"), (ERROR_DETAILS, line.get(ERROR_DETAILS))})
+
+
+@pytest.mark.parametrize(
+    ("stages", "text", "labels"),
+    [
+        ("| json", '{"a":{"b-c":1.50},"2xx":true,"list":[1],"none":null,}', {"a_b_c": "1.50", "_2xx": "true"}),
+        ("| json", '{"a":1,"a":2}', {"a": "1"}),
+        ("| json", '{"app":"x","trace":"y"}', {"app_extracted": "x", "trace_extracted": "y"}),
+        ("| json", '{"a":1,"b":oops,"c":3}', {"a": "1", ERROR: "JSONParserErr"}),
+        ("| json", '{"a":1,"b":{"c":2', {"a": "1", ERROR: "JSONParserErr"}),
+        ("| json", r'{"a":"\q","b":"x\ufffdy"}', {"a": "", "b": "x y"}),
+        ('| json x="a", y="c", z="d"', '{"a":1,"a":2,"b":oops,"c":{"k":3}}', {"x": "1", "y": '{"k":3}', "z": ""}),
+        ('| json | json a="b"', '{"a":1,"b":2}', {"a": "2", "b": "2"}),
+        ('| json | json a="none"', '{"a":1}', {"a": "1"}),
+        ('| json app="a"', '{"a":1}', {"app_extracted": "1"}),
+        ('| json x="a"', "text", {ERROR: "JSONParserErr"}),
+        ("| logfmt", 'said a=1 a=2 b="x\\ty" empty= c="open d=4', {"a": "1", "b": "x\ty"}),
+        ("| logfmt --keep-empty", "word empty=", {"word": "", "empty": ""}),
+        ('| logfmt x="a", y', "a=1 b=2", {"x": "1", "y": ""}),
+        ("| logfmt app", "app=x", {"app_extracted": "x"}),
+        ("| logfmt | drop a | logfmt", "a=1", {}),
+        ('| pattern "<a> <_> <b>;<c>"', "1 2 3 4", {"a": "1", "b": "3 4"}),
+        ('| pattern "GET <a>"', "a GET /x", {}),
+        ('| regexp "(?P<a>x)(?P<b>y)?"', "X x", {"a": "x", "b": ""}),
+        ("| logfmt | label_format b=a", "a=1 b=2", {"b": "1"}),
+        ("| logfmt | label_format b=none", "b=2", {"b": "2"}),
+        ('| line_format "a={{.app}}{{.none}} {{__line__}}" | logfmt', "b=2", {"a": "web", "b": "2"}),
+        ('| logfmt | drop a="1", b="1"', "a=1 b=2", {"b": "2"}),
+        ('| logfmt | keep a="1", b="1"', "a=1 b=2 c=3", {"a": "1"}),
+        ("| json | keep app", "text", {ERROR: "JSONParserErr"}),
+        ("| logfmt | a > 5", "a=many", {"a": "many", ERROR: "LabelFilterErr"}),
+        ("| json | a > 5", '{"a":"many"', {"a": "many", ERROR: "JSONParserErr"}),
+        ("| none != 5", "text", None),
+        ('| none = ""', "text", {}),
+        ('| app =~ "we"', "text", None),
+        ('| app =~ "W.*"', "text", None),
+        ('| app =~ ""', "text", {}),
+        ('| app !~ ""', "text", None),
+        ('| none =~ "a|"', "text", {}),
+        ('| none =~ "a*"', "text", {}),
+        ('| none =~ ".+"', "text", None),
+        ('| app = "db" or trace = "t"', "text", {}),
+        ('| app = "db" and trace = "t"', "text", None),
+        ('|= "a.c"', "abc", None),
+        ('|= "x" or "b"', "abc", {}),
+        ('!= "x" or "b"', "abc", None),
+        ('|~ ".+"', "\n", {}),
+        ('| decolorize |= "ab"', "a\x1b[31mb", {}),
+    ],
+)
+def test_stages_give_a_line_the_labels_that_loki_gives_it(stages, text, labels):
+    assert after(stages, text) == labels

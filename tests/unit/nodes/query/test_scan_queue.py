@@ -1,0 +1,54 @@
+"""A scan that overruns its budget is repeated with narrower windows, or refused."""
+
+import math
+
+import pytest
+
+from common.errors import InvalidMessageError
+from common.query.cost import OverrunError
+from nodes.query.limits import BATCH_S, NARROWINGS, QUEUED_COST, UNLIMITED_COST, ScanLimits, ScanQueue
+
+
+@pytest.mark.parametrize(("messages", "costs"), [(2, NARROWINGS), (1, [1])])
+async def test_windows_get_narrower_until_one_message_is_too_costly(messages, costs):
+    attempts = []
+
+    async def scan(limits):
+        attempts.append(limits.admit(1))
+        limits.start_batch(messages)
+        raise OverrunError
+
+    with pytest.raises(InvalidMessageError):
+        await ScanQueue().run(scan, math.inf)
+    assert attempts == costs
+
+
+@pytest.mark.parametrize(("cost", "allows_threads"), [(QUEUED_COST - 1, True), (QUEUED_COST, False)])
+async def test_a_very_costly_scan_keeps_its_windows_and_leaves_the_other_processors_free(cost, allows_threads):
+    async def scan(limits):
+        assert limits.admit(cost) == cost
+        return limits.allows_threads
+
+    assert await ScanQueue().run(scan, math.inf) == allows_threads
+
+
+def test_only_a_costly_search_has_a_budget_and_each_batch_gets_all_of_it():
+    limits = ScanLimits(math.inf)
+    limits.admit(UNLIMITED_COST)
+    assert limits.budget.limit_s == math.inf
+
+    limits.admit(UNLIMITED_COST + 1)
+    limits.budget.spent_s = 5
+    limits.start_batch(10)
+    limits.budget.check()
+    assert limits.fork().budget.limit_s == BATCH_S
+
+
+def test_cancelling_stops_the_threads_of_a_scan_whenever_they_began():
+    limits = ScanLimits(math.inf)
+    earlier = limits.fork()
+    assert not earlier.is_late()
+    limits.cancel()
+    assert limits.is_very_late()
+    assert earlier.is_late()
+    assert limits.fork().is_late()
