@@ -713,3 +713,18 @@ def test_a_preview_reports_a_flood_of_new_kinds_once(api, monkeypatch):
     api.system.store([*map(Message, message_ids, ("ERROR disk full", "ERROR the fan has stopped turning"))])
     (firing,) = api("POST", "/a/preview", RULE | {"new": "1d"}).json["firings"]
     assert {"new_kinds": 2} == firing["values"]
+
+
+@pytest.mark.parametrize("stages", ["| where n>0", "| sort n desc | limit 1"])
+def test_the_preview_of_a_table_computes_each_window_by_itself(api, monkeypatch, stages):
+    """Also where `limit` would keep only one row of windows that share a scan."""
+    monkeypatch.setattr(preview, "DAY_MS", 6 * HOUR_MS)
+    hour_ms = ids.now_ms() // HOUR_MS * HOUR_MS
+    ages = {"a": 4, "b": 3}
+    api.system.store(
+        [Message(ids.first_id(hour_ms - ages[host] * HOUR_MS), "x", f'{{"host":"{host}"}}') for host in ages]
+    )
+    rule = RULE | {"query": f"x | stats count() as n by host {stages}", "window": "1h"}
+    firings = api("POST", "/a/preview", rule).json["firings"]
+    assert [{"host": "a"}, {"host": "b"}] == [firing["group"] for firing in firings]
+    assert ids.text_of_ms(hour_ms - 3 * HOUR_MS) == firings[0]["from"]

@@ -2,15 +2,18 @@
 
 import asyncio
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
 from common import ids
 from common.client.log import RetryPolicy
 from common.client.session import RESET_AFTER_S
-from common.errors import UnavailableError
+from common.errors import PeerError, UnavailableError
+from common.protocol.alerts import AlertReport
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import Append, Code, Failure, Lookup, LookupResult, Read
+from facade.client import alerts
 from facade.client.client import Client
 from facade.client.connection import EARLY_S
 from facade.scheduler import Scheduler
@@ -303,3 +306,20 @@ def test_a_restore_is_noticed_while_no_client_reads(is_lost):
     assert is_lost == system.client.session.resets
     assert (0 if is_lost else 1) == len(system.client.page("").entries)
     assert began_s == system.now_s
+
+
+def test_the_report_is_that_of_the_messages_node_that_evaluates(system):
+    def call(address, _request, **_):
+        if address == "dead":
+            raise PeerError(address, "no answer")
+        return AlertReport(node=address, is_evaluating=address == "active")
+
+    def report(*addresses):
+        connection = SimpleNamespace(addresses=lambda _: addresses)
+        return alerts.report(
+            SimpleNamespace(connection=connection, scheduler=system.scheduler, transport=SimpleNamespace(call=call))
+        )
+
+    assert "active" == report("standby", "dead", "active").node
+    assert report("standby", "dead") is None
+    assert report() is None
