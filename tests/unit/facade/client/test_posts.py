@@ -119,6 +119,7 @@ def test_the_error_of_a_batch_is_raised_to_all_its_clients(text, error):
     assert "n:1" == node.post("c")[0].result().node
 
 
+@pytest.mark.slow
 def test_a_message_that_no_batch_takes_in_time_is_certainly_not_stored():
     """One that was sent may be stored."""
     node = Node(deadline_s=2.0)
