@@ -4,6 +4,8 @@ from collections import Counter
 
 import pytest
 
+from common.query import sketch
+from common.query.functions.percentile import Points
 from common.query.reducers.distributions import Distribution
 from common.query.reducers.histograms import Histogram
 from common.query.reducers.summaries import REST, Summary, Tally, most_common
@@ -104,3 +106,15 @@ def test_bins_have_the_narrowest_round_width_of_which_the_wanted_number_suffices
 
 def test_whole_numbers_get_no_fractional_bins():
     assert Histogram(100, -1, Counter([10, 20])).to_bins() == [(1, 2, 1), (2, 3, 1)]
+
+
+def test_sketched_points_stay_approximate_when_exact_ones_are_added(monkeypatch):
+    monkeypatch.setattr(sketch, "EXACT_POINTS", 4)
+    sketched = Points()
+    sketched.add_all([1_000 + number / 100 for number in range(20)], [1] * 20)
+    exact = Points()
+    exact.add(1_000)
+
+    sketched.merge(exact)
+
+    assert sketched.is_sketched

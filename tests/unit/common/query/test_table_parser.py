@@ -89,3 +89,10 @@ def test_a_mutated_query_is_refused_or_gives_a_plan_that_nodes_accept():
         except QueryError:
             continue
         assert plan == decoded_plan(encoded_plan(plan))
+
+
+def test_a_renamed_column_names_the_field_that_it_comes_from():
+    """An alert traces by this which messages its notification quotes."""
+    (stage,) = parse_table("| fields user as who").stages
+
+    assert stage.sources_of("who") == ["user"]

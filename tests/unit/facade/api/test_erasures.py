@@ -409,3 +409,21 @@ def test_the_list_of_erasures_has_pages_with_the_newest_first(log):
 def test_an_erasure_gives_back_its_stream(log):
     for _ in range(5):  # one more than the facade has
         assert 200 == log.post(query="user=eve", confirm=True).status_code
+
+
+def test_late_matches_stop_an_erasure_of_several_pages_at_the_confirmed_number(log, monkeypatch):
+    confirmation = log.post().json["confirmation"]
+    record_begin, pages = erasures.erasure_records.record_begin, erasures._pages
+
+    def with_late_message(*arguments):
+        log.add("ada", [0])
+        return record_begin(*arguments)
+
+    def one_message_a_page(*arguments):
+        yield from (replace(page, entries=(entry,)) for page in pages(*arguments) for entry in page.entries)
+
+    monkeypatch.setattr(erasures.erasure_records, "record_begin", with_late_message)
+    monkeypatch.setattr(erasures, "_pages", one_message_a_page)
+
+    assert log.post(confirm=confirmation).status_code == 409
+    assert log.left() == [7, 8]

@@ -95,3 +95,10 @@ def test_a_summary_fires_if_any_part_does_and_covers_all_of_them():
     assert end.notification.count + 6 == summary.count
     assert end.notification.from_ms == summary.from_ms
     assert NOW_MS + 5 == summary.to_ms
+
+
+def test_the_first_part_that_fires_gives_a_summary_its_rule():
+    (firing,) = silent_hosts(1)
+    of_other_rule = firing._replace(notification=replace(firing.notification, rule="other"))
+
+    assert combined([of_other_rule, firing]).notification.rule == "other"

@@ -2,7 +2,8 @@
 
 from types import SimpleNamespace
 
-from nodes.storage.log.streams import READ_AHEAD, Place, decoded
+from common import ids
+from nodes.storage.log.streams import READ_AHEAD, Place, decoded, descending_id, merge
 from nodes.storage.values import DEFAULT_LIMITS
 
 
@@ -29,3 +30,12 @@ def test_a_chunk_decodes_each_run_of_an_archived_set_once():
 
     assert list(range(READ_AHEAD)) == list(decoded(places))
     assert [1] * len(runs) == [run.calls for run in runs]
+
+
+def test_a_descending_merge_orders_the_ids_of_one_millisecond():
+    newest_first = [ids.id_at(10**18, number) for number in (4, 3, 2, 1)]
+    rows, sealed = ([(message_id, None) for message_id in newest_first[start::2]] for start in (0, 1))
+
+    merged = merge(iter(rows), [(newest_first[1], iter(sealed))], descending_id)
+
+    assert [message_id for message_id, _ in merged] == newest_first
