@@ -93,6 +93,6 @@ def test_a_mutated_query_is_refused_or_gives_a_plan_that_nodes_accept():
 
 def test_a_renamed_column_names_the_field_that_it_comes_from():
     """An alert traces by this which messages its notification quotes."""
-    (stage,) = parse_table("| fields user as who").stages
+    (stage,) = parse_table("| fields user as who").plan.stages
 
     assert stage.sources_of("who") == ["user"]
