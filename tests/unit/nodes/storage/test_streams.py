@@ -34,7 +34,9 @@ def test_a_chunk_decodes_each_run_of_an_archived_set_once():
 
 def test_a_descending_merge_orders_the_ids_of_one_millisecond():
     newest_first = [ids.id_at(10**18, number) for number in (4, 3, 2, 1)]
-    rows, sealed = ([(message_id, None) for message_id in newest_first[start::2]] for start in (0, 1))
+    pairs = [(message_id, None) for message_id in newest_first]
+    rows = [pairs[0], pairs[3]]
+    sealed = pairs[1:3]
 
     merged = merge(iter(rows), [(newest_first[1], iter(sealed))], descending_id)
 
