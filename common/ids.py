@@ -156,12 +156,12 @@ def following(message_id: str) -> str:
 
 
 def around(message_id: str) -> tuple[str, str]:
-    """The exclusive bounds between which only this id lies."""
+    """The exclusive bounds of a range that contains only this id."""
     return previous(message_id), following(message_id)
 
 
 def only_between(after: str, before: str) -> str | None:
-    """The id for which `around` gives these bounds; None if there is none."""
+    """The id between two exclusive bounds, if the range has room for exactly one; otherwise None."""
     try:
         message_id = following(after)
         return message_id if around(message_id) == (after, before) else None

@@ -15,7 +15,7 @@ def page(log: Log, after: str, before: str, limit: int, *, newest_first: bool) -
     """The first messages between two exclusive ids."""
     source: Iterable[Stored]
     if message_id := ids.only_between(after, before):
-        # This is how one id is asked for. An ordered read would decode the ids of every segment that overlaps there.
+        # Clients ask for one id with such a range. An ordered read would decode the ids of all overlapping segments.
         source = log.get([message_id]).values()
     else:
         source = log.between(after, before, newest_first=newest_first, read_ahead=limit)

@@ -258,7 +258,7 @@ def _undivided(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRan
 def _is_balanced(series: Sequence[Segment]) -> bool:
     """True if no segment has more than half of the messages of a series.
 
-    A merge then at least doubles the segment of each message, which is so rewritten only a logarithmic number of times.
+    Each merge then at least doubles a message's segment, so a message is rewritten only a logarithmic number of times.
     """
     sizes = [segment.messages for segment in series]
     return 2 * max(sizes) <= sum(sizes)
