@@ -113,6 +113,15 @@ def test_people_type_a_duration_or_a_time_of_today(text, expected):
     assert f"2026-11-24T{expected}+02:00" == datetime.fromtimestamp(found // 10**9, EAST).isoformat()
 
 
+@pytest.mark.parametrize(("text", "lacks_offset"), [("14:30", True), ("yesterday", True), ("25:00", False)])
+def test_only_a_valid_time_is_refused_for_its_missing_offset(text, lacks_offset):
+    """The advice to add an offset would not help with `25:00`."""
+    with pytest.raises(ValueError, match=r"offset|hour") as refused:
+        times.ns_of_typed(text, SECOND * 10**9)
+
+    assert lacks_offset == isinstance(refused.value, times.NoOffsetError)
+
+
 def test_a_day_may_be_yesterday_and_the_zone_that_of_the_machine(monkeypatch):
     """With its summer time at that date."""
     monkeypatch.setenv("TZ", "Europe/Berlin")
