@@ -15,7 +15,7 @@ from .printing import escaped
 
 
 class LightCommand(NamedTuple):
-    """A command. `run` returns the exit code, and raises ValueError for wrong usage."""
+    """A command. `run` returns the exit code, and raises `light.UsageError` for wrong usage."""
 
     summary: str
     add_options: Callable[[argparse.ArgumentParser], None]
@@ -46,7 +46,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parse = parser.parse_args if "--" in arguments else parser.parse_intermixed_args
     try:
         return command.run(parse(arguments))
-    except ValueError as error:
+    except light.UsageError as error:
         parser.error(str(error))
     except Error as error:
         sys.stderr.write(f"threefold: {escaped(str(error), sys.stderr)}\n")

@@ -26,6 +26,10 @@ from .sending import LINE_BYTES, failure_text, store_lines
 DAYS_AGO = {"today": 0, "yesterday": 1}
 
 
+class UsageError(Exception):
+    """Raised for a wrong command line. The program then prints its usage, and exits with 2."""
+
+
 def add_send_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("texts", nargs="*", default=[], metavar="TEXTS", help="Without TEXTS, or with `-`, each line of stdin.")
@@ -36,7 +40,8 @@ def add_send_options(parser: argparse.ArgumentParser) -> None:
 
 def send(options: argparse.Namespace) -> int:
     """Store the texts or the lines of stdin, and print their ids. Raises Error if a message was not stored."""
-    fields = field_values(options.field)
+    with _checking_usage():
+        fields = field_values(options.field)
     batches: Iterable[list[bytes]] = [[os.fsencode(text) for text in options.texts]]
     if options.texts in ([], ["-"]):
         batches = _lines_of_stdin()
@@ -44,7 +49,8 @@ def send(options: argparse.Namespace) -> int:
     sent = 0
     failed = 0
     with _client(options, retry_s=options.retry) as client:
-        destination = client if options.topic is None else client.in_topic(options.topic)
+        with _checking_usage():
+            destination = client if options.topic is None else client.in_topic(options.topic)
         for lines in batches:
             results = store_lines(destination, lines, fields, may_repeat=options.retry > 0, why_no_text=_why_no_utf8)
             for result in results:
@@ -76,14 +82,16 @@ def add_read_options(parser: argparse.ArgumentParser) -> None:
 
 def read(options: argparse.Namespace) -> int:
     """Print the messages that match the options."""
-    parameters = dict(filter_parameters(" ".join(options.words), options.contains, options.field))
-    parameters |= time_parameters(_local_time(options.since), _local_time(options.until))
+    with _checking_usage():
+        parameters = dict(filter_parameters(" ".join(options.words), options.contains, options.field))
+        parameters |= time_parameters(_local_time(options.since), _local_time(options.until))
     parameters["order"] = options.order
     if options.words and options.output == "table" and has_colour():
         parameters["with"] = "matches"  # The server then says which parts to highlight.
 
     with _client(options, retry_s=0.0) as client:
-        reader = client.in_topic(options.topic) if options.topic else client
+        with _checking_usage():
+            reader = client.in_topic(options.topic) if options.topic else client
         matches = reader.find(parameters, None if options.all else options.limit)
         messages = stored_context(reader.find, matches, options.context, newest_first=options.order == "desc")
         for line in MessageFormatter().lines(messages, options.output, with_context=options.context > 0):
@@ -111,16 +119,27 @@ def add_collect_options(parser: argparse.ArgumentParser) -> None:
 def collect(options: argparse.Namespace) -> int:
     """Run the collector, and return its exit code."""
     keys = ["patterns", *(option.key for option in OPTIONS)]
-    plan = plan_of({key: getattr(options, key) for key in keys})
+    with _checking_usage():
+        plan = plan_of({key: getattr(options, key) for key in keys})
     with _client(options) as client:
         return run_collector(connection_of(client), plan)
+
+
+@contextlib.contextmanager
+def _checking_usage() -> Iterator[None]:
+    """Blame the command line for a ValueError. Later, while a command runs, such an error is a fault of ours."""
+    try:
+        yield
+    except ValueError as error:
+        raise UsageError(str(error)) from error
 
 
 def _client(options: argparse.Namespace, **settings: Any) -> Client:
     # A later --url is tried before an earlier one, which may come from a shell alias.
     urls = " ".join(reversed(options.url))
     ca_file = options.ca_file and os.path.expanduser(options.ca_file)  # noqa: PTH111
-    return Client(urls, options.token, ca_file=ca_file, proxy_loopback=False, **settings)
+    with _checking_usage():
+        return Client(urls, options.token, ca_file=ca_file, proxy_loopback=False, **settings)
 
 
 def _lines_of_stdin() -> Iterator[list[bytes]]:

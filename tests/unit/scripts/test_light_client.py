@@ -144,3 +144,23 @@ def test_both_programs_escape_the_same_characters(monkeypatch):
     text = "".join(map(chr, range(300)))
 
     assert printable(text, terminal) == escaped(text, terminal)
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["send", "a", "--field", "level"],
+        ["send", "a", "--topic", ""],
+        ["read", "--field", "level"],
+        ["read", "--topic", ""],
+        ["read", "--url", "http://localhost:99999"],
+        ["collect"],
+    ],
+)
+def test_a_wrong_command_line_shows_the_usage_and_asks_no_server(server, capsys, arguments):
+    with pytest.raises(SystemExit) as exited:
+        main(arguments)
+
+    assert 2 == exited.value.code
+    assert "usage:" in capsys.readouterr().err
+    assert [] == server.parameters
