@@ -7,7 +7,7 @@ import { useStoredOutline } from "./outline.js";
 import { usePolled } from "./refresh.js";
 import { RuleForm } from "./ruleform.js";
 import { change, NoDestinations, Pairs, Seen } from "./rules.js";
-import { dimensionTerm, nameTerm, SOURCES, withTerms } from "./search.js";
+import { groupTerm, nameTerm, SOURCES, withTerms } from "./search.js";
 import { Account, SignIn } from "./signin.js";
 import { State, useCluster } from "./state.js";
 
@@ -24,7 +24,7 @@ function searchOf({ topic, computed, window }, { text, outline }, { group = {}, 
   const terms = Object.entries(computed ? {} : group) // a table has a row for each group
     .filter(([name, value]) => name !== "@pattern" && (value !== null || SOURCES.includes(name) || name[0] !== "@"))
     .map(([name, value]) => {
-      if (value !== null) return dimensionTerm(name, { value });
+      if (value !== null) return groupTerm(name, value);
       return `-${SOURCES.includes(name) ? name : nameTerm(name)}=*`;
     });
   const q = terms.length ? withTerms(outline.places.query, terms) : text;

@@ -1,11 +1,10 @@
 // Reads the series of a chart that is split by a dimension, or shows a statistic of a numeric field.
 import { changeOf, notable, SERIES, sum } from "./change.js";
 import { isAmount, parseMeasure, quantitySteps, unitInName } from "./quantities.js";
-import { dimensionTerm, urlOf, withTerm } from "./search.js";
+import { groupTerm, urlOf, withTerm } from "./search.js";
 import { iso } from "./span.js";
 
 const STEP_GROUPS = 200; // requested for each step, so that the groups of the series are mostly among them
-const VALUE_CHARACTERS = 100; // of a field's value, by which the server groups
 
 /** All steps of a count. A step without statistics may come in several parts. */
 export async function allSteps(get, view, parameters) {
@@ -86,7 +85,7 @@ export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries
     .map((name) => lineIn(frequent, name));
   const chosen = allSeries ? candidates : notable(candidates, { areCounts: !of });
   const names = chosen.map(({ name }) => name);
-  const terms = names.map((value) => dimensionTerm(by, { value, truncated: [...value].length === VALUE_CHARACTERS }));
+  const terms = names.map((value) => groupTerm(by, value));
   const hasMore = whole.some((part) => part.more_values);
   const isShort = (step) => step.more_values && names.some((name) => valueAt(step, name) === undefined);
   // A group may not be among the most frequent ones of each step. Asking for the groups by name is exact, but slower,

@@ -8,7 +8,7 @@ import { number, visible } from "./format.js";
 import { isAmount, measureName, unitOf } from "./quantities.js";
 import { RANK, rankByLook } from "./ranking.js";
 import { useAnswer } from "./refresh.js";
-import { dimensionTerm, fieldTerm, isDimension, urlOf } from "./search.js";
+import { fieldTerm, groupTerm, isDimension, urlOf } from "./search.js";
 import { useSources } from "./sources.js";
 import { Value } from "./text.js";
 
@@ -93,7 +93,7 @@ function ExpandedSource({ source, counts, display, go, onTerm }) {
   const canSplit = !isLevel && !counts.view.outline.table; // the chart shows the levels anyway
   const isSplit = display.by === name;
   return html`
-    <${TopValues} field=${source} limit=${showsAll || isLevel ? undefined : FEW} termOf=${(top) => dimensionTerm(name, top)} onTerm=${onTerm} />
+    <${TopValues} field=${source} limit=${showsAll || isLevel ? undefined : FEW} termOf=${(top) => groupTerm(name, top.value)} onTerm=${onTerm} />
     ${showsAll && hasMore && html`<p>Narrow the search to see the others.</p>`}
     <p class="uses">
       ${canSplit && html`<button type="button" aria-label=${`Split the chart by ${label}`} aria-pressed=${isSplit} onClick=${() => go({ by: isSplit ? "" : name })}>Split</button>`}

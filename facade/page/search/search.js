@@ -3,6 +3,7 @@ import { NO_LEVEL } from "./levels.js";
 
 export const SOURCES = ["@service", "@host"]; // the server derives them from the fields of each shipper
 const VALUE_CHARACTERS = 500; // a longer value is searched for by its start
+const COUNTED_CHARACTERS = 100; // Counts and alerts group by this much of a value.
 const TOKEN = /(?:"(?:[^"\\]|\\.)*"|\S)+/g;
 const ESCAPES = { '"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
@@ -54,7 +55,12 @@ export function isDimension(name) {
   return !/[,"]|^@(level$|pattern$|topic$|shape\()/.test(name);
 }
 
-/** The term for a group of a count by any dimension but `@pattern`; "" for the first of several fields. */
+/** Like `dimensionTerm`, for a group of a count or an alert. Its value may be only the start of the stored ones. */
+export function groupTerm(dimension, value) {
+  return dimensionTerm(dimension, { value, truncated: [...value].length === COUNTED_CHARACTERS });
+}
+
+/** The term for a value of any dimension but `@pattern`; "" for the first of several fields. */
 export function dimensionTerm(dimension, group) {
   if (dimension.includes(",")) return "";
   if (dimension === "@level") return `level=${group.value}`;

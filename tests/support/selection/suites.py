@@ -8,7 +8,7 @@ QUICK = (
     *(f"tests/simulation/test_{name}.py" for name in ("simulation", "core_schedules", "slow_schedules")),
     WALK,
 )
-QUICK_NEEDS = {"openssl"}  # Nearly every machine has these programs, so a test that needs them can be quick.
+QUICK_NEEDS = {"node", "openssl"}  # Many machines have these programs, and they start at once.
 
 
 def may_have_tests(suite, file, root):
