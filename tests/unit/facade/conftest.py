@@ -1,9 +1,13 @@
 """Fixtures of the tests of the facade."""
 
+from contextlib import closing
+
 import pytest
 
 from facade.client.subscriptions import Subscriptions
+from facade.scheduler import Scheduler
 from tests.support.facade import MemorySystem
+from tests.support.virtual_time import VirtualLoop
 
 
 @pytest.fixture
@@ -24,3 +28,12 @@ def http(system):
 def subscriptions(system):
     """The subscriptions of a facade."""
     return Subscriptions(system.client, retry_s=0.005)
+
+
+@pytest.fixture
+def virtual_scheduler(monkeypatch):
+    """A scheduler on virtual time, which passes only while all greenlets wait."""
+    monkeypatch.setattr("uvloop.new_event_loop", VirtualLoop)
+    with closing(Scheduler()) as scheduler:
+        scheduler.time = scheduler.loop.time
+        yield scheduler

@@ -1,6 +1,5 @@
 """Tests of facade.client.batcher, in virtual time: what a client learns when its batch takes long."""
 
-from contextlib import closing
 from functools import partial
 
 import pytest
@@ -8,9 +7,7 @@ import pytest
 from common.client.progress import Progress
 from common.errors import UnavailableError
 from common.telemetry.metrics import Timing
-from facade import scheduler
 from facade.client.batcher import Batcher, BatchLimits
-from tests.support.virtual_time import VirtualLoop
 
 
 class SlowSender:
@@ -35,10 +32,8 @@ class SlowSender:
 
 
 @pytest.fixture
-def sender(monkeypatch):
-    monkeypatch.setattr(scheduler.uvloop, "new_event_loop", VirtualLoop)
-    with closing(scheduler.Scheduler()) as virtual:
-        yield SlowSender(virtual)
+def sender(virtual_scheduler):
+    return SlowSender(virtual_scheduler)
 
 
 def test_an_item_that_was_not_sent_in_time_is_withdrawn_alone(sender):

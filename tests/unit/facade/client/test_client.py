@@ -3,19 +3,22 @@
 import asyncio
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from common import ids
 from common.client.log import RetryPolicy
 from common.client.session import RESET_AFTER_S
-from common.errors import PeerError, UnavailableError
-from common.protocol.alerts import AlertReport
+from common.errors import DisconnectedError, PeerError, UnavailableError
+from common.protocol.alerts import AlertReport, RuleReport, SentTest
 from common.protocol.content import Message, VectorEntry
-from common.protocol.messages import Append, Code, Failure, Lookup, LookupResult, Read
+from common.protocol.messages import Append, Code, Count, Counted, Failure, Lookup, LookupResult, Page, Read
+from common.protocol.search import Search
+from common.telemetry.metrics import Timing
 from facade.client import alerts
 from facade.client.client import Client
-from facade.client.connection import EARLY_S
+from facade.client.connection import EARLY_S, LATE_S
 from facade.scheduler import Scheduler
 from tests.support.facade import MESSAGES, NODES, OTHER_REGISTRY, REGISTRY, MemorySystem
 from tests.support.memory_node import MemoryNode, incarnation_of
@@ -323,3 +326,93 @@ def test_the_report_is_that_of_the_messages_node_that_evaluates(system):
     assert "active" == report("standby", "dead", "active").node
     assert report("standby", "dead") is None
     assert report() is None
+
+
+def messages_node(system, *replies):
+    """A client whose one messages node gives these replies, or raises them."""
+    connection = SimpleNamespace(addresses=lambda _: [MESSAGES])
+    return SimpleNamespace(
+        connection=connection, scheduler=system.scheduler, transport=Mock(call=Mock(side_effect=replies))
+    )
+
+
+def evaluating(*names):
+    return AlertReport(node=MESSAGES, is_evaluating=True, rules=tuple(RuleReport(name=name) for name in names))
+
+
+def test_a_test_notification_waits_until_the_evaluator_knows_its_rule(system):
+    client = messages_node(system, evaluating("other"), evaluating("other", "new"), SentTest(deliveries=()))
+
+    assert alerts.send_test(client, "new") == ()
+
+
+def test_a_test_notification_that_fails_is_not_sent_again(system):
+    client = messages_node(system, evaluating("rule"), PeerError(MESSAGES, "no answer"))
+
+    with pytest.raises(UnavailableError, match="no answer"):
+        alerts.send_test(client, "rule")
+
+
+def test_a_limited_client_asks_only_for_the_topics_that_both_it_and_the_request_name(system):
+    messages = [Message(ids.new_id(), topic, topic=topic) for topic in ("web", "db", "audit")]
+    system.store(messages)
+    limited = system.client.within(("web", "db"))
+
+    limited.erase_all(tuple(message.id for message in messages), Timing(), topics=("web", "audit"))
+
+    assert [entry.msg for entry in system.client.page("").entries] == ["db", "audit"]
+
+
+def test_only_a_precomputed_count_begins_at_the_messages_service(system):
+    system.client.scan(Count(after="", step_ms=3_600_000), Counted, Timing())
+    system.client.scan(Count(after="", step_ms=3_600_000, search=Search("disk")), Counted, Timing())
+
+    assert system.attempts() == [MESSAGES, NODES[0]]
+
+
+def test_scans_are_not_divided_among_suspected_nodes(system):
+    post(system)
+    system.client.detector.suspect(NODES[1])
+
+    assert system.client.listed_nodes() == [NODES[0], NODES[2]]
+
+
+def test_a_readiness_check_goes_on_until_a_node_is_ready(system):
+    system.transport.kill(NODES[0])
+
+    assert list(system.client.states(until_ready=True)) == [(NODES[0], "no connection"), (NODES[1], "ready")]
+    assert len(list(system.client.states(until_ready=False))) == len(NODES)
+
+
+def test_an_early_lookup_of_the_logging_nodes_serves_no_other_service(system):
+    system.client.connection.discovery.look_up_early()
+
+    assert system.client.connection.addresses("messages-service") == (MESSAGES,)
+
+
+def test_a_late_request_is_abandoned_soon_after_its_node_has_left_the_list(virtual_scheduler):
+    listed = [NODES[0]]
+    abandoned = virtual_scheduler.event()
+
+    def call(address, request, **_):
+        if isinstance(request, Lookup):
+            return LookupResult(name=request.name, values=tuple(listed))
+        if address == NODES[0]:
+            virtual_scheduler.loop.call_later(3 * LATE_S, listed.__setitem__, 0, NODES[1])
+            abandoned.wait(POLICY.attempt_timeout_s)
+            raise DisconnectedError(address, "abandoned")
+        return Page(entries=(), next=None, node=address)
+
+    clock = virtual_scheduler.loop.time
+    client = Client(
+        virtual_scheduler,
+        SimpleNamespace(call=call),
+        [REGISTRY],
+        POLICY,
+        abandon=lambda _: abandoned.set(),
+        clock=clock,
+    )
+    client.connection.watch(virtual_scheduler.event())
+
+    assert client.page("").node == NODES[1]
+    assert clock() < POLICY.attempt_timeout_s

@@ -1,5 +1,7 @@
 """Tests of the store of objects, with a kind that only these tests know."""
 
+from unittest.mock import Mock
+
 import pytest
 from msgspec import Struct
 
@@ -8,7 +10,7 @@ from common.client.objects import KEEP_MS, ObjectKind, new_version
 from common.errors import TooLargeError
 from common.protocol.alerts import Forget
 from common.protocol.content import MESSAGE_BYTES, Message
-from common.protocol.messages import Code, Erased, failure
+from common.protocol.messages import Code, Erased, Page, failure
 from common.telemetry.metrics import Timing
 from facade.client import objects
 from nodes.storage.values import Range
@@ -129,3 +131,10 @@ def test_an_entry_must_fit_a_message(client):
         put(client, "a", "é" * (MESSAGE_BYTES // 2))
 
     assert [] == stored(client)
+
+
+def test_all_pages_of_a_topic_are_read():
+    pages = [Page(entries=(Message("", text),), next=cursor, node="n") for text, cursor in (("a", "1"), ("b", None))]
+    client = Mock(**{"internal.return_value.page.side_effect": pages})
+
+    assert objects.read_texts(client, "_notes", Timing()) == ["a", "b"]

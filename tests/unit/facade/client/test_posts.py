@@ -2,15 +2,16 @@
 
 import time
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
 from common import ids
-from common.client.log import REFUSAL_S, RetryPolicy
-from common.errors import OutcomeUnknownError, PeerError, RequestError, UnavailableError
+from common.client.log import REFUSAL_S, AheadError, RetryPolicy
+from common.errors import AttemptUnknownError, OutcomeUnknownError, PeerError, RequestError, UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import LIST_BYTES, Appended
-from common.protocol.packed import Packed, ids_of
+from common.protocol.packed import WORTH_PACKING, Packed, ids_of
 from common.telemetry.metrics import Timing
 from facade.client.posts import CLOCKS_MS, FLOOD_S, RECENT_S, SINGLE_POSTS, Acknowledgement, Posts
 from tests.support.facade import NODES, ManualScheduler
@@ -24,8 +25,8 @@ class Node:
         answered: set by a test to answer the batches.
     """
 
-    def __init__(self, deadline_s=10.0):
-        self.scheduler = ManualScheduler()
+    def __init__(self, scheduler=None, deadline_s=10.0):
+        self.scheduler = scheduler or ManualScheduler()
         self.sent = []
         self.answered = self.scheduler.event()
         self.posts = Posts(self.scheduler, self._send, RetryPolicy(1.0, deadline_s), self.scheduler.time, ids.now_ms)
@@ -119,14 +120,12 @@ def test_the_error_of_a_batch_is_raised_to_all_its_clients(text, error):
     assert "n:1" == node.post("c")[0].result().node
 
 
-@pytest.mark.slow
-def test_a_message_that_no_batch_takes_in_time_is_certainly_not_stored():
+def test_a_message_that_no_batch_takes_in_time_is_certainly_not_stored(virtual_scheduler):
     """One that was sent may be stored."""
-    node = Node(deadline_s=2.0)
-    sent = node.post(*"ab")  # each deadline is that of the real clock
+    node = Node(virtual_scheduler, deadline_s=2.0)
+    sent = node.post(*"ab")
     node.post(*"cd")
     waiting = node.post("e")
-    node.scheduler.now_s += 2.2
     node.scheduler.sleep(2.2)
     node.turn()
 
@@ -135,13 +134,12 @@ def test_a_message_that_no_batch_takes_in_time_is_certainly_not_stored():
     assert not any("e" in batch for batch in node.sent)
 
 
-def test_posts_outlast_their_deadline_while_the_batches_before_them_make_progress():
-    node = Node(deadline_s=0.2)
+def test_posts_outlast_their_deadline_while_the_batches_before_them_make_progress(virtual_scheduler):
+    node = Node(virtual_scheduler, deadline_s=0.2)
     posts = [*node.post("a"), *node.post("b"), *node.post("queued")]
     for _ in range(3):
-        node.scheduler.now_s += 0.15
-        node.progress.note()
         node.scheduler.sleep(0.15)
+        node.progress.note()
     node.answer()
 
     assert ["n:1"] * 3 == [post.result().node for post in posts]
@@ -314,3 +312,54 @@ def test_nodes_are_told_when_an_old_message_with_a_key_has_arrived(system, key, 
         [Message(ids.first_id(10**6), "a", key="new"), Message(ids.first_id(10**6 - age_ms), "b", key=key)]
     )
     assert arrived_ms == node.requests[0].arrived_ms
+
+
+def test_nodes_are_told_when_a_packed_batch_of_old_messages_with_keys_has_arrived(system):
+    node = PromptNode(system)
+    texts = list(map(str, range(WORTH_PACKING)))
+
+    node.posts.append_all(Packed.of([ids.first_id(1)] * len(texts), texts, [""] * len(texts), keys=texts))
+
+    assert node.requests[0].arrived_ms == 10**6
+
+
+def posts_to(system, ask):
+    return Posts(system.scheduler, ask, RetryPolicy(1.0, 10.0), lambda: system.now_s, ids.now_ms)
+
+
+def test_what_was_stored_stays_acknowledged_if_the_nodes_fail_while_a_batch_is_divided(system):
+    """The rest is not blamed on the client, so it is sent again."""
+    ask = Mock(side_effect=[AheadError("logging", NODES), Appended(node="n:1"), UnavailableError("logging", "down")])
+    entries = [dated("future", 600), dated("oldest", -3), dated("new", 0), dated("old", -2)]
+
+    outcomes = posts_to(system, ask).append_all(entries)
+
+    assert list(map(type, outcomes)) == [UnavailableError, Acknowledgement, UnavailableError, Acknowledgement]
+
+
+def test_a_record_from_the_future_that_a_silent_node_may_have_stored_has_an_unknown_outcome(system):
+    def ask(*_, failures, **__):
+        failures.append(AttemptUnknownError("n:1", "no answer"))
+        raise AheadError("logging", NODES)
+
+    with pytest.raises(OutcomeUnknownError):
+        posts_to(system, ask).append(dated("future", 600))
+
+
+def test_one_current_message_among_old_ones_shows_that_the_clocks_agree_again(system):
+    posts = posts_to(system, Mock(side_effect=[AheadError("logging", NODES), Appended(node="n:1")]))
+    posts.append_all([dated("refused", 0)])
+    assert posts.refusal
+
+    posts.append_all([dated("old", -400), dated("current", 0)])
+
+    assert not posts.refusal
+
+
+def test_urgent_messages_that_are_not_stored_raise_their_error(system):
+    posts = posts_to(system, Mock(side_effect=UnavailableError("logging", "down")))
+
+    with pytest.raises(UnavailableError):
+        posts.append_urgent("_alerts", "a")
+    with pytest.raises(UnavailableError):
+        posts.append_all_urgent("_alerts", ["a", "b"])

@@ -1,11 +1,21 @@
 """Tests of facade.client.scans and tables: the splits of a scan, and the choice of nodes."""
 
+import math
+
 import pytest
+from msgspec.structs import replace
 
 from common import ids
+from common.errors import UnavailableError
+from common.protocol.content import Message
 from common.protocol.messages import Page, Read
+from common.protocol.tables import Tabulate, Tabulated
+from common.telemetry.metrics import Timing
+from facade.api import query
+from facade.client import scans
 from facade.client.client import ScanLoad
-from facade.client.scans import rest_of
+from facade.client.scans import DividedScan, Merger, rest_of
+from facade.client.tables import fetch_table
 
 IDS = [ids.first_id(time_ms) for time_ms in range(1, 10)]
 
@@ -50,3 +60,203 @@ def test_a_limited_client_cannot_widen_its_topics(system):
     assert ("web",) == limited.within(("web", "audit")).topics
     assert {"web", "db"} == set(limited.within(None).topics)
     assert system.client.topics is None
+
+
+class SlowNodes:
+    """A facade's client in virtual time. A reply has the next of IDS, takes a second, and suggests all others as cuts.
+
+    Attributes:
+        asked: the node of each request so far.
+        changes: by id, further attributes of the reply that has it, or the error in its place.
+    """
+
+    def __init__(self, scheduler):
+        self.scheduler = scheduler
+        self.scan_load = ScanLoad()
+        self.asked = []
+        self.changes = {}
+
+    def listed_nodes(self):
+        return ["a", "b", "c"]
+
+    def scan(self, request, _expect, _timing, first):
+        self.asked.append(first)
+        self.scheduler.sleep(1.0)
+        found, *rest = [one for one in sorted(IDS, reverse=request.newest_first) if is_covered(request, one)]
+        changes = self.changes.get(found, {})
+        if isinstance(changes, Exception):
+            raise changes
+        page = Page(
+            entries=(Message(found, "text"),),
+            next=found if rest else None,
+            cuts=tuple(rest[:-1]) if request.scanners else (),
+            node=first,
+            is_readable=True,
+            omits_nothing=True,
+        )
+        return replace(page, **changes)
+
+    def divided(self, *, newest_first=False, **options):
+        search = query.search({"q": '| extract "<word>"'})
+        return DividedScan(self, Read(after="", limit=9, search=search, newest_first=newest_first), Page, **options)
+
+
+class Collector(Merger):
+    """Keeps the ids of the merged replies."""
+
+    def __init__(self):
+        self.ids = []
+
+    def add(self, reply):
+        self.ids += [entry.id for entry in reply.entries]
+
+
+@pytest.fixture
+def nodes(virtual_scheduler):
+    return SlowNodes(virtual_scheduler)
+
+
+@pytest.mark.parametrize("newest_first", [False, True])
+def test_all_nodes_work_at_once_and_each_reply_continues_the_whole_scan(nodes, newest_first):
+    pages = list(nodes.divided(newest_first=newest_first))
+
+    expected = sorted(IDS, reverse=newest_first)
+    assert [page.entries[0].id for page in pages] == expected
+    assert [page.next for page in pages] == [*expected[:-1], None]
+    assert nodes.scheduler.loop.time() == pytest.approx(4.0)
+
+
+def test_a_scan_is_confirmed_only_if_it_is_complete_and_each_reply_has_confirmed_it(nodes):
+    confirmed = nodes.divided()
+    next(confirmed)
+    assert not confirmed.omits_nothing
+    list(confirmed)
+    assert confirmed.omits_nothing
+    assert confirmed.is_readable
+
+    nodes.changes[IDS[3]] = {"is_readable": None, "omits_nothing": None}
+    unconfirmed = nodes.divided()
+    list(unconfirmed)
+    assert not unconfirmed.omits_nothing
+    assert not unconfirmed.is_readable
+
+
+@pytest.mark.parametrize(("newest_first", "up_to_the_third"), [(False, 3), (True, 7)])
+def test_unmatched_messages_are_counted_up_to_the_cursor_of_a_response(nodes, newest_first, up_to_the_third):
+    nodes.changes = {message_id: {"unmatched": ((None, 1),)} for message_id in IDS}
+    scan = nodes.divided(newest_first=newest_first)
+    list(scan)
+
+    assert scan.unmatched() == len(IDS)
+    assert scan.unmatched(IDS[2]) == up_to_the_third
+
+
+def test_a_split_that_fails_ends_the_scan_after_all_earlier_replies(nodes):
+    nodes.changes[IDS[2]] = UnavailableError("logging-service", "no node answers")
+    merger = Collector()
+
+    with pytest.raises(UnavailableError):
+        nodes.divided().merge(merger, math.inf, bool)
+
+    assert merger.ids == IDS[:2]
+
+
+@pytest.mark.parametrize(("most_ahead", "held"), [(24, 3 * scans.AHEAD_PER_NODE), (3, 3)])
+def test_a_reader_that_stalls_holds_few_replies_and_releases_them_when_it_leaves(nodes, monkeypatch, most_ahead, held):
+    monkeypatch.setattr(scans, "MOST_AHEAD", most_ahead)
+    with nodes.divided() as scan:
+        next(scan)
+        next(scan)
+        nodes.scheduler.sleep(10.0)
+        assert nodes.scan_load.ahead == held
+
+    assert nodes.scan_load.ahead == 0
+
+
+def test_an_abandoned_scan_starts_no_further_split_and_frees_its_nodes(nodes):
+    with nodes.divided() as scan:
+        for _ in range(3):
+            next(scan)
+    nodes.scheduler.sleep(0.1)
+    asked = len(nodes.asked)
+    nodes.scheduler.sleep(10.0)
+
+    assert len(nodes.asked) == asked
+    assert nodes.scan_load.ahead == 0
+    assert nodes.scan_load.idle(["a", "b", "c"]) == ["a", "b", "c"]
+
+
+def test_no_split_runs_ahead_for_results_that_are_not_wanted(nodes):
+    with nodes.divided(wanted=2) as scan:
+        next(scan)
+        next(scan)
+
+    assert nodes.asked == ["a", "a"]
+
+
+def test_a_scan_leaves_the_nodes_of_other_scans_alone(nodes):
+    nodes.scan_load.running["a"] += 1
+    list(nodes.divided())
+
+    assert set(nodes.asked) == {"b", "c"}
+
+
+def test_a_scan_continues_at_the_node_that_has_taken_it_over(nodes):
+    nodes.changes[IDS[0]] = {"node": "c", "cuts": ()}
+    with nodes.divided() as scan:
+        next(scan)
+        next(scan)
+
+    assert nodes.asked == ["a", "c"]
+    assert nodes.scan_load.preferred[-1] == "a"
+
+
+@pytest.mark.parametrize(
+    ("limit_s", "has_left", "drains", "merged"), [(1.5, False, False, 2), (1.5, False, True, 6), (99, True, True, 1)]
+)
+def test_a_merge_that_ends_early_returns_the_cursor_after_its_last_reply(nodes, limit_s, has_left, drains, merged):
+    """If it drains, it still takes the splits that had started by its time limit."""
+    merger = Collector()
+
+    cursor = nodes.divided().merge(merger, limit_s, lambda: has_left, nodes.scheduler.loop.time, drains=drains)
+
+    assert merger.ids == IDS[:merged]
+    assert cursor == IDS[merged - 1]
+
+
+class TableNodes:
+    """A facade's client whose first node has failed. Another one has a table of three pages."""
+
+    def __init__(self):
+        self.scan_load = ScanLoad()
+        self.asked = []
+        self.reserved = []
+
+    def listed_nodes(self):
+        return ["failed", "other"]
+
+    def ask(self, _service, request, _expect, first, **_):
+        self.asked.append(first)
+        return Tabulated(rows=b"[[%d]]" % request.page, run=1, pages=3, node="other")
+
+    def fetch(self, must_end=bool):
+        return fetch_table(self, Tabulate(after="", plan="{}"), Timing(), must_end, self.reserved.append)
+
+
+def test_the_pages_of_a_table_come_from_the_node_that_has_computed_it():
+    nodes = TableNodes()
+
+    assert list(nodes.fetch().rows()) == [[0], [1], [2]]
+    assert nodes.asked == ["failed", "other", "other"]
+    assert nodes.reserved == [3 * len(b"[[0]]")]
+    assert nodes.scan_load.idle(nodes.listed_nodes()) == ["other", "failed"]
+
+
+def test_a_table_whose_client_has_left_is_not_fetched_further_and_frees_its_node():
+    nodes = TableNodes()
+
+    with pytest.raises(UnavailableError):
+        nodes.fetch(must_end=lambda: True)
+
+    assert len(nodes.asked) == 1
+    assert not nodes.scan_load.running.total()

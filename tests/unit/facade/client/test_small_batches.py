@@ -8,7 +8,7 @@ import pytest
 from common import ids
 from common.client.log import AheadError, RetryPolicy
 from common.errors import AttemptUnknownError, OutcomeUnknownError, UnavailableError
-from common.protocol.messages import LIST_BYTES, Appended
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Appended
 from common.protocol.packed import Packed
 from common.telemetry.metrics import Timing
 from facade.client import throttle
@@ -191,3 +191,34 @@ def test_batches_of_a_flooded_topic_travel_apart(scheduler):
 
     topics = [request.topics_written for request in node.requests]
     assert [{"debug", "audit", "app"}, {"debug"}, {"audit", "app"}] == topics
+
+
+def test_a_batch_with_one_record_from_the_future_goes_alone(scheduler):
+    node = Node(scheduler)
+    message_ids = [ids.new_id(), ids.first_id(ids.now_ms() + 600_000)]
+
+    node.outcomes(node.post(batch(3), Packed.of(message_ids, message_ids, ["", ""])))
+
+    assert sorted(node.sizes) == [2, 3]
+
+
+def test_batches_with_keys_share_a_request_only_up_to_the_keys_that_it_can_have(scheduler):
+    node = Node(scheduler)
+
+    node.outcomes(node.post(batch(PAGE_MESSAGES - 1, key="a"), batch(2, key="b")))
+
+    assert node.sizes == [PAGE_MESSAGES - 1, 2]
+
+
+def test_a_flood_that_fills_the_window_delays_no_other_topic(scheduler):
+    node = Node(scheduler, lambda *_: Appended(node="n:1", flooded=("flood",)))
+    node.outcomes(node.post(batch(1)))
+    node.answered.clear()
+    flood = batch(PAGE_MESSAGES).in_topic("flood")
+    for _ in range(5):
+        scheduler.started(partial(node.posts.outcomes_of, flood, Timing(), fresh=True))
+    node.turn()
+
+    node.post(batch(7))
+
+    assert node.sizes[-1] == 7

@@ -82,6 +82,7 @@ def text_until(chunks, part):
     return "".join(seen)
 
 
+@pytest.mark.slow
 def test_followers_share_one_read(system, follow, edits):
     """A node sends each message once, however many followers and searches there are."""
     sent = []
@@ -292,3 +293,18 @@ def test_a_shared_batch_is_encoded_once_for_each_style():
     batch = delivery("")
     assert batch.encoded(encode, b"plain") is batch.encoded(encode, b"plain")
     assert [b"with level"] == batch.encoded(encode, b"with level")
+
+
+def test_a_follower_that_is_ahead_in_one_origin_still_gets_the_messages_of_the_others():
+    def position(first, second):
+        return Position({2: first, 4: second}).text()
+
+    entries = [Message(ids.first_id(1), text) for text in ("new", "read", "newer")]
+    batch = FeedDelivery(
+        entries, [position(1, 0), position(1, 1), position(1, 2)], position(1, 2), start=position(0, 0)
+    )
+
+    rest = batch.after({2: 0, 4: 1})
+
+    assert [entry.msg for entry in rest.entries] == ["new", "newer"]
+    assert rest.positions == [position(1, 1), position(1, 2)]

@@ -1,6 +1,5 @@
 """Tests of backpressure: slow nodes slow the senders of batches, and get no batch twice."""
 
-from contextlib import closing
 from functools import partial
 
 import pytest
@@ -9,13 +8,12 @@ from common import ids
 from common.client.log import RetryPolicy
 from common.errors import OutcomeUnknownError, TimedOutError, UnavailableError
 from common.protocol.content import Message
-from common.protocol.messages import PAGE_MESSAGES, Appended, Lookup, LookupResult
-from facade import scheduler
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Appended, Lookup, LookupResult
+from common.protocol.packed import WORTH_PACKING, Packed
 from facade.client.client import Client
 from facade.client.posts import Acknowledgement
-from facade.client.throttle import LARGEST_WINDOW
+from facade.client.throttle import LARGEST_WINDOW, Throttle
 from tests.support.facade import NODES, REGISTRY
-from tests.support.virtual_time import VirtualLoop
 
 
 class SlowNodes:
@@ -49,11 +47,8 @@ class SlowNodes:
 
 
 @pytest.fixture
-def nodes(monkeypatch):
-    """Slow nodes."""
-    monkeypatch.setattr(scheduler.uvloop, "new_event_loop", VirtualLoop)
-    with closing(scheduler.Scheduler()) as virtual:
-        yield SlowNodes(virtual)
+def nodes(virtual_scheduler):
+    return SlowNodes(virtual_scheduler)
 
 
 def test_slow_nodes_get_each_batch_once(nodes):
@@ -86,3 +81,37 @@ def test_queued_batches_fail_at_the_deadline_when_nothing_is_stored(nodes):
     assert nodes.now_s() <= 11.0
 
     assert {Acknowledgement} == nodes.send(2, answer_s=0.05)
+
+
+def test_batches_are_admitted_in_the_order_of_their_arrival(virtual_scheduler):
+    throttle = Throttle(virtual_scheduler, 10.0, virtual_scheduler.loop.time)
+    admitted = []
+
+    def send(name):
+        with throttle.turn(LARGEST_WINDOW):
+            admitted.append(name)
+            virtual_scheduler.sleep(0.1)
+
+    virtual_scheduler.all(partial(send, name) for name in "abc")
+
+    assert admitted == ["a", "b", "c"]
+
+
+def test_batches_that_gave_up_take_no_room_in_the_window(virtual_scheduler):
+    throttle = Throttle(virtual_scheduler, 1.0, virtual_scheduler.loop.time)
+    with throttle.turn(LARGEST_WINDOW), pytest.raises(TimeoutError), throttle.turn(LARGEST_WINDOW):
+        pass
+
+    with throttle.turn(1.0):
+        assert virtual_scheduler.loop.time() == pytest.approx(1.0)
+
+
+@pytest.mark.parametrize("is_packed", [False, True])
+def test_a_batch_of_few_long_messages_fills_the_window_by_its_bytes(nodes, is_packed):
+    count = WORTH_PACKING
+    batch = Packed.of([ids.new_id() for _ in range(count)], ["x" * (LIST_BYTES // count + 1)] * count, [""] * count)
+    nodes.answer_s = 0.05
+
+    nodes.scheduler.all([partial(nodes.client.append_all, batch if is_packed else list(batch))] * 5)
+
+    assert max(nodes.concurrency) == LARGEST_WINDOW
