@@ -17,6 +17,7 @@ from common.query.loki.conversions import nanoseconds, number, respelled, size
         (size, "1,000", 1_000),
         (number, "-1.5e3", -1_500),
         (number, "0x1p4", 16),
+        (number, "-Inf", float("-inf")),
     ],
 )
 def test_a_value_is_read(read, text, expected):
@@ -45,5 +46,6 @@ def test_a_value_that_go_cannot_read_is_refused_with_its_reason(read, text, reas
 def test_a_respelled_value_has_no_unit_that_we_would_read_differently():
     assert "2000000ns" == respelled("duration", "2ms")
     assert "1024" == respelled("size", "1KiB")
+    assert "16.0" == respelled("number", "0x1p4")
     assert '"2d"' == respelled("duration", "2d")
     assert respelled("duration", "") is None

@@ -11,7 +11,8 @@ from common import ids
 from common.protocol.content import Message
 from facade import offload
 from facade.api.loki import context
-from facade.logql import label_lists, lines
+from facade.api.loki.parameters import FORM_BYTES
+from facade.logql import label_lists, lines, volumes
 from facade.memory import MemoryPool, ServerMemory
 from tests.support.facade import NODES
 
@@ -267,3 +268,65 @@ def test_a_record_of_another_route_cannot_pass_for_a_pushed_one(http, path, fiel
     assert http.simulate_post(path, json={"msg": "own", "fields": fields | {"job": "web"}}).status_code < 300
 
     assert ["own"] == texts(get(http, "query_range", query=WEB, start="", end=""))
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "query_range",
+        "query",
+        "labels",
+        "series",
+        "index/stats",
+        "index/volume",
+        "detected_labels",
+        "detected_fields",
+        "detected_field/user/values",
+    ],
+)
+def test_each_route_shows_a_tenant_nothing_of_another(filled, path):
+    def answer(selector):
+        query = f"count_over_time({selector}[1m])" if path == "query" else selector
+        given = {"query": query, "match[]": selector, "time": BEGIN_S + 30}
+        response = get(filled, path, {"X-Scope-OrgID": "audit"}, **given)
+        assert response.status_code == 200
+        return response.json
+
+    assert answer(WEB) == answer('{job="none"}')
+
+
+def test_a_tenant_cannot_name_another_topic_in_a_form(filled):
+    body = urlencode({"topic": "default", "start": BEGIN_S})
+    response = filled.simulate_post(
+        "/loki/api/v1/label/job/values", body=body, headers=FORM | {"X-Scope-OrgID": "audit"}
+    )
+
+    assert "web" not in response.text
+
+
+@pytest.mark.parametrize(
+    ("body", "headers", "status"),
+    [
+        ("query", {}, 400),
+        ("query=%ff", {}, 400),
+        ("query={}", {"Content-Encoding": "gzip"}, 415),
+        pytest.param("query={}&x=" + "x" * FORM_BYTES, {}, 413, id="too long"),
+    ],
+)
+def test_a_form_that_cannot_be_read_whole_is_refused(http, body, headers, status):
+    assert http.simulate_post("/loki/api/v1/labels", body=body, headers=FORM | headers).status_code == status
+
+
+@pytest.mark.parametrize("stage", ["", '| label_format user="{{.user}}!"'], ids=["table", "lines"])
+def test_values_that_are_no_numbers_are_a_warning_and_absent_ones_are_not(filled, stage):
+    query = f'sum_over_time({WEB} | user!="" {stage} | unwrap user [1m])'
+
+    [warning] = get(filled, "query", query=query, time=BEGIN_S + 30).json["warnings"]
+
+    assert "ada" in warning
+
+
+def test_the_last_step_of_a_volume_is_stamped_with_the_end_of_its_range():
+    periods = volumes.Periods(start_ms=0, end_ms=20, step_ms=10)
+
+    assert [periods.time_ms(start_ms) for start_ms in (0, 10)] == [9, 20]

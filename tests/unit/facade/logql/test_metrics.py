@@ -268,3 +268,38 @@ def test_a_range_has_at_most_11000_steps():
     assert Grid.covering(0, 11_000, 1)
     with pytest.raises(RequestError, match="longer step"):
         Grid.covering(0, 11_001, 1)
+
+
+def test_lines_between_two_windows_count_for_neither(ask):
+    [series] = ask('sum(count_over_time({app=~".+"}[3s]))', MINUTES)
+
+    assert [count for _, count in series.points] == [1, 3, 3, 2]
+
+
+@pytest.mark.parametrize(
+    ("aggregation", "function", "join"), [("max", "count", max), ("max", "min", max), ("sum", "avg", sum)]
+)
+def test_an_aggregation_takes_the_results_of_the_series_and_not_their_lines(ask, aggregation, function, join):
+    inner = f'{function}_over_time({{app=~".+"}} {"" if function == "count" else "| unwrap took"} [1m])'
+
+    [joined] = ask(f"{aggregation}({inner})")
+
+    assert joined.points[0][1] == pytest.approx(join(series.points[0][1] for series in ask(inner)))
+
+
+def test_a_range_function_can_leave_labels_out(ask):
+    [series] = ask('max_over_time({app=~".+"} | unwrap took [1h]) without (app)')
+
+    assert series.points[0][1] == max(fields["took"] for fields in RECORDS.values())
+
+
+def test_the_series_of_a_range_are_in_the_order_of_their_labels_even_after_a_sort(ask):
+    result = ask(f"sort_desc({PARTS} > 2)", MINUTES)
+
+    assert [series.labels["host"] for series in result] == ["a", "b"]
+
+
+def test_a_label_that_group_left_takes_may_be_a_field_of_the_partner(ask):
+    [series] = ask('vector(1) * on () group_left (level) count_over_time({app="web"} | level="info" [1m])')
+
+    assert series.labels == {"level": "info"}

@@ -24,6 +24,9 @@ from facade.logql.pipeline import LogPipeline
         ("{} | a=1 and b=2 or c=3", "{} | (a==1 and b==2) or c==3"),
         ("vector(1) / ignoring () vector(2)", "vector(1) / vector(2)"),
         ('{} |= "" or "a" |~ "b" or "(?i).*"', '{} |= "a" |~ "b"'),
+        ("{} | a=1, b=2, c=3", "{} | a==1 and (b==2 and c==3)"),
+        ("rate({} | unwrap duration_seconds(a) [1m])", "rate({} | unwrap duration(a) [1m])"),
+        ("2 > 1", "1"),
         ("{} | a>1s order<2KiB", "{} | a>1s and order<2KiB"),
         (r'{ip="\xc3\xa9\u00e9\101\"\\", on="#"}', '{ip=`ééA"\\`, on=`#`}'),
         ('{} | json a, b=`c["d-e"].f`', '{} | json a="a", b="c.d-e.f"'),
@@ -69,7 +72,21 @@ def test_a_range_function_has_all_its_parts():
         ("sum(1, vector(1))", "one argument"),
         ("rate(vector(1))", "with a range"),
         ("topk(vector(1))", "a number first"),
-        ("topk(0.5, vector(1))", "whole number"),
+        ("topk(0, vector(1))", "whole number"),
+        ("topk(1.5, vector(1))", "whole number"),
+        ("vector(vector(1))", "takes a number"),
+        ("1 and vector(1)", "both sides"),
+        ("vector(1) + bool 1", "bool may follow"),
+        ('label_replace(1, "a", "b", "c", "d")', "needs series"),
+        ("rate({} | unwrap minutes(a) [1m])", "`minutes`"),
+        ('{} | json a="b..c"', "expected a json path"),
+        ('{} | pattern "<_> a"', "no <name>"),
+        ("{} | a > 1e999", "1e999"),
+        ('{} | label_format a="x", b=c, d="{{.b}}"', "two stages"),
+        ('{a="b"} ) c', "character 9"),
+        pytest.param("{} | drop " + "a" * 201, "200 characters", id="long name"),
+        pytest.param('{} | line_format "' + "{{.a}}" * 201 + '"', "placeholders", id="long template"),
+        pytest.param("{}" + " " * 65_535, "65536 characters", id="long query"),
         ("quantile_over_time(99, {} | unwrap a [1m])", "from 0 to 1"),
         ("max_over_time({}[1m])", "needs unwrap"),
         ("count_over_time({} | unwrap a [1m])", "no unwrap"),
@@ -91,3 +108,10 @@ def test_a_refusal_names_its_reason(query, reason):
     with pytest.raises(RequestError, match=re.escape(reason)) as refusal:
         LogPipeline(parse(query))
     assert 400 == problem.status_of(refusal.value)
+
+
+def test_an_offset_and_a_compared_number_keep_their_signs():
+    query = parse("rate({} | a > -5 [1m] offset -2s)")
+
+    assert query.offset_ms == -2_000
+    assert query.log.stages[0].value == "-5"

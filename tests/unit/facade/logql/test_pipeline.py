@@ -64,6 +64,15 @@ def lines(query, stored=FIELDS):
         ('{} | label_format app=at | app=~"db|web"', [SHORT, LOGFMT]),
         ('{} | label_format app=ip | label_format app=at | app="web"', [SHORT]),
         ('{} | drop app="web" | app=""', [SHORT, RED]),
+        ('{} | keep app, path | keep path, at | at="" | app="" | path!=""', [GET]),
+        ('{} | label_format code="{{.http_status}}0" | code > 200', [GET]),
+        ('{} | label_format old=path | regexp "GET (?P<path>..)" | old="stored"', [GET]),
+        ('{} | line_format "{{.path}}" | regexp "(?P<path>s.)" |= "stored"', ["stored"]),
+        ('{} | label_format app=path | label_format at=app | at="Web" or at="web"', [SHORT]),
+        ('{} | label_format app="" | app=""', [GET, SHORT, LOGFMT, RED]),
+        ("{} | http_status == 200 | took >= 1.5s | took <= 1.5s", [GET]),
+        ("{} | http_status == 199 or http_status == 201 or http_status != 200", []),
+        ("{} | http_status != 199", [GET]),
     ],
 )
 def test_lines(query, texts):

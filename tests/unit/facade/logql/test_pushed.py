@@ -32,6 +32,7 @@ from nodes.storage.values import SegmentLimits
 from tests.support.ingest import converted
 from tests.support.nodes.journals import range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.selection.cases import quick_only
 from tests.tools.compare_loki import cases, streams
 
 NS = "1763971200123000000"
@@ -171,8 +172,10 @@ def check_columns_against_single_lines(seed, count, monkeypatch):
             assert list(map(reading.of_entry, entries)) == by_column.to_pylist(), (case.query, reading.asked, label)
 
 
-def test_columns_give_the_same_as_single_lines(monkeypatch):
-    check_columns_against_single_lines(1, 100, monkeypatch)
+@pytest.mark.parametrize("count", quick_only([40], [40, 100]))
+def test_columns_give_the_same_as_single_lines(monkeypatch, count):
+    """test_columns.py has an example of each rule."""
+    check_columns_against_single_lines(1, count, monkeypatch)
 
 
 @pytest.mark.parametrize(
@@ -180,6 +183,7 @@ def test_columns_give_the_same_as_single_lines(monkeypatch):
     [
         ('"2025-11-24T08:00:00Z"', None),
         ('"2025-11-24T09:30:00.123+01:30"', None),
+        ('"2025-11-24T04:30:00.123-03:30"', None),
         ('"2025-11-24 08:00:00.123456Z"', None),
         ('"2025-11-24T08:00:00.123456789Z"', "789"),
         ('"2025-11-24T08:00:00.12Z"', ".12"),

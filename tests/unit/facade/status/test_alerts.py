@@ -2,6 +2,7 @@
 
 from unittest.mock import Mock
 
+import msgspec
 import pytest
 
 from common import ids
@@ -201,3 +202,20 @@ def test_a_fresh_report_of_an_evaluator_goes_before_a_stale_one():
     status = AlertInquiry(Mock(), inquiry, answer_s=0.0, clock=lambda: 0.0).status("ab", "ab")
     assert ["new"] == [rule.name for rule in status.reports]
     assert 2 == status.evaluators
+
+
+def test_a_rule_that_skips_values_is_a_warning():
+    def warnings(**caveats):
+        rule = msgspec.convert({"name": "a", "caveats": caveats}, RuleReport)
+        return list(alert_warnings(AlertStatus(rules=1, evaluators=1, reports=[rule]), NOW_MS))
+
+    assert len(warnings(skipped={"took": 1})) == 1
+    assert warnings() == []
+
+
+def test_the_rules_are_not_forgotten_while_no_logging_node_answers(cluster):
+    cluster.collector.collect()
+    for node in NODES:
+        cluster.transport.kill(node)
+
+    assert cluster.metrics()["rules"] == 1

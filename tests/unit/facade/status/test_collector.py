@@ -8,17 +8,16 @@ import msgspec
 import pytest
 from structlog.testing import capture_logs
 
-from common import VERSION
+from common import VERSION, ids
 from common.client.log import RetryPolicy
-from common.errors import InvalidMessageError
-from common.protocol.admin import HazelcastMember, Health, Inspect, LeaseInfo, Leases, MapReport, Report
+from common.errors import ForeignError, InvalidMessageError
+from common.protocol.admin import HazelcastMember, Health, Inspect, LeaseInfo, Leases, MapReport, Report, TopicReport
 from common.protocol.identity import Profile
 from common.protocol.messages import Lookup, State
 from common.rpc.client import PooledTransport, WaitingTransport
 from facade.client.client import Client
 from facade.scheduler import Scheduler
 from facade.status.collector import (
-    EVENTS,
     LATENCIES,
     QUIET_S,
     SAMPLES,
@@ -378,18 +377,20 @@ def test_without_requests_the_nodes_of_a_healthy_cluster_are_rarely_asked(cluste
     assert cluster.collector.last.safe is True
 
 
-def test_a_status_is_shared_for_a_while_and_has_the_last_events(cluster):
+def test_a_status_is_shared_for_a_while_and_has_the_last_events(monkeypatch):
     """The newest event is the first, and their number is limited."""
+    monkeypatch.setattr("facade.status.collector.EVENTS", 6)
+    cluster = MemoryCluster()
     first = cluster.collector.status()
     assert first is cluster.collector.status()
     cluster.transport.kill(NODES[1])
     cluster.now_s += 1.0
 
     assert ["not-safe", "node-down"] == [event.kind for event in cluster.collector.status().events]
-    for number in range(EVENTS // 2):
+    for number in range(3):
         (cluster.transport.revive if number % 2 == 0 else cluster.transport.kill)(NODES[1])
         cluster.collector.status(max_age_s=-1)
-    assert EVENTS == len(cluster.collector.status(max_age_s=-1).events)
+    assert 6 == len(cluster.collector.status(max_age_s=-1).events)
 
 
 @pytest.mark.parametrize(
@@ -463,3 +464,103 @@ def test_each_figure_of_a_report_has_its_place_in_the_status(cluster):
     node = msgspec.to_builtins(cluster.collector.collect().logging_nodes[0])
     expected = figures | {"total": 8, "synced": "1970-01-01T00:00:09.000Z", "started": "1970-01-01T00:00:10.000Z"}
     assert expected == {name: node[name] for name in expected}
+
+
+def test_the_time_of_a_status_changes_only_with_that_status(cluster, monkeypatch):
+    def since(now_ms):
+        monkeypatch.setattr(ids, "now_ms", lambda: now_ms)
+        return cluster.collector.collect().logging_nodes[0].since
+
+    assert since(1_000) == since(2_000) == ids.text_of_ms(1_000)
+    cluster.transport.kill(NODES[0])
+    assert since(3_000) == since(4_000) == ids.text_of_ms(3_000)
+
+
+def test_another_server_is_up_only_while_its_lease_is_alive(cluster):
+    lapsed = LeaseInfo("facade", FACADE, True, True, False, 9.0)._replace(alive=False)
+    cluster.leases += [lapsed, lapsed._replace(address="other:1"), lapsed._replace(address="other:2", alive=True)]
+
+    assert [server.status for server in cluster.collector.collect().facades] == ["up", "down", "up"]
+
+
+def test_a_silent_process_whose_lease_has_lapsed_is_down_at_once(cluster):
+    cluster.collector.collect()
+    cluster.transport.hang(MESSAGES)
+    cluster.leases[-1] = cluster.leases[-1]._replace(alive=False)
+
+    assert cluster.collector.collect().messages_nodes[0].status == "down"
+
+
+def test_the_last_report_does_not_stand_in_for_a_node_whose_connection_breaks(cluster):
+    cluster.collector.collect()
+    cluster.transport.cut(NODES[0])
+
+    assert not cluster.collector.collect().safe
+
+
+def test_a_node_of_another_cluster_is_named_until_it_has_joined_this_one(cluster, monkeypatch):
+    call = cluster.transport.call
+
+    def refusing(address, request, **options):
+        if address == NODES[0]:
+            raise ForeignError(address, "it has another id")
+        return call(address, request, **options)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(cluster.transport, "call", refusing)
+        status = cluster.collector.collect()
+    assert "it has another id" in status.logging_nodes[0].reason
+    assert [warning for warning in status.warnings if "it has another id" in warning]
+
+    assert cluster.collector.collect().warnings == []
+
+
+def test_a_single_host_that_another_cluster_calls_is_not_healthy(cluster):
+    cluster.leases = cluster.leases[:1]
+    profile = Profile(name="logs", cluster_id="own", foreign_calls="it is listed elsewhere")
+    cluster.reports[NODES[0]] = replica_report(in_sync=NODES[:1], profile=profile)
+
+    status = StatusCollector(cluster.client, is_single_host=lambda: True).collect()
+
+    assert not status.one_copy
+    assert status.reason in status.warnings
+    assert status.cluster_id == "own"
+
+
+@pytest.mark.parametrize("trouble", ["suspect", "late answer", "unsettled members"])
+def test_a_safe_cluster_is_watched_closely_at_the_first_sign_of_trouble(cluster, trouble):
+    if trouble == "unsettled members":
+        cluster.reports[NODES[0]] = replica_report(engine="hazelcast", since_ms=int(1_000 * cluster.now_s))
+    cluster.collector.status()
+    if trouble == "suspect":
+        cluster.client.detector.suspect(NODES[0])
+    elif trouble == "late answer":
+        cluster.transport.hang(NODES[0])
+        assert cluster.collector.status(max_age_s=-1).safe
+    before = cluster.collector.last
+
+    cluster.now_s += 1.0
+    cluster.collector.watch()
+
+    assert cluster.collector.last is not before
+
+
+def test_each_topic_has_its_own_limit_of_age(cluster):
+    topics = (TopicReport(topic="", retention_days=7.0), TopicReport(topic="audit", retention_days=400.0))
+    cluster.reports |= dict.fromkeys(NODES, replica_report(topics=topics))
+
+    assert [cluster.collector.retention_days(topic) for topic in ("", "audit", "none")] == [7, 400, 0]
+
+
+def test_a_sample_has_nothing_of_the_requests_before_the_last_one():
+    clock = ManualClock()
+    request_rate = RequestRate(clock)
+    request_rate.record(9.0)
+    first = request_rate.last()
+    request_rate.record(0.001)
+    assert request_rate.last() is first
+
+    clock.now_s += 1.0
+
+    assert request_rate.last().requests_per_s == 1
+    assert request_rate.last().p99_ms == 1

@@ -238,3 +238,33 @@ def test_the_metrics_of_a_topic_have_the_limits_in_force_in_base_units():
         for sample in metric.samples
     }
     assert {"messages": 2, "bytes": 3, "retention_seconds": 86_400, "retention_bytes": 2e9} == values
+
+
+def warnings_about(*topics):
+    """The warnings if each of some nodes reports one of these topics."""
+    nodes = {
+        address: Report(service="logging-service", state=State.READY, topics=(topic,))
+        for address, topic in zip(NODES, topics, strict=False)
+    }
+    return list(topic_warnings(nodes, plain_command))
+
+
+def test_a_host_that_answers_is_not_called_down_by_an_older_view_of_its_peers():
+    topic = changed(AUDIT, absent=(absent(NODES[1]),), in_force=settings_of(AUDIT))
+
+    assert warnings_about(topic, changed(topic, absent=())) == []
+
+
+def test_a_confirmation_in_the_name_of_a_dead_host_counts_only_once_all_nodes_know_it():
+    def view(*, is_confirmed):
+        host = absent(retention_days=400.0, is_confirmed=is_confirmed)
+        return changed(AUDIT, absent=(host,), needs_clock=True, in_force=settings_of(AUDIT))
+
+    assert len(warnings_about(view(is_confirmed=True), view(is_confirmed=False))) == 1
+    assert warnings_about(view(is_confirmed=True), view(is_confirmed=True)) == []
+
+
+def test_a_topic_is_declared_if_any_host_declares_it():
+    _, status = collected((AUDIT,), (changed(AUDIT, declared=False),), (AUDIT,))
+
+    assert status["topics"][0]["declared"] is True

@@ -216,3 +216,45 @@ def test_a_range_with_too_many_messages_is_shortened_to_its_newest_part(store, g
     assert answer["range"]["from"] == ids.text_of_ms(BEGIN_MS + 30)
     assert answer["range"]["matches"] == 10
     assert answer["approximate"] is True
+
+
+def test_findings_beyond_top_are_announced(store, get):
+    store([{"level": "error", "host": "bad", "zone": "z"}, *stretch(3, 0)] * 30)
+
+    assert get("compare", q="level>=error", top=1)["more_findings"] is True
+    assert get("compare", q="level>=error", top=2)["more_findings"] is False
+
+
+def test_the_others_get_extracted_fields_too_and_a_searched_field_is_no_finding(store, get):
+    store([{"_msg": "for acme", "code": 500}, {"_msg": "for acme", "code": 200}] * 30)
+    store([{"_msg": "for other", "code": 200}] * 120, begin_ms=BEGIN_MS + 1_000)
+
+    findings = get("compare", q='code=500 | extract "for <tenant>"')["findings"]
+
+    assert {finding["field"] for finding in findings} == {"tenant", "@pattern"}
+    assert {finding["share_others"] for finding in findings} == {0.2}
+
+
+def test_a_comparison_of_a_sample_says_so_and_has_exact_numbers(store, get, monkeypatch):
+    monkeypatch.setattr(counting, "SAMPLE_MESSAGES", 200)
+    store(stretch(2, 1) * 150)
+
+    answer = get("compare", q="level>=error")
+
+    assert [finding["matches"] for finding in answer["findings"]] == [150]
+    assert answer["approximate"] is True
+
+
+def test_a_steep_rise_from_hardly_any_matches_is_compared_only_with_the_others(store, get):
+    store(stretch(100, 0) + stretch(2, 1) * 30)
+
+    answer = get("compare", q="level>=error", **{"from": ids.text_of_ms(BEGIN_MS + 100)})
+
+    assert answer["against"] == "others"
+    assert answer["before"] is None
+
+
+def test_a_comparison_is_refused_while_too_many_others_wait(system, http, monkeypatch):
+    monkeypatch.setattr(system.client.comparisons, "acquire", lambda _timeout_s: False)
+
+    assert http.simulate_get("/v1/compare").status_code == 503

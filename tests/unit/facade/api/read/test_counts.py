@@ -3,12 +3,18 @@
 import itertools
 import random
 from datetime import datetime
+from unittest.mock import Mock
 
 import pytest
 
+from common import ids
 from common.errors import RequestError
+from common.protocol.messages import Counted, StepCount, Surveyed
+from common.protocol.summaries import SentSummary
 from common.telemetry.metrics import Timing
 from facade.api.read import counts, fields
+from facade.client.client import ScanLoad
+from tests.unit.facade.api.read.conftest import BEGIN_MS
 
 
 def answers(system, seconds=3, **params):
@@ -143,3 +149,58 @@ def test_an_invalid_parameter_is_named(http, given):
     answer = http.simulate_get(f"/v1/counts?{given}").json
     assert 400 == answer["status"]
     assert given.partition("=")[0] == answer["detail"].split()[0]
+
+
+class ScriptedNode:
+    """A facade's client whose node gives these replies to a scan."""
+
+    def __init__(self, system, *replies):
+        self.scheduler = system.scheduler
+        self.scan_load = ScanLoad()
+        self.listed_nodes = list
+        self.scan = Mock(side_effect=replies)
+
+
+def test_a_day_of_a_time_zone_that_two_replies_share_is_one_step(system):
+    midnight_ms = BEGIN_MS - 3_600_000
+    node = ScriptedNode(
+        system,
+        Counted(steps=(StepCount(midnight_ms, 2, ()),), next=ids.first_id(BEGIN_MS + 1), node="n"),
+        Counted(steps=(StepCount(midnight_ms, 3, ()),), next=None, node="n"),
+    )
+
+    answer, _ = counts.count(node, counts.parse({"step": "1d", "tz": "Europe/Berlin"}), Timing(), bool, clock=float)
+
+    assert [step.messages for step in answer.counts] == [5]
+
+
+def test_steps_beyond_a_response_are_left_whole_to_the_next_one_with_their_skipped_values(store, get, monkeypatch):
+    monkeypatch.setattr(counts, "PAGE_MESSAGES", 2)
+    store([{"n": "x"}, {"n": 1}, {"n": "y"}], every_ms=1_000)
+
+    first = get("counts", step="1s", of="n")
+    second = get("counts", step="1s", of="n", after=first["next"])
+
+    assert [step["time"] for step in second["counts"]] == [ids.text_of_ms(BEGIN_MS + 2_000)]
+    assert first["skipped"] == second["skipped"] == {"n": 1}
+
+
+def test_messages_without_a_value_take_no_place_among_the_top_groups(store, get):
+    store([{}] * 3 + [{"path": ""}] * 2 + [{"path": "/a"}])
+
+    assert get("counts", by="@shape(path)", top=1)["counts"][0]["by"] == {"/a": 1}
+
+
+def test_a_field_is_approximate_if_a_reply_that_left_names_out_lacks_it(system):
+    def reply(*names, **rest):
+        return Surveyed(messages=1, fields=tuple((name, SentSummary(1, (("v", 1),))) for name in names), **rest)
+
+    node = ScriptedNode(
+        system, reply("a", has_more=True, next=ids.first_id(9)), reply("a", "b", has_more=False, next=None)
+    )
+    _, request, top = fields.parse({})
+
+    answer = fields.survey(node, request, top, Timing(), bool, clock=float)
+
+    assert {field.name: field.approximate for field in answer.fields} == {"a": False, "b": True}
+    assert answer.messages == 2

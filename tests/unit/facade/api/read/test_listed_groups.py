@@ -4,10 +4,11 @@ import pytest
 from msgspec import UNSET
 
 from common.errors import RequestError
-from common.query.dimensions import VALUE_CHARACTERS
+from common.protocol.summaries import SentSummary
+from common.query.dimensions import VALUE_CHARACTERS, key_of
 from common.query.reducers.summaries import Summary
 from facade.api.read import counts
-from facade.api.read.groups import Listing, step_of
+from facade.api.read.groups import Listing, merge_similar, plain_step_of, step_of
 
 
 def step(values, *, messages, top=2, is_partial=False):
@@ -60,3 +61,30 @@ def test_a_distribution_has_from_2_to_100_bins(bins):
 def test_an_incomplete_grouping_is_refused(parameters, reason):
     with pytest.raises(RequestError, match=reason):
         counts.parse(parameters)
+
+
+def test_a_step_is_listed_as_it_was_sent_only_if_it_has_all_its_values_and_they_fit():
+    listing = Listing("by", (), 2, ())
+    sent = SentSummary(messages=3, values=(("a", 2), ("b", 1)))
+
+    assert plain_step_of(listing, 0, sent).by == {"a": 2, "b": 1}
+    assert plain_step_of(listing, 0, sent._replace(is_approximate=True)).approximate is True
+    assert plain_step_of(listing, 0, sent._replace(has_more=True)) is None
+    assert plain_step_of(listing._replace(top=1), 0, sent) is None
+
+
+def test_merged_patterns_are_approximate_if_a_node_has_left_texts_out():
+    summary = Summary(9)
+    summary.values.add([(key_of(["a 1"]), 2), (key_of(["a 2"]), 3)], has_more=True)
+
+    merge_similar([summary], ["@pattern"], lambda forms: dict.fromkeys(forms, "a <*>"), iter)
+
+    merged = step_of(Listing("by", ("@pattern",), 2, ()), 0, summary)
+    assert merged.by == {"a <*>": 5}
+    assert merged.approximate is True
+
+
+@pytest.mark.parametrize("by", ["a,,b", 'a"b', "a" * 129, "a,b,c,d,e,f,g,h,i"])
+def test_invalid_names_of_fields_are_refused(by):
+    with pytest.raises(RequestError, match="by must be"):
+        counts.parse({"by": by})

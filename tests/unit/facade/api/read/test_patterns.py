@@ -266,3 +266,61 @@ def test_an_empty_range_has_no_patterns(get):
     assert 0 == answer["messages"]
     assert [] == answer["patterns"]
     assert answer["approximate"] is False
+
+
+def test_a_pattern_lasts_from_the_oldest_to_the_newest_message_of_any_of_its_texts(store, get):
+    store(
+        lines(f"User {name} left" for name in (NAMES[3], *NAMES[:3], NAMES[6], *NAMES[4:6], NAMES[2])), every_ms=1_000
+    )
+
+    answer = get("patterns", top=1)
+
+    [kind] = answer["patterns"]
+    assert kind["first"] == ids.text_of_ms(BEGIN_MS)
+    assert kind["last"] == ids.text_of_ms(BEGIN_MS + 7_000)
+    assert kind["example"]["msg"] == f"User {NAMES[2]} left"
+    assert answer["more_patterns"] is False
+
+
+def test_a_rare_error_goes_before_frequent_chatter_only_among_new_patterns(store, get):
+    store(lines(["hello"] * 3, level="info") + lines(["disk failed"], level="error"), begin_ms=BEGIN_MS + 3_600_000)
+
+    assert listed(get("patterns", top=1, new_since=LATER)) == {"disk failed": 1}
+    assert listed(get("patterns", top=1)) == {"hello": 3}
+
+
+def test_a_pattern_is_new_if_no_earlier_match_of_the_same_search_has_it(store, get):
+    store(lines(["disk failed"], host="other") + lines(["hello"], host="a"))
+    store(lines(["disk failed", "hello"], host="a"), begin_ms=BEGIN_MS + 3_600_000)
+
+    assert listed(get("patterns", q="host=a", new_since=LATER)) == {"disk failed": 1}
+    assert listed(get("patterns", new_since=LATER)) == {}
+    assert get("patterns", new_since=LATER, **{"from": ids.text_of_ms(BEGIN_MS + 3_600_001)})["messages"] == 1
+
+
+def test_a_history_of_too_many_texts_still_knows_the_recent_ones_and_says_what_it_lacks(store, get, monkeypatch):
+    monkeypatch.setattr(patterns, "MOST_FORMS", 3)
+    store(lines(["known", "aa", "bb bb", "cc cc cc", "dd dd dd dd", "zed"]))
+    store(lines(["known", "zed", "a new kind"]), begin_ms=BEGIN_MS + 3_600_000)
+
+    answer = get("patterns", new_since=LATER)
+
+    assert listed(answer) == {"a new kind": 1}
+    assert answer["approximate"] is True
+
+
+@pytest.mark.parametrize(
+    "search",
+    [
+        {"q": "host=a OR host=b"},
+        {"field.host": ["a", "b"]},
+        {"contains": "disk 1"},
+        {"q": '> host=(a, b) | extract "disk <n>"'},
+    ],
+)
+def test_the_query_of_a_pattern_keeps_the_whole_search(store, get, search):
+    store(lines(["disk 1 full", "hello"], host="a") + lines(["disk 2 full"], host="c"))
+
+    [kind] = [kind for kind in get("patterns", **search)["patterns"] if kind["pattern"] != "hello"]
+
+    assert [message["msg"] for message in get("messages", q=kind["query"])["messages"]] == ["disk 1 full"]

@@ -6,9 +6,11 @@ from contextlib import closing
 
 import pytest
 
+from common import ids
+from common.protocol.content import Message
 from common.telemetry.metrics import Timing
 from facade.api import query
-from facade.api.read import events
+from facade.api.read import events, presenter
 from facade.api.read.feed import Feed
 from facade.client.subscriptions import Subscriptions
 from facade.scheduler import CONNECTION_CLOSED
@@ -172,3 +174,44 @@ def test_a_scan_stops_when_its_client_has_left(system, http, store, path):
     assert 1 == len(system.attempts())
     http.simulate_get(f"/v1/{path}")
     assert len(system.attempts()) > 2
+
+
+def test_a_field_that_was_seen_outside_of_a_range_or_its_topics_still_gets_its_hint(system):
+    system.store(
+        [
+            Message(ids.first_id(2_000), "text", '{"user":"ada"}', topic="audit"),
+            *(Message(ids.first_id(time_ms), "text") for time_ms in (1_000, 3_000)),
+        ]
+    )
+    http = system.http(topics=["audit"])
+
+    def hint(**params):
+        return http.simulate_get("/v1/messages", params={"q": "user=bob", **params}).json.get("hint", "")
+
+    assert hint() == ""
+    assert "field user" in hint(topic="default")
+    assert "field user" in hint(to=ids.text_of_ms(1_500))
+    assert "field user" in hint(**{"from": ids.text_of_ms(2_500)})
+
+
+def test_the_hint_about_a_topic_names_none_that_the_request_does_not_cover(system):
+    http = system.http(topics=["audit", "secret"])
+
+    hint = http.simulate_get("/v1/messages", params={"q": "@topic=other", "topic": "audit"}).json["hint"]
+
+    assert "audit" in hint
+    assert "secret" not in hint
+
+
+def test_highlights_that_take_too_long_are_marked_as_incomplete(store, get, monkeypatch):
+    """A long message is searched in a thread, with the same result."""
+    store([{"_msg": "disk full"}])
+    monkeypatch.setattr(presenter, "INLINE_WORK", 0)
+    monkeypatch.setattr(presenter, "HIGHLIGHTS_WAIT_S", 600.0)
+
+    def matches():
+        return get("messages", q="full", **{"with": "matches"})["messages"][0]["matches"]
+
+    assert matches()["msg"] == [[5, 9]]
+    monkeypatch.setattr(presenter, "HIGHLIGHTS_S", -1.0)
+    assert matches()["incomplete"] is True

@@ -214,3 +214,18 @@ def test_random_tables_equal_a_plain_reference(system, seed, monkeypatch):
         assert table.columns == answer.get("columns"), (given, answer)
         assert table.rows == answer["rows"], given
         assert table.skipped == answer.get("skipped", {}), given
+
+
+def test_the_topics_in_a_body_limit_a_table(system):
+    system.store([Message(ids.new_id(), "text", topic=topic) for topic in ("", "audit", "audit")])
+    http = system.http(topics=["audit"])
+
+    assert http.simulate_post("/v1/table", json={"topic": ["audit"], "from": None}).json["rows"] == [[2]]
+    assert http.simulate_post("/v1/table", json={"topic": ["unknown"]}).status_code in (400, 404)
+    assert http.simulate_post("/v1/table").json["rows"] == [[3]]
+
+
+def test_an_earlier_query_gives_its_extracted_fields_to_the_table(store, get):
+    store([{"_msg": "took 5"}, {"_msg": "took 7"}])
+
+    assert get("table", q=['| extract "took <ms>"', "| stats sum(ms)"])["rows"] == [[12]]

@@ -1,0 +1,86 @@
+"""Tests of common.query.loki.notes and clocks: a pushed line and its labels are restored from a record."""
+
+import pytest
+
+from common import ids
+from common.query.loki import clocks, notes
+from common.query.text import LAYOUT
+
+TIME_NS = 1_763_971_200_123_456_000  # 2025-11-24T08:00:00.123456Z
+
+
+def restored(layout, level="", **fields):
+    return notes.restore(ids.first_id(1), "text", {LAYOUT: layout, **fields}, level)
+
+
+@pytest.mark.parametrize("layout", ["no halves", "[broken", "[1];;", ";;$?", ";;${no clock}"])
+def test_an_imported_record_with_an_invalid_layout_is_still_readable(layout):
+    entry = restored(layout)
+
+    assert entry.line in ("text", ";;")
+    assert entry.stream == {"service_name": "unknown_service"}
+
+
+def test_names_become_those_of_loki_whatever_characters_they_have():
+    layout = notes.encode_labels(["k8s.pod", "a b;c"], ["2xx", "k8s_pod"]) + "$t"
+
+    entry = restored(layout, "warn", **{"k8s.pod": "p", "a b;c": "odd", "2xx": 7, "k8s_pod": "q"})
+
+    assert entry.stream == {"k8s_pod": "p", "a_b_c": "odd", "service_name": "unknown_service"}
+    assert entry.metadata == {"key_2xx": "7", "k8s_pod_extracted": "q", "detected_level": "warn"}
+
+
+@pytest.mark.parametrize("labels", ["detected_level;;", ";detected_level;"])
+def test_a_level_that_was_sent_is_not_replaced_by_the_derived_one(labels):
+    entry = restored(f"{labels}$t", "warn", detected_level="sent")
+
+    assert (entry.stream | entry.metadata)["detected_level"] == "sent"
+
+
+def test_the_service_is_named_by_the_first_label_in_the_order_of_loki():
+    assert restored("job app;;$t", job="cron", app="shop").stream["service_name"] == "shop"
+
+
+@pytest.mark.parametrize(
+    ("value", "rest"),
+    [
+        ("2025-11-24T04:30:00.123-03:30", ""),
+        ("2025-11-24T09:00:00.123456+0100", ""),
+        ("2025-11-24 08:00:00,123", ",123"),
+        ("1763971200.123999", "999"),
+    ],
+)
+def test_a_clock_spells_the_time_of_its_record_and_leaves_only_the_rest(value, rest):
+    clock, found_rest = clocks.find(value, TIME_NS)
+
+    assert found_rest == rest
+    assert clock.spelled(TIME_NS, rest) == value
+
+
+def test_a_value_that_is_another_time_has_no_clock():
+    assert clocks.find("2025-11-24T08:00:01Z", TIME_NS) is None
+
+
+def test_each_of_many_values_gets_the_longest_clock_that_agrees_with_it():
+    values = ["1763971200.123456", "1763971200.123999", "1763971200.999999", "1763971299.123456"]
+
+    found, rests = clocks.find_alike(values, [TIME_NS] * len(values))
+
+    assert [clock and clock.digits for clock in found] == [6, 3, 0, None]
+    assert rests == ["", "999", ".999999", values[3]]
+
+
+@pytest.mark.parametrize(
+    ("clock", "word", "may_contain"),
+    [
+        ("iso 3 Z", "24t08", True),
+        ("iso 3 Z", "12345", False),
+        ("iso 6 Z", "12345", True),
+        ("iso 3+ Z", "12345", True),
+        ("iso 6 Z", "paid", False),
+        ("epoch 3", "1200.12", True),
+        ("epoch 3", "11-24", False),
+    ],
+)
+def test_a_search_looks_into_a_clock_only_for_words_that_it_can_spell(clock, word, may_contain):
+    assert clocks.Clock.parse(clock).may_contain(word) == may_contain

@@ -1,0 +1,130 @@
+"""What a comparison names in small examples without any randomness: eight customers in two regions."""
+
+import itertools
+
+from facade.compare.model import Against, FindingKind
+from tests.support.traffic import findings
+
+CUSTOMERS = "abcdefgh"
+USUAL = 0.05
+
+
+def period(rate=lambda _record: USUAL, *, size=lambda _record: 60, versions="12", change=lambda record: record):
+    """For each customer and version, `size` records of which the share `rate` are errors, spread evenly in time."""
+    timed = []
+    for number, (customer, version) in enumerate(itertools.product(CUSTOMERS, versions)):
+        record = change({"customer": customer, "region": "east" if customer < "e" else "west", "version": version})
+        errors = round(size(record) * rate(record))
+        failure = "502" if rate(record) > USUAL else "500"
+        for level, status, count in (("error", failure, errors), ("info", "200", size(record) - errors)):
+            outcome = record | {"level": level, "status": status}
+            timed += [((index + number * 0.618 % 1) / count, outcome) for index in range(count)]
+    return [record for _, record in sorted(timed, key=lambda pair: pair[0])]
+
+
+def failing(rate, **traits):
+    return lambda record: rate if traits.items() <= record.items() else USUAL
+
+
+def causes(earlier, recent, against=Against.BOTH):
+    found = findings(earlier, recent, against)
+    return [" ".join(map("=".join, finding.group)) for finding in found if not finding.describes]
+
+
+def test_a_customer_is_named_without_its_region_and_before_the_symptom():
+    cause, symptom = findings(period(), period(failing(0.7, customer="a")))
+
+    assert cause.group == (("customer", "a"),)
+    assert cause.kind is FindingKind.RISEN
+    assert symptom.group == (("status", "502"),)
+
+
+def test_a_region_is_named_without_its_customers():
+    assert causes(period(), period(failing(0.4, region="east"))) == ["region=east"]
+
+
+def test_two_independent_causes_are_both_named_and_the_stronger_one_first():
+    recent = period(lambda record: {"a": 0.6, "h": 0.9}.get(record["customer"], USUAL))
+
+    assert causes(period(), recent) == ["customer=h", "customer=a"]
+
+
+def test_two_names_for_the_same_messages_are_both_listed():
+    def with_id(record):
+        return record | {"id": record["customer"].upper()}
+
+    recent = period(failing(0.7, customer="a"), change=with_id)
+
+    assert causes(period(change=with_id), recent) == ["customer=a", "id=A"]
+
+
+def test_a_pair_is_named_if_only_its_messages_fail():
+    assert causes(period(), period(failing(0.9, customer="a", version="2"))) == ["customer=a version=2"]
+
+
+def test_nothing_is_named_if_all_rates_rise_alike():
+    def uneven(factor):
+        return lambda record: factor * USUAL * (3 if record["customer"] == "a" else 1)
+
+    assert causes(period(uneven(1)), period(uneven(4))) == []
+
+
+def test_a_customer_that_has_always_failed_is_named_only_without_the_time_before():
+    records = period(failing(0.4, customer="a"))
+
+    assert causes(records, records) == []
+    assert causes([], records, Against.OTHERS) == ["customer=a"]
+
+
+def test_a_region_is_not_blamed_when_its_most_failing_customer_grows():
+    rate = failing(0.4, customer="a")
+    recent = period(rate, size=lambda record: 600 if record["customer"] == "a" else 60)
+
+    assert findings(period(rate), recent) == []
+
+
+def test_a_new_version_that_fails_everywhere_is_named_alone():
+    cause, _symptom = findings(period(), period(failing(0.3, version="3"), versions="13"))
+
+    assert cause.group == (("version", "3"),)
+    assert cause.kind is FindingKind.NEW
+
+
+def test_a_new_version_that_fails_for_one_customer_is_named_with_it():
+    recent = period(failing(0.9, customer="a", version="3"), versions="13")
+
+    assert causes(period(), recent) == ["customer=a version=3"]
+
+
+def test_a_new_version_that_only_one_customer_has_is_named_with_it():
+    def upgraded(record):
+        return record | {"version": "3"} if (record["customer"], record["version"]) == ("a", "2") else record
+
+    assert causes(period(), period(failing(0.45, version="3"), change=upgraded)) == ["customer=a version=3"]
+
+
+def test_a_restarted_pod_inherits_the_rate_of_its_customer():
+    def with_pods(generation):
+        return period(
+            failing(0.4, customer="a"), change=lambda record: record | {"pod": record["customer"] + generation}
+        )
+
+    assert causes(with_pods("-old"), with_pods("-new")) == []
+
+
+def test_errors_in_one_burst_are_no_cause_where_bursts_are_usual():
+    def with_burst(customer):
+        records = period()
+        error = next(record for record in records if (record["customer"], record["level"]) == (customer, "error"))
+        return [*records[:500], *[error] * 60, *records[500:]]
+
+    assert causes(with_burst("h"), with_burst("a")) == []
+
+
+def test_without_a_query_the_value_whose_share_has_grown_is_named():
+    recent = period(size=lambda record: 300 if record["customer"] == "a" else 60)
+
+    first, *_ = findings(period(), recent, Against.BEFORE)
+
+    assert first.group == (("customer", "a"),)
+    assert first.kind is FindingKind.GROWN
