@@ -65,3 +65,16 @@ def test_the_firings_within_a_cooldown_are_reported_once_at_its_end():
 
 def test_a_preview_reads_growing_ranges_from_the_newest_without_gaps():
     assert [(90, 105), (50, 90), (3, 50)] == [*ranges(3, 105, 10)]
+
+
+def test_an_absence_that_began_before_the_preview_starts_with_it():
+    assert [50] == starts(firings.of_absence(rule(absent_ms=10, by=("host",)), [at(0)], 50, 70))
+
+
+def test_a_rule_with_for_fires_in_the_middle_of_a_long_window():
+    lasting = rule(above=0, window_ms=50, every_ms=10, for_ms=20)
+    assert [20] == starts(firings.of_threshold(lasting, [at(0)]))
+
+
+def test_a_firing_at_the_end_of_a_cooldown_joins_the_notification_of_that_moment():
+    assert [100, 110] == starts(firings.after_cooldown(firings.of_matches([at(100), at(103), at(110)]), 10))

@@ -3,6 +3,7 @@
 import pytest
 
 from common.errors import RequestError
+from common.protocol.search import NAME_CHARACTERS
 from facade.api.alerts import validation
 from facade.api.alerts.schema import AlertRequest
 
@@ -39,6 +40,17 @@ def test_equal_rules_are_stored_in_one_form():
         ({"labels": {"name": "a"}}, {"labels": {"alertname": "a"}}),
         ({"runbook": "https://wiki.example/a"}, {"runbook": "https://wiki.example/a|b"}),
         ({"query": "| stats count() by host", "window": "5m", "by": "host"}, {"by": "app"}),
+        ({"query": "| stats count()", "window": "5m"}, {"above": 0}),
+        ({"by": "a" * NAME_CHARACTERS}, {"by": "a" * (NAME_CHARACTERS + 1)}),
+        ({"by": "a,b"}, {"by": "a,,b"}),
+        ({"by": "a"}, {"by": 'a"'}),
+        ({"labels": {f"l{n}": n for n in range(20)}}, {"labels": {f"l{n}": n for n in range(21)}}),
+        ({"labels": {"team": "a"}}, {"labels": {"team": ""}}),
+        ({"labels": {"team": "a"}}, {"labels": {"severity": "a"}}),
+        ({"runbook": "https://w/".ljust(500, "a")}, {"runbook": "https://w/".ljust(501, "a")}),
+        ({"above": 10**12, "window": "1m"}, {"above": 10**12 + 1}),
+        ({"new": "1d"}, {"above": 0, "window": "1m"}),
+        (WINDOW | {"lasting": "1d"}, {"lasting": "25h"}),
     ],
     ids="-".join,
 )
@@ -56,3 +68,16 @@ def test_a_group_has_its_values_in_the_order_of_by_as_the_evaluator_writes_them(
     for given in ({"host": "a"}, {"host": "a", "status": 500, "app": "b"}):
         with pytest.raises(RequestError, match="each dimension"):
             validation.group(given, grouped)
+
+
+def test_a_rule_without_by_has_no_group():
+    with pytest.raises(RequestError, match="no groups"):
+        validation.group({}, rule())
+
+
+def test_a_rule_has_up_to_ten_destinations_which_are_all_configured():
+    names = [f"d{number}" for number in range(11)]
+    validation.check_destinations(names[:10], names)
+    for refused in (names, ["d0", "d"], ["d0", "D1"]):
+        with pytest.raises(RequestError):
+            validation.check_destinations(refused, names)

@@ -10,7 +10,7 @@ from common import ids
 from common.client.object_kinds import RULES
 from common.errors import InvalidMessageError
 from common.protocol.alert_rules import Retirement, RuleEntry, RuleKind
-from common.protocol.alerts import Delivery, FiringGroup, Notified, RuleReport
+from common.protocol.alerts import Delivery, FiringGroup, Notified, RuleCaveats, RuleReport
 from common.protocol.content import Message
 from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH, Search, staged_of
@@ -319,8 +319,9 @@ def test_the_preview_lists_the_kinds_that_were_new_in_the_last_day(api):
     assert "by takes up to 3" in api("POST", "/a/preview", {"query": "x", "new": "2d", "by": "a,b,c,d"}).text
 
 
-def test_the_preview_warns_of_grouping_by_a_field_that_no_message_has(api):
+def test_the_preview_warns_of_grouping_by_a_field_that_no_message_has(api, monkeypatch):
     """Computed and extracted dimensions need no field, and a hint about the query comes first."""
+    monkeypatch.setattr(preview, "DAY_MS", 2 * MINUTE_MS)
     api.system.store([Message(ids.first_id(ids.now_ms() - MINUTE_MS), "took 5ms", '{"host":"a"}')])
     cases = [
         ({"by": ["host", "Host"]}, "No message has a field Host. Did you mean host? Grouping"),
@@ -728,3 +729,122 @@ def test_the_preview_of_a_table_computes_each_window_by_itself(api, monkeypatch,
     firings = api("POST", "/a/preview", rule).json["firings"]
     assert [{"host": "a"}, {"host": "b"}] == [firing["group"] for firing in firings]
     assert ids.text_of_ms(hour_ms - 3 * HOUR_MS) == firings[0]["from"]
+
+
+def test_a_rule_shows_the_caveats_of_its_last_window_and_the_range_of_a_notification(api):
+    api("PUT", "/a", ABSENCE)
+    caveats = RuleCaveats(warning="It skips values.", skipped={"m": 2}, approximate=("p",), unmatched=3)
+    sent = Notification(id="n", rule="a", kind=RuleKind.ANY, occasion=Occasion.FIRING, made_ms=3, from_ms=1, to_ms=2)
+    history = (Notified(notification=sent, deliveries=()),)
+    api.evaluator.rules = [RuleReport(name="a", caveats=caveats, history=history, last_fired_ms=4, missed_ms=5)]
+    shown = api("GET", "/a").json
+
+    assert "It skips values." == shown["warning"]
+    assert {"m": 2} == shown["skipped"]
+    assert ["p"] == shown["approximate"]
+    assert 3 == shown["unmatched"]
+    assert ids.text_of_ms(1) == shown["history"][0]["from"]
+    assert ids.text_of_ms(2) == shown["history"][0]["to"]
+    assert ids.text_of_ms(4) == shown["last_fired"]
+    assert ids.text_of_ms(5) == shown["missed"]
+
+
+def test_a_limited_token_can_neither_see_nor_use_a_rule_with_one_topic_too_many(api):
+    beat(api, secret=0)
+    api("PUT", "/a", ABSENCE | {"topic": "audit,payroll"})
+    api.evaluator.rules = [RuleReport(name="a", firing=1, groups=(FiringGroup(group=("dead",)),))]
+    api.system.store([Message(ids.first_id(ids.now_ms() - 72 * HOUR_MS), "alive", '{"host":"dead"}', topic="audit")])
+    requests = [("GET", "", None), ("DELETE", "", None), ("POST", "/test", None), ("POST", "/mute", {"for": "1h"})]
+    for method, path, body in [*requests, ("POST", "/retire", {"group": {"host": "dead"}})]:
+        assert 404 == api(method, f"/a{path}", body, "auditor").status_code, path
+
+    watched = api("POST", "/a/preview", ABSENCE, "auditor").json["senders"]["watched"]
+    assert [] == hosts_in(watched), "neither another topic nor the state of the hidden rule shows"
+
+
+def test_a_rule_for_any_match_has_no_group_to_retire(api):
+    api("PUT", "/a", RULE | {"by": "host"})
+
+    assert 400 == api("POST", "/a/retire", {"group": {"host": "a"}}).status_code
+
+
+def test_a_dry_run_does_not_warn_of_a_group_that_fires(api):
+    beat(api, dead=72)
+    api("PUT", "/a", ABSENCE)
+    api.evaluator.rules = [RuleReport(name="a", firing=1, groups=(FiringGroup(group=("dead",)),))]
+
+    assert "warning" not in api("PUT", "/a?dry_run=true", ABSENCE | {"query": "alive OR well"}).json
+
+
+def test_the_preview_of_an_absence_leaves_out_a_retired_group_and_allows_for_the_delay(api):
+    beat(api, gone=1, late=27)
+    api("PUT", "/a", ABSENCE | {"delay": "2h"})
+    api("POST", "/a/retire", {"group": {"host": "gone"}})
+    (sender,) = api("POST", "/a/preview", ABSENCE | {"delay": "2h"}).json["senders"]["watched"]["groups"]
+
+    assert {"host": "late"} == sender["group"]
+    assert not sender["overdue"]
+
+
+def test_a_job_without_groups_is_watched_however_overdue_and_is_no_warning_once_it_fires(api):
+    beat(api, job=72)
+    whole = ABSENCE | {"by": None}
+    (sender,) = api("POST", "/a/preview", whole).json["senders"]["watched"]["groups"]
+    assert sender["overdue"]
+
+    api("PUT", "/a", whole)
+    api.evaluator.rules = [RuleReport(name="a", firing=1, groups=(FiringGroup(group=()),))]
+    assert "warning" not in api("GET", "/a").json
+
+
+def test_a_warning_names_three_stopped_groups_and_counts_the_others(api):
+    beat(api, a=70, b=71, c=72, d=73, e=74)
+
+    assert "and 2 more" in api("PUT", "/a", ABSENCE).json["warning"]
+
+
+def test_a_rule_warns_only_of_the_values_in_its_topics(api):
+    api("PUT", "/a", {"query": "took>1", "notify": "ops", "topic": "audit"})
+    api.system.store([Message(ids.first_id(ids.now_ms()), "retried", '{"took":"3.0, 0.2"}')])
+
+    assert "warning" not in api("GET", "/a").json
+
+
+def test_a_preview_that_has_no_time_says_that_it_is_incomplete(api, monkeypatch):
+    api.system.store([Message(ids.first_id(ids.now_ms() - HOUR_MS), "ERROR disk full")])
+    monkeypatch.setattr(new_kinds, "COMPARING_S", -1)
+    assert "had no time" in api("POST", "/a/preview", RULE | {"new": "1d"}).json["warning"]
+
+    monkeypatch.setattr(preview, "PREVIEW_S", -1)
+    assert "read back only" in api("POST", "/a/preview", RULE | {"new": "1d"}).json["warning"]
+    answer = api("POST", "/a/preview", RULE | {"absent": "1h"}).json
+    assert answer["approximate"]
+    assert answer["from"] == answer["to"]
+    assert 0 == answer["notifications"]
+
+
+def test_a_preview_leaves_out_a_notification_whose_cooldown_has_not_ended(api):
+    api.system.store([Message(ids.first_id(ids.now_ms() - hours * HOUR_MS), "x") for hours in (1, 2)])
+    answer = api("POST", "/a/preview", {"query": "x", "above": 0, "window": "1m", "cooldown": "3h"}).json
+
+    assert 1 == answer["notifications"]
+    assert answer["approximate"]
+
+
+@pytest.mark.parametrize(
+    "stages",
+    [
+        "stats count() as n by host | where n>1 | stats count() as busy | where busy=0",
+        "stats max(@time) as last | where now() - last > 30m",
+        "stats rate() as r | where r>0.0002",
+    ],
+)
+def test_the_preview_of_a_table_gives_each_window_its_own_end_length_and_empty_row(api, monkeypatch, stages):
+    hour_ms = ids.now_ms() // HOUR_MS * HOUR_MS
+    monkeypatch.setattr(ids, "now_ms", lambda: hour_ms)
+    monkeypatch.setattr(preview, "DAY_MS", 3 * HOUR_MS)
+    api.system.store([Message(ids.first_id(hour_ms - age * HOUR_MS), "x", '{"host":"a"}') for age in (1, 2, 3, 4)])
+    (firing,) = api("POST", "/a/preview", {"query": f"x | {stages}", "window": "1h"}).json["firings"]
+
+    assert ids.text_of_ms(hour_ms - 3 * HOUR_MS) == firing["from"]
+    assert firing["to"] is None

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from common.protocol.alert_rules import RuleKind
 from common.protocol.notifications import Occasion
+from nodes.alerts import backlog as backlog_module
 from nodes.alerts.backlog import GATHER_MATCHES, QueuedDelivery, RuleBacklog
 from nodes.alerts.paging import event_of, fires_again, present_state
 from tests.unit.nodes.alerts.test_ledger import delivery
@@ -105,3 +106,57 @@ def test_a_past_burst_is_one_event_and_its_end_is_sent_too_if_its_firing_was_att
 def test_a_state_without_its_key_opens_no_alert_that_nothing_could_end():
     assert event_of(queued(1, had_values=True)).notification.is_over
     assert event_of(queued(2, Occasion.RESOLVED, had_values=True)).notification is None
+
+
+def test_a_reminder_is_sent_if_the_firing_before_it_is_refused_or_has_ended():
+    refused = queued(1)
+    refused.is_refused = True
+
+    assert [] == gathered(backlog_of(refused), queued(2, Occasion.REMINDER), is_muted=False)
+    assert [] == gathered(backlog_of(queued(1, Occasion.RESOLVED)), queued(2, Occasion.REMINDER), is_muted=False)
+
+
+def test_a_late_match_widens_the_range_of_the_one_that_it_joins():
+    late = match(2)
+    gathered(backlog_of(match(9)), late)
+
+    assert 2 == late.delivery.notification.from_ms
+    assert 10 == late.delivery.notification.to_ms
+
+
+def test_new_kinds_keep_their_patterns_until_the_limit_and_are_then_only_counted(monkeypatch):
+    monkeypatch.setattr(backlog_module, "GATHER_KINDS", 2)
+    first, second, third = kinds = [match(number) for number in (1, 2, 3)]
+    for kind in kinds:
+        kind.delivery.notification = replace(kind.delivery.notification, new_kinds=1, values=(("pattern", "a"),))
+    assert [] == gathered(backlog_of(first), second)
+
+    assert [2] == gathered(backlog_of(first, second), third)
+    assert 2 == third.delivery.notification.new_kinds
+    assert () == third.delivery.notification.values
+
+
+def test_at_the_limit_of_groups_only_the_matches_of_a_further_group_lose_their_values(monkeypatch):
+    monkeypatch.setattr(backlog_module, "GATHER_GROUPS", 1)
+    for new, group in ((match(2), ("db",)), (queued(2, host="web"), ("web",)), (match(2, host="web"), ())):
+        gathered(backlog_of(match(1)), new)
+
+        assert group == new.delivery.notification.group
+
+
+def test_a_remembered_order_skips_what_is_no_longer_the_first_of_its_group():
+    waiting = [queued(number, host=str(number)) for number in range(1, 81)]
+    backlog = backlog_of(*waiting)
+    backlog.remember_order(waiting)
+    backlog.remove(waiting[1].delivery)
+    backlog.put(queued(0, host="3"))
+
+    assert [waiting[3]] == backlog.next_ranked()
+
+
+def test_a_firing_that_is_over_or_erased_opens_no_alert():
+    over = queued(1)
+    over.delivery.notification = replace(over.delivery.notification, is_over=True)
+    for waiting in (over, queued(1, had_values=True, alert_key="key")):
+        assert not fires_again([waiting])
+        assert present_state([waiting], is_open=False).notification.is_over

@@ -17,12 +17,15 @@ from msgspec.structs import replace
 
 from common import config
 from common.protocol.alert_rules import RuleKind
+from common.protocol.content import Message
 from common.protocol.notifications import Occasion
 from common.query.parser import parse
 from nodes.alerts.destinations import DeliveryError, Destinations, FailureScope
+from nodes.alerts.destinations.access import Secrets
 from nodes.alerts.destinations.attempts import THREADS
-from nodes.alerts.destinations.links import search_link
-from nodes.alerts.destinations.rendering import Layout, headline
+from nodes.alerts.destinations.error_line import error_line
+from nodes.alerts.destinations.links import group_query, search_link
+from nodes.alerts.destinations.rendering import Layout, count_within, headline, plain
 from tests.support import certificates
 from tests.support.mail_server import MailServer
 from tests.support.notifications import (
@@ -686,3 +689,98 @@ def test_the_login_is_encrypted_and_the_server_verified(pair, scheme):
         assert "the login with code 535" in failure_of(trusting).reason
 
     assert [(("logs", PRIVATE), True)] == [(mail.login, mail.is_encrypted) for mail in server.mails]
+
+
+def test_a_refused_heartbeat_is_an_error_without_its_url(receiver):
+    url = f"{receiver.url}/{PRIVATE}"
+    receiver.status, receiver.body = 404, f"no check {PRIVATE}".encode()
+    destinations = Destinations(config.check({"alerts": {"heartbeat_url_env": "URL"}}), Path(), {"URL": url})
+    with pytest.raises(DeliveryError, match="404") as caught:
+        asyncio.run(destinations.heartbeat())
+
+    assert PRIVATE not in caught.value.reason
+
+
+def test_a_heartbeat_to_an_https_url_is_not_sent_in_clear_text():
+    settings = config.check({"alerts": {"heartbeat_url_env": "URL"}}).alerts
+
+    assert Secrets(Path(), {"URL": "HTTPS://check.example/a"}).of_heartbeat(settings).tls
+
+
+@pytest.mark.parametrize(("ahead_s", "starts_s"), [(15, [0, 0]), (600, [0, 600, 600]), (-600, [0, -600, -600])])
+def test_alertmanager_gets_its_alerts_again_and_from_then_on_by_its_own_clock_if_that_differs(
+    receiver, ahead_s, starts_s
+):
+    receiver.headers = {"Date": formatdate(NOW_MS / 1_000 + ahead_s, usegmt=True)}
+    destinations = service_at(receiver, "alertmanager")
+    for _ in range(2):
+        send(destinations)
+    starts = [datetime.fromisoformat(request.json[0]["startsAt"]) for request in receiver.requests]
+
+    assert starts_s == [start.timestamp() - NOW_MS / 1_000 for start in starts]
+
+
+def test_the_clock_of_a_chat_causes_no_second_message(receiver):
+    receiver.headers = {"Date": formatdate(0.001 * NOW_MS + 600, usegmt=True)}
+    send(service_at(receiver, "slack"))
+
+    assert 1 == len(receiver.requests)
+
+
+@pytest.mark.parametrize("body", [b"<html>private</html>", b'{"request": "private'])
+def test_a_refusal_quotes_neither_a_web_page_nor_truncated_json(receiver, body):
+    receiver.status, receiver.body = 400, body
+
+    assert "private" not in failure_of(service_at(receiver, "webhook")).reason
+
+
+def test_a_webhook_gets_no_fields_that_are_too_long_and_is_told_so(receiver):
+    content = content_of("boom", runbook="https://wiki.example/a")
+    line = content.lines[0]._replace(fields=f'{{"a":"{"x" * 4_000}"}}')
+    body = delivered(receiver, "webhook", content._replace(lines=[line])).json
+
+    assert {} == body["lines"][0]["fields"]
+    assert body["lines"][0]["truncated"]
+    assert "https://wiki.example/a" == body["runbook"]
+
+
+@pytest.mark.parametrize(
+    ("verdict", "scope"), [("451 later", FailureScope.DESTINATION), ("500 no", FailureScope.MESSAGE)]
+)
+def test_only_a_permanent_refusal_of_an_email_is_blamed_on_the_message(verdict, scope):
+    with MailServer() as server:
+        server.verdict = verdict
+
+        assert scope == failure_of(destinations_of({**MAIL, "url": server.url, "starttls": False})).scope
+
+
+def test_a_text_is_cut_only_if_it_exceeds_its_limit_and_keeps_its_joiners():
+    assert "abcd" == plain("abcd", 4) == plain("abcd", 4, {"x": "y"})
+    assert "a…" == plain("abcde", 4)
+    assert "a\u200db" == plain("a\u200db", 9)
+    assert 2 == count_within(5, [2, 3, 1])
+    assert 1 == count_within(5, [6])
+
+
+@pytest.mark.parametrize(
+    ("text", "fields", "expected"),
+    [
+        ("saved", '{"error":"null"}', "saved"),
+        ("", '{"error":"disk full"}', "disk full"),
+        ("a" * 51, '{"error":"disk full"}', f"{'a' * 50}…: disk full"),
+    ],
+)
+def test_an_error_field_follows_the_start_of_the_text_unless_it_says_that_there_is_none(text, fields, expected):
+    assert expected == error_line(Message("", text, fields))
+
+
+def test_the_link_of_a_group_without_a_level_finds_the_messages_that_have_none():
+    assert "boom -level=*" == group_query("boom", {"@level": ""})
+
+
+def test_computed_numbers_are_shown_with_their_significant_digits():
+    content = content_of(window_ms=60_000)
+    values = ("rate", 0.000123456), ("p99", 1234.56789)
+    computed = content._replace(notification=replace(content.notification, values=values))
+
+    assert "rate=0.0001235 p99=1234.568" in headline([computed])

@@ -77,6 +77,8 @@ async def test_a_winner_waits_a_limited_time_for_its_predecessor(replies, wait_s
         ([500, 900], 500),
         ([0, 900], 100),
         ([101, 102], 100),
+        ([102, 102], 100),
+        ([103, 103], 103),
         ([300, 500, 900], 300),
     ],
 )
@@ -106,3 +108,11 @@ async def test_the_log_has_served_since_the_earliest_start_of_a_ready_node():
     await sleep(UNWATCHED_S + 1)
     with pytest.raises(UnavailableError):
         await reception.update()
+
+
+@in_virtual_time
+async def test_a_node_that_does_not_tell_its_uptime_has_had_no_outage():
+    reception = Reception(ScriptedPeers({"a": status(10), "b": status(None)}))
+    await reception.update()
+
+    assert reception.since_s < -86_400

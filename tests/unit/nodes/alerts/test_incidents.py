@@ -48,6 +48,7 @@ async def test_a_retry_gets_its_turn_beside_a_busy_rule():
         assert attempts[1] - attempts[0] < 5_000
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_waiting_notifications_go_to_the_destination_that_replaces_a_dead_one():
     async with AlertWorld() as world:

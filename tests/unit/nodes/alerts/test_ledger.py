@@ -182,3 +182,31 @@ def test_open_alerts_are_sent_again_in_batches_once_in_each_interval():
     assert [[0, 2], [3], [], [], [0, 2], [3], []] == [sent(now_s) for now_s in (0, 1, 2, 59, 60, 61, 62)]
     resending.hurry()
     assert [0, 2] == sent(63)
+
+
+def test_an_erasure_spares_the_other_groups_and_an_old_copy_does_not_bring_its_values_back():
+    ledger = Ledger()
+    for number, host in enumerate(("db", "web"), 1):
+        ledger.confirm(delivery(number, host=host), "")
+    ledger.forget({("r", ("db",))})
+    ledger.adopt([delivery(1, state="delivered")])
+
+    assert [(("host",), ("web",))] == [*ledger.firing["r"]]
+    assert {(), ("web",)} == {subject.group for subject in ledger.told["ops"]}
+
+
+def test_the_next_commit_stores_the_furthest_copy_of_a_delivery():
+    ledger = Ledger()
+    ledger.record(delivery(1))
+    ledger.adopt([delivery(1, state="delivered")])
+
+    assert ["delivered"] == [each.state for each in ledger.changed.values()]
+
+
+@pytest.mark.parametrize(("occasion", "is_reopened"), [(Occasion.FIRING, True), (Occasion.RESOLVED, False)])
+def test_the_alert_of_an_erased_group_is_open_again_only_after_a_later_firing(occasion, is_reopened):
+    ledger = Ledger()
+    ledger.confirm(delivery(2, occasion), "")
+
+    assert is_reopened == bool(ledger.reopened("ops", [delivery(1, had_values=True)]))
+    assert not ledger.reopened("ops", [delivery(3, had_values=True)])

@@ -5,13 +5,16 @@ import math
 from asyncio import sleep
 
 import pytest
+from msgspec.structs import replace
 
 from common.config import NotifySettings
 from common.errors import DeliveryError, FailureScope
+from common.protocol.content import Message
 from common.protocol.notifications import Notification, Occasion
 from nodes.alerts import backlog, delivery_queue
 from nodes.alerts.destinations.services import SERVICES, limits_of
 from nodes.alerts.outbox import RECONCILE_S
+from tests.support.alert_world import new_id
 from tests.support.outbox import heard, mute, notify, report, term, world_with_rule
 from tests.support.virtual_time import in_virtual_time
 
@@ -472,3 +475,264 @@ async def test_a_successor_knows_which_recipients_have_a_deferred_notification()
         await sleep(2)
 
     assert [("a@example.org",)] == [content.delivered_to for content in world.receivers.received["ops"]]
+
+
+def add(world, outbox, rule="r", **members):
+    """Queue a notification of the host `a`, with a new id unless one is given."""
+    entry = world.rules()[rule]
+    made = Notification(id=new_id(), rule=rule, kind=entry.rule.kind, occasion=Occasion.FIRING, made_ms=0, group=("a",))
+    outbox.add(replace(made, **members), entry.origin, entry.rule)
+
+
+@in_virtual_time
+async def test_a_repeated_notification_is_sent_only_if_it_changes_the_state_of_its_group():
+    world = world_with_rule(**ABSENT)
+    async with term(world) as outbox:
+        add(world, outbox, id="same")
+        add(world, outbox, id="same")
+        notify(world, outbox, "a", "resolved")
+        add(world, outbox, id="same")
+        await sleep(2)
+
+    assert [("a", "firing"), ("a", "resolved"), ("a", "firing")] == heard(world)
+    assert 3 == len({content.notification.id for content in world.receivers.received["ops"]})
+
+
+@in_virtual_time
+async def test_the_mute_of_a_group_holds_only_that_group_until_it_ends():
+    world = world_with_rule()
+    world.mute("r", 4, ("a",))
+    async with term(world) as outbox:
+        notify(world, outbox, "ab")
+        await sleep(3)
+        assert [("b", "firing")] == heard(world)
+        await sleep(3)
+
+    assert [("b", "firing"), ("a", "firing")] == heard(world)
+
+
+@in_virtual_time
+async def test_the_mute_of_a_group_does_not_hold_the_same_values_of_earlier_dimensions():
+    world = world_with_rule()
+    earlier = world.rules()["r"]
+    world.put("r", by=("site",))
+    world.mute("r", 60, ("a",))
+    async with term(world) as outbox:
+        made = Notification(id="1", rule="r", kind=earlier.rule.kind, occasion=Occasion.FIRING, made_ms=0, group=("a",))
+        outbox.add(made, earlier.origin, earlier.rule)
+        await sleep(2)
+
+    assert [("a", "firing")] == heard(world)
+
+
+@pytest.mark.parametrize("is_made_anew", [False, True])
+@in_virtual_time
+async def test_a_removed_rule_sends_only_the_ends_of_its_groups_and_shows_in_no_new_rule(is_made_anew):
+    world = world_with_rule(**ABSENT)
+    mute(world, 60)
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        world.put("r", "")
+        if is_made_anew:
+            world.put("r", "bang", by=("host",))
+        await sleep(4)
+
+        assert () == report(outbox).history
+    assert [("a", "unwatched")] == heard(world)
+    assert ["boom"] == [content.rule.query for content in world.receivers.received["ops"]]
+
+
+@in_virtual_time
+async def test_a_waiting_notification_reaches_each_destination_once_however_its_rule_is_routed_meanwhile():
+    world = world_with_rule(notify=("ops", "chat"))
+    world.receivers.down["ops"] = 0
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        for destinations in (("ops",), ("ops", "chat"), ("chat",)):
+            await sleep(1.5)
+            world.put("r", by=("host",), notify=destinations)
+        await sleep(1.5)
+        world.receivers.down.clear()
+        await sleep(5)
+
+    assert [("a", "firing")] == heard(world, "chat")
+    assert [] == heard(world)
+
+
+@in_virtual_time
+async def test_a_waiting_notification_returns_to_a_destination_that_its_rule_names_again():
+    world = world_with_rule()
+    mute(world, 5)
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        for destination in ("chat", "ops"):
+            world.put("r", by=("host",), notify=(destination,))
+            await sleep(1.5)
+    async with term(world):
+        await sleep(4)
+
+    assert [("a", "firing")] == heard(world)
+    assert [] == heard(world, "chat")
+
+
+@in_virtual_time
+async def test_a_destination_that_returns_to_a_rule_before_it_has_heard_the_end_keeps_its_alert():
+    world = world_with_rule(notify=("ops", "chat"), **ABSENT)
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        await sleep(1)
+        world.receivers.down["chat"] = 0
+        world.put("r", by=("host",), **ABSENT)
+        await sleep(RECONCILE_S + 1)
+        world.put("r", by=("host",), notify=("ops", "chat"), **ABSENT)
+        await sleep(1.5)
+        world.receivers.down.clear()
+        await sleep(5)
+
+    assert [("a", "firing")] == heard(world, "chat")
+
+
+@in_virtual_time
+async def test_the_destinations_of_a_rule_get_lines_only_from_the_topics_that_it_reads_now():
+    world = world_with_rule()
+    lines = [Message(new_id(), topic, topic=topic) for topic in ("audit", "payroll")]
+    world.logs["c"].append(lines)
+    earlier = world.rules()["r"]
+    world.put("r", by=("host",), topics=("audit",))
+    async with term(world) as outbox:
+        ids = tuple(line.id for line in lines)
+        made = Notification(id="1", rule="r", kind=earlier.rule.kind, occasion=Occasion.FIRING, made_ms=0, ids=ids)
+        outbox.add(made, earlier.origin, earlier.rule, is_earlier=True)
+        await sleep(2)
+
+    (content,) = world.receivers.received["ops"]
+    assert ["audit"] == [line.msg for line in content.lines]
+
+
+@in_virtual_time
+async def test_rules_take_turns_at_a_destination_that_gets_no_more_than_its_rate():
+    world = world_with_rule()
+    world.put("other")
+    world.receivers.pace = world.receivers.pace._replace(interval_s=2)
+    async with term(world) as outbox:
+        notify(world, outbox, "abc")
+        add(world, outbox, "other")
+        await sleep(4)
+
+    assert ["r", "other"] == [content.rule.name for content in world.receivers.received["ops"]]
+
+
+@in_virtual_time
+async def test_a_notification_waits_two_seconds_for_its_commit_and_is_stored_when_the_log_has_room_again():
+    world = world_with_rule()
+    world.is_full = True
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        await sleep(1.9)
+        assert [] == heard(world)
+        await sleep(8)
+        assert [("a", "firing")] == heard(world)
+        assert outbox.problem
+
+        world.is_full = False
+        await sleep(9)
+        assert not outbox.problem
+    async with term(world) as successor:
+        assert ["delivered"] == [entry.deliveries[0].state for entry in report(successor).history]
+
+
+@in_virtual_time
+async def test_a_summary_has_only_groups_of_the_same_dimensions():
+    world = world_with_rule()
+    world.receivers.pace = SERVICES["slack"].limits
+    entry = world.rules()["r"]
+    async with term(world) as outbox:
+        notify(world, outbox, "abc")
+        made = Notification(id="1", rule="r", kind=entry.rule.kind, occasion=Occasion.FIRING, made_ms=0, group=("d",))
+        outbox.add(made, entry.origin, replace(entry.rule, by=("site",)))
+        await sleep(4)
+
+    assert 2 == len(world.receivers.attempts["ops"])
+
+
+@in_virtual_time
+async def test_a_refused_match_is_not_given_up_when_a_later_one_of_its_group_arrives():
+    world = world_with_rule()
+    world.receivers.refusal = lambda made: made.count == 7 and DeliveryError("bad text", 0, FailureScope.MESSAGE)
+    async with term(world) as outbox:
+        notify(world, outbox, "a", count=7)
+        notify(world, outbox, "a")
+        await sleep(2)
+        world.receivers.refusal = lambda _: None
+        await sleep(5)
+
+    assert [1, 7] == [content.notification.count for content in world.receivers.received["ops"]]
+
+
+@in_virtual_time
+async def test_a_rule_does_not_show_what_a_destination_has_said_of_the_messages_of_another_rule():
+    world = world_with_rule()
+    world.put("other")
+    world.receivers.refusal = lambda _: DeliveryError("cannot take 'private'", 0, FailureScope.UNKNOWN)
+    async with term(world) as outbox:
+        for host in "abcd":
+            add(world, outbox, "other", group=(host,))
+        await sleep(6)
+        notify(world, outbox, "a")
+
+        assert "were refused" in report(outbox).error
+        assert "private" not in report(outbox).error
+
+
+@in_virtual_time
+async def test_a_rule_shows_an_invalid_configuration_before_a_missing_destination():
+    world = world_with_rule(notify=("ops", "gone"))
+    async with term(world) as outbox:
+        assert "[notify.gone]" in report(outbox).error
+
+        world.receivers.config_error = "invalid"
+        assert "invalid" == report(outbox).error
+
+
+@in_virtual_time
+async def test_a_rule_warns_while_its_open_alerts_cannot_be_sent_again():
+    world = world_with_rule(**ABSENT)
+    world.receivers.pace = SERVICES["alertmanager"].limits._replace(resend_s=2)
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        await sleep(1.5)
+        world.receivers.down["ops"] = 0
+        await sleep(2.2)
+        assert "ops: it is down" == report(outbox).error
+
+        world.receivers.down.clear()
+        await sleep(4)
+        assert "" == report(outbox).error
+
+
+@in_virtual_time
+async def test_an_alert_is_not_sent_again_to_a_destination_that_its_rule_no_longer_names():
+    world = world_with_rule(**ABSENT)
+    world.receivers.pace = SERVICES["alertmanager"].limits._replace(resend_s=3)
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        await sleep(1.5)
+        world.put("r", by=("host",), notify=("chat",), **ABSENT)
+        await sleep(6)
+
+    assert [("a", "firing")] == heard(world)
+
+
+@in_virtual_time
+async def test_an_erasure_ends_only_its_group_and_removes_it_from_the_topic_with_its_mute():
+    world = world_with_rule(**ABSENT)
+    async with term(world) as outbox:
+        notify(world, outbox, ["private", "b"])
+        await sleep(1)
+        world.mute("r", 3_600, ("private",))
+        await sleep(1.5)
+        outbox.forget({("r", ("private",))})
+        await sleep(3)
+
+        assert [(("host",), ("b",))] == [*outbox.firing("r")]
+    assert not any("private" in message.msg for message in world.logs["c"].between(internal=True))

@@ -102,3 +102,22 @@ def test_the_first_part_that_fires_gives_a_summary_its_rule():
     of_other_rule = firing._replace(notification=replace(firing.notification, rule="other"))
 
     assert combined([of_other_rule, firing]).notification.rule == "other"
+
+
+def test_a_test_of_a_rule_with_states_opens_no_alert_of_a_group():
+    firing, test = (content_of(absent_ms=60_000, occasion=occasion) for occasion in (Occasion.FIRING, Occasion.TEST))
+
+    assert body(pagerduty, firing)["dedup_key"] != body(pagerduty, test)["dedup_key"]
+    assert "threefold_id" in body(alertmanager, test)[0]["labels"]
+
+
+def test_the_end_of_an_event_shares_no_request_of_pagerduty():
+    assert 1 == pagerduty_fitting([content_of(), content_of(occasion=Occasion.RESOLVED), content_of()])
+
+
+def test_a_part_without_a_range_does_not_stretch_that_of_its_summary():
+    first, second = silent_hosts(2, Occasion.RESOLVED)
+    summary = combined([first._replace(notification=replace(first.notification, from_ms=0, to_ms=0)), second])
+
+    assert second.notification.from_ms == summary.notification.from_ms
+    assert summary.has_ended

@@ -208,6 +208,7 @@ async def test_an_import_and_a_straggler_do_not_hold_up_an_end():
         assert {"db": ["firing", "resolved"]} == changes(world)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_computed_window_waits_for_the_delay_of_its_rule():
     async with AlertWorld() as world:
@@ -235,6 +236,7 @@ async def test_a_blip_pages_nobody_and_a_flapping_rate_pages_once(kind):
         assert {"flap": ["firing", "resolved"]} == world.told("r")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_outage_of_ours_neither_ends_an_incident_nor_silences_a_healthy_host():
     query, options = WINDOWS["above"]

@@ -29,8 +29,9 @@ def tally(group, first_ms, last_ms=0, messages=1):
 class LastMatches:
     """Stands for the tables of a log in which each group has one match, at the given time."""
 
-    def __init__(self, times=()):
+    def __init__(self, times=(), *, has_other_messages=False):
         self._times = dict(times)
+        self._has_other_messages = has_other_messages
 
     async def counts(self, rule, span):
         return {
@@ -40,5 +41,5 @@ class LastMatches:
         }
 
     async def has_message(self, _rule, _message_id):
-        """Retention has removed all other messages."""
-        return False
+        """By default, retention has removed all other messages."""
+        return self._has_other_messages

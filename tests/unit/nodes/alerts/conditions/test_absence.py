@@ -1,9 +1,11 @@
 """When a group of an `absent` rule fires."""
 
+import pytest
 from msgspec.structs import replace
 
 from common.protocol.alert_rules import Retirement
 from nodes.alerts.conditions import absence
+from nodes.alerts.conditions.state import ConditionState, GroupState, Sighting
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import (
     DB,
@@ -218,3 +220,119 @@ async def test_a_state_is_not_stored_between_a_match_and_its_evaluation():
 
     assert not watcher.is_storable
     assert not watcher.is_settled
+
+
+@in_virtual_time
+async def test_an_edit_drops_a_group_whose_last_match_is_in_the_log_but_no_longer_matches():
+    watcher = await watching(DB, WEB)
+    read(watcher, START + HOUR)
+    edited = condition(RULE, replace(watcher.stored(), condition="earlier"), START + HOUR)
+    await edited.query(LastMatches({WEB: START}, has_other_messages=True))
+    read(edited, START + HOUR)
+
+    assert DB not in edited.groups
+    assert [WEB] == firing(edited)
+
+
+@in_virtual_time
+async def test_a_group_that_fires_is_retired_whenever_its_last_match_was():
+    watcher = await watching(DB)
+    read(watcher, START + HOUR)
+    watcher.retire(Retirement("r", "1", "", DB, "2", at_ms=START - HOUR))
+
+    assert DB not in watcher.groups
+
+
+@pytest.mark.parametrize(("match_ms", "is_watched"), [(START - MINUTE, False), (START - MINUTE + 1, True)])
+@in_virtual_time
+async def test_the_log_brings_back_a_retired_group_only_with_a_later_match(match_ms, is_watched):
+    watcher = condition(RULE)
+    watcher.retirements = {DB: Retirement("r", "1", "", DB, "2", at_ms=START - MINUTE)}
+    await watcher.query(LastMatches({DB: match_ms}))
+
+    assert is_watched == (DB in watcher.groups)
+    assert_fires_at(watcher, match_ms + 10 * MINUTE if is_watched else START + 10 * MINUTE, DB if is_watched else ())
+
+
+@pytest.mark.parametrize(
+    "known",
+    [
+        {"is_firing": True},
+        {"has_unreported": True},
+        {"fired_ms": START},
+        {"lag_ms": HOUR},
+        {"sighting": Sighting(1, START, START, is_lone=True)},
+        {"told_as": WEB},
+        {"since_ms": START + MINUTE},
+    ],
+    ids=str,
+)
+@in_virtual_time
+async def test_a_recent_group_is_stored_if_its_last_match_does_not_tell_all_about_it(known, monkeypatch):
+    monkeypatch.setattr(absence, "STORED_GROUPS", 0)
+    watcher = await watching(DB)
+    watcher.groups[DB] = replace(watcher.groups[DB], **known)
+
+    assert DB in [group.group for group in watcher.stored().groups]
+
+
+@in_virtual_time
+async def test_a_successor_that_stops_before_its_query_leaves_that_query_to_the_next_one():
+    watcher = await watching(DB)
+    successor = condition(RULE, replace(watcher.stored(), is_partial=True))
+
+    assert condition(RULE, successor.stored()).needs_query
+
+
+@pytest.mark.parametrize(("gap_ms", "is_reported"), [(10 * MINUTE, False), (10 * MINUTE + 1, True)])
+@in_virtual_time
+async def test_a_match_that_is_just_in_time_is_no_gap(gap_ms, is_reported):
+    watcher = await watching(DB)
+    read(watcher, START + gap_ms, tally(DB, START + gap_ms))
+
+    assert is_reported == watcher.groups[DB].has_unreported
+
+
+@in_virtual_time
+async def test_a_match_that_is_dated_in_the_future_counts_from_its_arrival_and_its_lag_is_stored():
+    watcher = await watching(DB)
+    watcher.must_store = False
+    read(watcher, START + SECOND, tally(DB, START + HOUR))
+
+    assert watcher.must_store
+    assert_fires_at(watcher, START + SECOND + 10 * MINUTE)
+
+
+@in_virtual_time
+async def test_an_edit_does_not_revive_a_group_by_a_match_from_when_its_clock_was_ahead():
+    watcher = await watching(DB)
+    read(watcher, START + 9 * MINUTE)
+    state = replace(watcher.stored(), is_edited=True)
+    state.groups[-1].sources += (tally(DB, START + HOUR).ids[0],)
+    edited = condition(RULE, state)
+    await edited.query(LastMatches({DB: START + HOUR}))
+
+    assert_fires_at(edited, START + 10 * MINUTE)
+
+
+@in_virtual_time
+async def test_at_its_limit_a_rule_warns_of_new_groups_and_goes_on_watching_the_others(monkeypatch):
+    watcher = await watching(DB)
+    monkeypatch.setattr(absence, "GROUPS", len(watcher.groups))
+    read(watcher, START + MINUTE, tally(WEB, START + MINUTE), tally(DB, START + MINUTE))
+
+    assert watcher.warning
+    assert WEB not in watcher.groups
+    assert_fires_at(watcher, START + 11 * MINUTE)
+
+
+@in_virtual_time
+async def test_a_state_of_release_0_3_0_goes_on_from_the_last_matches_of_its_groups():
+    """Its `count` is that of the matches which have ended a silence."""
+    groups = [GroupState(DB, since_ms=START), GroupState(WEB, count=2, is_firing=True, since_ms=START + MINUTE)]
+    new = condition(RULE).state
+    watcher = condition(RULE, ConditionState(kind=new.kind, by=new.by, condition=new.condition, groups=groups))
+
+    assert 2 == watcher.groups[WEB].ending.messages
+    assert [] == firing(watcher)
+    assert_fires_at(watcher, START + 10 * MINUTE)

@@ -5,7 +5,7 @@ import pytest
 from common.errors import TableLimitError
 from common.protocol.notifications import FLOOD_KINDS
 from common.query.reducers.known_kinds import FormRow, GroupForm, MessageKind
-from nodes.alerts.conditions import kind_memory
+from nodes.alerts.conditions import kind_memory, past_forms
 from nodes.alerts.conditions.kind_memory import KindMemory
 from nodes.alerts.conditions.kind_reports import RecentReports
 from nodes.alerts.conditions.past_forms import PastForms
@@ -108,3 +108,28 @@ async def test_the_past_is_read_without_gaps_newest_first_and_held_for_two_round
     assert past.is_held
     past.count_round()
     assert not past.is_held
+
+
+class CrowdedTables:
+    """Each second has a form. A table has as many as its limit allows."""
+
+    async def forms(self, _rule, span, limit):
+        return [FormRow(FULL, 1, time_ms, time_ms) for time_ms in range(*span, SECOND)][:limit]
+
+
+@in_virtual_time
+async def test_a_slice_of_the_past_that_reaches_the_limit_of_rows_is_read_again_in_parts(monkeypatch):
+    monkeypatch.setattr(past_forms, "SLICE_ROWS", 200)
+    past = PastForms(START - 10 * MINUTE, START)
+    await past.read(CrowdedTables(), rule_of())
+
+    assert 600 == len(past.rows)
+
+
+def test_a_report_hides_variants_for_no_longer_than_the_duration_of_its_rule():
+    reports, third = RecentReports(MINUTE), kind("the job for mail has finished")
+    for name in ("ftp", "ssh"):
+        reports.add(kind(f"the job for {name} has finished"), START)
+    reports.expire(START + MINUTE)
+
+    assert [third] == reports.worth_reporting([third])

@@ -171,3 +171,40 @@ def test_a_group_keeps_its_two_latest_sources():
     group.add_sources(("c", "c"))
 
     assert [(DB, "b"), (DB, "c")] == [*sources([group])]
+
+
+def test_a_group_that_fires_again_within_its_cooldown_is_announced_when_that_ends():
+    watcher = silent(replace(ABSENT, cooldown_ms=MINUTE))
+    watcher.groups[DB].fired_ms = START
+
+    assert [] == due(watcher, START + MINUTE - 1)
+    assert [Occasion.FIRING] == [made.occasion for made in due(watcher, START + MINUTE)]
+
+
+def test_an_end_waits_while_a_cooldown_holds_a_later_silence_of_its_group():
+    (firing,) = due(silent())
+    watcher = condition(replace(ABSENT, cooldown_ms=MINUTE))
+    watcher.groups[DB] = GroupState(DB, fired_ms=START)
+    watcher.groups[DB].gather_event(MatchRange(0, (), START, START + 1), START)
+
+    assert [] == due(watcher, START + 1, [firing])
+    assert ["firing", "resolved"] == [made.occasion for made in due(watcher, START + MINUTE, [firing])]
+
+
+def test_a_group_is_unwatched_if_its_values_are_those_of_other_dimensions():
+    (firing,) = due(silent())
+    told = {(("site",), DB): firing}
+
+    assert [*told] == RuleNotifier(silent(), told, set().__contains__, START, is_settled=True).unwatched
+
+
+def test_an_erasure_removes_only_the_texts_and_the_lines_of_its_messages():
+    watcher = silent()
+    group = watcher.groups[DB]
+    group.values, group.text_sources = (("a", "erased text"), ("b", "kept text")), (("a", "erased"), ("b", "kept"))
+    group.latest = MatchRange(2, ("kept", "erased"), START, START + 1)
+    watcher.state.closing = due(watcher)
+    notifier.forget_texts(watcher, {"erased"})
+
+    assert (("b", "kept text"),) == group.values == watcher.state.closing[0].values
+    assert ("kept",) == group.latest.ids

@@ -1,0 +1,250 @@
+"""When thresholds and computed rules fire and resolve."""
+
+import pytest
+
+from common.errors import UnavailableError
+from common.protocol.alert_rules import Retirement
+from common.protocol.messages import Code, Failure
+from common.protocol.tables import Tabulated
+from nodes.alerts.conditions import threshold, windows
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START, WEB
+from tests.unit.nodes.alerts.evaluation import Evaluation
+
+COUNT = "boom | stats count() as n by host"
+THRESHOLD = {"by": "host", "above": 2, "window": "1m"}
+
+
+def after(minutes):
+    """When the window that ends so many minutes after START has had time to receive its records."""
+    return START + minutes * MINUTE + 2 * SECOND
+
+
+async def firing(query=COUNT, **members):
+    """A rule with windows of a minute, for which `db` has fired in the first one."""
+    rule = Evaluation(query, **{"window": "1m", **members})
+    rule.post(START + SECOND, count=3)
+    assert ["firing"] == await rule.at(after(1))
+    return rule
+
+
+@in_virtual_time
+async def test_a_threshold_fires_with_the_match_that_exceeds_it_and_shows_the_lines_of_its_window():
+    rule = Evaluation("boom", **THRESHOLD | {"above": 3})
+    rule.post(START - 1)
+    for number in range(1, 4):
+        rule.post(START + number * SECOND)
+        assert [] == await rule.at(START + number * SECOND)
+    rule.post(START + 4 * SECOND)
+
+    assert ["firing"] == await rule.at(START + 4 * SECOND)
+    assert 4 == rule.sent[0].count
+    assert 4 == len(rule.sent[0].ids)
+
+
+@in_virtual_time
+async def test_a_threshold_fires_at_once_for_a_group_beyond_those_that_it_counts_apart(monkeypatch):
+    monkeypatch.setattr(threshold, "TALLIED_GROUPS", 1)
+    rule = Evaluation("boom", **THRESHOLD | {"above": 9})
+    rule.post(START, count=9)
+    await rule.at(START + SECOND)
+    rule.post(START + SECOND, host="web")
+    await rule.at(START + 2 * SECOND)
+    rule.post(START + 2 * SECOND)
+
+    assert ["firing"] == await rule.at(START + 3 * SECOND)
+
+
+@pytest.mark.parametrize(("query", "members"), [("boom", THRESHOLD), (f"{COUNT} | where n>2", {"window": "1m"})])
+@in_virtual_time
+async def test_only_the_topics_of_a_rule_count_and_give_it_lines(query, members):
+    rule = Evaluation(query, topics=("audit",), **members)
+    other = rule.post(START + SECOND, count=1, topic="payroll")
+    rule.post(START + 2 * SECOND, count=3, topic="audit")
+
+    assert ["firing"] == await rule.at(after(1))
+    assert 3 == rule.sent[0].count
+    assert other not in rule.sent[0].ids
+
+
+@in_virtual_time
+async def test_with_for_a_threshold_waits_for_the_end_of_its_window_and_an_edit_does_not_restart_its_time():
+    rule = Evaluation("boom", **THRESHOLD, lasting="1m")
+    rule.post(START + SECOND, count=3)
+    assert [] == await rule.at(after(1))
+    rule.edit(after(1), "boom OR bang", **THRESHOLD, lasting="1m")
+    rule.post(after(1), count=3)
+
+    assert [] == await rule.at(after(1) + SECOND)
+    assert ["firing"] == await rule.at(after(2))
+    assert START == rule.condition.firing_since_ms(rule.condition.groups[DB])
+
+
+@in_virtual_time
+async def test_a_rule_for_too_few_matches_fires_for_an_idle_log_without_querying_it():
+    rule = Evaluation("boom | stats count() as n | where n<1", window="1m")
+    rule.post(START + SECOND)
+    rule.post(START + MINUTE + SECOND)
+    assert [] == await rule.at(after(2))
+    rule.table_count = 0
+
+    assert ["firing"] == await rule.at(after(3))
+    assert [] == await rule.at(after(60))
+    assert 0 == rule.table_count
+
+
+@in_virtual_time
+async def test_a_group_does_not_resolve_while_its_tables_are_refused():
+    rule = await firing()
+    rule.post(after(1))
+    rule.table_reply = Tabulated(rows=b"[]", refusal="too many groups")
+    assert [] == await rule.at(after(3))
+    assert "too many groups" in rule.condition.warning
+
+    rule.table_reply = None
+    rule.post(after(3), host="web")
+    assert ["resolved", "firing"] == await rule.at(after(4))
+    assert not rule.condition.warning
+
+
+@in_virtual_time
+async def test_a_group_that_a_full_table_leaves_out_goes_on_firing(monkeypatch):
+    rule = await firing()
+    monkeypatch.setattr(windows, "GROUPS", 1)
+    rule.post(after(1), host="web")
+
+    assert ["firing"] == await rule.at(after(2))
+    assert rule.condition.groups[DB].is_firing
+    assert rule.condition.warning
+    assert not rule.condition.covers(("mail",))
+
+
+@in_virtual_time
+async def test_an_end_whose_count_has_failed_is_counted_by_the_next_query():
+    rule = await firing("boom", **THRESHOLD, delay="1m")
+    assert [] == await rule.at(after(3) - 1)
+    rule.table_reply = Failure(code=Code.STARTING, reason="joining")
+    with pytest.raises(UnavailableError):
+        await rule.at(after(3))
+    rule.table_reply = None
+
+    assert ["resolved"] == await rule.at(after(3))
+    assert 3 == rule.sent[-1].count
+
+
+@in_virtual_time
+async def test_a_backlog_of_windows_is_worked_off_in_steps_and_shows_as_lag(monkeypatch):
+    monkeypatch.setattr(windows, "QUERIED_STEPS", 2)
+    rule = Evaluation(COUNT, window="1m")
+    for minute in range(3):
+        rule.post(after(minute))
+
+    assert ["firing"] == await rule.at(after(3))
+    assert not rule.condition.is_settled
+    assert 2 * SECOND == rule.condition.lag_ms
+    assert [] == await rule.at(after(3))
+    assert 0 == rule.condition.lag_ms
+
+
+@in_virtual_time
+async def test_a_late_burst_that_takes_several_queries_is_reported_once_with_all_its_matches(monkeypatch):
+    monkeypatch.setattr(windows, "QUERIED_STEPS", 1)
+    rule = Evaluation("boom", **THRESHOLD | {"window": "2m", "every": "1m"})
+    rule.post(START - HOUR, count=3)
+    rule.post(START)
+
+    assert [] == await rule.at(START + SECOND)
+    assert ["firing", "resolved"] == await rule.at(START + 50 * SECOND)
+    assert 3 == rule.sent[-1].count
+
+
+@in_virtual_time
+async def test_a_burst_of_stragglers_waits_a_moment_and_stays_open_if_more_follow():
+    rule = Evaluation("boom", **THRESHOLD)
+    rule.post(START)
+    await rule.at(START + SECOND)
+    rule.post(START - 5 * MINUTE, count=3)
+    assert [] == await rule.at(START + 2 * SECOND)
+    rule.post(START - 5 * MINUTE + SECOND)
+
+    assert ["firing"] == await rule.at(START + 3 * SECOND)
+    assert not rule.sent[0].is_over
+
+
+@in_virtual_time
+async def test_a_late_record_repeats_a_burst_neither_after_a_takeover_nor_after_an_edit():
+    rule = await firing("boom", **THRESHOLD)
+    assert ["resolved"] == await rule.at(after(2))
+    rule.take_over()
+    rule.edit(after(2), "boom OR bang", **THRESHOLD)
+    rule.post(after(2))
+    rule.post(START + 2 * SECOND)
+
+    assert [] == await rule.at(after(2) + SECOND)
+    assert [] == await rule.at(after(4))
+
+
+@in_virtual_time
+async def test_a_group_is_forgotten_a_day_after_its_burst():
+    rule = await firing()
+    await rule.at(after(24 * 60))
+    assert DB in rule.condition.groups
+
+    await rule.at(after(24 * 60 + 2))
+    assert DB not in rule.condition.groups
+
+
+@pytest.mark.parametrize("is_noticed", [True, False], ids=["by this evaluator", "before a takeover"])
+@in_virtual_time
+async def test_after_the_clock_was_set_back_a_burst_ends_and_new_ones_fire(is_noticed):
+    rule = await firing()
+    if is_noticed:
+        rule.condition.shift_clock(-HOUR)
+    await rule.at(after(1) - HOUR)
+    rule.post(after(1) - HOUR, host="web")
+    await rule.at(after(2) - HOUR)
+
+    assert [WEB] == [group.group for group in rule.condition.groups.values() if group.is_firing]
+
+
+@in_virtual_time
+async def test_a_retired_group_fires_only_for_a_match_after_its_retirement():
+    rule = Evaluation(COUNT, window="1m")
+    rule.post(START + SECOND)
+    rule.post(START + SECOND + 1, host="web")
+    rule.condition.retirements = {group: Retirement("r", "1", "", group, "2", START + SECOND) for group in (DB, WEB)}
+    await rule.at(after(1))
+
+    assert [WEB] == [notification.group for notification in rule.sent]
+
+
+@in_virtual_time
+async def test_a_group_that_receivers_know_but_the_state_lacks_is_resolved():
+    """As when the state of the other side of a split has won."""
+    rule = await firing()
+    rule.take_over(groups=[])
+
+    assert ["resolved"] == await rule.at(after(1))
+
+
+@pytest.mark.parametrize(
+    ("query", "members"),
+    [
+        ("boom | stats count() by @level", {"window": "1m"}),
+        ("boom", THRESHOLD | {"by": "@level"}),
+        ("boom", {"absent": "10s", "by": "@level"}),
+    ],
+)
+@in_virtual_time
+async def test_after_an_upgrade_a_stored_group_gets_the_values_that_its_last_match_has_now(query, members):
+    rule = Evaluation(query, **members)
+    await rule.at(START)
+    rule.post(START + SECOND, "ERROR boom", count=3)
+    await rule.at(after(1))
+    (present,) = [group for group in rule.condition.groups.values() if group.is_firing]
+    spelling, present.group = present.group, ("old spelling",)
+    rule.take_over(release="0.1.0")
+    await rule.condition.query(rule.tables)
+
+    assert ("old spelling",) == rule.condition.groups[spelling].told_as
+    assert rule.condition.must_store

@@ -1,0 +1,106 @@
+"""One rule on a model log, evaluated only at the times that a test names."""
+
+import json
+
+import msgspec
+
+from common.client.discovery import Discovery
+from common.client.log import LogClient
+from common.protocol.alerts import Match, Matched
+from common.protocol.content import Message
+from common.protocol.messages import LookupResult
+from common.protocol.tables import Tabulate
+from facade.api.alerts import validation
+from facade.api.alerts.schema import AlertRequest
+from nodes.alerts.conditions import ConditionState
+from nodes.alerts.conditions.notifier import RuleNotifier
+from nodes.alerts.conditions.tables import Tables
+from nodes.alerts.service import POLICY
+from tests.support.alert_world import AlertWorld, new_id
+from tests.support.memory_transport import AsyncMemoryTransport
+from tests.unit.nodes.alerts.conditions.rules import START, condition
+
+
+def discovery_of(handle):
+    """Finds one logging node, which answers with this function."""
+
+    async def registry(request):
+        return LookupResult(name=request.name, values=("log:2",))
+
+    return Discovery(AsyncMemoryTransport({"registry:1": registry, "log:2": handle}), ["registry:1"])
+
+
+def client_of(handle):
+    return LogClient(discovery_of(handle), POLICY, None)
+
+
+def parsed_rule(query, topics=None, **members):
+    """The rule that the members of an HTTP request describe."""
+    return validation.rule("r", AlertRequest(query=query, notify="ops", **members), topics, has_topics=True)
+
+
+class Evaluation:
+    """The condition of a rule that begins at START, with real tables and its notifier.
+
+    Attributes:
+        table_reply: if set, the log gives this reply to each table.
+        table_count: the tables that it has asked for.
+        sent: all its notifications.
+    """
+
+    def __init__(self, query, **members):
+        self.log = AlertWorld().logs["c"]
+        self._client = client_of(self._handle)
+        self.tables = Tables(self._client, lambda _worked_s: 0)
+        self.condition = condition(parsed_rule(query, **members))
+        self.table_reply, self.table_count = None, 0
+        self.sent = []
+        self._position, self._told = self.log.end(), {}
+
+    def post(self, time_ms, text="boom", *, count=1, topic="", **fields):
+        """Store messages of the host `db`, unless another is given. Returns the id of the last one."""
+        encoded = json.dumps({"host": "db", **fields}, separators=",:")
+        messages = [Message(new_id(time_ms + number), text, encoded, topic=topic) for number in range(count)]
+        self.log.append(messages)
+        return messages[-1].id
+
+    def edit(self, now_ms, query, **members):
+        self.condition = condition(parsed_rule(query, **members), self.condition.whole_state(), now_ms)
+
+    def take_over(self, **changes):
+        """Go on from the stored state, as a successor does."""
+        state = msgspec.json.decode(msgspec.json.encode(self.condition.stored()), type=ConditionState)
+        self.condition = condition(self.condition.rule, msgspec.structs.replace(state, **changes), START)
+
+    async def at(self, now_ms):
+        """Run a round with at most one query. Returns the occasions of its notifications."""
+        watcher = self.condition
+        (result,) = (await self._client.ask(Match(watches=(watcher.watch(self._position),)), Matched)).results
+        self._position, watcher.observed_ms = result.next, now_ms
+        watcher.observe(result.tallies)
+        watcher.advance(now_ms, 0, is_last=False)
+        if watcher.needs_query:
+            await watcher.query(self.tables)
+        return self._notify(now_ms)
+
+    def _notify(self, now_ms):
+        known = {notification.id for notification in self.sent}
+        watcher = self.condition
+        notifier = RuleNotifier(watcher, self._told, known.__contains__, now_ms, is_settled=watcher.is_settled)
+        for key in notifier.unwatched:
+            del self._told[key]
+        due = [*notifier.due()]
+        for notification in due:
+            key = watcher.rule.by, notification.group
+            self._told.pop(key, None)
+            if notification.kind.has_state and notification.occasion.is_firing:
+                self._told[key] = notification
+        self.sent += due
+        return ["unwatched"] * len(notifier.unwatched) + [str(notification.occasion) for notification in due]
+
+    async def _handle(self, request):
+        if isinstance(request, Tabulate):
+            self.table_count += 1
+            if self.table_reply:
+                return self.table_reply
+        return await self.log.handle(request)

@@ -1,0 +1,276 @@
+"""One evaluator on a model log, whose rounds the test runs."""
+
+import contextlib
+from asyncio import sleep
+
+import pytest
+
+from common.client.log import LogClient, loop_time
+from common.errors import UnavailableError
+from common.protocol.alerts import Match
+from common.protocol.messages import Code, Failure
+from common.protocol.tables import Tabulate
+from nodes.alerts.evaluator import RuleEvaluator
+from nodes.alerts.service import POLICY
+from tests.support.alert_world import START_MS, AlertWorld
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.alerts.evaluation import discovery_of
+
+HOUR_MS = 3_600_000
+
+
+class Term:
+    """An evaluator on the clock of host `c`. Its logging node refuses the types of request in `refused`."""
+
+    def __init__(self, world, predecessor_epoch_ms):
+        self.refused, self.asked = (), []
+        self._world = world
+        discovery = discovery_of(self._handle)
+        client = LogClient(discovery, POLICY, None)
+        self.evaluator = RuleEvaluator(
+            client, discovery, world.receivers, lambda: world.clock_ms("c"), predecessor_epoch_ms
+        )
+
+    async def rounds(self, count=1):
+        for _ in range(count):
+            await self.evaluator.round()
+            await sleep(0.1)  # for its commit and its deliveries
+
+    @property
+    def report(self):
+        (report,) = self.evaluator.reports("r")
+        return report
+
+    async def _handle(self, request):
+        self.asked.append(type(request))
+        if isinstance(request, self.refused):
+            return Failure(code=Code.STARTING, reason="joining")
+        return await self._world.logs["c"].handle(request)
+
+
+@contextlib.asynccontextmanager
+async def evaluating(world, *, saves=True, predecessor_epoch_ms=None):
+    """A term after its first round. Unless it `saves`, it ends in a crash."""
+    term = Term(world, predecessor_epoch_ms)
+    try:
+        await term.rounds()
+        yield term
+    finally:
+        await term.evaluator.close(saves=saves)
+
+
+def world_with(query="boom", **members):
+    world = AlertWorld()
+    world.define("r", query, **members)
+    return world
+
+
+@in_virtual_time
+async def test_a_removed_rule_ends_its_groups_and_a_new_one_of_its_name_starts_anew():
+    world = world_with(by="host", above=0, window="1h")
+    world.post_from("db", "boom")
+    async with evaluating(world) as term:
+        assert term.report.last_fired_ms
+        world.put("r", "")
+        world.post_from("web", "boom")
+        await term.rounds()
+        assert () == term.evaluator.reports("")
+
+        world.define("r", "boom", by="host")
+        world.post_from("mail", "boom")
+        await term.rounds()
+
+    assert {"db": ["firing", "unwatched"], "mail": ["firing"]} == world.told("r")
+
+
+@in_virtual_time
+async def test_an_evaluator_goes_on_from_another_one_that_has_got_further():
+    world = world_with(cooldown="1h")
+    async with evaluating(world) as earlier:
+        async with evaluating(world) as later:
+            world.post("boom")
+            await later.rounds(3)
+        world.post("boom")
+        await earlier.rounds(2)
+
+        assert 1 == world.receivers.counted(), "the cooldown of the other one holds"
+        assert earlier.report.last_fired_ms
+
+
+@in_virtual_time
+async def test_matches_that_a_cooldown_holds_are_stored_within_a_minute_and_then_nothing_is_written():
+    world = world_with(cooldown="1h")
+    log = world.logs["c"]
+    world.post("boom")
+    async with evaluating(world) as term:
+        world.post("boom")
+        await term.rounds()
+        ends = [log.end()]
+        for _ in range(2):
+            await sleep(60)
+            await term.rounds(2)
+            ends.append(log.end())
+
+    assert ends[0] != ends[1] == ends[2]
+
+
+@in_virtual_time
+async def test_the_position_of_a_quiet_rule_is_stored_each_minute_while_the_log_grows():
+    world = world_with()
+    async with evaluating(world) as term:
+        world.post("other")
+        await term.rounds()
+        before = world.logs["c"].end()
+        await sleep(60)
+        await term.rounds()
+
+        assert before != world.logs["c"].end()
+
+
+@in_virtual_time
+async def test_matches_within_a_second_of_a_notification_share_the_next_one():
+    world = world_with()
+    world.post("boom")
+    async with evaluating(world) as term:
+        for _ in range(2):
+            world.post("boom")
+            await term.rounds()
+
+    assert [1, 2] == [content.notification.count for content in world.receivers.received["ops"]]
+
+
+@pytest.mark.parametrize("jump_ms", [HOUR_MS, -HOUR_MS])
+@pytest.mark.parametrize("is_taken_over", [False, True])
+@in_virtual_time
+async def test_neither_a_clock_that_is_set_nor_the_clock_of_a_successor_moves_an_absence(jump_ms, is_taken_over):
+    world = world_with(absent="20s")
+    async with contextlib.AsyncExitStack() as terms:
+        term = await terms.enter_async_context(evaluating(world))
+        world.post("boom")
+        await term.rounds()
+        if is_taken_over:
+            await terms.aclose()
+        world.skew_ms["c"] = jump_ms
+        if is_taken_over:
+            term = await terms.enter_async_context(evaluating(world, predecessor_epoch_ms=START_MS))
+        await term.rounds()
+        assert 0 == term.report.firing
+
+        await sleep(20)
+        await term.rounds()
+        assert 1 == term.report.firing
+
+
+@in_virtual_time
+async def test_the_silence_before_an_orderly_stop_counts_but_not_the_outage_after_it():
+    world = world_with(absent="60s")
+    async with evaluating(world) as term:
+        await term.rounds()
+        await sleep(40)
+        await term.rounds()
+    await sleep(10)
+    world.logs["c"].started_s = loop_time()
+    async with evaluating(world) as term:
+        for pause_s, firing in ((12, 0), (8, 1)):
+            await sleep(pause_s)
+            await term.rounds()
+            assert firing == term.report.firing
+
+
+@in_virtual_time
+async def test_a_rule_whose_tables_fail_says_so_holds_up_no_other_and_tries_again_after_ten_seconds():
+    world = world_with(above=0, window="1h")
+    world.define("other", "boom")
+    async with evaluating(world) as term:
+        term.refused = (Tabulate,)
+        world.post("boom")
+        await term.rounds()
+        assert "cannot query" in term.report.error
+        assert term.report.is_broken
+        assert world.told("other")
+
+        term.refused = ()
+        await term.rounds()
+        assert not world.told("r")
+        await sleep(10)
+        await term.rounds()
+        assert {"": ["firing"]} == world.told("r")
+        assert not term.report.error
+
+
+@in_virtual_time
+async def test_a_round_that_cannot_match_shows_as_lag_and_the_next_one_makes_up_for_it():
+    world = world_with()
+    async with evaluating(world) as term:
+        term.refused = (Match,)
+        world.post("boom")
+        with pytest.raises(UnavailableError):
+            await term.rounds()
+        await sleep(5)
+        assert term.report.lag_s >= 5
+
+        term.refused = ()
+        await term.rounds()
+        assert 0 == term.report.lag_s
+        assert 1 == world.receivers.counted()
+
+        await term.rounds(4)  # these read its own commits
+        term.asked.clear()
+        await term.rounds()
+        assert Match not in term.asked, "an idle log is not searched"
+
+
+@in_virtual_time
+async def test_a_rule_that_gets_other_topics_shows_nothing_of_the_earlier_ones_while_it_finishes_them():
+    world = AlertWorld()
+    world.logs["c"].step = 2
+    world.put("r", by=("host",), above=0, window_ms=HOUR_MS)
+    world.post_from("db", "boom")
+    async with evaluating(world) as term:
+        assert term.report.groups
+        world.post_from("web", "boom", count=9)
+        world.put("r", by=("host",), above=0, window_ms=HOUR_MS, topics=("audit",))
+        for _ in range(10):
+            await term.rounds()
+            assert () == term.report.groups
+            assert 0 == term.report.last_fired_ms
+
+    assert "firing" in world.told("r")["web"]
+
+
+@in_virtual_time
+async def test_the_matches_before_a_change_of_by_are_reported_without_their_groups():
+    world = world_with(by="host")
+    world.post_from("db", "boom")
+    world.define("r", "boom", by="site")
+    async with evaluating(world) as term:
+        await term.rounds(2)
+
+    assert {"": ["firing"]} == world.told("r")
+
+
+@in_virtual_time
+async def test_the_warning_of_a_rule_quotes_no_value_because_an_erasure_could_not_remove_it():
+    world = world_with("| stats max(took) as slowest | where slowest>1", window="1s")
+    world.post("served", took="private")
+    async with evaluating(world) as term:
+        await term.rounds(3)
+
+        assert "slowest" in term.report.caveats.warning
+        assert "private" not in term.report.caveats.warning
+
+
+@in_virtual_time
+async def test_an_erasure_ends_the_group_only_in_the_rule_whose_matches_are_all_gone():
+    world = world_with(by="user", above=0, window="1h")
+    world.define("other", "bang", by="user", above=0, window="1h")
+    erased = world.post("boom", user="ann")
+    world.post("bang", user="ann")
+    world.post("boom", user="bob")
+    async with evaluating(world) as term:
+        world.erase(erased)
+        await sleep(5)
+        await term.rounds(2)
+
+        assert [("bob",)] == [firing.group for firing in term.report.groups]
+    assert {"ann": ["firing"]} == world.told("other")

@@ -1,0 +1,155 @@
+"""What the topic of the alerts keeps through commits and compactions."""
+
+from asyncio import create_task, sleep
+
+import msgspec
+import pytest
+
+from common.client.objects import KEEP_MS
+from common.errors import UnavailableError
+from facade.api.alerts import entries
+from nodes.alerts.conditions import ConditionState
+from nodes.alerts.conditions.state import GroupState
+from nodes.alerts.restore_notice import announce_restore
+from nodes.alerts.store import RETIRED_MS, AlertStore, RuleProgress
+from tests.support.alert_world import new_id, now_ms
+from tests.support.outbox import world_with_rule
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.alerts.conditions.rules import DB, WEB
+from tests.unit.nodes.alerts.evaluation import client_of
+
+
+async def reader(world):
+    store = AlertStore(client_of(world.logs["c"].handle), now_ms)
+    await store.read()
+    return store
+
+
+async def compacted(world):
+    """What a new reader finds after a compaction."""
+    await (await reader(world)).compact([])
+    return await reader(world)
+
+
+def progress(entry, version, *groups):
+    state = msgspec.Raw(msgspec.json.encode(ConditionState(groups=[*groups])))
+    return RuleProgress(name="r", origin=entry.origin, entry=entry.version, version=version, position="", state=state)
+
+
+@in_virtual_time
+async def test_the_progress_with_the_latest_entry_counts_and_then_the_latest_version_in_whatever_order_they_come():
+    world = world_with_rule()
+    first = world.rules()["r"]
+    world.put("r", "bang")
+    second, (low, middle, high) = world.rules()["r"], (new_id(number) for number in (1, 2, 3))
+    writer = await reader(world)
+    for stored in (progress(second, middle), progress(first, high), progress(second, low)):
+        await writer.commit([stored], [])
+
+    for store in (writer, await reader(world)):
+        assert middle == store.progress(second).version
+        assert store.next_version() > high
+
+
+@in_virtual_time
+async def test_a_compaction_keeps_the_entries_that_a_rule_has_not_passed_yet():
+    world = world_with_rule()
+    world.put("r", "bang")
+    reached = world.rules()["r"]
+    world.put("r", "crash")
+    await (await reader(world)).commit([progress(reached, new_id())], [])
+    store = await compacted(world)
+
+    assert ["bang", "crash"] == [entry.rule.query for entry in store.entries_from(store.rules["r"], "")]
+    assert store.progress(reached)
+
+
+@pytest.mark.parametrize("is_made_anew", [False, True])
+@in_virtual_time
+async def test_a_compaction_drops_the_progress_and_the_groups_of_a_removed_rule(is_made_anew):
+    world = world_with_rule()
+    removed = world.rules()["r"]
+    world.mute("r", 60, DB)
+    await (await reader(world)).commit([progress(removed, new_id())], [])
+    world.put("r", "")
+    if is_made_anew:
+        world.put("r", by=("host",))
+    store = await compacted(world)
+
+    assert store.is_obsolete("r", removed.origin)
+    assert store.entry("r", removed.origin) is None
+    assert store.progress(removed) is None
+    assert not store.mutes.of(removed)
+
+
+@in_virtual_time
+async def test_what_refers_to_a_rule_that_has_not_arrived_is_kept_for_a_week():
+    world = world_with_rule()
+    store, later_origin = await reader(world), new_id(now_ms() + 1)
+    assert not store.is_obsolete("r", later_origin)
+    assert not store.is_obsolete("unknown", later_origin)
+
+    await sleep(KEEP_MS / 1_000 + 1)
+    assert store.is_obsolete("unknown", later_origin)
+
+
+@in_virtual_time
+async def test_a_mute_is_kept_while_it_lasts_or_for_a_week_and_a_retirement_for_a_year(monkeypatch):
+    monkeypatch.setattr(entries, "new_version", lambda _old: new_id())  # by the virtual clock
+    world = world_with_rule()
+    entry = world.rules()["r"]
+    world.mute("r", 2 * KEEP_MS / 1_000, DB)
+    world.mute("r", 1, WEB)
+    world.retire("r", DB)
+    await sleep(2)
+    assert {DB, WEB} == set((await compacted(world)).mutes.of(entry))
+
+    await sleep(KEEP_MS / 1_000 + 1)
+    store = await compacted(world)
+    assert {DB} == set(store.mutes.of(entry))
+    assert {DB} == set(store.retirements.of(entry))
+
+    world.skew_ms["c"] = RETIRED_MS
+    late = AlertStore(client_of(world.logs["c"].handle), lambda: world.clock_ms("c"))
+    await late.read()
+    await late.compact([])
+    assert not late.retirements.of(entry)
+
+
+@in_virtual_time
+async def test_the_sources_of_stored_values_are_known_until_a_compaction_has_removed_them():
+    """Also those of a commit that has failed, because it may have been stored."""
+    world = world_with_rule()
+    entry, store = world.rules()["r"], await reader(world)
+    await store.commit([progress(entry, new_id(1), GroupState(DB, sources=("old",)))], [])
+    await store.commit([progress(entry, new_id(2), GroupState(WEB, sources=("new",)))], [])
+    assert {"old", "new"} == {source for _, source in (await reader(world)).sources}
+
+    world.is_full = True
+    with pytest.raises(UnavailableError):
+        await store.commit([progress(entry, new_id(3), GroupState(DB, sources=("unsure",)))], [])
+    with pytest.raises(UnavailableError):
+        await store.compact([])
+    assert {"old", "new", "unsure"} == {source for _, source in store.sources}
+
+    world.is_full = False
+    await store.read()
+    await store.compact([])
+    assert {"new"} == {source for _, source in store.sources}
+
+
+@in_virtual_time
+async def test_a_restore_is_announced_to_the_destinations_that_lack_it_also_if_the_log_is_full_at_first(tmp_path):
+    world, marker = world_with_rule(), tmp_path / "restored"
+    await announce_restore(marker, ["ops"], await reader(world))
+    marker.write_text("chat\n")
+    world.is_full = True
+    announcing = create_task(announce_restore(marker, ["ops", "chat"], await reader(world)))
+    await sleep(1)
+    assert marker.exists()
+    world.is_full = False
+    await announcing
+
+    deliveries = await AlertStore(client_of(world.logs["c"].handle), now_ms).read()
+    assert ["ops"] == [delivery.destination for delivery in deliveries]
+    assert not marker.exists()
