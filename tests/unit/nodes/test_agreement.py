@@ -5,6 +5,7 @@ import contextlib
 import random
 from itertools import starmap
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -517,3 +518,41 @@ async def test_a_silent_peer_delays_an_erasure_and_does_not_forbid_it(peer, code
     refusal = await erasure.topic_refusal(["audit"], Cluster(OWN, peer).agreement)
 
     assert code == (refusal and refusal.code)
+
+
+async def test_a_node_is_lone_only_when_limits_are_confirmed_for_every_other_host():
+    cluster = Cluster(OWN, None)
+    cluster.peers.append("c:1")
+    cluster.kill_peer()
+    await cluster.confirm(("", "retention_days", 7))
+    assert not cluster.agreement.is_lone()
+
+    await cluster.confirm(("", "retention_days", 7), host="c:1")
+    assert cluster.agreement.is_lone()
+
+
+async def test_the_answer_of_a_host_replaces_a_confirmation_that_is_being_stored(monkeypatch):
+    cluster = Cluster(OWN, None)
+    cluster.kill_peer()
+
+    async def store_while_the_host_returns(_text):
+        cluster.start_peer({"": KEEP})
+        await cluster.agreement.ask_members()
+
+    monkeypatch.setattr(cluster.journal.cluster, "store_peer_topics", store_while_the_host_returns)
+
+    assert Code.FORBIDDEN is (await cluster.confirm(("", "retention_days", 7))).code
+    assert KEEP == cluster.agreement.of_topic("")
+
+
+async def test_the_limits_of_an_earlier_release_do_not_replace_an_answer_and_stay_until_they_are_stored(
+    tmp_path, monkeypatch
+):
+    cluster = Cluster(OWN, {"": KEEP})
+    await cluster.agreement.settings()
+    (path := tmp_path / EARLIER_LIMITS).write_bytes(msgspec.json.encode({"b:1": OWN}))
+    monkeypatch.setattr(cluster.journal.cluster, "store_peer_topics", AsyncMock(side_effect=StoreError("full")))
+    await cluster.agreement.inherit(path)
+
+    assert KEEP == cluster.agreement.of_topic("")
+    assert path.exists()

@@ -9,6 +9,7 @@ from common.config import TopicSettings
 from common.protocol.admin import Health
 from common.protocol.content import Message
 from nodes.handlers import forecast
+from nodes.storage.journal import JournalMaintenance
 from nodes.storage.values import KEEP_ALL, DiskUsage, Retention
 from tests.support.nodes.journals import range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -108,3 +109,15 @@ def test_each_topic_grows_up_to_its_own_limit(debug, days):
     health = asyncio.run(forecast.health(journal, HERE_MS, {"": TopicSettings(), "debug": TopicSettings(**debug)}))
 
     assert health.full_s == pytest.approx(days * DAY_S, rel=0.05)
+
+
+@pytest.mark.parametrize(("local_gb", "days"), [(10, None), (11, 90)])
+def test_with_an_archive_the_disk_fills_only_if_it_is_smaller_than_the_local_limit(local_gb, days, monkeypatch):
+    """Messages then count with their archived size."""
+    monkeypatch.setattr(JournalMaintenance, "local_bytes", local_gb * GB)
+
+    class ArchivingJournal(SizedJournal):
+        async def size(self):
+            return (await super().size())._replace(archived_messages=10, archived_bytes=GB // 100)
+
+    assert full_s(range(24), kind=ArchivingJournal) == pytest.approx(days * DAY_S if days else -1, rel=0.05)

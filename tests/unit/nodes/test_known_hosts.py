@@ -31,3 +31,10 @@ def test_all_that_is_known_outlasts_a_restart():
 
     assert hosts == from_stored(to_stored(hosts))
     assert {} == from_stored("[the format of a later release]")
+
+
+def test_a_merge_is_the_same_from_both_sides_and_has_the_later_run_and_version():
+    earlier, later = host(30, run=1, version=3), host(7, run=2)
+
+    assert host(30, run=2, version=3) == earlier.merged(later) == later.merged(earlier)
+    assert host(30) == host(7).merged(host(30)) == host(30).merged(host(7))

@@ -34,7 +34,12 @@ def ask(request, entries=(), dead=()):
 
 @pytest.mark.parametrize(
     ("ages_s", "text"),
-    [([], "no messages yet"), ([3], "1 message, the last one 3 s ago"), ([9, 150], "2 messages, the last one 9 s ago")],
+    [
+        ([], "no messages yet"),
+        ([3], "1 message, the last one 3 s ago"),
+        ([-3], "1 message, the last one 0 s ago"),
+        ([9, 150], "2 messages, the last one 9 s ago"),
+    ],
 )
 def test_it_tells_about_the_log_in_one_sentence(ages_s, text):
     """Also while a registry and a logging node are dead."""

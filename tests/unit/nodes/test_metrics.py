@@ -2,14 +2,18 @@
 
 import asyncio
 import socket
+from unittest.mock import AsyncMock
 
 import pytest
+from prometheus_client import generate_latest
 
 from common import hostport, ids
 from common.errors import FatalError, StoreError
-from common.protocol.admin import Health, report
+from common.protocol.admin import ArchiveReport, Health, report
 from common.protocol.content import Message
-from common.protocol.messages import Append, Code, Failure, Ping, State
+from common.protocol.messages import Append, Code, Failure, Ping, State, Status
+from common.rpc.server import DirectHandler
+from nodes import metrics as metrics_module
 from nodes.metrics import NodeMetrics
 from scripts.launcher.ports import free_addresses
 from tests.support.facade import NODES
@@ -70,8 +74,52 @@ def test_a_node_counts_its_replies_by_outcome_and_shows_its_report():
     assert "threefold_node_requests_in_flight" in second
 
 
-def test_a_client_of_another_protocol_is_disconnected():
+async def test_each_figure_of_a_node_and_its_archive_has_its_own_metric():
+    counts = {"messages": 11, "size_bytes": 12, "copied_bytes": 13, "waiting": 14, "requests": 15, "received_bytes": 16}
+    sizes = {"journal_bytes": 1, "segments": 2, "damaged_segments": 3, "sealed_messages": 4, "sealed_bytes": 5}
+    figures = {**sizes, "key_bytes": 6, "erasure_bytes": 7, "synced_ms": 8_000, "engine": "embedded"}
+    made = report(
+        "logging-service", State.JOINING, archive=ArchiveReport(**counts, lag_s=17, problem="away"), **figures
+    )
+    metrics, replies = NodeMetrics(), []
+    metrics.watch(AsyncMock(return_value=made), AsyncMock(side_effect=StoreError("no")), dict, {"disk": 9})
+    metrics.count_missed(lambda: 10)
+    status = Status(service="logging-service", state=State.READY)
+    metrics.measured_direct(DirectHandler((Ping,), lambda _request, reply: reply(status))).take(Ping(), replies.append)
+
+    values = metric_values((await asyncio.to_thread(generate_latest, metrics.registry)).decode())
+
+    expected = {
+        "journal_bytes": 1,
+        "segments": 2,
+        "segments_damaged": 3,
+        "sealed_messages": 4,
+        "sealed_bytes": 5,
+        "key_bytes": 6,
+        "erasure_bytes": 7,
+        "journal_synced_seconds": 8,
+        'reads_total{source="disk"}': 9,
+        "map_appends_missed_total": 10,
+        "archive_messages": 11,
+        "archive_bytes": 12,
+        "archive_requests_total": 15,
+        "archive_received_bytes_total": 16,
+        "archive_lag_seconds": 17,
+        "archive_failing": 1,
+        'node_state{state="joining"}': 1,
+        'node_state{state="ready"}': 0,
+        'node_requests_total{outcome="ok",type="ping"}': 1,
+        "node_requests_in_flight": 0,
+        "map_entries": None,
+        "disk_free_bytes": None,
+    }
+    assert expected == {name: values.get(f"threefold_{name}") for name in expected}
+    assert [status] == replies
+
+
+def test_a_client_of_another_protocol_is_disconnected(monkeypatch):
     """It never completes a request line."""
+    monkeypatch.setattr(metrics_module, "SILENT_S", 0.05)
     (address,) = free_addresses(1)
     with NodeMetrics().served(address), socket.create_connection(hostport.split(address), timeout=60) as connection:
         connection.sendall(b"\x00")

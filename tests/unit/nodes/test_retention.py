@@ -38,8 +38,8 @@ def log_after(seconds, hours, *, clocks_h=(0, 0, 0), gb=0.0, text="", meanwhile=
 @pytest.mark.parametrize(
     ("clocks_h", "left"),
     [
-        ((0, 0, 0), [2]),
-        ((0, 200, 200), [2]),
+        pytest.param((0, 0, 0), [2], marks=pytest.mark.slow),
+        pytest.param((0, 200, 200), [2], marks=pytest.mark.slow),
         ((0, 0, -200), [300, 169, 2]),
         ((200,), [2]),  # a lone host ignores the jump of its clock
     ],
@@ -155,6 +155,7 @@ def test_confirmations_let_the_last_host_remove_by_age_and_reach_a_host_that_ret
         assert ["2 days"] == survivor.disk.tables.texts == returning.disk.tables.texts
 
 
+@pytest.mark.slow
 def test_a_clock_that_is_wrong_for_a_moment_removes_nothing():
     """Even if all nodes have it, as on one host."""
     assert [2, 1] == log_after(2, [2, 1], clocks_h=(200, 200, 200))
@@ -192,6 +193,7 @@ def test_the_oldest_messages_are_removed_until_the_size_fits():
     assert [0.01, 0] == log_after(1, [9, 8, 7, 0.01, 0], gb=1e-7)
 
 
+@pytest.mark.slow
 def test_a_failed_removal_is_logged_and_retried(logged):
     """The log has the reason, and retention keeps running."""
 

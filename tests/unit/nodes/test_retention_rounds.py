@@ -290,3 +290,18 @@ async def test_a_cutoff_that_is_refused_or_has_no_effect_is_not_repeated(refusal
     with pytest.raises(StoreError, match=reason):
         await expire(journal, replicator, IDS[2])
     assert [IDS[1]] == appended_bounds(replicator)
+
+
+@in_virtual_time
+async def test_a_decision_is_made_again_if_the_limit_changes_before_it_is_applied():
+    node = Node(IDS[1], peer=IDS[1])
+    node.journal.plan_cutoffs = AsyncMock(return_value=["cut-off"])
+    node.append = AsyncMock()
+
+    async def lift_the_limit(_versions):
+        node.limits = TopicSettings()
+
+    node.may_be_shown = lift_the_limit
+    async with node.running():
+        node.journal.plan_cutoffs.assert_awaited()
+        node.append.assert_not_awaited()

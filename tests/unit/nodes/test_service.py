@@ -3,13 +3,14 @@
 import asyncio
 import dataclasses
 from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
 from common import ids
 from common.errors import InvalidMessageError, StoreError
-from common.protocol.admin import Inspect, Report
+from common.protocol.admin import Compact, Compacted, Inspect, Report
 from common.protocol.alerts import FindErased, Forget, Match, Watch
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import (
@@ -35,6 +36,7 @@ from common.telemetry.request_context import RequestContext
 from nodes import service
 from nodes.handlers.appends import not_stored
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
+from nodes.replication.sealing import SealingGate
 from nodes.service import CLIENT_REQUESTS
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.entries import bare
@@ -611,3 +613,28 @@ async def test_a_restarted_node_has_a_new_incarnation():
             assert ["x"] * len(origins) == await one.texts()
     assert 2 == len({origin for origin, _ in origins})
     assert [1, 1] == [sequence for _, sequence in origins]
+
+
+async def test_a_ping_with_a_session_tells_whether_the_node_has_what_it_has_seen():
+    async with on() as one:
+        assert Code.BEHIND is code_of(await one.node.handle(Ping(session=(VectorEntry(999, 1),))))
+
+
+async def test_a_report_says_that_the_disk_is_full_or_that_archived_messages_cannot_be_read(monkeypatch):
+    async with on() as one:
+        size = (await one.journal.size())._replace(archived_messages=5)
+        monkeypatch.setattr(one.journal, "size", AsyncMock(return_value=size))
+        assert "[archive] url" in (await one.node.report()).reason
+
+        monkeypatch.setattr(one.journal.health, "why_full", lambda: "no space")
+        assert "no space" in (await one.node.report()).reason
+
+
+async def test_a_compaction_uploads_to_the_archive(monkeypatch):
+    compacted = Compacted(node="a:1", before_bytes=9, journal_bytes=5, segments=1)
+    monkeypatch.setattr(SealingGate, "compact", AsyncMock(side_effect=[compacted, replace(compacted, before_bytes=5)]))
+    async with on() as one:
+        one.node.use_archive(archiver := AsyncMock())
+
+        assert 9 == (await one.node.handle(Compact())).before_bytes
+        archiver.flush.assert_awaited_once()

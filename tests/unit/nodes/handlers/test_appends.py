@@ -6,8 +6,10 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from common import ids
+from common.errors import RefusedError, StoreError
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import Append, Appended, Code
+from common.telemetry.request_context import RequestContext
 from common.topics import URGENT_TOPICS
 from nodes.handlers.appends import AppendHandler, ahead, appended, with_known
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
@@ -49,15 +51,18 @@ class Node:
     """The surroundings of a handler, whose log has the message A. `stored` has the requests that it replicates."""
 
     def __init__(self, why_full="", why_not_written=""):
-        self.core = SimpleNamespace(replica=SimpleNamespace(own="a:1"), why_not_written=lambda: why_not_written)
+        self.core = SimpleNamespace(
+            replica=SimpleNamespace(own="a:1", pending={}), why_not_written=lambda: why_not_written
+        )
         self.health = SimpleNamespace(why_full=lambda: why_full, is_in_memory=False)
         self.maintenance = AsyncMock()
-        self.stored = []
+        self.stored, self.finish = [], FinishAppend(0, AppendOutcome.STORED, origin=1, upto=9)
+        self.may_be_shown = AsyncMock()
 
     async def append(self, *entries, **options):
         retention = Mock(flooded=lambda _topics: (), wait_if_behind=AsyncMock())
         handler = AppendHandler(self, self, self, retention, logs_texts=False, now_ms=lambda: 10)
-        return await handler.append(Append(entries=entries, ticket=1, **options))
+        return await handler.append(Append(entries=entries, **{"ticket": 1, **options}))
 
     async def read(self, _request, read):
         return await read(), (VectorEntry(3, 7),)
@@ -65,9 +70,12 @@ class Node:
     async def known_ids(self, message_ids):
         return {A} & {*message_ids}
 
+    def is_above_history(self, message_id):
+        return message_id > A
+
     async def append_request(self, request):
         self.stored.append(request)
-        return [((), FinishAppend(0, AppendOutcome.STORED, origin=1, upto=9))]
+        return [(range(len(request.messages)), self.finish)]
 
 
 @in_virtual_time
@@ -103,3 +111,47 @@ async def test_the_clock_of_a_sender_cannot_put_off_the_expiry_of_its_keys():
     await node.append(KEYED[1], arrived_ms=100 * ids.AHEAD_MS)
 
     assert [10 + ids.AHEAD_MS] == [request.arrived_ms for request in node.stored]
+
+
+@in_virtual_time
+async def test_without_a_ticket_one_old_id_is_enough_for_a_lookup_and_the_new_message_keeps_its_context():
+    node, contexts = Node(), (RequestContext("of known", ""), RequestContext("of new", ""))
+    await node.append(Message(A, "known"), Message(B, "new"), ticket=0, contexts=contexts)
+
+    assert [contexts[1:]] == [request.contexts for request in node.stored]
+
+
+@in_virtual_time
+async def test_old_ids_that_cannot_be_looked_up_are_refused_and_not_stored_twice():
+    node = Node()
+    node.known_ids = AsyncMock(side_effect=StoreError("the archive is away"))
+    with pytest.raises(RefusedError):
+        await node.append(Message(A, "known"))
+
+    assert [] == node.stored
+
+
+@in_virtual_time
+async def test_a_known_message_does_not_hide_the_refusal_of_the_others():
+    node = Node()
+    node.finish = FinishAppend(0, AppendOutcome.REFUSED, reason="fenced")
+
+    assert Code.STARTING is (await node.append(Message(A, "known"), Message(B, "new"))).code
+
+
+@in_virtual_time
+async def test_a_conflict_is_reported_when_the_owner_of_its_key_can_be_read_everywhere():
+    node = Node()
+    node.finish = FinishAppend(0, AppendOutcome.STORED, origin=1, upto=9, conflicts=[0])
+
+    assert (0,) == (await node.append(KEYED[1])).conflicts
+    node.may_be_shown.assert_awaited()
+
+
+@in_virtual_time
+async def test_a_journal_that_is_only_in_memory_takes_no_urgent_record():
+    node = Node(why_full="no space")
+    node.health.is_in_memory = True
+    await node.append(*(Message(B, "text", topic=topic) for topic in URGENT_TOPICS))
+
+    assert [] == node.stored

@@ -8,6 +8,7 @@ import pytest
 from common.config import TopicSettings
 from common.errors import Cause, StoreError
 from common.ids import last_id
+from common.protocol.alerts import Forget
 from common.protocol.messages import Code, Erase, Erased
 from common.protocol.replication import ERASURE, Record
 from nodes.handlers import erasure
@@ -34,14 +35,20 @@ class Node:
         self.commits = []
         self._topics, self._key, self._outcomes = topics, key, iter(outcomes)
 
-    async def erase(self, *message_ids):
-        return await ErasureHandler(self, self, self, agreement_of()).erase(Erase(ids=message_ids))
+    async def erase(self, *message_ids, **options):
+        return await ErasureHandler(self, self, self, agreement_of()).erase(Erase(ids=message_ids, **options))
+
+    async def forget(self):
+        return await ErasureHandler(self, self, self, agreement_of()).forget(Forget(topic="_own", position=""))
 
     async def read(self, _request, read):
         return await read(), ()
 
-    async def plan_erasure(self, *message_ids, **_options):
-        known = [each for each in message_ids if each in self._topics]
+    async def plan_forgetting(self, _topic, _position):
+        return await self.plan_erasure(*self._topics, topics=None)
+
+    async def plan_erasure(self, *message_ids, topics):
+        known = [each for each in message_ids if each in self._topics and (not topics or self._topics[each] in topics)]
         return [Record(0, each, "", self._key, ERASURE, topic=self._topics[each]) for each in known]
 
     async def append(self, records):
@@ -115,3 +122,36 @@ async def test_on_a_full_disk_a_batch_is_refused_only_if_a_scrub_frees_no_room(s
     refusal = await room_refusal(SimpleNamespace(health=health, maintenance=maintenance))
 
     assert scrub_helps == (refusal is None)
+
+
+@in_virtual_time
+async def test_a_message_outside_the_topics_of_an_erasure_stays_and_looks_unknown():
+    node = Node({PLAIN: "", AUDITED: "audit"})
+
+    assert (AUDITED,) == (await node.erase(PLAIN, AUDITED, topics=("",))).unknown
+    assert [[PLAIN]] == node.commits
+
+
+@in_virtual_time
+async def test_an_erasure_without_ids_tells_whether_its_topics_are_erasable():
+    assert Cause.NOT_ERASABLE == (await Node({}).erase(topics=("", "audit"))).cause
+    assert Cause.NOT_ERASABLE == (await topic_refusal(["undeclared"], agreement_of())).cause
+    assert not (await Node({}).erase(topics=("",))).known
+
+
+@in_virtual_time
+async def test_the_last_room_of_a_full_disk_is_left_to_single_erasures():
+    node = Node({PLAIN: "", AUDITED: ""})
+    node.health, node.maintenance = Mock(why_full=lambda: "full", is_reserve_low=lambda: True), AsyncMock()
+
+    assert Code.STARTING is (await node.erase(PLAIN, AUDITED)).code
+    assert (await node.erase(id=PLAIN)).known
+
+
+@in_virtual_time
+async def test_a_refused_commit_is_no_success_and_a_stored_one_is_in_the_session():
+    refused = [AppendOutcome.REFUSED]
+
+    assert Code.STARTING is (await Node({PLAIN: ""}, outcomes=refused).erase(PLAIN)).code
+    assert Code.STARTING is (await Node({PLAIN: "_own"}, outcomes=refused).forget()).code
+    assert {1: 1} == dict((await Node({PLAIN: "_own"}).forget()).vector)

@@ -1,6 +1,6 @@
 """Work that outlasts one attempt of its client."""
 
-from asyncio import sleep
+from asyncio import create_task, sleep
 from types import SimpleNamespace
 
 import pytest
@@ -82,3 +82,23 @@ async def test_a_stuck_node_sends_its_client_away_only_if_it_has_peers():
     alone = await Node(stuck="disk").ask()
     assert Code.PENDING is alone.code
     assert Cause.PROGRESS != alone.cause
+
+
+@in_virtual_time
+async def test_two_attempts_that_wait_for_the_same_work_both_get_its_result():
+    node = Node()
+    first = create_task(node.ask(work_s=0.1))
+
+    assert "done" == await node.ask(work_s=0.1) == await first
+    assert 1 == node.starts
+
+
+@in_virtual_time
+async def test_an_attempt_fails_if_another_one_has_cancelled_their_work():
+    node = Node()
+    first, second = create_task(node.ask()), create_task(node.ask())
+    await sleep(0.1)
+    first.cancel()
+
+    with pytest.raises(StoreError):
+        await second

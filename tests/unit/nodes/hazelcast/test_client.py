@@ -145,3 +145,13 @@ async def test_a_request_to_a_hung_member_fails_without_being_cancelled(monkeypa
         with pytest.raises(StoreError, match="did not respond"):
             await client.remove(["key"])
         assert not request.cancelled()
+
+
+@in_virtual_time
+async def test_a_scan_follows_its_cursor_to_the_last_page_and_decodes_only_texts(monkeypatch):
+    truncated = Data(Text("longer").buffer[:-1])
+    pages = [([(Text("a"), Text("first"))], (5, 8)), ([(Text("b"), truncated)], ())]
+    async with connected(monkeypatch) as (client, _make, proxy):
+        proxy._invoke_on_partition = AsyncMock(side_effect=pages)
+
+        assert {"a": "first", "b": None} == {entry.key: entry.value async for page in client.scan(1) for entry in page}

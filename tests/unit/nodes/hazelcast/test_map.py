@@ -568,3 +568,47 @@ async def test_a_node_that_does_not_feed_counts_the_map_now_and_then():
         assert 1 == await entries_soon()
         node.client.is_connected = False
         assert -1 == node.map.entries()
+
+
+@in_virtual_time
+async def test_removed_messages_make_room_for_older_ones():
+    async with running(2) as node:
+        oldest, middle, newest = node.log.add(new_entries(*"abc"))
+        await asyncio.sleep(2)
+        node.log.remove([newest.id])
+        await asyncio.sleep(2)
+
+        assert map_items([oldest, middle]) == node.client.texts
+
+
+@in_virtual_time
+async def test_a_change_of_the_members_starts_an_audit_which_repairs_an_altered_text():
+    async with running() as node:
+        (message,) = node.log.add(new_entries("a"))
+        await asyncio.sleep(2)
+        node.client.texts[message.id] = "altered"
+        node.client.addresses = lambda: {"a": "m:1"}
+        await asyncio.sleep(10)
+
+        assert {message.id: "a"} == node.client.texts
+
+
+@in_virtual_time
+async def test_a_new_feeder_removes_an_erased_message_whatever_the_form_of_its_id():
+    async with running(elected=False) as node:
+        node.client.texts = {"erased": "private", "foreign": "stays"}
+        node.log.erased.add("erased")
+        node.elect(elected=True)
+        await asyncio.sleep(2)
+
+        assert {"foreign": "stays"} == node.client.texts
+
+
+@in_virtual_time
+async def test_a_post_that_the_map_refuses_counts_as_missed():
+    async with running(elected=False) as node:
+        node.client.failures = 1
+        await node.map.put_if_occasional(new_entries("a"))
+
+        assert 1 == node.map.missed
+        assert {} == node.client.texts

@@ -1,0 +1,68 @@
+"""Which logging node uploads to the archive."""
+
+import asyncio
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from common.config import Archive
+from common.protocol.messages import State
+from common.protocol.replication import InSyncSet, Member
+from nodes import archiving
+from nodes.storage import archive
+from tests.support.virtual_time import in_virtual_time
+
+
+class Node:
+    """The node `b:1` and its replicator. Of its peers, `a:1` is still joining."""
+
+    def __init__(self):
+        self.core = SimpleNamespace(replica=SimpleNamespace(own="b:1"))
+        self.state, self.may_be_shown, self.use_archive = Mock(return_value=State.READY), AsyncMock(), Mock()
+        self.admit("b:1", "c:1")
+
+    def admit(self, *listed):
+        members = (Member(address, 1, 1, listed=address in listed) for address in ("a:1", "b:1", "c:1"))
+        self.core.in_sync = InSyncSet(1, tuple(members))
+
+    async def archiver(self, monkeypatch, **settings):
+        """The limits and the role that its archiver gets."""
+        monkeypatch.setattr(archive, "Archiver", make := Mock(return_value=AsyncMock()))
+        await archiving.run(Archive(**settings), Mock(), Mock(), self, self, peers=["a:1", "c:1"])
+        _journal, _bucket, limits, role = make.call_args.args
+        return SimpleNamespace(limits=limits, role=role)
+
+
+@in_virtual_time
+async def test_the_first_listed_node_uploads_while_it_is_ready(monkeypatch):
+    node = Node()
+    archiver = await node.archiver(monkeypatch, local_gb=2, interval_minutes=5)
+    assert 2_000_000_000 == archiver.limits.local_bytes
+    assert 300 == archiver.limits.interval_s
+    assert await archiver.role.leads({})
+    assert not archiver.role.has_all_peers()
+
+    node.state.return_value = State.LEAVING
+    assert not archiver.role.is_in_sync()
+    assert not await archiver.role.leads({})
+
+    node.state.return_value = State.READY
+    node.admit("a:1", "b:1", "c:1")
+    assert not await archiver.role.leads({})
+    assert archiver.role.has_all_peers()
+
+
+@pytest.mark.parametrize("cause", ["no confirmation", "another node is first by then"])
+@in_virtual_time
+async def test_a_node_uploads_only_confirmed_records_and_only_if_it_still_leads_then(cause, monkeypatch):
+    node = Node()
+    archiver = await node.archiver(monkeypatch)
+
+    async def wait_for_peers(_vector):
+        if cause == "no confirmation":
+            await asyncio.Event().wait()
+        node.admit("a:1", "b:1")
+
+    node.may_be_shown = wait_for_peers
+    assert not await archiver.role.leads({1: 5})
