@@ -5,8 +5,10 @@ import asyncio
 import pytest
 
 from common import config
+from common.cluster.roster import Roster, ports_of
 from common.errors import ConfigError, InvalidMessageError
 from common.protocol.admin import Inspect, Leases, ListLeases, Report
+from common.protocol.hosts import HostEntry
 from common.protocol.messages import (
     LEASE_S,
     OLDEST_WIRE,
@@ -302,3 +304,15 @@ async def test_an_address_that_is_no_known_node_is_never_listed():
     await directory.handle(Register(name="messages-service", address="stranger:1"))
 
     assert ("m:1",) == (await directory.handle(Lookup(name="messages-service"))).values
+
+
+async def test_a_roster_leaves_an_external_hazelcast_alone_and_hides_the_lease_of_a_removed_node():
+    own, removed = HostEntry("10.0.0.1:5000"), HostEntry("10.0.0.2:5000", removed=True)
+    directory = Directory({}, {"hazelcast-clients": ("external:5701",)}, launches_members=False, draw=lambda: 1)
+    node = ports_of(removed.address).node
+    await directory.handle(Renew(node=node, incarnation=1, registry=1, in_sync=NO_SET, ready=False))
+    directory.use_roster(Roster(own.address, (own, removed)))
+    shown = await directory.handle(ListLeases())
+
+    assert ("external:5701",) == shown.members
+    assert [ports_of(own.address).node] == [lease.address for lease in shown.leases]

@@ -1,6 +1,7 @@
 """Tests of what registry.gossip answers; tests/simulation/test_hosts.py has the exchange between hosts."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,7 +12,7 @@ from common.protocol.admin import ListLeases
 from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
 from common.protocol.messages import Code, Lookup
 from registry.directory import Directory
-from registry.gossip import AGREED_S, GOSSIP_S, Gossip
+from registry.gossip import AGREED_S, GOSSIP_S, NOTIFY_S, Gossip
 from tests.support.memory_transport import AsyncMemoryTransport
 from tests.support.virtual_time import in_virtual_time
 
@@ -22,6 +23,11 @@ def answers(store, *requests):
     """The replies of the registry of host A, which is alone at first."""
     gossip = Gossip(Roster(A.address, (A,)), "logs", Directory.from_config(Config()), None, store)
     return [asyncio.run(gossip.handle(request)) for request in requests]
+
+
+def gossip_of(host, transport):
+    """The gossip of one of the hosts A and B."""
+    return Gossip(Roster(host.address, (A, B)), "logs", Directory.from_config(Config()), transport, lambda _: None)
 
 
 def test_a_change_is_stored_once_and_then_used():
@@ -41,10 +47,6 @@ def test_a_change_is_stored_once_and_then_used():
 @in_virtual_time
 async def test_hosts_that_agree_rarely_talk_and_a_change_is_repeated_until_it_arrives():
     """Here the other host cannot be reached when the change is made."""
-
-    def gossip_of(host, transport):
-        return Gossip(Roster(host.address, (A, B)), "logs", Directory.from_config(Config()), transport, lambda _: None)
-
     other, address = gossip_of(B, None), ports_of(B.address).registry
     own = gossip_of(A, transport := AsyncMemoryTransport({address: other.handle}))
     task = asyncio.create_task(own.run())
@@ -92,3 +94,43 @@ def test_of_two_hosts_that_remove_each_other_one_stays():
 
     assert Code.FORBIDDEN == refused.code
     assert (A.address,) == Roster(A.address, merged.hosts).active
+
+
+@pytest.mark.parametrize(("down_s", "is_told"), [(NOTIFY_S - 5, True), (NOTIFY_S + 5, False)])
+@in_virtual_time
+async def test_a_removed_host_is_called_until_it_knows_but_only_for_a_minute(down_s, is_told):
+    """Later its address may belong to another cluster."""
+    removed, address = gossip_of(B, None), ports_of(B.address).registry
+    own = gossip_of(A, transport := AsyncMemoryTransport({address: removed.handle}))
+    transport.kill(address)
+    await own.handle(ShareHosts(cluster="logs", hosts=(A, B._replace(removed=True))))
+    task = asyncio.create_task(own.run())
+    await asyncio.sleep(down_s)
+    transport.revive(address)
+    await asyncio.sleep(2 * GOSSIP_S)
+    calls = len(transport.called)
+    await asyncio.sleep(2 * GOSSIP_S)
+    task.cancel()
+
+    assert is_told == removed.roster.is_removed
+    assert calls == len(transport.called)
+
+
+def test_a_host_may_join_a_cluster_that_has_fewer_hosts_than_a_removal_would_have_to_keep():
+    (reply,) = answers([].append, ShareHosts(cluster="logs", hosts=(A, B), keep=3))
+
+    assert (A, B) == reply.hosts
+
+
+@in_virtual_time
+async def test_a_new_cluster_id_is_stored_with_the_roster_and_the_identity_learns_of_new_hosts():
+    stored, identity = [], Mock()
+    gossip = Gossip(
+        Roster(A.address, (A,)), "logs", Directory.from_config(Config()), None, stored.append, identity=identity
+    )
+    identity.profile.cluster_id = "new"
+    identity.on_change("new")
+    assert ["new"] == [roster.cluster_id for roster in stored]
+
+    await gossip.handle(ShareHosts(cluster="logs", hosts=(A, B)))
+    identity.use_roster.assert_called_with(stored[-1])

@@ -387,3 +387,74 @@ def test_a_larger_side_has_one_heartbeat_to_renew(three):
     assert set_of(6, A) == waiting.in_sync
     three.wait(FIRST_RENEWALS_S + STEP_S, A, held=set_of(6, A))
     assert set_of(7, A) == three.renew(B, both).in_sync
+
+
+def test_a_joiner_fences_nobody(three):
+    three.fence(A, C)
+    before = three.admit(A, C).in_sync
+
+    assert before == three.fence(C, A).in_sync
+
+
+def test_a_joiner_is_not_listed_by_a_request_from_before_its_last_admission(three):
+    """It lacks what was acknowledged while it was fenced."""
+    for _ in range(2):
+        three.fence(A, C)
+        three.admit(A, C)
+    late = Admit(node=C, incarnation=INCARNATIONS[C], joiner=identity(C), since=7)
+
+    assert Standing.JOINING is three.registry.admit(late).standing
+
+
+def test_a_joiner_is_admitted_in_a_term_above_its_own(three):
+    """Otherwise it would not adopt the set."""
+    three.renew(D, set_of(20, D), ready=False)
+
+    assert 21 == three.admit(A, D).in_sync.term
+
+
+def test_a_new_set_is_not_replaced_before_its_founders_could_renew(three):
+    three.wait(2 * LEASE_S + STARTING_S)
+    three.renew(A, ready=False)
+    founded = three.found(A).in_sync
+
+    assert founded == three.found(D).in_sync
+
+
+def test_a_renewal_for_an_earlier_start_of_the_registry_gives_no_lease(world):
+    world.renew(A, set_of(5, A), start=world.registry.id + 1)
+
+    assert {} == world.registry.leases
+
+
+@pytest.mark.parametrize(("term", "listed"), [(4, ()), (5, (A,))])
+def test_after_all_leases_have_lapsed_only_a_member_of_the_last_set_brings_it_back(three, term, listed):
+    """A replica with a lower term was fenced, and lacks acknowledged records."""
+    three.wait(2 * LEASE_S + STARTING_S)
+    three.renew(A, set_of(term, A, B, C))
+
+    assert listed == three.registry.listed()
+
+
+def test_of_two_sets_of_one_term_a_registry_keeps_its_own_while_a_ready_replica_holds_it(three):
+    other = set_of(5, A, B)
+    assert set_of(5, A, B, C) == three.renew(A, other).in_sync
+
+    three.renew(C, set_of(5, A, B, C), ready=False)
+    assert other == three.renew(B, other).in_sync
+
+
+def test_the_larger_side_of_a_split_keeps_a_higher_term(three):
+    three.renew(A, set_of(6, A))
+    three.renew(B, set_of(9, B, C))
+
+    assert set_of(9, B, C) == three.renew(C, set_of(9, B, C)).in_sync
+
+
+def test_a_replica_whose_lease_has_lapsed_does_not_count_for_its_side_of_a_split(three):
+    alone, both = set_of(6, A), set_of(6, B, C)
+    three.renew(A, alone)
+    three.renew(B, both)
+    three.wait(LEASE_S + STEP_S, A, held=alone)
+
+    assert (A,) == three.renew(C, both).live

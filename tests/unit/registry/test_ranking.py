@@ -5,7 +5,7 @@ import pytest
 from common.protocol.messages import LEASE_S
 from common.protocol.replication import NO_SET, Bootstrap, InSyncSet, Lineage, Renew
 from registry.in_sync import FIRST_RENEWALS_S
-from tests.unit.registry.test_in_sync import INCARNATIONS, A, B, World, identity, member, set_of
+from tests.unit.registry.test_in_sync import INCARNATIONS, A, B, C, World, identity, member, set_of
 
 WITHOUT_B = Lineage(term=5, written_term=3, records=10, passed_over=((B, 3),))  # of A, which has been idle since
 AHEAD = Lineage(term=4, written_term=4, records=10)
@@ -39,6 +39,8 @@ def serving(lineage=WITHOUT_B):
         pytest.param(WITHOUT_B._replace(written_term=5), AHEAD, False, id="both have written as many"),
         pytest.param(WITHOUT_B._replace(written_term=5), AHEAD._replace(records=11), True, id="it has written more"),
         pytest.param(WITHOUT_B, AHEAD._replace(passed_over=((A, 2),)), False, id="it has missed writes"),
+        pytest.param(WITHOUT_B, AHEAD._replace(passed_over=((A, 3),)), True, id="it has left an idle member behind"),
+        pytest.param(WITHOUT_B, AHEAD._replace(passed_over=((C, 2),)), True, id="it has left another one behind"),
         pytest.param(WITHOUT_B, AHEAD._replace(term=0), False, id="it was not listed"),
     ],
 )
@@ -80,3 +82,14 @@ def test_a_registry_follows_a_takeover_that_another_has_allowed_but_not_an_old_s
     reply = renew(serving(), B, AHEAD, InSyncSet(6, (member(B, since=since),)))
 
     assert (listed,) == reply.live
+
+
+def test_a_replaced_set_does_not_return_as_the_larger_side_of_a_split():
+    world, replaced = World(), set_of(5, A, C)
+    for address in (A, C):
+        renew(world, address, WITHOUT_B, replaced)
+    renew(world, B, AHEAD)
+    founded = world.found(B).in_sync
+    renew(world, B, AHEAD, founded)
+
+    assert founded == renew(world, A, WITHOUT_B, replaced).in_sync

@@ -2,8 +2,23 @@
 
 import dataclasses
 
+import pytest
+
 from common.protocol.content import VECTOR_ENTRIES, VectorEntry
-from common.protocol.replication import Admit, Bootstrap, Fence, InSyncSet, Join, Renew, Renewed, ReplicaState, Standing
+from common.protocol.messages import Code, Failure
+from common.protocol.replication import (
+    Admit,
+    Bootstrap,
+    Fence,
+    InSyncSet,
+    Join,
+    Lineage,
+    Renew,
+    Renewed,
+    ReplicaState,
+    Replicate,
+    Standing,
+)
 from nodes.replication.core.effects import Send
 from nodes.replication.core.machine import DEFAULT
 from nodes.storage.values import Opened
@@ -189,27 +204,40 @@ def test_nobody_founds_a_set_before_a_peer_has_reported_its_whole_vector():
     assert [] == driven.asked_registries(Bootstrap)
 
 
-def founders_after(seconds, *, last=None, peers=None, live=(), contested=False, settings=DEFAULT):
-    """The addresses of the set that B asks to found within some time; None if it does not ask.
+OTHER_VERSION = Failure(code=Code.INVALID, reason="unknown message")
 
-    `peers` has, by address, what each reachable replica says beyond that it can serve and is in no set.
+
+def founding_request(seconds, *, last=None, has=(), peers=(), settings=DEFAULT, **of_registry):
+    """The request with which B asks to found a set within some time; None if it does not ask.
+
+    `peers` has, by address, what each reachable replica says beyond that it can serve and is in no set, or its Failure.
+    `of_registry` is what the registry says beyond that it lists nobody.
     """
-    driven = DrivenCore(opened=Opened(INCARNATION[B], {}, last), settings=settings)
-    reply = Renewed(registry=1, standing=Standing.OUTSIDE, in_sync=set_of(7, *live), live=live, contested=contested)
+    driven = DrivenCore(opened=Opened(INCARNATION[B], dict(vector(dict(has))), last), settings=settings)
+    of_registry = {"standing": Standing.OUTSIDE, "live": (), **of_registry}
+    reply = Renewed(registry=1, in_sync=set_of(7, *of_registry["live"]), **of_registry)
     renewal = driven.core.replica.renewal(driven.core.in_sync)
     for _ in range(round(seconds / 0.1)):
         driven.core.registry_answered(renewal, reply, driven.now_s, renewed_s=driven.now_s)
         driven.after(0.1)
         for ask in driven.asked_registries(Bootstrap):
-            return [founder.address for founder in ask.message.members]
-        sends = [send for send in driven.effects_of(Send) if send.address in (peers or {})]
+            return ask.message
+        sends = [send for send in driven.effects_of(Send) if send.address in peers]
         driven.clear_effects()
         for send in sends:
-            state = {"ready": False, "can_serve": True, "in_sync": InSyncSet(0, ()), "vector": (), "pending": ()}
-            state |= peers[send.address]
-            answer = ReplicaState(node=send.address, incarnation=INCARNATION[send.address], watermark=0, **state)
+            answer = peers[send.address]
+            if not isinstance(answer, Failure):
+                state = {"ready": False, "can_serve": True, "in_sync": InSyncSet(0, ()), "vector": (), "pending": ()}
+                state |= answer
+                answer = ReplicaState(node=send.address, incarnation=INCARNATION[send.address], watermark=0, **state)
             driven.core.answered(send.address, send.number, send.message, answer, driven.now_s)
     return None
+
+
+def founders_after(seconds, **situation):
+    """The addresses in `founding_request`; None if B does not ask."""
+    request = founding_request(seconds, **situation)
+    return request and [founder.address for founder in request.members]
 
 
 def test_the_founder_with_the_lowest_address_asks_for_all_that_can_serve():
@@ -269,3 +297,146 @@ def test_a_joiner_is_not_listed_before_it_has_what_the_members_had_at_its_admiss
 
     driven.replicates(A, term=5, origin=A, upto=2)
     assert driven.asked_registries(Admit) or asks_to_be_listed(driven)
+
+
+IMPATIENT = dataclasses.replace(DEFAULT, assemble_s=0.5, gather_s=0.5)
+WITH_C = set_of(7, B, C)
+
+
+@pytest.mark.parametrize(
+    "situation",
+    [
+        pytest.param({"standing": Standing.STARTING}, id="the registry is starting"),
+        pytest.param({"peers": {C: {"ready": True}}}, id="a peer serves"),
+        pytest.param({"peers": {C: OTHER_VERSION}}, id="a peer has another version"),
+    ],
+)
+def test_no_set_is_founded_while_another_may_be_serving(situation):
+    assert founders_after(1.5, last=WITH_C, settings=IMPATIENT, **situation) is None
+
+
+@pytest.mark.parametrize("of_peer", [{"can_serve": False, "vector": vector({B: 1})}, {}], ids=["unable", "behind"])
+def test_a_peer_that_cannot_serve_or_lacks_records_gets_a_moment_and_is_then_no_founder(of_peer):
+    settings = dataclasses.replace(DEFAULT, gather_s=0.5)
+    situation = {"last": WITH_C, "has": {B: 1}, "peers": {C: {"in_sync": WITH_C, **of_peer}}, "settings": settings}
+
+    assert founders_after(0.4, **situation) is None
+    assert [B] == founders_after(1, **situation)
+
+
+def test_founders_do_not_wait_for_a_replica_that_a_later_set_has_fenced_and_name_the_highest_term():
+    request = founding_request(1, last=set_of(6, A, B, C), peers={C: {"in_sync": set_of(8, C)}})
+
+    assert 8 == request.term
+
+
+@pytest.mark.parametrize(
+    "situation",
+    [
+        pytest.param({"last": InSyncSet(7, ())}, id="its disk had no room for the last set"),
+        pytest.param({"last": WITH_C, "peers": {C: {"in_sync": set_of(6, C)}}}, id="a member has a restored disk"),
+        pytest.param({"last": set_of(7, A, B, C), "peers": {C: {"in_sync": set_of(7, A, B, C)}}}, id="one is absent"),
+    ],
+)
+def test_founders_wait_while_an_absent_replica_may_have_been_in_the_last_set(situation):
+    assert founders_after(1, **situation) is None
+
+
+def test_a_newcomer_that_has_been_in_a_set_founds_one_like_any_replica():
+    assert [B] == founders_after(1, last=WITH_C, settings=dataclasses.replace(IMPATIENT, newcomer=True))
+
+
+def test_founders_tell_the_registry_whose_records_they_may_lack():
+    request = founding_request(1, last=WITH_C, peers={C: {"in_sync": WITH_C}})
+
+    assert Lineage(term=7, written_term=7, passed_over=((A, 7),)) == request.lineage
+
+
+def test_a_joiner_is_not_listed_before_the_members_have_the_records_that_it_brought_along():
+    driven, in_sync = DrivenCore(opened=Opened(INCARNATION[B], {INCARNATION[B]: 1})), set_of(5, A, joining=[B])
+    driven.registry_renews(set_of(4, A), standing=Standing.OUTSIDE)
+    driven.after(0.3)
+    driven.peers_answer()
+    driven.registry_renews(in_sync, standing=Standing.JOINING)
+    driven.beats(A, in_sync)
+    assert not asks_to_be_listed(driven)
+
+    driven.beats(A, in_sync, has={B: 1})
+    assert asks_to_be_listed(driven)
+
+
+def test_a_joiner_is_not_listed_before_a_member_has_reported_its_whole_vector():
+    driven, in_sync = DrivenCore(), set_of(5, A, joining=[B])
+    driven.registry_renews(in_sync, standing=Standing.JOINING)
+    driven.beats(A, in_sync)
+
+    assert not asks_to_be_listed(driven)
+
+
+def test_a_joiner_with_a_full_disk_asks_neither_for_records_nor_to_be_listed():
+    driven = admitted()
+    for peer in (A, C):
+        driven.beats(peer, driven.core.in_sync)
+    driven.core.commit_failed("the disk is full", driven.now_s)
+    assert not asks_to_be_listed(driven)
+
+    driven = DrivenCore()
+    driven.core.commit_failed("the disk is full", driven.now_s)
+    driven.after(0.01)
+    assert {False} == {send.message.wants_records for send in driven.effects_of(Send)}
+
+
+@pytest.mark.parametrize(("answering", "can_serve"), [((A,), False), ((A, C), True)])
+def test_a_joiner_offers_to_serve_only_if_it_reaches_every_listed_replica(answering, can_serve):
+    driven = DrivenCore()
+    driven.registry_renews(set_of(4, A, C), standing=Standing.OUTSIDE)
+    driven.pass_time(0.5, *answering)
+
+    assert can_serve == [send.message.can_serve for send in driven.effects_of(Send) if send.address == A][-1]
+
+
+def source_of_joiner():
+    """B in a set with C, with one record that A lacks; A may be admitted if it lacks no more."""
+    driven = DrivenCore(settings=dataclasses.replace(DEFAULT, join_lag=1))
+    driven.registry_renews(set_of(5, B, C))
+    driven.append()
+    driven.peers_answer()
+    driven.confirms(C)
+    driven.clear_effects()
+    return driven
+
+
+@pytest.mark.parametrize(
+    ("answer_s", "answer", "is_admitted"),
+    [
+        pytest.param(0.01, None, True, id="quick"),
+        pytest.param(0.2, None, False, id="slow"),
+        pytest.param(0.01, OTHER_VERSION, False, id="another version"),
+    ],
+)
+def test_a_joiner_is_admitted_only_if_it_would_not_hold_up_appends(answer_s, answer, is_admitted):
+    driven = source_of_joiner()
+    driven.joins(A, has={B: 1})
+    driven.append()
+    driven.confirms(C)
+    (send,) = [send for send in driven.effects_of(Send) if send.address == A and type(send.message) is Replicate]
+    driven.now_s += answer_s
+    if answer:
+        driven.core.answered(A, send.number, send.message, answer, driven.now_s)
+    else:
+        driven.confirms(A)
+    driven.after(0.01)
+
+    assert is_admitted == bool(driven.asked_registries(Admit))
+
+
+@pytest.mark.parametrize("can_serve", [True, False])
+def test_a_joiner_that_lacks_just_join_lag_records_is_admitted_if_it_can_serve(can_serve):
+    driven = source_of_joiner()
+    join = Join(
+        node=A, incarnation=INCARNATION[A], in_sync=set_of(0), vector=(), wants_records=True, can_serve=can_serve
+    )
+    driven.core.request("join", join, driven.now_s)
+    driven.after(0.01)
+
+    assert can_serve == bool(driven.asked_registries(Admit))

@@ -1,9 +1,10 @@
 """Tests of nodes.replication.core.membership: which in-sync set is adopted, and which members are fenced when."""
 
 import pytest
+from msgspec.structs import replace
 
 from common.protocol.content import VectorEntry
-from common.protocol.replication import Fence, Heartbeat, InSyncSet, Member, Renew, Standing
+from common.protocol.replication import Admit, Fence, Heartbeat, InSyncSet, Member, Renew, Standing
 from nodes.replication.core.effects import AppendOutcome, Send
 from nodes.replication.core.machine import DEFAULT
 from nodes.replication.core.state import Phase
@@ -339,3 +340,150 @@ def test_an_answer_to_the_former_incarnation_does_not_count_for_the_new_one():
     assert isinstance(message, Heartbeat)
     assert NEW == message.incarnation
     assert message.whole is True
+
+
+def test_the_newest_of_two_sets_that_arrive_during_one_commit_is_adopted():
+    driven = DrivenCore.in_sync()
+    driven.disk_waits = True
+    driven.registry_renews(set_of(6, B, C))
+    driven.registry_renews(set_of(7, B))
+    driven.flush()
+
+    assert set_of(7, B) == driven.core.in_sync
+
+
+def test_a_set_is_not_used_if_another_of_its_term_has_fenced_this_replica_during_its_commit():
+    driven = DrivenCore.in_sync()
+    driven.disk_waits = True
+    driven.registry_renews(set_of(6, A, B))
+    driven.beats(C, set_of(6, C))
+    driven.flush()
+
+    assert Phase.JOINING is driven.core.phase
+
+
+@pytest.mark.parametrize(("term", "phase"), [(4, Phase.READY), (5, Phase.JOINING)])
+def test_a_replica_leaves_a_set_that_a_registry_has_given_up_unless_that_registry_is_behind(term, phase):
+    driven = DrivenCore.in_sync()
+    driven.registry_renews(set_of(term), standing=Standing.OUTSIDE)
+
+    assert phase is driven.core.phase
+
+
+@pytest.mark.parametrize(("term", "is_fenced"), [(4, False), (5, True)])
+def test_a_member_that_asks_to_join_has_left_unless_its_request_is_old(term, is_fenced):
+    driven = DrivenCore.in_sync()
+    driven.joins(A, term=term)
+    driven.after(0.01)
+
+    assert is_fenced == bool(driven.asked_registries(Fence))
+
+
+def test_a_replica_that_hears_nobody_lets_the_larger_side_fence_first():
+    driven = DrivenCore.in_sync()
+    driven.append()
+    driven.after(LATE_S)
+    assert [] == driven.asked_registries(Fence)
+
+    driven.after(2 * DEFAULT.retry_s + LATE_S)
+    assert 1 == len(driven.asked_registries(Fence))
+
+
+def test_one_of_two_replicas_fences_the_other_without_a_further_wait():
+    driven = DrivenCore.in_sync()
+    driven.registry_renews(set_of(6, B, C))
+    driven.after(LATE_S)
+
+    assert 1 == len(driven.asked_registries(Fence))
+
+
+def test_without_a_registry_only_a_member_that_may_still_run_is_waited_for_and_passed_over():
+    driven = DrivenCore.in_sync()
+    refuse_connection(driven)
+    driven.core.connection(C, driven.now_s, up=False)
+    driven.after(0.01)
+    driven.no_registry(driven.asked_registries(Fence)[-1])
+    driven.after(0.01)
+    assert 5 == driven.core.in_sync.term
+
+    driven.after(DEFAULT.lease_s)
+    assert set_of(6, B) == driven.core.in_sync
+    assert ((C, 5),) == driven.core.replica.lineage().passed_over
+
+
+def test_a_member_whose_process_has_ended_may_return_at_once():
+    driven = DrivenCore.in_sync()
+    refuse_connection(driven)
+    driven.registry_renews(set_of(6, B, C))
+
+    assert driven.core.membership.held_down_s(A) < driven.now_s
+
+
+def test_failures_of_over_a_minute_ago_do_not_lengthen_the_hold_down():
+    driven = DrivenCore()
+    driven.core.membership.failed(A)
+    driven.after(61)
+    driven.core.membership.failed(A)
+
+    assert driven.now_s + DEFAULT.hold_down_s == driven.core.membership.held_down_s(A)
+
+
+def test_a_member_that_answers_with_another_set_does_not_end_a_suspension():
+    driven = standing_still()
+    driven.peers_answer(A)
+    send = next(send for send in driven.effects_of(Send) if send.address == C)
+    driven.answer(replace(send, message=replace(send.message, in_sync=set_of(4, B, C))))
+
+    assert not driven.core.may_show({})
+
+
+def test_a_sole_member_is_suspended_only_if_its_lease_may_have_lapsed_and_until_a_registry_answers():
+    driven = DrivenCore()
+    driven.after(0.01)
+    joins = driven.effects_of(Send)
+    driven.registry_renews(set_of(5, B))
+    driven.core.stood_still(LATE_S, driven.now_s)
+    assert driven.core.may_show({})
+
+    driven.core.stood_still(DEFAULT.lease_s / 2, driven.now_s)
+    driven.answer(joins[0])
+    assert not driven.core.may_show({})
+    assert "stood still" in driven.core.why_stuck(driven.now_s + 2 * DEFAULT.stuck_s)
+
+
+@pytest.mark.parametrize(("live", "has_left"), [(None, True), ((A, B, C), False)], ids=["no registry", "listed"])
+def test_a_leaving_replica_stays_only_while_a_registry_lists_it(live, has_left):
+    driven = DrivenCore.in_sync()
+    driven.core.leave(driven.now_s)
+    driven.after(0.01)
+    (asked,) = driven.asked_registries(Fence)
+    if live:
+        driven.registry_answers(asked, driven.core.in_sync, live=live)
+    else:
+        driven.no_registry(asked)
+
+    assert has_left == driven.core.left
+
+
+@pytest.mark.parametrize(("members", "incarnation"), [((B,), NEW), ((B, C), INCARNATION[B])])
+def test_without_a_registry_only_a_sole_member_resumes_writing_after_a_full_disk(members, incarnation):
+    driven = DrivenCore.in_sync()
+    driven.registry_renews(set_of(6, *members))
+    driven.core.commit_failed("the disk is full", driven.now_s)
+    driven.core.begin_incarnation(NEW, driven.now_s)
+    driven.run()
+    driven.no_registry(driven.asked_registries(Admit)[-1])
+
+    assert incarnation == driven.core.replica.member().incarnation
+    assert (incarnation == NEW) == (not driven.core.why_not_written())
+
+
+def test_the_node_of_a_removed_host_is_no_known_peer():
+    """Its address may belong to another cluster by now."""
+    driven = DrivenCore.in_sync()
+    driven.registry_renews(set_of(6, B, C))
+    driven.core.membership.configured = (B,)
+    assert [C, A] == driven.core.known_peers()
+
+    driven.core.membership.retired = {A}
+    assert [C] == driven.core.known_peers()

@@ -1,0 +1,207 @@
+"""Tests of nodes.replication.core.claims: an idempotency key has one message, however its appends meet."""
+
+import pytest
+
+from common.ids import time_ms
+from common.protocol.content import Message
+from common.protocol.replication import Replicate
+from nodes.replication.core import claims
+from nodes.replication.core.claims import KeyedAppend
+from nodes.replication.core.effects import AppendOutcome, Commit, FindKeys, Forward, Send
+from nodes.storage.values import KEY_S, Claim, digest
+from tests.support.nodes.driven_core import TOKEN, A, B, C, DrivenCore, id_of, set_of
+from tests.support.nodes.journals import packed_of
+from tests.unit.nodes.replication.core.test_records import key_of, stored
+
+KEY = key_of(B)
+FIRST_MS = time_ms(id_of(1))
+CLAIM = Claim(id_of(1), digest(Message("", "text")), made_ms=FIRST_MS)
+
+
+def batch(*numbers, key=KEY, is_packed=True):
+    """Messages with one key, one text, and the ids of some numbers."""
+    entries = [Message(id_of(number), "text", key=key) for number in numbers]
+    return packed_of(entries).with_keys([key] * len(entries)) if is_packed else entries
+
+
+def submit(driven, entries, **options):
+    driven.core.append_keyed(KeyedAppend(TOKEN, entries, **options), driven.now_s)
+    driven.run()
+
+
+def end_lookup(driven, found=None):
+    driven.core.keys_found(found or {}, driven.now_s)
+    driven.run()
+
+
+def sent_records(driven):
+    """The records that A has been sent."""
+    requests = [send.message for send in driven.effects_of(Send) if send.address == A]
+    return [record for request in requests if isinstance(request, Replicate) for record in request.all_records]
+
+
+def sent_ids(driven):
+    return [record.id for record in sent_records(driven)]
+
+
+def test_a_key_that_a_packed_batch_has_twice_gets_one_id():
+    driven = DrivenCore.in_sync()
+    submit(driven, batch(1, 2))
+    end_lookup(driven)
+
+    assert [id_of(1), id_of(1)] == sent_ids(driven)
+
+
+def test_a_packed_retry_gets_the_id_that_the_journal_has():
+    driven = DrivenCore.in_sync()
+    submit(driven, batch(2))
+    end_lookup(driven, {KEY: CLAIM})
+
+    assert [id_of(1)] == sent_ids(driven)
+
+
+@pytest.mark.parametrize("has_failed", [False, True], ids=["commit is running", "commit has failed"])
+def test_a_packed_retry_gets_the_id_that_only_peers_may_have(has_failed):
+    driven = DrivenCore.in_sync()
+    driven.append()
+    driven.disk_waits = True
+    submit(driven, batch(7))
+    end_lookup(driven)
+    if has_failed:
+        driven.core.commit_failed("the disk is full", driven.now_s)
+        driven.run()
+        driven.takes_incarnation(9, set_of(5, A, B, C))
+    driven.clear_effects()
+    submit(driven, batch(8))
+    end_lookup(driven)
+
+    assert [id_of(7)] == sent_ids(driven)
+
+
+@pytest.mark.parametrize("is_packed", [False, True])
+def test_peers_learn_when_a_key_arrived_and_in_which_term_it_was_decided(is_packed):
+    """The key of an imported message counts from its arrival, and not from the time in its id."""
+    driven = DrivenCore.in_sync(term=5)
+    submit(driven, batch(1, is_packed=is_packed), arrived_ms=FIRST_MS + 60_000)
+    end_lookup(driven)
+
+    (record,) = sent_records(driven)
+    assert KEY == record.key
+    assert 5 == record.term
+    assert FIRST_MS + 60_000 == record.arrived_ms
+
+
+def test_a_key_lasts_for_a_day_which_a_retry_does_not_prolong():
+    last_ms = FIRST_MS + 1_000 * KEY_S
+    driven = DrivenCore.in_sync()
+    for number, arrived_ms in ((2, last_ms), (3, last_ms + 1)):
+        submit(driven, batch(number, is_packed=False), arrived_ms=arrived_ms)
+        end_lookup(driven, {KEY: CLAIM})
+
+    assert [id_of(1), id_of(3)] == sent_ids(driven)
+
+
+def test_a_conflict_in_a_batch_takes_no_sequence_number_from_the_other_messages():
+    driven = DrivenCore.in_sync()
+    submit(driven, [Message(id_of(2), "another text", key=KEY), Message(id_of(3), "text", key=KEY)])
+    end_lookup(driven, {KEY: CLAIM})
+
+    assert [1] == [record.sequence for record in sent_records(driven)]
+    assert [(AppendOutcome.STORED, id_of(1), id_of(1))] == stored(driven)
+    assert [0] == driven.finished()[0].conflicts
+
+
+def test_one_lookup_runs_at_a_time_and_the_messages_that_wait_for_the_next_are_limited(monkeypatch):
+    monkeypatch.setattr(claims, "WAITING_KEYS", 2)
+    driven = DrivenCore.in_sync()
+    for entries in (batch(1), batch(2, 3), batch(4)):
+        submit(driven, entries)
+    assert [AppendOutcome.REFUSED] == driven.outcomes()
+    assert [FindKeys([KEY])] == driven.effects_of(FindKeys)
+
+    end_lookup(driven)
+    assert FindKeys([KEY, KEY]) == driven.effects_of(FindKeys)[-1]
+
+
+def test_the_owner_that_a_sender_has_found_counts_only_among_the_same_replicas():
+    driven = DrivenCore.in_sync()
+    submit(driven, batch(1, key=key_of(C)), forwarded=True, owners=(A, B))
+
+    assert [AppendOutcome.REFUSED] == driven.outcomes()
+
+
+def test_a_waiting_append_is_forwarded_if_its_key_gets_another_owner():
+    driven = DrivenCore.in_sync()
+    driven.registry_renews(set_of(6, B))
+    submit(driven, batch(1, key=key_of(C)))
+    driven.registry_renews(set_of(7, B, C))
+    end_lookup(driven)
+
+    assert [{C: [0]}] == [forward.places for forward in driven.effects_of(Forward)]
+    assert {} == driven.core.replica.pending
+
+
+def test_a_new_owner_first_gets_what_the_members_were_committing_when_the_set_changed():
+    """Those records may have the key."""
+    driven, newer = DrivenCore.in_sync(), set_of(6, B, C)
+    driven.registry_renews(newer)
+    driven.beats(C, newer, commits={A: 1})
+    submit(driven, batch(1))
+    assert [] == driven.effects_of(FindKeys)
+
+    driven.replicates(C, term=6, origin=A, upto=1)
+    assert [FindKeys([KEY])] == driven.effects_of(FindKeys)
+
+
+def test_no_key_is_decided_while_a_new_set_is_being_stored():
+    driven = DrivenCore.in_sync()
+    submit(driven, batch(1))
+    driven.disk_waits = True
+    driven.registry_renews(set_of(6, B))
+    end_lookup(driven)
+    assert {} == driven.core.replica.pending
+
+    driven.flush()
+    end_lookup(driven)
+    assert [AppendOutcome.STORED] == driven.outcomes()
+
+
+def test_a_lookup_that_ends_just_after_the_set_has_changed_is_repeated():
+    driven = DrivenCore.in_sync()
+    submit(driven, batch(1))
+    driven.core.committed(Commit((), set_of(6, B)), driven.now_s)
+    end_lookup(driven)
+
+    assert 2 == len(driven.effects_of(FindKeys))
+    assert [] == driven.finished()
+
+
+def fence(driven):
+    driven.beats(C, set_of(6, A, C))
+
+
+def fill_disk(driven):
+    driven.core.commit_failed("the disk is full", driven.now_s)
+    driven.run()
+
+
+@pytest.mark.parametrize("stop_writing", [fence, fill_disk])
+def test_a_replica_that_may_no_longer_write_refuses_running_waiting_and_new_keyed_appends(stop_writing):
+    driven = DrivenCore.in_sync()
+    submit(driven, batch(1))
+    submit(driven, batch(2))
+    stop_writing(driven)
+    submit(driven, batch(3))
+    end_lookup(driven)
+
+    assert [AppendOutcome.REFUSED] * 3 == driven.outcomes()
+    assert {} == driven.core.replica.pending
+
+
+def test_a_lookup_that_ends_just_after_the_replica_began_to_leave_stores_nothing():
+    driven = DrivenCore.in_sync()
+    submit(driven, batch(1))
+    driven.core.leave(driven.now_s)
+    end_lookup(driven)
+
+    assert [AppendOutcome.REFUSED] == driven.outcomes()
