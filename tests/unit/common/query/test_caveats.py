@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from common.query.caveats import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
+from common.query.schema import INTERNAL
 from common.query.tree import Unreadable
 
 FAST = UnreadableValue(Unreadable("took", "number"), "fast")
@@ -58,3 +59,15 @@ def test_sentences_can_keep_the_values_of_messages_secret():
 @pytest.mark.parametrize(("value", "advice"), [("5", "no unit"), ("250ms", "seconds("), ("3KiB", "bytes(")])
 def test_a_skipped_value_gets_the_advice_for_its_kind(value, advice):
     assert advice in Caveats(Counter(a=1), {"a": value}).about_skipped("a")
+
+
+@pytest.mark.parametrize(("value", "advice"), [("5", "took>100"), ("250ms", "took>1s"), ("3KiB", "took>10MB")])
+def test_an_unreadable_value_gets_a_comparison_that_would_read_it(value, advice):
+    [sentence] = Caveats(unreadable=FAST._replace(example=value)).sentences()
+    assert advice in sentence
+
+
+def test_users_get_only_the_caveats_of_their_own_columns():
+    caveats = Caveats(Counter({"a": 1, f"{INTERNAL}b": 1}), approximate={"c", f"{INTERNAL}d"}).without_internal()
+    assert caveats.skipped == {"a": 1}
+    assert caveats.approximate == {"c"}

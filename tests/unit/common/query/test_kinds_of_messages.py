@@ -105,3 +105,15 @@ def test_a_template_keeps_only_its_latest_forms_and_those_with_a_trouble(monkeyp
         known.add(left(name), time_ms)
     assert known.last_ms.keys() == {left("failed"), left("ida"), left("jo")}
     assert known.lost_ms == 0
+
+
+def test_causes_without_a_class_merge_like_other_words():
+    forms = [GroupForm((), masking.with_cause("the call has failed", f"user {name} is gone")) for name in NAMES[:4]]
+    assert len(KnownKinds(100).new_kinds(dict.fromkeys(forms, 0))) == 1
+
+
+def test_a_known_form_is_not_reported_beside_a_new_one_although_it_names_a_trouble():
+    known = KnownKinds(100)
+    for name in [*NAMES, "failed"]:
+        known.add(left(name), 0)
+    assert not known.new_kinds({left("failed"): 50, left("eve"): 50})

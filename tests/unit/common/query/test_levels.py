@@ -3,7 +3,7 @@
 import pytest
 
 from common.protocol.content import Message, canonical
-from common.query.levels import level_of
+from common.query.levels import level_of, texts_that_may_name_level
 from nodes.storage.batch import MessageBatch
 
 VALUES = (
@@ -118,6 +118,11 @@ def test_a_field_takes_precedence_over_the_text(fields, level):
         ('<14>1 - box shop 7 - [log level="error"] x', "error"),
         ("[lvl=2] WARN x", "warn"),
         ('{"level":50}', "error"),
+        ('{"message":"a","log":{"level":"warn"}}', "warn"),
+        ("thread 'main' panicked at src/main.rs:2:5", "fatal"),
+        ("Traceback (most recent call last):", "error"),
+        ("no route\n\tat shop.Main.run(Main.java:7)", "error"),
+        ("WARN no route\n\tat shop.Main.run(Main.java:7)", "warn"),
         ("<13>Nov 24 08:00:00 web-1 app: ERROR x", "error"),
         ("<13>Nov 24 08:00:00 web-1 app: x", "info"),
         ("==== ERROR ====", "error"),
@@ -129,3 +134,8 @@ def test_a_field_takes_precedence_over_the_text(fields, level):
 def test_only_an_unmistakable_word_near_the_start_counts(text, level):
     """The first one wins."""
     assert level == level_of(text, {}) == in_a_scan(text, {})
+
+
+def test_one_search_finds_each_text_that_may_name_a_level():
+    texts = ["ERROR and WARN", "plain", "plain", "two\nlines", "INFO", "é", "E0102 15:04:05"]
+    assert texts_that_may_name_level(texts) == [0, 3, 4, 6]

@@ -9,6 +9,7 @@ from common.query import functions, reference
 from common.query.completion import complete
 from common.query.outline import is_stored_table, outline
 from common.query.parser import parse, parse_table
+from common.query.plan import SEARCH_STAGES
 
 STAGES = reference.row_stages() + reference.table_stages()
 ENTRIES = STAGES + reference.aggregates() + reference.scalars()
@@ -188,6 +189,7 @@ def test_a_series_keeps_its_steps_and_all_groups():
         ("| stats count() as n | fill | stats mean(n", "n) "),
         ('| stats count() as "a b" | where a', '"a b"'),
         ("| limit 3 ", "by "),
+        ("| stats count() as n | rename ", "n "),
         ('| extract "<a>!" f', "from "),
     ],
 )
@@ -218,3 +220,15 @@ def test_a_share_of_chosen_groups_has_no_series(between, has_series):
 
 def test_values_can_be_looked_up_inside_a_leading_stats():
     assert "" == complete("stats sum(abs(x)) if (host=w").unfiltered.before
+
+
+@pytest.mark.parametrize(
+    "query", ["| stats count() as n by a | stats max(n)", "| stats count() as n by a | fields n", "| sort a"]
+)
+def test_a_table_whose_groups_cannot_be_followed_over_time_has_no_series(query):
+    assert outline(query).table.series is None
+
+
+def test_the_search_of_a_long_table_has_only_the_stages_that_a_search_may_have():
+    query = "".join(f"| math 1 as f{number} " for number in range(SEARCH_STAGES + 1)) + "| limit 1"
+    assert len(parse(outline(query).search).stages) == SEARCH_STAGES

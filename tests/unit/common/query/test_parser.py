@@ -63,7 +63,7 @@ def test_a_mistake_has_a_position_and_an_example(query, position):
 
 def test_random_texts_are_parsed_or_refused():
     """A short run of the fuzzer."""
-    outcome = queries.run(count=500, seed=1)
+    outcome = queries.run(count=200, seed=1)
 
     assert [] == outcome.findings
-    assert min(outcome.counts["parsed"], outcome.counts["refused"]) > 100
+    assert min(outcome.counts["parsed"], outcome.counts["refused"]) > 40

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from common.query import sketch
-from common.query.functions.percentile import Points
+from common.query.functions.percentile import Percentile, Points, SlidingPoints
 from common.query.reducers.distributions import Distribution
 from common.query.reducers.histograms import Histogram
 from common.query.reducers.summaries import REST, Summary, Tally, most_common
@@ -118,3 +118,43 @@ def test_sketched_points_stay_approximate_when_exact_ones_are_added(monkeypatch)
     sketched.merge(exact)
 
     assert sketched.is_sketched
+
+
+@pytest.mark.parametrize("kind", [Points, SlidingPoints])
+@pytest.mark.parametrize(("different", "lowest"), [(3, 1_000), (4, 1_003)])
+def test_percentiles_are_exact_up_to_the_limit_on_different_numbers(kind, different, lowest, monkeypatch):
+    monkeypatch.setattr(sketch, "EXACT_POINTS", 3)
+    points = kind()
+    for number in [*range(1_000, 1_000 + different)] * 2:
+        points.add(number)
+    assert Percentile("0").result_of(points) == lowest
+    assert points.is_sketched == (different > 3)
+
+
+def test_a_number_stays_in_a_sliding_window_until_its_last_copy_has_left():
+    points = SlidingPoints()
+    for number in (1, 1, 5):
+        points.add(number)
+    points.remove(1)
+    assert points.at_rank(1) == 1
+    points.remove(1)
+    assert points.at_rank(1) == 5
+
+
+def test_a_percentile_includes_the_numbers_that_came_after_the_last_look():
+    numbers = distribution(5, 6)
+    assert numbers.statistic("p50") == 5
+    numbers.merge(distribution(1, 2))
+    assert numbers.statistic("p50") == 2
+
+
+def test_a_thinned_distribution_keeps_its_statistics():
+    numbers = distribution(*range(1, 11))
+    numbers.thin(["25"])
+    assert numbers.statistics(["25"]) == {"count": 10, "sum": 55, "mean": 5.5, "min": 1, "max": 10, "p25": 3}
+
+
+def test_a_histogram_never_has_more_cells_than_a_reply_can_carry():
+    histogram = Histogram(bins=1)
+    histogram.add(0, [(cell, 1) for cell in range(11)])
+    assert histogram.cells == {0: 10, 1: 1}

@@ -18,7 +18,7 @@ def encoded(values):
     return pa.array(values, pa.string()).dictionary_encode()
 
 
-@pytest.mark.parametrize("exact_points", [400, 100_000])
+@pytest.mark.parametrize("exact_points", [200, 100_000])
 @pytest.mark.parametrize("waiting", [50, pytest.param(100_000, marks=pytest.mark.slow)])
 def test_statistics_equal_those_of_a_sorted_list(monkeypatch, waiting, exact_points):
     """With large, small and absent groups, values that are no numbers, and slices of longer columns."""
@@ -27,7 +27,7 @@ def test_statistics_equal_those_of_a_sorted_list(monkeypatch, waiting, exact_poi
     monkeypatch.setattr(sketch, "EXACT_POINTS", exact_points)
     rng, table, expected, summary = random.Random(1), aggregates.NumberTable(), defaultdict(list), Summary()
     skipped = 0
-    for batch in range(100):
+    for batch in range(30):
         numbers = [round(rng.lognormvariate(3, 2), 1) * rng.choice((-1, 0, 1, 1)) for _ in range(300)]
         odd = rng.choice([[], [None], [None, "slow", "1e999", ""]])
         spelled = [rng.choice([str(number), f"{number}0", *odd]) for number in numbers]

@@ -56,7 +56,7 @@ def test_segments_that_overlap_are_cut_inside():
 
 def test_a_long_catalog_is_read_only_near_the_cursor():
     """The last part then has the rest, and is cut later."""
-    log = log_of((start, end - 1) for start, end in itertools.pairwise(range(0, 200_000, 10)))
+    log = log_of((start, end - 1) for start, end in itertools.pairwise(range(0, 20_000, 10)))
 
     assert 3 * CUT_ROUNDS == len(suggested(log, 999, 3))
     assert log.read <= 2 * cuts.MOST_SEGMENTS

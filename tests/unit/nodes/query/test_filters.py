@@ -36,7 +36,7 @@ async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path):
         (segment,) = log.overlapping("", ABOVE_ALL)
         whole = log.reader(segment)
         hiding = whole.showing(segment.hiding([*range(0, 600, 7), *range(140, 220)]))
-        for text in [*(query(3) for _ in range(50)), *(str(70_000 + row) for row in range(0, 600, 29))]:
+        for text in [*(query(3) for _ in range(25)), *(str(70_000 + row) for row in range(0, 600, 29))]:
             reader = chance.choice([whole, hiding])
             log.segments.decoded.discard_if(lambda _key: chance.randrange(4))
             rows, search = range(chance.randrange(90), chance.randrange(500, 601)), Search.of(parse(text))

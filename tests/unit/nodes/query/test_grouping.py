@@ -12,7 +12,7 @@ from common.errors import TableLimitError
 from common.query.cost import TimeBudget
 from common.query.parser import parse_table
 from common.query.schema import Schema, Timeframe
-from nodes.query import grouping, repeats
+from nodes.query import grouping, repeats, shards
 from nodes.query.memory import DEFAULT_MEMORY
 from nodes.query.rows import TableRows
 from nodes.query.spill import Workspace
@@ -26,6 +26,21 @@ def aggregation_of(query, values, memory=DEFAULT_MEMORY):
         rows = TableRows({"x": pa.array(map(str, values[start : start + 1_500]))}, TimeBudget(math.inf), start)
         aggregation.add(aggregation.partials(rows))
     return aggregation
+
+
+@pytest.mark.parametrize("way", ["partitions", "shards"])
+def test_equal_keys_meet_whatever_the_other_rows_of_their_partials(monkeypatch, way):
+    monkeypatch.setattr(grouping, "UNIQUE_CHECK_ROWS", 0)
+    monkeypatch.setattr(grouping, "PARTITIONED_ROWS", 4)
+    monkeypatch.setattr(repeats, "candidates", lambda *_: None)
+    monkeypatch.setattr(repeats, "DISTINCT_SHARE", 0)
+    monkeypatch.setattr(shards, "SHARDS", 4)
+    workspace = Workspace(DEFAULT_MEMORY if way == "partitions" else DEFAULT_MEMORY._replace(merged_bytes=60))
+    groups, expected = grouping.Grouping(["key"], {"n": "sum"}, workspace), Counter()
+    for keys in (["a", None, "", "bc"], ["bc", "a", "d", "", None], [None], ["", "d"]):
+        expected.update(keys)
+        groups.add(pa.table({"key": pa.array(keys, pa.string()), "n": [1] * len(keys)}))
+        assert sorted(expected.values()) == sorted(groups.merged()["n"].to_pylist())
 
 
 @pytest.mark.slow
@@ -90,11 +105,13 @@ def test_nulls_are_dropped_from_any_slice_even_if_they_hide_bytes():
         assert column.drop_null() == grouping.without_nulls(column, pc.indices_nonzero(column.is_valid()))
 
 
-@pytest.mark.parametrize("limit", [0, 1, 10, 1_100])
-@pytest.mark.parametrize("values", [[None, 1, 2], [None] * 500 + [1], range(100)])
-def test_the_first_rows_are_those_of_a_full_sort(limit, values):
-    chance, order = random.Random(limit), [("a", "descending"), ("b", "ascending")]
-    table = pa.table({name: chance.choices(values, k=10_000) for name in "ab"} | {"row": pa.arange(0, 10_000)})
+@pytest.mark.parametrize("limit", [0, 1, 10, 110])
+@pytest.mark.parametrize("values", [[None, 1, 2], [None] * 50 + [1], range(100)])
+@pytest.mark.parametrize("directions", [("descending", "ascending"), ("ascending", "descending")])
+def test_the_first_rows_are_those_of_a_full_sort(limit, values, directions, monkeypatch):
+    monkeypatch.setattr(grouping, "SAMPLE_ROWS", 100)
+    chance, order = random.Random(limit), list(zip("ab", directions, strict=True))
+    table = pa.table({name: chance.choices(values, k=1_000) for name in "ab"} | {"row": pa.arange(0, 1_000)})
 
     assert table.sort_by(order)[:limit] == grouping.first_rows(table, order, limit)
 

@@ -12,11 +12,12 @@ from common.protocol.content import Message, canonical
 from common.protocol.messages import Count
 from common.protocol.search import Matcher, Search
 from common.query import dimensions, tree
-from common.query.labels import Label, labels_of
+from common.query.labels import Label, is_in_line, labels_of
 from common.query.message import DecodedMessage
 from common.query.plan import StagedQuery, combined
 from common.query.stages.regexp import from_regexp
 from common.query.steps import ALL_MS
+from common.query.text import SERVICE_NAME_NOTE
 from nodes.query.scanner import Scanner
 from nodes.storage.segments import writer
 from nodes.storage.segments.index import building
@@ -36,6 +37,7 @@ LABELS = [*map(Label, ["a_b", "service_name", "detected_level", "app", "never"])
     [
         ({"resource.k8s.pod-name": "a", "größe": 5, "ok": True}, {"k8s_pod_name": "a", "gr__e": "5", "ok": "true"}),
         ({"a.b": "converted", "a_b": "exact", "resource.a_b": "resource"}, {"a_b": "exact"}),
+        ({SERVICE_NAME_NOTE: "noted", "job": "a"}, {"job": "a", "service_name": "noted"}),
         ({"2xx": 7}, {"_2xx": "7"}),
         ({"a.b": "converted", "a_b": "", "c": ""}, {"a_b": "converted"}),
         ({"job": "a", "resource.service.name": "b"}, {"job": "a", "service_name": "b"}),
@@ -44,6 +46,11 @@ LABELS = [*map(Label, ["a_b", "service_name", "detected_level", "app", "never"])
 )
 def test_fields_get_the_names_of_loki(fields, expected):
     assert labels_of(fields, "") == {"service_name": "unknown_service", "detected_level": "unknown", **expected}
+
+
+@pytest.mark.parametrize(("field", "expected"), [("user", True), ("k8s.pod", False), ("resource.zone", False)])
+def test_a_line_filter_skips_the_fields_that_describe_the_source(field, expected):
+    assert is_in_line(field, ("k8s_pod",)) == expected
 
 
 def random_messages(rng, start_ms):

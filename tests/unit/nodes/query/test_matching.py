@@ -1,6 +1,6 @@
 """Tests of Match and Forget on a journal. The model of segments/test_model.py also compares Match with ReadSince."""
 
-import itertools
+import math
 import random
 from collections import Counter
 
@@ -9,22 +9,16 @@ import pytest
 from common import ids
 from common.protocol import codec
 from common.protocol.alerts import WATCHES, Match, Matched, Watch
-from common.protocol.content import Message, canonical
-from common.protocol.messages import REPLY_BYTES, ReadSince
-from common.protocol.position import EPOCH_S, NOW, draw_incarnation
-from common.protocol.search import Search
+from common.protocol.messages import REPLY_BYTES
+from common.protocol.position import NOW
+from common.protocol.search import TOO_COSTLY, Search
 from common.query.text import fields_of
 from nodes.query.scanner import Scanner
 from nodes.query.watches import match_tallies, matching, prefilter
-from nodes.storage.values import Range, SegmentLimits
 from tests.support.costly import COSTLY_QUERY, long_text
-from tests.support.nodes.journals import packed_range, range_of
 from tests.support.nodes.matching import compare, counts_of, follow, read_since, watch_of
-from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.unit.nodes.query.small_logs import NOW_MS, ORIGINS, Node, message
 
-NOW_MS = 1_800_000_000_000
-ORIGINS = [draw_incarnation((), EPOCH_S + number + 1) for number in range(40)]
-NUMBERS = itertools.count()
 WORDS = ["disk", "full", "Straße", "STRASSE", "time-out", "e\u0301tat", "état", "\u212aelvin", "user=7", "a.b", "ERROR"]
 QUERIES = [
     *("", "disk", "full -disk", '"disk full"', "strasse", "état", "kelvin", "a.b OR time-out", "absent", "di*k", "ll"),
@@ -39,41 +33,6 @@ QUERIES = [
     *("503", "disk -200", "@host=h1"),
     *("note=disk*", "@topic=audit full", '* | extract "user=<user>" | filter user=7*'),
 ]
-
-
-class Node:
-    """A journal in memory that numbers what it is given."""
-
-    def __init__(self, **sizes):
-        self.tables = MemoryTables()
-        self.journal = MemoryJournal(self.tables, itertools.count(100).__next__, sizes=SegmentLimits(**sizes))
-        self.journal.maintenance.sealing, self.journal.scan_s = True, 60
-
-    @property
-    def vector(self):
-        return dict(self.tables.vector)
-
-    async def add(self, messages, origin=ORIGINS[0], *, is_packed=False):
-        after = self.vector.get(origin, 0)
-        await self.journal.commit(
-            [(packed_range if is_packed else range_of)(messages, origin=origin, after=after)], None
-        )
-
-    async def remove(self, cutoffs):
-        after = self.vector.get(ORIGINS[-1], 0)
-        records = tuple(record._replace(sequence=number) for number, record in enumerate(cutoffs, after + 1))
-        await self.journal.commit([Range(ORIGINS[-1], after, after + len(records), records)], None)
-
-    async def now(self, live=()):
-        return (await Scanner(self.journal).since(ReadSince(position=NOW, limit=1), self.vector, live)).next
-
-    async def match(self, *watches):
-        return await Scanner(self.journal).match(Match(watches=watches), self.vector, [])
-
-
-def message(text="text", topic="", ms=NOW_MS, **fields):
-    """A new message of some time."""
-    return Message(ids.id_at(ms * 1_000_000, next(NUMBERS)), text, canonical(fields) if fields else "", topic=topic)
 
 
 def drawn(rng, topic):
@@ -334,3 +293,132 @@ async def test_many_watches_find_what_each_would_find_alone(few_bytes, monkeypat
     results = await node.match(*map(watch_of, words))
 
     assert [counts_of([result]).total() for result in results] == [2, 1, 1, 0, 1, 0, 1, 1, 2, 1, 5]
+
+
+async def test_a_position_does_not_pass_records_that_the_snapshot_lacks():
+    node = Node()
+    await node.add([message()])
+    [early] = await Scanner(node.journal).match(Match(watches=(watch_of(),)), {ORIGINS[0]: 2, ORIGINS[1]: 1}, [])
+    await node.add([message()])
+    await node.add([message()], ORIGINS[1])
+    assert counts_of(await node.match(watch_of("", early.next))) == {(): 2}
+
+
+async def test_a_further_position_that_is_behind_repeats_nothing():
+    node = Node()
+    await node.add([message()])
+    earlier = await node.now()
+    await node.add([message()])
+    assert not counts_of(await node.match(watch_of("", await node.now(), also=(earlier,))))
+
+
+async def test_a_slow_watch_goes_on_in_shorter_chunks_and_counts_each_match_once(monkeypatch):
+    monkeypatch.setattr(matching, "SHARED_S", -1)  # No search has time for several messages at once.
+    node = Node()
+    await node.add([message("disk"), message("other"), message("disk")])
+    slow, plain = await node.match(watch_of("disk"), watch_of())
+    assert counts_of([slow]) == {(): 2}
+    assert not slow.error
+    assert counts_of([plain]) == {(): 3}
+    assert slow.next == plain.next
+
+
+async def test_a_message_that_a_search_has_no_time_for_counts_as_a_match(monkeypatch):
+    """A false alarm is better than a rule that is stuck."""
+    monkeypatch.setattr(matching, "SHARED_S", -1)
+    monkeypatch.setattr(matching, "BATCH_S", -1)
+    node = Node()
+    await node.add([message(host="b")])
+    assert counts_of(await node.match(watch_of("host=a"))) == {(): 1}
+
+
+async def test_after_the_time_for_a_chunk_a_costly_search_gets_its_own_turn(monkeypatch):
+    monkeypatch.setattr(matching, "CHUNK_S", -1)
+    node = Node()
+    await node.add([message("disk" + "x" * 20), message("disk")])
+    assert counts_of(await node.match(watch_of('msg~"disk.{20}"'))) == {(): 1}
+
+
+async def test_a_slow_watch_gets_an_error_only_if_it_has_made_no_progress(monkeypatch):
+    monkeypatch.setattr(matching, "SHARED_S", -1)
+    node = Node()
+    node.journal.scan_s = 0
+    await node.add([message("other"), message("disk")])
+
+    monkeypatch.setattr(matching, "OVERTIME_S", math.inf)
+    slow, _ = await node.match(watch_of("disk"), watch_of())
+    assert not slow.error
+    assert slow.behind == 1
+
+    monkeypatch.setattr(matching, "OVERTIME_S", -1)
+    stuck, _ = await node.match(watch_of("disk"), watch_of())
+    assert stuck.error == TOO_COSTLY
+    assert stuck.next == ""
+    assert stuck.behind == 2
+
+    [alone] = await node.match(watch_of("disk"))
+    assert alone.behind == 1
+
+
+async def test_without_overtime_the_tickets_decide_which_position_moves(monkeypatch):
+    monkeypatch.setattr(matching, "OVERTIME_S", -1)
+    node = Node()
+    node.journal.scan_s = 0
+    await node.add([message()])
+    watches = watch_of(), watch_of("", await node.now())
+    await node.add([message()])
+    for ticket, behind in {0: [0, 1], 1: [2, 0]}.items():
+        results = await Scanner(node.journal).match(Match(watches=watches, ticket=ticket), node.vector, [])
+        assert [result.behind for result in results] == behind
+
+
+async def test_the_tallies_that_do_not_fit_into_a_reply_come_in_the_next_ones(monkeypatch):
+    monkeypatch.setattr(matching, "SHARED_BYTES", 2 * match_tallies.ENCODED_BYTES)
+    monkeypatch.setattr(matching, "TALLY_BYTES", 3 * match_tallies.ENCODED_BYTES)
+    node = Node()
+    await node.add([message(ms=NOW_MS + offset) for offset in range(3)])
+    followed = await follow(node.journal, node.vector, [watch_of(step_ms=1)] * 4)
+    assert [counts_of(results).total() for results in followed] == [3] * 4
+    for reply in zip(*followed, strict=True):
+        assert sum(len(result.tallies) for result in reply) <= 3
+        assert not any(result.error for result in reply)
+
+
+async def test_a_group_within_the_limit_keeps_its_matches_in_later_chunks(monkeypatch):
+    monkeypatch.setattr(matching, "SHARED_S", -1)  # Each chunk then has one message.
+    node = Node()
+    await node.add([message(host=host) for host in "aaba"])
+    assert counts_of(await node.match(watch_of("text", by=("host",), groups=1))) == {("a",): 3, (): 1}
+
+
+@pytest.mark.parametrize("few_matches", [0, 100], ids=["in Arrow", "in Python"])
+async def test_each_tally_names_only_its_own_first_messages(few_matches, monkeypatch):
+    monkeypatch.setattr(match_tallies, "FEW_MATCHES", few_matches)
+    monkeypatch.setattr(match_tallies, "LINES", 2)
+    node = Node()
+    await node.add(messages := [message(host=host) for host in "abbb"])
+    by_host, together = await node.match(watch_of(by=("host",)), watch_of("host=b"))
+    assert [tally.ids for tally in by_host.tallies] == [(messages[0].id,), (messages[1].id, messages[2].id)]
+    assert together.tallies[0].ids == (messages[1].id, messages[2].id)
+
+
+async def test_a_gap_is_reported_once_although_a_watch_needs_several_replies_to_pass_it(monkeypatch):
+    monkeypatch.setattr(matching, "SHARED_S", -1)  # Each chunk then has one message.
+    monkeypatch.setattr(matching, "OVERTIME_S", math.inf)
+    node = Node()
+    await node.add([message()])
+    position = await node.now()
+    await node.add([message(), message(), message(ms=NOW_MS - 10), message()])
+    await node.remove(await node.journal.plan_cutoffs(ids.last_id(NOW_MS - 5)))
+    node.journal.scan_s = 0
+    [[first, *later]] = await follow(node.journal, node.vector, [watch_of("text", position)])
+    assert first.truncated
+    assert {result.truncated for result in later} == {False}
+
+
+async def test_watches_that_share_a_term_find_their_own_matches_in_a_sealed_file():
+    node = Node(indexed_rows=0)
+    await node.add_sealed([message("disk full", host="a"), message("disk slow", host="b"), message("net", host="b")])
+    queries = {"host=a disk": 1, "host=b disk": 1, "disk OR absent": 2, "absent": 0, "-absent -full": 2}
+    results = await node.match(*map(watch_of, queries))
+    assert [counts_of([result]).total() for result in results] == list(queries.values())

@@ -77,3 +77,10 @@ def test_a_full_disk_refuses_only_the_table_that_needs_it(rows_of, monkeypatch):
 def test_an_answer_that_does_not_fit_is_refused_with_advice(rows_of):
     with pytest.raises(TableLimitError, match="limit 1000"):
         rows_of(SMALL, "| stats count() by url")
+
+
+def test_tables_that_outgrow_a_file_continue_in_another_and_stay_intact(tmp_path, monkeypatch):
+    monkeypatch.setattr(spill, "FREE_BYTES", 0)
+    monkeypatch.setattr(spill, "FILE_BYTES", 2_000)
+    tables = [pa.table({"number": pa.arange(rows, 2 * rows)}) for rows in (50, 60, 100, 1_000)]
+    assert tables == list(map(spill.Workspace(folder=tmp_path).spilled, tables))

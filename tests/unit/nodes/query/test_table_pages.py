@@ -3,6 +3,7 @@
 import asyncio
 
 from common.client.log import loop_time
+from common.errors import TableLimitError
 from common.protocol.tables import Tabulate, Tabulated
 from nodes.query.table.pages import UNFETCHED_S, TablePager
 from tests.support.virtual_time import in_virtual_time
@@ -39,3 +40,25 @@ async def test_a_table_waits_until_unfetched_pages_have_left_the_memory():
 
     assert loop_time() >= UNFETCHED_S
     assert [1, 2] == computed
+
+
+@in_virtual_time
+async def test_each_fetched_page_renews_the_time_for_the_next_and_the_last_one_drops_the_table():
+    computed = []
+    pager = pager_of(computed)
+    first = await pager.page(Tabulate(plan="", job=1))
+    for page in (0, 1):
+        await asyncio.sleep(0.75 * UNFETCHED_S)
+        await pager.page(Tabulate(plan="", job=1, run=first.run, page=page))
+    assert [1] == computed
+
+    await pager.page(Tabulate(plan="", job=1))
+    assert [1, 1] == computed
+
+
+@in_virtual_time
+async def test_a_table_over_a_limit_is_answered_with_the_reason():
+    async def compute(_request):
+        raise TableLimitError("too large")
+
+    assert (await TablePager("a:1", compute, 1_000).page(Tabulate(plan=""))).refusal == "too large"

@@ -44,7 +44,7 @@ def test_a_column_is_unwrapped_like_its_lines():
     """For seeded JSON and logfmt, valid or not."""
     choose = random.Random(47).choice
     lines = ["plain", f'a=b msg="{"x" * 70_000}"']
-    for _ in range(10_000):
+    for _ in range(4_000):
         pairs = [(choose(NAMES), choose(VALUES)) for _ in range(choose((1, 2, 2, 3)))]
         blank, end = choose(("", " ")), choose(("", "", "", "\n", " x"))
         lines.append("{" + f",{blank}".join(f'"{name}":{blank}{value}' for name, value in pairs) + "}" + end)

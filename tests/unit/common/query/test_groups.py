@@ -1,0 +1,19 @@
+"""A group has one spelling, whichever request has found it."""
+
+from common.query import dimensions, groups
+from common.query.reducers.known_kinds import FormRow, GroupForm
+
+
+def test_a_pattern_becomes_readable_and_only_the_value_of_a_field_is_cut_short():
+    values = ("took 0 ms", "1" * 200, "1" * 200, None)
+    normalised = groups.normalised(("@pattern", "host", "@shape(path)", "user"), values)
+    assert normalised == ("took <#> ms", "1" * dimensions.VALUE_CHARACTERS, "1" * 200, None)
+
+
+def test_a_key_keeps_absent_and_empty_values_and_its_own_separators_apart():
+    values = [None, "", "a\x1fb", "\x1e1", "="]
+    assert dimensions.values_of(dimensions.key_of(values)) == values
+
+
+def test_a_row_of_forms_keeps_an_absent_value_of_its_group():
+    assert FormRow.of(["a", None, "took 0", 3, 10, 20]) == FormRow(GroupForm(("a", None), "took 0"), 3, 10, 20)

@@ -1,0 +1,43 @@
+"""An index rules out only the values that lack a word which every match has."""
+
+import pytest
+
+from common.query import words
+from common.query.text import folded
+from common.query.tree import Builtin, Regex
+
+
+def is_possible(required, text):
+    if isinstance(required, str):
+        return required in folded(text)
+    return (all if required.needs_all else any)(is_possible(item, text) for item in required.items)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "text"),
+    [
+        ("Disk (is )?full", "disk full"),
+        ("disk(: [0-9])* full", "disk full"),
+        ("(slow ){0,2}disk", "disk"),
+        ("v10?:", "v1:"),
+        ("fail(ed|ure):", "failure:"),
+        ("disk|", "net"),
+        ("(?i)a.b (?:c1|d2)", "axb d2"),
+        ("(?P<name>12)3", "123"),
+        (r"1\.5\d", "1.57"),
+        (r"\x41 12", "A 12"),
+        (r"\Q(1\E2", "(12"),
+        ("[]12]3", "13"),
+        ("[[:alpha:]]12", "a12"),
+        ("J", "J\u030c"),
+    ],
+)
+def test_a_match_has_the_words_that_its_pattern_requires(pattern, text):
+    term = Regex(Builtin.TEXT, pattern)
+    assert term.accepts(text)
+    assert is_possible(words.required_by(term), text)
+
+
+@pytest.mark.parametrize("text", ["failed", "fail:", "ended:"])
+def test_a_text_without_a_literal_of_the_pattern_is_ruled_out(text):
+    assert not is_possible(words.required_by(Regex(Builtin.TEXT, "fail(ed|ure):")), text)

@@ -1,0 +1,77 @@
+"""Messages, requests and a journal in memory, for the tests of this folder."""
+
+import itertools
+
+from common import ids
+from common.protocol.alerts import Match
+from common.protocol.content import Message, canonical
+from common.protocol.messages import ReadSince
+from common.protocol.position import EPOCH_S, NOW, draw_incarnation
+from common.protocol.search import Search
+from common.protocol.tables import Answer, Tabulate, encoded_plan
+from common.query.parser import parse, parse_table
+from nodes.query.scanner import Scanner
+from nodes.storage.values import Range, SegmentLimits
+from tests.support.nodes.journals import packed_range, range_of
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
+
+NOW_MS = 1_800_000_000_000  # a whole hour
+ORIGINS = [draw_incarnation((), EPOCH_S + number + 1) for number in range(40)]
+NUMBERS = itertools.count()
+
+
+class Node:
+    """A journal in memory that numbers what it is given."""
+
+    def __init__(self, **sizes):
+        self.tables = MemoryTables()
+        self.journal = MemoryJournal(self.tables, itertools.count(100).__next__, sizes=SegmentLimits(**sizes))
+        self.journal.maintenance.sealing, self.journal.scan_s = True, 60
+
+    @property
+    def vector(self):
+        return dict(self.tables.vector)
+
+    async def add(self, messages, origin=ORIGINS[0], *, is_packed=False):
+        after = self.vector.get(origin, 0)
+        await self.journal.commit(
+            [(packed_range if is_packed else range_of)(messages, origin=origin, after=after)], None
+        )
+
+    async def add_sealed(self, messages):
+        await self.add(messages)
+        await self.journal.engine.sealer.seal_all()
+
+    async def remove(self, cutoffs):
+        after = self.vector.get(ORIGINS[-1], 0)
+        records = tuple(record._replace(sequence=number) for number, record in enumerate(cutoffs, after + 1))
+        await self.journal.commit([Range(ORIGINS[-1], after, after + len(records), records)], None)
+
+    async def now(self, live=()):
+        return (await Scanner(self.journal).since(ReadSince(position=NOW, limit=1), self.vector, live)).next
+
+    async def since(self, position="", limit=100, **options):
+        return await Scanner(self.journal).since(ReadSince(position=position, limit=limit, **options), self.vector, [])
+
+    async def scan(self, request):
+        return await Scanner(self.journal).scan(request)
+
+    async def table(self, query, **options):
+        return Answer(await Scanner(self.journal).table(table_request(query, **options)))
+
+    async def match(self, *watches):
+        return await Scanner(self.journal).match(Match(watches=watches), self.vector, [])
+
+
+def message(text="text", topic="", ms=NOW_MS, **fields):
+    """A new message of some time."""
+    return Message(ids.id_at(ms * 1_000_000, next(NUMBERS)), text, canonical(fields) if fields else "", topic=topic)
+
+
+def search_of(query):
+    return Search.of(parse(query, has_topics=True))
+
+
+def table_request(query, step_ms=0, **options):
+    table = parse_table(query, step_ms=step_ms)
+    return Tabulate(plan=encoded_plan(table.plan), search=Search.of(table.search), **options)

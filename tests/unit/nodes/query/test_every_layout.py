@@ -1,0 +1,155 @@
+"""A search finds the same messages in a live stream, among unsealed rows, and in a file with any kind of index."""
+
+import asyncio
+from contextlib import nullcontext
+
+import pytest
+
+from common.protocol.messages import Count, Read
+from common.protocol.search import Matcher, Search
+from common.query.dimensions import values_of
+from common.query.labels import Label
+from common.query.parser import parse
+from common.query.steps import ALL_MS
+from common.query.text import SERVICE_NOTE
+from common.query.tree import Builtin, Contains, Not, OneOf
+from nodes.query import searching
+from nodes.storage.batch import MessageBatch
+from nodes.storage.segments import writer
+from nodes.storage.segments.index import building
+from tests.unit.nodes.query.small_logs import Node, message
+from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
+
+MESSAGES = {
+    "a": message("Disk full", service="cart", user="Ann", n=7, level="error", env="prod"),
+    "b": message("took 12 ms", service="shop", user="bob", n="7", error="timeout", env="prod"),
+    "c": message("took 900 ms", _SYSTEMD_UNIT="nginx.service", price=19.9, path="/orders/123", env="prod"),
+    "d": message("Jan  2 03:04:05 box sshd[41]: accepted", env="prod", **{"@level": "loud", "level": "error"}),
+    "e": message("took 5 ms", tags='["x","y"]', zero=0, price="19.9", env="prod", **{"e\u0301tat.civil": "ok"}),
+    "f": message("id 47\x1b[1m11999", state="Do\x1b[0mwn", k8s_pod="", env="prod", **{"k8s.pod": "p1"}),
+    "g": message("color", big=2**53 + 1, k8s_pod="p2", ok=True, env="dev", **{SERVICE_NOTE: "secret"}),
+    "h": message("abc", _SYSTEMD_UNIT="cron.service", big=float(2**53), user="aba", env="dev"),
+}
+POD = Label("k8s_pod").subject
+FINDS = {
+    # A word is in any string but a note, or it equals a number.
+    "ann": "a",
+    "secret": "",
+    "true": "",
+    "19.90": "c",
+    "9007199254740993": "g",
+    "4711999": "f",
+    "down": "f",
+    '"disk full" OR "full disk"': "a",
+    "t*k d*k": "",
+    # Fields
+    "user=bob": "b",
+    "user=*": "abh",
+    'user=*"b"': "b",
+    "user=ab*ba": "",
+    "user=*b*b*": "b",
+    "n=7": "ab",
+    "n=7.0": "",
+    "price=19.90": "c",
+    "zero=-0": "e",
+    "big>9007199254740992": "g",
+    "état.civil=ok": "e",
+    "state=down": "f",
+    "tags=y": "e",
+    "-env=prod": "gh",
+    "env=dev": "gh",
+    "user~b$ OR path~^/ord": "bc",
+    'msg~"colo(urs )?r"': "g",
+    'msg~"ab-?c|disk (slow|full)"': "ah",
+    # Derived values
+    "@service=cart": "a",
+    "@service=cron": "h",
+    "@service=ngin*": "c",
+    "@service=sshd": "d",
+    "@host=box": "d",
+    "-@service=*": "ef",
+    "level>=warn": "ad",
+    "@level=error": "a",
+    "@level=loud": "d",
+    '@pattern="took <#> ms"': "ce",
+    '@pattern="took <#> <*>: timeout"': "b",
+    '@shape(path)="/orders/*"': "c",
+    '@shape(msg)="took * ms"': "bce",
+    # Stages
+    "> | rename price as p | where p=19.90": "c",
+    "> | fields user | where user=bob": "b",
+    '| extract "took <price> ms" | price=19.90 OR price=5': "e",
+    "> | rename user as env | where env=prod OR env=bob": "b",
+    # Terms that only LogQL writes
+    OneOf("user", ("Ann", "nobody")): "a",
+    OneOf("user", ("ann",)): "",
+    OneOf(POD, ("p1",)): "f",
+    Not(Contains(POD, "")): "abcdeh",
+    OneOf(Label("service_name").subject, ("unknown_service",)): "cdefgh",
+}
+SEARCHES = {query: Search.of(parse(query) if isinstance(query, str) else query) for query in FINDS}
+LAYOUTS = {  # the limits with which each file is written
+    "columns": [],
+    "overflow": [(writer, "RARE", 1)],
+    "overflow with unlisted names": [(writer, "RARE", 1), (building, "OVERFLOW_NAMES", 0)],
+    "unlisted values": [(building, "SENT_VALUES", 1)],
+    "0.3.0": [],
+}
+
+
+@pytest.fixture(scope="module", params=LAYOUTS)
+def sealed(request):
+    node = Node(indexed_rows=0)
+    with pytest.MonkeyPatch.context() as patch, as_in_0_3_0() if request.param == "0.3.0" else nullcontext():
+        for module, name, value in LAYOUTS[request.param]:
+            patch.setattr(module, name, value)
+        asyncio.run(node.add_sealed(list(MESSAGES.values())))
+    return node
+
+
+def letters_of(entries):
+    found = {entry.id for entry in entries}
+    return "".join(letter for letter, stored in MESSAGES.items() if stored.id in found)
+
+
+def test_a_live_stream_has_the_matches():
+    for query, search in SEARCHES.items():
+        assert letters_of(filter(Matcher(search).matches, MESSAGES.values())) == FINDS[query], query
+
+
+def test_unsealed_rows_have_the_matches():
+    batch = MessageBatch(list(MESSAGES.values()))
+    for query, search in SEARCHES.items():
+        mask = searching.matching(batch, search).to_pylist()
+        assert "".join(letter for letter, is_match in zip(MESSAGES, mask, strict=True) if is_match) == FINDS[query], (
+            query
+        )
+
+
+async def test_a_file_has_the_matches(sealed):
+    for query, search in SEARCHES.items():
+        page = await sealed.scan(Read(after="", limit=100, search=search))
+        assert letters_of(page.entries) == FINDS[query], query
+
+
+@pytest.mark.parametrize("query", ["price=19.90", "état.civil=ok", "@host=box", "-@service=*", "-user=bob"], ids=ascii)
+async def test_a_count_of_a_file_agrees_with_the_search(sealed, query):
+    search = Search.of(parse(query))
+    [step] = (await sealed.scan(Count(step_ms=ALL_MS, search=search))).steps
+    assert step.messages == sum(map(Matcher(search).matches, MESSAGES.values()))
+
+
+async def test_a_line_filter_of_logql_also_reads_numbers_and_booleans(sealed):
+    page = await sealed.scan(Read(after="", limit=100, search=Search.of(Contains(Builtin.ANY_VALUE, "true"))))
+    assert letters_of(page.entries) == "g"
+
+
+async def test_a_file_is_grouped_by_what_each_message_names(sealed):
+    expected = {
+        "@service": {"cart": 1, "shop": 1, "nginx": 1, "sshd": 1, "secret": 1, "cron": 1, None: 2},
+        "absent": {None: 8},
+        POD: {"p1": 1, "p2": 1, None: 6},
+    }
+    for name, groups in expected.items():
+        [summary] = (await sealed.scan(Count(step_ms=ALL_MS, group=(name,)))).summaries
+        assert {values_of(key)[0]: count for key, count in summary.values} == groups, name

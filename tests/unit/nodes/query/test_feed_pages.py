@@ -1,0 +1,82 @@
+"""Where a page by position ends, and what its positions promise."""
+
+import pytest
+
+from common import ids
+from common.protocol.messages import ReadSince
+from nodes.query import feed
+from nodes.query.scanner import Scanner
+from nodes.storage.values import MERGED_ORIGINS
+from tests.unit.nodes.query.small_logs import NOW_MS, ORIGINS, Node, message, search_of
+
+
+def texts_of(*pages):
+    return [entry.msg for page in pages for entry in page.entries]
+
+
+async def all_pages(node, position="", **options):
+    pages = [await node.since(position, **options)]
+    while pages[-1].more:
+        pages.append(await node.since(pages[-1].next, **options))
+    return pages
+
+
+async def test_a_position_does_not_pass_records_that_the_snapshot_lacks():
+    node = Node()
+    await node.add([message("old")])
+    early = await Scanner(node.journal).since(ReadSince(position="", limit=10), {ORIGINS[0]: 2, ORIGINS[1]: 1}, [])
+    await node.add([message("new")])
+    await node.add([message("other")], ORIGINS[1])
+    assert texts_of(await node.since(early.next)) == ["new", "other"]
+
+
+async def test_records_beyond_the_committed_vector_wait_for_a_later_page():
+    node = Node()
+    await node.add([message("committed"), message("later")])
+    page = await Scanner(node.journal).since(ReadSince(position="", limit=10), {ORIGINS[0]: 1}, [])
+    assert texts_of(page) == ["committed"]
+    assert not page.more
+
+
+async def test_messages_of_more_origins_than_a_page_merges_come_in_the_order_of_their_arrival():
+    node = Node()
+    origins = [*ORIGINS[: MERGED_ORIGINS + 1], ORIGINS[0]]
+    for number, origin in enumerate(origins):
+        await node.add([message(str(number))], origin)
+    assert texts_of(*await all_pages(node)) == [str(number) for number in range(len(origins))]
+
+
+@pytest.mark.parametrize("options", [{}, {"search": search_of("text")}], ids=["all", "search"])
+@pytest.mark.parametrize(("limit", "size"), [("SCANNED", 2), ("PAGE_BYTES", 1_500)])
+async def test_a_page_ends_at_its_limit_on_records_or_bytes(limit, size, options, monkeypatch):
+    monkeypatch.setattr(feed, limit, size)
+    node = Node()
+    await node.add([message("text" * 250) for _ in range(3)])
+    assert [len(page.entries) for page in await all_pages(node, **options)] == [2, 1]
+
+
+async def test_a_reader_can_resume_after_each_message():
+    node = Node()
+    await node.add([message("a"), message("b")])
+    await node.add([message("c")], ORIGINS[1])
+    page = await node.since(each=True)
+    assert [texts_of(await node.since(position)) for position in page.positions] == [["b", "c"], ["c"], []]
+
+
+async def test_each_message_that_does_not_fit_a_stage_is_counted_by_one_page():
+    node = Node()
+    await node.add(list(map(message, ["x", "x", "took 1ms", "x", "took 2ms"])))
+    pages = await all_pages(node, limit=1, search=search_of('| extract "took <ms>ms" | ms>0'))
+    assert [page.unmatched for page in pages] == [2, 1]
+
+
+async def test_a_gap_is_reported_once_on_the_way_through_it_and_not_to_a_new_reader():
+    node = Node()
+    await node.add([message("read")])
+    position = await node.now()
+    await node.add([message("a"), message("b"), message("lost", ms=NOW_MS - 10), message("c")])
+    await node.remove(await node.journal.plan_cutoffs(ids.last_id(NOW_MS - 5)))
+    pages = await all_pages(node, position, limit=1)
+    assert texts_of(*pages) == ["a", "b", "c"]
+    assert [page.truncated for page in pages] == [True, False, False]
+    assert not (await node.since("")).truncated
