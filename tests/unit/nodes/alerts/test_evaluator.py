@@ -85,15 +85,17 @@ async def test_a_removed_rule_ends_its_groups_and_a_new_one_of_its_name_starts_a
 
 @in_virtual_time
 async def test_an_evaluator_goes_on_from_another_one_that_has_got_further():
-    world = world_with(cooldown="1h")
+    world = world_with(by="host", cooldown="1h")
     async with evaluating(world) as earlier:
         async with evaluating(world) as later:
-            world.post("boom")
-            await later.rounds(3)
-        world.post("boom")
+            for host in ("db", "web"):  # two commits, because the first one may lose a tie with the earlier evaluator
+                world.post_from(host, "boom")
+                await sleep(1)
+                await later.rounds()
+        world.post_from("db", "boom")
         await earlier.rounds(2)
 
-        assert 1 == world.receivers.counted(), "the cooldown of the other one holds"
+        assert 2 == world.receivers.counted(), "the cooldown of the other one holds"
         assert earlier.report.last_fired_ms
 
 
