@@ -79,7 +79,10 @@ def _ends_with_recent_time(file: OpenFile, length: int) -> bool:
         return False
     last_line = file.read(start, length - start).replace(b"\0", b"").rstrip().rpartition(b"\n")[2]
     file.free_decompressor()
-    return abs(_day_of_precise_time(last_line) - file.mtime_ns / 10**9) <= RECENT_S
+    day_s = _day_of_precise_time(last_line)
+    if not day_s:  # 0 would look recent on a machine whose clock is not set, and starts in 1970
+        return False
+    return abs(day_s - file.mtime_ns / 10**9) <= RECENT_S
 
 
 def _day_of_precise_time(line: bytes) -> int:

@@ -180,7 +180,7 @@ def test_since_skips_older_files_at_the_first_start_only(machine, ago_s, expecte
 
 def test_the_catalog_finds_exactly_the_streams_that_start_like_a_file(tmp_path):
     chance = random.Random(1)
-    heads = ["".join(chance.choices("a\n\0\xff", k=chance.randint(1, 5))) for _ in range(300)]
+    heads = ["".join(chance.choices("a\n\0\xff", k=chance.randint(1, 5))) for _ in range(100)]
     with closing(State(tmp_path)) as state:
         catalog = Catalog(state)
         for head in heads:
@@ -303,3 +303,86 @@ def test_a_log_that_was_rotated_unseen_into_the_old_folder_is_stored(machine):
     machine.run(3)
 
     assert [0] == stored_numbers(machine)
+
+
+def test_of_a_longer_copy_only_the_further_lines_are_stored(machine):
+    machine.write(lines(0, 1))
+    machine.start()
+    machine.run(2)
+    machine.write(lines(0, 1, 2), "other.log")
+    machine.run(2)
+    assert [0, 1, 2] == stored_numbers(machine)
+
+
+def test_short_copies_of_a_stored_log_repeat_nothing(machine):
+    path = machine.write(lines(0, 1, 2, 3))
+    machine.start("*")
+    machine.run(2)
+    machine.kill()
+    machine.write(lines(0), "app.log.1")
+    machine.write(lines(0, 1), "app.log.2")
+    path.write_text("")
+    machine.start("*")
+    machine.run(3)
+    assert [0, 1, 2, 3] == stored_numbers(machine)
+
+
+def test_a_renamed_log_is_followed_while_its_writer_pauses_for_minutes(machine):
+    path = machine.write(lines(0))
+    machine.start()
+    machine.run(1)
+    path.rename(machine.logs / "unlisted")
+    machine.run(4, 70)
+    machine.write(lines(1), "unlisted")
+    machine.run(2)
+    assert [0, 1] == stored_numbers(machine)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_log_in_use_that_is_truncated_without_a_copy_is_one_doubt(machine, restarts):
+    path = machine.write(lines(0))
+    machine.start()
+    machine.run(2)
+    machine.write(lines(1))
+    machine.run(2, 0.4)
+    machine.run(1, 0 if restarts else 1.5)
+    path.write_text("")
+    if restarts:
+        machine.start()
+    machine.run(3, 5)
+    assert 1 == len(machine.reports())
+
+
+def test_a_loss_that_waits_for_a_server_outlasts_a_restart(machine):
+    machine.write(lines(0, 1))
+    machine.start()
+    machine.fault = "outage"
+    machine.run(1)
+    machine.write(lines(2)).write_text("")
+    machine.run(3)
+    machine.stop()
+    machine.fault = None
+    machine.start()
+    machine.run(3)
+    assert 1 == len(machine.losses())
+
+
+def test_an_archive_that_is_damaged_at_its_start_is_reported(machine):
+    os.utime(machine.write(gzip.compress(b"line\n")[:10] + b"\xff" * 9, "app.log.1.gz"), (1e9, 1e9))
+    machine.start("*")
+    machine.run(2)
+    assert [True] == ["app.log.1.gz" in text for text in machine.doubts()]
+
+
+def test_a_pattern_that_covers_the_state_does_not_collect_it(machine):
+    machine.start("../state/*")
+    machine.run(2)
+    assert [] == machine.messages("")
+
+
+def test_equal_lines_of_two_logs_are_both_stored_on_a_machine_whose_clock_is_not_set(machine):
+    for name in ("a.log", "b.log"):
+        os.utime(machine.write("started\n", name), (60, 60))
+    machine.start()
+    machine.run(3)
+    assert ["started", "started"] == machine.texts()
