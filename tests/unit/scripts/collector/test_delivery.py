@@ -180,3 +180,72 @@ def test_a_rejected_record_is_a_loss_unless_it_is_a_report(name, is_reported):
     delivery, reports = delivery_of(EndlessSource(name))
     delivery.step(lambda *_: {"chunks": [{"rejected": 1, "message": "too old"}], "stored": 0})
     assert is_reported == reports.has_failures
+
+
+class CommittingState(MemoryState):
+    """`restarted` has only what was committed."""
+
+    def commit(self):
+        self.committed = dict(self.values)
+
+    def restarted(self):
+        return CommittingState(getattr(self, "committed", {}))
+
+
+def resumed(state, source):
+    """The delivery of the next run after a kill, and its state."""
+    state = state.restarted()
+    return module.Delivery({source.name: source}, state, Reports(state), "general", MovedClock()), state
+
+
+def test_a_request_is_saved_before_it_is_sent_and_deleted_as_soon_as_it_is_confirmed():
+    def post(query, body):
+        assert resumed(state, source)[0].is_sending
+        return accept(query, body)
+
+    delivery, state = resumed(CommittingState(), source := EndlessSource("a"))
+    assert delivery.step(post)
+    assert not resumed(state, source)[0].is_sending
+
+
+def test_an_outage_keeps_the_collector_from_being_drained_but_not_from_saving_its_state():
+    delivery, state = resumed(CommittingState(), source := EndlessSource("a"))
+    source.drained = True
+    with pytest.raises(UnavailableError):
+        delivery.step(failing(UnavailableError("outage")))
+    assert not delivery.is_drained()
+    state.set("a new file", 1)
+    delivery.poll()
+    assert state.restarted().load("a new file")
+
+
+def test_a_refused_request_no_longer_gives_way_once_an_attempt_may_have_stored_it():
+    refused, other = EndlessSource("a"), EndlessSource("b", "topic=b")
+    delivery, _ = delivery_of(refused, other)
+    other.read = lambda *_: None
+    for error in (RefusedError(403, "refused"), UnavailableError("timeout", may_be_stored=True)):
+        with pytest.raises(type(error)):
+            delivery.step(failing(error))
+    del other.read
+    delivery.step(accept)
+    assert ["acknowledged"] == refused.events
+
+
+@pytest.mark.parametrize("may_be_stored", [False, True])
+def test_only_the_attempts_of_a_request_itself_say_whether_it_may_be_stored(may_be_stored):
+    delivery, _ = delivery_of(EndlessSource("a"))
+    with pytest.raises(UnavailableError):
+        delivery.step(failing(UnavailableError("timeout", may_be_stored=True)))
+    delivery.step(accept)
+    refusal = RefusedError(403, "refused")
+    refusal.may_be_stored = may_be_stored
+    with pytest.raises(RefusedError):
+        delivery.step(failing(refusal))
+    assert may_be_stored != delivery.has_refusals
+
+
+def test_a_server_that_refuses_even_the_smallest_requests_is_an_error():
+    delivery, _ = delivery_of(source := EndlessSource("a"))
+    with pytest.raises(RefusedError):
+        all(delivery.step(failing(RefusedError(413, "too large"))) for _ in range(20))
+    assert module.FEWEST_BYTES == source.limits[-1]

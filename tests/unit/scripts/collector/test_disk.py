@@ -12,6 +12,7 @@ from scripts.client.collector import recent, state
 from scripts.client.collector.recent import RecentChanges
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import State, StateError
+from tests.unit.scripts.collector.fakes import MovedClock
 
 
 def held_files(machine):
@@ -44,7 +45,7 @@ def test_beyond_the_budget_the_oldest_deleted_file_is_given_up_and_reported(mach
     machine.fault = "outage"
     machine.run(1)
     for age, name in enumerate("cba"):
-        os.utime(path := machine.write(f"{name * 99}\n" * 1_000, f"{name}.log"), (1e9 - age, 1e9 - age))
+        os.utime(path := machine.write(f"{name * 9_999}\n" * 10, f"{name}.log"), (1e9 - age, 1e9 - age))
         machine.run(1)
         path.unlink()
     machine.run(3, 10)
@@ -56,7 +57,7 @@ def test_beyond_the_budget_the_oldest_deleted_file_is_given_up_and_reported(mach
     (loss,) = machine.losses()
     assert "a.log" in loss
     assert "100000 bytes" in loss
-    assert 2_001 == len(machine.texts())
+    assert 21 == len(machine.texts())
     assert [] == held_files(machine)
 
 
@@ -172,3 +173,51 @@ def test_the_state_is_private_and_that_of_a_newer_release_is_refused(tmp_path):
     assert not [path for path in tmp_path.rglob("*") if path.stat().st_mode & 0o077]
     with pytest.raises(StateError, match="newer release"):
         State(tmp_path / "state")
+
+
+def test_a_value_that_gains_or_loses_members_is_restored_as_it_was_last_committed(tmp_path):
+    with closing(State(tmp_path)) as saved:
+        for value in ({}, {"a": 1, "b": 1}, {"a": 2}):
+            saved.set("value", value)
+            saved.commit()
+    with closing(State(tmp_path)) as saved:
+        assert {"a": 2} == saved.load("value")
+
+
+def test_a_commit_that_fits_nowhere_fails_and_is_part_of_the_next_one(tmp_path, monkeypatch):
+    def fail(*_):
+        raise sqlite3.OperationalError("database or disk is full")
+
+    with closing(State(tmp_path)) as saved:
+        saved.set("value", 1)
+        with monkeypatch.context() as full:
+            full.setattr(state, "secrets", SimpleNamespace(randbits=fail))  # the first step of a write to SQLite
+            full.setattr(RecentChanges, "append", lambda *_: False)
+            with pytest.raises(StateError, match="cannot save"):
+                saved.commit()
+        saved.commit()
+    with closing(State(tmp_path)) as saved:
+        assert 1 == saved.load("value")
+
+
+def test_a_collector_that_ends_leaves_everything_where_0_4_0_reads_it(tmp_path):
+    with closing(State(tmp_path)) as saved:
+        saved.commit()
+        saved.set("value", 1)
+        saved.commit()
+        saved.finish()
+    (tmp_path / "state.recent").unlink()
+    with closing(State(tmp_path)) as saved:
+        assert 1 == saved.load("value")
+
+
+def test_changes_are_flushed_five_minutes_after_the_first_one_although_more_keep_coming(tmp_path, monkeypatch):
+    clock, flushed_s = MovedClock(), []
+    monkeypatch.setattr(recent, "time", SimpleNamespace(monotonic=clock))
+    monkeypatch.setattr(os, "fdatasync", lambda _descriptor: flushed_s.append(clock.now_s))
+    with closing(State(tmp_path)) as saved:
+        saved.commit()
+        for clock.now_s in (0, 299, 300, 301, 600, 601):
+            saved.set("value", clock.now_s)
+            saved.commit()
+    assert [300, 601] == flushed_s

@@ -1,5 +1,6 @@
 """Tests of scripts.client.collector.journal, with a list of entries in place of journalctl."""
 
+import base64
 import json
 import random
 import struct
@@ -7,6 +8,7 @@ import threading
 import time
 from contextlib import ExitStack, closing, suppress
 from itertools import dropwhile
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -16,8 +18,9 @@ from scripts.client import UnavailableError
 from scripts.client.collector import boots, delivery, journal
 from scripts.client.collector.journalctl import Cursor, Journalctl
 from scripts.client.collector.reports import Reports
+from scripts.client.collector.source import Batch
 from scripts.client.collector.state import State
-from tests.unit.scripts.collector.fakes import MemoryState
+from tests.unit.scripts.collector.fakes import MemoryState, MovedClock
 
 NOW_US = time.time_ns() // 1_000
 PYTHON = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\n    g()\nValueError: no'
@@ -118,7 +121,7 @@ def test_entries_that_move_to_another_file_are_stored_once(machine):
     ("following", "levels"),
     [
         (entry_at(2, "b"), []),
-        (entry_at(5, "b"), ["error"]),
+        (entry_at(3, "b"), ["error"]),
         (entry_at(5, "b", boot=2), ["error"]),
         (entry_at(5, "b", sequence=2), ["warning"]),
     ],
@@ -295,3 +298,149 @@ def test_a_follower_is_interrupted_only_for_an_entry_that_it_has_had_time_to_sho
     reader = reader_of(source, lambda *_: True)
     reader.read(follows=True)
     assert is_shown != bool(source.kills)
+
+
+class ChangingJournal(Journalctl):
+    """Has the entries that a test has last given to `change`, and a file for each name."""
+
+    def __init__(self, folder):
+        super().__init__(str(folder), print)
+        self._files = {}
+
+    def change(self, entries, name="system.journal"):
+        self._files[name] = ListedJournal(Path(self.folder, name), entries, 0)
+
+    def boots(self):
+        return {boot for file in self._files.values() for boot in file.boots()}
+
+    def entries(self, boot, *options):
+        for file in self._files.values():
+            yield from file.entries(boot, *options)
+
+
+def test_a_boot_that_had_ended_is_read_again_when_its_file_grows(tmp_path):
+    """A folder may receive the journals of several machines."""
+    read, source = [], ChangingJournal(tmp_path)
+    reader = reader_of(source, lambda entry, _: not read.append(json.loads(entry)["MESSAGE"]))
+    remote = [entry_at(number, text, boot=2, sequence=2) for number, text in enumerate("ab", 1)]
+    source.change([entry_at(1, "local")])
+    for count in (1, 2):
+        source.change(remote[:count], "remote-web.journal")
+        assert reader.read(follows=False)
+    assert ["a", "local", "b"] == read
+
+
+def test_entries_that_move_to_another_file_while_they_are_read_are_not_repeated(tmp_path):
+    class Moving(ChangingJournal):
+        def entries(self, boot, *options):
+            yield from super().entries(boot, *options)
+            if read == ["a"] and not self.has_moved:
+                self.has_moved = True
+                self.change([entry_at(7, "a", sequence=2, monotonic_us=1), entry_at(8, "b", sequence=2)])
+                yield from super().entries(boot)
+
+    read, source = [], Moving(tmp_path)
+    source.has_moved = False
+    source.change([entry_at(1, "a")])
+    reader_of(source, lambda entry, _: not read.append(json.loads(entry)["MESSAGE"])).read(follows=False)
+    assert ["a", "b"] == read
+
+
+def test_moved_entries_from_before_the_position_are_skipped_if_journalctl_seeks_too_early(tmp_path):
+    class Early(ChangingJournal):
+        def entries(self, boot, *_options):
+            return super().entries(boot)
+
+    read, source = [], Early(tmp_path)
+    reader = reader_of(source, lambda entry, _: not read.append(json.loads(entry)["MESSAGE"]))
+    for sequence, texts in ((1, "ab"), (2, "abc")):
+        source.change([entry_at(number, text, sequence=sequence) for number, text in enumerate(texts, 1)])
+        reader.read(follows=False)
+    assert ["a", "b", "c"] == read
+
+
+def test_an_entry_that_is_too_long_is_stored_in_its_short_form_and_reported(tmp_path, capsys):
+    class Huge(ListedJournal):
+        def entries(self, boot, *options):
+            return ((b"", cursor) for _, cursor in super().entries(boot, *options))
+
+        def shortened(self, _boot, _cursor):
+            return b"short"
+
+    read, source = [], Huge(tmp_path / "system.journal", [entry_at(1, "a")], 0)
+    reader_of(source, lambda entry, _: not read.append(entry)).read(follows=False)
+    assert [b"short"] == read
+    assert "error: " in capsys.readouterr().err
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    made = MovedClock()
+    monkeypatch.setattr(journal, "time", SimpleNamespace(monotonic=made, time_ns=lambda: NOW_US * 1_000))
+    return made
+
+
+def journal_with(*entries, state=None, is_wanted=True):
+    """A journal that has queued some entries. It starts no reader, because a request seems to be under way."""
+    state, options = state or MemoryState(), journal.JournalOptions("topic=a") if is_wanted else None
+    made = journal.Journal(journal.Progress("j", 0, is_history=False), options, [], state, Reports(state), follows=True)
+    for number, entry in enumerate(entries, 1):
+        made.put(entry, boots.Position("b", f"i={number}", 1))
+    made.poll(is_sending=True)
+    return made
+
+
+def entries_of(batch):
+    return list(map(base64.b64decode, batch.chunks[0]["entries"]))
+
+
+def test_the_start_of_a_trace_waits_a_second_for_its_rest_and_is_not_sent_while_it_is_refused(clock):
+    source = journal_with(b"done", b"trace")
+    source.acknowledge(source.read(1_000), [{"left": [1]}])
+    assert source.is_starting(), "its reader has not looked yet"
+    assert source.read(1_000) is None
+    clock.now_s += 1
+    assert source.read(1_000, refused={"topic=a"}) is None
+    assert [b"trace"] == entries_of(source.read(1_000))
+
+
+@pytest.mark.usefixtures("clock")
+def test_left_entries_outlast_a_restart_and_a_lower_limit_also_if_their_journal_is_no_longer_wanted():
+    source = journal_with(b"one", b"two", b"six", state=(state := MemoryState()))
+    source.acknowledge(source.read(1_000), [{"left": [0, 1, 2]}])
+    source = journal_with(state=state.restarted(), is_wanted=False)
+    for most_bytes, expected in ((6, [b"one", b"two"]), (1, [b"six"])):
+        assert not source.is_drained()
+        batch = source.read(most_bytes)
+        assert expected == entries_of(batch)
+        source.acknowledge(batch, [{}])
+    assert source.is_drained()
+
+
+@pytest.mark.usefixtures("clock")
+def test_a_full_batch_of_left_entries_does_not_take_a_queued_entry_with_it():
+    source = journal_with(b"x" * 180, b"next")
+    source.acknowledge(source.read(400), [{"left": [0]}])
+    source.read(1_000)  # this batch is not acknowledged, and the limit falls
+    source.acknowledge(source.read(182), [{}])
+    assert [b"next"] == entries_of(source.read(1_000))
+
+
+@pytest.mark.parametrize(("most_bytes", "is_reported"), [(4, True), (5, False)])
+def test_an_entry_that_no_request_can_hold_is_cut_and_reported(capsys, most_bytes, is_reported):
+    assert [b"entry"[:most_bytes]] == entries_of(journal_with(b"entry").read(most_bytes))
+    assert is_reported == ("is cut" in capsys.readouterr().err)
+
+
+def test_a_clean_stop_and_start_keep_the_position_of_each_boot_and_the_left_entries():
+    """The stop also writes them where release 0.4.0 looks."""
+    state, wanted = MemoryState(), {"j": journal.JournalOptions()}
+    position = boots.Position("b", "i=1", 1)
+    batch = Batch([{"entries": ["dHJhY2U="]}], {"boots": {"j": [position]}})
+    with journal.open_journals(wanted, state, Reports(state), follows=False) as journals:
+        journals.acknowledge(batch, [{"left": [0]}])
+    assert {"j": "i=1"} == state.load("cursors")
+    assert ["dHJhY2U="] == state.load("left entries")
+    with journal.open_journals({}, state, Reports(state), follows=False) as journals:
+        assert [b"trace"] == entries_of(journals.read(1_000))
+    assert state.load("journal progress j")["start"] is None, "the cursor is its own, and not a newer one of 0.4.0"

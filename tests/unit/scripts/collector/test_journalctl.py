@@ -1,7 +1,10 @@
 """Tests of scripts.client.collector.journalctl that need no program."""
 
 import io
+import json
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -19,3 +22,54 @@ def test_of_a_long_entry_only_the_cursor_is_kept_and_a_torn_one_is_left_out(monk
 def test_the_machine_of_a_file_is_its_folder_unless_it_was_received():
     assert "abc" == journalctl.machine_of(Path("/journal/abc/system@1.journal"))
     assert "remote-web-1" == journalctl.machine_of(Path("/journal/remote/remote-web-1@1.journal"))
+
+
+@pytest.fixture
+def program(monkeypatch):
+    """Stands for journalctl. Each run prints the next of its `outputs`, and ends with its `code`."""
+    program = SimpleNamespace(outputs=[], code=0, commands=[], kills=0)
+
+    def kill():
+        program.kills += 1
+
+    def start(command, **_options):
+        program.commands.append(command)
+        output, code = io.BytesIO(program.outputs.pop(0)), program.code
+        return nullcontext(SimpleNamespace(stdout=output, stderr=[], kill=kill, wait=lambda: code, returncode=code))
+
+    monkeypatch.setattr(journalctl.subprocess, "Popen", start)
+    return program
+
+
+@pytest.mark.parametrize(("folder", "selection"), [("/j", "--directory=/j"), ("", "_MACHINE_ID=abc")])
+def test_entries_are_those_of_one_boot_with_all_their_fields(program, monkeypatch, tmp_path, folder, selection):
+    monkeypatch.setattr(journalctl, "MACHINE_ID", tmp_path / "machine-id")
+    (tmp_path / "machine-id").write_text("abc\n")
+    program.outputs = [b'{"__CURSOR":"i=1"}\n-- No entries --\n']
+    entries = journalctl.Journalctl(folder, print).entries("b", "--follow")
+    assert [1] == [cursor.number for _, cursor in entries]
+    expected = {"journalctl", "--merge", "_BOOT_ID=b", selection, "--output=json", "--all", "--follow"}
+    assert expected == set(program.commands[0])
+    assert program.kills
+
+
+def test_a_failure_of_the_program_is_not_taken_for_the_end_of_the_journal(program):
+    program.outputs, program.code = [b"", b""], 1
+    journal = journalctl.Journalctl("/j", print)
+    with pytest.raises(OSError, match="code 1"):
+        journal.boots()
+    with pytest.raises(OSError, match="code 1"):
+        list(journal.entries("b"))
+
+
+def test_a_huge_entry_keeps_its_small_fields_and_the_start_of_its_message(program):
+    program.outputs = [b'{"MESSAGE":null,"PRIORITY":"3"}\n', b"core dump"]
+    entry = journalctl.Journalctl("/j", print).shortened("b", journalctl.Cursor.parse("i=1"))
+    assert {"MESSAGE": "core dump", "PRIORITY": "3"} == json.loads(entry)
+    assert all("--cursor=i=1" in command for command in program.commands)
+
+
+@pytest.mark.parametrize("size", [0, 200])
+def test_a_file_without_entries_has_no_header(tmp_path, size):
+    (tmp_path / "system.journal").write_bytes(bytes(size))
+    assert journalctl.header_of(tmp_path / "system.journal") is None

@@ -47,7 +47,7 @@ def test_numbers_that_tell_logs_apart_are_no_rotation():
 
 def test_rotated_copies_are_listed_but_no_hidden_excluded_or_foreign_file(tmp_path):
     wanted = ["a.log", "a.log.1.gz", "old/a.log.2"]
-    others = [".b.log", "debug.log", "debug.log.1", "old/c.log.1", "other/a.log.3", "a.txt"]
+    others = [".b.log", "debug.log", "debug.log.1", "old/c.log.1", "old/a.log", "other/a.log.3", "a.txt"]
     listing = listing_of(tmp_path, "*.log", wanted + others, excluded=["debug.log"])
     assert dict.fromkeys(wanted, "a.log") == labels(tmp_path, listing)
 
@@ -79,3 +79,13 @@ def test_only_two_stars_cross_folders():
     assert not matches_path("/logs/*.log", "/logs/a/b.log")
     assert matches_path("/logs/**/*.log", "/logs/a/b.log")
     assert matches_path("/logs/**/*.log", "/logs/b.log")
+
+
+def test_a_stream_loses_its_pattern_when_that_excludes_it(tmp_path):
+    listing, pattern = listing_of(tmp_path, "*.log", [], excluded=["debug.log"]), f"{tmp_path}/*.log"
+    assert pattern == listing.pattern_of(f"{tmp_path}/app.log", "")
+    assert "" == listing.pattern_of(f"{tmp_path}/debug.log", pattern)
+
+
+def test_a_pattern_that_begins_with_a_dot_matches_hidden_files(tmp_path):
+    assert [".b.log"] == list(labels(tmp_path, listing_of(tmp_path, ".*.log", [".b.log", "a.log"])))

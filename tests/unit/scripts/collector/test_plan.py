@@ -2,7 +2,7 @@
 
 import os
 import time
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, nullcontext, suppress
 from datetime import UTC, datetime, timedelta, timezone
 from types import SimpleNamespace
 from urllib.parse import parse_qs, urlsplit
@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from scripts.client import RefusedError
-from scripts.client.collector import files, run
+from scripts.client.collector import files, inputs, run
 from scripts.client.collector.delivery import REFUSED_S, REQUEST_BYTES, Delivery
 from scripts.client.collector.heartbeat import Heartbeat
 from scripts.client.collector.options import Settings
@@ -18,6 +18,7 @@ from scripts.client.collector.plan import plan_of
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import State
 from scripts.client.collector.syslog import Syslog
+from tests.unit.scripts.collector.fakes import MemoryState
 
 WEB = '[[source]]\npatterns = ["web*.log"]\ntz = "+02:00"\nfields = { team = "web", k8s.ready = true }\n'
 REST = '[[source]]\npatterns = "*.log"\ndrop = ["noise"]\n'
@@ -125,9 +126,17 @@ def test_a_server_without_drop_ends_the_start(machine, collect):
         collect(REST)
 
 
+def test_a_collector_that_has_ended_leaves_no_doubt_after_a_reboot(machine, collect, monkeypatch, tmp_path):
+    monkeypatch.setattr("scripts.client.collector.state.BOOT_ID", boot_id := tmp_path / "boot_id")
+    for boot in "ab":
+        boot_id.write_text(boot)
+        collect(patterns=[str(machine.logs / "*.log")])
+    assert [] == machine.reports()
+
+
 def test_reports_are_not_dropped(machine, collect):
     os.mkfifo(machine.logs / "pipe.log")
-    collect(patterns=[str(machine.logs / "*.log")], drop=["cannot"])
+    assert 1 == collect(patterns=[str(machine.logs / "*.log")], drop=["cannot"]), "--once fails for unreadable input"
 
     assert 1 == len(machine.texts("@service=threefold-collect cannot"))
 
@@ -268,3 +277,22 @@ def test_further_slips_in_the_file_are_named(tmp_path, monkeypatch, text, hint):
     (tmp_path / "s.toml").write_text(text)
     with pytest.raises(ValueError, match=hint):
         plan_of({"sources": str(tmp_path / "s.toml")})
+
+
+def test_the_journal_and_syslog_get_the_options_of_their_source(tmp_path, monkeypatch):
+    journals = {}
+    monkeypatch.setattr("shutil.which", lambda name: name)
+    monkeypatch.setattr(inputs, "time", SimpleNamespace(time=lambda: 10_000, monotonic=lambda: 0))
+    monkeypatch.setattr(inputs, "Syslog", lambda _addresses, reports, query: Syslog([], reports, query=query))
+    monkeypatch.setattr(inputs, "open_journals", lambda wanted, *_, **__: nullcontext(journals.update(wanted)))
+    (tmp_path / "s.toml").write_text(
+        '[[source]]\njournal_dir = "j"\nsince = "1h"\ndrop = "a"\n[[source]]\nsyslog = "[::1]:5514"\ndrop = "b"'
+    )
+    plan, state = plan_of({"sources": str(tmp_path / "s.toml")}), MemoryState()
+    state.folder = tmp_path
+    with ExitStack() as stack:
+        [listener] = inputs.open_inputs(plan, state, Reports(state), stack).listeners
+        assert ["b"] == parse_qs(listener.query_for(None))["drop"]
+    assert ["a"] == parse_qs(journals[f"{tmp_path}/j"].query)["drop"]
+    assert 6_400 * 10**6 == journals[f"{tmp_path}/j"].since_us
+    assert [[], [("::1", 5514)]] == [source.addresses() for source in plan.sources.values()]

@@ -62,3 +62,9 @@ def test_reports_beyond_the_limit_become_one_notice(monkeypatch):
     for text in "abcd":
         reports.loss(text)
     assert ["error: a", "error: b", f"error: {module.OVERFLOW}"] == waiting(reports)
+
+
+def test_a_waiting_loss_keeps_the_collector_from_being_drained():
+    reports = Reports(MemoryState())
+    reports.loss("a")
+    assert not reports.is_drained()

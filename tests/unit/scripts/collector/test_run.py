@@ -19,8 +19,8 @@ def clock(monkeypatch):
     return made
 
 
-def loop_of(step=None, *, connection=None, listeners=(), has_refusals=False, noted=None):
-    delivery = SimpleNamespace(poll=list, step=lambda _post: step(), is_drained=lambda: True, has_refusals=has_refusals)
+def loop_of(step=None, *, connection=None, listeners=(), has_refusals=False, noted=None, is_drained=lambda: True):
+    delivery = SimpleNamespace(poll=list, step=lambda _post: step(), is_drained=is_drained, has_refusals=has_refusals)
     heartbeat = SimpleNamespace(send_if_due=id, note_step=lambda has_sent: noted is None or noted.append(has_sent))
     return run._Loop(connection, delivery, heartbeat, listeners, Reports(MemoryState()))
 
@@ -98,3 +98,21 @@ def test_a_start_fails_only_if_every_server_refuses(capsys):
         loop_of(connection=two_servers(401, 404)).check("", {})
     loop_of(connection=two_servers(401, may_be_stored=True)).check("", {})
     assert "one server does not answer" in capsys.readouterr().err
+
+
+def test_once_waits_for_a_source_that_has_nothing_to_send_yet(clock):
+    loop_of(lambda: False, is_drained=lambda: clock.now_s >= 3).run(once=True)
+    assert 3 == clock.now_s
+
+
+def test_the_pauses_between_retries_grow_and_begin_anew_after_a_success(clock):
+    def step():
+        attempts_s.append(clock.now_s)
+        if len(attempts_s) in (8, 10):
+            return len(attempts_s) == 8
+        raise UnavailableError("outage")
+
+    attempts_s = []
+    loop_of(step).run(once=True)
+    assert attempts_s[7] - attempts_s[6] >= 2.5
+    assert attempts_s[9] - attempts_s[8] <= 0.5

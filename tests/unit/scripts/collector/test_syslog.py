@@ -82,7 +82,10 @@ def listener():
 
 @pytest.fixture
 def connect(listener):
-    """Connects a peer, and returns a function that delivers its bytes and has the accepted socket as `accepted`."""
+    """Connects a peer, and returns a function that delivers its bytes and has the accepted socket as `accepted`.
+
+    Without bytes, the peer hangs up.
+    """
     senders = []
 
     def connected(peer):
@@ -91,7 +94,10 @@ def connect(listener):
         listener._accept(SimpleNamespace(accept=lambda: (accepted, (peer, 1))))
 
         def deliver(data):
-            sender.sendall(data)
+            if data:
+                sender.sendall(data)
+            else:
+                sender.close()
             listener._receive(accepted)
 
         deliver.accepted = accepted
@@ -150,3 +156,11 @@ def test_at_the_stop_all_messages_but_those_under_way_are_lost(listener, connect
 def test_a_batch_of_another_address_belongs_to_another_listener(listener):
     assert not listener.has_made(Batch([], [["127.0.0.1", 514]]))
     assert listener.has_made(Batch([])), "a batch of release 0.4.0 names no address"
+
+
+def test_the_unfinished_line_of_a_peer_that_hangs_up_is_stored(listener, connect):
+    deliver = connect("a")
+    deliver(b"last words")
+    deliver(b"")
+    listener.poll(is_sending=False)
+    assert {"a": [b"last words"]} == by_host(listener.read(1_000))

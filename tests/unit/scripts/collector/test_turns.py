@@ -109,3 +109,40 @@ def test_the_end_of_a_file_becomes_more_final_the_longer_it_is_quiet(files_of, t
     [file] = made.tracker.stream_of
     file.written_s = made.clock.now_s - quiet_s
     assert end == made.files.read(10_000).chunks[0]["end"]
+
+
+def test_a_chunk_has_fewer_bytes_if_its_lines_are_tiny(files_of):
+    [chunk] = files_of({"a": "a\n" * 100}).files.read(400).chunks
+    assert b"a\n" * 25 == base64.b64decode(chunk["data"])
+    assert "limit" == chunk["end"]
+
+
+def test_the_oldest_file_goes_first(files_of):
+    assert "ba" == take(files_of({"b": "b", "a": "a"}).files)
+
+
+def test_a_collector_is_not_drained_while_it_searches_for_a_copy(files_of, tmp_path):
+    made = files_of({"a": "a\n"})
+    take(made.files)
+    (tmp_path / "a").write_text("")
+    made.files.poll(is_sending=False)
+    assert not made.files.is_drained()
+    made.clock.now_s += 2
+    made.files.poll(is_sending=False)
+    assert made.files.is_drained()
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_file_that_becomes_unreadable_is_retried_unless_it_is_gone(files_of, tmp_path, monkeypatch, is_deleted):
+    def fail(*_):
+        raise OSError("stale")
+
+    made = files_of({"a": "a\n"})
+    if is_deleted:
+        (tmp_path / "a").unlink()
+        made.files.poll(is_sending=False)
+    with monkeypatch.context() as broken:
+        broken.setattr(OpenFile, "refresh", fail)
+        made.files.poll(is_sending=False)
+    assert made.reports.has_failures
+    assert is_deleted != bool(made.files.read(10_000))
