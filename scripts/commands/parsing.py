@@ -57,11 +57,11 @@ class ParsingSender:
                 if latest and time.monotonic() - dated_at > STALE_S:
                     yield from self._store(file.forget_time())
                 yield from self._store(file.add(lines))
-                if file.latest_time != latest:
-                    latest = file.latest_time
-                    dated_at = time.monotonic()
                 if has_paused():
                     yield from self._store(file.pause())
+                if file.latest_time != latest:  # after the pause, because a held entry has not set its time yet
+                    latest = file.latest_time
+                    dated_at = time.monotonic()
         except RequestError as error:
             raise ApiError(str(error)) from error
         yield from self._store(file.end())
