@@ -1,10 +1,14 @@
 """Fixtures of the tests of scripts."""
 
+import signal
+from types import SimpleNamespace
+
 import pytest
 
 from tests.support.facade import MemorySystem
 from tests.support.incident import store_spread
 from tests.support.servers import serving_http
+from tests.unit.scripts.hosts import Host
 
 
 @pytest.fixture(scope="module")
@@ -45,3 +49,18 @@ def shop():
         url = f"http://{server.address}"
         store_spread(url, records, first_s=1_704_067_200, interval_s=60)
         yield url
+
+
+@pytest.fixture
+def host(tmp_path, monkeypatch):
+    """A host of `threefold serve` that starts no process, and asks only its stand-in peers."""
+    made = Host(tmp_path)
+    monkeypatch.setattr(signal, "signal", made.signal_handlers.__setitem__)
+    monkeypatch.setattr("scripts.serve.Forks", lambda _count: made.forks)
+    monkeypatch.setattr("scripts.serve.SignalPause", lambda: SimpleNamespace(wait=made.wait, close=lambda: None))
+    monkeypatch.setattr("scripts.serve.HostsClient", lambda *_: made.peers.client)
+    monkeypatch.setattr("scripts.serve.Cluster.hosts_client", lambda *_: made.peers.client)
+    monkeypatch.setattr("scripts.serve.Cluster.all_are_ready", lambda _: made.is_ready)
+    monkeypatch.setattr("scripts.launcher.processes.running", list)
+    monkeypatch.setattr("scripts.launcher.processes.why_taken", lambda _address: "")
+    return made

@@ -46,10 +46,10 @@ def scripted_client(*responses, **options):
     return client, connection.requests
 
 
-def run_scripted(command, arguments, *responses, form="table"):
+def run_scripted(command, arguments, *responses, form="table", stdin=None):
     """Run a command that gets these responses. Click's result also has the `requests`."""
     client, requests = scripted_client(*responses)
-    result = CliRunner().invoke(command, list(map(str, arguments)), obj=Terminal(lambda _retry_s: client, form))
+    result = CliRunner().invoke(command, list(map(str, arguments)), stdin, obj=Terminal(lambda _retry_s: client, form))
     result.requests = requests
     return result
 

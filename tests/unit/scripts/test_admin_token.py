@@ -1,63 +1,21 @@
-"""The admin token of `threefold serve`. Each start stops where it would run the processes."""
+"""The admin token of `threefold serve`. Its processes are stand-ins."""
 
 import json
-import re
-import signal
 from datetime import UTC, datetime
 
 import msgspec
 import pytest
-from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from common import config, process
 from common.errors import FatalError
 from common.security.tokens import Scope
-from scripts import cli, serve
 from scripts.client.keys import new_key
 from scripts.launcher import admin_token
 from scripts.tokens import append
 from tests.support.facade import MemorySystem
 
 SUPPLIED, ROTATED = "0123456789abcdef", "fedcba9876543210"
-
-
-class Host:
-    """A configuration and a data folder."""
-
-    def __init__(self, folder):
-        self.folder, self.data = folder, folder / "data"
-        (folder / "config.toml").write_text('[storage]\nengine = "embedded"')
-
-    def run(self, *arguments, **security):
-        """The output of a command, or its error."""
-        environ = {config.variable_of("security", key): str(value) for key, value in security.items()}
-        environ |= {"THREEFOLD_CONFIG": str(self.folder / "config.toml"), "XDG_STATE_HOME": str(self.folder)}
-        result = CliRunner().invoke(cli.main, [*map(str, arguments), "--data", str(self.data)], env=environ)
-        if isinstance(result.exception, FatalError):
-            return str(result.exception)
-        assert 0 == result.exit_code, result
-        return result.stdout
-
-    def start(self, *options, **security):
-        """The tokens that a start prints."""
-        return re.findall("(?m)^FACADE_TOKEN=(.+)$", self.run("serve", *options, **security))
-
-    def tokens(self):
-        """What its facade would check; None if it is open."""
-        return process.tokens_of(config.load(self.data / "serve.toml"), self.data)
-
-    def has_on_disk(self, secret):
-        return any(secret in file.read_text() for file in self.data.iterdir() if file.is_file())
-
-
-@pytest.fixture
-def host(tmp_path, monkeypatch):
-    monkeypatch.setattr(serve, "_run", lambda *_: None)
-    monkeypatch.setattr(serve, "PROCESSES", 0)
-    monkeypatch.setattr(serve, "_check_listeners", lambda _: None)
-    monkeypatch.setattr(signal, "signal", lambda *_: None)
-    return Host(tmp_path)
 
 
 def test_the_first_start_prints_a_token_and_later_ones_require_it(host):

@@ -1,5 +1,6 @@
 """Which journal `threefold backup` chooses, and what `restore` refuses and marks. The copying is a stand-in."""
 
+import sys
 from contextlib import closing
 from types import SimpleNamespace
 
@@ -7,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from common.cluster.ids import ClusterId
+from common.cluster.roster import Roster, write_roster
 from common.errors import StoreError
 from common.protocol.identity import Certainty
 from common.protocol.notifications import RESTORE_MARKER
@@ -40,7 +42,9 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr("scripts.launcher.processes.running", list)
     with closing(Cluster(tmp_path / "config.toml")) as cluster:
         journals = {number: cluster.journal(number) for number in (1, 2, 3)}
-    host = SimpleNamespace(run=run, journals=journals, ready=set(), damaged=set(), provisional=[])
+    host = SimpleNamespace(
+        config=tmp_path / "config.toml", run=run, journals=journals, ready=set(), damaged=set(), provisional=[]
+    )
     host.database, host.name = tmp_path / "backup" / storage.DATABASE, cluster.settings.hazelcast.cluster_name
     monkeypatch.setattr(Cluster, "is_ready", lambda _cluster, number: number in host.ready)
     monkeypatch.setattr(storage, "manifest_of", manifest_of)
@@ -89,3 +93,27 @@ def test_a_merged_backup_gives_up_its_cluster_id_and_is_not_marked_as_a_restore(
     assert merges == bool(host.provisional)
     assert merges != (host.journals[1].parent / RESTORE_MARKER).exists()
     assert "may be valid again" in ended.stderr
+
+
+@pytest.mark.parametrize(("source", "is_own"), [("s3://logs/a/", True), ("s3://logs/ab", False)])
+def test_only_the_configured_archive_takes_the_id_of_the_cluster_that_restores_it(host, monkeypatch, source, is_own):
+    async def restore_journal(*_):
+        return storage.Manifest(host.name, {}, 5, []), SimpleNamespace(until_ms=0)
+
+    archive = SimpleNamespace(Bucket=str, restore_journal=restore_journal)
+    monkeypatch.setitem(sys.modules, "nodes.storage.archive", archive)
+    host.config.write_text(host.config.read_text() + '[archive]\nurl = "s3://logs/a"')
+    ended = CliRunner().invoke(restore.main, [source, "--config", str(host.config)])
+    assert "never had the whole log" in ended.stdout
+    assert is_own == bool(host.provisional)
+    assert is_own != ("set [archive] url" in ended.stderr)
+
+
+@pytest.mark.parametrize(("cluster_id", "tokens"), [("a" * 24, "tokens.toml"), ("b" * 24, "")])
+def test_a_restore_at_a_host_warns_of_another_cluster_and_of_revoked_tokens(host, cluster_id, tokens):
+    host.database.write_text(f"5 {host.name}")
+    host.config.write_text(host.config.read_text() + f'[serve]\nhost = "a:5000"\n[security]\ntokens = "{tokens}"')
+    write_roster(host.journals[1].parent, Roster("a:5000", cluster_id=cluster_id).joined())
+    warnings = host.run(restore).stderr
+    assert cluster_id.startswith("b") == ("is of another cluster" in warnings)
+    assert bool(tokens) == ("may be valid again" in warnings)

@@ -107,10 +107,10 @@ def test_a_wipe_removes_all_files_of_the_chosen_journals(down):
     kept = [down.folder / "tokens.toml", *(Path(f"{journals[1]}{suffix}") for suffix in (".bak", "-2026", ".gz"))]
     for file in (*files, *kept):
         file.touch()
-    assert sorted(files[4:8]) == sorted(down.wipe([2]))
     earlier = [down.folder / name for name in ("messages.sqlite", "messages.sqlite.adopted")]  # of db34e4d
     for file in earlier:
         file.touch()
+    assert sorted(files[4:8]) == sorted(down.wipe([2]))
     assert sorted(files[:4] + files[8:] + earlier) == sorted(down.wipe([]))
     assert sorted(kept) == sorted(down.folder.iterdir())
 

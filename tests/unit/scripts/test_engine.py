@@ -95,3 +95,23 @@ def test_a_host_whose_java_was_missing_returns_to_hazelcast(machine):
     machine.has_java = True
 
     assert "hazelcast" == machine.start()
+
+
+def test_a_host_that_was_told_to_run_embedded_no_longer_waits_for_java(machine):
+    machine.has_extra = True
+    machine.start()
+    machine.has_extra = False
+    machine.start("--engine embedded")
+    machine.start()
+    assert [] == machine.warnings
+
+
+@pytest.mark.parametrize(
+    ("settings", "engine"),
+    [("[memory]\nbudget_mb = 400", "embedded"), ("[hazelcast]\nlaunch = false", "hazelcast")],
+    ids=["too small for a member", "the members of the operator"],
+)
+def test_only_a_member_of_its_own_needs_the_memory_and_java_of_a_host(machine, settings, engine):
+    machine.has_extra = machine.has_java = engine == "embedded"
+    machine.config.write_text(settings)
+    assert engine == machine.start()

@@ -1,6 +1,7 @@
 """Tests of `threefold erase` and of the client's erasures, on a facade with nodes in memory."""
 
 import json
+from types import SimpleNamespace
 
 import pytest
 
@@ -134,3 +135,32 @@ def test_the_list_of_erasures_has_all_pages_of_the_topic():
     client, requests = scripted_client({"erasures": [1], "next": "a"}, {"erasures": [2], "next": None}, topic="t")
     assert [1, 2] == list(client.erasures(by_id=True))
     assert requests[1].query.items() >= {"topic": "t", "mode": "id", "after": "a"}.items()
+
+
+@pytest.mark.parametrize(("answer", "confirmations"), [("y\n", ["abc"]), ("n\n", []), ("\n", [])])
+def test_a_person_confirms_exactly_the_matches_of_the_preview(monkeypatch, answer, confirmations):
+    terminal = SimpleNamespace(isatty=lambda: True)
+    monkeypatch.setattr("scripts.commands.erase.sys", SimpleNamespace(stdin=terminal, stderr=terminal))
+    ended = run_scripted(erase_command, ["--query", "a"], PREVIEW, [COMPLETE], stdin=answer)
+    assert confirmations == [json.loads(request.body)["confirm"] for request in ended.requests[1:]]
+
+
+@pytest.mark.parametrize(("more", "at_most", "code"), [("", 2, 0), ("", 1, 1), ("4711", 9, 2)])
+def test_a_file_of_ids_is_erased_only_within_its_limit_and_without_any_other_line(more, at_most, code):
+    """Blank lines and repeated ids do not count."""
+    first, second = (message_of(number)["id"] for number in (10, 11))
+    lines = f"{first}\n\n{first.upper()}\r\n{second}\n{more}"
+    ended = run_scripted(erase_command, ["--ids", "-", "--at-most", at_most], {"unknown": []}, stdin=lines)
+    assert code == ended.exit_code
+    assert bool(code) != bool(ended.requests)
+
+
+@pytest.mark.parametrize(("options", "mode"), [([], None), (["--by-id"], "id")])
+def test_the_list_shows_past_erasures_and_erases_nothing(options, mode):
+    ended = run_scripted(
+        erase_command, ["--list", *options], {"erasures": [{"token": "root", "topics": []}], "next": None}
+    )
+    [request] = ended.requests
+    assert "GET" == request.method
+    assert mode == request.query.get("mode")
+    assert "root" in ended.stdout

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import random
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -16,6 +17,7 @@ from facade.client.client import Client
 from facade.scheduler import Scheduler
 from registry.directory import Directory
 from scripts import export
+from tests.support.commands import objects, threefold
 from tests.support.memory_node import MemoryNode, register_nodes
 from tests.support.memory_transport import MemoryTransport
 from tests.support.nodes.entries import bare
@@ -158,3 +160,31 @@ def test_an_import_warns_by_the_limit_in_force_and_not_by_the_configured_one(mon
     monkeypatch.setattr(ids, "now_ms", lambda: 10 * 86_400_000)
     settings = config.check({"storage": {"retention_days": 1}, "topics": {"paused": {"retention_days": 1}}})
     assert {"": ids.first_id(8 * 86_400_000), "paused": ""} == export._oldest_kept(None, settings)
+
+
+@pytest.fixture
+def command(tmp_path, monkeypatch):
+    """Runs a command on a cluster in memory that has the topics `audit` and `web`."""
+    (tmp_path / "config.toml").write_text("[topics.audit]\n[topics.web]")
+    client = World().client
+    monkeypatch.setattr(export, "connected", lambda *_: nullcontext(client))
+    monkeypatch.setattr("scripts.shared.selection.select", lambda *_: None)
+    return lambda *arguments, stdin="": threefold(
+        *arguments, stdin=stdin, THREEFOLD_CONFIG=str(tmp_path / "config.toml")
+    )
+
+
+def test_the_commands_import_into_a_topic_and_export_some_topics(command):
+    for topic in ("audit", "web", "default"):
+        command("import", "--topic", topic, stdin=line(ids.new_id(), topic))
+    assert ["audit", "default"] == [
+        line["msg"] for line in objects(command("export", "--topic", "default,audit").stdout)
+    ]
+    assert 3 == len(objects(command("export").stdout))
+
+
+@pytest.mark.parametrize(
+    ("name", "topic"), [("export", "audits"), ("export", ""), ("import", "audits"), ("import", "")]
+)
+def test_a_mistyped_or_empty_topic_is_wrong_usage(command, name, topic):
+    assert 2 == command(name, "--topic", topic).returncode

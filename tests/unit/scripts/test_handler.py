@@ -11,10 +11,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from scripts.client import Client, Handler, UnavailableError
+from scripts.client import Client, Handler, RefusedError, UnavailableError
 from scripts.client import handler as handler_module
+from scripts.client.backoff import Backoff
 from scripts.client.handler import sender as sender_module
-from scripts.client.handler.sender import WAITING
 from tests.support.collector import collecting
 from tests.support.waiting import eventually
 
@@ -156,12 +156,13 @@ def test_a_refusal_is_one_line_at_once(facade, handler, capsys):
     assert "3 log records were not stored" in capsys.readouterr().err
 
 
-def test_an_outage_is_reported_and_outlasted(facade, handler, capsys):
+def test_an_outage_is_reported_and_outlasted(facade, handler, capsys, monkeypatch):
     """Retries have the same key. Only records beyond the limit of the queue are dropped."""
+    monkeypatch.setattr(sender_module, "WAITING", 20)
     facade.status, logger = lambda _records: 503, logger_of(handler)
     logger.info("first")
     assert facade.url in eventually(lambda: capsys.readouterr().err)
-    for _ in range(WAITING + 4):
+    for _ in range(24):
         logger.info("more")
     assert 5 == handler.lost
     assert 1 == capsys.readouterr().err.count("queue is full")
@@ -169,7 +170,7 @@ def test_an_outage_is_reported_and_outlasted(facade, handler, capsys):
     handler.flush()
 
     assert facade.requests[0][1] == facade.requests[1][1]
-    assert WAITING - 1 == facade.texts().count("more")
+    assert 19 == facade.texts().count("more")
 
 
 def test_close_gives_up_on_a_facade_that_hangs(facade, capsys):
@@ -257,6 +258,8 @@ def test_the_queue_and_each_request_are_limited_in_bytes(monkeypatch):
             sender.put(b"four", 0.0)
     assert sender.flush(600)
     assert [2, 1] == [batch.count(b"four") for batch in batches]
+    sender.put(b"fits again", 0.0)
+    assert sender.flush(600)
     assert 1 == sender.lost
 
 
@@ -289,3 +292,122 @@ def test_a_process_that_may_end_at_any_moment_stores_a_record_before_the_log_cal
     ) as handler:
         logger_of(handler).info("last words")
         assert 1 == len(stored)
+
+
+def test_a_filter_of_the_handler_applies():
+    stored = []
+    with closing(new_handler(SimpleNamespace(store=lambda lines, **_: stored.extend(lines) or [{}]))) as handler:
+        handler.addFilter(lambda record: record.msg != "secret")
+        for text in ("secret", "plain"):
+            logger_of(handler).info(text)
+    assert ["plain"] == [json.loads(line)["_msg"] for line in stored]
+
+
+def test_of_a_batch_that_is_too_large_only_the_record_that_is_too_large_alone_is_lost(monkeypatch):
+    def store(lines):
+        if b"huge" in lines:
+            raise RefusedError(413, "too large")
+        return [{}] * len(lines)
+
+    monkeypatch.setattr(sender_module, "GATHER_S", 600)
+    sender = sender_with(store)
+    for line in (b"huge", b"small"):
+        sender.put(line, 0.0)
+    assert sender.flush(600)
+    assert 1 == sender.lost
+
+
+def test_a_retry_waits_as_long_as_the_server_asks(monkeypatch):
+    class Hasty(threading.Condition):
+        """Notes the pause of a retry instead of waiting."""
+
+        def wait_for(self, is_done, timeout_s):
+            if failures == ["raised"] and threading.current_thread() is not caller:
+                failures[0] = timeout_s
+                return False
+            return super().wait_for(is_done, timeout_s)
+
+    def store(_lines):
+        if not failures:
+            failures.append("raised")
+            raise UnavailableError("busy", retry_after_s=42)
+        return [{}]
+
+    failures, caller = [], threading.current_thread()
+    with monkeypatch.context() as patch:
+        patch.setattr(threading, "Condition", Hasty)
+        sender = sender_with(store)
+    sender.put(b"line", 0.0)
+    assert sender.flush(600)
+    assert [42] == failures
+
+
+def test_after_an_outage_a_burst_waits_for_room_again(monkeypatch):
+    def store(lines):
+        if outages:
+            raise outages.pop()
+        return [{}] * len(lines)
+
+    monkeypatch.setattr(sender_module, "WAITING", 1)
+    monkeypatch.setattr(sender_module, "STALLED_S", 600)
+    monkeypatch.setattr(sender_module, "BACKOFF", Backoff(0, 0))
+    outages, sender = [UnavailableError("outage")], sender_with(store)
+    sender.put(b"retried", None)
+    assert sender.flush(600)
+    for _ in range(3):
+        sender.put(b"burst", None)
+    assert sender.flush(600)
+    assert 0 == sender.lost
+
+
+def test_a_server_that_has_returned_gets_the_records_of_the_exit():
+    def store(lines):
+        if b"refused" in lines:
+            raise UnavailableError("outage")
+        return [{}] * len(lines)
+
+    sender = sender_with(store)
+    sender.send_now(b"refused", 0.0)
+    sender.put(b"stored", 0.0)
+    assert sender.flush(600)
+    sender.send_now(b"last words", 0.0)
+    assert 1 == sender.lost
+
+
+def test_a_record_is_sent_at_once_if_no_thread_can_start(monkeypatch):
+    def refuse(_thread):
+        raise RuntimeError("the interpreter ends")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    stored = []
+    sender_with(lambda lines: stored.extend(lines) or [{}]).put(b"last words", 0.0)
+    assert [b"last words"] == stored
+
+
+def test_a_new_logging_configuration_neither_waits_for_the_queue_nor_drops_it(monkeypatch):
+    """The sending thread needs the lock that the configuration holds."""
+    monkeypatch.setattr(sender_module, "GATHER_S", 600)
+    stored, watched = [], []
+    monkeypatch.setattr(handler_module.configuration, "watch", lambda handler, _kind: watched.append(handler))
+    with closing(new_handler(SimpleNamespace(store=lambda lines, **_: stored.extend(lines) or [{}]))) as handler:
+        logger_of(handler).info("queued")
+        with monkeypatch.context() as patch:
+            patch.setattr(handler_module.configuration, "is_configuring", lambda: True)
+            handler.flush()
+            handler.close()
+        assert not stored
+    assert [handler] == watched
+    assert 1 == len(stored)
+
+
+def test_a_forked_process_has_a_queue_of_its_own(monkeypatch):
+    """It must neither send the records of its parent again, nor wait for a thread that it does not have."""
+    monkeypatch.setattr(sender_module, "GATHER_S", 600)
+    stored = []
+    with closing(new_handler(SimpleNamespace(store=lambda lines, **_: stored.extend(lines) or [{}]))) as handler:
+        logger_of(handler).info("parent")
+        with monkeypatch.context() as forked:
+            forked.setattr(handler_module, "os", SimpleNamespace(getpid=lambda: 0))
+            logger_of(handler).info("child")
+            handler.flush()
+    assert ["child", "parent"] == [json.loads(line)["_msg"] for line in stored]

@@ -1,64 +1,25 @@
 """Tests of scripts.launcher.hosts: joining and removal, on hosts that answer from memory."""
 
-import pytest
-from msgspec.structs import replace
+from concurrent.futures import Future
+from contextlib import nullcontext
+from types import SimpleNamespace
 
-from common.cluster.identity import with_hosts
+import pytest
+
 from common.cluster.ids import ClusterId
 from common.cluster.roster import Roster, RosterFile, ports_of, write_roster
-from common.errors import FatalError, UnreachableError
-from common.protocol.admin import Report
-from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
-from common.protocol.identity import Certainty, Identified, Identify, Profile
+from common.cluster.settings import ARCHIVE_URL, MIN_IN_SYNC
+from common.errors import FatalError
+from common.protocol.hosts import HostEntry
+from common.protocol.identity import Certainty, Profile
 from common.protocol.messages import Code, Failure, State
-from scripts.launcher.hosts import HostsClient
+from scripts.launcher import removal
+from scripts.launcher.hosts import HostsClient, why_writes_stop
 from scripts.launcher.removal import RemovalWatch
 from tests.support.waiting import ManualClock, eventually
+from tests.unit.scripts.hosts import Peers, founded
 
 A, B, C, D = (f"10.0.0.{number}:5000" for number in (1, 2, 3, 4))
-
-
-def founded(own, *hosts):
-    """The roster of a host of a new cluster."""
-    return Roster(own).merged(map(HostEntry, hosts))
-
-
-class Peers:
-    """A transport to running hosts that form one cluster, and are in sync."""
-
-    def __init__(self, *hosts):
-        nodes = tuple(ports_of(host).node for host in hosts)
-        self.rosters = {ports_of(host).registry: founded(host, *hosts) for host in hosts}
-        self.replies = dict.fromkeys(nodes, Report(service="logging-service", state=State.READY, in_sync=nodes))
-        self.profiles, self.invited = {}, ()
-        self.clock = clock = ManualClock()
-        self.client = HostsClient(
-            self, "logs", clock=clock, sleep=lambda s: setattr(clock, "now_s", clock.now_s + 8 * s)
-        )
-
-    def call(self, address, request, *, timeout_s):
-        del timeout_s
-        if isinstance(request, Identify) and address in self.profiles:
-            return Identified(profile=self.profiles[address])
-        if address in self.replies:
-            return self.replies[address]
-        if not isinstance(request, ShareHosts) or address not in self.rosters:
-            raise UnreachableError(address, "no connection")
-        self.rosters[address] = self.rosters[address].merged(request.hosts)
-        return HostsShared(hosts=self.rosters[address].entries, invited=self.invited)
-
-    def with_id(self, cluster_id, certainty=Certainty.FINAL):
-        """Let the hosts tell a cluster id; without one they are of an earlier version."""
-        for roster in self.rosters.values():
-            profile = Profile(name="logs", cluster_id=cluster_id, certainty=certainty)
-            self.profiles[ports_of(roster.own).node] = with_hosts(profile, roster)
-        return self
-
-    def change(self, host, **fields):
-        self.replies[ports_of(host).node] = replace(self.replies[ports_of(host).node], **fields)
-
-    def remove(self, name, *, force=False, min_in_sync=1):
-        return self.client.remove(self.rosters[ports_of(A).registry], name, force=force, min_in_sync=min_in_sync)
 
 
 @pytest.mark.parametrize(
@@ -125,6 +86,7 @@ def test_a_removal_reaches_all_hosts_and_can_be_repeated():
     [
         (B, {"term": 2}, True),
         (B, {"state": State.JOINING, "in_sync": ()}, True),
+        (A, {"in_sync": (ports_of(A).node,)}, True),
         (A, {"state": State.JOINING}, False),
         (A, {"damaged_segments": 1}, False),
     ],
@@ -288,3 +250,121 @@ def test_the_answer_of_another_cluster_does_not_stand_for_a_dead_peer():
 
     with pytest.raises(FatalError, match="start it again"):
         Peers(C).with_id("b").client.announce(roster, [B, C])
+
+
+def test_the_only_host_is_not_removed_even_by_force():
+    with pytest.raises(FatalError, match="the only host"):
+        Peers(A).remove(A, force=True)
+
+
+def test_a_removal_counts_the_hosts_that_only_others_know_of_and_claims_their_number():
+    """That number lets a host refuse the second of two removals at the same time."""
+    peers = Peers(A, B, C)
+    peers.rosters[ports_of(A).registry] = founded(A, A, B)
+    assert (A, C) == peers.remove(B)[1].active
+    assert [2] == [request.keep for request in peers.shared if request.keep]
+
+
+@pytest.mark.parametrize(
+    ("in_sync", "setting_of_c", "is_refused"),
+    [((A, B, C), "2", False), ((A, B, C), "3", True), ((A, B), "1", True), ((B,), "1", False)],
+    ids=["enough stay", "another host needs more", "one that stays is not in sync", "writes fail already"],
+)
+def test_a_removal_must_leave_enough_hosts_in_sync_for_the_highest_setting(in_sync, setting_of_c, is_refused):
+    peers = Peers(A, B, C)
+    peers.change(B, in_sync=tuple(ports_of(host).node for host in in_sync))
+    peers.change(C, profile=Profile(name="logs", settings={MIN_IN_SYNC: setting_of_c}))
+    reports = {host: peers.replies[ports_of(host).node] for host in (A, B, C)}
+    assert is_refused == bool(why_writes_stop(reports, B, min_in_sync=2))
+
+
+def test_a_new_host_needs_the_archive_of_its_cluster():
+    peers = Peers(B)
+    peers.profiles[ports_of(B).node] = Profile(name="logs", cluster_id="a", settings={ARCHIVE_URL: "s3://a"})
+    assert peers.client.enter(A, [B], None, settings={ARCHIVE_URL: "s3://a"})
+    with pytest.raises(FatalError, match="could not read archived messages"):
+        peers.client.enter(A, [B], None, settings={ARCHIVE_URL: "s3://b"})
+
+
+def with_two_ids(first, second):
+    """The hosts B and C list each other, and each has an id."""
+    peers = Peers(B, C).with_id(*first)
+    peers.profiles[ports_of(C).node] = Peers(B, C).with_id(*second).profiles[ports_of(C).node]
+    return peers
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        (("a", Certainty.PROVISIONAL), ("b", Certainty.FINAL), "b"),
+        (("b", Certainty.PROVISIONAL), ("a", Certainty.PROVISIONAL), "a"),
+        (("a.x", Certainty.COPIED), ("a.y", Certainty.FINAL), "a.y"),
+        (("", Certainty.FINAL), ("b", Certainty.FINAL), "b"),
+        (("a", Certainty.COPIED), ("b", Certainty.FINAL), None),
+        (("a", Certainty.FINAL), ("b", Certainty.FINAL), None),
+    ],
+)
+def test_a_new_host_takes_the_firmest_id_of_its_peers_unless_they_will_never_agree(first, second, expected):
+    with nullcontext() if expected else pytest.raises(FatalError, match="check --peers"):
+        assert expected == with_two_ids(first, second).client.enter(A, [B, C], None).cluster_id
+
+
+def test_a_host_invites_the_peers_that_are_not_in_its_cluster_yet():
+    assert (D,) == Peers(B, C).with_id("a").client.enter(A, [B, C, D], None).invited
+
+
+def test_a_restarting_host_learns_of_the_hosts_that_have_joined_meanwhile():
+    peers = Peers(A, B, C, D).with_id("a")
+    del peers.rosters[ports_of(D).registry]
+    roster = peers.client.enter(A, [C, D], Roster(A, cluster_id="a").merged(map(HostEntry, (A, B))))
+    assert (A, B, C, D) == roster.active
+    assert () == roster.invited
+
+
+def test_a_single_common_address_does_not_make_one_cluster_of_two_new_ones():
+    stored = Roster(A, cluster_id="a").merged(map(HostEntry, (A, B)))
+    peers = Peers(C, D, "10.0.0.9:5000").with_id("b", Certainty.PROVISIONAL)
+    peers.rosters[ports_of(C).registry] = founded(C, B, C, D)
+    with pytest.raises(FatalError, match="another cluster"):
+        peers.client.enter(A, [C], stored)
+
+
+def test_a_journal_gives_its_id_only_to_a_new_cluster_that_lists_its_host():
+    peers = Peers(B).with_id("a", Certainty.PROVISIONAL)
+    with pytest.raises(FatalError, match="than the journal"):
+        peers.client.enter(A, [B], None, journal_id=ClusterId("b", Certainty.FINAL))
+
+
+@pytest.fixture
+def watched(tmp_path, monkeypatch):
+    """A watch of the host A with a manual `clock`. The other hosts answer at once, with the roster `heard`."""
+
+    def submit(ask, roster):
+        future = Future()
+        future.set_result(ask(roster))
+        return future
+
+    def current(_roster):
+        watched.asked_s.append(watched.clock.now_s)
+        return watched.heard
+
+    watched = SimpleNamespace(clock=ManualClock(), asked_s=[], heard=founded(A, A, B))
+    monkeypatch.setattr(removal, "time", SimpleNamespace(monotonic=watched.clock))
+    monkeypatch.setattr(removal, "ThreadPoolExecutor", lambda _count: SimpleNamespace(submit=submit))
+    write_roster(tmp_path, watched.heard)
+    watched.watch = RemovalWatch(RosterFile(tmp_path), lambda _roster: SimpleNamespace(current=current))
+    return watched
+
+
+def test_the_hosts_are_asked_once_a_minute_and_soon_after_a_doubt(watched):
+    for watched.clock.now_s in range(100):
+        if watched.clock.now_s == 70:
+            watched.watch.doubt()
+        watched.watch.roster()
+    assert [0, 61, 70] == watched.asked_s
+
+
+def test_a_host_stays_if_it_hears_that_all_hosts_were_removed(watched):
+    watched.heard = watched.heard.without(A).without(B)
+    watched.watch.roster()
+    assert not watched.watch.roster().is_removed

@@ -117,3 +117,22 @@ def test_a_comparison_passes_on_its_options_and_names_both_kinds_of_omission():
     result = json.loads(Tools(client).compare(query="a", topic="t", against="others", limit=3))
     assert {"q": "a", "topic": "t", "against": "others", "top": "3"} == requests[0].query
     assert 2 == len(result["left_out"])
+
+
+@pytest.mark.parametrize(
+    ("tool", "response"),
+    [
+        ("fields", {"fields": [], "approximate": True}),
+        ("table", {"rows": [], "skipped": {"took": 1}}),
+        ("patterns", {"patterns": [], "more_patterns": False, "approximate": True}),
+    ],
+)
+def test_a_partial_answer_does_not_look_complete(tool, response):
+    result = getattr(Tools(scripted_client(response)[0]), tool)(query="| stats count()")
+    assert json.loads(result)["left_out"]
+
+
+def test_a_table_is_grouped_by_its_step_in_its_zone():
+    client, requests = scripted_client({"rows": []})
+    Tools(client).table(query="| stats count()", step="1d", tz="Asia/Tokyo")
+    assert json.loads(requests[0].body).items() >= {"step": "1d", "tz": "Asia/Tokyo"}.items()

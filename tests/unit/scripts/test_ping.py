@@ -81,3 +81,10 @@ def test_the_facade_is_asked_over_http(config):
             environ = {"THREEFOLD_FACADE__ADDRESS": address}
             assert (0, "") == run(config, "--alive", **environ) == run(config, address, "--alive", **environ)
             assert (1, f"the server at {address} answers 503 for /readyz") == run(config, **environ)
+
+
+def test_beside_serve_the_logging_node_must_be_ready_too(tmp_path, monkeypatch):
+    monkeypatch.setattr(ping, "ask_facade", lambda *_, **_options: None)
+    monkeypatch.setattr(ping, "ask", lambda *_, **_options: Status(service="test", state=State.JOINING))
+    write_config(config := tmp_path / "config.toml", nodes=1, more='[serve]\nhost = "127.0.0.1:5000"')
+    assert "is joining" in run(config)[1]

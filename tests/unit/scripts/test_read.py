@@ -136,3 +136,26 @@ def test_arriving_context_is_sorted_and_knows_the_matches_of_all_pages():
     pages = [page_of(4, 3, 2, 1, following="a"), page_of(2, following="b", more=True), page_of(3, following="c")]
     messages = arriving_context(lambda *_: pages.pop(0), "", {"q": "a"}, 1)
     assert "1 [2] [3] 4" == sketch(next(messages) for _ in range(4))
+
+
+def test_all_overrides_the_limit_after_a_position(tmp_path):
+    arguments = ["--position-file", tmp_path / "file", "--all", "--limit", 1]
+    assert "1000" == run_scripted(read, arguments, page_of(following="a")).requests[0].query["limit"]
+
+
+def test_tail_without_lines_prints_none_and_still_checks_its_query():
+    ended = run_scripted(tail, ["-n", 0, "a"], page_of(1, hint="odd"), form="ndjson")
+    assert [] == texts(ended)
+    assert "hint: odd" in ended.stderr
+
+
+def test_a_follower_gets_the_context_of_new_matches_from_its_position_on():
+    pages = page_of(following="p1.0"), page_of(), page_of(1, 2, 3, following="p1.3"), page_of(3, following="p1.3")
+    ended = run_scripted(tail, ["-f", "-C1", "a"], *pages, KeyboardInterrupt(), form="ndjson")
+    assert "2 [3]" == sketch(objects(ended.stdout))
+    assert ["p1.0", "p1.0", "p1.3"] == [request.query["since"] for request in ended.requests[2:]]
+
+
+@pytest.mark.parametrize("field", ["host", "=a"])
+def test_a_field_without_a_name_or_a_value_is_not_ignored(field):
+    assert "NAME=VALUE" in str(run_scripted(read, ["--field", field]).exception)

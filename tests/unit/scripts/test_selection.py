@@ -19,6 +19,7 @@ from scripts.client.errors import HttpsRequiredError, RefusedError, UnavailableE
 from scripts.launcher import host_files
 from scripts.launcher.cluster import Cluster, journal_name
 from scripts.launcher.ports import free_addresses, write_config
+from scripts.shared import selection
 from tests.support.waiting import eventually
 
 COMMANDS = ["status", "read", "backup copy", "restore copy", "export", "import"]
@@ -290,3 +291,24 @@ def test_tokens_finds_the_host_after_the_folder_of_its_configuration_was_linked_
         assert 0 == machine.run(f"tokens add app --scope read --config {machine.config}")[0]
 
     assert (machine.folder / "host.tokens").exists()
+
+
+def test_a_restore_may_name_a_new_folder(machine, monkeypatch):
+    monkeypatch.setattr(os, "environ", dict(machine.environ))
+    selection.select(machine.config, machine.folder / "new", "restore")
+    assert str(machine.folder / "new") == config.load(machine.config, os.environ).storage.directory
+
+
+def test_the_configuration_of_two_running_hosts_is_not_taken_for_that_of_either(machine):
+    one, two = machine.host("one"), machine.host("two")
+    with host_files.locked(one), host_files.locked(two):
+        assert "about the next start" in machine.run("config check")[1]
+
+
+@pytest.mark.parametrize(("table", "is_ours"), [("facade", True), ("facades", False)])
+def test_the_config_toml_of_another_program_is_ignored(tmp_path, monkeypatch, table, is_ours):
+    monkeypatch.setattr(os, "environ", {"XDG_STATE_HOME": str(tmp_path / "state")})
+    monkeypatch.setattr(config, "default_path", lambda _environ: config.NAME)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / config.NAME).write_text(f'[{table}]\naddress = "127.0.0.1:7777"')
+    assert is_ours == (":7777" in cli.configured_url())

@@ -2,13 +2,18 @@
 
 import json
 import sys
+import time
+from types import SimpleNamespace
 
 import pytest
 
+from scripts.api import ApiError
 from scripts.client import UnavailableError
 from scripts.client.sending import LINE_BYTES
 from scripts.commands import send
+from scripts.commands.parsing import ParsingSender
 from tests.support.commands import objects, threefold
+from tests.support.waiting import ManualClock
 from tests.unit.scripts.fakes import run_scripted, scripted_client
 
 STORED = {"id": "an id", "time": "a time"}
@@ -94,3 +99,65 @@ def test_the_results_of_an_unconfirmed_batch_come_before_its_error():
     assert STORED == next(results)
     with pytest.raises(UnavailableError):
         next(results)
+
+
+DATED = b"2026-01-01T00:00:00Z ERROR failed\n"
+
+
+def parsed(chunks, *responses, has_paused=False):
+    """The results of parsing some chunks, as they come, and the requests so far."""
+    client, requests = scripted_client(*responses)
+    return ParsingSender(client, {}, "local", may_repeat=False).send(chunks, lambda: has_paused), requests
+
+
+def test_the_last_line_is_stored_when_its_input_pauses():
+    def chunks():
+        yield DATED
+        pytest.fail("it has waited for more input")
+
+    results, _ = parsed(chunks(), {"results": [STORED]}, has_paused=True)
+    assert STORED == next(results)
+
+
+def test_a_parsed_batch_that_is_not_confirmed_is_an_error_although_each_line_has_a_result():
+    results, _ = parsed([DATED], UnavailableError("outage", results=[STORED]))
+    with pytest.raises(UnavailableError):
+        list(results)
+
+
+@pytest.mark.parametrize(("first", "attempts"), [(STORED, 1), ({"message": "too old"}, 2)])
+def test_a_line_is_sent_again_with_the_time_of_its_shipper_only_if_its_own_is_refused(first, attempts):
+    line = json.dumps({"message": "time=2026-01-01T00:00:00Z msg=a", "@timestamp": "2026-01-01T00:00:05Z"}).encode()
+    results, requests = parsed([line + b"\n"], {"results": [first]}, {"results": [STORED]})
+    assert [STORED] == list(results)
+    assert attempts == len({json.loads(request.body)["_time"] for request in requests})
+
+
+@pytest.mark.parametrize(("later_s", "has_time"), [(60, True), (61, False)])
+def test_an_undated_line_takes_the_time_of_the_previous_one_only_for_a_minute(monkeypatch, later_s, has_time):
+    def chunks():
+        yield DATED
+        clock.now_s += later_s
+        yield b"undated\n"
+
+    clock = ManualClock()
+    monkeypatch.setattr("scripts.commands.parsing.time", SimpleNamespace(monotonic=clock, time_ns=time.time_ns))
+    results, requests = parsed(chunks(), *[{"results": [STORED]}] * 2, has_paused=True)
+    list(results)
+    assert has_time == bool(json.loads(requests[1].body)["_time"])
+
+
+def test_indented_json_is_not_stored_line_by_line():
+    with pytest.raises(ApiError, match="jq -c"):
+        list(parsed([b'{\n  "a": 1\n}\n'])[0])
+
+
+def test_the_results_may_be_one_json_array():
+    ended = run_scripted(send.send, ["a", "b"], {"results": [STORED, {"message": "no"}]}, form="json")
+    assert [STORED, {"message": "no", "index": 1}] == json.loads(ended.stdout)
+    assert 1 == ended.exit_code
+
+
+@pytest.mark.parametrize("options", [["--topic", "absent"], ["--drop", "a OR"]])
+def test_a_dry_run_refuses_what_a_server_would(options):
+    assert 2 == threefold("send", "--dry-run", *options, "a").returncode

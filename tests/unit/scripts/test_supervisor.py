@@ -7,40 +7,7 @@ import pytest
 
 from common.errors import FatalError
 from scripts.launcher.supervisor import Supervisor
-
-
-class FakeProcess:
-    """Runs until a test gives it an exit `status`."""
-
-    pid = 0
-
-    def __init__(self, name, events):
-        self.status = None
-        self._name = name
-        self._events = events
-
-    def poll(self):
-        return self.status
-
-    def terminate(self):
-        self._events.append(f"stop {self._name}")
-
-    def wait(self, _timeout_s=None):
-        return 0
-
-
-class FakeForks:
-    """Notes each start and stop in `events`, and keeps the latest process of each program."""
-
-    def __init__(self):
-        self.events = []
-        self.processes = {}
-
-    def start(self, arguments, _environ):
-        [name] = arguments
-        self.events.append(f"start {name}")
-        self.processes[name] = FakeProcess(name, self.events)
-        return self.processes[name]
+from tests.unit.scripts.hosts import FakeForks
 
 
 @pytest.fixture
@@ -83,7 +50,7 @@ def test_an_error_during_the_start_is_fatal(supervisor, forks):
         supervisor.check(is_starting=True)
 
 
-@pytest.mark.parametrize(("status", "is_starting"), [(1, False), (0, False), (-9, True)])
+@pytest.mark.parametrize(("status", "is_starting"), [(1, False), (0, False), (0, True), (-9, True)])
 def test_any_other_end_leads_to_a_restart(supervisor, forks, logged, status, is_starting):
     forks.processes["node"].status = status
 
@@ -120,3 +87,12 @@ def test_a_process_that_ignores_its_stop_is_killed(supervisor, forks, logged):
     supervisor.stop()
     assert ["stop node", "kill node", "stop registry"] == forks.events[2:]
     assert ["node"] == [line["process"] for line in logged]
+
+
+def test_a_program_that_cannot_be_started_is_tried_again(forks, logged):
+    def fail(*_):
+        raise OSError(12, "no memory")
+
+    forks.start = fail
+    Supervisor({"node": ["node"]}, {}, forks).check()
+    assert [0.25] == [line["pause_s"] for line in logged]

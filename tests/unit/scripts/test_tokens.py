@@ -44,7 +44,10 @@ def test_the_list_marks_a_token_that_the_cluster_has_revoked(tmp_path):
     (config := tmp_path / "config.toml").write_text('[storage]\ndirectory = "data"\n')
     kept, leaked = (Token(name, (Scope.READ,), digest_of(name)) for name in ("kept", "leaked"))
     tokens.write(tmp_path / "tokens.toml", [kept, leaked])
-    token_copy.save(tmp_path / "data" / token_copy.FILE, [TokenEntry(leaked, "1", "root", is_revoked=True)])
+    token_copy.save(
+        tmp_path / "data" / token_copy.FILE,
+        [TokenEntry(kept, "1", "root"), TokenEntry(leaked, "1", "root", is_revoked=True)],
+    )
 
     (marked,) = [line for line in run("list", config=config)[1].splitlines() if "revoked" in line]
 
@@ -134,3 +137,10 @@ def test_searches_are_handed_from_the_first_token_to_the_second():
 def test_a_server_and_a_token_file_are_never_both_selected(tmp_path):
     for options in (["--url", "http://127.0.0.1:1"], ["--cluster"]):
         assert 2 == run_scripted(tokens.main, ["remove", "ci", "--secrets", tmp_path, *options]).exit_code
+
+
+def test_only_the_token_with_exactly_that_name_is_removed(tmp_path):
+    names = ("ci", "ci-2", "CI", "c")
+    tokens.write(tmp_path / "tokens.toml", [Token(name, (Scope.READ,), digest_of(name)) for name in names])
+    CliRunner().invoke(tokens.main, ["remove", "ci", "--secrets", str(tmp_path)])
+    assert ["ci-2", "CI", "c"] == [token.name for token in Tokens(tmp_path / "tokens.toml").current()]

@@ -1,0 +1,212 @@
+"""The commands of `threefold cluster` on running processes. These are stand-ins, so nothing gets a signal."""
+
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+from click.testing import CliRunner
+
+from common import ids
+from common.errors import FatalError, RefusedError, UnreachableError
+from common.protocol.admin import Compacted, ConfirmedLimit, ConfirmLimits, Report, TopicReport
+from common.protocol.messages import Code, Ping, State, Status
+from common.protocol.replication import Verified
+from scripts import cluster as commands
+from scripts.launcher import cluster as launcher
+from scripts.launcher import confirmation, ports, processes
+from tests.unit.scripts.hosts import Peers, founded
+
+NO_PID = 2**22 + 1  # above the highest process id of Linux
+NAMES = ["registry-1", "messages-1", "logging-1", "logging-2", "logging-3", "facade"]
+
+
+class Machine:
+    """The processes of a cluster by name. `states` has those that run, and `reply` answers requests to nodes."""
+
+    def __init__(self, path):
+        self.path = path
+        self.specs, self.states, self.events = {}, {}, []
+        self.state_at_start, self.reply = State.READY, None
+
+    def running(self):
+        return [(self.specs[name].arguments, SimpleNamespace(name=name, pid=NO_PID)) for name in self.states]
+
+    def start(self, _arguments, log, **_options):
+        self.events.append(f"start {log.stem}")
+        if self.state_at_start:
+            self.states[log.stem] = self.state_at_start
+        return NO_PID
+
+    def end(self, victims, how):
+        for victim in victims:
+            if self.states.pop(victim.name, None):
+                self.events.append(f"{how.__name__} {victim.name}")
+
+    def ask(self, _transport, address, request, *_, **_options):
+        name = next(name for name, spec in self.specs.items() if spec.address == address)
+        if name not in self.states:
+            raise UnreachableError(address, "no connection")
+        if isinstance(request, Ping):
+            return Status(service="test", state=self.states[name])
+        return self.reply(address, request)
+
+    def run(self, *arguments):
+        return CliRunner().invoke(commands.main, ["--config", str(self.path), *arguments])
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    """All its processes are ready."""
+    made = Machine(tmp_path / "config.toml")
+    ports.write_config(made.path, more='[storage]\nengine = "embedded"\nmin_in_sync = 2')
+    for name in ("running", "start", "end"):
+        monkeypatch.setattr(processes, name, getattr(made, name))
+    monkeypatch.setattr(processes, "tree", lambda process: [process])
+    monkeypatch.setattr(processes, "gone", lambda process: process.name not in made.states)
+    monkeypatch.setattr(launcher, "ask", made.ask)
+    monkeypatch.setattr(launcher, "ask_facade", lambda address, *_, **_options: made.ask(None, address, Ping()))
+    with closing(launcher.Cluster(made.path)) as made.cluster:
+        made.specs = {spec.name: spec for spec in made.cluster.specs}
+        made.states = dict.fromkeys(NAMES, State.READY)
+        yield made
+
+
+def test_up_starts_only_the_processes_that_do_not_run(machine):
+    del machine.states["logging-2"]
+    assert "ready in" in machine.run("up").stdout
+    assert "up already" in machine.run("up").stdout
+    assert ["start logging-2"] == machine.events
+
+
+def test_only_the_named_node_is_killed_and_started(machine):
+    machine.run("kill", "2")
+    assert "logging-1 is running already" in str(machine.run("start", "1", "2").exception)
+    machine.run("start", "2")
+    assert ["kill logging-2", "start logging-2"] == machine.events
+
+
+def test_nothing_is_killed_if_one_of_the_nodes_is_down(machine):
+    del machine.states["logging-3"]
+    assert 1 == machine.run("kill", "1", "3").exit_code
+    assert not machine.events
+
+
+@pytest.mark.parametrize(("state", "reason"), [(None, "logging-1 ended"), (State.JOINING, "logging-1 is not ready")])
+def test_a_start_fails_if_a_process_ends_or_does_not_become_ready(machine, monkeypatch, state, reason):
+    monkeypatch.setattr(launcher, "UP_S", -1)
+    del machine.states["logging-1"]
+    machine.state_at_start = state
+    assert reason in str(machine.run("up").exception)
+
+
+def test_nothing_is_started_if_the_port_of_any_process_is_taken(machine, monkeypatch):
+    monkeypatch.setattr(processes, "why_taken", lambda address: "taken" * (address == machine.specs["facade"].address))
+    machine.states.clear()
+    assert "facade cannot start" in str(machine.run("up").exception)
+    assert not machine.events
+
+
+def test_an_interrupted_start_ends_only_the_processes_that_it_has_started(machine):
+    def interrupt(_text):
+        if not machine.events[-1].startswith("kill"):
+            raise KeyboardInterrupt
+
+    del machine.states["logging-1"]
+    with pytest.raises(KeyboardInterrupt):
+        machine.cluster.up(interrupt)
+    assert ["start logging-1", "kill logging-1"] == machine.events
+
+
+def test_down_also_stops_a_node_that_the_configuration_no_longer_lists_and_keeps_the_folder(machine):
+    machine.specs["earlier"] = launcher.ProcessSpec("", "", ("nodes", "logging", "--config", str(machine.path)))
+    machine.states["earlier"] = State.READY
+    assert 0 == machine.run("down").exit_code
+    assert "terminate earlier" in machine.events
+    assert machine.path.exists()
+
+
+@pytest.mark.parametrize(("state", "is_ready"), [(State.READY, True), (State.JOINING, False)])
+def test_the_cluster_is_ready_only_if_each_process_is(machine, monkeypatch, state, is_ready):
+    status = SimpleNamespace(collect=lambda: SimpleNamespace(warnings=["a disk is full"]))
+    monkeypatch.setattr(commands, "StatusCollector", lambda *_, **_options: status)
+    machine.states["logging-2"] = state
+    ended = machine.run("status")
+    assert is_ready == (ended.exit_code == 0)
+    assert "a disk is full" in ended.stderr
+    assert is_ready == machine.cluster.all_are_ready()
+    assert is_ready == machine.cluster.is_ready(2)
+
+
+@pytest.mark.parametrize(("differs", "repaired"), [(False, 1), (True, 0)])
+def test_journals_are_compared_once_unless_a_repair_has_left_them_different(machine, differs, repaired):
+    def reply(address, request):
+        requests.append(request)
+        return Verified(node=address, messages=len(requests) if differs else 1, digest=1, repaired=repaired)
+
+    requests, machine.reply = [], reply
+    machine.cluster.verify()
+    assert 3 == len(requests)
+    assert requests[0].until <= ids.last_id(ids.now_ms() - 30_000), "younger messages may be in flight"
+
+
+def test_compact_names_the_node_that_is_down(machine):
+    del machine.states["logging-1"]
+    machine.reply = lambda address, _: Compacted(node=address, before_bytes=9 * 10**6, journal_bytes=10**6, segments=1)
+    ended = machine.run("compact")
+    assert 2 == ended.stdout.count("9.0")
+    assert f"not compacted: {machine.specs['logging-1'].address}\n" in ended.stderr
+
+
+@pytest.mark.parametrize(
+    ("code", "advice"), [(Code.INVALID, "upgrade a running host"), (Code.FAILED, "safe to repeat")]
+)
+def test_a_confirmation_that_no_node_has_stored_is_a_failure(machine, code, advice):
+    def refuse(address, _request):
+        raise RefusedError(address, "no", code)
+
+    del machine.states["logging-1"]
+    machine.reply = refuse
+    ended = machine.run("confirm-retention", machine.specs["logging-1"].address, "retention_gb=1")
+    assert advice in str(ended.exception)
+
+
+@pytest.mark.parametrize(("in_force", "is_applied"), [(3, True), (7, False), (0, False)])
+def test_a_confirmation_says_if_another_host_keeps_more(monkeypatch, in_force, is_applied):
+    monkeypatch.setattr(confirmation.topics, "combined", lambda _: [TopicReport(topic="", retention_days=in_force)])
+    request = ConfirmLimits(host="a:1", limits=(ConfirmedLimit("", "retention_days", 3),))
+    [line] = confirmation.outcome(request, {"b:1": Report(service="logging-service", state=State.READY)})
+    assert is_applied != ("another host keeps more" in line)
+
+
+@pytest.mark.parametrize("arguments", [["up"], ["down"], ["kill", "1"], ["start", "1"]])
+def test_the_processes_of_serve_are_left_to_it(machine, arguments):
+    machine.path.write_text(machine.path.read_text() + '\n[serve]\nhost = "127.0.0.1:5000"')
+    assert "starts and stops the processes" in str(machine.run(*arguments).exception)
+    assert not machine.events
+
+
+@pytest.mark.parametrize(
+    ("count", "options", "outcome"),
+    [(3, [], "does not answer"), (3, ["--force"], "removed 10.0.0.2"), (2, ["--force"], "min_in_sync is 2")],
+)
+def test_a_host_that_is_down_is_removed_only_by_force_and_within_min_in_sync(
+    machine, monkeypatch, count, options, outcome
+):
+    hosts = [f"10.0.0.{number + 1}:5000" for number in range(count)]
+    peers = Peers(*hosts)
+    del peers.replies["10.0.0.2:5002"]
+    monkeypatch.setattr(commands.RosterFile, "of", lambda *_: SimpleNamespace(roster=founded(hosts[0], *hosts)))
+    monkeypatch.setattr(launcher.Cluster, "hosts_client", lambda *_: peers.client)
+    ended = machine.run("remove", "10.0.0.2", *options)
+    assert outcome in (str(ended.exception) if isinstance(ended.exception, FatalError) else ended.stdout)
+
+
+def test_the_workers_of_a_facade_and_other_programs_are_no_processes_of_a_cluster(monkeypatch):
+    def process(*arguments, parent=None):
+        command = ["python", *arguments]
+        return SimpleNamespace(cmdline=lambda: command, parent=lambda: parent, is_running=lambda: True, status=str)
+
+    facade = process("-m", "facade", "--config=a")
+    listed = [facade, process("-m", "facade", "--config=a", parent=facade), process("-m", "nodes2"), process("facade")]
+    monkeypatch.setattr(processes.psutil, "process_iter", lambda: listed)
+    assert [(("facade", "--config", "a"), facade)] == list(processes.running())

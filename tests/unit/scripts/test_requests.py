@@ -1,0 +1,280 @@
+"""What each method of the client asks of a server, and what it makes of the response."""
+
+import io
+import json
+from datetime import UTC, date, datetime, timedelta
+
+import pytest
+import urllib3
+
+from scripts.api import Api
+from scripts.client import Client, UnavailableError, messages
+from scripts.client.errors import BrokenStreamError
+from tests.unit.scripts.fakes import message_of, page_of, scripted_client
+
+ID = message_of(1)["id"]
+PATTERNS = {"patterns": [], "trend": {"from": "2026-01-01T00:00:00Z", "step_s": 1}, "more_patterns": False}
+COMPARISON = {"findings": [], "against": "both", "range": None, "before": None, "more_findings": False, "notes": []}
+SUMMARY = {"messages": 0, "approximate": False, "fields": [], "counts": [], "step": "all", "next": None}
+ANYTHING = message_of(1) | PATTERNS | COMPARISON | SUMMARY | {"columns": [], "rows": [], "unknown": []}
+ANYTHING |= {"alerts": [], "searches": [], "deliveries": [], "results": [], "erasures": []}
+USES = {
+    "send": lambda client: client.send("a"),
+    "send_many": lambda client: client.send_many(["a"]),
+    "store": lambda client: list(client.store([b"{}\n"], are_records=True)),
+    "get": lambda client: client.get(ID),
+    "erase": lambda client: client.erase(ID),
+    "erase_ids": lambda client: client.erase_ids([ID]),
+    "erasures": lambda client: list(client.erasures()),
+    "count": Client.count,
+    "table": lambda client: client.table("a"),
+    "fields": Client.fields,
+    "compare": Client.compare,
+    "patterns": Client.patterns,
+    "position": Client.position,
+    "put_alert": lambda client: client.put_alert("a", "b", notify="c"),
+    "preview_alert": lambda client: client.preview_alert("a", "b"),
+    "alerts": Client.alerts,
+    "alert": lambda client: client.alert("a"),
+    "remove_alert": lambda client: client.remove_alert("a"),
+    "mute_alert": lambda client: client.mute_alert("a", 1),
+    "retire_alert": lambda client: client.retire_alert("a", {}),
+    "test_alert": lambda client: client.test_alert("a"),
+    "saved_searches": Client.saved_searches,
+    "saved_search": lambda client: client.saved_search("a"),
+    "remove_search": lambda client: client.remove_search("a"),
+}
+
+
+def test_every_request_of_a_client_names_its_topic():
+    for name, use in USES.items():
+        client, requests = scripted_client(ANYTHING)
+        use(client.in_topic("audit"))
+        assert "audit" == requests[0].query.get("topic"), name
+
+
+def test_a_client_for_a_topic_leaves_its_original_as_it_was():
+    client, requests = scripted_client(ANYTHING, topic="web")
+    client.in_topic("audit")
+    client.send("a")
+    assert "web" == requests[0].query["topic"]
+
+
+@pytest.mark.parametrize("topic", ["", [], ["audit", ""]])
+def test_an_empty_topic_does_not_select_another_one(topic):
+    with pytest.raises(ValueError, match="needs a name"):
+        scripted_client()[0].in_topic(topic)
+
+
+@pytest.mark.parametrize(
+    ("method", "options", "expected"),
+    [
+        ("fields", {"name": "host", "top": 3}, {"name": "host", "top": "3"}),
+        ("compare", {"against": "others", "top": 3}, {"against": "others", "top": "3"}),
+        ("patterns", {"new_since": "5m", "top": 3}, {"new_since": "5m", "top": "3"}),
+        ("count", {"group": "a,b", "top": 3, "step": "1h"}, {"group": "a,b", "top": "3", "step": "1h"}),
+        (
+            "count",
+            {"of": "n", "bins": 4, "percentiles": [50, 99.9], "sort": "max", "tz": "UTC"},
+            {"of": "n", "bins": "4", "percentiles": "50,99.9", "sort": "max", "tz": "UTC", "step": "all"},
+        ),
+    ],
+)
+def test_a_summary_has_the_query_the_range_and_its_options(method, options, expected):
+    client, requests = scripted_client(ANYTHING)
+    getattr(client, method)("a", since="2h", until="1h", **options)
+    assert {"q": "a", "from": "2h", "to": "1h"} | expected == requests[0].query
+
+
+def test_a_message_keeps_the_key_of_its_caller_and_an_argument_overrides_a_field():
+    client, requests = scripted_client(ANYTHING)
+    client.send("a", key="order-7", fields={"host": "a", "n": 1}, n=2)
+    assert {"msg": "a", "key": "order-7", "fields": {"host": "a", "n": 2}} == json.loads(requests[0].body)
+
+
+def test_a_number_that_json_lacks_is_sent_as_text():
+    assert {"ratio": "nan"} == json.loads(messages.message_line("key", "a", {"ratio": float("nan")}))["fields"]
+
+
+def test_a_batch_ends_when_it_has_a_mebibyte():
+    half = b"x" * (messages.BATCH_BYTES // 2)
+    assert [2, 2, 1] == [len(body) // len(half) for body in messages.batches([half] * 5)]
+
+
+def test_read_may_begin_with_the_newest_and_takes_dates_and_ages():
+    client, requests = scripted_client(page_of())
+    list(client.read(newest_first=True, since=date(2026, 1, 2), until=timedelta(days=1)))
+    query = requests[0].query
+    assert "desc" == query["order"]
+    assert query["from"].startswith("2026-01-02T00:00:00")
+    assert 1 == (datetime.now(UTC) - datetime.fromisoformat(query["to"])).days
+
+
+def test_reading_by_position_tells_of_a_gap_once_and_keeps_to_its_limit():
+    told, lines = [], [message_of(1), *[message_of(number) | {"truncated": True} for number in (2, 3, 4)]]
+    client, requests = scripted_client(lines, on_truncated=lambda: told.append("gap"))
+    results = client.read("a", position="p1.0", limit=3)
+    assert ["1", "2", "3"] == [message.text for message in results]
+    assert {"q": "a", "since": "p1.0"} == requests[0].query
+    assert ["gap"] == told
+    assert results.has_more()
+
+
+def test_the_history_of_a_follower_leaves_out_all_that_its_stream_will_bring():
+    """The first and the last message arrived while the history was read, and are on different pages."""
+    arrived = page_of(1, following="p1.1", more=True), page_of(3, following="p1.2")
+    client, _ = scripted_client(page_of(following="p1.0"), page_of(3), page_of(1, 2, 3), *arrived, KeyboardInterrupt())
+    followed = client.follow(after=message_of(0)["id"])
+    assert "2" == next(followed).text
+    with pytest.raises(KeyboardInterrupt):  # stands for the wait for the stream
+        next(followed)
+
+
+def test_the_sum_of_two_parts_with_exactly_the_top_values_has_no_more():
+    parts = [{"step": "all", "counts": [{"time": "", "messages": 1, "by": {value: 1}}]} for value in "ab"]
+    client, _ = scripted_client(parts[0] | {"next": ID}, parts[1] | {"next": None})
+    [step] = client.count(by="host", top=2).steps
+    assert not step.more_values
+    assert step.rest is None
+
+
+def test_an_erasure_whose_response_breaks_is_incomplete():
+    client, _ = scripted_client(BrokenStreamError("reset"))
+    with pytest.raises(UnavailableError, match="incomplete"):
+        client.erase_matching("a", confirm=True)
+
+
+def test_a_token_without_topics_is_not_limited_to_none():
+    client, requests = scripted_client({})
+    client.add_token("ci", ["read"])
+    assert json.loads(requests[0].body)["topics"] is None
+
+
+class Parts(io.RawIOBase):
+    """The body of a response that arrives in parts. A part that is an error is raised."""
+
+    def __init__(self, *parts):
+        self._parts = list(parts)
+
+    def read1(self, _size=-1):
+        part = self._parts.pop(0) if self._parts else b""
+        if isinstance(part, Exception):
+            raise part
+        return part
+
+    read = read1
+
+
+@pytest.fixture
+def network(monkeypatch):
+    """Takes the place of urllib3. Each request gets the next of `outcomes`, and leaves its options in `requests`."""
+
+    class Network:
+        def __init__(self):
+            self.outcomes, self.requests = [], []
+
+        def request(self, _method, url, **options):
+            self.requests.append(options | {"url": url})
+            outcome = self.outcomes.pop(0)
+            if isinstance(outcome, Exception):
+                raise outcome
+            return outcome
+
+        def answer(self, *documents):
+            self.outcomes += [urllib3.HTTPResponse(json.dumps(document).encode(), {}, 200) for document in documents]
+
+        def stream(self, *parts, kind="application/x-ndjson"):
+            self.outcomes.append(
+                urllib3.HTTPResponse(Parts(*parts), {"Content-Type": kind}, 200, preload_content=False)
+            )
+
+    made = Network()
+    monkeypatch.setattr("urllib.request.getproxies", dict)
+    monkeypatch.setattr(urllib3, "PoolManager", lambda **_: made)
+    return made
+
+
+LINE = json.dumps(message_of(1)).encode() + b"\n"
+
+
+def test_a_line_that_arrives_in_parts_is_one_message_and_a_broken_response_is_an_error(network):
+    network.stream(LINE[:9], LINE[9:] + LINE[:9], ConnectionResetError())
+    results = Client("server").read(position="")
+    assert "1" == next(results).text
+    with pytest.raises(UnavailableError, match="incomplete"):
+        next(results)
+
+
+def test_a_response_that_is_no_stream_is_not_taken_for_an_empty_one(network):
+    network.stream(b"{}", kind="text/html")
+    with pytest.raises(UnavailableError, match="not a stream"):
+        list(Client("server", retry_s=0).read(position=""))
+
+
+def test_a_follower_resumes_at_its_last_position_when_its_connection_breaks(network):
+    network.stream(b"id: p1.1\r\ndata: " + LINE + b"\r\n", ConnectionResetError(), kind="text/event-stream")
+    network.stream(b"id: p1.2\ndata: " + LINE + b"\n", kind="text/event-stream")
+    pauses_s = []
+    followed = Client("server", sleep=pauses_s.append).follow(position="p1.0")
+    assert ["p1.1", "p1.2"] == [next(followed).position for _ in range(2)]
+    assert ["p1.0", "p1.1"] == [request["url"].partition("since=")[2] for request in network.requests]
+    assert [0.2] == pauses_s
+
+
+@pytest.mark.parametrize(
+    ("error", "may_be_stored"),
+    [
+        (urllib3.exceptions.ConnectTimeoutError("timeout"), False),
+        (urllib3.exceptions.ReadTimeoutError(None, "/", "timeout"), True),
+        (urllib3.exceptions.ProtocolError("reset"), True),
+    ],
+    ids=["no connection", "no answer", "reset"],
+)
+def test_a_message_is_certainly_not_stored_only_if_there_was_no_connection(network, error, may_be_stored):
+    network.outcomes.append(error)
+    with pytest.raises(UnavailableError) as raised:
+        Client("server", retry_s=0).send("a")
+    assert may_be_stored == raised.value.may_be_stored
+
+
+@pytest.mark.parametrize(
+    ("url", "token", "header"),
+    [("server", None, "Bearer of-the-machine"), ("server", "", None), ("a:b@server", "given", "Bearer given")],
+)
+def test_a_given_token_takes_precedence_even_if_it_is_empty(network, monkeypatch, url, token, header):
+    monkeypatch.setenv("FACADE_TOKEN", "of-the-machine")
+    network.answer({})
+    Client(url, token).cluster()
+    assert header == network.requests[0]["headers"].get("Authorization")
+
+
+@pytest.mark.parametrize(
+    ("url", "is_allowed", "has_proxy"), [("localhost:1", True, True), ("localhost:1", False, False), ("", True, False)]
+)
+def test_a_local_proxy_applies_to_loopback_only_if_it_may_and_never_to_the_default(
+    monkeypatch, url, is_allowed, has_proxy
+):
+    monkeypatch.delenv("FACADE_URL", raising=False)
+    monkeypatch.setattr("urllib.request.getproxies", lambda: {"http": "127.0.0.1:3128"})
+    monkeypatch.setattr("urllib.request.proxy_bypass", lambda _host: False)
+    assert has_proxy == ("proxy" in repr(Client(url, proxy_loopback=is_allowed)))
+
+
+def test_the_earlier_client_numbers_its_failures_within_the_whole_input(network):
+    network.answer({"results": [{"id": ID}]})
+    _, failure = Api("server").send([b"text", b"\xff"], first=10, fields={"a": "b"}, retry_s=1)
+    assert 11 == failure["index"]
+    assert {"msg", "fields", "key"} == json.loads(network.requests[0]["body"]).keys()
+
+
+def test_the_earlier_client_reads_one_page_or_everything(network):
+    network.answer(page_of(1, following=ID), page_of(1, following=ID), page_of(2))
+    assert [message_of(1)] == Api("server").page({"limit": "1"})
+    assert [message_of(1), message_of(2)] == list(Api("server").everything({}))
+
+
+def test_the_earlier_client_follows_without_what_it_has_shown_and_without_positions(network):
+    network.answer(page_of(following="p1.0"))
+    events = (f"id: p1.{number}\ndata: {json.dumps(message_of(number))}\n\n".encode() for number in (1, 2))
+    network.stream(*events, kind="text/event-stream")
+    assert message_of(2) == next(Api("server").follow("", shown=[ID]))
