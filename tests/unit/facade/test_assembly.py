@@ -1,6 +1,7 @@
 """Tests of facade.assembly: the settings that protect a facade reach its application."""
 
 from contextlib import ExitStack
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -9,9 +10,11 @@ from falcon import testing
 from common import config
 from common.cluster.roster import Roster, RosterFile, write_roster
 from common.protocol.hosts import HostEntry
+from common.protocol.messages import State
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade import assembly
 from facade.assembly import Assembly
+from facade.client.connection import ClusterConnection
 from facade.scheduler import Scheduler
 from scripts import tokens
 from scripts.launcher.ports import free_addresses
@@ -85,11 +88,12 @@ def assemble(monkeypatch):
     scheduler = Scheduler()
     monkeypatch.setattr(scheduler, "repeat", Mock())
 
-    def assemble(own, hosts=None):
-        Assembly(
-            scheduler, config.Config(), scheduler.event(), own=own, tokens=None, keys=None, warnings=[], hosts=hosts
+    def assemble(own, hosts=None, *, tables=None, known_tokens=None, path=None):
+        settings, stop = config.check(tables or {}), scheduler.event()
+        facade = Assembly(
+            scheduler, settings, stop, own=own, tokens=known_tokens, keys=None, warnings=[], hosts=hosts, path=path
         )
-        return scheduler
+        return SimpleNamespace(scheduler=scheduler, stop=stop, http=testing.TestClient(facade.app))
 
     yield assemble
     scheduler.close()
@@ -104,7 +108,7 @@ def test_a_facade_registers_only_an_address_that_can_be_reached(assemble, own, r
 def test_the_facade_of_a_host_registers_as_that_host_and_follows_the_roster(assemble, tmp_path):
     roster = Roster("a:5000").joined()
     write_roster(tmp_path, roster)
-    scheduler = assemble("0.0.0.0:5000", RosterFile(tmp_path))
+    scheduler = assemble("0.0.0.0:5000", RosterFile(tmp_path)).scheduler
     is_single_host = assembly.StatusCollector.call_args.kwargs["is_single_host"]
     assert "a:5000" == assembly.Registration.call_args.kwargs["address"]
     assert is_single_host()
@@ -112,4 +116,58 @@ def test_the_facade_of_a_host_registers_as_that_host_and_follows_the_roster(asse
     _pause_s, refresh, _stop = scheduler.repeat.call_args.args
     refresh()
     assembly.Registration.return_value.use_registries.assert_called_with(("a:5005", "b:5005"))
+    assert ("a:5005", "b:5005") == assembly.StatusCollector.call_args.args[0].connection.discovery.registries
     assert not is_single_host()
+
+
+def test_a_facade_that_stops_deregisters_and_is_not_ready(assemble, monkeypatch):
+    monkeypatch.setattr(ClusterConnection, "states", lambda *_, **__: [("node:5002", State.READY)])
+    facade = assemble("127.0.0.1:5000")
+    assert 200 == facade.http.simulate_get("/readyz").status_code
+    facade.stop.set()
+    facade.scheduler.sleep(0.0)
+    assembly.Registration.return_value.deregister.assert_called_once()
+    assert 503 == facade.http.simulate_get("/readyz").status_code
+
+
+def test_a_facade_follows_the_tokens_of_the_cluster_and_keeps_a_copy(assemble, tmp_path, monkeypatch):
+    monkeypatch.setattr(assembly, "ClusterTokens", Mock())
+    monkeypatch.setattr(assembly, "OwnerBinder", Mock())
+    tokens.write(tmp_path / "tokens.toml", [Token("ci", (Scope.READ,), digest_of("secret"))])
+    facade = assemble(None, known_tokens=Tokens(tmp_path / "tokens.toml"), path=tmp_path / "config.toml")
+    cluster = assembly.ClusterTokens.return_value
+    repeated = [call.args[1] for call in facade.scheduler.repeat.call_args_list]
+    assert cluster.poll in repeated
+    assert assembly.OwnerBinder.return_value.poll in repeated
+    assert tmp_path / "data" == assembly.ClusterTokens.call_args.args[2].parent
+    assert cluster.warnings == assembly.StatusCollector.call_args.kwargs["auth_warnings"]
+    facade.http.simulate_get("/v1/topics", headers={"Authorization": "Bearer secret"})
+    cluster.require_current.assert_called_once()
+
+
+def test_the_configured_topics_limits_and_filters_apply_to_posts(assemble):
+    http = assemble(None, tables={"topics": {"web": {"drop": ["healthz"]}}, "limits": {"message_bytes": 20}}).http
+    assert http.simulate_post("/facade?topic=web", json={"msg": "GET /healthz"}).json["dropped"]
+    assert 413 == http.simulate_post("/facade", json={"msg": "x" * 21}).status_code
+
+
+@pytest.mark.parametrize(
+    ("own", "host", "status"),
+    [
+        ("192.0.2.7:5000", "192.0.2.7", 200),
+        ("192.0.2.7:5000", "192.0.2.8", 421),
+        ("0.0.0.0:5000", "192.0.2.8", 200),
+        ("logs.example:5000", "192.0.2.8", 200),
+        ("0.0.0.0:5000", "logs.example", 421),
+    ],
+)
+def test_browsers_may_use_any_address_only_if_the_facade_may_listen_there(assemble, own, host, status):
+    browser = {"Accept-Language": "en", "Host": host}
+    assert status == assemble(own).http.simulate_get("/v1/session", headers=browser).status_code
+
+
+def test_browsers_may_use_any_name_if_they_must_sign_in(assemble):
+    role = {"groups": ["ops"], "scopes": ["read"], "topics": ["*"]}
+    http = assemble(None, tables={"sso": {"secret_sha256": digest_of("proxy")}, "roles": {"ops": role}}).http
+    browser = {"Accept-Language": "en", "Host": "logs.example"}
+    assert 200 == http.simulate_get("/v1/session", headers=browser).status_code

@@ -145,13 +145,18 @@ def test_a_compressed_file_needs_no_header_and_may_have_several_parts(http, code
     assert ["a", "b"] == [text for text, _, _ in stored(http)]
 
 
-def test_a_bomb_takes_no_more_memory_than_the_limit():
-    """A body of a few kilobytes that would become a gigabyte is refused as soon as it exceeds the limit."""
-    compressor = zlib.compressobj(9, wbits=31)
-    bomb = b"".join(compressor.compress(bytes(1_048_576)) for _ in range(64)) + compressor.flush()
-
+@pytest.mark.parametrize("before", [b"", compress(b"x" * LIMIT)], ids=["alone", "after a full member"])
+def test_a_bomb_is_not_decompressed_beyond_the_limit(before):
+    """Its damaged end is never reached, so it takes no more memory than a valid body."""
+    bomb = compress(bytes(10 * LIMIT))[:-8] + bytes(8)
     with pytest.raises(TooLargeError):
-        coding.decoded(bomb, "gzip", LIMIT)
+        coding.decoded(before + bomb, "gzip", LIMIT)
+
+
+@pytest.mark.parametrize("encoding", [None, "snappy", "gzip"])
+def test_a_format_that_is_itself_snappy_need_not_name_that_coding(encoding):
+    body = bytes(cramjam.snappy.compress_raw(b"text"))
+    assert b"text" == coding.snappy_decoded(compress(body) if encoding == "gzip" else body, encoding, LIMIT)
 
 
 def test_each_chunk_of_a_compressed_stream_can_be_read_when_it_arrives():

@@ -273,3 +273,37 @@ def test_work_that_is_not_needed_is_not_repeated():
         assert not stop.wait(0.003)
         needed.set()
         assert stop.wait(5)
+
+
+def test_a_block_does_not_run_without_its_turn():
+    with closing(Scheduler()) as scheduler, pytest.raises(TimeoutError), Semaphore(scheduler, 0, queue=0).held(1):
+        pytest.fail("the block ran")
+
+
+def test_a_wait_for_a_semaphore_ends_when_the_queue_has_stopped_moving():
+    scheduler = Mock()
+    semaphore = Semaphore(scheduler, 0)
+
+    def wait_of_second(_timeout_s):
+        if second.wait.call_count == 1:
+            semaphore.release()
+        return second.wait.call_count > 2
+
+    second = Mock(wait=Mock(side_effect=wait_of_second))
+    scheduler.event.side_effect = [Mock(wait=lambda _timeout_s: semaphore.acquire(1) or True), second]
+    semaphore.acquire(1)
+    assert 2 == second.wait.call_count
+
+
+def test_work_is_not_done_once_more_after_a_stop_during_its_pause():
+    with closing(Scheduler()) as scheduler:
+        stop, work = scheduler.event(), Mock()
+
+        def pause_s():
+            scheduler.loop.call_soon(stop.set)
+            return 60.0
+
+        scheduler.repeat(pause_s, work, stop)
+        assert stop.wait(5)
+        scheduler.sleep(0.0)
+    work.assert_not_called()

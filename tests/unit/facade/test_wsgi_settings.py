@@ -144,3 +144,38 @@ def test_a_facade_waits_for_the_settings_of_a_host_that_it_was_given(machine, mo
     host = machine.start_host("a")
     machine.look_again()
     assert [host] == machine.used_paths
+
+
+def test_a_facade_takes_the_new_key_of_its_host(machine, monkeypatch):
+    monkeypatch.setattr(wsgi.process, "keyring_of", lambda _settings, folder, _own: Mock(secret=[*folder.glob("keys")]))
+    host = machine.start_host("a", more='[security]\nkeys = "keys"\n')
+    wsgi.create()
+    machine.look_again()
+    assert [host] == machine.used_paths
+    (host.parent / "keys").mkdir()
+    machine.look_again()
+    assert [host, host] == machine.used_paths
+
+
+def test_a_facade_serves_again_when_a_missing_token_file_appears(machine):
+    host = machine.start_host("a")
+    wsgi.create()
+    machine.start_host("a", more='[security]\ntokens = "tokens.toml"\n')
+    machine.look_again()
+    (host.parent / "tokens.toml").write_text("# no tokens")
+    machine.look_again()
+    assert machine.assembly.call_args.kwargs["tokens"] is not None
+
+
+def test_a_facade_goes_on_serving_if_its_own_file_becomes_invalid(machine):
+    wsgi.create()
+    machine.path.write_text("[broken")
+    machine.look_again()
+    machine.bridge.return_value.replace.assert_not_called()
+
+
+def test_the_status_warns_of_a_server_that_is_open_to_the_network(machine):
+    wsgi.create()
+    wsgi.WaitressHost.call_args.kwargs["on_address"]("0.0.0.0:8080")
+    (warning,) = machine.assembly.call_args.kwargs["warnings"]
+    assert "0.0.0.0:8080" in warning

@@ -90,3 +90,10 @@ def test_a_document_is_compressed_only_for_a_client_that_accepts_it(codings, bod
     response = served({"Accept-Encoding": codings})
     assert body == response.data
     assert "Accept-Encoding" == response.get_header("Vary")
+
+
+def test_a_facade_whose_messages_all_nodes_refuse_is_not_ready(system):
+    for node in system.nodes.values():
+        node.behind_ms = 3_600_000
+    system.http().simulate_post("/facade", json={"msg": "a"})
+    assert 503 == probe(system, "/readyz").status_code

@@ -5,6 +5,7 @@ import json
 import re
 
 import pytest
+from falcon import testing
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
@@ -12,10 +13,12 @@ from common import ids
 from common.errors import Cause, UnavailableError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import NOT_ERASABLE, Code, Failure, failure
-from common.security.tokens import Scope, Token, Tokens, digest_of
+from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from facade.api import erasures, matched_fields
+from facade.api.responses import StreamSemaphore
 from facade.auth.access import Access
 from facade.client.client import Client
+from facade.scheduler import CONNECTION_CLOSED
 from scripts import tokens
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
@@ -368,34 +371,28 @@ def test_a_page_is_tried_three_times_before_the_erasure_is_interrupted(log, monk
     assert ("complete" if left == [8] else "interrupted") == record["state"]
 
 
-def test_at_most_also_holds_for_a_message_that_arrives_during_the_erasure(log, monkeypatch):
+def before_the_first_page(monkeypatch, action):
+    """Run an action when an erasure has counted its matches, and is on record."""
     record_begin = erasures.erasure_records.record_begin
 
-    def with_late_message(*arguments):
-        log.add("ada", [0])
-        return record_begin(*arguments)
+    def record_and_act(*arguments):
+        record = record_begin(*arguments)
+        action()
+        return record
 
-    monkeypatch.setattr(erasures.erasure_records, "record_begin", with_late_message)
+    monkeypatch.setattr(erasures.erasure_records, "record_begin", record_and_act)
+
+
+def test_at_most_also_holds_for_a_message_that_arrives_during_the_erasure(log, monkeypatch):
+    before_the_first_page(monkeypatch, lambda: log.add("ada", [0]))
     assert "interrupted" == log.post(confirm=True, at_most=7).json["state"]
     assert 9 == len(log.left())
 
 
 def test_a_late_message_in_a_topic_that_was_not_checked_is_spared(log, monkeypatch):
-    record_begin = erasures.erasure_records.record_begin
-
-    def with_late_message(*arguments):
-        log.add("ada", [0], "audit")
-        return record_begin(*arguments)
-
-    monkeypatch.setattr(erasures.erasure_records, "record_begin", with_late_message)
+    before_the_first_page(monkeypatch, lambda: log.add("ada", [0], "audit"))
     log.post(confirm=True)
     assert [0, 8] == log.left()
-
-
-def test_the_confirmation_of_an_empty_preview_erases_no_later_message(log):
-    confirmation = log.post(query="user=eve").json["confirmation"]
-    log.add("eve", [9])
-    assert 0 == log.post(query="user=eve", confirm=confirmation).json["erased"]
 
 
 def test_the_list_of_erasures_has_pages_with_the_newest_first(log):
@@ -413,17 +410,126 @@ def test_an_erasure_gives_back_its_stream(log):
 
 def test_late_matches_stop_an_erasure_of_several_pages_at_the_confirmed_number(log, monkeypatch):
     confirmation = log.post().json["confirmation"]
-    record_begin, pages = erasures.erasure_records.record_begin, erasures._pages
-
-    def with_late_message(*arguments):
-        log.add("ada", [0])
-        return record_begin(*arguments)
+    pages = erasures._pages
 
     def one_message_a_page(*arguments):
         yield from (replace(page, entries=(entry,)) for page in pages(*arguments) for entry in page.entries)
 
-    monkeypatch.setattr(erasures.erasure_records, "record_begin", with_late_message)
+    before_the_first_page(monkeypatch, lambda: log.add("ada", [0]))
     monkeypatch.setattr(erasures, "_pages", one_message_a_page)
 
     assert log.post(confirm=confirmation).status_code == 409
     assert log.left() == [7, 8]
+
+
+def state_of_the_erasure(log):
+    (record,) = log.get("/v1/erasures")["erasures"]
+    return record["state"]
+
+
+def test_an_erasure_ends_when_its_token_is_revoked(log, tmp_path, monkeypatch):
+    known = Tokens(tmp_path / "tokens.toml")
+    log.http = log.system.http(access=Access(known), topics=("web", "audit"))
+    revocation = TokenEntry(known.find("webmaster"), ids.new_id(), "root", is_revoked=True)
+    before_the_first_page(monkeypatch, lambda: known.apply([revocation]))
+    assert 503 == log.post("webmaster", confirm=True).status_code
+    assert 8 == len(log.left())
+
+
+def test_an_erasure_ends_when_its_client_has_left(log, monkeypatch):
+    closed = log.system.scheduler.event()
+    before_the_first_page(monkeypatch, closed.set)
+    body = {"query": "user=ada", "confirm": True}
+    log.system.http().simulate_post("/v1/erasures", json=body, extras={CONNECTION_CLOSED: closed})
+    assert "interrupted" == state_of_the_erasure(log)
+    assert 8 == len(log.left())
+
+
+def unavailable(*_arguments):
+    raise UnavailableError("logging-service", "busy")
+
+
+def streamed_erasure(log):
+    body = json.dumps({"query": "user=ada", "confirm": True})
+    environ = testing.create_environ("/v1/erasures", method="POST", headers=NDJSON, body=body)
+    return log.system.http().app(environ, testing.StartResponseMock())
+
+
+def test_a_stream_of_progress_that_fails_says_why_and_breaks_off(log, monkeypatch):
+    before_the_first_page(monkeypatch, lambda: monkeypatch.setattr(Client, "erase_all", unavailable))
+    lines = streamed_erasure(log)
+    assert "unfinished" == json.loads(next(lines))["state"]
+    last = json.loads(next(lines))
+    assert "interrupted" == last["state"]
+    assert "repeat it" in last["reason"]
+    with pytest.raises(ConnectionAbortedError):
+        next(lines)
+
+
+def test_an_erasure_is_unfinished_until_its_stream_is_closed(log):
+    lines = streamed_erasure(log)
+    assert "unfinished" == state_of_the_erasure(log)
+    lines.close()
+    assert "interrupted" == state_of_the_erasure(log)
+
+
+@pytest.mark.parametrize(("failures", "state"), [(2, "complete"), (3, "interrupted")])
+def test_the_search_of_an_erasure_is_tried_three_times(log, monkeypatch, failures, state):
+    errors = [UnavailableError("logging-service", "busy")] * failures
+    scan = erasures.DividedScan
+
+    def busy_at_first(*arguments):
+        if errors:
+            raise errors.pop()
+        return scan(*arguments)
+
+    before_the_first_page(monkeypatch, lambda: monkeypatch.setattr(erasures, "DividedScan", busy_at_first))
+    assert state == log.post(confirm=True).json["state"]
+
+
+def test_a_high_at_most_does_not_widen_a_confirmation(log, monkeypatch):
+    confirmation = log.post().json["confirmation"]
+    before_the_first_page(monkeypatch, lambda: log.add("ada", [0]))
+    assert 409 == log.post(confirm=confirmation, at_most=100).status_code
+
+
+def test_a_confirmation_with_too_few_matches_is_refused_before_anything_is_recorded(log):
+    confirmation = log.post().json["confirmation"]
+    log.add("ada", [0])
+    assert 409 == log.post(confirm=confirmation).status_code
+    assert [] == log.records()
+
+
+def test_a_confirmation_does_not_cover_another_end_of_the_range(log):
+    assert 409 == log.post(confirm=log.post().json["confirmation"], to=ids.text_of_ms(BEGIN_MS + 3)).status_code
+
+
+def test_an_erasure_is_refused_while_no_stream_is_free(log):
+    log.http = log.system.http(StreamSemaphore(0))
+    assert 503 == log.post(confirm=True).status_code
+    assert 8 == len(log.left())
+
+
+def test_q_is_another_name_of_the_query_and_exactly_the_limit_may_match(log, monkeypatch):
+    monkeypatch.setattr(erasures, "MOST_MESSAGES", 7)
+    response = log.system.http().simulate_post("/v1/erasures", json={"q": "user=ada", "confirm": True})
+    assert 7 == response.json["erased"]
+
+
+def test_a_query_that_matches_a_whole_topic_needs_a_preview(log):
+    assert 400 == log.post(query="@topic=web", confirm=True).status_code
+
+
+def test_an_erasure_without_matches_is_listed_for_the_topics_of_its_request(log):
+    log.post(query="user=eve", confirm=True)
+    log.post("webmaster", query="user=eve", confirm=True)
+    assert ["webmaster"] == [record["token"] for record in log.get("/v1/erasures", "webmaster")["erasures"]]
+
+
+def test_an_erasure_by_ids_refuses_a_parameter_that_may_be_meant_to_narrow_it(log):
+    body = {"ids": [ids.first_id(BEGIN_MS + 1)]}
+    assert 400 == log.system.http().simulate_post("/v1/erasures/ids?dry_run=true", json=body).status_code
+
+
+def test_an_unknown_mode_is_not_answered_with_an_empty_list(log):
+    assert 400 == log.get("/v1/erasures?mode=ids")["status"]

@@ -4,6 +4,8 @@ import pytest
 
 from common import ids
 from common.errors import RequestError
+from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NAME_CHARACTERS
+from common.query.syntax.conditions import TERMS
 from facade.api import query
 
 ID = "01a20d87-7b0a-70c1-9ffa-9ccb986e879e"
@@ -127,3 +129,30 @@ def test_a_cursor_outside_of_the_range_does_not_widen_it():
 
 def test_topics_may_be_repeated_and_have_commas():
     assert ["web", "db", "audit"] == query.topic_names({"topic": ["web,db", "web", "audit"]})
+
+
+@pytest.mark.parametrize(
+    ("limit", "parameters_of"),
+    [
+        (FIELDS, lambda count: {f"field.f{number}": "a" for number in range(count)}),
+        (query.QUERIES, lambda count: {"q": ["disk"] * count}),
+        (TERMS, lambda count: {"contains": ["a"] * (count - 1), "field.host": "web"}),
+        (CONTAINS_CHARACTERS, lambda count: {"contains": "a" * count}),
+        (CONTAINS_CHARACTERS, lambda count: {"field.host": "a" * count}),
+        (NAME_CHARACTERS, lambda count: {f"field.{'a' * count}": "web"}),
+    ],
+    ids=["fields", "queries", "terms", "text", "value", "name"],
+)
+def test_a_search_may_reach_each_limit_but_not_exceed_it(limit, parameters_of):
+    query.search(parameters_of(limit))
+    with pytest.raises(RequestError, match=str(limit)):
+        query.search(parameters_of(limit + 1))
+
+
+def test_each_of_several_texts_counts():
+    assert query.search({"contains": ["disk", "full"]}) != query.search({"contains": ["disk", "empty"]})
+
+
+def test_a_wait_without_a_position_is_refused():
+    with pytest.raises(RequestError, match="needs a position"):
+        query.parse({"wait": "10"})

@@ -4,14 +4,15 @@ import itertools
 import json
 from functools import partial
 from itertools import islice
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 
 from common import ids
-from common.errors import UnavailableError
+from common.errors import CostlyQueryError, UnavailableError
 from common.protocol.content import Message
-from common.protocol.messages import PAGE_MESSAGES, Page
+from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, Page
 from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.metrics import Timing
 from facade.api import responses
@@ -21,6 +22,7 @@ from facade.api.read.feed import Feed
 from facade.api.read.presenter import Presenter, message_body
 from facade.api.responses import Stream, StreamSemaphore
 from facade.client.scans import DividedScan
+from facade.scheduler import connection_closed
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
 
@@ -243,3 +245,35 @@ def test_fields_that_are_no_object_are_left_out(fields):
 
     assert "a" == body["msg"]
     assert "fields" not in body
+
+
+def test_a_search_that_fails_midway_answers_with_its_matches_and_a_cursor():
+    match, cursor = Message(ids.first_id(1), "disk"), ids.first_id(2)
+
+    def merge(merger, *_):
+        merger.add(Page(entries=(match,), next=cursor, node="a:1"))
+        raise UnavailableError("logging-service", "all nodes died")
+
+    page = responses.fill_page(SimpleNamespace(merge=merge), 10)
+    assert (match,) == page.entries
+    assert cursor == page.next
+
+
+@pytest.mark.parametrize("error", [UnavailableError("logging-service", "no answer"), CostlyQueryError("too slow")])
+def test_a_stream_that_cannot_go_on_breaks_its_connection(error):
+    with pytest.raises(ConnectionAbortedError), responses.aborting():
+        raise error
+
+
+def test_a_page_is_full_at_its_limit_of_messages_or_of_bytes():
+    assert not responses.is_full([Message("", "x" * (PAGE_BYTES - 1))], 2)
+    assert responses.is_full([Message("", "x" * PAGE_BYTES)], 2)
+    assert responses.is_full([Message("", "x")] * 2, 2)
+
+
+def test_later_chunks_of_a_stream_still_learn_that_their_client_has_left():
+    closed = object()
+    token = connection_closed.set(closed)
+    stream = Stream((connection_closed.get() for _ in range(2)), lambda: None)
+    connection_closed.reset(token)
+    assert [closed, closed] == list(stream)

@@ -252,3 +252,11 @@ def test_hosts_compare_their_roles_in_any_order():
     roles = [*TABLES["roles"].items()]
     assert [] == differing(reversed(roles))
     assert ["[roles]"] == differing(roles[1:])
+
+
+def test_another_site_cannot_sign_the_user_out(http):
+    assert 403 == http.simulate_delete("/v1/session", headers={"Origin": SIBLING}).status_code
+
+
+def test_the_cookie_is_secure_behind_a_proxy_that_forwards_https(http):
+    assert "Secure" in sign_in(http, **{"X-Forwarded-Proto": "https"}).headers["Set-Cookie"]

@@ -425,3 +425,45 @@ def test_each_kind_of_credentials_is_noticed_before_it_is_checked():
     for headers in ({"Authorization": "x"}, {"X-Proxy-Secret": "x"}, {"Cookie": f"a=b; {cookie.NAME}=x"}):
         assert has_credentials(headers.get), headers
     assert not has_credentials({"Cookie": "theme=dark"}.get)
+
+
+def test_the_password_of_basic_authentication_is_all_that_follows_the_first_colon(file):
+    access = Access(Tokens(file))
+    assert not access.is_allowed(Scope.READ, sent(f"Basic {base64.b64encode(b'any:more:boss').decode()}"))
+
+
+def test_the_key_of_the_token_file_seals_positions_also_with_single_sign_on(file):
+    """A saved position stays valid when single sign-on is turned on."""
+    tokens.write(file, [Token("web", (Scope.READ,), digest_of("web"), ("web",))])
+    assert Access(Tokens(file)).seal(("web",)).key == with_sso(file).seal(("web",)).key
+
+
+def test_a_stream_is_not_allowed_any_more_when_its_token_gets_other_topics(file):
+    """It was narrowed and sealed for the topics at its start."""
+    assert not Access(Tokens(file)).is_allowed(Scope.READ, sent("Bearer reader"), ("web",))
+
+
+def test_an_open_request_stays_allowed_without_a_token(file):
+    assert Access(Tokens(file)).is_allowed(None, sent(None))
+
+
+def test_a_cookie_admits_nobody_to_a_server_that_has_only_single_sign_on(file):
+    signed_in = {"Cookie": f"{cookie.NAME}={Access(Tokens(file)).sign_in('boss', '10.0.0.1')}"}
+    access = Access(sso=SingleSignOn(SsoSettings(secret_sha256=digest_of("proxy")), ()))
+    assert not access.is_allowed(Scope.READ, signed_in.get)
+
+
+def test_an_ipv6_address_does_not_lose_its_last_group_as_a_port():
+    check(Origins(("2001:db8::7",)), "GET", "[2001:db8::7]:5000")
+    with pytest.raises(MisdirectedError):
+        check(Origins(("2001:db8::7",)), "GET", "[2001:db8::8]:5000")
+
+
+def test_a_page_on_a_private_network_is_no_known_host():
+    with pytest.raises(MisdirectedError):
+        check(HOME, "GET", "10.0.0.1:5000")
+
+
+def test_an_origin_without_a_host_header_is_another_site():
+    with pytest.raises(CrossSiteError):
+        check(HOME, "POST", None, f"http://{LOCAL}")

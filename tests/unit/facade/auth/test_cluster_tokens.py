@@ -5,6 +5,7 @@ import pytest
 from common import ids
 from common.protocol.messages import Code, ReadSince, failure
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
+from facade.api import tokens as token_routes
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import MAX_AGE_S, ClusterTokens
 from scripts import tokens
@@ -209,3 +210,28 @@ def test_a_limited_admin_does_not_count_as_the_last_admin(server):
     server.add("auditor", "secret", topics=["audit"])
     server.revoke("leaked")
     assert "--scope admin" in server.ask("DELETE", "/v1/tokens/root").json["warning"]
+
+
+@pytest.mark.parametrize("name", ["leak", "leaked2", "LEAKED"])
+def test_a_revocation_needs_the_exact_name(server, name):
+    assert 404 == server.revoke(name)
+
+
+@pytest.mark.parametrize("name", ["a%20b", "a" * 65])
+def test_a_token_with_an_invalid_name_is_not_added(server, name):
+    """A name with a space could pass for `user ada`."""
+    assert 400 == server.add(name, "secret")
+
+
+def test_a_token_of_the_file_cannot_be_added_to_the_cluster(server):
+    assert 400 == server.add("root", "root")
+
+
+def test_the_number_of_valid_tokens_is_limited(server, monkeypatch):
+    monkeypatch.setattr(token_routes, "MOST_TOKENS", 3)
+    assert 201 == server.add("third", "third")
+    assert 400 == server.add("fourth", "fourth")
+
+
+def test_a_server_without_tokens_does_not_pretend_to_revoke_one(http):
+    assert 404 == http.simulate_delete("/v1/tokens/leaked").status_code

@@ -6,6 +6,7 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message
+from common.protocol.messages import Append
 from common.protocol.searches import TOPIC
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
@@ -97,3 +98,28 @@ def test_a_search_of_0_4_0_keeps_a_token_of_the_cluster_that_the_facade_learns_o
     server.binder.poll()
 
     assert 200 == server.save("app")
+
+
+def test_a_hand_over_spares_similar_names_and_removed_searches(server):
+    server.write_tokens(ci="first", ci2="second", next="third")
+    server.save("first", "removed")
+    server.ask("first", "DELETE", "/v1/searches/removed")
+    server.save_as_0_4_0("similar", "token ci2")
+    server.save_as_0_4_0("of-a-user", "user ci")
+    server.save_as_0_4_0("old", "token ci")
+    assert ["old"] == server.hand_over("ci", "next").json["searches"]
+
+
+def test_the_search_of_a_user_is_not_bound_to_a_token(system, server):
+    server.save_as_0_4_0("of-a-user", "user ci")
+    server.save_as_0_4_0("anonymous", None)
+    server.binder.poll()
+    assert not any(isinstance(request, Append) for _, request in system.transport.called)
+
+
+def test_searches_are_read_again_only_after_a_change_of_the_tokens(system, server):
+    server.write_tokens(ci="second")
+    server.binder.poll()
+    system.transport.called.clear()
+    server.binder.poll()
+    assert [] == system.attempts()

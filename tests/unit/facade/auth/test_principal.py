@@ -37,3 +37,9 @@ def test_the_scope_of_one_role_does_not_apply_in_the_topics_of_another():
     assert not user.allows(Scope.WRITE, ("audit",))
     with pytest.raises(ForbiddenError, match="admin"):
         user.topics(Scope.ADMIN)
+
+
+def test_a_role_without_limits_opens_all_topics_in_any_position():
+    limited, unlimited = Grant((Scope.READ,), ("web",)), Grant((Scope.READ,), None)
+    assert Principal("ada", "proxy", (limited, unlimited)).topics(Scope.READ) is None
+    assert Principal("ada", "proxy", (unlimited, limited)).topics(Scope.READ) is None

@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import RequestError
-from common.protocol.position import Position
+from common.protocol.position import Fold, Position
 from facade.auth.seal import Seal
 
 SEAL = Seal(bytes(range(32)), is_needed=True)
@@ -35,3 +35,13 @@ def test_a_changed_position_and_another_key_are_refused():
     for seal, text in ((SEAL, changed), (Seal(bytes(32)), sealed), (Seal(), sealed)):
         with pytest.raises(RequestError, match="position_key"):
             seal.opened(text)
+
+
+def test_a_plain_position_with_one_fold_is_not_taken_for_a_sealed_one():
+    plain = Position({}, (Fold(1, b"", bytes(8)),)).text()
+    assert plain == SEAL.opened(plain)
+
+
+def test_only_a_limited_token_gets_sealed_positions():
+    assert position(3, 7) == Seal(SEAL.key).sealed(position(3, 7))
+    assert position(3, 7) == Seal(SEAL.key).opened(SEAL.sealed(position(3, 7)))

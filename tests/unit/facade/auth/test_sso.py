@@ -77,3 +77,8 @@ def test_a_name_has_up_to_256_printable_characters_and_keeps_its_case():
     for name in ("A" * 257, "ada\nbob", " "):
         with pytest.raises(UnauthenticatedError, match="Remote-User"):
             identify({"Remote-User": name})
+
+
+def test_a_star_among_the_topics_of_a_role_means_all():
+    role = RoleSettings(groups=("ops",), scopes=("read",), topics=("web", "*"))
+    assert identify({}, (role,)).topics(Scope.READ) is None

@@ -9,6 +9,9 @@ import pytest
 from common.config import Limits
 from facade.server import server as server_module
 from facade.server.parser import Parser
+from tests.support.waiting import ManualClock
+
+CONNECTIONS = 8
 
 
 class Admission:
@@ -17,8 +20,9 @@ class Admission:
     def __init__(self):
         self.running = []
         self.scheduler = Mock(spawn=lambda *call: self.running.append(call))
+        self.listening = Mock(socket.socket, **{"accept.side_effect": BlockingIOError})
         self.server = server_module.HttpServer(
-            self.scheduler, Mock(), Mock(socket.socket), requests=4, limits=Limits(queued=2)
+            self.scheduler, Mock(), self.listening, requests=4, limits=Limits(queued=2, connections=CONNECTIONS)
         )
 
     def start(self, line, *, unread=False, spare=False):
@@ -93,3 +97,60 @@ def test_a_connection_over_the_limit_may_ask_only_for_health(admission):
 
 def test_a_refused_client_that_does_not_read_is_disconnected(admission):
     admission.start("GET /livez", spare=True, unread=True).abort.assert_called_once()
+
+
+def test_a_connection_over_the_limit_and_a_client_that_does_not_read_get_no_reserve(admission):
+    admission.fill(writes=4)
+    admission.start("GET /v1/messages", spare=True)
+    unread = admission.start("GET /v1/messages", unread=True)
+    assert 1 == admission.server.refused
+    assert [unread] == [*admission.server.queue]
+
+
+def test_a_request_that_fails_or_whose_client_has_left_gives_back_its_place(admission):
+    admission.start("GET /v1/messages").answer.side_effect = ZeroDivisionError
+    for _ in range(3):
+        admission.start("GET /v1/messages")
+    admission.start("POST /v1/messages").requests.clear()
+    with pytest.raises(ZeroDivisionError):
+        admission.finish()
+    while admission.running:
+        admission.finish()
+    admission.fill(writes=0)
+    assert not admission.server.queue
+
+
+@pytest.mark.parametrize(("busy_s", "ended_s"), [(0.0, server_module.QUIET_S), (1.0, 1.2), (99.0, 3.0)])
+def test_a_stopping_server_waits_for_busy_connections_until_its_deadline(admission, monkeypatch, busy_s, ended_s):
+    clock, connection = ManualClock(), Mock()
+    monkeypatch.setattr(server_module, "time", Mock(monotonic=clock))
+
+    def sleep(seconds):
+        clock.now_s += seconds
+        connection.busy = clock.now_s < busy_s
+
+    admission.scheduler.sleep = sleep
+    admission.server.opened(connection)
+    admission.server.run(Mock(), drain_s=3.0)
+    assert pytest.approx(ended_s, abs=0.05) == clock.now_s
+    admission.listening.accept.assert_called_once()
+    connection.close.assert_called_once()
+
+
+def test_a_full_server_accepts_again_and_is_not_crowded_once_connections_have_closed(admission):
+    server, loop = admission.server, admission.scheduler.loop
+    _socket, accept = loop.add_reader.call_args.args
+    connections = [Mock() for _ in range(CONNECTIONS + server_module.SPARE)]
+    assert server_module.SPARE == sum(map(server.opened, connections))
+    accept()
+    admission.listening.accept.assert_not_called()
+    loop.remove_reader.assert_called_once()
+    _delay_s, check = loop.call_later.call_args.args
+    loop.add_reader.reset_mock()
+    check()
+    loop.add_reader.assert_not_called()
+    for connection in connections[CONNECTIONS:]:
+        server.closed(connection)
+    check()
+    loop.add_reader.assert_called_once()
+    assert not server.crowded

@@ -126,3 +126,11 @@ def test_an_oversized_otlp_request_is_answered_with_a_status():
         answer = call(bridge, {"PATH_INFO": "/v1/logs", "CONTENT_TYPE": "application/json", "CONTENT_LENGTH": "1025"})
 
     assert (413, [b'{"message": "the body is over the limit of 1024 bytes"}']) == answer
+
+
+def test_later_requests_get_the_application_and_the_limits_that_replace_the_first():
+    with bridged(lambda *_: pytest.fail("the replaced application ran")) as bridge:
+        bridge.replace(hello, Limits(url_bytes=300), watch_client=lambda _: lambda: False)
+        assert 200 == call(bridge, {"REQUEST_URI": "/" * 300})[0]
+        assert 414 == call(bridge, {"REQUEST_URI": "/" * 301})[0]
+        assert [] == call(bridge, {"REQUEST_URI": "/" * 301, "REQUEST_METHOD": "HEAD"})[1]

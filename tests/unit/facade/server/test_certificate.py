@@ -32,7 +32,7 @@ def in_use(files):
 def test_each_mistake_names_its_file_and_nothing_prompts_or_waits(tmp_path):
     """OpenSSL itself would say "PEM lib", ask for a passphrase, or wait at a pipe."""
     good, other = issue(tmp_path / "good"), issue(tmp_path / "other")
-    rsa, weak = issue(tmp_path / "rsa", kind=("rsa:2048",)), issue(tmp_path / "weak", kind=("rsa:1024",))
+    weak = issue(tmp_path / "weak", kind=("rsa:1024",))
     client = issue(tmp_path / "client", "-addext", "extendedKeyUsage=clientAuth")
     encrypted, empty, half, pipe = (tmp_path / name for name in ("encrypted", "empty", "half", "pipe"))
     run_command("openssl", "pkey", "-in", good.key, "-aes256", "-passout", "pass:secret", "-out", encrypted)
@@ -50,7 +50,7 @@ def test_each_mistake_names_its_file_and_nothing_prompts_or_waits(tmp_path):
         (good.certificate, empty, f"{empty} is not a TLS key"),
         (good.certificate, encrypted, f"{encrypted} is encrypted"),
         (good.certificate, other.key, f"{other.key} does not match"),
-        (good.certificate, rsa.key, f"{rsa.key} does not match"),
+        (good.certificate, weak.key, f"{weak.key} does not match"),
         (weak.certificate, weak.key, f"{weak.certificate} cannot be used .*too small"),
         (client.certificate, client.key, f"{client.certificate} cannot be used .*purpose"),
     ):
@@ -72,7 +72,7 @@ def test_a_chain_and_the_key_may_share_one_file(tmp_path):
 
 def test_the_old_pair_stays_until_both_files_are_replaced(tmp_path, logged):
     """A mismatch that lasts is a warning, once in the log; so are missing files."""
-    old, new = issue(tmp_path / "old"), issue(tmp_path / "new", kind=("rsa:2048",))
+    old, new = issue(tmp_path / "old"), issue(tmp_path / "new")
     files = watching(live := old.copy_to(pair_in(tmp_path)))
     live.certificate.write_bytes(new.certificate.read_bytes())
     files.refresh()
@@ -152,3 +152,15 @@ def test_a_valid_certificate_is_not_replaced_by_one_that_clients_reject(tmp_path
     clock.now_s = time.time() + 60
     assert short.der == in_use(files)
     assert [] == files.warnings
+
+
+def test_an_expired_certificate_gives_way_and_the_copy_keeps_the_previous_one(tmp_path):
+    """Another worker may still serve the previous one, also after the files were written once more."""
+    live, new = issue(tmp_path / "live", days=1), issue(tmp_path / "new", days=2)
+    both = new.certificate.read_text() + live.certificate.read_text()
+    files = watching(live, copy=tmp_path / "copy", clock=ManualClock(time.time() + 3 * DAY_S))
+    new.copy_to(live)
+    assert new.der == in_use(files)
+    live.key.write_text(live.key.read_text() + "\n")
+    files.refresh()
+    assert both == (tmp_path / "copy").read_text()
