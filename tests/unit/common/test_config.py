@@ -9,10 +9,12 @@ from click.testing import CliRunner
 
 from common import config
 from common.config.live import IGNORED_EDIT, LiveConfig
+from common.config.schema import is_secret
 from common.errors import ConfigError
 from scripts.launcher.processes import ROOT
 from tests.support.virtual_time import in_virtual_time
 
+EMAIL = {"kind": "email", "url_env": "SMTP", "from": "logs@example.org", "to": ["ops@example.org"]}
 USER_CONFIG = """
 [service_ips]
 messages-service = ["127.0.0.1:5001"]
@@ -342,6 +344,14 @@ def test_a_running_process_follows_valid_edits_of_the_destinations_only(tmp_path
         ({"storage": {"mask_fields": ["Message"]}}, "the text of a record is no field"),
         ({"storage": {"mask_fields": ["*a*b*"]}}, "at most two stars"),
         ({"storage": {"mask_fields": ["user.*"]}}, "without the dot"),
+        ({"storage": {"mask_fields": [" password"]}}, "the name of a field"),
+        ({"storage": {"mask_fields": ["a" * 129]}}, "the name of a field"),
+        ({"storage": {"mask_fields": ["'password'"]}}, "without quotes"),
+        ({"storage": {"mask_patterns": ["(secret"]}}, "RE2 does not accept"),
+        ({"notify": {"ops": EMAIL | {"to": []}}}, "needs from and to"),
+        ({"notify": {"ops": EMAIL | {"to": [""]}}}, "needs from and to"),
+        ({"notify": {"ops": EMAIL | {"from": ""}}}, "needs from and to"),
+        ({"notify": {"ops": {"kind": "slack", "url_env": "U", "user": "u", "password_env": "P"}}}, "does not use"),
         ({"storage": {"mask_patterns": ["x*"]}}, "matches the empty text"),
         ({"topics": {"web": {"mask_patterns": [r"\w+"]}}}, r"\[topics.web\].*every word"),
     ],
@@ -382,3 +392,39 @@ def test_a_host_logs_writes_only_if_it_is_told_to():
 @pytest.mark.parametrize("key", ["heartbeat_url", "heartbeat_url_file", "heartbeat_url_env"])
 def test_a_heartbeat_may_be_configured_in_any_way(key):
     assert config.AlertSettings(**{key: "x"}).has_heartbeat
+
+
+@pytest.mark.parametrize(
+    "tables",
+    [
+        {"facade": {"attempt_timeout_s": 2, "deadline_s": 2, "address": "127.0.0.1:65535"}},
+        {"limits": {"message_bytes": 2_000, "body_bytes": 2_000, "batch_bytes": 2_000}},
+        {"hazelcast": {"heap_mb": 100, "map_mb": 40}},
+        {"topics": {f"t{number}": {} for number in range(100)}},
+        {"storage": {"mask_fields": ["*token*", "a" * 128]}},
+        {"notify": {"ops": {"kind": "pagerduty", "token_env": "KEY"}, "mail": EMAIL}},
+    ],
+)
+def test_a_setting_at_its_limit_is_accepted(tables):
+    config.check(tables)
+
+
+def test_an_empty_variable_turns_a_filter_off(load):
+    assert {} == load('[storage]\ndrop = ["healthz"]', THREEFOLD_STORAGE__DROP="").filters
+
+
+def test_the_map_takes_a_share_of_the_heap_unless_its_size_is_set():
+    assert 40 * 2**20 == config.Hazelcast(heap_mb=100).map_bytes
+    assert 10 * 2**20 == config.Hazelcast(heap_mb=100, map_mb=10).map_bytes
+
+
+@pytest.mark.parametrize(
+    ("heading", "key"),
+    [("notify.ops", "url"), ("alerts", "heartbeat_url"), ("sso", "secret_sha256"), ("security", "admin_token")],
+)
+def test_a_secret_is_not_shown_not_even_in_an_error(heading, key):
+    assert is_secret(heading, key)
+    table, _, name = heading.partition(".")
+    with pytest.raises(ConfigError, match=key) as caught:
+        config.check({table: {name: {key: ["hunter2"]}} if name else {key: ["hunter2"]}})
+    assert "hunter2" not in str(caught.value)

@@ -1,9 +1,12 @@
 """Tests of common.files: texts as editors, Windows and spreadsheets save them."""
 
+import os
+
 import pytest
 
 from common import files
 from common.files import MARKS, arriving_lines, read_text, why_no_text
+from tests.support.waiting import ManualClock
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32", *MARKS.values()])
@@ -80,3 +83,16 @@ def test_a_flushed_file_keeps_nothing_of_a_longer_one(tmp_path):
     files.write_flushed(tmp_path / "file", b"short")
     assert b"short" == (tmp_path / "file").read_bytes()
     assert 0o600 == (tmp_path / "file").stat().st_mode & 0o777
+
+
+def test_a_flushed_file_has_its_content_when_it_is_synced(tmp_path, monkeypatch):
+    sizes = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: sizes.append(os.fstat(descriptor).st_size))
+    files.write_flushed(tmp_path / "file", b"text")
+    assert [4] == sizes
+
+
+def test_a_change_is_noticed_once_and_at_most_once_a_second():
+    clock, versions = ManualClock(), iter("abcc")
+    changes = files.Changes(versions.__next__, clock)
+    assert [False, True, False, True, False] == [changes.noticed() for clock.now_s in (0.5, 1.0, 1.5, 2.0, 3.0)]

@@ -109,7 +109,9 @@ def test_a_process_keeps_its_own_public_key(tmp_path, ring, clock):
     ("spoil", "message"),
     [
         (lambda folder: (folder / f"{OWN}.key").unlink(), "No such file"),
-        (lambda folder: (folder / f"{OWN}.key").chmod(0o644), "chmod 600"),
+        (lambda folder: (folder / f"{OWN}.key").chmod(0o640), "chmod 600"),
+        (lambda folder: (folder / f"{OWN}.key").chmod(0o604), "chmod 600"),
+        (lambda folder: (folder / f"{OWN}.key").write_text("~" * 40), "40 characters of Z85"),
         (lambda folder: (folder / f"{OWN}.key").write_text("short\n"), "40 characters of Z85"),
         (lambda folder: (folder / f"{OWN}.key").write_bytes(b"\xff"), "not UTF-8"),
         (lambda folder: (folder / f"{OWN}.pub").unlink(), "there is no valid"),

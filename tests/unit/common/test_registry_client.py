@@ -2,6 +2,9 @@
 
 import asyncio
 import contextlib
+from types import SimpleNamespace
+
+import pytest
 
 from common.cluster.registry_client import (
     ANSWER_S,
@@ -11,7 +14,7 @@ from common.cluster.registry_client import (
 )
 from common.errors import TimedOutError, UnreachableError
 from common.protocol.messages import LEASE_S, RENEWAL_S, Deregister, Lookup, LookupResult, Register
-from common.protocol.replication import Fence, Identity, InSyncSet, Member, Renew, Renewed, Standing
+from common.protocol.replication import NO_SET, Fence, Identity, InSyncSet, Member, Renew, Renewed, Standing
 from common.rpc.client import PipelinedTransport
 from registry.directory import Directory
 from scripts.launcher.ports import free_addresses
@@ -170,3 +173,46 @@ async def test_a_dropped_registry_gets_new_sets_for_one_more_lease():
     await asyncio.sleep(LEASE_S + 1)
     _reply, others = await registries.ask(FENCE)
     assert [] == others
+
+
+@pytest.mark.parametrize(
+    "in_sync", [NO_SET, InSyncSet(2, (Member("a:1", 3, 1, listed=True),))], ids=["none", "foreign"]
+)
+async def test_a_replica_passes_on_only_a_set_that_it_is_in(in_sync):
+    reply = Renewed(registry=7, standing=Standing.LISTED, in_sync=in_sync, live=())
+    answers = ScriptedTransport(first=lambda _request: reply, second=renewed())
+    await registries_of(answers).ask(FENCE)
+    assert [FIRST] == [address for address, _ in answers.asked]
+
+
+async def test_the_first_registry_decides_about_a_renewal_and_the_others_are_heard():
+    registries = registries_of(ScriptedTransport(first=renewed(), second=renewed(start=8)))
+    reply, others = await registries.ask(renewal())
+    assert 7 == reply.registry
+    assert [8] == [other.registry for other in others]
+
+
+async def hang(address, _request, *, timeout_s):
+    await asyncio.sleep(timeout_s if address == FIRST else 0)
+    raise TimedOutError(address, "no reply")
+
+
+@in_virtual_time
+async def test_a_renewal_counts_while_it_is_unanswered_and_a_late_end_does_not_set_the_time_back():
+    registries = registries_of(SimpleNamespace(call=hang), FIRST)
+    slow = asyncio.create_task(registries.ask(renewal()))
+    await asyncio.sleep(ANSWER_S / 2)
+    assert 0 == registries.renewed_s
+    registries.use_registries([SECOND])
+    await registries.ask(renewal())
+    await slow
+    assert ANSWER_S / 2 == registries.renewed_s
+
+
+@in_virtual_time
+async def test_no_renewal_is_sent_together_with_the_deregistration():
+    answers = ScriptedTransport(first=renewed())
+    registration = Registration(asyncio.get_running_loop(), answers, [FIRST], name=NAME, address="n:1")
+    registration.renew()
+    await asyncio.wait(registration.deregister())
+    assert [Deregister] == [type(request) for _, request in answers.asked]

@@ -2,7 +2,9 @@
 
 import asyncio
 import itertools
+import os
 import random
+import stat
 
 import pytest
 
@@ -118,3 +120,16 @@ async def test_a_follower_gets_the_current_roster_and_then_each_new_one(tmp_path
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(following, 5)
     assert [first, second] == seen
+
+
+def test_a_roster_is_on_the_disk_before_it_replaces_the_last_one_and_its_name_afterwards(tmp_path, monkeypatch):
+    steps = []
+
+    def fsync(descriptor):
+        status = os.fstat(descriptor)
+        flushed = "folder" if stat.S_ISDIR(status.st_mode) else "content" if status.st_size else "nothing"
+        steps.append(f"{flushed} {'after' if (tmp_path / FILE).exists() else 'before'}")
+
+    monkeypatch.setattr(os, "fsync", fsync)
+    write_roster(tmp_path, Roster(A).joined())
+    assert ["content before", "folder after"] == steps

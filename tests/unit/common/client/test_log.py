@@ -357,3 +357,128 @@ async def test_a_probe_clears_ready_nodes_and_registries_and_skips_removed_hosts
     assert ("b", "c") == network.discovery.detector.suspects()
     assert "gone" not in network.asked
     assert ("own:5005",) == network.discovery.registries
+
+
+WAITING = failure(Code.PENDING, "waiting")
+
+
+@pytest.mark.parametrize("code", [Code.AHEAD, Code.INVALID])
+@in_virtual_time
+async def test_a_refusal_is_not_final_while_another_node_only_starts(code):
+    network = SlowNetwork("ab", script=[failure(code, "refused"), failure(Code.STARTING, "joining")])
+    assert "a" == (await network.read()).node
+
+
+@in_virtual_time
+async def test_each_round_is_judged_by_its_own_failures():
+    network = SlowNetwork("ab", script=[failure(Code.STARTING, "joining")] * 2 + [failure(Code.AHEAD, "ahead")] * 2)
+    with pytest.raises(AheadError):
+        await network.client.ask(FRESH_APPEND, Page)
+
+
+@in_virtual_time
+async def test_an_append_outlasts_a_round_of_nodes_that_do_not_understand_it():
+    network = SlowNetwork("a", script=[failure(Code.INVALID, "unknown field")])
+    assert "a" == (await network.client.ask(FRESH_APPEND, Page)).node
+
+
+@in_virtual_time
+async def test_the_timeout_does_not_grow_while_some_node_answers():
+    network = Network("ab", RetryPolicy(1.0, 10.0, rounds=2))
+    network.faults = {"a": 99.0, "b": failure(Code.STARTING, "joining")}
+    with pytest.raises(UnavailableError):
+        await network.read()
+    assert pytest.approx(2.05) == loop_time()
+
+
+@in_virtual_time
+async def test_the_next_round_begins_with_the_node_that_has_begun_the_work():
+    refusal = failure(Code.STARTING, "joining")
+    network = SlowNetwork("ab", script=[refusal, PROGRESS, refusal])
+    assert "b" == (await network.read()).node
+
+
+@pytest.mark.parametrize(("script", "node"), [([WAITING] * 4, "b"), ([WAITING, WAITING, PROGRESS] * 3, "a")])
+@in_virtual_time
+async def test_a_node_is_left_only_when_it_has_stalled_since_its_last_progress(script, node):
+    policy = RetryPolicy(1.0, 10.0, stalled_s=2.0)
+    assert node == (await SlowNetwork(script=script).client.ask(READ, Page, policy=policy)).node
+
+
+@in_virtual_time
+async def test_a_request_with_a_short_deadline_lasts_while_its_node_makes_progress():
+    """The requests that queue behind it learn of that progress, too."""
+    network, progress = SlowNetwork(script=[PROGRESS] * 5, latency_s=0.1), Progress(loop_time)
+    reading = asyncio.create_task(network.client.ask(READ, Page, policy=RetryPolicy(0.2, 0.2), progress=progress))
+    await asyncio.sleep(0.35)
+    assert pytest.approx(0.05) == progress.stalled_s(began_s=0)
+    assert "a" == (await reading).node
+
+
+@in_virtual_time
+async def test_an_append_that_is_still_pending_at_its_deadline_may_be_stored():
+    failures = []
+    with pytest.raises(UnavailableError):
+        await SlowNetwork(script=[WAITING] * 50).client.ask(FRESH_APPEND, Appended, failures=failures)
+    assert isinstance(failures[-1], AttemptUnknownError)
+
+
+@in_virtual_time
+async def test_only_a_read_is_given_up_when_its_client_has_left():
+    network = Network()
+    network.faults = {"a": 0.0}
+    client = LogClient(network.discovery, POLICY, None, shuffled=list, is_abandoned=lambda: True)
+    assert "b" == (await client.ask(FRESH_APPEND, Page)).node
+    network.faults = {"b": 0.0}
+    with pytest.raises(UnavailableError):
+        await client.ask(SEARCH, Page)
+
+
+@in_virtual_time
+async def test_only_an_answered_read_shows_that_a_replica_covers_the_session():
+    network, session = Network(), Session(clock=loop_time)
+    client = LogClient(network.discovery, POLICY, session)
+    await client.ask(FRESH_APPEND, Page)
+    assert session.covered_s < 0
+    await client.ask(READ, Page)
+    assert 0 == session.covered_s
+
+
+@in_virtual_time
+async def test_messages_are_fetched_by_id_only_from_the_given_topics():
+    network = Network()
+    await network.client.messages([ids.first_id(5)], ("web",))
+    assert ("web",) == network.last_request.topics
+
+
+@in_virtual_time
+async def test_one_starting_registry_among_dead_ones_withholds_the_last_answer():
+    network = Network()
+    await network.discovery.addresses(LOGGING)
+    network.faults = {"R": 0.0, "S": failure(Code.STARTING, "starting")}
+    assert () == await network.discovery.addresses(LOGGING)
+
+
+@in_virtual_time
+async def test_the_newest_answer_is_used_while_the_registries_are_overloaded():
+    network = Network()
+    for network.listed["R"] in ("abc", "b"):
+        await network.discovery.addresses(LOGGING)
+    network.faults = dict.fromkeys("RS", failure(Code.OVERLOADED, "busy"))
+    assert ("b",) == await network.discovery.addresses(LOGGING)
+
+
+@in_virtual_time
+async def test_a_suspect_is_cleared_by_an_answer_or_by_a_probe_in_the_background():
+    network = Network("ab")
+    probing = asyncio.create_task(network.discovery.keep_probing())
+    await asyncio.sleep(1)
+    network.faults = dict.fromkeys("ab", 0.0)
+    with pytest.raises(UnavailableError):
+        await network.client.ask(READ, Page, policy=RetryPolicy(1.0, 10.0, rounds=1))
+    network.faults = {"b": Status(service=LOGGING, state=State.READY)}
+    await network.read()
+    assert ("b",) == network.discovery.detector.suspects()
+    await asyncio.sleep(1)
+    assert () == network.discovery.detector.suspects()
+    probing.cancel()

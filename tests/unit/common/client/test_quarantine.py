@@ -1,7 +1,7 @@
 """Tests of common.client.quarantine: which queries are held back."""
 
 from common.client.quarantine import Quarantine
-from common.protocol.messages import Read
+from common.protocol.messages import Count, Ping, Read
 from common.protocol.search import Search
 from tests.support.waiting import ManualClock
 
@@ -24,3 +24,11 @@ def test_a_read_without_a_search_is_never_refused():
     quarantine, read = Quarantine(ManualClock()), Read(after="", limit=1)
     quarantine.note_deaths(read, ["a", "b"])
     assert not quarantine.refusal(read)
+
+
+def test_a_deadly_count_holds_back_no_count_by_other_fields_and_no_ping():
+    quarantine = Quarantine(ManualClock())
+    quarantine.note_deaths(Count(step_ms=1_000, group=("user",)), ["a", "b"])
+    assert quarantine.refusal(Count(step_ms=1_000, group=("user",)))
+    assert not quarantine.refusal(Count(step_ms=1_000, group=("host",)))
+    assert not quarantine.refusal(Ping())

@@ -59,3 +59,19 @@ def test_a_full_session_forgets_the_origin_that_has_not_advanced_for_longest():
     session.observe((origin, 1) for origin in range(1, SESSION_ORIGINS + 1))
     session.observe([(1, 2), (SESSION_ORIGINS + 1, 1)])
     assert {1, *range(3, SESSION_ORIGINS + 2)} == set(dict(session.vector))
+
+
+def test_a_session_is_not_reset_by_nodes_that_fail_for_other_reasons():
+    clock = ManualClock()
+    session = Session(clock=clock)
+    for clock.now_s in (0, 2 * RESET_AFTER_S):
+        session.note_failed_round([RefusedError("n:1", "it is joining", Code.STARTING)])
+    assert 0 == session.resets
+
+
+def test_after_a_reset_replicas_get_the_whole_time_again():
+    clock = ManualClock()
+    session = Session(clock=clock)
+    for clock.now_s in (0, RESET_AFTER_S, RESET_AFTER_S + 1):
+        session.note_failed_round([RefusedError("n:1", "it has less", Code.BEHIND)])
+    assert 1 == session.resets

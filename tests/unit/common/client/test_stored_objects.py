@@ -1,6 +1,7 @@
 """Tests of the objects in internal topics: versions, tombstones, compaction, and the stored form of rules."""
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -10,11 +11,12 @@ from common import ids
 from common.client.alert_groups import GroupTable
 from common.client.alert_rules import RuleTable
 from common.client.object_kinds import RULES
-from common.client.objects import KEEP_MS, CompactedTopic, ObjectTable, new_version
+from common.client.objects import KEEP_MS, CompactedTopic, ObjectTable, new_version, next_version
 from common.protocol.alert_rules import GroupMute, Rule, RuleEntry
 from common.protocol.alerts import Forget
 from common.protocol.content import Message
 from common.protocol.messages import Append, ReadSince
+from common.protocol.position import Position
 from common.protocol.search import Search
 
 RULE = Rule(name="errors", query="", search=Search(), notify=("ops",))
@@ -96,3 +98,54 @@ async def test_a_compaction_copies_before_it_removes_and_its_ids_follow_those_re
     assert [ReadSince, Append, Forget] == [type(request) for request in client.requests]
     assert client.requests[1].entries[0].id > id_of(5_000)
     assert not topic.needs_compaction
+
+
+def test_a_change_wins_over_a_simultaneous_amendment():
+    replaced = entry_at(1)
+    assert replaced.version < next_version(replaced) < id_of(3) < new_version(replaced)
+
+
+def test_a_mute_by_release_0_3_is_completed_from_the_newest_entry_also_for_a_compaction():
+    older, newer = (
+        entry_at(time_ms, replace(RULE, runbook=f"https://runbooks.test/{time_ms}"), edited_ms=time_ms)
+        for time_ms in (1, 2)
+    )
+    table = RuleTable(map(RULES.encode, (newer, older, entry_at(3, muted_until_ms=9))))
+    assert newer.rule == RuleTable(table.prune(now_ms=3)).entries["errors"].rule
+
+
+def page_of(text, number, *, more=False, time_ms=1):
+    """The page with the record `number`."""
+    return SimpleNamespace(entries=[Message(id_of(time_ms), text)], next=Position({1: number}, ()).text(), more=more)
+
+
+async def test_a_read_follows_all_pages():
+    pages, texts = [page_of("first", 1, more=True), page_of("second", 2)], []
+    client = AsyncMock(**{"ask.side_effect": pages})
+    await CompactedTopic("_alerts", client, now_ms=lambda: 1).read(texts.extend)
+    assert ["first", "second"] == texts
+    assert pages[0].next == client.ask.call_args.args[0].position
+
+
+async def test_a_compaction_keeps_what_is_read_while_it_copies():
+    pages, forgotten = [page_of("during", 2), page_of("before", 1)], []
+
+    async def ask(request, _expect):
+        if isinstance(request, Append):
+            await topic.read(lambda _texts: None)
+        elif isinstance(request, Forget):
+            forgotten.append(request.position)
+        return pages.pop() if isinstance(request, ReadSince) else None
+
+    topic = CompactedTopic("_alerts", SimpleNamespace(ask=ask), now_ms=lambda: 1)
+    await topic.read(lambda _texts: None)
+    await topic.compact(["live"])
+    assert [page_of("before", 1).next] == forgotten
+
+
+async def test_new_ids_increase_but_stay_within_what_nodes_accept():
+    client = AsyncMock(**{"ask.return_value": page_of("from a clock far ahead", 1, time_ms=10 * ids.AHEAD_MS)})
+    topic = CompactedTopic("_alerts", client, now_ms=lambda: 1)
+    assert ids.time_ms(topic.new_id()) < ids.time_ms(topic.new_id())
+    await topic.read(lambda _texts: None)
+    assert ids.time_ms(topic.new_id()) < ids.AHEAD_MS

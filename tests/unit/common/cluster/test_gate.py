@@ -151,3 +151,31 @@ def test_a_command_without_a_list_of_nodes_uses_any_cluster_at_its_registry(serv
     gate = BlockingGate(IdFollower(profile_of(config.Config())), Blocking(servers))
 
     assert READY == gate.call("127.0.0.1:5005", Ping(), timeout_s=1.0)
+
+
+async def test_a_replica_of_another_cluster_is_refused_until_the_sources_confirm_its_id(servers):
+    servers.add("1:5005", "123", "b")
+    replies = []
+    gate = Gate(IdFollower(node(9, cluster_id="a"), clock=servers.clock), servers)
+    direct = gate.guard_direct(DirectHandler((Join,), lambda _request, reply: reply(READY)))
+    join = Join(node="2:5002", incarnation=1, in_sync=NO_SET, vector=(), wants_records=True, can_serve=True)
+    direct.take(replace(join, cluster_id="b"), replies.append)
+    await asyncio.wait(asyncio.all_tasks() - {asyncio.current_task()})
+    direct.take(replace(join, cluster_id="b"), replies.append)
+    assert Code.FOREIGN == replies[0].code
+    assert READY == replies[1]
+
+
+async def test_a_profile_names_the_address_that_answered_and_only_a_report_has_the_digest(servers):
+    servers.add("1:5005", "123", "a").token_digest = lambda: "digest"
+    (profile,) = await Gate(IdFollower(node(9)), servers).profiles(["1:5005", "2:5005"])
+    assert "1:5005" == profile.address
+    assert not profile.token_digest
+    assert "digest" == (await servers.call("1:5005", Inspect(), timeout_s=1.0)).profile.token_digest
+
+
+def test_a_call_leaves_the_request_of_its_caller_unchanged(servers, call):
+    servers.add("1:5005", "123", "a")
+    request = Ping()
+    call("1:5005", request)
+    assert Ping() == request

@@ -2,8 +2,11 @@
 
 from msgspec.structs import replace
 
+from common import config
 from common.cluster.identity import LASTING_S, QUIET_S, REVIEW_S, IdFollower, Mismatch, with_hosts
+from common.cluster.ids import ClusterId
 from common.cluster.roster import Roster
+from common.cluster.settings import shared_settings
 from common.protocol.hosts import HostEntry
 from common.protocol.identity import Certainty, Profile
 from tests.support.waiting import ManualClock
@@ -83,3 +86,35 @@ def test_a_profile_has_removed_and_invited_hosts_and_names_the_founders():
     profile = with_hosts(Profile(name="logs"), ROSTER.without("a:5000"))
     assert ("a:5002", "b:5002", "c:5002") == profile.nodes
     assert ("a:5002",) == profile.founders
+
+
+def test_an_id_that_becomes_final_is_passed_on_once():
+    identity, changes = IdFollower(PROFILE), []
+    identity.on_change = changes.append
+    for _ in range(2):
+        identity.hold(ClusterId("ours", Certainty.FINAL))
+    assert [ClusterId("ours", Certainty.FINAL)] == changes
+
+
+def test_the_callers_whose_id_was_adopted_are_no_strangers_any_more():
+    clock = ManualClock()
+    identity = IdFollower(PROFILE, clock=clock)
+    for clock.now_s in (0, LASTING_S):
+        identity.refusal(STRANGER)
+    identity.hold(ClusterId(STRANGER.cluster_id))
+    assert "" == identity.foreign_calls()
+
+
+def test_a_starting_registry_asks_its_own_nodes_before_it_follows_a_stranger():
+    starting = IdFollower(replace(PROFILE, cluster_id=""), is_registry=True)
+    assert [*PROFILE.nodes, "x:5002"] == starting.sources("x:5002")
+
+
+def test_a_process_does_not_ask_itself():
+    assert ["b:5005"] == IdFollower(replace(PROFILE, address="a:5005")).sources()
+
+
+def test_a_process_reports_its_current_settings():
+    identity, settings = IdFollower(PROFILE), config.check({"storage": {"min_in_sync": 2}})
+    identity.use_settings(settings)
+    assert shared_settings(settings) == identity.report().settings

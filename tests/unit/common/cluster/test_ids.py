@@ -108,3 +108,26 @@ def test_founders_decide_about_a_common_origin_before_the_lists_of_nodes():
     first = replace(node(1), founders=("1:5002",))
     assert not ids.have_common_origin(first, replace(node(2), founders=("1:5002", "2:5002")))
     assert ids.have_common_origin(first, replace(node(1, "14"), founders=("1:5002",)))
+
+
+def test_a_node_keeps_its_final_id_if_its_host_has_the_same():
+    stored = ClusterId("a.x", FINAL)
+    assert stored == ids.id_at_start(stored, is_copy=False, of_host="a.x", fresh="new")
+
+
+@pytest.mark.parametrize(
+    ("nodes", "registries", "is_related"),
+    [("189", "128", True), ("189", "189", False), ("", "1", True), ("", "8", False)],
+)
+def test_common_registries_relate_processes_whose_nodes_differ(nodes, registries, is_related):
+    """It takes two, or one for a process without a list of nodes."""
+    other = replace(node(8, nodes), registries=node(8, registries).registries)
+    assert is_related == ids.are_related(node(1), other)
+
+
+def test_a_source_without_an_id_is_not_followed():
+    assert "b" == ids.profile_to_follow(node(9), [node(1), node(2, cluster_id="b")], 0.0).cluster_id
+
+
+def test_the_lists_of_nodes_decide_about_a_common_origin_if_only_one_side_has_founders():
+    assert ids.have_common_origin(replace(node(1), founders=("1:5002",)), node(2))

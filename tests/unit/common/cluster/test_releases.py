@@ -1,11 +1,12 @@
 """Peers are asked for their versions, and outdated ones are refused."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
 from common.cluster.releases import OUTDATED_S, SILENT_S, ReleaseCheckingNetwork, ReleaseCheckingTransport, is_outdated
-from common.errors import UnreachableError
+from common.errors import TimedOutError, UnreachableError
 from common.protocol import codec
 from common.protocol.admin import Inspect, Report
 from common.protocol.messages import OUTDATED, OUTDATED_REPLICA, Lookup, Read, State, Status
@@ -118,3 +119,28 @@ async def test_no_join_is_sent_to_an_outdated_replica():
     reply = await ReleaseCheckingNetwork(peer, lambda _address: None).send(PEER, JOIN, timeout_s=1.0)
     assert OUTDATED == codec.decode_reply(reply)
     assert JOIN not in peer.received
+
+
+@pytest.mark.parametrize(
+    ("version", "sent", "taken"), [("0.4.0", ANSWER, ANSWER), ("0.3.0", OUTDATED, OUTDATED_REPLICA)]
+)
+async def test_requests_after_the_check_of_a_replica_do_not_wait(version, sent, taken):
+    peer, replies = Peer(version), []
+    network = ReleaseCheckingNetwork(peer, lambda _address: None, ManualClock())
+    await network.send(PEER, JOIN, timeout_s=1.0)
+    assert sent == codec.decode_reply(network.send(PEER, JOIN, timeout_s=1.0).result())
+    network.guard_direct(DirectHandler((Heartbeat,), lambda _request, reply: reply(ANSWER))).take(
+        HEARTBEAT, replies.append
+    )
+    assert [taken] == replies
+    assert 1 == peer.received.count(Inspect())
+
+
+async def test_a_request_that_has_waited_for_the_check_gets_its_own_error():
+    peer, unanswered = Peer("0.4.0"), asyncio.get_running_loop().create_future()
+    unanswered.set_exception(TimedOutError(PEER, "no reply"))
+    peer.send = Mock(side_effect=[UnreachableError(PEER, "no connection"), unanswered])
+    network = ReleaseCheckingNetwork(peer, print)
+    replies = [network.send(PEER, request, timeout_s=1.0) for request in (JOIN, HEARTBEAT)]
+    errors = await asyncio.wait_for(asyncio.gather(*replies, return_exceptions=True), 10)
+    assert [UnreachableError, TimedOutError] == [*map(type, errors)]

@@ -12,9 +12,10 @@ import zmq
 from common.errors import DisconnectedError, FatalError, InvalidMessageError, PeerError, StoreError
 from common.hostport import split
 from common.protocol import codec, messages
-from common.protocol.messages import Code, Describe, Failure, LeaseGranted, Ping, Register
+from common.protocol.messages import Code, Deregister, Describe, Failure, LeaseGranted, Ping, Register
+from common.protocol.replication import NO_SET, Admit, Bootstrap, Fence, Heartbeat, Identity, Join, Renew, Replicate
 from common.rpc.client import PipelinedTransport, SingleTransport
-from common.rpc.server import LAST_REPLIES_S, SURPLUS, Server, answer_request, shut_down
+from common.rpc.server import LAST_REPLIES_S, SURPLUS, DirectHandler, Server, answer_request, shut_down
 from common.security.keyring import Keyring
 from scripts import keys
 from scripts.launcher.ports import free_addresses
@@ -28,7 +29,7 @@ from tests.support.servers import (
     single,
     until_connected,
 )
-from tests.support.waiting import eventually
+from tests.support.waiting import ManualClock, eventually
 
 
 @pytest.mark.parametrize("limit", ["in_flight", "peer_in_flight"])
@@ -58,23 +59,52 @@ async def test_a_request_over_a_limit_is_refused_at_once(limit):
             assert READY == await transport.call(address, Ping(), timeout_s=5.0)
 
 
-def test_a_key_speaks_only_for_its_own_address(tmp_path):
-    """A process can register its own address, and no other one."""
-    (address,) = free_addresses(1)
-    client, other = "127.0.0.1:1", "127.0.0.1:2"
-    for name in (address, client, other):
+def requests_of(sender):
+    """Each kind of request that names its sender."""
+    replica = {"node": sender, "incarnation": 1}
+    return [
+        Register(name="logging-service", address=sender),
+        Deregister(name="logging-service", address=sender),
+        Join(**replica, in_sync=NO_SET, vector=(), wants_records=True, can_serve=True),
+        Heartbeat(**replica, in_sync=NO_SET, vector=(), pending=(), watermark=0),
+        Replicate(**replica, term=1, origin=1, after=0, upto=0, records=(), watermark=0),
+        Renew(**replica, registry=0, in_sync=NO_SET, ready=True),
+        Fence(**replica, targets=()),
+        Admit(**replica, joiner=Identity("127.0.0.1:3", 1)),
+        Bootstrap(**replica, term=1, members=()),
+    ]
+
+
+def test_a_key_speaks_only_for_its_own_address_and_only_until_it_is_removed(tmp_path):
+    """An address that begins or ends like its own is another one. A removal also applies to an open connection."""
+    (address,), client, clock = free_addresses(1), "127.0.0.1:12", ManualClock()
+    for name in (address, client):
         keys.write_pair(tmp_path, name)
 
     async def grant(_request):
         return LeaseGranted(seconds=1.0)
 
+    def code_of(request):
+        return getattr(transport.call(address, request, timeout_s=60.0), "code", None)
+
     with (
-        serving(grant, address=address, keyring=Keyring(tmp_path, address)),
+        serving(grant, address=address, keyring=Keyring(tmp_path, address, clock=clock)),
         contextlib.closing(SingleTransport(Keyring(tmp_path, client))) as transport,
     ):
-        for name, expected in ((client, None), (other, Code.FORBIDDEN)):
-            reply = transport.call(address, Register(name="logging-service", address=name), timeout_s=10.0)
-            assert expected == getattr(reply, "code", None)
+        for request in requests_of(client):
+            assert code_of(request) is None, request
+        for other in ("127.0.0.1:1", "127.0.0.1:123", "127.0.0.2:12", "27.0.0.1:12"):
+            for request in requests_of(other):
+                assert Code.FORBIDDEN is code_of(request), request
+        (tmp_path / f"{client}.pub").unlink()
+        clock.now_s += 1
+        assert Code.FORBIDDEN is code_of(Ping())
+
+
+def test_a_defect_in_a_direct_handler_is_a_failure_and_frees_its_place(transport):
+    with serving(handle, direct=DirectHandler((Describe,), lambda _request, _reply: 1 / 0), in_flight=1) as address:
+        assert Code.FAILED is transport.call(address, Describe(), timeout_s=60.0).code
+        assert READY == transport.call(address, Ping(), timeout_s=60.0)
 
 
 async def test_a_stopping_server_answers_accepted_requests(transport):

@@ -10,6 +10,7 @@ import subprocess
 import sys
 
 import pytest
+import structlog
 
 from common.telemetry import logs
 from scripts.launcher.processes import ROOT
@@ -104,17 +105,11 @@ print(json.dumps(Recorder.writes))
     assert [["before"], ["first", "second"], ["after"]] == json.loads(output_of(RECORDING + script))
 
 
-def test_a_block_without_configured_logs_does_nothing():
+def test_a_block_without_configured_logs_does_nothing(logged):
     """A test need not configure the logs of its process."""
-    script = """
-import structlog
-from common.telemetry import logs
-
-with logs.in_one_write():
-    structlog.get_logger().info("written at once")
-"""
-
-    assert "written at once" in output_of(script)
+    with logs.in_one_write():
+        structlog.get_logger().info("written at once")
+        assert 1 == len(logged)
 
 
 def socket_ends():
