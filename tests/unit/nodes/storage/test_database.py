@@ -73,17 +73,20 @@ def reading(path):
 
 
 def test_a_journal_is_open_only_once(path):
-    """While it is open, another process, and another journal in the same process, are refused."""
+    with opened(path), pytest.raises(FatalError, match=r"x\.sqlite as a journal: another logging node uses it"):
+        SqliteJournal(path, "test", "a:1")
     with opened(path):
-        with pytest.raises(FatalError, match=r"cannot use .*x\.sqlite as a journal: another logging node uses it"):
-            SqliteJournal(path, "test", "a:1")
+        pass
+
+
+@pytest.mark.slow
+def test_an_open_journal_is_refused_to_another_process(path):
+    with opened(path):
         imports = "from pathlib import Path; import sys; from nodes.storage.journal import SqliteJournal"
         program = f"{imports}; SqliteJournal(Path(sys.argv[1]), 'test', 'a:1')"
         command = [sys.executable, "-c", program, str(path)]
         other = subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)
         assert "another logging node uses it" in other.stderr
-    with opened(path):
-        pass
 
 
 async def test_a_lock_of_another_program_fails_one_commit(path):
