@@ -1,8 +1,10 @@
 """Fixtures for the tests of the archive."""
 
+from functools import partial
+
 import pytest
 
-from tests.unit.nodes.storage.archive.nodes import Node
+from tests.unit.nodes.storage.archive.nodes import MemoryNode, Node
 
 
 @pytest.fixture
@@ -17,3 +19,9 @@ def node(tmp_path):
     yield start
     for one in started:
         one.close()
+
+
+@pytest.fixture
+def memory_node(tmp_path):
+    """Starts nodes that share a bucket, and have their journals in memory."""
+    return partial(MemoryNode, tmp_path)

@@ -1,21 +1,26 @@
 """Journals with archivers, which share a folder as their bucket."""
 
 import contextlib
+import itertools
 from unittest.mock import AsyncMock, patch
 
 import pyarrow.parquet as pq
 
+from common import ids
 from common.errors import StoreError
-from nodes.storage.archive import slots
+from nodes.storage.archive import restore, slots
 from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY
 
 GRACE_S = 30
+INTERVAL_S = 3_600
+_incarnations = itertools.count(1_000)
 
 
 class FaultyBucket(Bucket):
@@ -49,10 +54,12 @@ def without_rewrites():
 class Node:
     """The journal and the archiver of a node; `now_s` is its monotonic clock."""
 
-    def __init__(self, folder, name, *, leads=False, local_bytes=0, cluster="test", sizes=TINY, now_s=BEGIN_S, url=""):
+    def __init__(
+        self, folder, name, *, leads=False, local_bytes=0, cluster="test", sizes=TINY, now_s=BEGIN_S, url="", settle_s=0
+    ):
         self.url = url or f"file://{folder}/bucket"
         self.path, self.folder, self.leads, self.now_s = folder / name / "journal.sqlite", folder, leads, 0.0
-        self._options = cluster, sizes, now_s, ArchiveLimits(local_bytes, interval_s=3_600, grace_s=GRACE_S, settle_s=0)
+        self._options = cluster, sizes, now_s, ArchiveLimits(local_bytes, INTERVAL_S, GRACE_S, settle_s)
         self.journal, self.is_in_sync, self.has_all_peers = None, True, True
         self.open()
 
@@ -61,14 +68,20 @@ class Node:
         cluster, sizes, now_s, limits = self._options
         self.close()
         self.bucket = FaultyBucket(self.url)
-        self.journal = SqliteJournal(self.path, cluster, "a:1", sizes=sizes, remote=self.bucket, clock=lambda: now_s)
+        self.journal = self.open_journal(cluster, sizes=sizes, remote=self.bucket, clock=lambda: now_s)
         self.journal.maintenance.sealing = True
 
         async def leads(_vector):
             return self.leads
 
         role = ArchiveRole(lambda: self.is_in_sync, leads, lambda: self.has_all_peers)
-        self.archiver = Archiver(self.journal, self.bucket, limits, role, clock=lambda: self.now_s)
+        self.archiver = Archiver(self.journal, self.bucket, limits, role, clock=lambda: self.now_s, now_ms=self.now_ms)
+
+    def open_journal(self, cluster, **options):
+        return SqliteJournal(self.path, cluster, "a:1", **options)
+
+    def now_ms(self):
+        return ids.now_ms()
 
     def close(self):
         if self.journal:
@@ -83,6 +96,11 @@ class Node:
         await self.archiver.flush()
         self.now_s += GRACE_S
         await self.archiver.flush()
+
+    async def rounds(self):
+        """Work as a node does by itself, until nothing is due."""
+        while await self.archiver.step():
+            pass
 
     async def head(self):
         return await self.journal.engine.in_background(lambda log: slots.head(log.sql))
@@ -100,6 +118,35 @@ class Node:
 
     def local_bytes(self):
         return sum(file.stat().st_size for file in segments_of(self.path).rglob("*.parquet*"))
+
+
+class MemoryNode(Node):
+    """A node whose journal is in memory, which is several times cheaper. Its time of day also follows `now_s`."""
+
+    def __init__(self, folder, name, **options):
+        self.tables = MemoryTables()
+        super().__init__(folder, name, **options)
+
+    def open_journal(self, _cluster, **options):
+        return MemoryJournal(self.tables, _incarnations.__next__, **options)
+
+    def now_ms(self):
+        return round(1_000 * (BEGIN_S + self.now_s))
+
+    @property
+    def vector(self):
+        return self.tables.vector
+
+    def local_bytes(self):
+        return sum(map(len, self.tables.folder.files.values()))
+
+
+async def restored_journal(folder):
+    """A journal in memory that is made from the bucket alone."""
+    bucket = Bucket(f"file://{folder}/bucket")
+    journal = MemoryJournal(MemoryTables(), _incarnations.__next__, remote=bucket)
+    await restore.fill(journal, bucket)
+    return journal
 
 
 def objects(folder):

@@ -206,9 +206,10 @@ async def test_a_node_that_was_away_needs_no_deleted_object(node):
     await check_journal(second.journal)
 
 
-async def test_a_message_that_nodes_hold_under_different_records_is_archived_once(node, tmp_path):
+@pytest.mark.slow
+async def test_a_message_that_nodes_hold_under_different_records_is_archived_once(memory_node, tmp_path):
     """A retry at another node stores an alias, and nodes differ in which record that is."""
-    first, second = node("first", leads=True), node("second")
+    first, second = memory_node("first", leads=True), memory_node("second")
     await first.journal.commit([range_of(ENTRIES[:5], origin=11)], None)
     await second.journal.commit([range_of(ENTRIES[:5], origin=12)], None)
     await first.catch_up(second)
@@ -343,9 +344,9 @@ async def test_archiving_resumes_after_a_kill_at_any_transaction_of_dropping_an_
             shutil.rmtree(folder)
 
 
-async def test_keys_of_archived_messages_need_no_bucket(node):
+async def test_keys_of_archived_messages_need_no_bucket(memory_node):
     """Neither new keys nor retries. A retry is stored once, as soon as its message can be read again."""
-    first = node("first", leads=True)
+    first = memory_node("first", leads=True)
     for number, message in enumerate(ENTRIES[:3]):
         await first.journal.commit([range_of([message], after=number, key=f"key-{2 * number}")], None)
     await first.archiver.flush()
@@ -513,6 +514,7 @@ async def test_a_restore_has_what_was_archived_and_not_what_was_removed(node, tm
     assert 0 == (await third.report()).waiting
 
 
+@pytest.mark.slow
 async def test_a_restore_shows_a_message_once_that_the_archive_has_twice(node, tmp_path):
     """One was merged with a twin after its upload, and another one got a key."""
     first = node("first", leads=True)
@@ -556,6 +558,7 @@ async def test_an_incomplete_archive_is_not_restored(node, tmp_path, pattern, co
     assert [] == list((tmp_path / "restored").iterdir())
 
 
+@pytest.mark.slow
 async def test_a_foreign_or_replaced_archive_is_refused(node, tmp_path):
     """Nothing is written to it. A node that has moved nothing yet may be given another one."""
     first, second = await filled(node, ENTRIES[:5])

@@ -7,6 +7,7 @@ from nodes.storage.archive import checkpoints, manifest
 from nodes.storage.archive.manifest import CHECKPOINTS, ArchiveManifest, Head
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import expire, range_of
+from tests.unit.nodes.storage.archive.nodes import restored_journal
 from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived, restored
 from tests.unit.nodes.storage.segments.journals import erase, everything
 
@@ -42,10 +43,11 @@ async def test_no_manifest_before_the_checkpoint_is_needed(node, tmp_path, monke
     assert 0 == (await new.report()).waiting
 
 
-@pytest.mark.parametrize("is_foreign", [pytest.param(False, marks=pytest.mark.slow), True])
-async def test_a_damaged_or_foreign_checkpoint_is_passed_over(node, tmp_path, monkeypatch, is_foreign):
+@pytest.mark.slow
+@pytest.mark.parametrize("is_foreign", [False, True])
+async def test_a_damaged_or_foreign_checkpoint_is_passed_over(memory_node, tmp_path, monkeypatch, is_foreign):
     """The manifests have everything."""
-    first = await with_checkpoints(node, monkeypatch)
+    first = await with_checkpoints(memory_node, monkeypatch)
     for number in checkpoints.numbers(first.bucket):
         (file := tmp_path / "bucket" / manifest.name_of(number, CHECKPOINTS)).unlink()
         if is_foreign:
@@ -53,7 +55,7 @@ async def test_a_damaged_or_foreign_checkpoint_is_passed_over(node, tmp_path, mo
         else:
             file.write_bytes(b"rot")
 
-    assert KEPT == await everything((await restored(node, tmp_path))[0].journal)
+    assert KEPT == await everything(await restored_journal(tmp_path))
 
 
 def test_a_checkpoint_omits_only_cut_offs_that_others_include():

@@ -8,10 +8,10 @@ import pytest
 from common.protocol.position import Position
 from nodes.storage.archive import spool
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own
-from tests.unit.nodes.storage.archive.nodes import archived_ids
+from tests.unit.nodes.storage.archive.nodes import archived_ids, restored_journal
 from tests.unit.nodes.storage.archive.test_archiver import restored
 from tests.unit.nodes.storage.archive.test_topics import TwoNodes, spooled_text
-from tests.unit.nodes.storage.segments.journals import erase, everything, files
+from tests.unit.nodes.storage.segments.journals import erase, everything
 
 TOPIC = "_own"
 
@@ -144,20 +144,23 @@ async def test_a_new_uploader_adds_the_copies_that_its_predecessor_left_out(node
     assert copies == await restored_messages(node, tmp_path)
 
 
-async def test_copies_in_a_damaged_file_reach_the_bucket_after_its_repair(node, tmp_path):
+async def test_copies_in_a_damaged_file_reach_the_bucket_after_its_repair(memory_node, tmp_path):
     """An erasure does not wait for the repair, and its manifest has the cut-off."""
-    cluster = await TwoNodes.started(node)
-    await cluster.flood(TOPIC, "audit")
+    cluster = await TwoNodes.started(memory_node)
+    await cluster.send([TOPIC])
     copies, journal = await compact(cluster), cluster.first.journal
     await cluster.second.catch_up(cluster.first)
     await journal.engine.sealer.seal(TOPIC)
-    (damaged := next(file for file in files(cluster.first.path) if TOPIC in file.name)).unlink()
+    folder = cluster.first.tables.folder
+    folder.remove(damaged := next(name for name in folder.names() if TOPIC in name))
     await journal.repairs.verify()
     await publish(cluster)
-    await journal.repairs.rebuild(damaged.name, [await cluster.second.journal.load(ORIGIN, 0, len(cluster.sent))])
+    await journal.repairs.rebuild(damaged, [await cluster.second.journal.load(ORIGIN, 0, len(cluster.sent))])
     await cluster.rounds()
 
-    assert copies == await restored_messages(node, tmp_path)
+    assert copies == [
+        message for message in await everything(await restored_journal(tmp_path)) if message.topic == TOPIC
+    ]
 
 
 @pytest.mark.slow

@@ -139,13 +139,15 @@ async def test_uploads_leave_out_a_damaged_file_until_it_is_repaired(node, tmp_p
     assert head.until_ms > 0
 
 
-async def test_the_spool_keeps_the_messages_of_a_damaged_file_and_loses_erased_ones(node, tmp_path):
+@pytest.mark.slow
+async def test_the_spool_keeps_the_messages_of_a_damaged_file_and_loses_erased_ones(memory_node, tmp_path):
     """It may have their only intact copy."""
-    cluster = await TwoNodes.started(node)
+    cluster = await TwoNodes.started(memory_node)
     kept, erased = await cluster.flood("audit", "web")
     journal = cluster.first.journal
     await journal.engine.sealer.seal("audit")
-    next(file for file in files(cluster.first.path) if "audit" in file.name).unlink()
+    folder = cluster.first.tables.folder
+    folder.remove(next(name for name in folder.names() if "audit" in name))
     await journal.repairs.verify()
     await erase(journal, [erased])
     await cluster.rounds()
@@ -170,7 +172,7 @@ async def test_a_copy_repairs_its_object_before_it_is_deleted(node, tmp_path, fa
 
 async def test_a_damaged_copy_does_not_replace_a_damaged_object(node, tmp_path):
     """The warning names the object, and the other copies are still deleted."""
-    _, second = await archived(node, local_bytes=10**9)
+    _, second = await archived(node, entries=ENTRIES[:21], local_bytes=10**9)
     damage(damaged := objects(tmp_path)[0])
     FAULTS["truncated"](next(second.path.parent.rglob(damaged.name)))
     before = damaged.read_bytes()

@@ -69,8 +69,10 @@ async def test_removals_hold_on_a_node_that_cannot_settle_them(node):
 
 async def test_an_erasure_reaches_the_bucket_during_an_upload(node, tmp_path):
     """The put of an object hangs meanwhile."""
-    first, _ = await archived(node)
-    await first.journal.commit([range_of(messages(100)[50:], after=50)], None)
+    first = node("first", leads=True)
+    await first.journal.commit([range_of(messages(8))], None)
+    await first.archiver.flush()
+    await first.journal.commit([range_of(messages(28)[8:], after=8)], None)
     await first.journal.engine.sealer.seal_all()
     is_putting, may_go_on, number = threading.Event(), threading.Event(), (await first.head()).number
     first.bucket.before_create = lambda name: name.startswith("history") and (is_putting.set() or may_go_on.wait(60))

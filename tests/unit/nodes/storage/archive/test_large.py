@@ -60,11 +60,11 @@ async def test_history_in_the_bucket_is_merged_and_stays_large(node, tmp_path):
         await check_journal(one.journal)
 
 
-async def test_short_reads_fetch_little_of_a_large_object(node, tmp_path):
+async def test_short_reads_fetch_little_of_a_large_object(memory_node, tmp_path):
     """Also with empty caches. A search that goes on fetches the other parts."""
     draw = random.Random(0).randbytes
     entries = [one._replace(msg=f"{one.msg} {draw(8_000).hex()}") for one in ALL[:80]]
-    first = node("first", leads=True, sizes=LARGE)
+    first = memory_node("first", leads=True, sizes=LARGE)
     await first.journal.commit([range_of(entries)], None)
     await first.settle()
     (file,) = objects(tmp_path)

@@ -1,16 +1,13 @@
 """Single decisions of the archiver and the uploader, each with a handful of messages."""
 
-import itertools
-
 import pytest
 
 from common.errors import DamagedError, StoreError
-from nodes.storage.archive import copies, manifest, restore
+from nodes.storage.archive import copies, manifest
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.uploader import LIST_S
 from tests.support.nodes.journals import commit_own, range_of
-from tests.support.nodes.memory import MemoryJournal, MemoryTables
-from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, without_rewrites
+from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, restored_journal, without_rewrites
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
 
 ENTRIES = messages(3)
@@ -26,8 +23,8 @@ async def uploader(node, entries=ENTRIES, **options):
     return first
 
 
-async def test_only_the_leader_uploads_and_then_only_a_full_segment_until_the_interval_ends(node, tmp_path):
-    first = node("first", local_bytes=ROOMY)
+async def test_only_the_leader_uploads_and_then_only_a_full_segment_until_the_interval_ends(memory_node, tmp_path):
+    first = memory_node("first", local_bytes=ROOMY)
     entries = messages(21)
     await first.journal.commit([range_of(entries[:1])], None)
     await first.archiver.step()
@@ -36,8 +33,7 @@ async def test_only_the_leader_uploads_and_then_only_a_full_segment_until_the_in
 
     async def archived_after_a_round():
         await first.journal.engine.sealer.seal_all()
-        while await first.archiver.step():
-            pass
+        await first.rounds()
         return (await first.report()).messages
 
     first.leads = True
@@ -48,8 +44,8 @@ async def test_only_the_leader_uploads_and_then_only_a_full_segment_until_the_in
     assert 21 == await archived_after_a_round()
 
 
-async def test_an_erasure_is_published_at_once_and_its_old_object_stays_for_the_grace_period(node, tmp_path):
-    first = await uploader(node)
+async def test_an_erasure_is_published_at_once_and_its_old_object_stays_for_the_grace_period(memory_node, tmp_path):
+    first = await uploader(memory_node)
     (old,) = objects(tmp_path)
     await erase(first.journal, ENTRIES[1:2])
     first.leads = False
@@ -69,8 +65,8 @@ async def test_an_erasure_is_published_at_once_and_its_old_object_stays_for_the_
     assert [IDS[0], IDS[2]] == archived_ids(tmp_path)
 
 
-async def test_a_sweep_deletes_orphans_and_leaves_foreign_files(node, tmp_path):
-    first = await uploader(node)
+async def test_a_sweep_deletes_orphans_and_leaves_foreign_files(memory_node, tmp_path):
+    first = await uploader(memory_node)
     (listed,) = objects(tmp_path)
     first.bucket.create(manifest.object_name(1, 7, b"orphan"), b"orphan")
     first.bucket.create("history/notes.txt", b"foreign")
@@ -79,10 +75,10 @@ async def test_a_sweep_deletes_orphans_and_leaves_foreign_files(node, tmp_path):
     assert [listed.name, "notes.txt"] == [file.name for file in objects(tmp_path)]
 
 
-async def test_a_node_that_lacks_archived_records_does_not_upload_and_says_so(node, tmp_path):
+async def test_a_node_that_lacks_archived_records_does_not_upload_and_says_so(memory_node, tmp_path):
     """Not even its erasures, because it may belong to another cluster of the same name."""
-    first = await uploader(node)
-    second = node("second", leads=True)
+    first = await uploader(memory_node)
+    second = memory_node("second", leads=True)
     await second.journal.commit([range_of(messages(5)[3:], origin=12)], None)
     await erase(second.journal, messages(5)[4:])
     await second.archiver.flush()
@@ -93,8 +89,8 @@ async def test_a_node_that_lacks_archived_records_does_not_upload_and_says_so(no
     assert "has records that this node lacks" in (await second.report()).problem
 
 
-async def test_a_failure_of_the_bucket_is_reported_until_a_round_succeeds(node, logged):
-    first = node("first")
+async def test_a_failure_of_the_bucket_is_reported_until_a_round_succeeds(memory_node, logged):
+    first = memory_node("first")
     first.bucket.requests_left = 0
     for _ in range(2):
         with pytest.raises(StoreError):
@@ -106,10 +102,10 @@ async def test_a_failure_of_the_bucket_is_reported_until_a_round_succeeds(node, 
     assert "" == (await first.report()).problem
 
 
-async def test_a_large_topic_loses_its_oldest_copies_until_it_fits_into_what_a_small_one_leaves(node):
+async def test_a_large_topic_loses_its_oldest_copies_until_it_fits_into_what_a_small_one_leaves(memory_node):
     small = ENTRIES[0]._replace(topic="small")
     with without_rewrites():
-        first = await uploader(node, [small, *messages(61)[1:]], local_bytes=ROOMY)
+        first = await uploader(memory_node, [small, *messages(61)[1:]], local_bytes=ROOMY)
     segments = first.journal.engine.segments
     sizes = segments.copies()
     (of_small,) = (name for name in sizes if "small" in name)
@@ -127,8 +123,8 @@ def test_large_topics_share_equally_what_the_small_ones_leave(sizes, share):
     assert share == copies._fair_share(sizes, 60)
 
 
-async def test_a_copy_repairs_its_object_before_a_trim_and_the_newest_returns_if_there_is_room(node, tmp_path):
-    first = await uploader(node, local_bytes=ROOMY)
+async def test_a_copy_repairs_its_object_before_a_trim_and_the_newest_returns_if_there_is_room(memory_node, tmp_path):
+    first = await uploader(memory_node, local_bytes=ROOMY)
     (file,) = objects(tmp_path)
     intact = file.read_bytes()
     file.write_bytes(intact[::-1])
@@ -159,10 +155,10 @@ async def test_a_lost_object_is_reported_until_it_is_put_back(node, tmp_path):
     assert ENTRIES == await everything(first.journal)
 
 
-async def test_the_objects_of_an_internal_topic_stay_while_a_node_is_away(node, tmp_path):
+async def test_the_objects_of_an_internal_topic_stay_while_a_node_is_away(memory_node, tmp_path):
     """That node may have missed a compaction, and would then lack the copies."""
     entries = [message._replace(topic="_alerts") for message in ENTRIES]
-    first = await uploader(node, entries)
+    first = await uploader(memory_node, entries)
     assert 0 == (await first.report()).messages
     await commit_own(first.journal, await first.journal.plan_cutoffs(IDS[-1], topic="_alerts"))
     first.has_all_peers = False
@@ -173,24 +169,22 @@ async def test_the_objects_of_an_internal_topic_stay_while_a_node_is_away(node, 
     assert [] == objects(tmp_path)
 
 
-async def test_a_restore_has_spooled_messages_and_applies_erasures_that_no_object_shows_yet(node, tmp_path):
+async def test_a_restore_has_spooled_messages_and_applies_erasures_that_no_object_shows_yet(memory_node, tmp_path):
     """A quiet topic beside a full segment gets no object. The restore needs all objects."""
     entries = messages(22)
     quiet = entries[-1]._replace(topic="quiet")
-    first = await uploader(node, entries[:1], local_bytes=ROOMY)
+    first = await uploader(memory_node, entries[:1], local_bytes=ROOMY)
     await first.journal.commit([range_of([quiet, *entries[1:-1]], after=1)], None)
     await first.journal.engine.sealer.seal_all([""])
     with without_rewrites():
-        while await first.archiver.step():
-            pass
+        await first.rounds()
         await erase(first.journal, entries[1:2])
         await first.archiver.step()
     assert quiet.id not in archived_ids(tmp_path)
 
-    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, remote=first.bucket)
-    await restore.fill(journal, first.bucket)
+    journal = await restored_journal(tmp_path)
     assert [entries[0], *entries[2:-1], quiet] == await everything(journal)
 
     objects(tmp_path)[0].unlink()
     with pytest.raises(StoreError, match="is missing"):
-        await restore.fill(MemoryJournal(MemoryTables(), lambda: 100, remote=first.bucket), first.bucket)
+        await restored_journal(tmp_path)

@@ -20,7 +20,7 @@ from nodes.storage.maintenance import backup
 from nodes.storage.segments.catalog import topic_of
 from nodes.storage.values import Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, range_of
-from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
+from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, restored_journal
 from tests.unit.nodes.storage.archive.test_archiver import restored
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
 
@@ -210,11 +210,11 @@ async def test_a_restore_refuses_an_archive_without_its_spool(node, tmp_path):
         await restored(node, tmp_path)
 
 
-async def test_a_restore_applies_a_cut_off_only_to_its_topic(node, tmp_path, monkeypatch):
+async def test_a_restore_applies_a_cut_off_only_to_its_topic(memory_node, tmp_path, monkeypatch):
     """Also from a checkpoint, and if a later cut-off of another topic reaches further."""
     monkeypatch.setattr(checkpoints, "LEAST_MANIFESTS", 1)
-    cluster = await TwoNodes.started(node)
-    sent, first = await cluster.send(["audit", "debug", "other"] * 20), cluster.first
+    cluster = await TwoNodes.started(memory_node)
+    sent, first = await cluster.send(["audit", "debug", "other"] * 2), cluster.first
     await first.settle()
     for topic, last in (("debug", sent[1]), ("other", sent[-1])):
         await commit_own(first.journal, await first.journal.plan_cutoffs(last.id, topic=topic))
@@ -223,7 +223,7 @@ async def test_a_restore_applies_a_cut_off_only_to_its_topic(node, tmp_path, mon
 
     assert ["", "audit", "debug"] == topics_in(tmp_path)
     kept = [message for message in cluster.sent if message.topic != "other" and message != sent[1]]
-    assert kept == await everything((await restored(node, tmp_path))[0].journal)
+    assert kept == await everything(await restored_journal(tmp_path))
 
 
 @pytest.mark.slow
@@ -328,9 +328,9 @@ async def test_a_restore_always_has_the_messages_up_to_the_archived_vector(node,
     assert len(archived) > len(cluster.sent) / 2
 
 
-async def test_only_manifests_with_topics_have_the_new_format(node, tmp_path):
+async def test_only_manifests_with_topics_have_the_new_format(memory_node, tmp_path):
     """The others keep their properties, and the seven members of a record."""
-    first = node("first", leads=True)
+    first = memory_node("first", leads=True)
     await first.journal.commit([range_of(sent := messages(2))], None)
     await first.archiver.flush()
     await erase(first.journal, sent[:1])

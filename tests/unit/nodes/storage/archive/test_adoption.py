@@ -1,0 +1,179 @@
+"""A node shows the same messages before and after it has adopted an object, whatever it holds of them."""
+
+import pytest
+
+from common.errors import DamagedError, StoreError
+from nodes.storage.archive import copies
+from nodes.storage.archive.archiver import BEHIND_S
+from nodes.storage.write.retention import record_of
+from tests.support.nodes.entries import bare
+from tests.support.nodes.journals import check_journal, commit_own
+from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
+from tests.unit.nodes.storage.archive.test_rounds import ROOMY, uploader
+from tests.unit.nodes.storage.segments.journals import erase, everything, messages
+from tests.unit.nodes.storage.tiers import SIZES, check_settles_to, check_shows, keyed, sent
+
+A, B, C, D, E = messages(5)
+
+
+async def following(memory_node, *ranges, **options):
+    """A node that has committed some ranges, and has not looked at the bucket yet."""
+    second = memory_node("second", **options)
+    for part in ranges:
+        await second.journal.commit([part], None)
+    return second
+
+
+async def test_an_object_brings_back_no_message_that_is_erased_merged_or_expired_here(memory_node, tmp_path):
+    """The erased text leaves the bucket when this node uploads. A merged one stays, because others may need it."""
+    original, expired, erased, twin, *kept = messages(24)
+    twin = original._replace(id=twin.id)
+    upload = sent(11, expired, erased, keyed(twin), *kept)
+    first = memory_node("first", leads=True, sizes=SIZES)
+    await first.journal.commit([upload], None)
+    await first.archiver.flush()
+    second = await following(memory_node, upload, sent(12, keyed(original), record_of(0, 11, 1, expired.id)))
+    await erase(second.journal, [erased])
+    await second.rounds()
+
+    await check_shows(second.journal, [original, *kept])
+    assert len(kept) == (await second.report()).messages
+    await check_journal(second.journal)
+    second.leads = True
+    await second.settle()
+    assert erased.id not in archived_ids(tmp_path)
+    assert twin.id in archived_ids(tmp_path)
+
+
+async def test_a_node_keeps_its_own_version_of_an_id_and_the_records_of_both_origins(memory_node):
+    """It has A with another text, B with a key, C in another topic, and D under another record. E is the same."""
+    await uploader(memory_node, [A, B, C, D, E])
+    own = [A._replace(msg="other"), keyed(B), C._replace(topic="app"), D]
+    second = await following(memory_node, sent(12, *own), sent(11, A, B, C, D, E))
+    await second.journal.engine.sealer.seal_all()
+    await second.rounds()
+
+    await check_shows(second.journal, [own[0], B, own[2], D, E])
+    assert 2 == (await second.report()).messages
+    assert sent(12, *own) == await second.journal.load(12, 0, 4)
+    assert sent(11, D, E, after=3) == await second.journal.load(11, 3, 5)
+    await check_journal(second.journal)
+
+
+async def test_an_object_takes_over_its_part_of_a_block_and_followers_learn_which_numbers_are_gone(memory_node):
+    await uploader(memory_node, [A, B])
+    second = await following(memory_node, sent(11, A, B, C), sizes=SIZES)
+    await second.rounds()
+
+    await check_shows(second.journal, [A, B, C])
+    assert 1 == (await second.report()).waiting
+    assert [C] == bare((await second.journal.arrivals(2, 3))[0])
+    with pytest.raises(StoreError, match="archived"):
+        await second.journal.arrivals(1, 3)
+
+
+async def test_an_object_takes_over_a_sealed_message_whose_repetition_is_not_resolved_yet(memory_node):
+    await uploader(memory_node, [A, B])
+    second = await following(memory_node, sent(11, A, B))
+    await second.journal.engine.sealer.seal_all()
+    await second.journal.commit([sent(12, A)], None)
+    await second.rounds()
+
+    assert 2 == (await second.report()).messages
+    await check_shows(second.journal, [A, B])
+    await check_settles_to(second.journal, [A, B])
+
+
+async def test_an_object_waits_until_the_node_has_had_all_of_its_records_for_a_while_and_seals(memory_node):
+    await uploader(memory_node, [A, B])
+    second = await following(memory_node, sent(11, A), settle_s=3)
+    await second.archiver.flush()
+    assert [A] == await everything(second.journal)
+
+    await second.journal.commit([sent(11, B, after=1)], None)
+    for second.now_s, second.journal.maintenance.sealing, archived in [(9, True, 0), (12, False, 0), (12, True, 2)]:
+        await second.rounds()
+        assert archived == (await second.report()).messages
+
+
+async def with_missed_erasure(memory_node, **options):
+    """Two nodes that have adopted an object. The first has then replaced it, for an erasure that the second lacks."""
+    first = await uploader(memory_node, [A, B])
+    second = await following(memory_node, sent(11, A, B), **options)
+    await second.rounds()
+    await erase(first.journal, [A])
+    await first.archiver.flush()
+    return first, second
+
+
+async def test_a_replaced_object_is_kept_for_a_while_if_the_node_lacks_its_erasure(memory_node):
+    """Then the node follows the archive, and reports that until it has the erasure."""
+    first, second = await with_missed_erasure(memory_node)
+    for second.now_s, shown in [(0, [A, B]), (GRACE_S - 1, [A, B]), (GRACE_S, [B])]:
+        await second.rounds()
+        assert shown == await everything(second.journal)
+
+    second.now_s += BEHIND_S + 1
+    await second.rounds()
+    assert "without this node" in (await second.report()).problem
+    await second.catch_up(first)
+    await second.rounds()
+    assert "" == (await second.report()).problem
+
+
+async def test_a_node_that_finds_a_replaced_object_deleted_goes_on_with_its_successor_at_once(memory_node):
+    first, second = await with_missed_erasure(memory_node)
+    await first.settle()
+    second.open()
+    with pytest.raises(StoreError, match="missing"):
+        await everything(second.journal)
+    await second.archiver.step()
+
+    assert [B] == await everything(second.journal)
+    assert 0 == (await second.report()).damaged_objects
+
+
+@pytest.mark.parametrize("has_read_manifest", [False, True])
+async def test_a_copy_with_an_erased_message_is_not_put_back_and_leaves_the_disk(
+    memory_node, tmp_path, has_read_manifest
+):
+    first, second = await with_missed_erasure(memory_node, local_bytes=ROOMY)
+    if has_read_manifest:
+        await second.rounds()
+    await first.settle()
+    await copies.trim(second.journal.engine, second.bucket, 0)
+    assert [B.id] == archived_ids(tmp_path)
+
+    await second.catch_up(first)
+    await second.archiver.flush()
+    assert objects(tmp_path)[0].stat().st_size == second.local_bytes()
+
+
+async def test_an_uploader_keeps_the_messages_of_an_object_that_it_cannot_adopt_and_uploads_only_others(
+    memory_node, tmp_path
+):
+    await uploader(memory_node, [A, B])
+    (lost,) = objects(tmp_path)
+    lost.rename(tmp_path / "away")
+    second = await following(memory_node, sent(11, A, B, C), leads=True)
+    with pytest.raises(DamagedError):
+        await second.archiver.flush()
+    assert [C.id] == archived_ids(tmp_path)
+    assert [A, B, C] == await everything(second.journal)
+
+    (tmp_path / "away").rename(lost)
+    await second.archiver.flush()
+    assert 0 == (await second.report()).waiting
+
+
+async def test_a_node_that_was_away_shows_a_message_once_that_was_uploaded_again_with_a_key(memory_node):
+    first = await uploader(memory_node, [A, B])
+    await commit_own(first.journal, sent(12, keyed(A)).records)
+    await first.archiver.flush()
+    second = memory_node("second")
+    await second.catch_up(first)
+    await second.rounds()
+
+    for one in (first, second):
+        await check_shows(one.journal, [A, B])
+        assert "key" == (await one.journal.load(11, 0, 1)).records[0].key
