@@ -5,6 +5,7 @@ import json
 import pytest
 
 from common.errors import RequestError
+from common.formats import journal
 from common.formats.decoding import lines_within, text_lines
 
 
@@ -53,3 +54,30 @@ def test_the_export_of_a_journal_is_json_wherever_its_chunks_end():
         assert {"__CURSOR": "2", "TAG": "x", "TAG_2": "y"} == json.loads(second)
         assert "-- the end" == other
     assert ["__CURSOR=1"] == all_lines(start, verbatim=True)
+
+
+def test_a_byte_order_mark_is_removed_within_a_file_too():
+    assert ["first", "second"] == lines_within("\ufefffirst\nsecond\n".encode())
+
+
+def test_a_line_with_a_few_null_bytes_is_no_utf_16():
+    line = "a\0b\0c\0d\0 and a long text after them"
+
+    assert ["start", line] == all_lines(f"start\n{line}\n".encode())
+
+
+@pytest.mark.parametrize(("limit", "value"), [("ENTRY_FIELDS", 2), ("ENTRY_BYTES", 3)])
+def test_a_large_entry_of_a_journal_is_split_without_loss(monkeypatch, limit, value):
+    monkeypatch.setattr(journal, limit, value)
+
+    entries = all_lines(b"__CURSOR=123\nA=4\nB=5\n")
+
+    assert [{"__CURSOR": "123", "A": "4"}, {"B": "5"}] == [*map(json.loads, entries)]
+
+
+@pytest.mark.parametrize("rest", [b"WARNING\nno length\n", b"WARNING\n" + (99).to_bytes(8, "little") + b"no length\n"])
+def test_a_line_that_only_resembles_a_binary_field_is_text(rest):
+    _, first, second = all_lines(b"__CURSOR=1\n" + rest)
+
+    assert "WARNING" == first
+    assert second.endswith("no length")

@@ -134,3 +134,37 @@ def test_a_quotation_has_no_pairs_but_a_quoted_value_may_end_a_sentence():
     assert {} == pairs_at_end("'bob user=root'")
     assert {"user": "eve"} == pairs_at_end('declined for user="eve".')
     assert {"user": "eve"} == pairs_at_end("declined for user='eve'")
+
+
+@pytest.mark.parametrize(
+    ("parse", "form"),
+    [
+        (access_line, '::1 - - [24/Nov/2025:08:00:00 +0000] "GET /# HTTP/1.1" 200 1'),
+        (logfmt_line, "a=1 b=#"),
+        (pairs_at_end, "done b=#"),
+    ],
+)
+def test_a_line_over_the_limit_is_only_text(parse, form):
+    longest = form.replace("#", "x" * (LINE_CHARACTERS - len(form) + 1))
+
+    assert parse(longest)
+    assert not parse(longest.replace("x", "xx", 1))
+
+
+@pytest.mark.parametrize("day", ["31/Feb/2025", "01/Jan/1970"])
+def test_an_access_line_with_an_impossible_date_has_no_time(day):
+    fields, written = access_line(f'::1 - - [{day}:08:00:05 +0000] "GET / HTTP/1.1" 200 1')
+
+    assert 200 == fields["status"]
+    assert "" == written
+
+
+def test_a_further_column_never_replaces_a_field_of_an_access_line():
+    fields, _ = access_line('::1 - - [24/Nov/2025:08:00:00 +0000] "GET / HTTP/1.1" 200 1 status=200 bytes=7')
+
+    assert "status_2" not in fields
+    assert {"bytes": 1, "bytes_2": 7}.items() <= fields.items()
+
+
+def test_only_a_path_of_windows_keeps_its_backslashes():
+    assert {"a": "C:\\new", "b": "was:\nnew"} == logfmt_line(r'a="C:\new" b="was:\nnew"')

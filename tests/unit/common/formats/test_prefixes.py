@@ -4,7 +4,7 @@ import pyarrow as pa
 import pytest
 import re2
 
-from common.formats.prefixes import MAY_NAME_HOST, MAY_NAME_SERVICE, Hosts, certain_host, split_prefix
+from common.formats.prefixes import KNOWN_HOSTS, MAY_NAME_HOST, MAY_NAME_SERVICE, Hosts, certain_host, split_prefix
 from common.formats.wrappers import MAY_WRAP, unwrapped
 from common.query.sources import SUBJECTS, source_of
 from facade.ingest.lines import LineReader
@@ -185,3 +185,37 @@ def test_the_source_of_a_line_decides_about_a_doubtful_host(host, is_syslog, is_
 )
 def test_a_host_is_certain_only_where_no_sentence_could_have_it(line, host):
     assert host == certain_host(line)
+
+
+def test_the_hosts_that_are_learnt_have_a_limit():
+    hosts = Hosts({f"web-{number}" for number in range(KNOWN_HOSTS - 1)})
+
+    for host in ("pluto", "venus"):
+        hosts.learn(host, f"Nov 24 08:00:00 {host} cron[7]: ran")
+
+    assert "pluto" in hosts.names
+    assert "venus" not in hosts.names
+
+
+def test_a_program_may_have_several_words():
+    text, fields = split_prefix("Nov 24 08:00:00 web-1 Google Chrome[7]: started")
+
+    assert "started" == text
+    assert "Google Chrome" == fields["program"]
+
+
+@pytest.mark.parametrize(
+    ("line", "facility"),
+    [
+        ("<3>failed", None),
+        ("<3>Nov 24 08:00:00 web-1 kernel: failed", "kern"),
+        ("<191>Nov 24 08:00:00 web-1 shop failed", "local7"),
+        ("<192>Nov 24 08:00:00 web-1 shop up again", None),
+    ],
+)
+def test_a_priority_has_a_facility_unless_it_is_only_a_severity_or_impossible(line, facility):
+    assert facility == split_prefix(line)[1].get("syslog.facility")
+
+
+def test_the_rest_of_a_time_is_no_host():
+    assert "host" not in split_prefix("<13>Nov 24 08:00:00 UTC billing invoice sent")[1]

@@ -5,7 +5,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from common.formats.timestamps import Timestamps, as_time, lacks_year, says_more, time_in
+from common.formats.timestamps import Timestamps, as_time, lacks_year, says_more, time_in, without_timestamp
 from facade.ingest.record_times import ns_of
 
 
@@ -201,3 +201,40 @@ def test_a_year_may_follow_the_time_or_its_zone(line, lacks):
 def test_a_record_has_its_first_plausible_time(members):
     _names, time, _written = time_in(members, BERLIN)
     assert ns("2025-11-24T08:00") == ns_of(time)
+
+
+@pytest.mark.parametrize(
+    ("line", "utc"),
+    [
+        ("12/13/2025 08:00:00Z", "2025-12-13T08:00"),
+        ("13/12/2025 08:00:00Z", "2025-12-13T08:00"),
+        ("12/12/2025 08:00:00Z", "2025-12-12T08:00"),
+        ("05.12.2025 08:00:00Z", "2025-12-05T08:00"),
+        ("05/12/2025 08:00:00Z", None),
+        ("12/05/2025 08:00:00Z", None),
+        ("2025-11-24 13:00:00 AM UTC", "2025-11-24T13:00"),
+        ("Jan  3 13:00:00 a day ahead", "2026-01-03T12:00"),
+        ("Jan  3 13:01:00 more than a day ahead", "2025-01-03T12:01"),
+    ],
+)
+def test_december_the_afternoon_and_tomorrow_are_edges_of_what_is_ambiguous(line, utc):
+    assert (utc and ns(utc)) == BERLIN.leading(line)
+
+
+def test_only_a_timestamp_at_the_very_start_is_removed():
+    assert "up" == without_timestamp("[2025-11-24 08:00:00] up")
+    assert "INFO 2025-11-24 08:00:00 up" == without_timestamp("INFO 2025-11-24 08:00:00 up")
+
+
+def test_a_value_says_more_if_anything_surrounds_its_timestamp():
+    assert says_more("INFO 2025-11-24 08:00:00")
+    assert says_more("11-24 08:00:00.000 I/tag")
+    assert not says_more("2025-11-24 08:00:00 +0100 CET")
+    assert not says_more(1_763_971_200)
+
+
+def test_an_unreadable_time_gives_way_to_another_but_not_to_the_date_of_an_invoice():
+    members = {"time": "01/02/2025 08:00:00", "Time": "soon", "created": "2025-11-24T08:00:00Z"}
+
+    assert () == time_in(members, BERLIN)[0]
+    assert ("t",) == time_in(members | {"t": "2025-11-24T08:00:00Z"}, BERLIN)[0]

@@ -6,7 +6,7 @@ import traceback
 import pytest
 
 from common.formats.timestamps import Timestamps
-from common.formats.traces import ENTRY_BYTES, FLAT_LINES, EntryJoiner, from_logged_line
+from common.formats.traces import ENTRY_BYTES, FLAT_LINES, HELD_LINES, EntryJoiner, from_logged_line
 
 LOGGED, NEXT = "2025-11-24 08:00:00 ERROR failed", "2025-11-24 08:00:01 INFO up"
 JAVA = """java.lang.IllegalStateException: no order
@@ -142,3 +142,60 @@ def test_the_logged_line_of_dotnet_follows_its_header_and_its_scopes():
     entry = "info: Shop.Cart[0]\n      => RequestPath:/pay\n      paid"
     assert [entry, "plain"] == texts_of(entry, "plain")
     assert "paid" == from_logged_line(entry)
+
+
+def test_a_forgotten_time_is_not_taken_from_the_last_record_either():
+    joiner = EntryJoiner(Timestamps(), time_of_record=lambda _record: 7)
+    joiner.add('{"msg":"up"}')
+
+    joiner.forget_time()
+    joiner.add("plain")
+
+    assert [None] == [entry.time_ns for entry in joiner.flush()]
+
+
+def test_each_entry_counts_its_own_flat_lines():
+    text = "\n".join([NEXT, *["detail"] * (FLAT_LINES - 1)])
+
+    assert [text, text] == texts_of(text, text)
+
+
+def test_blank_lines_between_many_flat_ones_are_no_entries():
+    flat = [f"line {number}" for number in range(FLAT_LINES)]
+
+    assert [NEXT, *flat] == texts_of(NEXT, "\n\n".join(flat))
+
+
+def test_an_uncaught_exception_keeps_the_lines_of_its_message():
+    crash = f'Exception in thread "main" {JAVA}'
+
+    assert ["starting", crash] == texts_of("starting", crash)
+
+
+def test_the_message_of_an_exception_has_a_limit_on_its_lines():
+    def count(lines):
+        return len(entries("java.io.IOException: no", *["text"] * lines, "\tat A.b(A.java:1)"))
+
+    assert 1 == count(HELD_LINES)
+    assert 1 < count(HELD_LINES + 1)
+
+
+def test_an_unrelated_traceback_is_an_entry_of_its_own():
+    trace = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\nKeyError: 1'
+
+    assert [f"{LOGGED}\n{trace}", trace] == texts_of(LOGGED, trace, trace)
+
+
+def test_an_entry_may_have_exactly_its_limit_with_its_line_ends():
+    def count(entry_bytes):
+        joiner = EntryJoiner(Timestamps(), entry_bytes=entry_bytes)
+        return len([*joiner.add(LOGGED), *joiner.add(" é"), *joiner.flush()])
+
+    size = len(f"{LOGGED}\n é\n".encode())
+    assert 1 == count(size)
+    assert 2 == count(size - 1)
+
+
+@pytest.mark.parametrize("text", ["read [1]\n      paid", "info: Shop.Cart[0]"])
+def test_any_other_text_is_its_own_logged_line(text):
+    assert text == from_logged_line(text)

@@ -4,6 +4,7 @@ import msgpack
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from common.errors import Cause, InvalidMessageError
 from common.protocol import codec, messages
@@ -323,3 +324,18 @@ def test_a_joining_host_learns_the_invited_hosts_before_it_has_a_cluster_id():
 )
 def test_a_failure_has_its_cause_whichever_release_sent_it(sent, cause):
     assert cause == codec.decode_reply(msgpack.packb({"v": 4, "type": "failure", "code": "invalid"} | sent)).cause
+
+
+def test_every_sender_learns_that_messages_did_not_fit_its_search():
+    request, _ = codec.decode_request(msgpack.packb({"v": 4, "type": "readsince", "position": "", "limit": 1}))
+
+    assert 3 == codec.for_sender(request, replace(ARRIVED, unmatched=3)).unmatched
+
+
+def test_a_frame_may_have_exactly_its_limit(monkeypatch):
+    frame = codec.encode(Inspect())
+
+    monkeypatch.setattr(codec, "REQUEST_BYTES", len(frame))
+    assert isinstance(codec.decode_request(frame)[0], Inspect)
+    with pytest.raises(InvalidMessageError, match="over the limit"):
+        codec.decode_request(frame + b"\0")

@@ -14,13 +14,14 @@ from common.errors import InvalidMessageError
 from common.protocol import codec, content, messages
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
-from common.protocol.messages import Append, Code, Count, Lookup, Page, Read, State, WireMessage
+from common.protocol.messages import Append, Code, Count, Erase, Lookup, Page, Read, State, WireMessage
 from common.protocol.replication import (
     Fence,
     Identity,
     Standing,
 )
 from common.protocol.search import Search
+from common.telemetry.request_context import RequestContext
 from scripts.launcher.processes import ROOT
 
 KINDS = (*get_args(Request), *get_args(Reply))
@@ -152,3 +153,18 @@ def test_many_threads_may_make_the_first_message_of_a_type_at_once():
 def test_only_plain_counts_of_whole_hours_need_no_scan(option):
     assert not Count(step_ms=7_200_000).needs_scan
     assert Count(**{"step_ms": 7_200_000} | option).needs_scan
+
+
+def test_only_the_erasure_of_one_id_is_not_in_bulk():
+    assert not Erase(id=ID).is_bulk
+    assert Erase(ids=(ID,)).is_bulk
+    assert Erase(id=ID, ids=(ID,)).is_bulk
+    assert Erase().is_bulk
+
+
+def test_single_posts_that_share_a_request_are_no_batch():
+    entries = (Message(ID, "a"),) * 2
+
+    assert Append(entries=entries).is_batch
+    assert not Append(entries=entries[:1]).is_batch
+    assert not Append(entries=entries, contexts=(RequestContext("a", ""),) * 2).is_batch

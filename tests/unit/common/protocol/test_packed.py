@@ -11,10 +11,11 @@ from common import ids
 from common.errors import InvalidMessageError
 from common.ids import new_id, time_ms
 from common.protocol import codec
-from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES, Message, canonical, check_fields
+from common.protocol.content import FIELDS_BYTES, KEY_CHARACTERS, MESSAGE_BYTES, Message, canonical, check_fields
 from common.protocol.messages import Append
 from common.protocol.packed import PACKED_BYTES, PACKED_MESSAGES, Packed
 from common.protocol.replication import Record, Replicate
+from common.topics import key_prefix
 from nodes.storage.values import key_time_bounds
 from tests.support.nodes.journals import packed_of
 
@@ -150,3 +151,54 @@ def test_chosen_messages_keep_their_topics():
     assert {"web": ["a", "b"], "audit": ["c"]} == {
         run.topic: [message.msg for message in run] for run in mixed.by_topic()
     }
+
+
+def test_a_text_fields_and_a_key_may_have_exactly_their_limits():
+    fields = canonical({"a": "x" * (FIELDS_BYTES - 8)})
+    key = key_prefix("audit") + "k" * KEY_CHARACTERS
+
+    (message,) = decoded(packed=block([ID], ["é" * (MESSAGE_BYTES // 2)], [fields]), keys=[key], topic="audit").messages
+
+    assert key == message.key
+    check_fields(message.fields)
+
+
+@pytest.mark.parametrize("key", ["of-default", key_prefix("debug") + "k", key_prefix("audit")])
+def test_a_key_belongs_to_the_topic_of_its_batch(key):
+    with pytest.raises(InvalidMessageError):
+        decoded(packed=block([ID], ["a"], [""]), keys=[key], topic="audit")
+
+
+def test_the_keys_count_towards_the_limit_of_a_batch():
+    packed = Packed.of([ID], ["x" * (PACKED_BYTES - 100)], [""])
+    room = PACKED_BYTES - packed.unpacked_bytes
+
+    packed.check_keys(["k" * room])
+    with pytest.raises(InvalidMessageError):
+        packed.check_keys(["k" * (room + 1)])
+
+
+def test_a_batch_of_one_topic_keeps_its_topic_and_its_keys():
+    packed = Packed.of([ID] * 2, ["a", "b"], ["", ""], ["x", "y"], topic="web")
+
+    assert [packed] == [*packed.by_topic()]
+    assert [Message(ID, "b", key="y", topic="web")] == [*packed.at([1])]
+    assert "" == packed.with_keys(())[0].key
+    assert packed != packed.with_keys(["x", "z"])
+    assert packed != packed.in_topic("audit")
+
+
+@pytest.mark.parametrize("fields", [{"records": (Record(8, ID, "a"),)}, {"key_term": 1}, {"arrived_ms": 1}])
+def test_packed_records_exclude_others_and_have_a_term_and_an_arrival_only_with_keys(fields):
+    sent = replicate(packed_of(MESSAGES), 10)
+
+    with pytest.raises(InvalidMessageError):
+        codec.decode_request(codec.encode(replace(sent, **fields)))
+
+
+def test_an_append_names_each_topic_that_it_writes():
+    packed = packed_of(MESSAGES)
+
+    assert {"web"} == Append(entries=(), packed=packed, topic="web").topics_written
+    assert {"web", ""} == Append(entries=(), packed=packed, runs=(("web", 2), ("", 1))).topics_written
+    assert {"web", ""} == Append(entries=(Message(ID, "a", topic="web"), Message(ID, "b"))).topics_written

@@ -40,3 +40,14 @@ def test_an_incarnation_is_born_after_the_known_ones_although_the_clock_is_behin
     drawn = draw_incarnation([known, without_time], EPOCH_S)
     assert birth(without_time) < birth(known) < birth(drawn)
     assert 1_001 == drawn >> 32
+
+
+def test_an_active_origin_is_named_so_that_its_new_records_repeat_nothing():
+    position = Position.of(STORED, STORED, recent=ORIGINS, active=[2])
+
+    assert STORED == position.vector(STORED | {2: 6})
+
+
+def test_an_origin_without_records_does_not_change_a_position():
+    """Only some nodes may know it."""
+    assert STORED == Position.of(STORED, STORED, recent=[], active=[]).vector(STORED | {ORIGINS[-1] - 2**32: 0, 3: 0})

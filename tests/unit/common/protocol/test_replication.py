@@ -67,3 +67,10 @@ def test_a_key_counts_from_its_arrival_only_if_its_id_is_older():
     assert 6 == latest_ms
     assert [11, 12] == [record.sequence for record in records[1:]]
     assert "z" == records[-1].key
+
+
+def test_the_keys_of_old_records_all_count_from_their_arrival():
+    packed = Packed.of([ids.id_at(4_000_000, 0)], ["a"], [""], ["x"])
+
+    assert [9, 9] == [*PackedRecords(1, packed, arrived_ms=9).key_time_bounds]
+    assert [0] == PackedRecords(1, packed).arrivals

@@ -2,8 +2,11 @@
 
 import json
 
+import pytest
+
+from common.errors import InvalidMessageError
 from common.protocol.notifications import drop_texts
-from common.protocol.tables import PLAIN_BYTES, Answer, Skipped, Tabulated, packed_rows
+from common.protocol.tables import PLAIN_BYTES, Answer, Skipped, Tabulated, decoded_plan, packed_rows
 
 
 def test_an_answer_has_the_rows_of_all_pages_and_the_figures_of_the_first():
@@ -29,3 +32,8 @@ def test_only_a_column_that_quotes_an_erased_message_is_dropped():
     )
     assert {"last": "kept", "count": 2} == dict(values)
     assert {"last": "2"} == dict(sources)
+
+
+def test_an_invalid_plan_is_an_invalid_message():
+    with pytest.raises(InvalidMessageError, match="plan"):
+        decoded_plan('{"type":"unknown"}')
