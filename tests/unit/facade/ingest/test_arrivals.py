@@ -2,7 +2,8 @@
 
 import pytest
 
-from facade.ingest.arrivals import ChunkDater
+from common.formats.traces import FLAT_LINES
+from facade.ingest.arrivals import MARGIN_NS, ChunkDater
 from facade.ingest.maker import DAY_MS, StorableTimes
 from facade.ingest.records import Dated, LogRecord, RecordRun
 
@@ -67,7 +68,13 @@ def test_expired_lines_are_left_to_be_rejected_until_the_first_recent_one():
 
 
 @pytest.mark.parametrize(
-    "record", [line("storable but old", 60), undated("no time", 1), line("Nov 23 08:00:00 web cron: no year", 1)]
+    "record",
+    [
+        line("storable but old", 60),
+        line("future", -1),
+        undated("no time", 1),
+        line("Nov 23 08:00:00 web cron: no year", 1),
+    ],
 )
 def test_a_line_that_is_not_certainly_recent_does_not_end_the_history(record):
     chunk = dater(1)
@@ -99,3 +106,33 @@ def test_since_leaves_out_an_undated_line_only_if_an_earlier_record_follows():
 def test_the_lines_that_since_leaves_out_count_as_backlog():
     records = undated("banner", 80), line("before", 80), line("arrived", 60)
     assert {"arrived": None} == times(dater(2, since_ns=ago(70)), *records)
+
+
+def test_a_time_that_expires_within_a_minute_is_replaced_before_it_can_be_rejected():
+    safe_ns = StorableTimes(NOW_MS, 7, None).start + MARGIN_NS
+
+    assert {"a": None} == times(dater(0, retention_days=7), LogRecord("a", {}, safe_ns - 1))
+    assert {"a": safe_ns} == times(dater(0, retention_days=7), LogRecord("a", {}, safe_ns))
+
+
+def test_only_backlog_can_be_history():
+    assert not dater(0).is_history
+    assert {"history": ago(100), "arrived": None} == times(dater(1), line("history", 100), line("arrived", 100))
+
+
+def test_a_time_at_the_start_of_a_line_is_its_own():
+    text = "2026-08-16T08:00:00Z old"
+
+    assert {text: ago(100)} == times(dater(1), undated(text, 100))
+
+
+def test_many_undated_lines_are_a_log_of_their_own_and_no_history():
+    banners = [undated(f"banner {number}", 100) for number in range(FLAT_LINES + 1)]
+
+    assert [None] * len(banners) + [ago(100)] == [*times(dater(1_000), *banners, line("old", 100)).values()]
+
+
+def test_since_trusts_neither_the_time_of_a_neighbour_nor_an_unreadable_one():
+    records = undated("banner", 1), line("before", 6), LogRecord("unreadable", {}, "soon"), LogRecord("none", {})
+
+    assert ["unreadable", "none"] == [*times(dater(4, since_ns=ago(5)), *records)]

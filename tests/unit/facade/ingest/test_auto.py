@@ -8,9 +8,13 @@ from urllib.parse import urlencode
 
 import pytest
 
+from common.errors import MediaTypeError, TooLargeError
 from common.protocol.messages import Code, Failure
 from facade.ingest import jsontext
 from facade.ingest.batch import CHUNK_MESSAGES
+from facade.ingest.formats import auto
+from facade.ingest.formats.inference import Inference
+from facade.ingest.formats.logfile import LineCounts
 from facade.ingest.formats.urlencoded import FORM_BYTES, MEDIA_TYPE
 from facade.ingest.maker import MessageMaker
 from tests.support.facade import MemorySystem
@@ -295,3 +299,43 @@ def test_json_in_a_line_of_docker_is_expanded(http, line, query, expected):
     text, time, fields = expected
 
     assert [(text, time, {"stream": "stdout", **fields})] == stored(http)
+
+
+def test_verbatim_lines_are_neither_joined_nor_decoded_and_blank_ones_are_skipped():
+    lines = ["ERROR failed", "\tat A.b(A.java:1)", '{"msg":"a"}']
+
+    records = auto.parse_none("text/plain", Inference(), "\n \n".join(lines).encode())
+
+    assert lines == [record.text for record in records]
+
+
+@pytest.mark.parametrize("content_type", ["multipart/form-data", "application/msgpack", "application/x-protobuf"])
+def test_a_binary_format_is_refused_also_for_verbatim_lines(content_type):
+    with pytest.raises(MediaTypeError):
+        list(auto.parse_none(content_type, Inference(), b"a"))
+
+
+def test_objects_count_as_undated_only_if_they_name_a_time():
+    counts = LineCounts()
+    objects = [{"msg": "a", "time": TIME}, {"msg": "a", "timeout": 5}, {"msg": "a", "login_time": "noon"}] * 3
+
+    list(auto.parse(None, Inference(), json.dumps(objects).encode(), counts))
+
+    assert 3 == counts.undated
+
+
+def test_a_file_may_have_exactly_the_limit_of_lines(monkeypatch):
+    monkeypatch.setattr(auto, "LINES", 2)
+
+    assert 2 == len([*auto.parse(None, Inference(), b"a\nb\n")])
+    with pytest.raises(TooLargeError):
+        list(auto.parse(None, Inference(), b"a\nb\nc\n"))
+
+
+def test_a_large_record_with_an_array_stays_one_record():
+    members = {"msg": "imported", "lines": ["x" * 1_000] * (jsontext.CHUNK_BYTES // 1_000 + 1)}
+
+    (record,) = auto.parse(None, Inference(), json.dumps(members).encode())
+
+    assert "imported" == record.text
+    assert members["lines"] == record.fields["lines"]

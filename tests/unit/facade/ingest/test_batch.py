@@ -3,8 +3,11 @@
 import pytest
 
 from common import ids
-from common.errors import RequestError, ServiceError
+from common.errors import OutcomeUnknownError, RequestError, ServiceError
 from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES
+from common.protocol.packed import Packed
+from common.query.loki.notes import CLOCK_MARK
+from common.query.text import LAYOUT
 from facade.client.posts import Acknowledgement
 from facade.ingest.batch import CHUNK_MESSAGES, NOT_SENT, BatchOutcome, PreparedBatch
 from facade.ingest.filters.dropping import Dropped
@@ -70,3 +73,46 @@ def test_a_chunk_is_limited_in_bytes_but_has_at_least_one_message():
     assert 2 == len(batch.chunk(0, 0.1))
     assert 1 == len(batch.chunk(0, 0.01))
     assert 1 == len(batch.chunk(4, 0.1))
+
+
+def test_a_message_without_an_answer_may_be_stored():
+    assert BatchOutcome(batch_of(run("a")), [[OutcomeUnknownError("a", "timeout")]]).may_have_stored
+
+
+def test_a_small_batch_fits_one_list_of_messages():
+    assert batch_of(run(*"a" * PAGE_MESSAGES)).is_small
+    assert not batch_of(run(*"a" * PAGE_MESSAGES), run("b")).is_small
+    assert batch_of(run("a", text="x" * LIST_BYTES)).is_small
+    assert not batch_of(run("a", text="x" * LIST_BYTES, key="k")).is_small
+    assert not batch_of(run("a", text="é" * (LIST_BYTES // 2 + 1))).is_small
+    assert not batch_of(None).is_small
+
+
+@pytest.mark.parametrize("keys", [["", "k"], ["k", ""]])
+def test_a_chunk_in_which_only_some_have_keys_is_a_list_that_keeps_them(keys):
+    batch = batch_of(run("a", key=keys[0]), run(*"b" * PAGE_MESSAGES, key=keys[1]))
+
+    chunk = batch.chunk(0, 1)
+
+    assert PAGE_MESSAGES == len(chunk)
+    assert keys == [message.key for message in chunk[:2]]
+
+
+def test_reused_ids_travel_as_a_list_so_that_nodes_look_for_each():
+    batch = batch_of(run("x", topic="web"))
+    assert isinstance(batch.chunk(0, 1), Packed)
+
+    batch.reuse_ids("a")
+
+    assert not isinstance(batch.chunk(0, 1), Packed)
+    assert "web" == batch.chunk(0, 1)[0].topic
+
+
+def test_a_line_whose_time_is_restored_from_its_id_reuses_only_an_id_of_that_time():
+    fields = f'{{"{LAYOUT}":"{CLOCK_MARK}"}}'
+    new_ids = [ids.id_at(5_000_000, number) for number in (1, 2)]
+    same_time, other_time = ids.id_at(5_000_000, 3), ids.id_at(9_000_000, 4)
+    batch = batch_of(MessageRun(new_ids, ["a", "b"], [fields] * 2, ["", ""]))
+
+    assert not batch.reuse_ids(f"{same_time},{other_time}")
+    assert [same_time, new_ids[1]] == batch.columns.ids

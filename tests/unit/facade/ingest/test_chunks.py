@@ -1,12 +1,17 @@
 """Tests of facade.ingest.formats.chunks: what is taken of the collector's chunks, and what it must send again."""
 
+import json
+
 import msgspec
 import pytest
 
 from common.config import Limits
+from common.errors import RequestError
 from common.formats.timestamps import Timestamps
+from common.security.tokens import PRINTED_PREFIX, new_secret
 from facade.ingest.filters.topic import Filters
-from facade.ingest.formats.chunks import PATH, ChunkReader, CollectRequest, FileChunk
+from facade.ingest.formats.chunks import BODY_BYTES, PATH, ChunkReader, CollectRequest, FileChunk
+from facade.ingest.formats.containers import DOCKER_PIECE
 from facade.ingest.formats.table import FormatOptions
 from facade.ingest.maker import StorableTimes
 from facade.ingest.parts import PART
@@ -176,3 +181,114 @@ def test_a_printed_line_of_the_journal_is_left_only_while_the_chunk_is_open():
 
 def test_a_collected_line_is_never_a_batch():
     assert 1 == len(taken(FileChunk(lines('{"logs":[{"msg":"a"},{"msg":"b"}]}')))[1])
+
+
+def test_the_admin_token_that_a_host_has_printed_is_not_stored():
+    secret = new_secret()
+    data = lines(f"export {PRINTED_PREFIX}{secret}")
+
+    reader, records = read(FileChunk(data), FileChunk(entries=(data,)))
+
+    assert 2 == len(records)
+    assert secret not in repr(records)
+    assert len(data) == reader.results[0].taken
+
+
+@pytest.mark.parametrize(("size", "error"), [(BODY_BYTES, "/v1/ingest"), (BODY_BYTES + 1, "limit")])
+def test_another_body_is_refused(size, error):
+    with pytest.raises(RequestError, match=error):
+        ChunkReader(b"x" * size, Limits(), Timestamps(), {})
+
+
+def test_a_blank_entry_takes_a_key_as_in_the_previous_release():
+    _, with_blank = read(FileChunk(entries=(b"a", b"", b"c")))
+    _, with_text = read(FileChunk(entries=(b"a", b"b", b"c")))
+
+    assert with_text[-1].key == with_blank[-1].key
+
+
+def test_backlog_that_ends_in_the_unfinished_line_is_all_that_is_taken():
+    data = lines(OLD, OLD) + b"unfinished"
+
+    _, records = taken(FileChunk(data, end="pause", backlog=len(data) - 1))
+
+    assert [OLD, OLD] == texts(records)
+    assert all(record.time for record in records)
+
+
+def test_a_line_that_has_arrived_does_not_join_the_backlog():
+    _, (old, arrived) = taken(FileChunk(lines(OLD, "plain"), backlog=len(lines(OLD))))
+
+    assert old.time
+    assert not arrived.time
+
+
+def test_a_trace_that_ends_with_its_chunk_is_not_cut():
+    result, (record,) = taken(FileChunk(lines(SECOND, FRAME, FRAME) + FIRST.encode(), end="limit"))
+
+    assert not result.cut
+    assert PART not in record.fields
+
+
+def test_flat_lines_that_fill_a_chunk_are_not_cut():
+    assert not taken(FileChunk(lines(SECOND, "detail") + b"more", end="limit"))[0].cut
+
+
+def test_a_cut_line_is_not_continued_after_its_line_end():
+    result, _ = taken(FileChunk(f"{SECOND} one two three".encode(), end="limit"))
+
+    _, (record,) = taken(FileChunk(lines("", FIRST), is_first=False, cut=result.cut))
+
+    assert PART not in record.fields
+
+
+def test_a_long_line_of_utf_16_is_cut_between_its_characters():
+    data = f"{SECOND} \u0a41\u0100 two".encode("utf-16-le")  # the two characters have the bytes of a line end
+
+    result, (start,) = taken(FileChunk(data[:-1], end="limit"))
+
+    assert len(data) - 2 == result.taken
+    assert "1/?" == start.fields[PART]
+
+
+@pytest.mark.parametrize(
+    "piece",
+    [
+        "2026-11-24T07:00:00Z stderr P start",
+        json.dumps({"log": "a" * DOCKER_PIECE, "stream": "stderr"}, separators=",:"),
+    ],
+    ids=["cri", "docker"],
+)
+def test_the_piece_of_a_long_line_waits_for_its_rest_although_lines_of_json_follow(piece):
+    others = ['2026-11-24T07:00:00Z stdout F {"msg":"a"}'] * 30
+
+    _, records = taken(FileChunk(lines(piece, *others), end="open"))
+
+    assert {"stderr"}.isdisjoint(record.fields["stream"] for record in records)
+
+
+@pytest.mark.parametrize(
+    ("path", "head", "host"),
+    [
+        ("/var/log/app.log", FIRST, None),
+        ("/var/log/syslog", FIRST, "pluto7"),
+        ("/var/log/app.log", "Nov 24 07:00:00 pluto7 cron[7]: ran", "pluto7"),
+    ],
+)
+def test_the_name_or_the_head_of_a_file_shows_that_its_lines_name_hosts(path, head, host):
+    data = lines("Nov 24 07:00:01 pluto7 billing invoice sent")
+
+    _, (record,) = taken(FileChunk(data, lines(head), is_first=False, fields={PATH: path}))
+
+    assert host == record.fields.get("host")
+
+
+def test_the_host_of_the_collector_is_known_also_without_its_domain():
+    body = msgspec.json.encode(
+        CollectRequest("0" * 32, [FileChunk(lines("Nov 24 07:00:01 pluto billing invoice sent"))])
+    )
+    reader = ChunkReader(body, Limits(), Timestamps(), {"collector.host": "pluto.example"})
+
+    (run,) = reader.records(StorableTimes(NOW_MS, 0, None), Filters().of_upload("", Limits(), FormatOptions()))
+
+    assert "pluto" == run.fields[0]["host"]

@@ -2,7 +2,16 @@
 
 import pytest
 
-from facade.ingest.formats.containers import DOCKER_PIECE, INTERLEAVED_LINES, STREAMS, ContainerLines, joined
+from facade.ingest.formats.containers import (
+    DOCKER_PIECE,
+    INTERLEAVED_LINES,
+    STREAMS,
+    WORD_CHARACTERS,
+    ContainerLines,
+    cri_line,
+    cri_lines,
+    joined,
+)
 
 HEAD, FRAME = "Traceback (most recent call last):", '  File "app.py", line 1, in <module>'
 
@@ -72,3 +81,65 @@ def test_ordinary_lines_of_both_streams_keep_their_order():
 
 def test_log_beside_a_message_is_an_ordinary_field():
     assert [HEAD, FRAME] == texts([line(HEAD, message="a"), line(FRAME, message="a")])
+
+
+@pytest.mark.parametrize("first", ["started", HEAD])
+def test_a_record_of_another_kind_does_not_overtake_a_waiting_line(first):
+    other = {"msg": "other"}
+
+    assert [line(first), other] == [value for values in joined([[line(first)], [other]]) for value in values]
+
+
+def test_a_frame_of_another_pod_does_not_continue_a_trace():
+    assert [HEAD, FRAME] == texts([line(HEAD, pod="1"), line(FRAME, pod="2")])
+
+
+def test_without_times_a_trace_continues_but_a_crash_report_ends():
+    assert 1 == len(texts([{"log": HEAD}, {"log": FRAME}]))
+    assert 2 == len(texts([{"log": "panic: no"}, {"log": "next request"}]))
+
+
+def test_the_times_of_fluent_bit_end_a_trace_too():
+    assert 2 == len(texts([{"log": HEAD, "date": 1_795_507_200}, {"log": FRAME, "date": 1_795_507_202}]))
+
+
+def test_the_cri_parser_of_fluent_bit_has_the_text_in_message():
+    pieces = [
+        {"message": HEAD[:5], "logtag": "P"},
+        {"message": HEAD[5:], "logtag": "F"},
+        {"message": FRAME, "logtag": "F"},
+    ]
+
+    assert [{"message": f"{HEAD}\n{FRAME}", "logtag": "F"}] == [
+        value for values in joined([pieces]) for value in values
+    ]
+
+
+def test_a_text_with_several_lines_is_whole():
+    assert [f"{HEAD}\n{FRAME}", FRAME] == texts([line(f"{HEAD}\n{FRAME}"), line(FRAME)])
+
+
+@pytest.mark.parametrize("last", ["", "2026-11-24T08:00:00Z next", '{"msg":"a"}'])
+def test_lines_of_stdout_that_were_held_back_are_not_lost(last):
+    assert "request" in texts([line(HEAD), line("request", "stdout")], [line(last)])
+
+
+def test_a_line_whose_last_piece_is_missing_is_kept():
+    assert ["ab"] == texts([line("a", logtag="P"), line("b", logtag="P")])
+
+
+def test_a_very_long_word_is_split_where_the_runtime_has_split_it():
+    lines, start = ContainerLines(entry_bytes=12), "a " + "x" * (WORD_CHARACTERS + 1)
+
+    complete = [*lines.add_all([line(start, logtag="P"), line("y", logtag="F")]), *lines.end()]
+
+    assert [start, "y"] == [value["log"] for value in complete]
+
+
+@pytest.mark.parametrize(
+    "odd", ["2026-11-24T08:00:00Z stdin F a", "2026-11-24 stdout F a", "2026-11-24T08:00:00Z stdout F", "plain"]
+)
+def test_a_line_among_those_of_cri_is_read_as_it_is_alone(odd):
+    given = ["2026-11-24T08:00:00Z stdout F a", odd]
+
+    assert [*map(cri_line, given)] == cri_lines(given)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from facade.ingest.filters.copies import FEW_VALUES, Copies
+from facade.ingest.filters.copies import FEW_VALUES, MOST_LENGTHS, Copies
 
 MANY = [f"other-{number}" for number in range(FEW_VALUES)]
 
@@ -46,3 +46,15 @@ def test_each_copy_is_found():
 def test_a_common_value_is_masked_only_where_it_fills_a_cell_of_a_row():
     assert [4] == [edit.start for edit in Copies(["42"]).edits_of_cells("ada,42,took 42,420")]
     assert [] == Copies(["42"]).edits_of_cells("[1,42,3]")
+
+
+def test_a_copy_is_masked_whole_among_very_many_values_with_its_start():
+    values = ["abcdefgh" + "x" * length for length in range(MOST_LENGTHS + 1)]
+
+    assert {values[5]} == covered(Copies([*values, *MANY]).edits(values[5]), values[5])
+
+
+def test_a_copy_is_found_behind_escapes_and_a_blank_value_has_none():
+    text = "to    ada%40corp"
+
+    assert {"ada%40corp"} == covered(Copies(["ada@corp", "    "]).edits(text), text)

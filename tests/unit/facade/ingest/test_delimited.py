@@ -80,3 +80,42 @@ def test_further_cells_belong_to_a_text_in_the_last_column_unless_a_number_was_s
 )
 def test_a_header_needs_a_confirming_row_and_no_log_line_above_it(lines):
     assert Table.find(lines, Timestamps(), ("", "")) is None
+
+
+def test_a_row_without_its_time_keeps_its_cells_and_a_short_one_is_text():
+    _, undated, frame = rows("time,user,message", f"{TIME},ada,a", ",bob,b", "at A.b(x, y)")
+
+    assert {"message": "b", "user": "bob"} == undated
+    assert "at A.b(x, y)" == frame["message"]
+
+
+def test_a_cell_that_says_more_than_its_time_stays_a_field():
+    assert f"{TIME} (retry)" == rows("time,message", f"{TIME} (retry),a")[0]["time"]
+
+
+def test_a_date_beside_a_whole_time_is_an_ordinary_column():
+    (row,) = rows("time,date,message", f"{TIME},2023-05-05,a")
+
+    assert {"message": "a", "@timestamp": TIME_NS, "date": "2023-05-05"} == row
+
+
+def test_a_column_may_name_the_zone_by_its_region():
+    assert TIME_NS == rows("time,timezone,message", "2024-01-01 17:00:00,Asia/Tokyo,a")[0]["@timestamp"]
+
+
+def test_a_named_column_that_is_missing_leaves_the_usual_ones():
+    assert [{"message": "a", "@timestamp": TIME_NS}] == rows("time,message", f"{TIME},a", named=("note", "seen"))
+
+
+def test_a_stray_quote_joins_no_rows_in_a_table_without_times():
+    assert ['"a', "b", 'c"'] == [row["message"] for row in rows("level\tmessage", 'info\t"a', "info\tb", 'info\tc"')]
+
+
+def test_a_quote_that_ends_in_the_middle_of_a_cell_joins_no_rows():
+    assert 2 == len(rows("time,message", f'{TIME},"a', f'{TIME},5" disk'))
+
+
+def test_a_row_with_escaped_quotes_and_further_cells_is_its_own_text():
+    row = f'{TIME},"a \\"b\\", c",ok'
+
+    assert row == rows("time,user,message", row)[0]["message"]

@@ -14,6 +14,7 @@ from facade.auth.access import Access
 from facade.ingest.maker import MessageMaker
 from scripts import tokens
 from tests.support.facade import MemorySystem
+from tests.support.filtering import collect_body
 from tests.support.memory_node import MemoryNode
 
 TOPICS = ("audit", "debug")
@@ -242,3 +243,18 @@ def test_concurrent_writes_keep_their_topics(system):
     posts = [partial(post, name, is_batch) for is_batch in (False, True) for name in names]
     assert all(system.scheduler.all(posts))
     assert {("audit", "audit"), ("default", ""), ("debug", "debug")} == {(m.msg, m.topic) for m in system.node.messages}
+
+
+def test_a_new_token_replays_a_request_of_the_collector_but_has_its_own_keys_elsewhere(system, tmp_path):
+    names = ("old", "new")
+    tokens.write(tmp_path / "tokens.toml", [Token(name, (Scope.WRITE,), digest_of(name)) for name in names])
+    http, chunks = system.http(access=Access(Tokens(tmp_path / "tokens.toml"))), collect_body(b"collected\n")
+
+    for name in names:
+        headers = {"Authorization": f"Bearer {name}"}
+        http.simulate_post("/v1/collect", json=chunks, headers=headers)
+        http.simulate_post("/v1/messages", json={"msg": "posted", "key": "k"}, headers=headers)
+
+    collected, posted, collected_again, posted_again = (message.key for message in system.node.messages)
+    assert collected == collected_again
+    assert posted != posted_again

@@ -3,9 +3,13 @@
 import pytest
 
 from common import config
+from common.config import Limits
 from common.errors import ConfigError
-from common.topics import FilterSettings
+from common.topics import MOST_DROP_QUERIES, FilterSettings
 from facade.ingest.filters.topic import Filters
+from facade.ingest.formats.table import FormatOptions
+from facade.ingest.maker import UndatedRun
+from facade.ingest.records import LogRecord
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
 
 LINES = (
@@ -108,3 +112,33 @@ def test_a_slip_is_refused(http, query, reason):
 @pytest.mark.parametrize("given", ["host=(a, b)", "['host=(a, b)']", ["host=(a, b)"]])
 def test_a_single_query_is_not_split_at_its_commas(given):
     assert config.check({"storage": {"drop": given}}).filters == {"": FilterSettings(drop=("host=(a, b)",))}
+
+
+def upload_filter(query, **options):
+    return Filters({"web": FilterSettings(drop=(query,))}).of_upload("web", Limits(), FormatOptions(**options))
+
+
+def test_the_messages_that_remain_keep_their_topic_their_keys_and_their_count_as_undated():
+    run = UndatedRun(["1", "2"], ["noise", "event"], ["", ""], ["a", "b"], "web")
+
+    dropped, kept = upload_filter("noise").sifted([run])
+
+    assert "1" == dropped.id
+    assert run.messages(1) == kept.messages()
+    assert isinstance(kept, UndatedRun)
+
+
+def test_a_query_sees_the_labels_and_the_defaults_of_a_record_that_is_divided():
+    of_upload = upload_filter("app=shop env=test", default_fields={"env": "test"})
+
+    assert of_upload.drops_whole(LogRecord("a", {}, shared={"app": "shop"}))
+    assert not of_upload.drops_whole(LogRecord("a", {}))
+    assert 1 == of_upload.dropped
+
+
+def test_a_request_has_a_limit_on_its_drop_queries(http):
+    def post(count):
+        return http.simulate_post("/v1/ingest", params={"drop": ["noise"] * count}, body="noise")
+
+    assert 1 == post(MOST_DROP_QUERIES).json["dropped"]
+    assert 400 == post(MOST_DROP_QUERIES + 1).status_code

@@ -4,7 +4,9 @@ import json
 
 import pytest
 
-from common.errors import RequestError
+from common.errors import RequestError, TooLargeError
+from facade.ingest import batch
+from facade.ingest.formats import elastic
 from facade.ingest.formats.elastic import BulkRequest, action_of, parse_document
 from tests.support.facade import NODES, MemorySystem
 from tests.support.ingest import stored
@@ -196,7 +198,9 @@ def test_a_repeated_chunk_of_fluent_bit_is_a_success(http):
         ("", 0, 503, {429}),
     ],
 )
-def test_each_shipper_is_told_to_retry_in_the_way_that_it_understands(agent, confirmed_parts, status, item_statuses):
+def test_each_shipper_is_told_to_retry_in_the_way_that_it_understands(
+    monkeypatch, agent, confirmed_parts, status, item_statuses
+):
     """The nodes fail during the request. rsyslog has no User-Agent."""
 
     class LastNode(MemoryNode):
@@ -205,10 +209,11 @@ def test_each_shipper_is_told_to_retry_in_the_way_that_it_understands(agent, con
                 system.transport.hang(node)
             return await super().append(request)
 
+    monkeypatch.setattr(batch, "PAGE_MESSAGES", 1)  # each document is then a request to a node
     system = MemorySystem(LastNode)
     for node in () if confirmed_parts else NODES:
         system.transport.hang(node)
-    response = bulk(system.http(), *[{"index": {}}, A] * 3_000, agent=agent)
+    response = bulk(system.http(), *[{"index": {}}, A] * 3, agent=agent)
     system.scheduler.close()
 
     assert status == response.status_code
@@ -254,3 +259,29 @@ def test_the_health_of_elasticsearch_is_red_while_the_server_stops(system):
     response = system.http(draining=lambda: True).simulate_get("/elastic/_cluster/health")
     assert 503 == response.status_code
     assert "red" == response.json["status"]
+
+
+@pytest.mark.parametrize(("limit", "value"), [("RECORDS", 1), ("NAMES_BYTES", 20)])
+def test_a_bulk_request_has_limits_on_its_lines_and_on_the_names_that_the_response_repeats(monkeypatch, limit, value):
+    monkeypatch.setattr(elastic, limit, value)
+    pair = b'{"index":{}}\n{"message":"a"}\n\n'
+
+    assert 1 == len([*BulkRequest(pair, "logs")])
+    with pytest.raises(TooLargeError):
+        list(BulkRequest(pair * 2, "logs"))
+
+
+@pytest.mark.parametrize("action", [b"[1]", b'{"index":{"_id":[1]}}', b'{"index":{"_index":{"a":1}}}'])
+def test_an_action_is_an_object_with_plain_names(action):
+    with pytest.raises(RequestError):
+        list(BulkRequest(action + b'\n{"message":"a"}\n', "logs"))
+
+
+def test_fluent_bit_learns_of_an_invalid_document_and_of_the_stored_ones(http):
+    response = bulk(http, {"index": {}}, "{broken", {"index": {}}, A, agent="Fluent-Bit")
+
+    assert [("index", 400), ("index", 201)] == statuses(response)
+
+
+def test_fluentd_gets_a_success_for_a_stored_document(http):
+    assert [("index", 201)] == statuses(bulk(http, {"index": {}}, A, agent="fluentd"))

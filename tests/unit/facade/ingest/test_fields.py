@@ -7,8 +7,11 @@ import random
 import pytest
 
 from common.config import Limits
-from common.protocol.content import canonical
-from facade.ingest.fields import CUT, DROPPED, FEWEST_ROWS, GAP, REST, SHORTEST_BYTES, FieldEncoder, by_column
+from common.formats.values import number
+from common.protocol.content import canonical, check_fields
+from common.protocol.search import NAME_CHARACTERS
+from common.query.text import SPELLINGS
+from facade.ingest.fields import CUT, DROPPED, FEWEST_ROWS, GAP, REST, SHORTEST_BYTES, FieldEncoder, by_column, json_of
 from scripts.client.records import line_of
 
 IMPORTANT = {"level": "error", "service.name": "shop", "trace_id": "a" * 32, "spanId": "b" * 16}
@@ -182,3 +185,71 @@ def test_shared_fields_that_fill_the_limit_leave_room_for_those_of_a_record():
 
 def test_a_nested_member_and_a_dotted_name_keep_both_values():
     assert {"a.b": 1, "a.b_2": 2, "unnamed": 3} == fields_of({"a.b": 1, "a": {"b": 2, "c": None}, "": 3})
+
+
+LONGEST_NAME = "n" * NAME_CHARACTERS
+
+
+@pytest.mark.parametrize(
+    ("members", "shared"),
+    [
+        ({LONGEST_NAME: 1}, None),
+        ({LONGEST_NAME + "n": 1}, None),
+        ({LONGEST_NAME: {"a": 1}}, None),
+        ({LONGEST_NAME: 1}, {LONGEST_NAME: 2}),
+        ({"": {"a": 1}}, None),
+        ({"a.b": 1, "a": {"b": 2}}, None),
+        ({"n": 1e-7}, None),
+        ({"n": [1e-7, "\ud800"]}, None),
+        ({"n": number("1.50"), SPELLINGS: "x"}, None),
+        ({"n": 1}, {"price": number("1.50")}),
+        ({"n": number("1.50")}, {SPELLINGS: "x"}),
+    ],
+    ids=range(11),
+)
+def test_odd_fields_are_valid_and_have_the_same_bytes_alone_and_among_many(members, shared):
+    encoder = FieldEncoder(Limits(), shared)
+
+    _, alone = encoder.encode_one("a", members)
+    _, together = encoder.encode(["a"] * FEWEST_ROWS, [members] * FEWEST_ROWS)
+
+    check_fields(alone)
+    assert [alone] * FEWEST_ROWS == together
+    assert max(map(len, json.loads(alone))) <= NAME_CHARACTERS
+
+
+def test_a_name_at_the_limit_is_whole():
+    assert {LONGEST_NAME: 1} == fields_of({LONGEST_NAME: 1})
+
+
+@pytest.mark.parametrize("text", ["a" * 20, "é" * 10])
+def test_texts_and_fields_at_their_limits_are_whole(text):
+    encoded = canonical({"a": text})
+    encoder = FieldEncoder(Limits(message_bytes=20, fields_bytes=len(encoded.encode())))
+
+    assert [encoded] * 2 == encoder.encode_ordinary([text] * 2, [{"a": text}] * 2)
+    assert [] == encoder.encode_ordinary([text, f"{text}a"], [{}, {}])
+    assert [] == encoder.encode_ordinary([text, text], [{}, {"ab": text}])
+
+
+def test_a_repaired_record_at_the_limit_of_bytes_is_whole():
+    assert {"unnamed": 1} == fields_of({"": 1}, fields_bytes=len('{"unnamed":1}'))
+
+
+def test_notes_that_do_not_fit_are_left_out():
+    assert "" == FieldEncoder(Limits(fields_bytes=10)).encode_one("a", {"user": "ada lovelace"})[1]
+
+
+def test_a_second_truncation_keeps_the_rest_of_the_first():
+    fields = fields_of({REST: "earlier"} | {f"f{number}": number for number in range(9)}, fields=8)
+
+    assert "earlier" in fields[REST]
+    assert "f8" in fields[REST]
+
+
+def test_a_list_that_is_nested_very_deeply_keeps_its_json():
+    nested = []
+    for _ in range(2_000):
+        nested = [nested]
+
+    assert "[" * 2_001 + "]" * 2_001 == json_of(nested)

@@ -2,7 +2,8 @@
 
 import pytest
 
-from common.errors import RequestError
+from common.errors import RequestError, TooLargeError
+from common.formats.traces import LogEntry
 from facade.ingest.formats import urlencoded
 from facade.ingest.formats.inference import Inference
 from facade.ingest.record_times import ns_of
@@ -76,3 +77,42 @@ def test_arguments_that_cannot_be_formatted_stay_a_field(template, arguments):
     record = urlencoded.record_in(FORM | {"msg": template, "args": arguments})
     assert template == record["message"]
     assert arguments == record["args"]
+
+
+def test_the_lines_in_an_array_are_records_and_other_values_are_errors():
+    first, second, error = Inference().of_value([{"msg": "a"}, "b", 5])
+
+    assert ["a", "b"] == [first.text, second.text]
+    assert isinstance(error, RequestError)
+    assert [None] == [*Inference().of_value([])]
+
+
+def test_a_broken_line_of_json_is_text_unless_it_is_a_batch():
+    record, error = Inference().of_entries([LogEntry('{"msg":"a'), LogEntry('{"logs":[{"msg":"a')])
+
+    assert '{"msg":"a' == record.text
+    assert isinstance(error, RequestError)
+
+
+def test_a_form_is_that_of_python_only_with_all_its_attributes():
+    assert urlencoded.is_of_handler(FORM | {"msg": "a"})
+    assert not urlencoded.is_of_handler({"msg": "a", "levelname": "INFO"})
+
+
+def test_a_form_may_have_exactly_its_limit():
+    body = b"msg=a&" + b"x" * (urlencoded.FORM_BYTES - 6)
+
+    assert "a" == urlencoded.parse(body)["msg"]
+    with pytest.raises(TooLargeError):
+        urlencoded.parse(body + b"x")
+
+
+@pytest.mark.parametrize(("more", "is_formatted"), [(0, True), (1, False)])
+def test_formatting_has_limits_on_placeholders_and_arguments(more, is_formatted):
+    count, length = urlencoded.PLACEHOLDERS + more, urlencoded.ARGUMENT_CHARACTERS + more
+
+    many = urlencoded.record_in(FORM | {"msg": "%s" * count, "args": repr((1,) * count)})
+    long = urlencoded.record_in(FORM | {"msg": "%s", "args": repr(("x" * (length - 5),))})
+
+    assert is_formatted == ("args" not in many)
+    assert is_formatted == ("args" not in long)

@@ -57,3 +57,12 @@ def test_a_later_line_of_any_service_shows_that_an_entry_is_complete():
     joined = join_entries([entry(TRACE[0]), entry(TRACE[1]), entry("other", 1_001, _STREAM_ID="b")], is_open=True)
     assert [0] == [*joined.values]
     assert [2] == joined.left
+
+
+@pytest.mark.parametrize("text", ["two\nlines", " ", None, [300]])
+def test_an_entry_that_is_no_single_line_stays_as_it_is(text):
+    assert [text, "next"] == texts(entry(text), entry("next"))
+
+
+def test_an_open_input_leaves_a_line_whose_last_piece_is_missing():
+    assert [0] == join_entries([entry('{"msg":"a', _LINE_BREAK="line-max")], is_open=True).left

@@ -82,3 +82,33 @@ def test_a_line_that_is_too_long_loses_only_the_middle_of_its_long_value():
     assert len(message.fields) <= FIELDS_BYTES
     assert GAP in members.pop("dump")
     assert {"msg": "paid", "n": 1} == members
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        [f'{{"msg": "a", "ids": [1, {number}]}}' for number in range(3)],
+        [f'{{"msg":"a","time":1795507200.{digits}}}' for digits in ("50", "10", "25")],
+        [f'{{"msg":"a","time":"2026-11-24T0{8 - hours}:00:00-0{hours}:00"}}' for hours in (1, 2, 3)],
+        ['{"msg":"a"}', '{"msg":"b\\n"}', '{"msg":"c\\r"}'],
+    ],
+    ids=["arrays with blanks", "spelled times", "offsets", "line ends"],
+)
+def test_lines_of_one_form_keep_their_own_spellings(lines):
+    assert lines * 8 == [*map(restored, pushed(*lines * 8))]
+
+
+@pytest.mark.parametrize("end", ["", "\n"])
+def test_a_line_whose_text_is_too_long_loses_only_the_middle_of_it(end):
+    (message,) = pushed(json.dumps({"msg": "x" * (2 * FIELDS_BYTES) + end, "price": "\b"}))
+
+    assert {"msg": message.msg + end, "price": "\b"} == json.loads(restored(message))
+
+
+def test_a_line_whose_fields_leave_no_room_for_the_notes_is_still_exact():
+    long = json.dumps({"msg": "a", "dump": "x" * (FIELDS_BYTES - 40)}, separators=(",", ":"))
+
+    *_, message = pushed(*['{"msg":"a","dump":"x"}'] * 6, long)
+
+    assert len(message.fields) <= FIELDS_BYTES
+    assert long == restored(message)

@@ -2,9 +2,11 @@
 
 import pytest
 
+from common.formats.timestamps import Timestamps
+from facade.ingest.fields import FEWEST_ROWS
 from facade.ingest.lines import LineReader, are_roundings
 from facade.ingest.record_times import ns_of
-from facade.ingest.records import Dated, LogRecord, Reading
+from facade.ingest.records import Dated, LogRecord, Reading, RecordRun
 
 TIME, TIME_NS = "2026-11-24T08:00:00Z", 1_795_507_200 * 10**9
 
@@ -91,3 +93,99 @@ def test_pairs_displace_no_other_field():
 def test_a_pair_does_not_replace_a_default_of_the_sender():
     record = LineReader(defaults={"env": "prod"}).read(LogRecord("done env=test user=ada", {}))
     assert {"env_extracted": "test", "user": "ada"} == record.fields
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"status": "shipped", "service": "web", "s": "x"},
+        {"s": "E", "ctx": "conn1"},
+        {"dyno": "web.1", "at": "home"},
+        {"L": 3, "M": "a"},
+        {"record": 7},
+    ],
+)
+def test_a_member_that_only_has_the_name_of_a_level_is_none(fields):
+    assert fields == read("a", fields).fields
+
+
+def test_serilog_means_info_only_if_nothing_else_names_a_level():
+    assert "info" == read("paid", time=TIME, time_field="@t").fields["level"]
+    assert "level" not in read("ERROR failed", time=TIME, time_field="@t").fields
+
+
+def test_a_time_that_cannot_be_stored_does_not_replace_that_of_the_shipper():
+    record = LogRecord(f'{{"msg":"a","time":"{TIME}"}}', {}, TIME_NS + 10**9)
+
+    LineReader(storable_ns=range(TIME_NS + 1, 2**63)).read(record)
+
+    assert TIME_NS + 10**9 == record.time
+    assert {"time": TIME} == record.fields
+
+
+def test_a_replaced_time_displaces_no_field_and_belongs_only_to_its_record():
+    reader = LineReader()
+
+    first = reader.read(LogRecord(f'{{"msg":"a","ts":"{TIME}"}}', {"time": "noon"}, TIME_NS + 10**9))
+    second = reader.read(LogRecord('{"msg":"b"}', {}))
+
+    assert {"time": "noon", "time_extracted": TIME_NS + 10**9} == first.fields
+    assert {} == second.fields
+
+
+@pytest.mark.parametrize(
+    ("stamp", "member", "hour"),
+    [
+        (TIME, '"time":"2026-11-24T07:00:00Z"', 7),
+        (TIME, '"time":"2026-11-24T07:00:00"', 8),
+        (TIME, '"date":"2026-11-24T07:00:00Z"', 8),
+        ("Nov 24 08:00:00", '"time":"2026-11-24T07:00:00"', 7),
+    ],
+)
+def test_the_time_of_syslog_yields_to_an_inner_one_unless_that_is_less_certain(stamp, member, hour):
+    reader = LineReader(Timestamps(now_ns=lambda: TIME_NS))
+
+    record = reader.read(LogRecord(f'{stamp} web-1 shop[7]: {{"msg":"a",{member}}}', {}))
+
+    assert TIME_NS + (hour - 8) * 3_600 * 10**9 == ns_of(record.time)
+
+
+def test_a_prefix_keeps_its_field_apart_only_if_the_line_contradicts_it():
+    record = read(f'{TIME} web-1 shop[7]: {{"msg":"a","host":"web-1","program":"cart"}}', reading=Reading.SPLIT)
+
+    assert {"host": "web-1", "program": "cart", "prefix.program": "shop"} == record.fields
+    assert record.text.startswith(TIME)
+
+
+def test_a_line_cannot_write_our_notes():
+    assert {"user": "ada"} == read("done threefold.cut=msg user=ada").fields
+    assert {"threefold.service_extracted": "db"} == read('{"msg":"a","threefold.service":"db"}').fields
+
+
+def test_a_pair_that_repeats_a_field_adds_nothing():
+    assert {"user": "ada", "n": 1} == read("done user=ada n=1", {"user": "ada"}).fields
+
+
+def test_a_pair_is_renamed_only_if_it_would_change_the_level():
+    assert {"level_2": "error"} == read("INFO changed level=error").fields
+    assert {"level": "error"} == read("ERROR changed level=error").fields
+    assert {"level_2": 1} == read("INFO changed level=error", {"level_2": 1}).fields
+
+
+@pytest.mark.parametrize(
+    "odd",
+    [
+        f"ts={TIME} msg=a status=error service=web",
+        f'ts={TIME} msg="a user=ada"',
+        f"ts={TIME} msg=a job=backup",
+        f'ts="{TIME} or later" msg=a',
+        '::1 - - [24/Nov/2026:08:00:00 +0000] "GET / HTTP/1.1" 200 1 error_severity=x dyno=1 job=backup',
+    ],
+)
+def test_a_line_that_needs_more_than_its_pairs_interrupts_a_run(odd):
+    ordinary = [f"ts={TIME} msg=a"] * (FEWEST_ROWS + 2)
+
+    parts = [*LineReader().in_runs([*ordinary, odd, *ordinary])]
+
+    assert [list, RecordRun, list, RecordRun, list] == [*map(type, parts)]
+    assert [ordinary[0], odd, ordinary[0]] == parts[2]

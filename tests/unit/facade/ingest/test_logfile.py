@@ -9,6 +9,7 @@ from common.query.levels import level_of
 from facade.ingest.formats import delimited
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts, LogFile
+from facade.ingest.records import SHORTEST_RUN, gathered
 from tests.support.ingest import stored
 
 TIME, LATER = "2025-11-24T08:00:00.000Z", "2025-11-24T08:00:09.000Z"
@@ -298,3 +299,42 @@ def test_an_entry_of_dotnet_is_one_record_with_its_level(http, before, in_contai
 
     assert [*before, *entries, "INFO next"] == texts(http)
     assert ["info", "error", "debug"] == [level_of(entry, {}) for entry in entries]
+
+
+def parsed(lines, **options):
+    """The counts of a file, and its records before their lines are read."""
+    counts = LineCounts()
+    file = LogFile(Inference(), counts, **options)
+    return counts, [record for run in gathered([*file.add(lines), *file.end()]) for record in run.records()]
+
+
+LINES = {
+    "json": '{"msg":"#"}',
+    "dated json": f'{{"msg":"#","time":"{TIME}"}}',
+    "broken json": '{"msg":"#',
+    "cri": f"{TIME} stdout F #",
+    "no cri": f"{TIME} stdout is #",
+    "docker": f'{{"log":"#\\n","stream":"stdout","time":"{TIME}"}}',
+    "broken docker": '{"log":"#',
+    "text": f"{TIME} #",
+}
+
+
+@pytest.mark.parametrize("odd", LINES)
+@pytest.mark.parametrize("usual", ["json", "cri", "docker"])
+def test_a_line_among_many_of_another_format_keeps_its_place_and_is_counted_alike(usual, odd):
+    forms = [LINES[usual]] * SHORTEST_RUN + [LINES[odd]] + [LINES[usual]] * SHORTEST_RUN
+    lines = [form.replace("#", f"line {number}") for number, form in enumerate(forms)]
+
+    counts, records = parsed(lines)
+    counts_alone, records_alone = parsed(lines, gathers=False)
+
+    assert len(lines) == len(records)
+    assert [record.text for record in records_alone] == [record.text for record in records]
+    assert counts_alone == counts
+
+
+def test_the_last_row_of_a_table_is_kept_although_its_quote_is_open():
+    _, (record,) = parsed(["time,message", f'{TIME},"open'])
+
+    assert "open" in record.text

@@ -6,7 +6,8 @@ import cramjam
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from common.errors import RequestError
+from common.errors import RequestError, TooLargeError
+from facade.ingest import jsontext
 from facade.ingest.formats import loki
 from facade.ingest.maker import MessageMaker
 from tests.support.ingest import field, stored
@@ -104,3 +105,37 @@ def test_the_error_for_malformed_labels_does_not_repeat_them():
     with pytest.raises(RequestError, match="label 2") as refused:
         records_of_stream({"labels": '{app="web", password=s3cr3t}', "values": []})
     assert "s3cr3t" not in str(refused.value)
+
+
+def test_the_early_api_may_call_the_time_timestamp():
+    (record,) = records_of_stream({"entries": [{"timestamp": TIME, "line": "a"}]})
+
+    assert TIME == record.time
+    assert {} == record.fields
+
+
+def test_an_entry_that_cannot_be_decoded_costs_only_itself(monkeypatch):
+    monkeypatch.setattr(jsontext, "SAFE_BYTES", 40)
+    monkeypatch.setattr(jsontext, "VALUES", 10)
+    values = [[NS, "wide", {"ids": [0] * 20}], [NS, "a"]]
+
+    error, run = loki.parse_json(json.dumps({"streams": [{"values": values}]}).encode())
+
+    assert isinstance(error, TooLargeError)
+    assert ["a"] == run.texts
+
+
+def test_a_large_stream_is_read_in_pieces_without_loss(monkeypatch):
+    monkeypatch.setattr(loki, "WHOLE_BYTES", 20)
+    lines = ["a", "b", "a line that is longer than a piece", "c"]
+    stream = field(1, b'{app="web"}') + b"".join(field(2, field(2, line.encode())) for line in lines)
+
+    assert lines == [text for run in loki.parse_protobuf(field(1, stream)) for text in run.texts]
+
+
+def test_labels_may_have_exactly_their_limit(monkeypatch):
+    monkeypatch.setattr(loki, "LABELS_CHARACTERS", len('{a="b"}'))
+
+    assert [] == records_of_stream({"labels": '{a="b"}', "values": []})
+    with pytest.raises(TooLargeError):
+        records_of_stream({"labels": '{a="bc"}', "values": []})

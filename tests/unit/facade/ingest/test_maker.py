@@ -12,11 +12,12 @@ from common import ids, times
 from common.config import Limits
 from common.errors import RequestError, TooLargeError
 from common.protocol.content import Message, check_fields
+from common.query.text import LAYOUT
 from facade.coding import JSON
 from facade.ingest.fields import CUT, DROPPED
 from facade.ingest.formats import native
-from facade.ingest.maker import FUTURE_MS, MARGIN_MS, MessageMaker, StorableTimes
-from facade.ingest.records import LogRecord
+from facade.ingest.maker import FUTURE_MS, MARGIN_MS, MessageMaker, StorableTimes, UndatedRun
+from facade.ingest.records import ExactRecord, LogRecord, RecordRun
 from tests.support.ingest import converted
 
 NOW_MS = 1_795_507_200_000
@@ -264,3 +265,36 @@ def test_the_cluster_is_asked_for_its_retention_once_and_only_about_an_old_time(
     assert 80 * DAY_MS * 10**6 in storable
     assert 60 * DAY_MS * 10**6 not in storable
     assert 1 == len(asked)
+
+
+@pytest.mark.parametrize("scope", [{"client": "shop"}, {"topic": "audit"}])
+def test_a_record_without_a_key_gets_none_beside_one_that_has_a_key(scope):
+    (run,) = maker().runs([ExactRecord("a", key="k"), ExactRecord("b")], **scope)
+
+    assert [True, False] == [bool(key) for key in run.keys]
+
+
+@pytest.mark.parametrize("record", [ExactRecord("a", f'{{"{LAYOUT}":"x"}}'), LogRecord("a", {LAYOUT: "x"})])
+def test_only_a_line_that_was_pushed_to_loki_has_a_layout(record):
+    for message in (maker().message(record), *converted([record])):
+        assert {f"{LAYOUT}_extracted": "x"} == json.loads(message.fields)
+
+
+def test_a_single_record_that_is_older_than_retention_is_refused():
+    with pytest.raises(RequestError, match="retention"):
+        maker(retention_days=1).message(LogRecord("a", {}, NOW_MS - 2 * DAY_MS))
+
+
+def test_a_record_that_was_encoded_early_still_gets_its_unreadable_time_as_a_field():
+    (run,) = maker().runs([RecordRun(["a"], [{}], ["soon"], [""], [""], {"app": "web"}, encoded=['{"app":"web"}'])])
+
+    assert isinstance(run, UndatedRun)
+    assert {"time": "soon", "app": "web"} == json.loads(run.fields[0])
+
+
+def test_each_record_has_its_own_labels_and_the_defaults():
+    records = [LogRecord("a", {}, shared=labels) for labels in ({"app": "web"}, {"app": "db"}, {})]
+
+    fields = [json.loads(run.fields[0]) for run in maker().runs(records, defaults={"env": "prod"})]
+
+    assert [{"env": "prod", "app": "web"}, {"env": "prod", "app": "db"}, {"env": "prod"}] == fields

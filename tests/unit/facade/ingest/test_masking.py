@@ -10,14 +10,16 @@ import pytest
 
 from common import config
 from common.cluster.settings import shared_settings
-from common.errors import ConfigError
+from common.errors import ConfigError, RequestError
 from common.protocol.identity import Profile
+from common.protocol.spellings import MARK
+from common.protocol.spellings import stored as with_spellings
 from common.topics import FilterSettings
 from facade.ingest.filters.copies import Copies
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.secrets import MASK, Masks
 from facade.ingest.filters.topic import Filters
-from facade.ingest.records import LogRecord
+from facade.ingest.records import ExactRecord, LogRecord, Push
 from facade.status.agreement import agreement_warnings, filter_warnings
 from tests.support.commands import threefold
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
@@ -277,3 +279,62 @@ def test_a_drop_query_cannot_find_a_masked_value(system):
     assert {"stored": 1} == system.http(filters=filters).simulate_post(
         "/v1/ingest?drop=password=s3cr3t", json=body
     ).json
+
+
+@pytest.fixture(scope="module")
+def new_masker():
+    """Makes a masker without the name `client`, so that it need not parse lines."""
+    masks = Masks(("password",), (r'"pin":"\d+"', r"\b19\.90\b", r"pin=\S+", r"code=(?P<value>\d\d)"))
+    return lambda **options: Masker(masks, {}, **{"are_read": False} | options)
+
+
+@pytest.mark.parametrize(
+    ("record", "secret"),
+    [
+        (ExactRecord("a password=s3cr3t"), "s3cr3t"),
+        (ExactRecord("a", '{"password":"s3cr3t"}'), "s3cr3t"),
+        (ExactRecord("a", key="pin=s3cr3t"), "s3cr3t"),
+        (ExactRecord("a", '{"pin":"4711"}'), "4711"),
+        (ExactRecord("a", with_spellings(f'{{"price":{MARK}19.90{MARK}}}')), "19.9"),
+        (LogRecord("a", {"card": {"pin": "4711"}}), "4711"),
+        (LogRecord('a pin="s3\\ncr3t"', {"pin": "s3\ncr3t"}), "cr3t"),
+        (LogRecord("a", {}, "pin=s3cr3t"), "s3cr3t"),
+        (LogRecord("a", {}, push=Push("a", {}, {"password": "s3cr3t"})), "s3cr3t"),
+        (LogRecord("a", {}, shared={"password": "s3cr3t"}, push=Push("a", {"password": "s3cr3t"}, {})), "s3cr3t"),
+    ],
+)
+def test_a_value_is_masked_in_whichever_part_of_a_record_it_stands_alone(new_masker, record, secret):
+    assert secret not in repr(new_masker().masked_one(record))
+
+
+def test_items_without_a_masked_value_pass_unchanged(new_masker):
+    items = [None, ExactRecord("a", '{"n":1}', "k"), RequestError("invalid"), ExactRecord("wrong password")]
+
+    assert items == [*new_masker().masked_items(items)]
+
+
+def test_a_key_from_a_masked_member_is_hashed_although_nothing_else_is_masked(new_masker):
+    assert "s3cr3t" not in new_masker(key_field="password").masked(LogRecord("a", {}, key="s3cr3t")).key
+
+
+def test_a_field_loses_the_same_characters_as_the_pair_that_it_was_parsed_from(new_masker):
+    record = new_masker().masked(LogRecord("a code=12345 n=7", {"code": "12345", "n": 7, "password": ""}))
+
+    assert {"code": f"{MASK}345", "n": 7, "password": ""} == record.fields
+
+
+def test_a_copy_that_is_a_number_of_json_becomes_a_string(new_masker):
+    record = new_masker().masked(LogRecord('{"password":4711,"old":4711,"note":"was 4711"}', {}))
+
+    assert {"password": MASK, "old": MASK, "note": f"was {MASK}"} == json.loads(record.text)
+
+
+def test_the_rest_of_a_value_that_fills_a_chunk_of_the_collector_is_not_stored(system, http):
+    data = b'password="' + b"s3cr3t " * 20 + b'"\nnext\n'
+
+    first = http.simulate_post("/v1/collect", json=collect_body(data[:80], end="limit"))
+    (result,) = first.json["chunks"]
+    rest = collect_body(data[result["taken"] :], is_first=False, cut=result["cut"])
+
+    assert_nothing_is_revealed(system, first, http.simulate_post("/v1/collect", json=rest))
+    assert "next" == stored(http)[-1]["msg"]

@@ -375,3 +375,46 @@ def test_a_key_of_a_shipper_that_is_not_valid_stays_a_field(given, key):
 )
 def test_an_empty_text_is_a_blank_line_only_if_its_fields_say_just_where_it_was_read(fields, is_skipped):
     assert is_skipped == is_blank("\n", fields)
+
+
+def test_many_objects_that_follow_each_other_are_a_batch():
+    assert FEWEST_ROWS == len(read(JSON, b'{"msg":"a"}' * FEWEST_ROWS))
+    assert FEWEST_ROWS == len(read(JSON, b'{"log":"a"}' * FEWEST_ROWS, MemberNames("log")))
+
+
+@pytest.mark.parametrize(
+    "odd",
+    [
+        b'{"msg":"a","fields":{"n":1e-07}}',
+        b'{"msg":"a","fields":{"n":1e999}}',
+        b'{"msg":"a","fields":{"n":1.50}}',
+        b'{"msg":"a","fields":{"n":1.50,"threefold.numbers":"x"}}',
+        b"5",
+    ],
+)
+def test_an_unusual_number_is_stored_or_refused_alike_alone_and_among_many(odd):
+    (alone,) = read(NDJSON, odd)
+
+    assert alone == read(NDJSON, b'{"msg":"a"}\n' * FEWEST_ROWS + odd + b"\n")[-1]
+
+
+def test_fields_may_have_exactly_their_limit_whatever_the_spelling_of_their_numbers():
+    body, kept = b'{"msg":"a","fields":{"n":1.50}}', '{"n":1.5}'
+
+    assert kept == native.parse(JSON, body, Limits(fields_bytes=len(kept))).fields
+    with pytest.raises(TooLargeError):
+        native.parse(JSON, body, Limits(fields_bytes=len(kept) - 1))
+
+
+def test_a_single_message_may_have_exactly_the_limit_of_its_body():
+    body, limits = b'{"msg":"a"}'.ljust(1_024), Limits(body_bytes=1_024)
+
+    assert "a" == native.parse(JSON, body, limits).text
+    with pytest.raises(TooLargeError):
+        native.parse(JSON, body + b" ", limits)
+
+
+def test_the_plain_text_of_a_shipper_is_truncated_instead_of_being_refused():
+    text, _ = read(TEXT, b"a" * 100, MemberNames("log"), Limits(message_bytes=10))
+
+    assert "a" * 10 == text

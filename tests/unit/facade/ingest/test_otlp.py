@@ -301,3 +301,25 @@ def test_a_record_without_a_body_has_the_name_of_its_event_or_else_its_attribute
     record = {"attributes": [{"key": "n", "value": {"intValue": "1"}}]}
     assert "login" == record_in_json(record | {"eventName": "login"}).text
     assert '{"n":1}' == record_in_json(record).text
+
+
+def attributes_in_both_encodings(*pairs):
+    """The fields that a record with these attributes gets from JSON, if protobuf gives the same."""
+    body = request({"body": {"stringValue": "a"}, "attributes": [{"key": key, "value": value} for key, value in pairs]})
+    encoded = json_format.ParseDict(body, ExportLogsServiceRequest(), ignore_unknown_fields=True).SerializeToString()
+    (of_json,), (of_protobuf,) = read(body), read(encoded, PROTOBUF)
+    assert of_json.fields == of_protobuf.fields
+    return json.loads(of_json.fields)
+
+
+def test_a_repeated_attribute_keeps_each_value():
+    fields = attributes_in_both_encodings(("tag", {"stringValue": "a"}), ("tag", {"stringValue": "b"}))
+
+    assert {"tag": "b", "tag_2": "a"}.items() <= fields.items()
+
+
+@pytest.mark.parametrize(("value", "expected"), [({"doubleValue": 2**53 + 1}, 2**53 + 1), ({"intValue": "1.5"}, "1.5")])
+def test_a_number_of_the_wrong_type_loses_no_digit(value, expected):
+    (message,) = read(request({"body": {"stringValue": "a"}, "attributes": [{"key": "n", "value": value}]}))
+
+    assert expected == json.loads(message.fields)["n"]

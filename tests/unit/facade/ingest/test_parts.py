@@ -1,10 +1,14 @@
 """Tests of facade.ingest.parts: how a record that does not fit a message is divided."""
 
+import json
+
 import pytest
 
 from common.config import Limits
+from facade.ingest.fields import CUT, DROPPED, FieldEncoder
+from facade.ingest.lines import LineReader
 from facade.ingest.parts import PART, Divider, word_end
-from facade.ingest.records import LogRecord
+from facade.ingest.records import LogRecord, RecordRun
 
 LIMITS = Limits(message_bytes=1_024, fields=16, fields_bytes=4_096)
 LONG = "ERROR " + "word " * 500
@@ -65,3 +69,56 @@ def test_the_rest_of_a_cut_record_gets_its_time_and_the_fields_that_it_lacks():
 )
 def test_a_text_is_cut_after_a_line_or_else_a_word_in_its_second_half_and_never_in_a_character(kept, moved):
     assert len(kept) == word_end((kept + moved).encode())
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {f"f{number}": f"{number}-" * 100 for number in range(30)},
+        {f"f{number}": number for number in range(30)} | {"dump": "x" * 5_000},
+        {"n" * 3_000: 1, "dump": "x" * 100},
+    ],
+    ids=["large", "many", "long name"],
+)
+def test_each_part_fits_a_message_and_no_field_is_lost(fields):
+    divided = parts(LogRecord("failed", fields | {"level": "error"}))
+
+    for part in divided:
+        stored = json.loads(FieldEncoder(LIMITS).encode_one(part.text, part.fields)[1])
+        assert stored.keys().isdisjoint((CUT, DROPPED))
+        assert "error" == stored["level"]
+    text = "".join(part.text for part in divided)
+    assert all(f"{name}: {fields[name]}" in text for name in fields.keys() - divided[0].fields.keys())
+
+
+def test_a_large_field_that_the_text_has_is_not_repeated():
+    line = json.dumps({"dump": "x" * 5_000})
+
+    assert line == "".join(part.text for part in parts(LogRecord(line, json.loads(line))))
+
+
+def test_the_shared_fields_count_towards_the_limit_of_each_part():
+    shared = {"pod": "p" * 3_000}
+
+    first, *rest = Divider(LIMITS, shared, {}).parts(LogRecord("failed", {"sql": "x" * 1_500}))
+
+    assert "sql" not in first.fields
+    assert rest
+
+
+def test_a_record_that_only_looks_like_a_part_is_kept_unless_it_is_dropped():
+    record = LogRecord("a", {PART: "1/2"})
+
+    assert [RecordRun.of([record])] == [*Divider(LIMITS, {}, {}).divided([RecordRun.of([record])])]
+
+
+def test_the_rest_of_a_cut_line_gives_no_fields_and_no_time():
+    rest = LogRecord("end user=eve", {}, nearby_time=TIME_NS)
+
+    cut = Divider(LIMITS, {}, {}).cut_record(LogRecord("start", {}, "soon"), 1, is_in_line=True)
+    cut.continue_with(rest)
+    LineReader().read(rest)
+
+    assert 0 == cut.time_ns
+    assert {} == rest.fields
+    assert rest.time is None

@@ -33,3 +33,10 @@ def test_each_time_of_a_list_keeps_its_own_unit_and_all_its_digits(expected):
 @pytest.mark.parametrize("number", [12.5, 86_400, 20_261_124])
 def test_an_uptime_or_a_date_as_a_number_is_unreadable(number):
     assert [-1] == ns_of_each([number])
+
+
+@pytest.mark.parametrize(
+    "given", [[str(NS), "soon".ljust(19)], [str(NS), "0" * 19], [10**9, 10**10], ["1969-12-31T23:59:59Z"], [S, S + 0.5]]
+)
+def test_an_odd_time_means_the_same_in_a_list(given):
+    assert [*map(ns_of, given)] == ns_of_each(given)

@@ -1,10 +1,12 @@
 """Tests of facade.ingest.repeats."""
 
 import json
+from functools import partial
 
 import pytest
 
 from common import ids
+from common.errors import OverloadError, RequestError, ServiceError
 from facade.client.posts import Acknowledgement
 from facade.ingest import repeats
 from facade.ingest.batch import BatchOutcome, PreparedBatch
@@ -91,17 +93,21 @@ class Deliveries:
         self.scheduler = ManualScheduler()
         self.repeats = repeats.Repeats(self.scheduler, 3 * repeats.DELIVERY_BYTES)
         self.ids = set()
+        self.sends = 0
 
-    def store(self, peer, body=b"a", token=""):
-        batch = PreparedBatch()
-        batch.add(MessageRun([ids.new_id()], ["a"], [""], [""]))
-        self.repeats.store(repeats.Attempt((token,), body, peer, 0), batch, self.send)
+    def store(self, peer, body=b"a", token="", *, keys=("",), errors=()):
+        """The ids of a request with a message for each key. The last messages fail with `errors`."""
+        batch, count = PreparedBatch(), len(keys)
+        batch.add(MessageRun([ids.new_id() for _ in keys], ["a"] * count, [""] * count, [*keys]))
+        self.repeats.store(repeats.Attempt((token,), body, peer, 0), batch, partial(self.send, errors=errors))
         return batch.columns.ids
 
-    def send(self, batch):
+    def send(self, batch, errors=()):
         self.scheduler.sleep(0.0)
-        self.ids.update(batch.columns.ids)
-        return BatchOutcome(batch, [[Acknowledgement(batch.columns.ids[0], NODES[0])]])
+        self.sends += 1
+        stored_ids = batch.columns.ids[: len(batch.columns.ids) - len(errors)]
+        self.ids.update(stored_ids)
+        return BatchOutcome(batch, [[Acknowledgement(message_id, NODES[0]) for message_id in stored_ids], errors])
 
 
 @pytest.fixture
@@ -149,3 +155,71 @@ def test_an_item_keeps_its_id_when_others_have_become_invalid():
     assert ",x,y" == batch.item_ids()
     assert batch.reuse_ids("1,2,") is False
     assert ",2,y" == batch.item_ids()
+
+
+@pytest.mark.parametrize("other", [{"body": b"ab" + b"a" * 2_000}, {"token": "other"}], ids=["body", "token"])
+def test_a_request_that_differs_does_not_join_a_running_one(deliveries, other):
+    first = {"body": b"aa" + b"a" * 2_000}
+
+    deliveries.scheduler.all(
+        [partial(deliveries.store, GONE, **first), partial(deliveries.store, WAITS, **first | other)]
+    )
+
+    assert 2 == len(deliveries.ids)
+
+
+@pytest.mark.parametrize(
+    ("keys", "errors", "sends"),
+    [(("", ""), (), 1), (("", "k"), (), 2), (("", ""), (ServiceError("no node"),), 2)],
+    ids=["all stored", "a key", "partly stored"],
+)
+def test_a_repeat_is_sent_again_unless_all_is_stored_under_its_ids(deliveries, keys, errors, sends):
+    first = deliveries.store(GONE, keys=keys, errors=errors)
+
+    assert first == deliveries.store(WAITS, keys=keys)
+    assert sends == deliveries.sends
+
+
+def test_a_repeat_with_further_valid_records_is_sent_again(deliveries):
+    deliveries.store(GONE)
+
+    assert deliveries.ids >= set(deliveries.store(WAITS, keys=("", "")))
+
+
+def test_a_response_that_reports_invalid_records_is_a_confirmation(deliveries):
+    first = deliveries.store(WAITS, keys=("", ""), errors=(RequestError("invalid"),))
+
+    assert set(first).isdisjoint(deliveries.store(WAITS, keys=("", "")))
+
+
+@pytest.mark.parametrize(("size", "copies"), [(repeats.BUFFERED_BYTES - 1, 2), (repeats.BUFFERED_BYTES, 1)])
+def test_a_client_with_a_large_body_counts_as_one_that_has_waited(deliveries, size, copies):
+    for _ in range(2):
+        deliveries.store(StubPeer(gone=True, patient=False), b"a" * size)
+
+    assert copies == len(deliveries.ids)
+
+
+def test_a_request_that_is_being_parsed_is_a_new_one_if_its_client_still_waits(deliveries):
+    deliveries.repeats.preparing.add(later := StubPeer())
+    confirmed = deliveries.store(WAITS)
+    later.has_closed = later.is_gone = later.probe = lambda *_: True
+
+    assert confirmed != deliveries.store(later)
+
+
+def test_too_many_waiting_attempts_are_refused_and_add_no_copy(deliveries):
+    scheduler = deliveries.scheduler
+    *admitted, last = [scheduler.started(partial(deliveries.store, GONE)) for _ in range(repeats.WAITING + 2)]
+
+    with pytest.raises(OverloadError):
+        scheduler.wait(last)
+    assert 1 == len({scheduler.wait(attempt)[0] for attempt in admitted})
+
+
+def test_each_attempt_renews_the_time_and_takes_no_further_memory(deliveries):
+    for _ in range(150):
+        deliveries.store(GONE)
+        deliveries.scheduler.now_s += repeats.REMEMBER_S - 1
+
+    assert 1 == len(deliveries.ids)

@@ -7,8 +7,8 @@ import pytest
 from common import ids
 from common.config import Limits
 from common.protocol.content import Message, canonical
-from facade.ingest.fields import CUT, DROPPED
-from facade.ingest.retries import same_document, same_line, same_record, same_text
+from facade.ingest.fields import CUT, DROPPED, GAP, REST
+from facade.ingest.retries import may_be_stored_differently, same_document, same_line, same_record, same_text
 from tests.support.facade import MemorySystem
 
 RECORDS = "/v1/messages?msg_field=msg&key_field=key"
@@ -104,3 +104,83 @@ def test_a_stored_line_may_differ_by_its_final_newline_alone():
 def test_the_first_interface_compares_only_the_text_of_a_retry():
     reconciled = same_text(message_of("a", {"user": "ada"}), message_of("b", {"user": "bob"}))
     assert message_of("a", {"user": "bob"}) == reconciled
+
+
+@pytest.mark.parametrize(
+    ("fields", "may_differ"),
+    [
+        ({f"f{number}": 1 for number in range(32)}, False),
+        ({f"f{number}": 1 for number in range(33)}, True),
+        ({"a": "x" * 4_088}, False),
+        ({"a": "x" * 4_089}, True),
+        ({"a": 1.5}, True),
+    ],
+)
+def test_a_conflict_is_examined_if_an_earlier_release_had_lower_limits_or_other_spellings(fields, may_differ):
+    assert may_differ == may_be_stored_differently(Message("id", "a", canonical(fields)))
+
+
+@pytest.mark.parametrize(
+    ("fields", "kept", "is_same"),
+    [
+        ({"n": 1}, {"n": True}, False),
+        ({"n": 1}, {"n": 1.0}, False),
+        ({"version": "1.10"}, {"version": "1.1"}, False),
+        ({"n": "1e999"}, {"n": "Infinity"}, True),
+        ({"n": "1.5"}, {"n": "Infinity"}, False),
+        ({"n": 1, "extra.n": 2}, {"n": 1}, True),
+        ({"n": 1, "extra.m": 2}, {"n": 1}, False),
+        ({"level": "info", "level_2": "x"}, {"level": "x"}, True),
+        ({"time": "a", "time_2": "b"}, {"time": "b"}, True),
+        ({"user": "ada", "user_2": "bob"}, {"user": "bob"}, False),
+        ({"level": "info", "level_2": "x"}, {"level": "y"}, False),
+        ({"n": 12}, {"n": 1, CUT: "n"}, False),
+        ({"sql": f"sel{GAP}t", CUT: "sql"}, {"sql": f"select{GAP}", CUT: "sql"}, True),
+        ({"a": 1, DROPPED: 1}, {"a": 1, "b": 2, DROPPED: 1, REST: "{}"}, True),
+    ],
+)
+def test_a_value_may_differ_only_in_the_way_that_a_limit_or_an_earlier_release_changed_it(fields, kept, is_same):
+    assert is_same == bool(same_record(message_of("a", fields), message_of("a", kept)))
+
+
+def test_a_text_that_is_a_number_may_only_be_respelled():
+    assert same_record(message_of("1.50", {}), message_of("1.5", {}))
+    assert not same_record(message_of("1.50", {}), message_of("2.5", {}))
+
+
+@pytest.mark.parametrize(
+    ("text", "fields", "kept", "is_same"),
+    [
+        ("paid", {}, {"user": "ada"}, False),
+        ("paid", {"user": "ada"}, {}, False),
+        ("paid user=ada", {"user": "ada"}, {}, True),
+        ("paid user=ada today", {}, {"user": "ada"}, True),
+        ('[a] "b"', {}, {"status": 200}, True),
+        ("paid", {}, {"time": "2026-11-24T08:00:00Z"}, True),
+        ("paid", {"time": 5}, {"time": 6}, False),
+        ("paid", {"n": 1.5, "threefold.numbers": "1.50"}, {"n": 1.5, "threefold.numbers": "1.500"}, False),
+        ("paid", {"a": 1, DROPPED: 1}, {"a": 1, "b": 2}, True),
+        ("paid", {"a": 2, DROPPED: 1}, {"a": 1, "b": 2}, False),
+        ("paid", {"a": "x", DROPPED: 1}, {"a": "xy"}, False),
+        ("paid", {"a": "x", CUT: "a"}, {"a": "xy", "time": "2026-11-24T08:00:00Z"}, True),
+        ("paid", {"a": "x", CUT: "a"}, {"a": "yz"}, False),
+        ("paid", {"a": "x", CUT: "a"}, {"a": "xy", "b": 2}, False),
+    ],
+)
+def test_a_document_may_differ_only_in_its_time_in_what_its_text_gives_or_by_truncation(text, fields, kept, is_same):
+    assert is_same == bool(same_document(message_of(text, fields), message_of(text, kept), Limits()))
+
+
+def test_a_retry_conflicts_with_another_text_and_with_a_message_that_is_gone():
+    retry = message_of("a", {})
+
+    assert same_document(retry, message_of("b", {}), Limits()) is None
+    assert same_document(retry, None, Limits()) is None
+    assert same_record(retry, None) is None
+
+
+def test_a_neighbour_explains_only_the_fields_of_the_prefix():
+    line = "2025-11-04T08:00:01.000123+01:00 pluto billing invoice sent"
+    beside = message_of(line, {"host": "pluto", "program": "billing", "n": 1})
+
+    assert not same_document(message_of(line, {}), beside, Limits())

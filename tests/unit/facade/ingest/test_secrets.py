@@ -52,3 +52,30 @@ def test_a_value_behind_many_layers_is_masked():
 
 def test_overlapping_edits_become_one_that_covers_all():
     assert [Edit(2, 9, 0), Edit(9, 10, 9)] == merged([Edit(9, 10, 9), Edit(3, 4, 0), Edit(2, 8, 2), Edit(7, 9, 7)])
+
+
+def test_a_text_with_too_many_layers_is_masked_whole():
+    assert [Edit(0, 4, 0)] == masks().edits("text", [], depth=MOST_LAYERS + 1)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ('["password=s3cr3t', '["password=#'),
+        ("password=)) n=1", "password=#) n=1"),
+        ("('password', '')", "('password', '')"),
+        ("%C3%A9%20password%3D%C3%A9%E2%82%AC&n=1", "%C3%A9%20password%3D#&n=1"),
+    ],
+)
+def test_a_value_may_be_truncated_empty_or_of_unusual_characters(text, expected):
+    assert expected.replace("#", MASK) == masked(text)
+
+
+def test_a_value_may_go_beyond_a_string_of_what_only_resembles_json():
+    assert "s3cr3t" not in masked("""{"note":"password='a","b" s3cr3t'}""")
+
+
+def test_patterns_work_without_names_and_an_empty_match_masks_nothing():
+    only_patterns = Masks((), (r"pin=(?P<value>\d*)",))
+
+    assert [Edit(17, 18, 13)] == only_patterns.edits("a=1 pin= b=2 pin=7", [])

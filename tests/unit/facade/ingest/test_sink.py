@@ -9,7 +9,9 @@ import pytest
 
 from common.config import Limits
 from common.errors import UnavailableError
+from common.protocol.search import NAME_CHARACTERS
 from facade import coding
+from facade.api.write.messages import RESULTS_THAT_FIT
 from facade.client.posts import Posts
 from facade.ingest import sink as sink_module
 from facade.ingest.formats import table
@@ -222,3 +224,37 @@ def test_the_collector_learns_that_a_failed_request_may_be_partly_stored(http, m
 )
 def test_an_option_that_would_have_no_effect_is_refused(http, path, headers):
     assert 400 == http.simulate_post(path, json={"streams": []}, headers=headers).status_code
+
+
+def test_the_parameters_of_a_shipper_name_different_members(http):
+    def status(query):
+        return http.simulate_post(f"/v1/messages?{query}", json=[{"msg": "a"}]).status_code
+
+    assert 400 == status("msg_field=a&key_field=a")
+    assert 400 == status("msg_field=msg&results=some")
+    assert 200 == status("results=all")
+    assert 200 == status(f"msg_field=msg&key_field={'k' * NAME_CHARACTERS}")
+
+
+def test_a_shipper_gets_a_count_instead_of_results_that_are_too_long(http):
+    posted = http.simulate_post("/v1/messages?msg_field=log", json=[{"log": "a"}] * RESULTS_THAT_FIT)
+
+    assert {"stored": RESULTS_THAT_FIT, "results": []} == posted.json
+
+
+def test_the_collector_learns_which_chunk_of_a_request_in_parts_had_rejected_records(system, monkeypatch):
+    monkeypatch.setattr(sink_module, "PAGE_MESSAGES", 1)  # each chunk is then a part
+    expired, undated = b"2001-01-01T00:00:00Z a\n", b"a\n"
+    chunks = [collect_body(data)["chunks"][0] for data in (expired, undated, undated, expired)]
+
+    http = system.http(maker=MessageMaker(retention_days=1))
+    answer = http.simulate_post("/v1/collect", json=collect_body(b"") | {"chunks": chunks}).json
+
+    assert 2 == answer["stored"]
+    assert [1, None, None, 1] == [chunk.get("rejected") for chunk in answer["chunks"]]
+
+
+def test_a_field_in_the_url_of_pythons_handler_is_stored_once(http):
+    http.simulate_get("/v1/ingest?field.env=prod&name=app&msg=a&levelname=INFO&created=1763971200")
+
+    assert [{"env": "prod", "name": "app", "levelname": "INFO"}] == [fields for *_, fields in stored(http)]

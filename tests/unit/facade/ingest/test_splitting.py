@@ -56,16 +56,19 @@ def test_a_repeated_name_rejects_only_its_message():
     assert valid == {"a": 1}
 
 
-def test_the_values_of_a_record_are_limited_and_not_its_text():
+def test_the_values_of_a_record_are_limited_and_not_its_text(monkeypatch):
     """A long text is truncated later."""
-    text = "[1,2]," * 110_000
+    for module in (jsontext, protobuf):
+        monkeypatch.setattr(module, "VALUES", 100)
+        monkeypatch.setattr(module, "SAFE_BYTES", 200)
+    text = "[1,2]," * 110
     wide, long = chain.from_iterable(LENIENT.lines(f'{{"a":[{text}0]}}\n{{"a":"{text}"}}'.encode()))
 
     assert "a record is over the limit of 100000 values" == str(wide)
     assert {"a": text} == long
     assert [text] == [record.text for record in otlp.parse(PROTOBUF, otlp_request({}, otlp_record(text)))]
     with pytest.raises(TooLargeError, match="100000 values"):
-        list(otlp.parse(PROTOBUF, otlp_request({}, field(2, field(6, b"") * 110_000))))
+        list(otlp.parse(PROTOBUF, otlp_request({}, field(2, field(6, b"") * 110))))
 
 
 def test_unknown_protobuf_fields_are_skipped():
@@ -80,3 +83,51 @@ def test_malformed_protobuf_is_refused(body):
     """At any level."""
     with pytest.raises(RequestError, match="not valid protobuf"):
         list(otlp.parse(PROTOBUF, body))
+
+
+@pytest.mark.parametrize("length", [127, 128, 16_384])
+def test_a_varint_may_have_a_byte_without_bits(length):
+    field_16 = b"\x80\x01\x00"
+
+    assert [b"a" * length] == list(protobuf.fields(field_16 + field(2, b"a" * length), 2))
+
+
+def test_pieces_of_protobuf_are_limited_in_bytes_and_in_fields():
+    def lengths(count, most_bytes):
+        return [len(piece) for piece in protobuf.pieces(memoryview(field(1, b"") * count), most_bytes)]
+
+    assert [4, 4, 2] == lengths(5, 4)
+    assert [2 * protobuf.SLICE_ITEMS, 2] == lengths(protobuf.SLICE_ITEMS + 1, 10_000)
+
+
+@pytest.mark.parametrize("body", [b"[1,2]", b"[1] [ ] [2]"])
+def test_arrays_may_have_exactly_the_limit_of_items(body):
+    assert [1, 2] == list(LENIENT.array(body, 2))
+    with pytest.raises(TooLargeError):
+        list(LENIENT.array(body, 1))
+
+
+def test_only_lines_with_content_count_towards_the_limit_of_a_large_body(monkeypatch):
+    monkeypatch.setattr(jsontext, "COUNTED_BYTES", 0)
+
+    assert [1, 2] == [*chain.from_iterable(LENIENT.lines(b"1\n\n\n2\n", 2))]
+    with pytest.raises(TooLargeError):
+        next(LENIENT.lines(b"1\n2\n3", 2))
+
+
+def test_text_between_two_arrays_is_refused():
+    with pytest.raises(RequestError):
+        list(LENIENT.array(b"[1] x [2]"))
+
+
+@pytest.mark.parametrize("body", [b'{"a":1}{"b":2}', b'{"a":1,2}', b'{"a":1,"a":2}'])
+def test_no_member_of_an_envelope_is_lost_silently(body):
+    with pytest.raises(RequestError):
+        jsontext.members(body, "a")
+
+
+def test_only_a_very_long_integer_becomes_a_text():
+    longest = "1" * (jsontext.DIGITS - 1)
+
+    assert int(longest) == LENIENT.decode(longest.encode())
+    assert f"{longest}1" == LENIENT.decode(f"{longest}1".encode())
