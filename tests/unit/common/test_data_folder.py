@@ -41,3 +41,14 @@ def test_a_configuration_finds_its_own_folders_with_the_default_first(path, tmp_
     assert not data_folder.was_started_with(default, other)
     (default / data_folder.CONFIG).write_text("# of an earlier release")
     assert data_folder.was_started_with(default, other)
+
+
+def test_a_removed_folder_is_forgotten_and_the_others_are_not(path, tmp_path):
+    environ = {"XDG_STATE_HOME": str(tmp_path / "state")}
+    for name in ("kept", "removed", "new"):
+        (tmp_path / name).mkdir()
+        data_folder.remember(path, tmp_path / name, environ)
+        if name == "removed":
+            (tmp_path / name).rmdir()
+    links = (tmp_path / "state" / "threefold" / data_folder.LINKS).iterdir()
+    assert {"kept", "new"} == {link.readlink().name for link in links}

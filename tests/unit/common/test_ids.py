@@ -70,3 +70,18 @@ def test_the_first_id_of_a_nanosecond_divides_earlier_from_later_ids(fraction_ns
 
 def test_a_time_after_the_year_9999_is_shown_as_its_end():
     assert "9999-12-31T23:59:59.999Z" == ids.text_of_ms(ids.HIGHEST_MS)
+
+
+def test_the_lowest_and_the_highest_id_have_no_neighbour_outside():
+    assert "" == ids.previous(ids.first_id(0))
+    assert "" == ids.following(ids.last_id(ids.HIGHEST_MS))
+
+
+def test_a_time_beyond_the_range_of_ids_becomes_the_highest_one():
+    assert ids.HIGHEST_MS == ids.time_ms(ids.id_at(10**30, 0))
+
+
+def test_consecutive_ids_go_on_with_a_new_run_when_their_last_digits_are_used_up():
+    first, second = ids.first_id(1)[:-3] + "ffe", ids.first_id(2)
+    made = ids.consecutive(iter([first, second]).__next__)
+    assert [first, ids.following(first), second, ids.following(second)] == [next(made) for _ in range(4)]

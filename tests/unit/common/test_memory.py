@@ -107,3 +107,20 @@ def test_the_workers_of_a_facade_divide_its_share():
 def test_a_soft_limit_of_a_control_group_counts(tmp_path):
     write(tmp_path, {"groups": "0::/\n", "memory.max": "900\n", "memory.high": "700\n"})
     assert 700 == machine.container_bytes(tmp_path / "groups", tmp_path)
+
+
+def test_a_budget_may_equal_the_container_or_the_need(host):
+    needed_mb = (memory.HELPERS_BYTES + memory.SERVER_BYTES + memory.NODE_BYTES + memory.LEAST_WORKING_BYTES) // MIB
+    assert "" == memory.why_too_small(host(64_000, needed_mb, memory={"budget_mb": needed_mb}))
+    assert "budget_mb" in memory.why_too_small(host(64_000, memory={"budget_mb": needed_mb - 1}))
+    assert memory.why_too_small(host(64_000, memory={"budget_mb": needed_mb}, facade={"workers": 2}))
+
+
+def test_a_member_that_runs_elsewhere_takes_none_of_the_budget(host):
+    external = host(1_000, storage={"engine": "hazelcast"}, hazelcast={"launch": False})
+    assert memory.shares(host(1_000)) == memory.shares(external)
+
+
+def test_each_host_of_serve_has_its_whole_budget_for_one_node(host):
+    nodes = {"logging-service": [f"127.0.0.1:{port}" for port in (5002, 6002, 7002)]}
+    assert memory.shares(host(1_000)) == memory.shares(host(1_000, service_ips=nodes, serve={"host": "127.0.0.1:5000"}))

@@ -6,6 +6,7 @@ import io
 import json
 import os
 import resource
+import signal
 import stat
 import subprocess
 import sys
@@ -215,3 +216,45 @@ def test_an_option_is_taken_from_anywhere_before_two_dashes(arguments, value, re
     taken, others = process.take_option("--config", arguments.split())
     assert value == taken
     assert rest.split() == others
+
+
+def test_a_command_gets_the_configuration_that_is_named_after_it(enter, monkeypatch):
+    monkeypatch.setenv(CONFIG_FILE, "earlier.toml")
+    monkeypatch.setattr(sys, "argv", ["program", "status", "--config", "named.toml"])
+    enter(lambda: None)
+    assert "named.toml" == os.environ[CONFIG_FILE]
+    assert ["program", "status"] == sys.argv
+
+
+@pytest.mark.parametrize("main", [lambda: None, sys.exit])
+def test_a_program_fails_if_its_last_output_cannot_be_written(enter, monkeypatch, main):
+    monkeypatch.setattr(sys, "stdout", Mock(**{"flush.side_effect": OSError(errno.ENOSPC, "full")}))
+    with pytest.raises(SystemExit, match="cannot be written"):
+        enter(main)
+
+
+def test_a_failure_keeps_its_exit_code_although_nobody_reads_the_output(enter, monkeypatch):
+    monkeypatch.setattr(sys, "stdout", Mock(**{"flush.side_effect": BrokenPipeError}))
+    with pytest.raises(SystemExit, match="3"):
+        enter(lambda: sys.exit(3))
+
+
+def test_clients_get_half_of_a_low_limit_on_descriptors(monkeypatch):
+    monkeypatch.setattr(resource, "getrlimit", lambda _kind: (200, 200))
+    assert 100 == process.connections_for_clients(2_048)
+
+
+async def test_sigterm_and_sigint_both_ask_a_server_to_stop(monkeypatch):
+    handlers = {}
+    monkeypatch.setattr(asyncio.get_running_loop(), "add_signal_handler", handlers.__setitem__)
+    stop = process.stop_on_signal()
+    assert {signal.SIGTERM: stop.set, signal.SIGINT: stop.set} == handlers
+
+
+def test_sigterm_and_a_hangup_let_a_launcher_clean_up(monkeypatch):
+    handlers = {}
+    monkeypatch.setattr(process, "signal", Mock(SIGTERM="term", SIGHUP="hangup", signal=handlers.__setitem__))
+    process.exit_on_signal("launcher")
+    for number in ("term", "hangup"):
+        with pytest.raises(SystemExit, match="launcher"):
+            handlers[number](number, None)

@@ -28,6 +28,8 @@ EAST = timezone(timedelta(hours=2))
         ("Tue Nov 24 11:00:00 +03 2026", "0"),  # `date` in Istanbul
         ("Tue Nov 24 01:45:00 PM +0545 2026", "0"),
         ("Tue 24 Nov 2026 12:00:00 AM -08", "0"),
+        ("Tue 24 Nov 2026 12:00:00 PM +04", "0"),
+        ("Tue 24 Nov 2026 13:00:00 PM +05", "0"),
         ("Tue Nov 24 09:00:00 2026 +0100", "0"),  # git
         ("Tuesday, 24-Nov-2026 08:00:00.25 GMT", "0.25"),
         ("Nov 24 2026 09:00:00 +01:00", "0"),
@@ -135,3 +137,20 @@ def test_a_day_may_be_yesterday_and_the_zone_that_of_the_machine(monkeypatch):
     assert ["2026-11-22T23:00", "2026-06-30T22:00", "2026-11-30T23:00"] == [
         datetime.fromtimestamp(one // 10**9, UTC).isoformat()[:16] for one in found
     ]
+
+
+@pytest.mark.parametrize(("name", "minutes"), [("+05:30", 330), (" 0530", 330), ("-03:30", -210), ("z", 0)])
+def test_a_zone_may_be_an_offset(name, minutes):
+    assert timedelta(minutes=minutes) == times.zone_of(name).utcoffset(None)
+
+
+def test_today_is_the_day_in_the_zone_of_the_typed_offset():
+    """At 8 o'clock UTC it is still the day before in Hawaii."""
+    assert (SECOND - 3_600) * 10**9 == times.ns_of_typed("21:00-10:00", SECOND * 10**9, UTC)
+
+
+def test_a_number_is_a_time_from_the_year_2000_on_or_zero():
+    assert times.SINCE_S * 10**9 == times.ns_of_number(times.SINCE_S)
+    assert 0 == times.ns_of_number(0)
+    with pytest.raises(ValueError, match="no time since 2000"):
+        times.ns_of_number(times.SINCE_S - 1)

@@ -52,3 +52,24 @@ def test_the_status_has_the_warnings_about_an_open_port_and_the_current_certific
     _interval_s, refresh, _stop = parts.Scheduler.return_value.repeat.call_args_list[0].args
     refresh()
     assert 1 == len(warnings)
+
+
+def test_the_facade_of_a_host_gets_its_tokens_and_the_keys_of_that_host(start, monkeypatch):
+    monkeypatch.setattr(program, "process", Mock(**{"connections_for_clients.return_value": 100}))
+    monkeypatch.setattr(program, "RosterFile", Mock())
+    parts = start('[serve]\nhost = "logs.test:5000"\n[facade]\naddress = "0.0.0.0:5000"\n')
+    given = parts.Assembly.call_args.kwargs
+    assert program.process.tokens_of.return_value is given["tokens"]
+    assert program.process.keyring_of.return_value is given["keys"]
+    assert program.RosterFile.of.return_value is given["hosts"]
+    assert "logs.test:5000" == program.process.keyring_of.call_args.args[2]
+    assert 100 == parts.HttpServer.call_args.kwargs["limits"].connections
+    parts.logs.set_shows_writes.assert_called_once_with(shown=False)
+
+
+def test_sigterm_and_sigint_stop_a_facade_in_good_order(start):
+    parts = start("# defaults")
+    handlers = dict(call.args for call in parts.signal.signal.call_args_list)
+    for number in (parts.signal.SIGTERM, parts.signal.SIGINT):
+        handlers[number](number, None)
+    assert 2 == parts.HttpServer.return_value.run.call_args.args[0].set.call_count

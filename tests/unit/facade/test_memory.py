@@ -109,3 +109,27 @@ def test_a_roomy_host_computes_several_large_logql_queries_at_once(system):
     with ExitStack() as held:
         for _ in range(server_memory.ROOMY_TURNS):
             LogqlMemory(pool, limits, held, lambda: True).add(limits.answer_bytes)
+
+
+def test_an_answer_that_leaves_the_queue_lets_those_behind_it_pass(system, monkeypatch):
+    monkeypatch.setattr(server_memory, "CHECK_S", 0.001)
+    scheduler, passed = system.scheduler, system.scheduler.event()
+    pool = MemoryPool(scheduler, 100)
+
+    def small_answer():
+        with pool.reserved(40):
+            passed.set()
+
+    with pool.reserved(60):
+        scheduler.spawn(small_answer)
+        with pytest.raises(OverloadError), pool.reserved(41, must_end=lambda: True):
+            pass
+        assert passed.wait(5)
+
+
+def test_the_wait_for_memory_has_a_limit(system, monkeypatch):
+    monkeypatch.setattr(server_memory, "CHECK_S", 0.001)
+    monkeypatch.setattr(server_memory, "LONGEST_QUESTION_S", 0.002)
+    pool, asked = MemoryPool(system.scheduler, 100), iter([False, False])
+    with pool.reserved(60), pytest.raises(OverloadError), pool.reserved(41, must_end=asked.__next__):
+        pass

@@ -45,3 +45,9 @@ def test_a_client_that_closes_at_once_has_not_waited_and_is_gone(ends):
     assert peer.probe(lambda _seconds: None)
     server.close()
     assert peer.is_gone()
+
+
+def test_a_probe_waits_until_the_client_has_taken_the_first_byte_or_has_left(ends):
+    server, client = ends
+    client.shutdown(socket.SHUT_WR)
+    assert HttpPeer(server.fileno, server.send).probe(lambda _seconds: client.close())

@@ -89,3 +89,14 @@ def test_the_sum_of_a_large_group_may_be_rounded_unless_its_numbers_are_whole(po
     )
     assert is_rounded == summary.numbers[""].is_rounded
     assert summary.numbers[""].has_close_points
+
+
+def test_a_group_at_the_limit_is_still_exact():
+    summary, count = Summary(), previous_release.EXACT_NUMBERS
+    previous_release.add_summary(SentSummary(count, numbers=(SentNumbers("", 99.9, 0.1, (0.1,), (count,)),)), summary)
+    assert not summary.numbers[""].has_close_points
+
+
+def test_a_node_of_0_4_0_removes_nothing_from_a_topic_that_it_does_not_declare():
+    (completed,) = previous_release.with_settings_in_force([TopicReport(topic="a", retention_days=3.0, declared=False)])
+    assert TopicSettings(erasable=False) == completed.in_force

@@ -2,6 +2,9 @@
 
 import json
 
+import pytest
+
+from common import errors
 from common.errors import OutcomeUnknownError, ThreefoldError
 from common.telemetry import request_context
 from facade import problem
@@ -52,3 +55,19 @@ def test_a_refusal_is_a_complete_response_that_keeps_the_connection():
     assert "too many" == json.loads(body)["message"]
     assert "mine" == json.loads(body)["request_id"]
     assert headers.get("Connection") is None
+
+
+@pytest.mark.parametrize(
+    ("error", "status"),
+    [
+        (errors.QuerySizeError("too large"), 400),
+        (errors.TableLimitError("too large"), 400),
+        (errors.CostlyQueryError("too slow"), 400),
+        (errors.NotErasableError("protected"), 403),
+        (errors.KeyConflictError("used"), 422),
+        (errors.OverloadError("busy"), 503),
+        (errors.StoreError("broken"), 500),
+    ],
+)
+def test_the_status_tells_a_client_whether_a_retry_can_help(error, status):
+    assert status == problem.status_of(error)

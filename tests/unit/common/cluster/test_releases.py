@@ -9,8 +9,22 @@ from common.cluster.releases import OUTDATED_S, SILENT_S, ReleaseCheckingNetwork
 from common.errors import TimedOutError, UnreachableError
 from common.protocol import codec
 from common.protocol.admin import Inspect, Report
-from common.protocol.messages import OUTDATED, OUTDATED_REPLICA, Lookup, Read, State, Status
+from common.protocol.alerts import FindErased, Forget, Match
+from common.protocol.messages import (
+    OUTDATED,
+    OUTDATED_REPLICA,
+    Append,
+    Count,
+    Erase,
+    Lookup,
+    Read,
+    ReadSince,
+    State,
+    Status,
+    Tail,
+)
 from common.protocol.replication import NO_SET, Heartbeat, Join
+from common.protocol.tables import Tabulate
 from common.rpc.server import DirectHandler
 from tests.support.waiting import ManualClock
 from tests.unit.common.cluster.test_gate import Blocking
@@ -144,3 +158,9 @@ async def test_a_request_that_has_waited_for_the_check_gets_its_own_error():
     replies = [network.send(PEER, request, timeout_s=1.0) for request in (JOIN, HEARTBEAT)]
     errors = await asyncio.wait_for(asyncio.gather(*replies, return_exceptions=True), 10)
     assert [UnreachableError, TimedOutError] == [*map(type, errors)]
+
+
+def test_an_outdated_node_gets_no_kind_of_request_about_the_log():
+    transport = ReleaseCheckingTransport(Blocking(Peer("0.3.0")), ManualClock())
+    for kind in (Append, Erase, Count, Tabulate, ReadSince, Tail, Match, Forget, FindErased):
+        assert OUTDATED == transport.call(PEER, Mock(kind), timeout_s=1.0), kind

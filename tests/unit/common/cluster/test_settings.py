@@ -58,3 +58,28 @@ def test_filters_are_compared_by_their_content_in_any_order(key, values):
 def test_a_new_host_must_be_able_to_read_the_archive_of_the_cluster(own, cluster, may_join):
     reason = why_not_join({ARCHIVE_URL: own}, [{}, *({ARCHIVE_URL: url} for url in cluster)])
     assert may_join == (reason == "")
+
+
+@pytest.mark.parametrize(
+    "tables",
+    [
+        {"archive": {"url": "s3://logs"}},
+        {"storage": {"min_in_sync": 2}},
+        {"storage": {"seal": False}},
+        {"storage": {"drop": ["healthz"]}},
+        {"security": {"tokens": "tokens.toml"}},
+        {"facade": {"tls_cert": "cert.pem", "tls_key": "key.pem"}},
+        {"logs": {"texts": True}},
+        {"limits": {"fields": 10}},
+    ],
+)
+def test_hosts_notice_each_setting_on_which_they_must_agree(tables):
+    assert shared_settings(config.Config()) != shared_settings(config.check(tables))
+
+
+def test_other_spellings_and_paths_are_no_difference():
+    first, second = (
+        config.check({"archive": {"url": url}, "security": {"tokens": path}})
+        for url, path in (("s3://logs/a", "a.toml"), ("s3://logs/a/", "b.toml"))
+    )
+    assert shared_settings(first) == shared_settings(second)

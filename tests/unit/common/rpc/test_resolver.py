@@ -5,6 +5,7 @@ import contextlib
 import socket
 import threading
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,10 +13,10 @@ from common.errors import PeerError
 from common.hostport import split
 from common.protocol.messages import Ping
 from common.rpc.client import PipelinedTransport, PooledTransport, SingleTransport
-from common.rpc.resolver import Resolver
+from common.rpc.resolver import REFRESH_S, Resolver
 from scripts.launcher.ports import free_addresses
 from tests.support.servers import READY, handle, serving_in_loop
-from tests.support.waiting import becomes, eventually
+from tests.support.waiting import ManualClock, becomes, eventually
 
 all_transports = pytest.mark.parametrize("kind", [PooledTransport, PipelinedTransport, SingleTransport])
 
@@ -112,3 +113,19 @@ async def test_names_are_resolved_by_the_system(transport, port):
     """That is the default."""
     async with serving_in_loop(handle, f"127.0.0.1:{port}"):
         await becomes(READY, partial(ping, transport, f"localhost:{port}"))
+
+
+def test_a_name_has_one_lookup_at_a_time_and_a_pause_between_two(names, monkeypatch):
+    """A silent name server does not cost a thread for each request."""
+    clock, resolver = ManualClock(), Resolver(names)
+    monkeypatch.setattr("common.rpc.resolver.time", SimpleNamespace(monotonic=clock))
+    names.awake.clear()
+    first = resolver.refresh("node.test")
+    clock.now_s += REFRESH_S
+    assert first is resolver.refresh("node.test")
+    names.awake.set()
+    first.result()
+    second = resolver.refresh("node.test")
+    second.result()
+    assert second is not first
+    assert second is resolver.refresh("node.test")

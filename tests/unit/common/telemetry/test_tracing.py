@@ -1,6 +1,7 @@
 """Tests of common.telemetry.tracing: spans, as a collector of OpenTelemetry receives them."""
 
 import asyncio
+import importlib.util
 import json
 import os
 import subprocess
@@ -43,12 +44,10 @@ class Traced:
     Attributes:
         spans: that the collector received.
         post_id: the request id of the POST with a traceparent.
-        health_id: the request id of a health request without one.
     """
 
     spans: list[Span] = field(default_factory=list)
     post_id: str = ""
-    health_id: str = ""
 
     def name_path(self, span):
         """The names of the spans above this one, from the first one on, and its own name."""
@@ -93,7 +92,7 @@ def traced():
         finally:
             server.shutdown()
             thread.join()
-    found.post_id, found.health_id = json.loads(ended.stdout.splitlines()[-1])
+    found.post_id = json.loads(ended.stdout.splitlines()[-1])
     return found
 
 
@@ -116,29 +115,75 @@ def post_a_message():
         http = testing.TestClient(app)
         posted = http.simulate_post("/facade", json={"msg": "hi"}, headers={"traceparent": f"00-{TRACE}-{SPAN}-01"})
         assert 200 == posted.status_code
-        health = http.simulate_get("/livez")
     scheduler.close()
-    print(json.dumps([posted.headers["x-request-id"], health.headers["x-request-id"]]))  # noqa: T201 (for its parent)
+    print(json.dumps(posted.headers["x-request-id"]))  # noqa: T201 (for its parent)
 
 
 @pytest.mark.slow
 def test_one_trace_leads_from_a_post_to_the_registry_and_the_node(traced):
     """Each span is below that of its caller, and the first one below that of the client."""
-    spans = [span for span in traced.spans if span.trace_id.hex() == TRACE]
+    in_trace = [span for span in traced.spans if span.trace_id.hex() == TRACE]
 
     for request in ("Lookup", "Append"):
-        (at_server,) = [span for span in spans if (span.name, span.kind) == (request, Span.SPAN_KIND_SERVER)]
+        (at_server,) = [span for span in in_trace if (span.name, span.kind) == (request, Span.SPAN_KIND_SERVER)]
         assert ["HTTP POST", request, request] == traced.name_path(at_server)
-    (first,) = [span for span in spans if span.name == "HTTP POST"]
+    (first,) = [span for span in in_trace if span.name == "HTTP POST"]
     assert SPAN == first.parent_span_id.hex()
     assert {"request.id": traced.post_id}.items() <= {
         one.key: one.value.string_value for one in first.attributes
     }.items()
 
 
-def test_a_request_without_a_trace_gets_one(traced):
+@pytest.fixture
+def exported(monkeypatch):
+    """Returns the spans that have ended. They stay in memory, and the process gets no global provider."""
+    from opentelemetry.sdk.trace.export import SimpleSpanProcessor, in_memory_span_exporter  # noqa: PLC0415 (slow)
+
+    exporter = in_memory_span_exporter.InMemorySpanExporter()
+    monkeypatch.setattr("common.telemetry.spans.OTLPSpanExporter", lambda: exporter)
+    monkeypatch.setattr("common.telemetry.spans.BatchSpanProcessor", SimpleSpanProcessor)
+    monkeypatch.setattr(
+        trace, "set_tracer_provider", lambda new: monkeypatch.setattr(trace, "get_tracer", new.get_tracer)
+    )
+    return exporter.get_finished_spans
+
+
+@pytest.fixture
+def recording(exported):  # noqa: ARG001
+    """A copy of the module `tracing` that records spans, while that of other tests does not."""
+    module = importlib.util.module_from_spec(tracing.__spec__)
+    tracing.__spec__.loader.exec_module(module)
+    module.configure("test", {tracing.ENDPOINT: ""})
+    with request_context.use(None):
+        yield module
+
+
+def test_each_span_is_below_that_of_its_caller(recording, exported):
+    request = recording.start_request("HTTP POST", "order-7", f"00-{TRACE}-{SPAN}-01", "vendor=1")
+    with recording.client_span("Append", "a:1"):
+        sent = request_context.current()
+    with request_context.use(sent), recording.server_span("Append"):
+        pass
+    recording.end_request(request, 500)
+
+    client, server, root = exported()
+    assert "order-7" == sent.request_id
+    assert "vendor=1" == sent.tracestate
+    assert int(SPAN, 16) == root.parent.span_id
+    assert root.context.span_id == client.parent.span_id
+    assert client.context.span_id == server.parent.span_id
+    assert not root.status.is_ok
+
+
+def test_a_request_without_a_trace_gets_one_and_background_work_does_not(recording, exported):
     """Its request id is that of its trace."""
-    assert {TRACE, traced.health_id} == {span.trace_id.hex() for span in traced.spans}
+    with recording.client_span("Ping", "a:1"):
+        pass
+    recording.end_request(recording.start_request("HTTP GET", None, None, None), 404)
+
+    (span,) = exported()
+    assert f"{span.context.trace_id:032x}" == request_context.current().request_id
+    assert span.status.is_ok
 
 
 def test_without_an_endpoint_no_span_is_recorded():
@@ -152,7 +197,7 @@ def test_without_an_endpoint_no_span_is_recorded():
 
 def test_an_endpoint_without_the_packages_is_an_error(monkeypatch):
     """Otherwise spans would be missing without a reason; without an endpoint the packages are optional."""
-    monkeypatch.setitem(sys.modules, "opentelemetry", None)
+    monkeypatch.setitem(sys.modules, "common.telemetry.spans", None)  # Another test may have imported it already.
     with pytest.raises(FatalError, match="OpenTelemetry is not installed; in a checkout: pip install"):
         tracing.configure("test", {tracing.ENDPOINT: "http://127.0.0.1:1"})
     tracing.configure("test", {})

@@ -1,10 +1,13 @@
 """Tests of facade.api.middleware: request context, permission, timing, and the form of errors, over HTTP."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.api.messages import MessageMaker
 from facade.auth.access import Access
+from facade.scheduler import CONNECTION_CLOSED, is_abandoned
 from scripts import tokens
 from tests.support.facade import NODES, OTHER_REGISTRY, REGISTRY
 
@@ -135,3 +138,29 @@ def test_idempotency_keys_of_two_tokens_are_different_keys(system, tmp_path):
     assert other[1] is None
     assert "true" == again[1]
     assert first[0] == again[0] != other[0]
+
+
+@pytest.mark.parametrize(
+    ("path", "headers", "waits"),
+    [
+        ("/v1/topics", {"Authorization": "Bearer reader"}, True),
+        ("/v1/topics", {"Cookie": "threefold_session=x"}, True),
+        ("/v1/topics", {}, False),
+        ("/v1/history", {"Authorization": "Bearer reader"}, False),
+        ("/v1/session", {"Authorization": "Bearer reader"}, False),
+    ],
+)
+def test_only_a_request_with_credentials_about_the_log_waits_for_revocations(system, file, path, headers, waits):
+    cluster = Mock()
+    system.http(access=Access(Tokens(file)), cluster_tokens=cluster).simulate_get(path, headers=headers)
+    assert waits == cluster.require_current.called
+
+
+def test_the_work_for_a_request_knows_that_its_client_has_left_and_later_work_does_not(system):
+    closed, seen = system.scheduler.event(), []
+    closed.set()
+    system.http(draining=lambda: seen.append(is_abandoned())).simulate_get(
+        "/readyz", extras={CONNECTION_CLOSED: closed}
+    )
+    assert [True] == seen
+    assert not is_abandoned()

@@ -337,3 +337,17 @@ def test_ids_do_not_count_the_records_of_other_topics(facade):
     counter("root", "&topic=payroll")
 
     assert first + 1 == counter("auditor")
+
+
+def test_an_empty_name_is_not_the_default_topic(facade):
+    assert 400 == facade([])("root", "/v1/messages?topic=").status_code
+
+
+def test_a_body_cannot_name_a_topic_outside_of_those_in_the_url(facade):
+    assert (
+        400 == facade([])("root", "/v1/searches/a?topic=audit", (), '{"query":"","topic":"payroll"}', "PUT").status_code
+    )
+
+
+def test_the_search_of_a_limited_token_is_saved_with_its_topics(facade):
+    assert ["audit"] == facade([])("auditor", "/v1/searches/a", (), '{"query":""}', "PUT").json["topic"]

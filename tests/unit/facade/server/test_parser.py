@@ -286,3 +286,25 @@ def test_a_body_may_have_exactly_its_limit_with_or_without_chunks(size, error):
 def test_the_lines_between_many_small_chunks_do_not_add_up_to_a_limit():
     body = b"1\r\na\r\n" * 50 + b"0\r\n\r\n"
     assert parsed(request(POST, CHUNKED, body=body), Limits(header_bytes=100)).error is None
+
+
+@pytest.mark.parametrize(("size", "error"), [(DEFAULT.url_bytes, None), (DEFAULT.url_bytes + 1, Rejection(414))])
+def test_a_url_may_have_exactly_its_limit(size, error):
+    parse(parser := Parser(), request(b"GET %b HTTP/1.1" % (b"/" * size)))
+    assert error == parser.error
+
+
+@pytest.mark.parametrize("framing", [b"Content-Length: 9\r\n\r\n", CHUNKED + b"\r\n\r\n9\r\n"])
+def test_the_missing_bytes_of_a_body_end_before_the_next_request(framing):
+    """The server reads so many at once."""
+    parse(parser := Parser(), POST + b"\r\nHost: x\r\n" + framing + b"half")
+    assert 5 == parser.body_missing
+
+
+def test_a_slot_is_given_back_once():
+    slots = threading.BoundedSemaphore(1)
+    parse(parser := Parser(slots=slots), request(POST, b"Content-Length: 1000000"))
+    assert not slots.acquire(blocking=False)
+    parser.close()
+    parser.close()
+    assert slots.acquire(blocking=False)

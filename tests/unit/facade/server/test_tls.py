@@ -310,3 +310,25 @@ def test_a_stopping_server_waits_for_a_handshake(serving):
         thread.join()
 
     assert [True] == [reply.endswith(b"hello") for reply in replies]
+
+
+def test_a_client_that_says_goodbye_without_a_request_is_closed_at_once(serving):
+    with serving(hello, scheduler=ManualScheduler()) as running, connect(running) as client:
+        client.unwrap()
+        eventually(lambda: not running.server.connections)
+
+
+def test_a_connection_is_busy_during_a_record_or_a_request_and_not_between_requests(serving):
+    """A stopping server waits for busy connections."""
+    with serving(hello, scheduler=ManualScheduler()) as running, tcp(running) as raw:
+        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        client = Records(raw)
+        raw.sendall(client.encrypted(GET))
+        client.read()
+        (connection,) = running.server.connections
+        eventually(lambda: not connection.busy)
+        record = client.encrypted(GET[:5])
+        for part in (record[:10], record[10:]):
+            raw.sendall(part)
+            advance(running, 0.0)
+            eventually(lambda: connection.busy)
