@@ -92,7 +92,8 @@ class FakeForks:
         self.events = []
         self.processes = {}
 
-    def start(self, arguments, _environ):
+    def start(self, arguments, environ):
+        self.environ = environ
         name = " ".join(takewhile(lambda word: not word.startswith("-"), arguments))
         self.events.append(f"start {name}")
         self.processes[name] = FakeProcess(name, self.events)
@@ -107,6 +108,7 @@ class Host:
 
     Attributes:
         peers: the other hosts.
+        logged: the log lines of the last command.
         meanwhile: functions that each run in one pause of the running host. SIGTERM arrives in the next pause.
     """
 
@@ -126,7 +128,7 @@ class Host:
         """The output of a command, or its error."""
         environ = {config.variable_of("security", key): str(value) for key, value in security.items()}
         environ |= {"THREEFOLD_CONFIG": str(self.folder / "config.toml"), "XDG_STATE_HOME": str(self.folder)}
-        with capture_logs():
+        with capture_logs() as self.logged:
             result = CliRunner().invoke(cli.main, [*map(str, arguments), "--data", str(self.data)], env=environ)
         if isinstance(result.exception, FatalError):
             return str(result.exception)

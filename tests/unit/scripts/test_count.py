@@ -1,5 +1,6 @@
 """Tests of counts in the client and of `threefold count`, with scripted responses."""
 
+import json
 from datetime import UTC, datetime
 
 import pytest
@@ -8,7 +9,7 @@ from scripts.client import Step, Table
 from scripts.commands import count as count_module
 from scripts.commands import table as table_module
 from scripts.commands.compare import compare
-from scripts.commands.count import count
+from scripts.commands.count import count, fields
 from scripts.commands.patterns import patterns
 from scripts.commands.shifts import Shift, onset
 from tests.support.commands import table
@@ -165,3 +166,37 @@ def test_compare_has_each_share_in_its_column_and_says_how_to_see_more(top, advi
     assert dict(zip(*table(ended), strict=True)).items() >= expected.items()
     for note in ("4 messages, 1 match (25.0%)", "note: assumed", advice):
         assert note in ended.stderr
+
+
+def test_a_distribution_is_asked_for_and_printed():
+    step = {"stats": {"count": 5}, "distribution": [{"from": 0, "to": 10, "messages": 5}]}
+    ended = run_scripted(count, ["--of", "took", "--bins", 4], part(step))
+    assert "4" == ended.requests[0].query["bins"]
+    assert [["took from", "below", "messages"], ["0", "10", "5"]] == table(ended)[-2:]
+
+
+def test_the_rest_of_approximate_values_is_not_said_to_lack_the_field():
+    assert ["(other)", "3"] == table(run_scripted(count, ["--by", "x"], part({"by": {"a": 2}, "approximate": True})))[
+        -1
+    ]
+
+
+def test_fields_marks_what_is_approximate_cut_or_left_out():
+    field = {
+        "name": "a",
+        "messages": 3,
+        "approximate": True,
+        "values": [{"value": "b", "truncated": True, "messages": 2}],
+    }
+    ended = run_scripted(fields, [], {"messages": 3, "fields": [field], "approximate": True})
+    assert ["a", "3", "b… (~2), …"] == table(ended)[1]
+    assert "approximate" in ended.stderr
+
+
+def test_a_table_has_its_zone_and_its_caveats_and_no_formula_in_csv():
+    response = {"columns": ["a"], "rows": [["=1+1"]], "skipped": {"n": 2}, "approximate": ["p"], "of a newer server": 1}
+    ended = run_scripted(table_module.table, ["a", "-o", "csv", "--tz", "Asia/Tokyo"], response)
+    assert "Asia/Tokyo" == json.loads(ended.requests[0].body)["tz"]
+    assert ["a", "'=1+1"] == ended.stdout.splitlines()
+    assert "2 in n" in ended.stderr
+    assert "approximate: p" in ended.stderr

@@ -411,3 +411,43 @@ def test_a_forked_process_has_a_queue_of_its_own(monkeypatch):
             logger_of(handler).info("child")
             handler.flush()
     assert ["child", "parent"] == [json.loads(line)["_msg"] for line in stored]
+
+
+def test_a_record_that_is_refused_at_the_exit_counts_as_lost():
+    sender = sender_with(lambda _lines: [{"message": "too old"}])
+    sender.send_now(b"line", 0.0)
+    assert 1 == sender.lost
+
+
+def test_a_forking_worker_does_not_wait_for_a_server_that_fails():
+    def store(_lines):
+        raise UnavailableError("outage", retry_after_s=300)
+
+    sender = sender_with(store)
+    sender.put(b"line", 0.0)
+    sender.finish(600, failing_s=0)
+    assert 1 == sender.lost
+
+
+def test_a_record_after_a_quiet_time_gets_a_new_thread(monkeypatch):
+    monkeypatch.setattr(sender_module, "IDLE_S", 0)
+    threads = []
+    sender = sender_with(lambda _lines: threads.append(threading.current_thread()) or [{}])
+    for _ in range(2):
+        sender.put(b"line", 0.0)
+        assert sender.flush(600)
+        threads[-1].join()
+    assert 2 == len(threads)
+
+
+def test_the_log_lines_of_urllib3_are_hidden_only_during_a_request_of_the_handler():
+    def store(_lines, **_):
+        shown.append(urllib3_logger.filter(record))
+        return [{}]
+
+    urllib3_logger, record = logging.getLogger("urllib3.connectionpool"), logging.makeLogRecord({})
+    shown = []
+    with closing(new_handler(SimpleNamespace(store=store))) as handler:
+        logger_of(handler).info("first")
+    assert not shown[0]
+    assert urllib3_logger.filter(record)

@@ -6,6 +6,7 @@ from common import config
 from common.cluster.ids import ClusterId
 from common.cluster.roster import Roster, ports_of, read_roster, write_roster
 from common.cluster.settings import ARCHIVE_URL
+from common.config import data_folder
 from common.errors import FatalError
 from common.protocol.identity import Certainty, Profile
 from common.security.tokens import Scope, load
@@ -166,3 +167,32 @@ def test_another_secret_gives_other_keys(tmp_path):
     for name in "ab":
         secret.write_keys(tmp_path / name, name.encode(), A, [])
     assert (tmp_path / "a" / f"{A}.key").read_text() != (tmp_path / "b" / f"{A}.key").read_text()
+
+
+def test_no_process_inherits_the_admin_token(host):
+    host.start(admin_token=SUPPLIED)
+    assert admin_token.VARIABLE not in host.forks.environ
+
+
+def test_other_commands_can_find_the_folder_of_a_host(host):
+    host.start()
+    assert host.data in data_folder.folders_of(host.folder / "config.toml", {"XDG_STATE_HOME": str(host.folder)})
+
+
+def test_a_host_that_anyone_can_use_says_so_at_its_start(host):
+    (host.folder / "config.toml").write_text('[storage]\nengine = "embedded"\n[facade]\naddress = "0.0.0.0:5000"')
+    host.start()
+    assert any("without keys and tokens" in line["event"] for line in host.logged)
+
+
+def test_a_host_without_the_archive_of_a_cluster_does_not_join_it(host):
+    host.peers = Peers(B)
+    host.peers.profiles[ports_of(B).node] = Profile(name="logs", cluster_id="a", settings={ARCHIVE_URL: '"s3://a"'})
+    assert "cannot join" in host.run("serve", "--host", A, "--peers", B)
+
+
+def test_the_first_start_after_an_upgrade_keeps_the_earlier_limits(host):
+    write_roster(host.data, founded(A, A, B))
+    (host.data / data_folder.CONFIG).write_text("[storage]\nhot_messages = 1\nretention_days = 3\nretention_gb = 0")
+    host.start()
+    assert (host.data / data_folder.EARLIER_LIMITS).exists()

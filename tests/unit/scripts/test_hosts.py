@@ -368,3 +368,14 @@ def test_a_host_stays_if_it_hears_that_all_hosts_were_removed(watched):
     watched.heard = watched.heard.without(A).without(B)
     watched.watch.roster()
     assert not watched.watch.roster().is_removed
+
+
+def test_a_removed_host_tells_the_others_of_its_removal_before_it_relies_on_them():
+    peers = Peers(A, B)
+    assert "" == peers.client.why_not_handed_over(founded(A, A, B).without(A))
+    assert (B,) == peers.rosters[ports_of(B).registry].active
+
+
+def test_a_host_that_has_no_cluster_id_yet_does_not_move_while_it_runs():
+    with pytest.raises(FatalError, match="is a copy"):
+        Peers(A).with_id("a").client.move(founded(A, A, B), D)

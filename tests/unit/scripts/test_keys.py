@@ -72,3 +72,16 @@ def test_a_file_that_cannot_be_written_is_named(tmp_path):
 
     with pytest.raises(FatalError, match=os.fspath(tmp_path / "file")):
         keys.write_pair(tmp_path / "file", NODE)
+
+
+def test_no_key_is_removed_if_one_of_the_names_is_unknown(run, tmp_path):
+    (config := tmp_path / "config.toml").write_text(config.read_text() + '[security]\nkeys = "own"')
+    run("make", OPERATOR)
+    assert "no public key of" in run("remove", OPERATOR, NODE)[1]
+    assert (tmp_path / "own" / f"{OPERATOR}.pub").exists()
+
+
+def test_a_secret_is_never_replaced_even_if_its_folder_has_no_tokens(tmp_path):
+    (tmp_path / "cluster.secret").write_text("in use")
+    assert 1 == CliRunner().invoke(keys.main, ["init", str(tmp_path)]).exit_code
+    assert "in use" == (tmp_path / "cluster.secret").read_text()

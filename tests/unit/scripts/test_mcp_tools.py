@@ -136,3 +136,16 @@ def test_a_table_is_grouped_by_its_step_in_its_zone():
     client, requests = scripted_client({"rows": []})
     Tools(client).table(query="| stats count()", step="1d", tz="Asia/Tokyo")
     assert json.loads(requests[0].body).items() >= {"step": "1d", "tz": "Asia/Tokyo"}.items()
+
+
+def test_the_neighbours_of_a_message_keep_to_the_topic():
+    client, requests = scripted_client(message_of(1), page_of(), page_of())
+    Tools(client).context(id="a", topic="audit")
+    assert ["audit", "audit"] == [request.query["topic"] for request in requests[1:]]
+
+
+@pytest.mark.parametrize(("count", "has_more"), [(50, False), (51, True)])
+def test_alerts_says_if_more_rules_fire_than_it_lists(count, has_more):
+    rule = {"name": "a", "firing": 1, "groups": []}
+    client, _ = scripted_client({"alerts": [rule] * count}, *[rule] * count)
+    assert has_more == bool(json.loads(Tools(client).alerts())["left_out"])

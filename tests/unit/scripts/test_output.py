@@ -3,6 +3,7 @@
 import io
 import json
 import os
+import sys
 
 import pytest
 from rich.console import Console
@@ -157,3 +158,27 @@ def test_only_a_terminal_gets_the_inner_text_of_a_wrapper_and_each_property_once
         monkeypatch.setenv("NO_COLOR", no_color)
         output.messages([message], "table")
         assert expected in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("form", ["table", "ndjson"])
+def test_a_terminal_gets_no_control_character_of_a_message(capsys, monkeypatch, form):
+    monkeypatch.setenv("NO_COLOR", "1")
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    output.messages([{"id": "a", "time": "t", "msg": "\x1b[2J\x9b", "fields": {"\x1b": "a\x9b"}}], form)
+    assert capsys.readouterr().out.removesuffix("\n").isprintable()
+
+
+def test_a_listing_in_ndjson_has_a_line_for_each_item(capsys):
+    output.listing({"items": [1, 2]}, "items", "ndjson")
+    assert "1\n2\n" == capsys.readouterr().out
+
+
+def test_all_messages_are_sent_although_nobody_reads_their_ids(monkeypatch):
+    def write(_text):
+        raise BrokenPipeError
+
+    monkeypatch.setattr(output.click, "echo", write)
+    monkeypatch.setattr(output, "discard_output", lambda: None)
+    results = iter([{"id": "a"}, {"id": "b"}])
+    output.results(results, "table")
+    assert [] == list(results)

@@ -1,15 +1,19 @@
 """Tests of `threefold read` and `tail`, with scripted responses."""
 
+import contextlib
+import itertools
 import json
+import os
 
 import pytest
 
 from common.protocol.position import BEGINNING
 from scripts.client import UnavailableError
 from scripts.client.search import arriving_context, stored_context
+from scripts.commands.bookmark import print_new
 from scripts.commands.read import read, tail
 from tests.support.commands import objects
-from tests.unit.scripts.fakes import message_of, page_of, run_scripted
+from tests.unit.scripts.fakes import message_of, page_of, run_scripted, scripted_client
 
 
 def texts(ended):
@@ -159,3 +163,29 @@ def test_a_follower_gets_the_context_of_new_matches_from_its_position_on():
 @pytest.mark.parametrize("field", ["host", "=a"])
 def test_a_field_without_a_name_or_a_value_is_not_ignored(field):
     assert "NAME=VALUE" in str(run_scripted(read, ["--field", field]).exception)
+
+
+def test_a_position_file_may_be_a_link_and_each_page_is_printed_once(tmp_path):
+    (tmp_path / "link").symlink_to("file")
+    pages = page_of(1, following="a", more=True), page_of(2, following="b")
+    ended = run_scripted(read, ["--position-file", tmp_path / "link"], *pages, form="ndjson")
+    assert ["1", "2"] == texts(ended)
+    assert "b\n" == (tmp_path / "file").read_text()
+
+
+def test_the_output_is_on_the_disk_before_its_position_is_saved(tmp_path, monkeypatch):
+    synced = []
+    with (tmp_path / "output").open("w") as output, contextlib.redirect_stdout(output):
+        monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(descriptor == output.fileno()))
+        print_new(scripted_client(page_of(1, following="a"))[0], tmp_path / "file", {}, "ndjson")
+    assert synced[0]
+
+
+def test_the_search_for_arriving_matches_continues_where_it_has_ended():
+    def page_since(position, query):
+        asked.append(f"{query.get('q', 'all')} after {position}")
+        return page_of(len(asked) // 3, following=str(len(asked)))
+
+    asked = []
+    assert 2 == len(list(itertools.islice(arriving_context(page_since, "0", {"q": "a"}, 1), 2)))
+    assert ["all after 0", "a after 0", "all after 1", "a after 2"] == asked

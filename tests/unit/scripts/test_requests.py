@@ -2,14 +2,16 @@
 
 import io
 import json
+import os
 from datetime import UTC, date, datetime, timedelta
 
 import pytest
 import urllib3
 
 from scripts.api import Api
-from scripts.client import Client, UnavailableError, messages
+from scripts.client import Client, RefusedError, UnavailableError, messages
 from scripts.client.errors import BrokenStreamError
+from scripts.commands.alerts import MEMBERS
 from tests.unit.scripts.fakes import message_of, page_of, scripted_client
 
 ID = message_of(1)["id"]
@@ -278,3 +280,92 @@ def test_the_earlier_client_follows_without_what_it_has_shown_and_without_positi
     events = (f"id: p1.{number}\ndata: {json.dumps(message_of(number))}\n\n".encode() for number in (1, 2))
     network.stream(*events, kind="text/event-stream")
     assert message_of(2) == next(Api("server").follow("", shown=[ID]))
+
+
+def test_a_redirect_is_not_followed_and_a_fork_does_not_share_connections(network, monkeypatch):
+    pools = []
+    monkeypatch.setattr(urllib3, "PoolManager", lambda **_: pools.append("new") or network)
+    network.answer({}, {}, {})
+    client = Client("server")
+    client.cluster()
+    client.cluster()
+    with monkeypatch.context() as forked:
+        forked.setattr(os, "getpid", lambda: 0)
+        client.cluster()
+    assert 2 == len(pools)
+    assert network.requests[0]["redirect"] is False
+
+
+def test_a_later_attempt_that_stores_nothing_does_not_undo_the_doubt_of_an_earlier_one(network):
+    network.outcomes = [urllib3.HTTPResponse(b"{}", {}, status) for status in (502, 503, 401)]
+    with pytest.raises(RefusedError) as raised:
+        Client(["a", "b", "c"]).send("text")
+    assert raised.value.may_be_stored
+
+
+def test_one_request_may_do_without_retries_and_still_has_the_results_of_a_failed_batch(network):
+    network.outcomes = [urllib3.HTTPResponse(b'{"results": [{"id": "stored"}]}', {}, 503)]
+    results = Client("server", sleep=pytest.fail).store([b"{}\n"], retry_s=0)
+    assert {"id": "stored"} == next(results)
+    with pytest.raises(UnavailableError):
+        next(results)
+
+
+def test_the_certificates_of_the_environment_apply_only_to_https(monkeypatch, tmp_path):
+    monkeypatch.setattr("urllib.request.getproxies", dict)
+    monkeypatch.setenv("FACADE_CA_FILE", str(tmp_path / "absent.pem"))
+    Client("http://server")
+    with pytest.raises(ValueError, match=r"absent\.pem"):
+        Client("https://server")
+
+
+def test_each_member_of_a_rule_and_of_a_table_query_is_sent_under_its_name():
+    rule = {name: name for name in MEMBERS if name not in ("query", "for")}
+    client, requests = scripted_client({}, ANYTHING)
+    client.put_alert("a", "query", for_="for", **rule)
+    client.table("q", since="from", until="to", step="step", tz="tz")
+    assert rule | {"query": "query", "for": "for"} == json.loads(requests[0].body)
+    assert {name: name for name in ("q", "from", "to", "step", "tz")} == json.loads(requests[1].body)
+
+
+def test_the_history_of_a_follower_has_its_query_and_ends_at_the_newest_message_of_its_start():
+    client, requests = scripted_client(
+        page_of(following="p1.0"), page_of(1), page_of(1, 2), page_of(following="p1.0"), KeyboardInterrupt()
+    )
+    followed = client.follow("error", after=message_of(0)["id"])
+    assert "1" == next(followed).text
+    with pytest.raises(KeyboardInterrupt):  # stands for the wait for the stream
+        next(followed)
+    assert ["error"] * 3 == [request.query["q"] for request in requests[2:]]
+
+
+def test_a_follower_may_start_at_the_beginning_and_a_heartbeat_repeats_no_message(network):
+    second = json.dumps(message_of(2)).encode()
+    network.stream(b"id: p1.1\ndata: " + LINE + b"\n: alive\n\ndata: " + second + b"\n\n", kind="text/event-stream")
+    followed = Client("server").follow(position="")
+    assert ["1", "2"] == [next(followed).text for _ in range(2)]
+    assert network.requests[0]["url"].endswith("since=")
+
+
+def test_the_limit_covers_all_pages_and_fields_may_be_zero_or_false():
+    client, requests = scripted_client(page_of(1, following=ID), page_of(2, 3))
+    list(client.read(limit=3, n=0, ok=False, absent=None))
+    assert {"limit": "2", "after": ID, "field.n": "0", "field.ok": "false"} == requests[1].query
+
+
+def test_context_has_the_order_of_its_search():
+    client, _ = scripted_client(page_of(2), page_of(3), page_of(1))
+    assert ["3", "2", "1"] == [message.text for message in client.read(newest_first=True, context_lines=1)]
+
+
+@pytest.mark.parametrize(("step", "hint"), [({"stats": {"sum": 1}}, "odd"), ({}, "")])
+def test_the_hint_of_a_later_part_counts_only_if_that_has_numbers(step, hint):
+    plain = {"time": "", "messages": 1}
+    parts = {"counts": [plain], "next": ID}, {"counts": [plain | step], "next": None, "hint": "odd", "step": "all"}
+    assert hint == scripted_client(*parts)[0].count(of="took").hint
+
+
+def test_a_sum_is_approximate_if_one_of_its_parts_is():
+    step = {"time": "", "messages": 1, "by": {"a": 1}}
+    parts = {"counts": [step], "next": ID}, {"counts": [step | {"approximate": True}], "next": None, "step": "all"}
+    assert scripted_client(*parts)[0].count(by="host").steps[0].approximate

@@ -6,12 +6,14 @@ import time
 from types import SimpleNamespace
 
 import pytest
+from click.testing import CliRunner
 
 from scripts.api import ApiError
 from scripts.client import UnavailableError
 from scripts.client.sending import LINE_BYTES
 from scripts.commands import send
 from scripts.commands.parsing import ParsingSender
+from scripts.commands.terminal import Terminal
 from tests.support.commands import objects, threefold
 from tests.support.waiting import ManualClock
 from tests.unit.scripts.fakes import run_scripted, scripted_client
@@ -161,3 +163,18 @@ def test_the_results_may_be_one_json_array():
 @pytest.mark.parametrize("options", [["--topic", "absent"], ["--drop", "a OR"]])
 def test_a_dry_run_refuses_what_a_server_would(options):
     assert 2 == threefold("send", "--dry-run", *options, "a").returncode
+
+
+def test_a_dry_run_shows_the_masks_of_its_topic(tmp_path):
+    (tmp_path / "config.toml").write_text('[topics.web]\nmask_fields = ["password"]')
+    arguments = ["send", "--dry-run", "--topic", "web", "-o", "ndjson", "--field", "password=sesame", "login"]
+    ended = threefold(*arguments, THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
+    assert ["masked"] == [result["outcome"] for result in objects(ended.stdout)]
+    assert "sesame" not in ended.stdout
+
+
+def test_the_client_retries_for_as_long_as_the_option_says():
+    retries_s, (client, _) = [], scripted_client({"results": [STORED]})
+    terminal = Terminal(lambda retry_s: retries_s.append(retry_s) or client, "table")
+    CliRunner().invoke(send.send, ["--retry", "1m", "a"], obj=terminal)
+    assert [60] == retries_s

@@ -386,3 +386,56 @@ def test_equal_lines_of_two_logs_are_both_stored_on_a_machine_whose_clock_is_not
     machine.start()
     machine.run(3)
     assert ["started", "started"] == machine.texts()
+
+
+@pytest.mark.parametrize(("pattern", "paths"), [("*.log", ["app.log"]), ("*", ["app.log", "app.log.1"])])
+def test_what_a_finished_copy_gains_later_is_read_only_under_its_own_name(machine, pattern, paths):
+    path = machine.write(lines(0))
+    machine.start(pattern)
+    machine.run(1)
+    machine.write(lines(0), "app.log.1")
+    path.write_text("")
+    machine.run(3)
+    machine.write(lines(1), "app.log.1")
+    machine.run(3)
+    assert paths == [message["fields"]["log.file.path"].rpartition("/")[2] for message in machine.messages()]
+
+
+def test_a_copy_of_a_missing_log_is_awaited_while_it_is_compressed(machine):
+    path = machine.write(lines(*range(9)))
+    os.utime(path, (time.time() - 10,) * 2)  # the copy must be newer, also by the coarse clock of files
+    machine.start()
+    machine.run(1)
+    archive = gzip.compress(lines(*range(10)).encode())
+    machine.write(archive[:-9], "saved.gz")
+    path.write_text("")
+    machine.run(3)
+    machine.write(archive[-9:], "saved.gz")
+    machine.run(3)
+    assert list(range(10)) == stored_numbers(machine)
+    assert [] == machine.reports()
+
+
+def test_of_several_short_copies_the_longest_is_read(machine):
+    machine.start()
+    machine.is_disk_full = True
+    path = machine.write(lines(0))
+    machine.run(1)
+    machine.write(lines(1, 2, 3))
+    machine.run(1)
+    machine.write(lines(0, 1), "short")
+    machine.write(lines(0, 1, 2), "long")
+    path.write_text("")
+    machine.run(2)
+    machine.is_disk_full = False
+    machine.run(3)
+    assert [0, 1, 2] == stored_numbers(machine)
+    assert 1 == len(machine.losses())
+
+
+def test_a_file_that_differs_from_another_only_in_its_last_bytes_is_no_copy(machine):
+    machine.write(lines(*range(40)))
+    machine.write(lines(*range(29))[:-3] + "99\n", "other.log")
+    machine.start()
+    machine.run(3)
+    assert 99 in stored_numbers(machine)

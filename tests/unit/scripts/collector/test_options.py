@@ -81,3 +81,8 @@ def test_an_existing_file_is_no_pattern_and_a_relative_exclusion_starts_here(tmp
 def test_a_value_just_beyond_its_limit_is_refused(values):
     with pytest.raises(ValueError, match="such as"):
         Settings(["a.log"], **values)
+
+
+def test_docker_and_kubernetes_have_their_usual_folders():
+    assert ["/var/lib/docker/containers/*/*-json.log*"] == Settings(docker=True).file_patterns()
+    assert ["/var/log/pods/*/*/*.log*"] == Settings(kubernetes=True).file_patterns()

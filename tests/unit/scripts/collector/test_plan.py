@@ -296,3 +296,27 @@ def test_the_journal_and_syslog_get_the_options_of_their_source(tmp_path, monkey
     assert ["a"] == parse_qs(journals[f"{tmp_path}/j"].query)["drop"]
     assert 6_400 * 10**6 == journals[f"{tmp_path}/j"].since_us
     assert [[], [("::1", 5514)]] == [source.addresses() for source in plan.sources.values()]
+
+
+def test_sources_with_different_fields_each_store_their_equal_files(machine, collect, monkeypatch):
+    monkeypatch.setattr("scripts.client.collector.copies.ROTATION_S", 0)
+    for name in ("web.log", "app.log"):
+        machine.write("2020-01-01T00:00:00.001Z one\n2020-01-01T00:00:00.002Z two\n", name)
+    collect(WEB + REST)
+    assert 4 == len(machine.texts())
+
+
+def test_the_budget_and_the_node_reach_the_files(tmp_path, monkeypatch):
+    given = {}
+
+    def note(*_, **options):
+        given.update(options)
+        return SimpleNamespace(since={}, close=lambda: None)
+
+    monkeypatch.setattr(inputs, "Tracker", note)
+    monkeypatch.setattr(inputs, "Files", note)
+    flags = {"kubernetes": True, "keep_deleted": "5kB", "field": ["collector.host=node-1"], "state": str(tmp_path)}
+    with ExitStack() as stack:
+        inputs.open_inputs(plan_of(flags), state := MemoryState(), Reports(state), stack)
+    assert 5_000 == given["deleted_bytes"]
+    assert "node-1" == given["node"]

@@ -164,3 +164,8 @@ def test_the_unfinished_line_of_a_peer_that_hangs_up_is_stored(listener, connect
     deliver(b"")
     listener.poll(is_sending=False)
     assert {"a": [b"last words"]} == by_host(listener.read(1_000))
+
+
+def test_a_full_batch_does_not_wait_for_a_poll(listener, connect):
+    connect("a")(b"x" * 999 + b"\n")
+    assert listener.read(1_000)

@@ -146,3 +146,31 @@ def test_a_file_that_becomes_unreadable_is_retried_unless_it_is_gone(files_of, t
         made.files.poll(is_sending=False)
     assert made.reports.has_failures
     assert is_deleted != bool(made.files.read(10_000))
+
+
+def test_a_log_that_returns_after_it_was_given_up_continues_and_is_searched_for_again(files_of, tmp_path):
+    made = files_of({"a": "a\n"})
+    take(made.files)
+    [stream] = made.tracker.streams
+    (tmp_path / "a").rename(tmp_path / "away")
+    for _ in range(2):
+        made.clock.now_s += 5
+        made.files.poll(is_sending=False)
+    assert stream.gone_at
+    (tmp_path / "away").rename(tmp_path / "a")
+    made.files.poll(is_sending=False)
+    assert [stream] == list(made.tracker.stream_of.values())
+    assert not stream.gone_at
+    assert not stream.is_finished
+
+
+def test_a_loss_is_counted_only_when_no_request_may_have_its_bytes(files_of, tmp_path):
+    made = files_of({"a": "a\n"})
+    batch = made.files.read(10_000)
+    (tmp_path / "a").write_text("")
+    for _ in range(2):
+        made.clock.now_s += 5
+        made.files.poll(is_sending=True)
+    made.files.acknowledge(batch, [{"taken": 2}])
+    made.files.poll(is_sending=False)
+    assert not made.reports.has_failures
