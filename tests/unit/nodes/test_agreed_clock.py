@@ -86,3 +86,12 @@ async def test_clocks_that_are_all_wrong_for_a_moment_do_not_advance_the_time():
     hosts.ahead_ms = {"own": HOUR_MS, "peer": HOUR_MS}
 
     assert 0 == await hosts.looks(LOOKS - 1)
+
+
+@in_virtual_time
+async def test_a_fast_peer_does_not_let_a_later_jump_of_this_clock_count():
+    hosts = Hosts(peer=HOUR_MS)
+    await hosts.looks()
+    hosts.ahead_ms = {"own": HOUR_MS, "peer": None}
+
+    assert 0 == await hosts.looks()

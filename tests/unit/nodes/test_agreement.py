@@ -19,11 +19,12 @@ from common.errors import StoreError, TimedOutError
 from common.protocol.admin import HEALTH, TOPIC_SETTINGS, ConfirmedLimit, ConfirmLimits, Excess, FindExcess, Health
 from common.protocol.content import Message
 from common.protocol.hosts import HostEntry
-from common.protocol.messages import Code, failure
+from common.protocol.messages import Code, LookupResult, failure
 from common.protocol.replication import InSyncSet, Member
 from nodes import agreement, retention
 from nodes.agreement import UNDECLARED, Agreement
 from nodes.handlers import erasure, topic_reports
+from nodes.known_hosts import KnownHost
 from nodes.storage.values import SegmentLimits
 from scripts.launcher import host_files
 from tests.support.nodes.journals import commit_own, range_of
@@ -556,3 +557,22 @@ async def test_the_limits_of_an_earlier_release_do_not_replace_an_answer_and_sta
 
     assert KEEP == cluster.agreement.of_topic("")
     assert path.exists()
+
+
+async def test_new_settings_of_a_peer_wake_retention():
+    cluster = Cluster(OWN, OWN)
+    before = cluster.journal.changes.count
+    await cluster.agreement.settings()
+
+    assert before < cluster.journal.changes.count
+
+
+async def test_what_a_member_says_of_another_member_does_not_replace_the_answer_of_that_one():
+    cluster = Cluster(OWN, OWN)
+    cluster.peers.append("c:1")
+    await cluster.agreement.settings()
+    hearsay = {agreement.OWN: KnownHost(OWN), "b:1": KnownHost({"": KEEP}, run=99)}
+    cluster.call = AsyncMock(return_value=LookupResult(name="", values=(msgspec.json.encode(hearsay).decode(),)))
+    cluster.core.in_sync = InSyncSet(2, (*cluster.core.in_sync.members, Member("c:1", 1, 1, True)))
+
+    assert DEFAULT == (await cluster.agreement.settings())[""]

@@ -12,6 +12,8 @@ from common.cluster.gate import NetworkGate
 from common.cluster.identity import profile_of
 from common.cluster.ids import ClusterId
 from common.errors import FatalError, StoreError, UnreachableError
+from common.ids import last_id
+from common.protocol.content import Message
 from common.protocol.identity import Certainty, Identified
 from common.protocol.messages import Lookup, LookupResult
 from common.protocol.replication import InSyncSet, Member
@@ -22,6 +24,9 @@ from nodes.storage.archive.manifest import ArchiveManifest, Head
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
 from scripts import restore as restore_command
+from tests.support.nodes.journals import range_of
+from tests.support.nodes.replicas import new_journal
+from tests.support.virtual_time import in_virtual_time
 
 A, B, C = (f"10.0.0.{number}:5002" for number in (1, 2, 3))
 FINAL = ClusterId("a", Certainty.FINAL)
@@ -127,3 +132,32 @@ def test_a_new_node_joins_with_another_retention_but_not_without_the_archive(tmp
 
     with pytest.raises(FatalError, match="could not read archived messages"):
         started(tmp_path / "b", own, replace(peer, settings=peer.settings | {"[archive] url": '"s3://logs"'}))
+
+
+@in_virtual_time
+async def test_a_node_takes_the_id_of_a_peer_that_starts_later_and_stores_it():
+    journal, network = new_journal(), Peers()
+    keeper = IdKeeper(profile(A, A, B), journal, draw=lambda: "z")
+    gate = NetworkGate(keeper, network)
+    await keeper.establish(gate)
+    assert Certainty.FINAL is not keeper.held.certainty
+
+    peer = replace(profile(B, A, B), cluster_id="b", certainty=Certainty.FINAL)
+    running = asyncio.create_task(keeper.run(NetworkGate(keeper, Peers(peer)), lambda: InSyncSet(1, ())))
+    await asyncio.sleep(1)
+    running.cancel()
+
+    assert ClusterId("b", Certainty.FINAL) == journal.cluster.cluster_id
+    assert not keeper.strangers
+
+
+@pytest.mark.parametrize(("nodes", "expected"), [((A, B), "b"), ((B, C), "z")])
+@in_virtual_time
+async def test_a_node_with_messages_takes_only_the_id_of_a_peer_that_counts_it_in(nodes, expected):
+    journal = new_journal()
+    await journal.commit([range_of([Message(last_id(1), "text")])], None)
+    keeper = IdKeeper(profile(A, A, B), journal, draw=lambda: "z")
+    await keeper.establish(NetworkGate(keeper, Peers()))
+    keeper.learn([replace(profile(B, *nodes), cluster_id="b", certainty=Certainty.FINAL)])
+
+    assert expected == keeper.held.text

@@ -305,3 +305,14 @@ async def test_a_decision_is_made_again_if_the_limit_changes_before_it_is_applie
     async with node.running():
         node.journal.plan_cutoffs.assert_awaited()
         node.append.assert_not_awaited()
+
+
+@in_virtual_time
+async def test_keys_are_forgotten_neither_by_a_clock_that_no_peer_has_confirmed_nor_for_the_size_of_default():
+    node = Node()
+    node.topics = {"": node.limits}
+    node.journal.usages = AsyncMock(return_value={"": node.usage})
+    node.job = RetentionJob(node.journal, node, node, node, node.gate)
+    async with node.running():
+        node.journal.maintenance.forget_keys.assert_not_awaited()
+        node.journal.maintenance.forget_removed_keys.assert_not_awaited()

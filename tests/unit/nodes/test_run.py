@@ -152,3 +152,13 @@ async def test_a_logging_node_uses_its_settings_and_its_peers_and_leaves_when_it
 async def test_a_logging_node_ends_when_its_replication_has_failed(run_logging_node):
     with pytest.raises(FatalError, match="replication failed"):
         await run_logging_node(lambda _signalled, parts: parts.replicator.broken.set())
+
+
+async def test_a_logging_node_ends_when_its_journal_is_broken(run_logging_node):
+    with pytest.raises(FatalError, match="journal cannot be used"):
+        await run_logging_node(lambda _signalled, parts: parts.journal.health.broken.set())
+
+
+async def test_a_logging_node_ends_with_the_error_of_its_map(run_logging_node):
+    with pytest.raises(FatalError, match="no member"):
+        await run_logging_node(Mock(side_effect=FatalError("no member")))

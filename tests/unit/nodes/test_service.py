@@ -25,6 +25,7 @@ from common.protocol.messages import (
     Page,
     Ping,
     Read,
+    ReadSince,
     State,
     Status,
     Tail,
@@ -37,6 +38,7 @@ from nodes import service
 from nodes.handlers.appends import not_stored
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.sealing import SealingGate
+from nodes.retention import expire
 from nodes.service import CLIENT_REQUESTS
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.entries import bare
@@ -638,3 +640,15 @@ async def test_a_compaction_uploads_to_the_archive(monkeypatch):
 
         assert 9 == (await one.node.handle(Compact())).before_bytes
         archiver.flush.assert_awaited_once()
+
+
+async def test_a_reader_by_position_is_told_that_retention_has_removed_what_it_had_not_read():
+    async with on() as one:
+        await appended(one, "read")
+        position = (await one.node.handle(ReadSince(position="", limit=9))).next
+        (removed,) = await appended(one, "removed")
+        await expire(one.journal, one.replicator, removed.id)
+        tail = Tail(journal="", after=0, prefetch=position, wire=WIRE)
+
+        assert (await one.node.handle(ReadSince(position=position, limit=9))).truncated
+        assert (await one.node.handle(tail)).truncated

@@ -64,6 +64,10 @@ class Evaluation:
         self.log.append(messages)
         return messages[-1].id
 
+    def skip_log(self):
+        """Treat all messages so far as older than the rule."""
+        self._position = self.log.end()
+
     def edit(self, now_ms, query, **members):
         self.condition = condition(parsed_rule(query, **members), self.condition.whole_state(), now_ms)
 

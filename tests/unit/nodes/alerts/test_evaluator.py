@@ -155,10 +155,11 @@ async def test_neither_a_clock_that_is_set_nor_the_clock_of_a_successor_moves_an
         world.skew_ms["c"] = jump_ms
         if is_taken_over:
             term = await terms.enter_async_context(evaluating(world, predecessor_epoch_ms=START_MS))
+        await sleep(10)
         await term.rounds()
         assert 0 == term.report.firing
 
-        await sleep(20)
+        await sleep(10)
         await term.rounds()
         assert 1 == term.report.firing
 
@@ -231,6 +232,7 @@ async def test_a_rule_that_gets_other_topics_shows_nothing_of_the_earlier_ones_w
     async with evaluating(world) as term:
         assert term.report.groups
         world.post_from("web", "boom", count=9)
+        await sleep(1)
         world.put("r", by=("host",), above=0, window_ms=HOUR_MS, topics=("audit",))
         for _ in range(10):
             await term.rounds()
@@ -276,3 +278,73 @@ async def test_an_erasure_ends_the_group_only_in_the_rule_whose_matches_are_all_
 
         assert [("bob",)] == [firing.group for firing in term.report.groups]
     assert {"ann": ["firing"]} == world.told("other")
+
+
+@in_virtual_time
+async def test_a_retired_group_is_no_longer_watched():
+    world = world_with(by="host", absent="1s")
+    async with evaluating(world) as term:
+        world.post_from("db", "boom")
+        await term.rounds(4)
+        world.retire("r", ("db",))
+        await term.rounds(3)
+
+    assert ["firing", "unwatched"] == world.told("r")["db"]
+
+
+@in_virtual_time
+async def test_an_erasure_removes_the_values_that_only_earlier_commits_have():
+    world = world_with(by="user")
+    erased = world.post("boom", user="private")
+    async with evaluating(world) as term:
+        world.erase(erased)
+        await sleep(5)
+        await term.rounds(2)
+
+    assert not any("private" in message.msg for message in world.logs["c"].between(internal=True))
+
+
+@in_virtual_time
+async def test_a_changed_rule_for_new_kinds_first_reports_those_that_wait():
+    world = world_with("", new="1h")
+    world.post("disk full")
+    world.define("r", "bang")
+    async with evaluating(world) as term:
+        await term.rounds(4)
+
+    assert [1] == [content.notification.new_kinds for content in world.receivers.received["ops"]]
+
+
+@in_virtual_time
+async def test_after_a_split_the_matches_that_either_side_has_reported_are_not_reported_again():
+    world, other_side = world_with(), AlertWorld()
+    other_side.logs["c"].restore(world.backup(), 99)
+    for _ in range(2):
+        other_side.post("boom")
+        async with evaluating(other_side):
+            pass
+    world.post("boom")
+    async with evaluating(world) as term:
+        world.logs["c"].records[99] = other_side.logs["c"].records[99]
+        await sleep(1)
+        await term.rounds(3)
+
+    assert 1 == world.receivers.counted()
+
+
+@in_virtual_time
+async def test_an_evaluator_that_stops_within_a_backlog_leaves_its_heartbeats_to_the_successor():
+    world, hosts = world_with(by="host", absent="5s"), {"a", "b", "c", "d"}
+    async with evaluating(world) as term:
+        await term.rounds(2)
+        world.logs["c"].step = 3
+        for host in hosts:
+            world.post_from(host, "boom")
+        await term.rounds()
+        assert term.report.behind
+    async with evaluating(world) as term:
+        await term.rounds(2)
+        await sleep(6)
+        await term.rounds(2)
+
+    assert hosts == set(world.told("r"))

@@ -478,6 +478,8 @@ async def test_any_node_sends_a_test_of_a_new_rule():
         assert Occasion.TEST is world.receivers.received["ops"][0].notification.occasion
         assert Failure is type(unknown)
         assert Code.UNKNOWN_NAME == unknown.code
+        world.put("r", "")
+        assert Code.UNKNOWN_NAME == (await world.services["b"].send_test("r")).code
 
 
 @in_virtual_time

@@ -58,10 +58,10 @@ class Node:
         self.maintenance = AsyncMock()
         self.stored, self.finish = [], FinishAppend(0, AppendOutcome.STORED, origin=1, upto=9)
         self.may_be_shown = AsyncMock()
+        self.retention = Mock(flooded=tuple, wait_if_behind=AsyncMock())
 
     async def append(self, *entries, **options):
-        retention = Mock(flooded=lambda _topics: (), wait_if_behind=AsyncMock())
-        handler = AppendHandler(self, self, self, retention, logs_texts=False, now_ms=lambda: 10)
+        handler = AppendHandler(self, self, self, self.retention, logs_texts=False, now_ms=lambda: 10)
         return await handler.append(Append(entries=entries, **{"ticket": 1, **options}))
 
     async def read(self, _request, read):
@@ -155,3 +155,13 @@ async def test_a_journal_that_is_only_in_memory_takes_no_urgent_record():
     await node.append(*(Message(B, "text", topic=topic) for topic in URGENT_TOPICS))
 
     assert [] == node.stored
+
+
+@pytest.mark.parametrize(("forwarded", "waits"), [(False, True), (True, False)])
+@in_virtual_time
+async def test_a_batch_waits_for_retention_and_learns_of_a_flood_only_at_its_first_node(forwarded, waits):
+    node = Node()
+    reply = await node.append(Message(B, "b", topic="debug"), Message(C, "c", topic="debug"), forwarded=forwarded)
+
+    assert waits == node.retention.wait_if_behind.called
+    assert waits == ("debug" in reply.flooded)

@@ -1,5 +1,6 @@
 """Tests of nodes.hazelcast.java."""
 
+import hashlib
 import os
 
 import pytest
@@ -131,3 +132,18 @@ def test_hazelcast_is_installed_only_with_a_java_and_a_source_of_the_jar(tmp_pat
     monkeypatch.setattr(java, "_packaged_java", lambda: None)
     monkeypatch.setattr(java.importlib.util, "find_spec", lambda _name: None)
     assert is_installed == java.is_installed(environ)
+
+
+def test_a_download_with_the_right_hash_is_kept(tmp_path, monkeypatch):
+    def fetch(repository):
+        (repository / "fetched.jar").write_bytes(b"the jar")
+        return repository / "fetched.jar"
+
+    monkeypatch.setattr(java, "JAR_SHA256", hashlib.sha256(b"the jar").hexdigest())
+    java.download(tmp_path / "x.jar", fetch=fetch)
+
+    assert b"the jar" == (tmp_path / "x.jar").read_bytes()
+
+
+def test_options_for_other_java_programs_do_not_reach_a_member():
+    assert "JAVA_TOOL_OPTIONS" not in java.environment({"JAVA_TOOL_OPTIONS": "-Xmx1m"})

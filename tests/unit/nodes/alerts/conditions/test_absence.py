@@ -336,3 +336,48 @@ async def test_a_state_of_release_0_3_0_goes_on_from_the_last_matches_of_its_gro
     assert 2 == watcher.groups[WEB].ending.messages
     assert [] == firing(watcher)
     assert_fires_at(watcher, START + 10 * MINUTE)
+
+
+@in_virtual_time
+async def test_an_outage_is_stored_and_a_match_from_before_it_does_not_shorten_the_time_to_retry():
+    watcher = await watching(DB, rule=replace(RULE, absent_ms=10 * SECOND))
+    watcher.must_store = False
+    read(watcher, START + 5 * SECOND, serving_ms=START + 5 * SECOND)
+    assert watcher.must_store
+
+    read(watcher, START + HOUR, tally(DB, START + HOUR), serving_ms=START + HOUR)
+    assert_fires_at(watcher, START + HOUR + MINUTE)
+
+
+@in_virtual_time
+async def test_one_old_match_puts_off_an_absence_by_two_of_its_usual_pauses_unless_a_live_one_follows():
+    """It may be the first heartbeat after the clock of its sender was set back."""
+    for is_followed, due_ms in ((False, START + 12 * MINUTE + 4 * SECOND), (True, START + 20 * MINUTE)):
+        watcher = await watching(DB)
+        beat(watcher, DB, START + MINUTE)
+        read(watcher, START + 10 * MINUTE)
+        read(watcher, START + 10 * MINUTE, tally(DB, START - 5 * HOUR))
+        if is_followed:
+            beat(watcher, DB, START + 10 * MINUTE)
+            assert watcher.groups[DB].sighting is None
+
+        assert_fires_at(watcher, due_ms)
+
+
+@in_virtual_time
+async def test_after_a_jump_of_our_clock_a_backlog_is_dated_by_the_new_time():
+    watcher = await watching(DB)
+    watcher.shift_clock(HOUR)
+    read(watcher, START + HOUR + 9 * MINUTE, tally(DB, START + MINUTE))
+
+    assert_fires_at(watcher, START + HOUR + 11 * MINUTE)
+
+
+@in_virtual_time
+async def test_a_rule_that_fires_as_a_whole_resolves_when_its_changed_query_finds_a_group():
+    watcher = await watching()
+    read(watcher, START + HOUR)
+    edited = condition(RULE, replace(watcher.stored(), condition="earlier"), START + HOUR)
+    await edited.query(LastMatches({DB: START + HOUR - MINUTE}))
+
+    assert [] == firing(edited)

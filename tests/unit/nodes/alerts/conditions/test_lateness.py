@@ -122,3 +122,35 @@ def test_matches_are_less_late_when_our_clock_is_set_back(lateness):
 
     lateness.shift(-4 * MINUTE)
     assert MINUTE == late_ms(lateness, START)
+
+
+def test_a_batch_is_late_only_from_where_the_previous_one_has_ended(lateness):
+    arrive(lateness, START, 0)
+    arrive(lateness, START + MINUTE, 0, batch_ms=10 * MINUTE)
+
+    assert MINUTE == late_ms(lateness, START + MINUTE)
+
+
+def test_a_prompt_match_after_a_gap_of_over_a_window_ends_the_lateness_at_once():
+    for gap_ms, expected_ms in ((10 * SECOND, 9 * SECOND), (10 * SECOND + 1, 0)):
+        lateness = Lateness(window_ms=10 * SECOND, ignored_ms=0)
+        arrive(lateness, START, 9 * SECOND)
+        lateness.add([(DB, (START - 9 * SECOND + gap_ms,) * 2)], (START + SECOND + 1,) * 2)
+
+        assert expected_ms == late_ms(lateness, START + SECOND + 1)
+
+
+def test_stragglers_that_keep_coming_count_with_the_greatest_lateness_and_the_longest_pause(lateness):
+    arrive(lateness, START, 0)
+    for now_ms, straggler_ms in ((START, 8 * MINUTE), (START + MINUTE, 8 * MINUTE), (START + 61 * SECOND, 5 * MINUTE)):
+        arrive(lateness, now_ms, straggler_ms)
+
+    assert 8 * MINUTE == late_ms(lateness, START + 149 * SECOND)
+    assert 0 == late_ms(lateness, START + 150 * SECOND)
+
+
+def test_the_groups_that_a_rule_remembers_keep_their_lateness(lateness):
+    arrive(lateness, START, MINUTE)
+    lateness.keep_only({DB})
+
+    assert MINUTE == late_ms(lateness, START)

@@ -141,3 +141,44 @@ async def test_a_kind_that_waits_for_the_outbox_loses_the_values_of_an_erased_gr
     assert () == waiting.group
     assert () == waiting.values
     assert () == waiting.sources
+
+
+@in_virtual_time
+async def test_the_last_day_of_an_import_is_not_new_but_a_live_message_beside_it_is():
+    rule = await watching()
+    rule.post(START - 48 * HOUR, "the cache was cleared")
+    rule.post(START - 5 * HOUR, "connection lost")
+    rule.post(START, "disk full")
+
+    assert ["disk full"] == await reported(rule, START)
+
+
+@in_virtual_time
+async def test_a_kind_that_keeps_coming_is_reported_two_seconds_after_its_first_message():
+    rule = await watching()
+    for second in range(3):
+        rule.post(START + second * SECOND, "disk full")
+        await rule.at(START + second * SECOND)
+
+    assert [3] == [notification.count for notification in rule.sent]
+
+
+@in_virtual_time
+async def test_a_full_summary_names_the_troubles_first_and_counts_the_others_once(monkeypatch):
+    monkeypatch.setattr(new_kinds, "NAMED_KINDS", 1)
+    rule = await watching()
+    rule.post(START - 1, "a backup has begun")
+    rule.post(START, "write error")
+    assert ["write error", None] == await reported(rule, START)
+
+    assert [] == await rule.at(START + MINUTE)
+
+
+@in_virtual_time
+async def test_a_state_has_all_kinds_only_when_the_past_is_read_and_is_then_stored():
+    rule = Evaluation("", new="1h")
+    assert not rule.condition.stored().kinds.is_complete
+    await rule.at(START)
+
+    assert rule.condition.stored().kinds.is_complete
+    assert rule.condition.must_store

@@ -181,3 +181,39 @@ def test_a_span_excludes_its_end():
     assert not spans.contains([(10, 20)], 20)
     assert not spans.overlaps([(10, 20), (30, 40)], (20, 30))
     assert [(10, 12), (18, 20)] == spans.without([(10, 20)], (12, 18))
+
+
+def test_a_delay_counts_for_an_empty_window_too_if_the_shipper_is_prompt():
+    timing = timing_of(by=(), delay_ms=HOUR)
+    timing.fires_when_empty = True
+
+    assert HOUR == timing.hold_ms
+
+
+def test_an_edit_of_the_grouping_does_not_give_its_lateness_to_a_group_with_the_same_values():
+    timing, edited = timing_of(), timing_of(query="| stats count() by site")
+    read(timing, START, tally(DB, START - 100 * SECOND))
+    edited.inherit(timing)
+
+    assert 0 == edited.wait_ms(DB, START)
+
+
+def test_a_clock_that_was_set_back_ends_the_wait_for_retries_and_the_lateness_that_it_had_caused():
+    timing = timing_of()
+    read(timing, START + HOUR, serving_ms=START + HOUR)
+    read(timing, START + HOUR, tally(DB, START))
+    read(timing, START)
+
+    assert timing.is_over(WEB, START - MINUTE)
+    assert 0 == timing.wait_ms(DB, START + HOUR)
+
+
+def test_beyond_the_limit_of_groups_a_late_match_concerns_all_of_them(monkeypatch):
+    monkeypatch.setattr(stale_steps, "GROUPS", 1)
+    stale = StaleSteps([], step_ms=10)
+    stale.note_cause(DB, (10, 20))
+    stale.note_cause(WEB, (30, 40))
+
+    assert stale.concerns(WEB, (30, 40))
+    assert stale.concerns(DB, (30, 40))
+    assert not stale.concerns(WEB, (10, 20))

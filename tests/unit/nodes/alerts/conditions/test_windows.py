@@ -1,6 +1,7 @@
 """When thresholds and computed rules fire and resolve."""
 
 import pytest
+from msgspec.structs import replace
 
 from common.errors import UnavailableError
 from common.protocol.alert_rules import Retirement
@@ -153,7 +154,7 @@ async def test_a_late_burst_that_takes_several_queries_is_reported_once_with_all
     rule.post(START - HOUR, count=3)
     rule.post(START)
 
-    assert [] == await rule.at(START + SECOND)
+    assert [] == await rule.at(START + 40 * SECOND)
     assert ["firing", "resolved"] == await rule.at(START + 50 * SECOND)
     assert 3 == rule.sent[-1].count
 
@@ -248,3 +249,90 @@ async def test_after_an_upgrade_a_stored_group_gets_the_values_that_its_last_mat
 
     assert ("old spelling",) == rule.condition.groups[spelling].told_as
     assert rule.condition.must_store
+
+
+@in_virtual_time
+async def test_late_records_end_a_burst_whose_last_window_they_make_quiet():
+    rule = await firing(f"{COUNT} | where n<4")
+    rule.post(START + MINUTE - 1)
+    await rule.at(after(1))
+    await rule.at(after(1) + 10 * SECOND)
+
+    assert ["firing", "resolved"] == [notification.occasion for notification in rule.sent]
+
+
+@in_virtual_time
+async def test_a_late_record_does_not_bring_up_the_earlier_burst_of_another_group():
+    rule = Evaluation("boom", **THRESHOLD)
+    rule.post(START - HOUR, count=3)
+    rule.skip_log()
+    rule.post(START - HOUR, host="web", count=3)
+    await rule.at(START + SECOND)
+
+    assert [WEB] == [notification.group for notification in rule.sent]
+
+
+@in_virtual_time
+async def test_a_group_fires_on_until_its_retirement_is_applied_so_that_it_does_not_resolve():
+    rule = await firing()
+    rule.post(after(1))
+    rule.condition.retirements = {DB: Retirement("r", "1", "", DB, "2", after(2))}
+
+    assert [] == await rule.at(after(2))
+
+
+@in_virtual_time
+async def test_a_new_delay_applies_at_once_and_its_end_needs_no_further_window():
+    rule = await firing("boom", **THRESHOLD)
+    rule.condition.amend(rule.condition.entry, replace(rule.condition.rule, delay_ms=30 * SECOND))
+
+    assert [] == await rule.at(after(2))
+    assert ["resolved"] == await rule.at(after(2) + 30 * SECOND)
+
+
+@in_virtual_time
+async def test_a_group_that_an_edit_keeps_fires_on_and_one_that_it_drops_is_unwatched():
+    rule = Evaluation("boom", **THRESHOLD)
+    rule.post(START, count=5)
+    rule.post(START, host="web", count=3)
+    await rule.at(START + SECOND)
+    rule.edit(START + SECOND, "boom", **THRESHOLD | {"above": 4})
+
+    assert ["unwatched"] == await rule.at(START + 2 * SECOND)
+    assert [DB] == [*rule.condition.groups]
+    assert rule.condition.must_store
+
+
+@in_virtual_time
+async def test_a_threshold_fires_at_once_again_for_a_group_whose_earlier_burst_it_remembers():
+    rule = await firing("boom", **THRESHOLD)
+    rule.post(after(2), count=2)
+    assert ["resolved"] == await rule.at(after(2) + SECOND)
+    rule.post(after(2) + SECOND)
+
+    assert ["firing"] == await rule.at(after(2) + 2 * SECOND)
+
+
+@in_virtual_time
+async def test_a_threshold_whose_matches_are_erased_no_longer_fires_in_its_open_window():
+    rule = Evaluation("boom", **THRESHOLD)
+    last = rule.post(START, count=3)
+    await rule.at(START + SECOND)
+    rule.log.append(await rule.log.journal.plan_erasure(last))
+    rule.condition.recheck()
+
+    assert ["resolved"] == await rule.at(START + 2 * SECOND)
+
+
+@in_virtual_time
+async def test_an_edited_rule_for_too_few_matches_goes_on_waiting_for_its_late_shipper():
+    query = "boom | stats count() as n | where n<1"
+    rule = Evaluation(query, window="1m")
+    for minute in (-5, -4):
+        rule.post(after(minute))
+        await rule.at(after(minute + 5))
+    rule.edit(after(1), f"bang OR {query}", window="1m")
+    await rule.at(after(1))
+
+    assert [] == rule.sent
+    assert rule.condition.state.checked_ms < START
