@@ -330,3 +330,20 @@ def test_the_last_step_of_a_volume_is_stamped_with_the_end_of_its_range():
     periods = volumes.Periods(start_ms=0, end_ms=20, step_ms=10)
 
     assert [periods.time_ms(start_ms) for start_ms in (0, 10)] == [9, 20]
+
+
+def test_series_may_be_selected_by_match_without_brackets(filled):
+    assert [labels["job"] for labels in get(filled, "series", match='{job="db"}').json["data"]] == ["db"]
+
+
+def test_the_values_of_a_detected_field_are_those_of_the_newest_lines_up_to_the_limit(system, http):
+    system.store([message(number * 10**9, "text", job="web", user=user) for number, user in enumerate("abc")])
+
+    assert get(http, "detected_field/user/values", query=WEB, limit=2).json["values"] == ["b", "c"]
+    assert get(http, "detected_field/user/values", query=WEB, line_limit=1).json["values"] == ["c"]
+
+
+def test_the_size_of_many_lines_is_extrapolated_from_both_ends(filled, monkeypatch):
+    monkeypatch.setattr(volumes, "SAMPLED_LINES", 1)
+
+    assert get(filled, "index/stats").json["bytes"] == 3 * len("first")

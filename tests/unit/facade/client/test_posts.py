@@ -363,3 +363,30 @@ def test_urgent_messages_that_are_not_stored_raise_their_error(system):
         posts.append_urgent("_alerts", "a")
     with pytest.raises(UnavailableError):
         posts.append_all_urgent("_alerts", ["a", "b"])
+
+
+def test_a_shared_request_has_the_time_that_is_left_for_its_youngest_post(system):
+    ask = Mock(return_value=Appended(node="n:1"))
+    posts = posts_to(system, ask)
+
+    def post():
+        system.advance(3.0)
+        posts.append(dated("text", 0))
+
+    system.scheduler.all([post, post])
+
+    [call] = ask.call_args_list
+    assert call.kwargs["waited_s"] == 0
+
+
+def test_while_the_nodes_refuse_this_facade_each_batch_goes_alone(system):
+    ask = Mock(side_effect=AheadError("logging", NODES))
+    posts = posts_to(system, ask)
+    posts.append_all([dated("refused", 0)])
+    ask.reset_mock(side_effect=True)
+    ask.return_value = Appended(node="n:1")
+    old = Packed.of([ids.first_id(1)], ["old"], [""])
+
+    system.scheduler.all([partial(posts.outcomes_of_small, old, 1, Timing())] * 2)
+
+    assert ask.call_count == 2

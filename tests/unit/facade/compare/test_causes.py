@@ -78,9 +78,9 @@ def test_a_customer_that_has_always_failed_is_named_only_without_the_time_before
 
 def test_a_region_is_not_blamed_when_its_most_failing_customer_grows():
     rate = failing(0.4, customer="a")
-    recent = period(rate, size=lambda record: 600 if record["customer"] == "a" else 60)
+    recent = period(rate, size=lambda record: 1_000 if record["customer"] == "a" else 120)
 
-    assert findings(period(rate), recent) == []
+    assert findings(period(rate, size=lambda _: 120), recent) == []
 
 
 def test_a_new_version_that_fails_everywhere_is_named_alone():

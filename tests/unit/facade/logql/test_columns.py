@@ -69,6 +69,7 @@ def stages_of(text):
     [
         ("", "app trace detected_level"),
         ("| json", "a b c list none o_k _2xx log msg app app_extracted b_extracted __error__ __error_details__"),
+        ('| pattern "<x>"', "x"),
         ("| logfmt", "a b c_d _2xx app_extracted __error__"),
         ("| logfmt --keep-empty", "day b"),
         ('| logfmt x="a", app', "x app_extracted"),
@@ -147,6 +148,9 @@ def test_the_labels_of_a_series_are_those_of_the_single_line(log, asked, text):
         '| json | b="Alpha"',
         '| json | b="café"',
         '| json | b!="sent"',
+        '| trace=~""',
+        '| a > 0 or trace="t" | __error__=""',
+        '| service_name="x"',
         '| json | __error__="JSONParserErr"',
         '| json | detected_level="unknown"',
         '| logfmt | b="tab\\there"',

@@ -303,3 +303,27 @@ def test_a_label_that_group_left_takes_may_be_a_field_of_the_partner(ask):
     [series] = ask('vector(1) * on () group_left (level) count_over_time({app="web"} | level="info" [1m])')
 
     assert series.labels == {"level": "info"}
+
+
+def test_a_filter_on_a_formatted_line_limits_a_count(ask):
+    [series] = ask('sum(count_over_time({app=~".+"} | line_format "<{{.app}}>" |= "<web>" [1h]))')
+
+    assert series.points[0][1] == sum(fields["app"] == "web" for fields in RECORDS.values())
+
+
+def test_a_rate_is_per_second_of_its_range(ask):
+    [series] = ask('sum(rate({app=~".+"}[10s] offset 1s))')
+
+    assert series.points[0][1] == 1
+
+
+def test_beside_the_detected_level_a_raw_level_is_no_label(ask):
+    result = ask('sum by (level, detected_level) (count_over_time({app="web"}[1m]))')
+
+    assert [series.labels for series in result] == [{"detected_level": "error"}, {"detected_level": "info"}]
+
+
+def test_an_aggregation_keeps_the_grouping_of_its_range_function(ask):
+    [series] = ask('max by (app) (max_over_time({app="web"} | unwrap took [1m]) by (level))')
+
+    assert series.labels == {}

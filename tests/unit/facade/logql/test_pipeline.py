@@ -73,6 +73,9 @@ def lines(query, stored=FIELDS):
         ("{} | http_status == 200 | took >= 1.5s | took <= 1.5s", [GET]),
         ("{} | http_status == 199 or http_status == 201 or http_status != 200", []),
         ("{} | http_status != 199", [GET]),
+        ('{} | line_format "{{.app}}!" |= "stored"', []),
+        ('{} | json | drop msg | line_format "<{{.msg}}>" |= "<>" |= ">"', ["<>"] * 4),
+        ('{} | drop __error__ | json | at="db"', [LOGFMT]),
     ],
 )
 def test_lines(query, texts):
@@ -112,6 +115,7 @@ def test_a_missing_event_is_the_text_only_when_compared_with_a_value(stages, tex
     [
         ('json h="http"', "to an object"),
         ("drop took | json", "after `drop`"),
+        ("keep app | logfmt", "after `keep`"),
         ('json | line_format "{{.body}}" | json', "after `line_format`"),
     ],
 )

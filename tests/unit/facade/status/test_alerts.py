@@ -217,5 +217,6 @@ def test_the_rules_are_not_forgotten_while_no_logging_node_answers(cluster):
     cluster.collector.collect()
     for node in NODES:
         cluster.transport.kill(node)
+    cluster.collector.collect()
 
     assert cluster.metrics()["rules"] == 1

@@ -258,3 +258,24 @@ def test_a_comparison_is_refused_while_too_many_others_wait(system, http, monkey
     monkeypatch.setattr(system.client.comparisons, "acquire", lambda _timeout_s: False)
 
     assert http.simulate_get("/v1/compare").status_code == 503
+
+
+def test_patterns_that_a_limit_leaves_out_make_a_comparison_approximate(store, get, monkeypatch):
+    monkeypatch.setattr(counting, "MOST_FORMS", 1)
+    store([{"_msg": "disk full", "code": 1}, {"_msg": "timeout", "code": 1}, {"code": 0}] * 5)
+
+    assert get("compare", q="code=1")["approximate"] is True
+
+
+def test_a_finding_has_its_earlier_rate_and_the_field_of_the_level_is_none(store, get):
+    def hosts(errors):
+        bad = [{"host": "bad", "level": "error" if number < errors else "info"} for number in range(5)]
+        return [*bad, *({"host": "good", "level": level} for level in ("error", "info", "info", "info", "info"))]
+
+    store(hosts(1) * 25 + hosts(5) * 50)
+
+    answer = get("compare", q="level>=error", **{"from": ids.text_of_ms(BEGIN_MS + 250)})
+
+    [finding] = answer["findings"]
+    assert finding["kind"] == "risen"
+    assert finding["rate_before"] == 0.2

@@ -66,9 +66,9 @@ class VirtualLog:
     def tail(self, journal, after, _node, prefetch):
         self.polls += 1
         self._has_grown.clear()
-        self.scheduler.sleep(0.001)
         if journal and after == len(self.messages):
             self._has_grown.wait(TAIL_S)
+        self.scheduler.sleep(0.001)  # Followers can read meanwhile.
         page = self._page(prefetch, self.page_size)
         shared = {name: getattr(page, name) for name in ("entries", "positions", "more", "truncated", "node")}
         return Tailed(journal="journal", next=len(self.messages), position=page.next, **shared)

@@ -205,13 +205,21 @@ def test_the_hint_about_a_topic_names_none_that_the_request_does_not_cover(syste
 
 def test_highlights_that_take_too_long_are_marked_as_incomplete(store, get, monkeypatch):
     """A long message is searched in a thread, with the same result."""
-    store([{"_msg": "disk full"}])
+    store([{"_msg": "tape torn"}])
     monkeypatch.setattr(presenter, "INLINE_WORK", 0)
     monkeypatch.setattr(presenter, "HIGHLIGHTS_WAIT_S", 600.0)
 
     def matches():
-        return get("messages", q="full", **{"with": "matches"})["messages"][0]["matches"]
+        return get("messages", q="torn", **{"with": "matches"})["messages"][0]["matches"]
 
     assert matches()["msg"] == [[5, 9]]
     monkeypatch.setattr(presenter, "HIGHLIGHTS_S", -1.0)
     assert matches()["incomplete"] is True
+
+
+def test_an_excluded_word_is_not_highlighted(store, get):
+    store([{"_msg": "tape torn"}])
+
+    [message] = get("messages", q="tape (tape OR -torn)", **{"with": "matches"})["messages"]
+
+    assert message["matches"]["msg"] == [[0, 4]]
