@@ -16,7 +16,8 @@ from common.protocol.replication import (
     Renew,
     Standing,
 )
-from registry.in_sync import FIRST_RENEWALS_S, REPLICAS, STANDSTILL_S, STARTING_S, InSyncDirectory
+from registry import in_sync
+from registry.in_sync import FIRST_RENEWALS_S, STANDSTILL_S, STARTING_S, InSyncDirectory
 
 A, B, C, D = "a:1", "b:1", "c:1", "d:1"
 INCARNATIONS = {A: 1, B: 2, C: 3, D: 4}
@@ -204,13 +205,14 @@ def test_another_process_at_the_same_address_is_another_replica(three):
     assert (A, B) == three.registry.listed()
 
 
-def test_only_known_nodes_are_remembered_and_their_number_is_limited(world):
+def test_only_known_nodes_are_remembered_and_their_number_is_limited(world, monkeypatch):
     """With keys an address without one is unknown, and the leases take a limited amount of memory."""
+    monkeypatch.setattr(in_sync, "REPLICAS", 3)
     world.renew("stranger:1", ready=False)
     assert {} == world.registry.leases
-    for number in range(REPLICAS + 1):
+    for number in range(4):
         world.renew(f"h:{number}", ready=False)
-    assert REPLICAS == len(world.registry.leases)
+    assert 3 == len(world.registry.leases)
     world.wait(2 * LEASE_S + STEP_S)
     world.renew("h:new", ready=False)  # lapsed leases make room
     assert ["h:new"] == list(world.registry.leases)

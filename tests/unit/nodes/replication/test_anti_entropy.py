@@ -16,6 +16,7 @@ from common.protocol.replication import (
     REPEATED,
     Digest,
     Digested,
+    HourDigest,
     ListedErasures,
     ListEntries,
     ListErasures,
@@ -25,14 +26,14 @@ from common.protocol.replication import (
 )
 from common.rpc.client import PipelinedTransport
 from nodes.replication import anti_entropy
-from nodes.replication.anti_entropy import AntiEntropy
+from nodes.replication.anti_entropy import COMPARE_S, IN_FLIGHT_MS, RECENT_HOURS, AntiEntropy
 from nodes.retention import expire
 from nodes.storage.values import HOUR_MS, Range
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.driven_core import A, B, set_of
 from tests.support.nodes.journals import messages_in
 from tests.support.nodes.peers import ScriptedPeers
-from tests.support.nodes.replicas import running, serving_registry
+from tests.support.nodes.replicas import new_journal, running, serving_registry
 from tests.support.virtual_time import in_virtual_time
 
 
@@ -267,13 +268,13 @@ async def test_the_daily_comparison_reaches_every_hour_in_steps(monkeypatch):
             assert comparing.cancel()
 
 
-def comparison(list_erasures):
+def comparison(list_erasures, *, refusal=""):
     """The comparison of an empty journal with one peer, and the ids that it appends."""
     appended = []
 
     async def append(records):
         appended.extend(record.id for record in records)
-        return SimpleNamespace(reason="")
+        return SimpleNamespace(reason=refusal)
 
     def answer(request):
         return list_erasures(request.after) if isinstance(request, ListErasures) else Digested(hours=())
@@ -303,3 +304,62 @@ async def test_a_comparison_fails_if_a_list_of_erasures_breaks_off():
 
     with pytest.raises(StoreError, match="only some"):
         await comparing.verify(ids.last_id(9))
+
+
+@in_virtual_time
+async def test_a_comparison_fails_if_what_is_missing_cannot_be_stored():
+    pages = {"": erasure_page(1), ids.last_id(1): erasure_page()}
+    comparing, _appended = comparison(pages.get, refusal="the disk is full")
+
+    with pytest.raises(StoreError, match="full"):
+        await comparing.verify(ids.last_id(9))
+
+
+NOW_MS = 1_000 * HOUR_MS
+
+
+def recorded_comparison(hours_of_peer=lambda: ()):
+    """The comparison of an empty journal with one peer that lists no messages, its journal, and its requests."""
+    requests, journal = [], new_journal()
+
+    def answer(request):
+        requests.append(request)
+        return Digested(hours=hours_of_peer()) if isinstance(request, Digest) else erasure_page()
+
+    core = SimpleNamespace(replica=SimpleNamespace(own=B), in_sync=set_of(1, A, B), known_peers=list)
+    comparing = AntiEntropy(SimpleNamespace(core=core), journal, ScriptedPeers({A: answer}), now_ms=lambda: NOW_MS)
+    return comparing, journal, requests
+
+
+@pytest.mark.parametrize(("later", "is_copied"), [(1, True), (2, False)], ids=["the same", "still changing"])
+@in_virtual_time
+async def test_an_hour_is_copied_up_to_the_bound_and_only_if_its_difference_lasts(later, is_copied):
+    counts, until = iter([1, later]), ids.last_id(3 * HOUR_MS + 5)
+    comparing, _, requests = recorded_comparison(lambda: (HourDigest(3, next(counts), 0),))
+    await comparing.verify(until)
+
+    assert is_copied == (ListEntries(after=ids.last_id(3 * HOUR_MS - 1), until=until) == requests[-1])
+
+
+@in_virtual_time
+async def test_all_hours_are_compared_at_first_and_daily_and_else_the_recent_ones_without_messages_in_flight(
+    monkeypatch,
+):
+    monkeypatch.setattr(anti_entropy, "COMPARISONS_A_DAY", 2)
+    comparing, _, requests = recorded_comparison()
+    task = asyncio.create_task(comparing.run())
+    await asyncio.sleep(3.5 * COMPARE_S)
+    assert task.cancel()
+
+    digests = [request for request in requests if isinstance(request, Digest)]
+    assert [0, NOW_MS // HOUR_MS - RECENT_HOURS, 0] == [request.from_hour for request in digests]
+    assert {ids.last_id(NOW_MS - IN_FLIGHT_MS)} == {request.until for request in digests}
+
+
+@in_virtual_time
+async def test_verify_fails_while_a_segment_stays_damaged():
+    comparing, journal, _ = recorded_comparison()
+    journal.repairs = AsyncMock(damaged={"1-hash.parquet"}, **{"ids.return_value": ("", ""), "spans.return_value": []})
+
+    with pytest.raises(StoreError, match="damaged"):
+        await comparing.handle(Verify(until=ids.last_id(NOW_MS)))

@@ -59,4 +59,18 @@ async def test_a_node_serves_only_the_records_that_it_has_received():
     repair = repair_of(journal, ScriptedPeers())
 
     assert 5 == (await repair.answer(FetchRecords(origin=1, after=4, upto=9))).upto
+    assert 3 == (await repair.answer(FetchRecords(origin=1, after=0, upto=3))).upto
     assert Code.BEHIND is (await repair.answer(FetchRecords(origin=1, after=5, upto=9))).code
+
+
+@in_virtual_time
+async def test_a_peer_reads_only_the_ids_and_the_topic_of_the_damaged_segment():
+    """So its own damage elsewhere does not hold up the repair."""
+    damaged, intact = journal_of("one"), journal_of()
+    damaged.repairs.topics.return_value = ("app",)
+    intact.load.return_value = SimpleNamespace(upto=3, records=())
+    peers = ScriptedPeers({"good": None})
+    peers.call = lambda _address, request, **_: repair_of(intact, peers).answer(request)
+    await repair_of(damaged, peers).repair_all()
+
+    intact.load.assert_awaited_once_with(1, 0, 3, (last_id(1), last_id(3)), ("app",))

@@ -4,7 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from common.protocol.admin import Sealing, report
+from common.errors import StoreError
+from common.protocol.admin import Compact, Sealing, report
 from common.protocol.messages import State
 from nodes.replication.core.state import Phase
 from nodes.replication.sealing import SealingGate
@@ -79,3 +80,20 @@ async def test_a_silent_peer_keeps_what_it_reported_last_also_after_a_restart():
     gate = await decided(journal, {"b": None, "c": peer(), "d": peer(Sealing.OFF), "e": None})
 
     assert {"b", "c"} == gate.sealing_peers
+
+
+@in_virtual_time
+async def test_a_node_copies_no_segments_of_an_inherited_log_by_itself():
+    gate = await decided(Journal(), {})
+
+    assert gate.accepts_segments_of(peer())
+    assert not gate.accepts_segments_of(peer(inherited=True))
+
+
+@in_virtual_time
+async def test_a_peer_that_has_not_opened_its_journal_is_awaited_and_nothing_is_compacted_meanwhile():
+    gate = await decided(Journal(), {"b": report("logging-service", State.STARTING)})
+    assert Sealing.WAITING is gate.state
+
+    with pytest.raises(StoreError, match="does not seal"):
+        await gate.compact(Compact())

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from common.cluster.ids import ClusterId
-from common.errors import StoreError
+from common.errors import FatalError, StoreError
 from common.protocol.identity import Certainty
 from common.protocol.replication import InSyncSet, Member
 from nodes.storage.db.connections import exclusive
@@ -289,3 +289,60 @@ def test_removing_a_journal_takes_all_of_its_files_and_no_others(tmp_path):
     backup.write_segment(tmp_path / "node.sqlite", "1" + ending_of(b"data", "", ""), b"data")
     backup.remove(tmp_path / "node.sqlite")
     assert ["other.sqlite"] == [file.name for file in tmp_path.iterdir()]
+
+
+@pytest.mark.parametrize(("cluster", "vector"), [("other", {1: 2}), ("test", {1: 1, 2: 9})])
+def test_a_later_state_of_a_log_has_its_cluster_and_all_of_its_records(cluster, vector):
+    earlier = backup.Manifest("test", {1: 2}, 0, [])
+
+    assert earlier.includes(earlier)
+    assert not backup.Manifest(cluster, vector, 0, []).includes(earlier)
+
+
+def test_a_journal_that_was_found_damaged_is_neither_backed_up_nor_opened(paths):
+    path, folder = paths
+    with opened(path):
+        assert not backup.must_be_converted(path)
+    execute(path, "INSERT INTO meta (name, value) VALUES ('damage', 'a page is torn')")
+
+    with pytest.raises(StoreError, match="a page is torn"):
+        backup.back_up(path, folder)
+    with pytest.raises(FatalError, match="a page is torn"), opened(path):
+        pass
+
+
+async def test_many_new_segments_are_copied_and_the_database_is_flushed_before_it_is_put_in_place(paths, monkeypatch):
+    monkeypatch.setattr(backup, "LATE_SEGMENTS", 0)
+    path, folder = paths
+    with opened(path) as journal:
+        await add(journal, 0, 1)
+    flushed = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: flushed.append(os.fstat(descriptor).st_ino))
+    _, copied = backup.back_up(path, folder)
+
+    assert 1 == copied
+    assert [(folder / backup.DATABASE).stat().st_ino, folder.stat().st_ino] == flushed[-2:]
+
+
+async def test_a_restore_removes_the_write_ahead_log_of_a_deleted_journal(paths):
+    """SQLite would apply it to the new database."""
+    path, folder = paths
+    with opened(path):
+        backup.back_up(path, folder)
+    path.unlink()
+    left = path.with_name(f"{path.name}-wal")
+    left.write_bytes(b"old pages")
+    backup.restore(folder, path)
+
+    assert not left.exists()
+
+
+@pytest.mark.parametrize(("cluster_id", "holder"), [("first", "own:1"), ("second", "source:1")])
+def test_a_replaced_journal_keeps_the_holder_of_its_cluster_id_only_with_that_id(tmp_path, cluster_id, holder):
+    path, draft = tmp_path / "node.sqlite", tmp_path / "draft.sqlite"
+    for file, address, text in ((path, "own:1", "first"), (draft, "source:1", cluster_id)):
+        with opened(file, address) as journal:
+            asyncio.run(journal.cluster.store_cluster_id(ClusterId(text, Certainty.COPIED)))
+    backup.install(draft, path)
+
+    assert {holder} == backup.nodes_of(path)

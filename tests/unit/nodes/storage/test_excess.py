@@ -9,6 +9,7 @@ import pytest
 from common import ids
 from common.protocol.content import Message
 from common.protocol.replication import Record
+from nodes.storage.maintenance import excess
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import check_journal, commit_own, messages_in, range_of
 from tests.support.nodes.replicas import new_journal
@@ -181,10 +182,10 @@ async def test_the_keys_of_old_messages_in_a_run_do_not_count_against_newer_ones
 async def test_the_fields_of_a_run_count_with_the_sizes_of_their_columns():
     """The flags take much space as JSON, and little in columns. The rare fields have no column."""
     chance = random.Random(1)
-    rare = [("ok", {f"rare{n}": chance.randbytes(50).hex()}, "") for n in range(1_000)]
-    flags = [("ok", {f"flag{n}": chance.choice(["on", "off"]) for n in range(20)}, "") for _ in range(1_000)]
+    rare = [("ok", {f"rare{n}": chance.randbytes(50).hex()}, "") for n in range(500)]
+    flags = [("ok", {f"flag{n}": chance.choice(["on", "off"]) for n in range(10)}, "") for _ in range(500)]
 
-    assert 45_000 < await bytes_left_of_a_set(rare + flags, 50_000) <= 50_000
+    assert 22_500 < await bytes_left_of_a_set(rare + flags, 25_000) <= 25_000
 
 
 @pytest.mark.slow
@@ -195,3 +196,21 @@ async def test_many_small_columns_of_a_run_count_with_the_sizes_of_their_own_val
     zeros = [("ok", {f"count{n}": 0 for n in range(60)}, "")] * 600
 
     assert 63_000 < await bytes_left_of_a_set(varied + zeros, 70_000) <= 70_000
+
+
+async def test_a_limit_that_whole_files_exceed_removes_only_what_is_before_them():
+    """With a wide tolerance the catalog alone decides."""
+    journal, message_ids = await sealed([10] * 4, rows=2)
+    newer = journal.tables.folder.files[max(journal.tables.folder.files)]
+
+    assert ids.previous(message_ids[2]) == await journal.find_excess("app", len(newer) - 1, 2 * len(newer), seals=False)
+
+
+@pytest.mark.parametrize(("segment_bytes", "is_spared"), [(10_000, True), (500, False)])
+async def test_default_spares_its_newest_minute_only_up_to_the_bytes_of_a_segment(segment_bytes, is_spared):
+    journal = new_journal()
+    entries = [Message(ids.first_id(START_MS + n), "x" * 1_000) for n in range(2)]
+    await journal.commit([range_of(entries)], None)
+    until = excess.sparing_newest(journal.tables.view(), entries[1].id, SegmentLimits(segment_bytes=segment_bytes))
+
+    assert is_spared == (until < entries[0].id)

@@ -99,6 +99,7 @@ def test_a_key_lasts_for_a_day_which_a_retry_does_not_prolong():
         end_lookup(driven, {KEY: CLAIM})
 
     assert [id_of(1), id_of(3)] == sent_ids(driven)
+    assert [0, last_ms + 1] == [record.arrived_ms for record in sent_records(driven)]
 
 
 def test_a_conflict_in_a_batch_takes_no_sequence_number_from_the_other_messages():
@@ -158,12 +159,14 @@ def test_no_key_is_decided_while_a_new_set_is_being_stored():
     submit(driven, batch(1))
     driven.disk_waits = True
     driven.registry_renews(set_of(6, B))
+    submit(driven, batch(2))
     end_lookup(driven)
     assert {} == driven.core.replica.pending
 
     driven.flush()
     end_lookup(driven)
-    assert [AppendOutcome.STORED] == driven.outcomes()
+    assert [AppendOutcome.STORED] * 2 == driven.outcomes()
+    assert [id_of(1)] == driven.finished()[-1].stored_as, "the earlier append stays the first"
 
 
 def test_a_lookup_that_ends_just_after_the_set_has_changed_is_repeated():

@@ -46,7 +46,7 @@ def test_old_pages_are_forgotten_whole(stored):
     connection, index = stored
     kept = RECORDS[2 * claims.PAGE_CLAIMS :]
 
-    assert 2 == claims.forget(connection, ids.time_ms(kept[10].id))
+    assert 2 == claims.forget(connection, ids.time_ms(kept[claims.PAGE_CLAIMS - 1].id))
     index.prune(connection)
 
     assert [one.key for one in kept] == [key for key, _ in index.find(connection, [one.key for one in RECORDS])]

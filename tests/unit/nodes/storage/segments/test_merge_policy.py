@@ -170,3 +170,11 @@ def test_a_segment_is_large_by_its_rows_or_by_its_content():
 def test_only_visible_rows_fill_a_segment():
     assert 0.5 == fullness(entry(0, 9).hiding(range(50)), LIMITS)
     assert 0.4 == fullness(entry(0, 9, 10, content_bytes=8_000).hiding(range(5)), LIMITS)
+
+
+def test_a_large_merge_does_not_rewrite_one_segment_for_a_much_smaller_neighbour():
+    assert [] == inputs([entry(0, 9, 300, run_set="a"), *neighbours(100, 100, begin_s=10)], history=ALL_IDS)
+
+
+def test_a_small_segment_that_spans_a_full_one_is_not_merged_with_its_other_neighbours():
+    assert [] == inputs([entry(0, 9, 1), entry(10, 1_000, 1), entry(20, 29)], eager=True)

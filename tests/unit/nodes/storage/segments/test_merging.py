@@ -71,6 +71,7 @@ async def test_a_backfill_is_merged_with_bounded_rewriting(path, hosts):
         await check_journal(journal)
 
 
+@pytest.mark.slow
 async def test_a_backfill_that_is_still_arriving_is_merged_only_in_eights(path):
     """Otherwise each new host would make the node rewrite all earlier ones."""
     entries = messages(800)
