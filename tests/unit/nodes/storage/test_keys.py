@@ -1,18 +1,15 @@
 """Idempotency keys and repeated ids in each place of a journal: rows, blocks and files."""
 
-import pytest
-
 from common.protocol.replication import Record
 from nodes.storage.values import KEY_S, Range
 from nodes.storage.write import commit
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, expire, range_of
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages
 from tests.unit.nodes.storage.test_topic_cutoffs import new_journal
+from tests.unit.nodes.storage.tiers import in_each_tier
 
 FIRST, SECOND, THIRD, FOURTH = messages(4)
 TWIN = FIRST._replace(id=FOURTH.id)  # a retry, which another replica has stored under its own id
-
-in_each_tier = pytest.mark.parametrize("tier", ["rows", "blocks", "files"])
 
 
 def keyed_range(keys_by_message, origin=ORIGIN):

@@ -3,19 +3,21 @@
 import pytest
 
 from common import ids
+from common.cluster.ids import ClusterId
 from common.protocol.position import Position
-from nodes.storage.values import TopicSize, hour_of
+from nodes.storage.db.tables import NEAR_ROWS, set_meta
+from nodes.storage.values import Retention, TopicSize, hour_of
 from nodes.storage.write import retention
 from tests.support.nodes.journals import ORIGIN, commit_own, expire, opened, range_of
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
 from tests.unit.nodes.storage.test_topic_cutoffs import new_journal
+from tests.unit.nodes.storage.tiers import in_rows_and_files
 
 TOPICS = 3 * ["app"] + 4 * [""] + 3 * ["_alerts"]
 ENTRIES = [message._replace(topic=topic) for message, topic in zip(messages(10), TOPICS, strict=True)]
 APP, DEFAULT, INTERNAL = ENTRIES[:3], ENTRIES[3:7], ENTRIES[7:]
 HOUR = hour_of(ENTRIES[0].id)
-
-in_rows_and_files = pytest.mark.parametrize("tier", ["rows", "files"])
 
 
 async def filled(tier):
@@ -117,3 +119,35 @@ async def test_the_notes_about_the_cluster_survive_a_restart(path):
             assert "settings" == notes.peer_topics
             assert {"b:1", "c:1"} == notes.sealing_peers
             assert notes.inherited
+
+
+async def test_a_copy_of_a_journal_names_the_holder_of_its_cluster_id_until_it_stores_one_itself():
+    original = MemoryJournal(MemoryTables(), lambda: 1, address="a:1")
+    await original.cluster.store_cluster_id(ClusterId("a" * 16))
+    copy = MemoryJournal(original.tables, lambda: 2, address="b:1")
+    assert "a:1" == copy.cluster.holder
+
+    await copy.cluster.store_cluster_id(ClusterId("b" * 16))
+    assert "b:1" == copy.cluster.holder
+    assert ClusterId("b" * 16) == copy.cluster.cluster_id
+
+
+async def test_what_an_earlier_version_has_expired_is_not_missed_in_default_while_retention_is_on():
+    tables = new_journal().tables
+    set_meta(tables.connection, {"old_floor": DEFAULT[0].id})
+    entries = [APP[0], *DEFAULT[:2]]
+
+    assert [APP[0], DEFAULT[1]] == await MemoryJournal(tables, lambda: 1, Retention(days=1)).lacking(entries)
+    assert entries == await MemoryJournal(tables, lambda: 2).lacking(entries)
+
+
+async def test_only_the_wanted_ids_of_a_long_list_are_found():
+    """The stored ones lie between them."""
+    entries = messages(2 * NEAR_ROWS + 4)
+    journal = new_journal()
+    await journal.commit([range_of(entries[1:4])], None)
+    await erase(journal, entries[1:2])
+    wanted = [message.id for message in entries[::2]]
+
+    assert {entries[2].id} == await journal.known_ids(wanted)
+    assert [entries[2].id] == [erasure.id for erasure in await journal.plan_erasure(*wanted)]

@@ -1,13 +1,16 @@
 """A node shows the same messages before and after it has adopted an object, whatever it holds of them."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from common.errors import DamagedError, StoreError
 from nodes.storage.archive import copies
 from nodes.storage.archive.archiver import BEHIND_S
+from nodes.storage.archive.uploader import Uploader
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import check_journal, commit_own
+from tests.support.nodes.journals import check_journal
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
 from tests.unit.nodes.storage.archive.test_rounds import ROOMY, uploader
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
@@ -26,13 +29,15 @@ async def following(memory_node, *ranges, **options):
 
 async def test_an_object_brings_back_no_message_that_is_erased_merged_or_expired_here(memory_node, tmp_path):
     """The erased text leaves the bucket when this node uploads. A merged one stays, because others may need it."""
-    original, expired, erased, twin, *kept = messages(24)
+    original, expired, erased, twin, *kept = messages(30)  # so many that only the erasure makes a rewrite due
     twin = original._replace(id=twin.id)
     upload = sent(11, expired, erased, keyed(twin), *kept)
     first = memory_node("first", leads=True, sizes=SIZES)
     await first.journal.commit([upload], None)
     await first.archiver.flush()
-    second = await following(memory_node, upload, sent(12, keyed(original), record_of(0, 11, 1, expired.id)))
+    second = await following(
+        memory_node, upload, sent(12, keyed(original), record_of(0, 11, 1, expired.id)), sizes=SIZES
+    )
     await erase(second.journal, [erased])
     await second.rounds()
 
@@ -166,14 +171,30 @@ async def test_an_uploader_keeps_the_messages_of_an_object_that_it_cannot_adopt_
     assert 0 == (await second.report()).waiting
 
 
-async def test_a_node_that_was_away_shows_a_message_once_that_was_uploaded_again_with_a_key(memory_node):
-    first = await uploader(memory_node, [A, B])
-    await commit_own(first.journal, sent(12, keyed(A)).records)
+async def test_a_message_that_was_uploaded_again_with_a_key_is_shown_once_after_its_first_object_is_rewritten(
+    memory_node, monkeypatch
+):
+    monkeypatch.setattr(Uploader, "merge", AsyncMock(return_value=False))
+    first = await uploader(memory_node, [A, B, C])
+    await first.journal.commit([sent(12, keyed(A))], None)
     await first.archiver.flush()
-    second = memory_node("second")
-    await second.catch_up(first)
-    await second.rounds()
+    await erase(first.journal, [B])
+    await first.archiver.flush()
 
-    for one in (first, second):
-        await check_shows(one.journal, [A, B])
-        assert "key" == (await one.journal.load(11, 0, 1)).records[0].key
+    await check_shows(first.journal, [A, C])
+    assert "key" == (await first.journal.load(11, 0, 1)).records[0].key
+
+
+async def test_a_replaced_object_stays_in_the_bucket_while_its_successor_is_damaged(memory_node, tmp_path):
+    """It is the only readable copy of its other messages."""
+    first, second = await with_missed_erasure(memory_node)
+    old, successor = objects(tmp_path)
+    successor.write_bytes(b"rot")
+    await second.catch_up(first)
+    second.leads = True
+    for second.now_s in (0, GRACE_S):
+        with pytest.raises(DamagedError):
+            await second.archiver.flush()
+
+    assert old.exists()
+    assert [B] == await everything(second.journal)

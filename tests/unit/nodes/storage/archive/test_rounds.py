@@ -160,6 +160,7 @@ async def test_the_objects_of_an_internal_topic_stay_while_a_node_is_away(memory
     entries = [message._replace(topic="_alerts") for message in ENTRIES]
     first = await uploader(memory_node, entries)
     assert 0 == (await first.report()).messages
+    assert {"_alerts": (3, 0)} == await first.journal.topic_growth(0), "objects take no room on the disk"
     await commit_own(first.journal, await first.journal.plan_cutoffs(IDS[-1], topic="_alerts"))
     first.has_all_peers = False
     await first.settle()
