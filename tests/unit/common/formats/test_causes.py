@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from common.formats.causes import cause_of
+from common.formats.causes import CAUSE_CHARACTERS, cause_of
 
 PYTHON = """Request failed
 Traceback (most recent call last):
@@ -52,3 +52,9 @@ Caused by: java.io.IOException: Broken pipe
 )
 def test_the_cause_is_the_error_from_which_the_others_followed(text, fields, expected):
     assert expected == cause_of(text, fields)
+
+
+def test_the_text_precedes_the_fields_and_a_cause_is_short_and_without_colours():
+    assert cause_of(PYTHON, {}) == cause_of(PYTHON, {"stack": JAVA})
+    assert "no disk" == cause_of("failed\n\x1b[31mno disk\x1b[0m\n    at f (a.js:1:2)", {})
+    assert CAUSE_CHARACTERS == len(cause_of(f"panic: {'x' * 1_000}\n", {}))

@@ -6,8 +6,8 @@ import pytest
 from common import VERSION
 from common.errors import InvalidMessageError
 from common.protocol import codec
-from common.protocol.admin import LeaseInfo, Leases, Report, report
-from common.protocol.messages import State
+from common.protocol.admin import ConfirmedLimit, ConfirmLimits, Health, LeaseInfo, Leases, Report, report
+from common.protocol.messages import LookupResult, State
 
 
 def test_a_report_has_the_start_and_the_version_of_this_process():
@@ -45,3 +45,13 @@ def test_a_size_may_be_unknown_but_a_count_may_not_be_negative():
     assert unknown == codec.decode_reply(codec.encode(unknown))
     with pytest.raises(InvalidMessageError, match=r"Expected `int` >= 0 - at `\$\.messages`"):
         codec.decode_reply(codec.encode(negative))
+
+
+def test_the_health_of_another_release_may_have_fewer_or_more_numbers():
+    assert Health(5) == Health.of(LookupResult(name="health", values=("5",)))
+    assert Health(5, 6, 7) == Health.of(LookupResult(name="health", values=("5", "6", "7", "later")))
+
+
+def test_a_limit_that_no_configuration_may_have_cannot_be_confirmed():
+    with pytest.raises(ValueError, match="retention_days"):
+        ConfirmLimits(host="a:1", limits=(ConfirmedLimit("", "retention_days", 1e300),))

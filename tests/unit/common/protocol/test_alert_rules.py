@@ -7,7 +7,10 @@ from common.protocol.alert_rules import (
     OVERDUE_LOOKBACK_MS,
     WATCH_GRACE_MS,
     WATCH_LOOKBACK_MS,
+    GroupMute,
+    Retirement,
     Rule,
+    RuleEntry,
     first_absence_ms,
     watched_since_ms,
 )
@@ -49,3 +52,21 @@ def test_a_new_absence_rule_looks_back_for_its_duration_within_limits():
     yearly = replace(rule, by=("host",), absent_ms=10 * WATCH_LOOKBACK_MS)
     assert -10 - WATCH_LOOKBACK_MS - WATCH_GRACE_MS == watched_since_ms(yearly, 0)
     assert WATCH_GRACE_MS == first_absence_ms(yearly, 0)
+
+
+def test_a_rule_watches_something_else_with_another_search_or_another_memory_of_kinds():
+    assert RULE.watched != replace(RULE, search=Search("a")).watched
+    assert replace(RULE, new_ms=1).watched != replace(RULE, new_ms=2).watched
+    assert replace(RULE, window_ms=0).watched != replace(RULE, window_ms=0, absent_ms=1).watched
+
+
+def test_the_entries_of_a_group_end_with_its_rule_or_its_dimensions_and_a_mute_also_with_its_topics():
+    entry = RuleEntry(name="errors", version="1", rule=RULE, origin="1")
+    moved = replace(entry, rule=replace(RULE, topics=("audit",)))
+
+    for kind in (GroupMute, Retirement):
+        assert kind.scope_of(entry) == kind.scope_of(replace(entry, version="2"))
+        assert kind.scope_of(entry) != kind.scope_of(replace(entry, origin="2"))
+        assert kind.scope_of(entry) != kind.scope_of(replace(entry, by_changed_ms=1))
+    assert GroupMute.scope_of(entry) != GroupMute.scope_of(moved)
+    assert Retirement.scope_of(entry) == Retirement.scope_of(moved)

@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import InvalidMessageError
-from common.protocol.content import Message, content_bytes, text_bytes
+from common.protocol.content import FIELDS_BYTES, Message, canonical, check_fields, content_bytes, text_bytes
 
 
 @pytest.mark.parametrize(("entry", "expected"), [(Message("i", "é"), 2), (Message("i", "é", '{"a":"é"}'), 12)])
@@ -16,3 +16,25 @@ def test_half_a_character_has_no_length():
     """UTF-8 cannot carry a lone surrogate; the error says where it is."""
     with pytest.raises(InvalidMessageError, match="msg is not valid Unicode text: surrogates not allowed at 1"):
         text_bytes("a\ud800")
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        '{"a": 1}',
+        '{"a":[1]}',
+        '{"a":null}',
+        '{"a":1,"a":2}',
+        '{"a":"\\u0061"}',
+        canonical({"a": "é" * (FIELDS_BYTES // 2)}),
+    ],
+    ids=range(6),
+)
+def test_fields_must_be_flat_compact_and_within_their_limit_in_bytes(fields):
+    with pytest.raises(InvalidMessageError):
+        check_fields(fields)
+
+
+@pytest.mark.parametrize(("number", "text"), [(1e-4, "0.0001"), (9e-5, "9e-05"), (1e16, "1e+16"), (-1e-5, "-1e-05")])
+def test_a_number_has_one_spelling(number, text):
+    assert f'{{"a":{text}}}' == canonical({"a": number})

@@ -168,3 +168,14 @@ def test_single_posts_that_share_a_request_are_no_batch():
     assert Append(entries=entries).is_batch
     assert not Append(entries=entries[:1]).is_batch
     assert not Append(entries=entries, contexts=(RequestContext("a", ""),) * 2).is_batch
+
+
+def test_each_message_of_an_append_has_a_context_or_none_has():
+    with pytest.raises(InvalidMessageError, match="contexts"):
+        Append(entries=(Message(ID, "a"),) * 2, contexts=(RequestContext("a", ""),))
+
+
+def test_a_long_reason_is_cut_so_that_its_failure_can_be_decoded():
+    failure = messages.failure(Code.FAILED, "x" * (messages.REASON_CHARACTERS + 1))
+
+    assert failure == codec.decode_reply(codec.encode(failure))

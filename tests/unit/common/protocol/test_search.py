@@ -5,9 +5,12 @@ from unicodedata import normalize
 
 import pytest
 
+from common.errors import InvalidMessageError
 from common.protocol.content import Message
-from common.protocol.search import NO_SEARCH, Matcher, Search
+from common.protocol.search import NO_SEARCH, Matcher, Search, staged_of, upgraded_search
+from common.query.parser import parse
 from common.query.text import as_text, fields_of
+from common.query.tree import Builtin, Contains, Not
 
 ENTRY = Message("i", "Disk FULL on straße", '{"level":"Error","n":5,"load":0.5,"on":true,"a.b":"%_"}')
 
@@ -72,3 +75,31 @@ def test_an_empty_search_is_false():
     assert not NO_SEARCH
     assert Search("a")
     assert Search(fields=(("a", ""),))
+
+
+def test_a_search_with_stages_keeps_each_filter_and_its_other_conditions():
+    search = Search.of(parse('paid | extract "by <user> for <sum>" | where user=ada | where sum=5'))
+
+    def is_found(text, search=search):
+        return Matcher(search).matches(Message("i", text))
+
+    assert is_found("paid by ada for 5")
+    assert not is_found("paid by bob for 5")
+    assert not is_found("paid by ada for 6")
+    assert not is_found("owed by ada for 5")
+    assert not is_found("paid by ada for 5", search._replace(contains="card"))
+
+
+def test_an_invalid_tree_is_an_invalid_message():
+    with pytest.raises(InvalidMessageError, match="tree"):
+        staged_of(Search(tree="{}"))
+
+
+def test_a_word_in_the_rule_of_an_earlier_release_also_finds_numbers():
+    earlier = Search.of(Not(Contains(Builtin.ANY_TEXT, "5")))
+
+    upgraded = upgraded_search(earlier)
+
+    assert Matcher(earlier).matches(ENTRY._replace(fields='{"n":5}'))
+    assert not Matcher(upgraded).matches(ENTRY._replace(fields='{"n":5}'))
+    assert upgraded == upgraded_search(upgraded)

@@ -32,3 +32,25 @@ def test_what_is_not_exact_at_a_node_is_not_exact_at_the_facade():
     sent, received = SentCaveats(skipped=2, sketched=("a",), rounded=("b", "c"), too_large=("c",)), Summary()
     sent.add_to(received)
     assert sent == SentCaveats.of(received)
+
+
+def test_a_summary_that_is_cut_or_approximate_says_so_at_the_facade():
+    summary, received = Summary(), Summary()
+    summary.messages, received.messages = 3, 4
+    summary.values.add([("a", 2), ("b", 1)], has_more=False, is_approximate=True)
+
+    SentSummary.of(summary, 1).add_to(received)
+
+    assert 7 == received.messages
+    assert ["a"] == list(received.values.counts)
+    assert received.values.has_more
+    assert received.values.is_approximate
+
+
+def test_the_skipped_values_of_several_nodes_add_up():
+    received = Summary()
+
+    for skipped in (2, 3):
+        SentCaveats(skipped).add_to(received)
+
+    assert 5 == received.skipped

@@ -292,3 +292,37 @@ def test_the_host_of_the_collector_is_known_also_without_its_domain():
     (run,) = reader.records(StorableTimes(NOW_MS, 0, None), Filters().of_upload("", Limits(), FormatOptions()))
 
     assert "pluto" == run.fields[0]["host"]
+
+
+def test_only_the_first_record_of_a_chunk_continues_the_parts_of_a_cut_one():
+    result, _ = taken(FileChunk(lines(SECOND, FRAME, FRAME) + b"\tat", end="limit"))
+
+    _, (rest, whole) = taken(FileChunk(lines(FRAME, FIRST), is_first=False, cut=result.cut))
+
+    assert "2/2" == rest.fields[PART]
+    assert {} == whole.fields
+
+
+def test_a_line_that_goes_on_through_a_whole_chunk_keeps_counting_its_parts():
+    first, _ = taken(FileChunk(f"{SECOND} one two".encode(), end="limit"))
+
+    second, (middle,) = taken(FileChunk(b"two three four", is_first=False, end="limit", cut=first.cut))
+
+    assert "2/?" == middle.fields[PART]
+    assert 2 == second.cut.parts
+
+
+def test_an_unfinished_row_of_a_table_is_left_whole():
+    complete = lines("time,message", "2026-11-24T07:00:00Z,first")
+
+    result, records = taken(FileChunk(lines('2026-11-24T07:00:01Z,"open'), complete, is_first=False, end="open"))
+
+    assert 0 == result.taken
+    assert [] == records
+
+
+def test_the_fields_of_a_chunk_belong_to_each_of_its_records_and_to_no_other():
+    _, records = read(FileChunk(lines(*[FIRST] * 30), fields={PATH: "a"}), FileChunk(lines(FIRST), fields={PATH: "b"}))
+
+    assert ["a"] * 30 + ["b"] == [record.shared[PATH] for record in records]
+    assert 31 == len({record.key for record in records})

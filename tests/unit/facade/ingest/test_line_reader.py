@@ -179,7 +179,8 @@ def test_a_pair_is_renamed_only_if_it_would_change_the_level():
         f'ts={TIME} msg="a user=ada"',
         f"ts={TIME} msg=a job=backup",
         f'ts="{TIME} or later" msg=a',
-        '::1 - - [24/Nov/2026:08:00:00 +0000] "GET / HTTP/1.1" 200 1 error_severity=x dyno=1 job=backup',
+        '::1 - - [24/Nov/2026:08:00:00 +0000] "GET / HTTP/1.1" 200 1 dyno=1',
+        '::1 - - [24/Nov/2026:08:00:00 +0000] "GET / HTTP/1.1" 200 1 job=backup',
     ],
 )
 def test_a_line_that_needs_more_than_its_pairs_interrupts_a_run(odd):

@@ -9,7 +9,9 @@ from common.query.levels import level_of
 from facade.ingest.formats import delimited
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts, LogFile
-from facade.ingest.records import SHORTEST_RUN, gathered
+from facade.ingest.lines import LineReader
+from facade.ingest.record_times import ns_of
+from facade.ingest.records import SHORTEST_RUN, LogRecord, gathered
 from tests.support.ingest import stored
 
 TIME, LATER = "2025-11-24T08:00:00.000Z", "2025-11-24T08:00:09.000Z"
@@ -338,3 +340,14 @@ def test_the_last_row_of_a_table_is_kept_although_its_quote_is_open():
     _, (record,) = parsed(["time,message", f'{TIME},"open'])
 
     assert "open" in record.text
+
+
+@pytest.mark.parametrize("undated", ['{"msg":"a"}', '{"msg":"broken'])
+@pytest.mark.parametrize("count", [1, SHORTEST_RUN + 1])
+def test_json_without_a_time_is_offered_that_of_the_dated_text_before_it(undated, count):
+    file, reader = LogFile(Inference(), LineCounts()), LineReader()
+
+    items = file.add([*[f"{TIME} up"] * count, f"{LATER} up", *[undated] * count])
+    *_, last = (reader.read(item) for item in items if isinstance(item, LogRecord))
+
+    assert ns_of(LATER) == ns_of(last.time)

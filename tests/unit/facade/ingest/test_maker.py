@@ -17,7 +17,7 @@ from facade.coding import JSON
 from facade.ingest.fields import CUT, DROPPED
 from facade.ingest.formats import native
 from facade.ingest.maker import FUTURE_MS, MARGIN_MS, MessageMaker, StorableTimes, UndatedRun
-from facade.ingest.records import ExactRecord, LogRecord, RecordRun
+from facade.ingest.records import ExactRecord, ExactRun, LogRecord, RecordRun
 from tests.support.ingest import converted
 
 NOW_MS = 1_795_507_200_000
@@ -269,7 +269,7 @@ def test_the_cluster_is_asked_for_its_retention_once_and_only_about_an_old_time(
 
 @pytest.mark.parametrize("scope", [{"client": "shop"}, {"topic": "audit"}])
 def test_a_record_without_a_key_gets_none_beside_one_that_has_a_key(scope):
-    (run,) = maker().runs([ExactRecord("a", key="k"), ExactRecord("b")], **scope)
+    (run,) = maker().runs([ExactRun(["a", "b"], ["", ""], ["k", ""])], **scope)
 
     assert [True, False] == [bool(key) for key in run.keys]
 
@@ -298,3 +298,20 @@ def test_each_record_has_its_own_labels_and_the_defaults():
     fields = [json.loads(run.fields[0]) for run in maker().runs(records, defaults={"env": "prod"})]
 
     assert [{"env": "prod", "app": "web"}, {"env": "prod", "app": "db"}, {"env": "prod"}] == fields
+
+
+def test_the_ids_of_a_topic_do_not_reveal_how_many_records_other_topics_have_got():
+    shared = maker()
+
+    first, _, second = (shared.message(LogRecord("a", {}, NOW_MS), topic=topic) for topic in ("web", "audit", "web"))
+
+    assert 1 == int(second.id[-12:], 16) - int(first.id[-12:], 16)
+
+
+def test_large_labels_are_copied_in_steps_that_lose_no_record():
+    labels, texts = {"dump": "x" * 50_000}, [*"abcde"]
+
+    runs = [*maker().runs([LogRecord(text, {}, shared=labels) for text in texts])]
+
+    assert len(runs) > 1
+    assert texts == [text for run in runs for text in run.texts]

@@ -323,3 +323,14 @@ def test_a_number_of_the_wrong_type_loses_no_digit(value, expected):
     (message,) = read(request({"body": {"stringValue": "a"}, "attributes": [{"key": "n", "value": value}]}))
 
     assert expected == json.loads(message.fields)["n"]
+
+
+def test_a_value_that_is_nested_too_deeply_is_replaced():
+    def nested(depth):
+        value = {"stringValue": "core"}
+        for _ in range(depth):
+            value = {"arrayValue": {"values": [value]}}
+        return attributes_in_both_encodings(("deep", value))["deep"]
+
+    assert "core" in nested(otlp.DEPTH)
+    assert otlp.TOO_DEEP in nested(otlp.DEPTH + 1)

@@ -2,6 +2,7 @@
 
 import copy
 import json
+from string import ascii_lowercase
 
 import pytest
 from msgspec.structs import replace
@@ -28,7 +29,7 @@ from tests.support.ingest import converted
 
 TIME, NOW_MS = "2026-11-24T08:00:00Z", 1_795_507_200_000
 SHIPPED_NS = (NOW_MS + 5_000) * 10**6
-LIMITS = Limits(fields=12)
+LIMITS = Limits(fields=24)
 SYSLOG = "Nov 24 07:00:00 web-1"
 
 
@@ -68,8 +69,9 @@ ODD_RECORDS = {
     "contradicts a label": shipped({"msg": "a", "app": "db"}),
     "contradicts two labels": shipped({"msg": "a", "env": "test"}),
     "nested label": shipped({"msg": "a", "k8s": {"pod": "other"}}),
-    "too many members": shipped({"msg": "a"} | dict.fromkeys("bcdefghijk", 1)),
-    "too many pairs": shipped({"msg": "a b=1 c=1 d=1 e=1 f=1"}),
+    "too many members": shipped({"msg": "a"} | dict.fromkeys(ascii_lowercase[:20], 1)),
+    "too many pairs": shipped({"msg": "done " + " ".join(f"p{number}=1" for number in range(18))}),
+    "plain pairs": shipped({"msg": "a user=ada n=2"}),
     "pair of a label": shipped({"msg": "a app=db"}),
     "pair of a note": shipped({"msg": "a threefold.cut=msg"}),
     "pair of a level": shipped({"msg": "battery low level=3"}),
@@ -97,6 +99,13 @@ def test_a_record_is_stored_alike_alone_and_in_a_run(odd):
     records = [shipped({"msg": "ordinary", "time": NOW_MS}) for _ in range(SHORTEST_RUN)] + [odd]
     records = [replace(record, shared=labels) for record in records]
     run = RecordRun.of(copy.deepcopy(records))
+
+    assert stored(records) == stored([run])
+
+
+def test_a_logged_time_stays_although_another_record_of_its_run_has_an_unusable_one():
+    records = [copy.copy(ODD_RECORDS[name]) for name in ["logged time", "future time"] * SHORTEST_RUN]
+    run = RecordRun.of(copy.deepcopy([replace(record, shared={}) for record in records]))
 
     assert stored(records) == stored([run])
 

@@ -223,3 +223,26 @@ def test_each_attempt_renews_the_time_and_takes_no_further_memory(deliveries):
         deliveries.scheduler.now_s += repeats.REMEMBER_S - 1
 
     assert 1 == len(deliveries.ids)
+
+
+def test_a_request_after_a_confirmation_is_new_although_an_abandoned_attempt_still_runs(deliveries):
+    deliveries.scheduler.all([lambda: [deliveries.store(WAITS) for _ in range(2)], partial(deliveries.store, GONE)])
+
+    assert 2 == len(deliveries.ids)
+
+
+def test_an_overtaken_client_that_still_reads_gets_a_copy_of_its_own(deliveries):
+    half_closed = StubPeer()
+    half_closed.has_closed = lambda: True
+    deliveries.repeats.preparing.add(half_closed)
+
+    assert deliveries.store(WAITS) != deliveries.store(half_closed)
+
+
+def test_one_dated_record_shows_that_a_request_of_an_impatient_client_is_a_repeat(http):
+    body = json.dumps([{"msg": "undated"}, {"msg": "dated", "time": "2025-11-24T08:00:00Z"}])
+
+    for _ in range(2):
+        post(http, StubPeer(gone=True, patient=False), body=body)
+
+    assert 2 == len(stored(http))

@@ -4,6 +4,7 @@ import pytest
 
 from common.config import Limits, TopicSettings
 from common.errors import OutcomeUnknownError, RequestError, TooLargeError, UnavailableError
+from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES
 from common.topics import FilterSettings
 from facade.client.posts import Acknowledgement, KeyTakenError
@@ -12,6 +13,7 @@ from facade.ingest.batch import NOT_SENT
 from facade.ingest.filters.topic import Filters
 from facade.ingest.formats.table import Format, FormatOptions
 from facade.ingest.maker import DAY_MS, MessageMaker
+from facade.ingest.memory import MEDIUM_BYTES
 from facade.ingest.records import ExactRecord, LogRecord, RecordRun
 from facade.ingest.sink import Body, Producer, Sink
 from tests.unit.facade.ingest.test_repeats import GONE, WAITS, StubPeer
@@ -31,6 +33,7 @@ class Uploads:
 
     def __init__(self, client, maker=None, filters=None):
         self.sink = Sink(client, maker or MessageMaker(), filters)
+        self.scheduler = client.scheduler
         self.sent = []
         self.errors = {}
         self.are_fresh = []
@@ -38,6 +41,7 @@ class Uploads:
         client.posts.outcome_of = lambda message, _: self.send([message])[0]
 
     def send(self, messages, *_, fresh=True):
+        self.scheduler.sleep(0.0)  # other chunks start meanwhile
         self.sent += messages
         self.are_fresh.append(fresh)
         return [self.errors.get(message.msg) or Acknowledgement(message.id, "node") for message in messages]
@@ -89,12 +93,28 @@ def test_a_failed_keyed_upload_claims_that_nothing_is_stored_only_if_no_part_is(
         uploads.store_keyed(part("first"), part("last", 1))
 
 
-def test_a_keyed_upload_may_be_partly_stored_although_its_first_part_has_failed(uploads):
+def test_a_keyed_upload_is_partly_stored_if_a_part_fails_for_only_some_records(uploads):
     uploads.errors = {"first": UNAVAILABLE}
     start = LogRecord("stored", {}, key="k")
 
     with pytest.raises(OutcomeUnknownError):
         uploads.store_keyed(start, part("first", PAGE_MESSAGES - 1), part("last", 1))
+
+
+def test_a_keyed_upload_is_partly_stored_if_a_later_part_overtakes_the_one_that_fails(client, uploads):
+    last_is_sent = client.scheduler.event()
+
+    def send(messages, *_, **__):
+        if messages[0].msg == "first":
+            last_is_sent.wait()
+        last_is_sent.set()
+        return uploads.send(messages)
+
+    client.posts.outcomes_of_small = send
+    uploads.errors = {"first": UNAVAILABLE}
+
+    with pytest.raises(OutcomeUnknownError):
+        uploads.store_keyed(part("first"), part("last", 1))
 
 
 def test_the_parts_of_a_keyed_upload_fill_a_request_and_keep_their_order(uploads):
@@ -225,3 +245,37 @@ def test_the_retention_of_its_topic_decides_whether_the_time_in_a_line_can_be_us
 
     assert 1 == outcome.stored
     assert 3 == upload.storable_ns().days
+
+
+def test_a_large_upload_frees_its_memory_also_after_an_error(uploads):
+    large = Body(lambda _: b"body", MEDIUM_BYTES + 1)
+
+    with pytest.raises(RequestError), uploads.sink.open(UNREAD, large, Producer(), FormatOptions()):
+        raise RequestError("malformed")
+    with uploads.sink.open(UNREAD, large, Producer(), FormatOptions()) as (upload, _):
+        assert 1 == upload.store([ExactRecord("a")]).stored
+
+
+def test_the_outcomes_of_concurrent_chunks_keep_the_order_of_their_records(client, uploads):
+    def slow_start(messages, *_, **__):
+        for _ in range(3 if messages[0].msg == "first" else 0):
+            client.scheduler.sleep(0.0)
+        return uploads.send(messages)
+
+    client.posts.outcomes_of = slow_start
+    uploads.errors = {"last": UNAVAILABLE}
+
+    outcome = uploads.store(part("first"), part("last", 1))
+
+    assert "last" == uploads.sent[0].msg
+    assert [PAGE_MESSAGES] == [*outcome.unconfirmed]
+
+
+def test_the_retry_of_a_single_message_is_sent_again_with_the_stored_content(client, uploads):
+    client.find = lambda *_: (Message("id", "long", '{"threefold.cut":"msg"}'), "node")
+    uploads.errors = {"long é": KeyTakenError("id")}
+
+    with uploads.open() as (upload, _):
+        upload.store_one(ExactRecord("long é", '{"n":"é"}', "k"))
+
+    assert ["long é", "long"] == [message.msg for message in uploads.sent]
