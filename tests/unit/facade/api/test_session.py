@@ -260,3 +260,11 @@ def test_another_site_cannot_sign_the_user_out(http):
 
 def test_the_cookie_is_secure_behind_a_proxy_that_forwards_https(http):
     assert "Secure" in sign_in(http, **{"X-Forwarded-Proto": "https"}).headers["Set-Cookie"]
+
+
+def test_an_owner_who_has_lost_a_topic_of_a_search_cannot_replace_it(http):
+    def save(groups):
+        return http.simulate_put("/v1/searches/bobs", headers=PROXIED | {"Remote-Groups": groups}, json={"query": ""})
+
+    assert 201 == save("All Staff").status_code
+    assert 403 == save("auditors").status_code

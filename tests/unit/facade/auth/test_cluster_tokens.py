@@ -235,3 +235,10 @@ def test_the_number_of_valid_tokens_is_limited(server, monkeypatch):
 
 def test_a_server_without_tokens_does_not_pretend_to_revoke_one(http):
     assert 404 == http.simulate_delete("/v1/tokens/leaked").status_code
+
+
+def test_a_token_is_still_listed_as_revoked_after_later_changes(server):
+    server.add("app", "secret")
+    server.revoke("app")
+    server.add("later", "another")
+    assert "revoked" == server.ask("GET", "/v1/tokens").json["tokens"][0]["state"]
