@@ -32,9 +32,9 @@ def log_of(bounds_ms, *, is_remote=False):
     return log
 
 
-def suggested(log, cursor_ms, ratio, **options):
+def suggested(log, cursor_ms, ratio, after="", **options):
     """The cuts for three nodes."""
-    return cuts.suggest(log, Read(after="", limit=1, scanners=3, **options), id_of(cursor_ms), ratio)
+    return cuts.suggest(log, Read(after=after, limit=1, scanners=3, **options), id_of(cursor_ms), ratio)
 
 
 @pytest.mark.parametrize("newest_first", [False, True])
@@ -68,3 +68,8 @@ def test_a_small_rest_is_not_cut():
 
     assert suggested(log_of(bounds), 99, 2)
     assert () == suggested(log_of(bounds), 899, 2) == suggested(log_of(bounds, is_remote=True), 99, 2)
+
+
+def test_cuts_stay_within_the_range_and_follow_the_speed_since_its_start():
+    found = suggested(log_of([(0, 1_000)] * 50), 200, 0.51, after=id_of(100), before=id_of(500))
+    assert pytest.approx([250, 300, 350, 400, 450], abs=1) == [ids.time_ms(cut) - 10**12 for cut in found]

@@ -4,6 +4,7 @@ import math
 import random
 from collections import Counter
 
+import pyarrow as pa
 import pytest
 
 from common import ids
@@ -15,6 +16,7 @@ from common.protocol.search import TOO_COSTLY, Search
 from common.query.text import fields_of
 from nodes.query.scanner import Scanner
 from nodes.query.watches import match_tallies, matching, prefilter
+from nodes.storage.batch import MessageBatch
 from tests.support.costly import COSTLY_QUERY, long_text
 from tests.support.nodes.matching import compare, counts_of, follow, read_since, watch_of
 from tests.unit.nodes.query.small_logs import NOW_MS, ORIGINS, Node, message
@@ -372,23 +374,27 @@ async def test_without_overtime_the_tickets_decide_which_position_moves(monkeypa
         assert [result.behind for result in results] == behind
 
 
-async def test_the_tallies_that_do_not_fit_into_a_reply_come_in_the_next_ones(monkeypatch):
+@pytest.mark.parametrize("steps", [1, 3])
+async def test_the_tallies_that_do_not_fit_into_a_reply_come_in_the_next_ones(steps, monkeypatch):
     monkeypatch.setattr(matching, "SHARED_BYTES", 2 * match_tallies.ENCODED_BYTES)
     monkeypatch.setattr(matching, "TALLY_BYTES", 3 * match_tallies.ENCODED_BYTES)
     node = Node()
-    await node.add([message(ms=NOW_MS + offset) for offset in range(3)])
+    await node.add([message(ms=NOW_MS + offset) for offset in range(steps)])
     followed = await follow(node.journal, node.vector, [watch_of(step_ms=1)] * 4)
-    assert [counts_of(results).total() for results in followed] == [3] * 4
+    assert [counts_of(results).total() for results in followed] == [steps] * 4
     for reply in zip(*followed, strict=True):
         assert sum(len(result.tallies) for result in reply) <= 3
         assert not any(result.error for result in reply)
 
 
-async def test_a_group_within_the_limit_keeps_its_matches_in_later_chunks(monkeypatch):
-    monkeypatch.setattr(matching, "SHARED_S", -1)  # Each chunk then has one message.
-    node = Node()
-    await node.add([message(host=host) for host in "aaba"])
-    assert counts_of(await node.match(watch_of("text", by=("host",), groups=1))) == {("a",): 3, (): 1}
+def test_a_group_within_the_limit_keeps_its_matches_in_later_chunks():
+    tallies = match_tallies.MatchTallies(groups=1)
+    for hosts in ("aa", "ba"):
+        batch = MessageBatch([message(host=host) for host in hosts])
+        addition = tallies.addition()
+        match_tallies.Selector(batch).tally(addition, batch, pa.array([True, True]), watch_of(by=("host",)))
+        tallies.update(addition)
+    assert {tally.group: tally.messages for tally in tallies.result()} == {("a",): 3, (): 1}
 
 
 @pytest.mark.parametrize("few_matches", [0, 100], ids=["in Arrow", "in Python"])
@@ -418,7 +424,8 @@ async def test_a_gap_is_reported_once_although_a_watch_needs_several_replies_to_
 
 async def test_watches_that_share_a_term_find_their_own_matches_in_a_sealed_file():
     node = Node(indexed_rows=0)
-    await node.add_sealed([message("disk full", host="a"), message("disk slow", host="b"), message("net", host="b")])
-    queries = {"host=a disk": 1, "host=b disk": 1, "disk OR absent": 2, "absent": 0, "-absent -full": 2}
+    others = [message("net", host="b") for _ in range(8)]
+    await node.add_sealed([message("disk full", host="a"), message("disk slow", host="b"), *others])
+    queries = {"host=a disk": 1, "host=b disk": 1, "disk OR absent": 2, "absent": 0, "-absent -full": 9}
     results = await node.match(*map(watch_of, queries))
     assert [counts_of([result]).total() for result in results] == list(queries.values())

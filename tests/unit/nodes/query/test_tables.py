@@ -183,3 +183,13 @@ def test_the_pages_of_a_table_have_each_row_once_in_order(monkeypatch):
     table = table_of("| fields n")
     assert len(table.pages) > 1
     assert list(table.rows()) == [["3"], ["1"], ["many"], ["8"]]
+
+
+@pytest.mark.parametrize("direction", ["asc", "desc"])
+def test_the_rows_that_a_limit_drops_early_still_give_their_hint(direction):
+    assert "n>=0" in table_of(f"| sort n {direction} | limit 1").caveats.hint
+
+
+@pytest.mark.parametrize("direction", ["asc", "desc"])
+def test_a_skipped_value_is_counted_once_whether_a_limit_keeps_its_row_or_not(direction):
+    assert table_of(f"| sort @time {direction} | math n + 1 as x | limit 2").caveats.skipped == {"x": 1}

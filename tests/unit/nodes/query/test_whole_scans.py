@@ -12,7 +12,9 @@ from common.protocol.tables import Answer
 from common.query.dimensions import VALUE_CHARACTERS, values_of
 from common.query.steps import ALL_MS, HOUR_MS
 from nodes.query import scanner
+from nodes.query.limits import ScanLimits
 from nodes.query.reducers import patterns
+from nodes.query.scan import Scan
 from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, search_of, table_request
 
 MINUTE_MS = 60_000
@@ -52,6 +54,7 @@ def node(files):
         ({"search": search_of("-(host=a OR n=5)")}, {0: 1, 180: 1}),
         ({"search": search_of("host=a"), "after": MESSAGES[0].id, "before": MESSAGES[3].id}, {60: 1}),
         ({"search": search_of(f"{EXTRACT} | ms>1")}, {60: 1, 180: 1}),
+        ({"step_ms": 1_000, "search": search_of("host=*")}, {0: 1, 1: 1, 60: 1, 120: 1, 180: 1, 240: 1}),
         ({"step_ms": 1_000, "before": MESSAGES[4].id}, {0: 1, 1: 1, 60: 1, 120: 1}),
     ],
 )
@@ -122,7 +125,7 @@ async def test_a_table_that_is_too_slow_for_a_trial_waits_for_its_turn(node, mon
     monkeypatch.setattr(scanner, "TRIAL_TURNS", 1)
     node.journal.scan_s = 0
     shared = scanner.Scanner(node.journal)
-    tables = await asyncio.gather(*(shared.table(table_request("| stats max(n)")) for _ in range(2)))
+    tables = await asyncio.gather(*(shared.table(table_request(f"{EXTRACT} | stats max(n)")) for _ in range(2)))
     assert [list(Answer(pages).rows()) for pages in tables] == [[[5]], [[5]]]
 
 
@@ -179,3 +182,13 @@ async def test_a_count_of_whole_hours_has_the_first_id_of_an_hour_and_continues_
     second = await node.scan(replace(request, after=first.next))
     assert [step.begin_ms for step in first.steps] == [NOW_MS, NOW_MS + HOUR_MS]
     assert [step.begin_ms for step in second.steps] == [NOW_MS + 2 * HOUR_MS]
+
+
+async def test_a_scan_of_the_newest_first_goes_on_below_its_cursor(node):
+    scan = Scan.of(Classify(search=search_of(EXTRACT)), ScanLimits(0), None)
+    await node.journal.long_read(lambda snapshot: scan.advance(snapshot, ScanLimits(0)))
+    assert not scan.is_done
+    await node.journal.long_read(lambda snapshot: scan.advance(snapshot, ScanLimits(60)))
+    reply = await node.journal.long_read(scan.reply)
+    assert sum(form.messages for form in reply.forms) == len(MESSAGES)
+    assert min(form.first_ms for form in reply.forms) == NOW_MS
