@@ -13,7 +13,7 @@ from nodes.alerts.conditions.state import GroupState
 from nodes.alerts.restore_notice import announce_restore
 from nodes.alerts.store import RETIRED_MS, AlertStore, RuleProgress
 from tests.support.alert_world import new_id, now_ms
-from tests.support.outbox import world_with_rule
+from tests.support.outbox import notify, term, world_with_rule
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import DB, WEB
 from tests.unit.nodes.alerts.evaluation import client_of
@@ -153,3 +153,34 @@ async def test_a_restore_is_announced_to_the_destinations_that_lack_it_also_if_t
     deliveries = await AlertStore(client_of(world.logs["c"].handle), now_ms).read()
     assert ["ops"] == [delivery.destination for delivery in deliveries]
     assert not marker.exists()
+
+
+@in_virtual_time
+async def test_the_retry_of_a_failed_commit_stores_the_progress_that_was_made_during_it():
+    world = world_with_rule()
+    entry, later = world.rules()["r"], new_id(2)
+    async with term(world) as outbox:
+        world.is_full = True
+        outbox.save([progress(entry, new_id(1))])
+        await sleep(0.001)
+        outbox.save([progress(entry, later)])
+        await sleep(1)
+        world.is_full = False
+
+    assert later == (await reader(world)).progress(entry).version
+
+
+@in_virtual_time
+async def test_what_an_outbox_remembers_across_a_restore_is_stored_again():
+    world = world_with_rule(absent_ms=60_000)
+    backup = world.backup()
+    async with term(world) as earlier:
+        notify(world, earlier, "a")
+        await sleep(1)
+    world.restore(backup)
+    async with term(world) as later:
+        later.inherit(earlier)
+        await sleep(2)
+
+    async with term(world) as successor:
+        assert successor.firing("r")
