@@ -19,6 +19,11 @@ from tests.unit.nodes.storage.tiers import SIZES, check_settles_to, check_shows,
 A, B, C, D, E = messages(5)
 
 
+@pytest.fixture
+def without_merges(monkeypatch):
+    monkeypatch.setattr(Uploader, "merge", AsyncMock(return_value=False))
+
+
 async def following(memory_node, *ranges, **options):
     """A node that has committed some ranges, and has not looked at the bucket yet."""
     second = memory_node("second", **options)
@@ -27,6 +32,7 @@ async def following(memory_node, *ranges, **options):
     return second
 
 
+@pytest.mark.usefixtures("without_merges")
 async def test_an_object_brings_back_no_message_that_is_erased_merged_or_expired_here(memory_node, tmp_path):
     """The erased text leaves the bucket when this node uploads. A merged one stays, because others may need it."""
     original, expired, erased, twin, *kept = messages(30)  # so many that only the erasure makes a rewrite due
@@ -171,10 +177,10 @@ async def test_an_uploader_keeps_the_messages_of_an_object_that_it_cannot_adopt_
     assert 0 == (await second.report()).waiting
 
 
+@pytest.mark.usefixtures("without_merges")
 async def test_a_message_that_was_uploaded_again_with_a_key_is_shown_once_after_its_first_object_is_rewritten(
-    memory_node, monkeypatch
+    memory_node,
 ):
-    monkeypatch.setattr(Uploader, "merge", AsyncMock(return_value=False))
     first = await uploader(memory_node, [A, B, C])
     await first.journal.commit([sent(12, keyed(A))], None)
     await first.archiver.flush()

@@ -83,6 +83,8 @@ async def test_a_backlog_is_uploaded_in_limited_steps_the_oldest_first(monkeypat
 
     assert {12: 1, 11: 1} == upload.vector
     assert ids_of(A, B) == taken
+    upload, _ = await plan(journal, {12: 2})
+    assert {12: 2} == upload.vector, "the records of the other origin are not confirmed"
 
 
 async def test_the_spool_gets_the_files_blocks_and_rows_of_quiet_topics_up_to_the_vector():
@@ -351,12 +353,14 @@ async def test_an_erased_message_leaves_the_spool_and_the_others_get_an_object_w
 
 async def test_a_sweep_leaves_the_spool_and_a_lost_one_fails_restores_until_it_is_replaced(memory_node, tmp_path):
     first = await with_spool(memory_node, quiet := into("quiet", A))
+    head = await first.head()
     first.open()
     with without_rewrites():
         await first.rounds()
         first.now_s += GRACE_S
         await first.rounds()
     assert A.id in spooled_text(tmp_path)
+    assert head == await first.head()
 
     shutil.rmtree(tmp_path / "bucket" / "spool")
     with pytest.raises(StoreError, match="missing"):
@@ -382,19 +386,19 @@ async def test_the_cutoff_of_a_compaction_reaches_the_bucket_together_with_its_c
 
 
 async def test_a_restore_has_the_later_upload_of_each_message_and_merges_twins_again(memory_node, tmp_path):
-    """Two messages of one object got keys after their upload, and a third was merged into a lower id."""
-    twin = A._replace(id=C.id)
+    """Two messages of one object got keys after their upload, and a third was merged into a twin of a higher term."""
+    twin = A._replace(id=F.id)
     first = memory_node("first", leads=True)
-    uploaded = [sent(11, B, keyed(twin), D, F), sent(12, keyed(A), keyed(D, "d")), sent(13, keyed(F, "f"))]
+    uploaded = [sent(11, keyed(A), B, D), sent(12, keyed(B, "b")), sent(13, keyed(D, "d"), keyed(twin), term=1)]
     with without_rewrites():
         for part in uploaded:
             await first.journal.commit([part], None)
             await first.archiver.flush()
     journal = await restored_journal(tmp_path)
 
-    await check_shows(journal, [A, B, D, F])
-    stored = await journal.engine.look_up(lambda log: log.get([D.id, F.id]))
-    assert {"d", "f"} == {record.key for record, *_ in stored.values()}
+    await check_shows(journal, [B, D, twin])
+    stored = await journal.engine.look_up(lambda log: log.get([B.id, D.id]))
+    assert {"b", "d"} == {record.key for record, *_ in stored.values()}
 
 
 async def test_a_restore_prefers_the_spool_to_an_object(memory_node, tmp_path):
