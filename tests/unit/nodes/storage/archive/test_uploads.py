@@ -386,19 +386,19 @@ async def test_the_cutoff_of_a_compaction_reaches_the_bucket_together_with_its_c
 
 
 async def test_a_restore_has_the_later_upload_of_each_message_and_merges_twins_again(memory_node, tmp_path):
-    """Two messages of one object got keys after their upload, and a third was merged into a twin of a higher term."""
-    twin = A._replace(id=F.id)
+    """D got a key after its upload, and E was merged into a lower id. The first two objects only touch at D."""
+    twin = E._replace(id=C.id)
     first = memory_node("first", leads=True)
-    uploaded = [sent(11, keyed(A), B, D), sent(12, keyed(B, "b")), sent(13, keyed(D, "d"), keyed(twin), term=1)]
+    uploaded = [sent(11, D, keyed(E)), sent(12, A, keyed(D, "d")), sent(13, B, keyed(twin))]
     with without_rewrites():
         for part in uploaded:
             await first.journal.commit([part], None)
             await first.archiver.flush()
     journal = await restored_journal(tmp_path)
 
-    await check_shows(journal, [B, D, twin])
-    stored = await journal.engine.look_up(lambda log: log.get([B.id, D.id]))
-    assert {"b", "d"} == {record.key for record, *_ in stored.values()}
+    await check_shows(journal, [A, B, twin, D])
+    stored = await journal.engine.look_up(lambda log: log.get([D.id]))
+    assert "d" == stored[D.id].record.key
 
 
 async def test_a_restore_prefers_the_spool_to_an_object(memory_node, tmp_path):
