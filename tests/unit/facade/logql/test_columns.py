@@ -21,9 +21,10 @@ LINES = [
     '{"log":"stack\\n","b":"x\ufffdy","c":"bell\\u0007"}',
     '{"a":1,"b":oops,"c":3}',
     '{"a":"many"',
+    '{"b":"\\u0042eta",broken',
     ' {"a":2}',
     "a=7 b=x app=own took=1.5s size=2KiB 2xx=3 c.d=4",
-    'said="x a=1" a=2 b= b="two words" took=1m30s size=1.5kB',
+    'said="x a=1 y" a=2 b= b="two words" took=1m30s size=1.5kB',
     'a=0x1p4 b="tab\\there" took=2d size=big',
     "a=1 took=1500ms size=1500 level=error",
     "GET /a took 20ms cafe\u0301 Stra\u00dfe",
@@ -37,7 +38,7 @@ class Pushed:
 
     def __init__(self):
         messages = pushed(LINES, {"app": "shop"}, {"trace": "t"}) + pushed(
-            LINES[:4] + LINES[8:9], {"job": "x", "b": "sent"}
+            LINES[:4] + LINES[9:10], {"pod": "x", "b": "sent"}
         )
         self.batch = MessageBatch(messages)
         self.entries = list(map(restored, messages))
@@ -150,7 +151,8 @@ def test_the_labels_of_a_series_are_those_of_the_single_line(log, asked, text):
         '| json | b!="sent"',
         '| trace=~""',
         '| a > 0 or trace="t" | __error__=""',
-        '| service_name="x"',
+        '| json | service_name="unknown_service"',
+        '| json | b="Beta"',
         '| json | __error__="JSONParserErr"',
         '| json | detected_level="unknown"',
         '| logfmt | b="tab\\there"',

@@ -4,16 +4,23 @@ import json
 
 import pytest
 
+from common import ids
 from common.config import Limits
+from common.protocol.content import Message
 from facade.ingest.formats import loki
 from facade.ingest.runs import RunReader
 from tests.support.ingest import converted
 from tests.unit.facade.logql.test_metrics import START_MS, asking
+from tests.unit.facade.logql.test_pushed import pushed
 
 SHOP = '{app="shop"}'
 FORMATTED = '| label_format copy="{{.app}}!"'  # The facade must read the lines to group by this label.
 STREAMS = [
-    ({"app": "shop"}, {"zone": "east"}, ["took=1s size=1KiB", "took=1m30s size=1.5kB", "took=2d level=error é"]),
+    (
+        {"app": "shop"},
+        {"zone": "east", "rack": "r1"},
+        ["took=1s size=1KiB", "took=1m30s size=1.5kB", "took=2d level=error é"],
+    ),
     ({"app": "shop", "zone": "west"}, {}, ['{"ts":"2026-01-01T00:00:01.000Z","level":"warn","msg":"slow"}']),
     ({"app": "mail"}, {}, ['{"zone":"north","msg":"sent"}']),
 ]
@@ -40,6 +47,8 @@ def ask():
         ("sum by (zone) (count_over_time({}[5m]))", {"": 1, "east": 3, "west": 1}),
         ("sum by (zone) (count_over_time({} | json [5m]))", {"east": 3, "north": 1, "west": 1}),
         ("sum by (detected_level) (count_over_time({}[5m]))", {"error": 1, "unknown": 3, "warn": 1}),
+        ("sum by (level) (count_over_time({} | json [5m]))", {"": 4, "warn": 1}),
+        ('sum(count_over_time({rack=""}[5m]))', {"": 5}),
         ('sum(count_over_time({zone=~".+"}[5m]))', {"": 1}),
         ('sum(count_over_time({} | zone="east" [5m]))', {"": 3}),
         ('sum(count_over_time({} |= "2026-01-01T00" [5m]))', {"": 1}),
@@ -66,3 +75,14 @@ def test_series_have_the_values_and_labels_that_loki_gives_them(ask, query, expe
     result = {" ".join(text or "=" for text in labels.values()): value for labels, [(_, value)] in ask(query)}
 
     assert result == expected
+
+
+def test_a_segment_with_both_kinds_of_records_has_the_labels_of_each():
+    [line] = pushed(["paid"], {"app": "shop"})
+    line = line._replace(id=ids.first_id(START_MS + 1))
+    other = Message(ids.first_id(START_MS + 2), "of another route", '{"zone":"south"}')
+
+    with asking([line, other]) as ask:
+        result = ask("sum by (zone) (count_over_time({}[5m]))")
+
+    assert [series.labels for series in result] == [{}, {"zone": "south"}]
