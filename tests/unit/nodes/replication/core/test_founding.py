@@ -440,3 +440,12 @@ def test_a_joiner_that_lacks_just_join_lag_records_is_admitted_if_it_can_serve(c
     driven.after(0.01)
 
     assert can_serve == bool(driven.asked_registries(Admit))
+
+
+def test_a_joiner_that_speaks_another_version_is_not_admitted_even_if_it_lacks_nothing():
+    driven = source_of_joiner()
+    driven.joins(A, has={B: 1})
+    driven.core.replica.peer(A).other_version_s = driven.now_s
+    driven.after(0.01)
+
+    assert [] == driven.asked_registries(Admit)

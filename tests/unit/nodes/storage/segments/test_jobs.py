@@ -16,7 +16,7 @@ from nodes.storage.maintenance.compaction import compactor, settling
 from nodes.storage.maintenance.compaction.merge_policy import Merge
 from nodes.storage.maintenance.compaction.replacing import RETRY_LARGE_S, LargeMerger, Replacement
 from nodes.storage.maintenance.damage import patrol
-from nodes.storage.maintenance.seal import sealing
+from nodes.storage.maintenance.seal import backlog, sealing
 from nodes.storage.segments import claims
 from nodes.storage.values import KEY_S, Range
 from nodes.storage.write.retention import record_of
@@ -111,6 +111,21 @@ async def test_a_sealed_message_counts_as_recent_for_as_long_as_clients_may_repe
     await asyncio.sleep(3)
     assert task.cancel()
     assert 1 == meta_number(journal.tables.connection, RECENT_AFTER)
+
+
+@in_virtual_time
+async def test_batches_do_not_wait_for_a_sealer_that_fails(monkeypatch):
+    monkeypatch.setattr(backlog, "BEHIND", 0)
+    journal = in_memory()
+    await journal.commit([range_of(ENTRIES[:4])], None)
+    journal.tables.connection.full = True
+    task = asyncio.create_task(journal.engine.sealer.run())
+    await asyncio.sleep(1)
+    await journal.maintenance.wait_for_sealer()
+    assert task.cancel()
+
+    assert "full" in journal.maintenance.error
+    assert 1 == asyncio.get_running_loop().time()
 
 
 # Merging
@@ -391,3 +406,11 @@ async def test_a_repair_does_not_bring_back_a_duplicate_that_was_merged_into_ano
     journal = await repaired(journal, name, [own])
 
     assert [IDS[0], IDS[2], IDS[3]] == [message.id for message in await everything(journal)]
+
+
+async def test_a_repair_leaves_a_message_with_the_origin_that_stored_it_first():
+    first, repeating = range_of(ENTRIES[1:2]), range_of(ENTRIES[:3], origin=ORIGIN + 1)
+    journal, name = await with_file(first, repeating)
+    journal = await repaired(journal, name, [first, repeating])
+
+    assert first == await journal.load(ORIGIN, 0, 1)
