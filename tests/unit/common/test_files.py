@@ -1,6 +1,7 @@
 """Tests of common.files: texts as editors, Windows and spreadsheets save them."""
 
 import os
+from types import SimpleNamespace
 
 import pytest
 
@@ -96,3 +97,13 @@ def test_a_change_is_noticed_once_and_at_most_once_a_second():
     clock, versions = ManualClock(), iter("abcc")
     changes = files.Changes(versions.__next__, clock)
     assert [False, True, False, True, False] == [changes.noticed() for clock.now_s in (0.5, 1.0, 1.5, 2.0, 3.0)]
+
+
+@pytest.mark.parametrize("changed", ["st_ctime_ns", "st_size", "st_ino"])
+def test_a_file_has_a_new_version_even_if_its_time_of_modification_stays(changed):
+    """As after `chmod`, `cp -p`, or two writes within one tick of the clock."""
+    status = SimpleNamespace(st_mtime_ns=1, st_ctime_ns=1, st_size=1, st_ino=1)
+    file = SimpleNamespace(stat=lambda: status)
+    before = files.version_of(file)
+    setattr(status, changed, 2)
+    assert before != files.version_of(file)
