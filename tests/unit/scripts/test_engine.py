@@ -48,6 +48,7 @@ def machine(tmp_path, monkeypatch):
     for name in ("_run", "_check_listeners"):
         monkeypatch.setattr(serve, name, lambda *_: None)
     monkeypatch.setattr(serve, "PROCESSES", 0)
+    monkeypatch.setattr(serve.processes, "running", list)
     monkeypatch.setattr(serve, "prepare", made.prepare)
     monkeypatch.setattr(serve, "_enter", made.enter)
     monkeypatch.setattr(java, "is_installed", lambda: made.has_extra)

@@ -72,8 +72,9 @@ class Machine:
 
 
 @pytest.fixture
-def machine(tmp_path):
+def machine(tmp_path, monkeypatch):
     """A machine on which nothing has run."""
+    monkeypatch.setattr("scripts.launcher.processes.running", list)
     return Machine(tmp_path)
 
 
