@@ -199,3 +199,21 @@ def test_an_entry_may_have_exactly_its_limit_with_its_line_ends():
 @pytest.mark.parametrize("text", ["read [1]\n      paid", "info: Shop.Cart[0]"])
 def test_any_other_text_is_its_own_logged_line(text):
     assert text == from_logged_line(text)
+
+
+@pytest.mark.parametrize(
+    ("lines", "record_ns"), [(['{"msg":"a"}', NEXT, "plain"], 7), ([NEXT, '{"msg":"a"}', "plain"], None)]
+)
+def test_an_undated_line_has_the_time_of_the_nearest_line_that_has_one(lines, record_ns):
+    joiner = EntryJoiner(Timestamps(), time_of_record=lambda _record: record_ns)
+    for line in lines:
+        joiner.add(line)
+
+    assert [Timestamps().leading(NEXT)] == [entry.time_ns for entry in joiner.flush()]
+
+
+@pytest.mark.parametrize(("host", "count"), [("web-1", 1), ("web-2", 2)])
+def test_the_text_of_dotnet_continues_only_a_header_of_the_same_source(host, count):
+    header, text = "Nov 24 08:00:00 web-1 shop[7]: info: Shop.Cart[0]", f"Nov 24 08:00:01 {host} shop[7]:       paid"
+
+    assert count == len(entries(header, text))

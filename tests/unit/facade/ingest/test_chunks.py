@@ -326,3 +326,17 @@ def test_the_fields_of_a_chunk_belong_to_each_of_its_records_and_to_no_other():
 
     assert ["a"] * 30 + ["b"] == [record.shared[PATH] for record in records]
     assert 31 == len({record.key for record in records})
+
+
+def test_a_crash_at_the_start_of_a_later_chunk_of_a_dated_log_is_one_record():
+    crash = "panic: no\n\ngoroutine 1 [running]:\nmain.main()"
+
+    assert [crash] == texts(taken(FileChunk(lines(crash), lines(FIRST), is_first=False))[1])
+
+
+def test_the_rest_of_a_cut_line_keeps_its_time_although_it_starts_like_a_dated_line():
+    result, (start,) = taken(FileChunk(f"{SECOND} one two".encode(), end="limit"))
+
+    _, (rest, *_) = taken(FileChunk(lines(*[FIRST] * 10), is_first=False, cut=result.cut))
+
+    assert start.time == rest.time

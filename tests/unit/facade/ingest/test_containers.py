@@ -143,3 +143,15 @@ def test_a_line_among_those_of_cri_is_read_as_it_is_alone(odd):
     given = ["2026-11-24T08:00:00Z stdout F a", odd]
 
     assert [*map(cri_line, given)] == cri_lines(given)
+
+
+def test_each_trace_has_its_own_limit_on_the_lines_between():
+    between = [line("request", "stdout") for _ in range(INTERLEAVED_LINES)]
+
+    assert f"{HEAD}\n{FRAME}" in texts(
+        [line("warning"), *between, line('{"msg":"a"}'), line(HEAD), *between, line(FRAME)]
+    )
+
+
+def test_the_lines_after_a_crash_report_and_a_pause_are_entries_of_their_own():
+    assert ["panic: no", "a", "b"] == texts([line("panic: no"), line("a", second="05"), line("b", second="05")])

@@ -3,6 +3,7 @@
 import pytest
 
 from common.formats.timestamps import Timestamps
+from facade.ingest.formats import delimited
 from facade.ingest.formats.delimited import Table
 
 TIME, TIME_NS = "2024-01-01T08:00:00Z", 1_704_096_000 * 10**9
@@ -119,3 +120,13 @@ def test_a_row_with_escaped_quotes_and_further_cells_is_its_own_text():
     row = f'{TIME},"a \\"b\\", c",ok'
 
     assert row == rows("time,user,message", row)[0]["message"]
+
+
+def test_the_limit_on_an_open_quote_applies_to_each_row(monkeypatch):
+    monkeypatch.setattr(delimited, "ROW_CHARACTERS", 40)
+
+    assert ["a\nb"] * 3 == [row["message"] for row in rows("time,message", *[f'{TIME},"a', 'b"'] * 3)]
+
+
+def test_a_row_with_further_cells_after_a_text_in_the_middle_is_its_own_text():
+    assert f"{TIME},a,b,ada" == rows("time,message,user", f"{TIME},a,b,ada")[0]["message"]

@@ -112,3 +112,9 @@ def test_a_line_whose_fields_leave_no_room_for_the_notes_is_still_exact():
 
     assert len(message.fields) <= FIELDS_BYTES
     assert long == restored(message)
+
+
+def test_many_lines_have_the_same_notes_about_their_metadata_as_one():
+    line, metadata = '{"msg":"paid","n":1}', {"trace_id": "t"}
+
+    assert pushed(line, metadata=metadata)[0].fields == pushed(*[line] * FEWEST_ROWS, metadata=metadata)[0].fields

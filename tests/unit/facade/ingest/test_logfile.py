@@ -347,7 +347,27 @@ def test_the_last_row_of_a_table_is_kept_although_its_quote_is_open():
 def test_json_without_a_time_is_offered_that_of_the_dated_text_before_it(undated, count):
     file, reader = LogFile(Inference(), LineCounts()), LineReader()
 
-    items = file.add([*[f"{TIME} up"] * count, f"{LATER} up", *[undated] * count])
+    items = file.add([*[f"{TIME} up"] * SHORTEST_RUN, f"{LATER} up", *[undated] * count])
     *_, last = (reader.read(item) for item in items if isinstance(item, LogRecord))
 
     assert ns_of(LATER) == ns_of(last.time)
+
+
+def test_json_is_not_offered_a_time_that_was_forgotten():
+    file = LogFile(Inference(), LineCounts())
+
+    _, record = [*file.add([f"{TIME} up"]), *file.forget_time(), *file.add(['{"msg":"a"}'])]
+
+    assert record.nearby_time is None
+
+
+def test_the_line_of_a_container_is_not_overtaken_by_later_plain_lines():
+    _, records = parsed([f"{TIME} stdout F a", f"{TIME} b", f"{TIME} c"])
+
+    assert [*"abc"] == [record.text[-1] for record in records]
+
+
+def test_plain_text_after_many_lines_of_json_has_the_time_of_the_last():
+    _, records = parsed([*[RECORDS["json"]] * SHORTEST_RUN, RECORDS["json"].replace(TIME, LATER), "plain"])
+
+    assert ns_of(LATER) == records[-1].time

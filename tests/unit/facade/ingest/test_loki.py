@@ -139,3 +139,12 @@ def test_labels_may_have_exactly_their_limit(monkeypatch):
     assert [] == records_of_stream({"labels": '{a="b"}', "values": []})
     with pytest.raises(TooLargeError):
         records_of_stream({"labels": '{a="bc"}', "values": []})
+
+
+@pytest.mark.parametrize(("query", "time"), [("", "2025-11-24T07:00:00.000Z"), ("time=sender", TIME)])
+def test_the_time_in_a_line_replaces_the_pushed_one_unless_the_sender_insists(http, query, time):
+    line = '{"msg":"a","time":"2025-11-24T07:00:00Z"}'
+
+    http.simulate_post(PATH, query_string=query, json={"streams": [{"values": [[NS, line]]}]})
+
+    assert [time] == [stored_time for _, stored_time, _ in stored(http)]

@@ -334,3 +334,18 @@ def test_a_value_that_is_nested_too_deeply_is_replaced():
 
     assert "core" in nested(otlp.DEPTH)
     assert otlp.TOO_DEEP in nested(otlp.DEPTH + 1)
+
+
+def test_both_encodings_give_the_version_and_the_attributes_of_a_scope_and_the_observed_time():
+    scope = {"name": "cart", "version": "1.2", "attributes": [{"key": "team", "value": {"stringValue": "pay"}}]}
+    record = {"body": {"stringValue": "a"}, "observedTimeUnixNano": str(NS)}
+    body = {"resourceLogs": [{"scopeLogs": [{"scope": scope, "logRecords": [record]}]}]}
+    encodings = {
+        JSON: json.dumps(body).encode(),
+        PROTOBUF: json_format.ParseDict(body, ExportLogsServiceRequest()).SerializeToString(),
+    }
+
+    for content_type, encoded in encodings.items():
+        (parsed,) = otlp.parse(content_type, encoded)
+        assert {"scope.version": "1.2", "scope.team": "pay"} == parsed.shared
+        assert NS == parsed.time

@@ -131,3 +131,15 @@ def test_only_a_very_long_integer_becomes_a_text():
 
     assert int(longest) == LENIENT.decode(longest.encode())
     assert f"{longest}1" == LENIENT.decode(f"{longest}1".encode())
+
+
+def test_a_broken_line_does_not_join_the_next_one():
+    first, second, third = chain.from_iterable(LENIENT.lines(b'{"a":\n{"b":1}\n}\n'))
+
+    assert isinstance(first, RequestError)
+    assert {"b": 1} == second
+    assert isinstance(third, RequestError)
+
+
+def test_concatenated_files_may_each_start_with_a_byte_order_mark():
+    assert [{"a": 1}] * 2 == [*chain.from_iterable(LENIENT.lines('\ufeff{"a":1}\n'.encode() * 2))]
