@@ -13,7 +13,7 @@ from common.query.parser import parse
 from common.query.steps import ALL_MS
 from common.query.text import SERVICE_NOTE
 from common.query.tree import Builtin, Contains, Not, OneOf
-from nodes.query import searching
+from nodes.query import pruning, searching
 from nodes.storage.batch import MessageBatch
 from nodes.storage.segments import writer
 from nodes.storage.segments.index import building
@@ -80,6 +80,7 @@ FINDS = {
     "> | fields user | where user=bob": "b",
     '| extract "took <price> ms" | price=19.90 OR price=5': "e",
     "> | rename user as env | where env=prod OR env=bob": "b",
+    '| regexp "9(?P<price>0)" | price=-0': "",
     # Terms that only LogQL writes
     OneOf("user", ("Ann", "nobody")): "a",
     OneOf("user", ("ann",)): "",
@@ -153,3 +154,16 @@ async def test_a_file_is_grouped_by_what_each_message_names(sealed):
     for name, groups in expected.items():
         [summary] = (await sealed.scan(Count(step_ms=ALL_MS, group=(name,)))).summaries
         assert {values_of(key)[0]: count for key, count in summary.values} == groups, name
+
+
+async def test_one_of_several_values_is_found_among_more_values_than_are_tested_singly(sealed, monkeypatch):
+    monkeypatch.setattr(pruning, "PYTHON_VALUES", 0)
+    page = await sealed.scan(Read(after="", limit=100, search=Search.of(OneOf("user", ("bob", "eve")))))
+    assert letters_of(page.entries) == "b"
+
+
+async def test_a_label_falls_back_from_a_field_that_every_message_has_but_one_leaves_empty():
+    node = Node(indexed_rows=0)
+    await node.add_sealed([message(service="cart"), message(service="", job="logs")])
+    page = await node.scan(Read(after="", limit=10, search=Search.of(OneOf(Label("service_name").subject, ("logs",)))))
+    assert len(page.entries) == 1

@@ -42,6 +42,7 @@ CASES = {
             "7": "12",
         },
     ),
+    "a string is not the number that it spells": ([{"n": "19.9"}] * 2, {"-n=19.90": "01", "n=19.90": ""}),
     "values are not spelled as the query": (
         [{"unit": "nginx.service", "state": "\x1b[31mDown\x1b[0m", "ok": True}, {"unit": "ms", "tags": ["a", "b"]}],
         {"@service=nginx": "0", "@service=ms": "", "state=down": "0", "tags=b": "1", "ok=true": "0"},

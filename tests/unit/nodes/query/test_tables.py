@@ -48,7 +48,7 @@ def _small_slices(monkeypatch):
         ("| stats first(n), last(n), first(m)", [["3", "8", "few"]]),
         ("| sort n desc | stats first(n), last(n)", [["many", "1"]]),
         ("| stats count() as c by host, n | sort host desc | fields n", [["3"], ["many"], ["1"], ["8"]]),
-        ("| sort n | sort host desc | fields n", [["3"], ["many"], ["1"], ["8"]]),
+        ("| sort n desc | sort host desc | fields n", [["many"], ["3"], ["8"], ["1"]]),
         ("| sort n | limit 3 | math 0 - n as n | fields n", [[-1], [-3], [-8]]),
         (
             "| sort @shape(path) | rename host as path | fields n, @shape(path)",
@@ -111,7 +111,7 @@ def test_fill_refuses_only_more_rows_than_its_limit(monkeypatch):
     ("query", "skipped"),
     [
         ("| math n + m as x | fields x", {"x": 2}),
-        ("| math m + n as x | fields x", {"x": 2}),
+        ("| math path + n as x | fields x", {"x": 3}),
         ("| stats sum(n) if (host=a) as a, sum(m) as x", {"x": 2}),
         ("| stats sum(n) if (host=a) as a by seconds(m) as x", {"x": 2}),
     ],
