@@ -449,3 +449,14 @@ def test_a_joiner_that_speaks_another_version_is_not_admitted_even_if_it_lacks_n
     driven.after(0.01)
 
     assert [] == driven.asked_registries(Admit)
+
+
+def test_a_join_with_a_full_part_of_a_vector_is_not_taken_for_the_whole_vector():
+    driven = DrivenCore()
+    part = tuple(VectorEntry(1_000 + number, 0) for number in range(VECTOR_ENTRIES))
+    join = Join(node=A, incarnation=INCARNATION[A], in_sync=set_of(0), vector=part, wants_records=True, can_serve=True)
+    driven.core.request("join", join, driven.now_s)
+    assert not driven.core.replica.peer(A).complete
+
+    driven.joins(A)
+    assert driven.core.replica.peer(A).complete
