@@ -1,6 +1,7 @@
 """Runs the `*.test.js` files of this folder with Node.js. They test what the page computes, without a browser."""
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -11,6 +12,8 @@ import pytest
 from facade.api.page import FOLDER
 
 TESTS = Path(__file__).parent
+# The zone is two hours ahead of UTC in December, so that a mix-up of local time and UTC fails an example.
+ENVIRONMENT = {"TZ": "Europe/Athens", "LC_ALL": "C.UTF-8"}
 
 pytestmark = pytest.mark.needs("node")
 
@@ -40,6 +43,10 @@ def assets(tmp_path_factory):
 @pytest.mark.parametrize("name", sorted(file.name for file in TESTS.glob("*.test.js")))
 def test_the_examples_hold(assets, name):
     command = ["node", "--import", "./browser.js", name]
-    finished = subprocess.run(command, cwd=assets, capture_output=True, text=True, timeout=60, check=False)
+    # Nothing else is inherited: NODE_EXTRA_CA_CERTS alone adds about 50 ms of CPU time to each file.
+    environment = {"PATH": os.environ["PATH"], **ENVIRONMENT}
+    finished = subprocess.run(
+        command, cwd=assets, env=environment, capture_output=True, text=True, timeout=60, check=False
+    )
 
     assert 0 == finished.returncode, finished.stdout + finished.stderr

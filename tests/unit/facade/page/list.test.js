@@ -1,0 +1,205 @@
+// A row shows what tells its message from the others, in a fixed order, and nothing twice.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { fieldsAndMembersOf, Line } from "./line.js";
+import { FieldRanking, isOpaqueId, RANK, rankByLook } from "./ranking.js";
+import { click, select, shown, textOf, textsOf } from "./rendering.js";
+import { messageAt, sequence } from "./server.js";
+
+function rowOf(content, { neighbours = [], ...props } = {}) {
+  const message = messageAt(0, { msg: "done", ...content });
+  const ranking = new FieldRanking([message, ...neighbours], fieldsAndMembersOf);
+  return shown(Line, { message, ranking, columns: [], open: false, actions: {}, ...props });
+}
+
+const pairsOf = (row, place) => select(row, place).flatMap((values) => textsOf(values, "span"));
+const rankOf = (name, value) => rankByLook({ name, value });
+const withFields = (fields, service) => messageAt(0, { fields, service });
+const rankAmong = (messages, name) => new FieldRanking(messages, fieldsAndMembersOf).ranksOf(messages[0]).get(name);
+
+test("a key field is recognised by its name in any spelling", () => {
+  assert.equal(rankOf("url.path", "/cart"), RANK.path);
+  assert.equal(rankOf("request", "GET /cart"), RANK.path);
+  assert.equal(rankOf("grpc.method", "Pay"), RANK.path);
+  assert.equal(rankOf("http.statusCode", "200"), RANK.status);
+  assert.equal(rankOf("code", "404"), RANK.status);
+  assert.equal(rankOf("latency", "3ms"), RANK.duration);
+  assert.equal(rankOf("upstream_time", "0.3"), RANK.duration);
+  assert.equal(rankOf("error.message", "refused"), RANK.error);
+});
+
+test("a field that only resembles a key field is an ordinary one", () => {
+  assert.equal(rankOf("path", "/var/log/app.log"), RANK.varying);
+  assert.equal(rankOf("status", "INFO"), RANK.varying);
+  assert.equal(rankOf("code", "4040"), RANK.varying);
+  assert.equal(rankOf("timeout_ms", "500"), RANK.varying);
+  assert.equal(rankOf("start_time", "1797940800"), RANK.varying);
+  assert.equal(rankOf("error", "null"), RANK.varying);
+});
+
+test("origins, long values and ids rank after ordinary fields", () => {
+  assert.equal(rankOf("kubernetes.pod", "web-1"), RANK.origin);
+  assert.equal(rankOf("log.file.path", "/data/out"), RANK.origin);
+  assert.equal(rankOf("note", "x".repeat(48)), RANK.varying);
+  assert.equal(rankOf("note", "x".repeat(49)), RANK.bulky);
+  assert.equal(rankOf("trace", "0af7651916cd43dd"), RANK.bulky);
+  assert.equal(isOpaqueId("1234567890123456"), false);
+});
+
+test("a field is constant if a quarter of the messages, and at least two, have the same value", () => {
+  const sharing = (count, others) => [
+    ...Array.from({ length: count }, () => withFields({ env: "prod" })),
+    ...Array.from({ length: others }, () => withFields({})),
+  ];
+
+  assert.equal(rankAmong(sharing(2, 6), "env"), RANK.constant);
+  assert.equal(rankAmong(sharing(2, 7), "env"), RANK.varying);
+  assert.equal(rankAmong(sharing(1, 0), "env"), RANK.varying);
+  assert.equal(
+    rankAmong(
+      ["a", "b", "a"].map((env) => withFields({ env })),
+      "env",
+    ),
+    RANK.varying,
+  );
+});
+
+test("variation is judged within a service, or between services that have one message each", () => {
+  const image = (name, service) => withFields({ image: name }, service);
+
+  assert.equal(rankAmong([image("a", "web"), image("a", "web"), image("b", "db")], "image"), RANK.constant);
+  assert.equal(rankAmong([image("a", "web"), image("a", "db")], "image"), RANK.constant);
+});
+
+test("a key field keeps its rank when it is constant, and only the first of its kind has it", () => {
+  const messages = [1, 2].map((at) => withFields({ path: "/", url: `/?${at}` }));
+
+  assert.equal(rankAmong(messages, "path"), RANK.path);
+  assert.equal(rankAmong(messages, "url"), RANK.varying);
+});
+
+test("a row keeps its order when later messages arrive", () => {
+  const [first, second, later] = ["a", "a", "b"].map((env) => withFields({ env }));
+  const ranking = new FieldRanking([first, second], fieldsAndMembersOf);
+  ranking.ranksOf(first);
+
+  assert.equal(ranking.ranksOf(later).get("env"), RANK.varying);
+  assert.equal(ranking.ranksOf(first).get("env"), RANK.constant);
+});
+
+test("a closed row leads with path, status, duration and error, and ends with origins and constants", () => {
+  const fields = { env: "prod", host: "h1", err: "eof", user: "ann", took: "3", status: 500, path: "/pay" };
+  const row = rowOf({ fields }, { neighbours: [withFields({ env: "prod" })] });
+
+  assert.deepEqual(pairsOf(row, ".leading"), ["path=/pay", "status=500", "took=3", "err=eof"]);
+  assert.deepEqual(pairsOf(row, ".trailing"), ["user=ann", "host=h1", "env=prod"]);
+  assert.deepEqual(textsOf(row, ".dim"), ["host=h1", "env=prod"]);
+});
+
+test("columns come before the key fields, and matching fields after them", () => {
+  const content = { fields: { host: "h1", status: 200, user: "ann" }, matches: { fields: { host: [[0, 2]] } } };
+  const row = rowOf(content, { columns: ["user", "absent"] });
+
+  assert.deepEqual(pairsOf(row, ".leading"), ["user=ann", "status=200", "host=h1"]);
+  assert.deepEqual(pairsOf(row, ".trailing"), []);
+  assert.deepEqual(textsOf(row, ".cell"), ["ann", ""]);
+});
+
+test("a closed row shows its local time, level and service once", () => {
+  const fields = { ts: "2026-12-22T12:00:00Z", level: "WARNING", app: "web", user: "ann" };
+  const row = rowOf({ msg: "2026-12-22T12:00:00Z WARN slow", level: "warn", service: "web", fields });
+
+  assert.deepEqual(textsOf(row, "time"), ["14:00:00.000"]);
+  assert.deepEqual(textsOf(row, ".level"), ["WARN"]);
+  assert.deepEqual(textsOf(row, ".service"), ["web"]);
+  assert.deepEqual(textsOf(row, ".text"), ["slow"]);
+  assert.deepEqual(textsOf(row, ".value"), ["user=ann"]);
+});
+
+test("a path leads unless the start of the text has it as a word", () => {
+  const leading = (msg) => pairsOf(rowOf({ msg, fields: { path: "/pay" } }), ".leading");
+
+  assert.deepEqual(leading("GET /pay done"), []);
+  assert.deepEqual(leading("GET /payments done"), ["path=/pay"]);
+  assert.deepEqual(leading(`${"x".repeat(35)} /pay`), []);
+  assert.deepEqual(leading(`${"x".repeat(36)} /pay`), ["path=/pay"]);
+});
+
+test("a closed row shortens long key names and durations, and shows twelve other fields", () => {
+  const others = Object.fromEntries(sequence(1, 13).map((at) => [`f${at}`, at]));
+  const row = rowOf({ fields: { "http.response.status_code": 200, took: "0.10531876358", ...others } });
+
+  assert.deepEqual(pairsOf(row, ".leading"), ["…status_code=200", "took=0.105…"]);
+  assert.equal(pairsOf(row, ".trailing").length, 12);
+});
+
+test("a row names its topic unless that is the default one", () => {
+  assert.deepEqual(textsOf(rowOf({ topic: "audit" }), ".value"), ["@topic=audit"]);
+  assert.deepEqual(textsOf(rowOf({ topic: "default" }), ".value"), []);
+});
+
+test("a closed row counts its further lines, and an open one shows them", () => {
+  assert.deepEqual(textsOf(rowOf({ msg: "a\nb" }), ".more"), ["+1 line"]);
+  assert.deepEqual(textsOf(rowOf({ msg: "a\nb\nc" }), ".more"), ["+2 lines"]);
+  assert.deepEqual(textsOf(rowOf({ msg: "a\nb" }, { open: true }), ".text"), ["a\nb"]);
+});
+
+test("JSON is shown as its members in the order of their ranks, and no field repeats one", () => {
+  const row = rowOf({ msg: '{"user":"ann","status":500}', fields: { status: 500, host: "h1" } });
+
+  assert.deepEqual(textsOf(row, ".text"), ["status=500 user=ann"]);
+  assert.deepEqual(textsOf(row, ".value"), ["host=h1"]);
+});
+
+test("a wrapped text is shown without its wrapper, unless only the wrapper matches", () => {
+  const wrapped = { msg: "stdout F hello", text: "hello" };
+
+  assert.deepEqual(textsOf(rowOf(wrapped), ".text"), ["hello"]);
+  assert.deepEqual(textsOf(rowOf({ ...wrapped, matches: { msg: [[0, 6]] } }), "mark"), ["stdout"]);
+  assert.match(textsOf(rowOf(wrapped, { open: true }), ".stored")[0], /stdout F hello/);
+});
+
+test("a click on a field searches for its whole value, and a member that is not stored has no query", (t) => {
+  const onTerm = t.mock.fn();
+  const content = { msg: '{"log":"hi","user":"ann"}', text: "hi", fields: { took: "0.10531876358" } };
+  const row = rowOf(content, { actions: { onTerm } });
+  select(row, ".member")[0].props.onClick({});
+  select(row, ".value")[0].props.onClick({ shiftKey: true });
+
+  assert.deepEqual(textsOf(row, ".member"), ["user=ann"]);
+  assert.equal(onTerm.mock.callCount(), 1);
+  assert.deepEqual(onTerm.mock.calls[0].arguments, ["took=0.10531876358", true]);
+});
+
+test("an open row requires or excludes the value of a field", (t) => {
+  const onTerm = t.mock.fn();
+  const row = rowOf({ fields: { user: "ann b" } }, { open: true, actions: { onTerm } });
+  click(row, "Only");
+  click(row, "Without");
+
+  assert.deepEqual(onTerm.mock.calls[0].arguments, ['user="ann b"', false]);
+  assert.deepEqual(onTerm.mock.calls[1].arguments, ['user="ann b"', true]);
+});
+
+test("markup and direction overrides stay text in every part of a row", () => {
+  const text = "<img src=x>\u202e";
+  for (const open of [false, true]) {
+    const row = rowOf({ msg: `a${text}`, service: `b${text}`, fields: { [text]: `c${text}` } }, { open });
+
+    assert.equal(textOf(row).split("<img src=x>\\u202e").length - 1, 4);
+    assert.deepEqual(select(row, "img"), []);
+  }
+});
+
+test("matching members come first, and a matching field is shown even if a member repeats it", () => {
+  const content = { msg: '{"status":500,"user":"ann"}', fields: { user: "ann" } };
+
+  assert.deepEqual(textsOf(rowOf({ ...content, matches: { msg: [[22, 25]] } }), ".text"), ["user=ann status=500"]);
+  assert.deepEqual(textsOf(rowOf({ ...content, matches: { fields: { user: [[0, 3]] } } }), "mark"), ["ann"]);
+});
+
+test("an open row shows the text inside a wrapper even if only the wrapper matches", () => {
+  const row = rowOf({ msg: "stdout F hello", text: "hello", matches: { msg: [[0, 6]] } }, { open: true });
+
+  assert.deepEqual(textsOf(row, ".text"), ["hello"]);
+});
