@@ -57,7 +57,8 @@ export class Pages {
 
   /** Add messages, most of them new, wherever they belong; one that is known already changes nothing. */
   insert(messages) {
-    const last = this.list.length - 1;
+    // A forgotten page is read again only down to its last message, so older messages need a page of their own.
+    const last = this.list.at(-1)?.messages ? this.list.length - 1 : this.list.length;
     const places = new Map();
     for (const message of messages) {
       const found = this.list.findIndex((page) => message.id >= page.last.id);
@@ -76,7 +77,7 @@ export class Pages {
       if (!all.length) continue;
       const parts = [];
       while (all.length > 2 * SIZE) parts.unshift(this.page(all.splice(-SIZE)));
-      this.list.splice(Math.max(place, 0), isForgotten ? 0 : 1, this.page(all), ...parts);
+      this.list.splice(place, isForgotten ? 0 : 1, this.page(all), ...parts);
     }
     this.lay();
   }

@@ -239,3 +239,10 @@ test("a message within a forgotten page gets no second row", () => {
 
   assert.equal(pages.size, 12);
 });
+
+test("a message that is older than a forgotten last page is listed below it", () => {
+  const pages = pagesWithForgottenEnd();
+  pages.insert(messagesAt(1, 2));
+
+  assert.deepEqual(secondsOf(pages.between(12, 14)), [2, 1]);
+});
