@@ -45,9 +45,15 @@ class EndlessSource(Source):
 
     def __init__(self, name, query=""):
         self.name, self.query = name, query
-        self.limits, self.events = [], []
+        self.limits, self.events, self.polls = [], [], []
         self.backlog = 0
         self.starting = self.drained = False
+
+    def poll(self, *, is_sending):
+        self.polls.append(is_sending)
+
+    def close(self):
+        self.events.append("closed")
 
     def read(self, most_bytes, refused=()):
         self.limits.append(most_bytes)

@@ -1,8 +1,17 @@
 """Tests of what scripts.client.collector.catalog keeps."""
 
+from types import SimpleNamespace
+
+import pytest
+
 from scripts.client.collector import catalog
+from scripts.client.collector.content import Head
 from scripts.client.collector.streams import Gap, Mark, Stream
 from tests.unit.scripts.collector.fakes import MemoryState
+
+
+def file_with(prefix, start=0):
+    return SimpleNamespace(head=lambda: Head(start, b""), prefix=lambda: prefix)
 
 
 def test_a_stream_is_the_same_after_a_restart():
@@ -29,3 +38,34 @@ def test_finished_streams_are_forgotten_first_then_the_oldest_and_never_those_in
     streams.forget_oldest(needed={streams.get("needed")})
     assert {"newer", "open", "unreported", "needed"} == {stream.id for stream in catalog.Catalog(state.restarted())}
     assert "context older" not in state.values
+
+
+def test_a_forgotten_stream_is_found_neither_by_its_id_nor_by_its_content(monkeypatch):
+    monkeypatch.setattr(catalog, "MAX_GONE", 1)
+    streams = catalog.Catalog(MemoryState())
+    for gone_at, name in enumerate(("older", "newer"), 1):
+        streams.save(Stream(name, 0, "head", 0, id=name, gone_at=gone_at))
+    streams.forget_oldest(needed=())
+    assert streams.get("older") is None
+    assert [streams.get("newer")] == streams.starting_like(file_with("head"))
+
+
+def test_a_stream_is_found_once_by_its_latest_head_and_only_at_its_own_start():
+    streams, stream = catalog.Catalog(MemoryState()), Stream("a", 0, "he", 0)
+    streams.save(stream)
+    stream.head = "head"
+    streams.save(stream)
+    assert [stream] == streams.starting_like(file_with("header"))
+    assert [] == streams.starting_like(file_with("help"))
+    assert [] == streams.starting_like(file_with("head", start=4))
+
+
+@pytest.mark.parametrize(("path", "is_moved"), [("/a.log", False), ("/a.log.1", True)])
+def test_release_0_4_0_and_this_one_read_the_streams_of_each_other(path, is_moved):
+    catalog.Catalog(state := MemoryState()).save(Stream("/a.log", 0, "head", 7, id="a", path=path, is_frozen=True))
+    saved = state.load("stream a")
+    assert "is_frozen" not in saved
+    assert "offset" not in state.load("context a"), "it would undo the progress of that release"
+    stream = catalog.Catalog(MemoryState({"stream a": saved | {"created_ns": 1}})).get("a")
+    assert 7 == stream.offset
+    assert is_moved == stream.is_moved

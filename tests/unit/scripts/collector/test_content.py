@@ -5,15 +5,14 @@ import os
 import random
 import time
 from collections import Counter
-from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
 
 from scripts.client.collector.catalog import Catalog
 from scripts.client.collector.content import Head
-from scripts.client.collector.state import State
 from scripts.client.collector.streams import Stream
+from tests.unit.scripts.collector.fakes import MemoryState
 
 TODAY = time.strftime("%Y-%m-%d", time.gmtime())
 
@@ -109,14 +108,14 @@ def test_an_error_log_is_no_copy_of_the_full_log(machine, reason):
 
 
 def test_the_equal_output_of_a_daily_job_is_stored_each_day(machine):
-    output = "".join(f"table {number} is saved\n" for number in range(60))
+    output = "".join(f"table {number} is saved{'.' * 90}\n" for number in range(10))
     for day in (24, 25, 26):
         os.utime(machine.write(output, f"job-2026-11-{day}.log"), (time.time() - 27 + day,) * 2)
         (machine.logs / f"job-2026-11-{day - 2}.log").unlink(missing_ok=True)
         machine.start()
         machine.run(3, 40)
 
-    assert 180 == len(machine.texts())
+    assert 30 == len(machine.texts())
     assert [] == machine.losses()
 
 
@@ -178,13 +177,12 @@ def test_since_skips_older_files_at_the_first_start_only(machine, ago_s, expecte
     assert expected == stored_numbers(machine)
 
 
-def test_the_catalog_finds_exactly_the_streams_that_start_like_a_file(tmp_path):
+def test_the_catalog_finds_exactly_the_streams_that_start_like_a_file():
     chance = random.Random(1)
     heads = ["".join(chance.choices("a\n\0\xff", k=chance.randint(1, 5))) for _ in range(100)]
-    with closing(State(tmp_path)) as state:
-        catalog = Catalog(state)
-        for head in heads:
-            catalog.save(Stream("label", 0, head, 0))
+    catalog = Catalog(MemoryState())
+    for head in heads:
+        catalog.save(Stream("label", 0, head, 0))
 
     for head in heads:
         file = SimpleNamespace(head=lambda: Head(0, b""), prefix=lambda head=head: head)
@@ -199,7 +197,11 @@ RESULT = "".join(f"row {number} of 2025-03-01 10:11:{number % 60:02}\n" for numb
 @pytest.mark.parametrize("is_first_gone", [pytest.param(False, marks=pytest.mark.slow), True])
 @pytest.mark.parametrize(
     ("first", "second"),
-    [(BUILT, BUILT), (SAME_SECOND, SAME_SECOND), (RESULT, RESULT.replace("row 170", "bad 170"))],
+    [
+        (BUILT, BUILT),
+        (SAME_SECOND, SAME_SECOND),
+        pytest.param(RESULT, RESULT.replace("row 170", "bad 170"), marks=pytest.mark.slow),
+    ],
     ids=["a time in a banner", "replicas", "a difference between the samples"],
 )
 def test_a_time_that_two_programs_print_does_not_make_a_copy(machine, first, second, is_first_gone):

@@ -1,20 +1,22 @@
 """What the collector concludes from the content, name and times of one file: whether it is a copy, and is wanted."""
 
+import bz2
 import gzip
+import lzma
 import os
 from pathlib import Path
 
 import pytest
 
 from scripts.client.collector import copies
-from scripts.client.collector.content import COMPARED_BYTES, OpenFile
+from scripts.client.collector.content import COMPARED_BYTES, OpenFile, prefix_bytes
 from scripts.client.collector.first_use import FirstUse
 from scripts.client.collector.listing import Name
 from scripts.client.collector.streams import Stream
 from tests.unit.scripts.collector.fakes import MemoryState
+from tests.unit.scripts.collector.tracked import STEPS, timed
 
 SECOND_NS = 10**9
-STEPS = b"".join(b"step %03d is done\n" % number for number in range(100))  # no times, so the bytes prove nothing
 FEWER_STEPS, MORE_STEPS = STEPS[:1_530], STEPS + b"finished\n"
 BEGAN_S, WRITTEN_S = 1_000, 2_000  # the first and the last write to the log app.log
 
@@ -277,3 +279,221 @@ def test_an_archive_is_a_backlog_if_the_first_listing_finds_it_whatever_its_time
     assert first_use.is_backlog(archive)
     first_use.end_first_listing()
     assert not first_use.is_backlog(archive)
+
+
+@pytest.mark.parametrize(
+    ("data", "is_stored", "continues"),
+    [(STEPS, False, True), (STEPS, True, False), (timed(0, 1), True, True)],
+    ids=["unsent", "stored", "unique"],
+)
+def test_an_old_unlisted_file_takes_over_only_with_unique_bytes_or_to_save_unsent_ones(
+    opened, data, is_stored, continues
+):
+    stream = stream_in(opened("app.log", data))
+    stream.offset = len(data) if is_stored else 0
+    file = born(opened("other", data + b"more\n", pattern="", is_matched=False), 1)
+    assert continues == copies.continues(file, stream)
+
+
+@pytest.mark.parametrize(
+    ("name", "is_truncated", "is_gone", "continues"),
+    [
+        ("app.log", True, True, False),
+        ("app.log", True, False, True),
+        ("app.log", False, True, True),
+        ("b.log", True, True, True),
+    ],
+)
+def test_unique_bytes_continue_a_log_except_in_its_own_file_long_after_a_truncation(
+    opened, name, is_truncated, is_gone, continues
+):
+    stream = stream_in(opened("app.log", timed(0, 1)))
+    if is_truncated:
+        stream.note_truncation()
+    stream.gone_at = WRITTEN_S if is_gone else 0
+    assert continues == copies.continues(opened(name, timed(0, 1), WRITTEN_S + 100), stream)
+
+
+@pytest.mark.parametrize(
+    ("compress", "is_matched", "waits_s"), [(bytes, True, 5), (bytes, False, 60), (gzip.compress, True, 60)]
+)
+def test_an_archive_or_an_unmatched_file_looks_like_a_copy_whatever_its_name(opened, compress, is_matched, waits_s):
+    stream = stream_in(opened("app.log", STEPS))
+    whole = opened("x", compress(STEPS), WRITTEN_S + 1, is_matched=is_matched)
+    short = opened("y", compress(STEPS[:170]), is_matched=is_matched)
+    assert waits_s == copies.rotation_timeout_s(short)
+    assert (waits_s == 60) == copies.continues(whole, stream)
+    assert (waits_s == 60) == copies.is_short_copy(short, stream)
+
+
+@pytest.mark.parametrize(
+    ("name", "data", "pattern", "born_s", "is_trusted"),
+    [
+        pytest.param("other", timed(0, 1, 2), "*", 1, True, id="listed"),
+        pytest.param("other", timed(0, 1), "", 1, True, id="not longer"),
+        pytest.param("other", timed(0, 1, 2), "", 1, False, id="older"),
+        pytest.param("other", timed(0, 1, 2), "", BEGAN_S + 1, True, id="newer"),
+        pytest.param("other", timed(0, 1, 2), "", 0, True, id="of unknown age"),
+        pytest.param("app.log.prev", timed(0, 1, 2), "", 1, True, id="older and named after the log"),
+    ],
+)
+def test_a_file_with_unique_bytes_is_read_further_unless_it_may_be_an_older_debug_log(
+    opened, name, data, pattern, born_s, is_trusted
+):
+    stream = stream_in(opened("app.log", timed(0, 1)))
+    assert is_trusted == copies.is_trusted(born(opened(name, data, pattern=pattern), born_s), stream)
+
+
+def test_an_older_file_that_is_named_after_the_log_still_needs_unique_bytes(opened):
+    stream = stream_in(opened("app.log", STEPS))
+    assert not copies.is_trusted(born(opened("app.log.prev", MORE_STEPS, pattern=""), 1), stream)
+
+
+@pytest.mark.parametrize(("name", "count", "is_copy"), [("other", 2, True), ("other", 3, False), ("app.log", 2, False)])
+def test_a_short_copy_is_shorter_and_is_not_the_new_file_of_the_log(opened, name, count, is_copy):
+    stream = stream_in(opened("app.log", timed(0, 1, 2)))
+    assert is_copy == copies.is_short_copy(opened(name, timed(*range(count))), stream)
+
+
+@pytest.mark.parametrize(
+    ("name", "is_proven"), [("app.log.1", True), ("app.log.2", False), ("target.1", True), ("target", False)]
+)
+def test_a_copy_may_be_named_after_the_log_or_after_its_current_file(opened, name, is_proven):
+    stream = stream_in(opened("app.log.2" if name.startswith("app") else "target", STEPS))
+    stream.label = "/logs/app.log"
+    assert is_proven == copies.is_proven(opened(name, STEPS), stream, is_compared=True)
+
+
+def test_unique_bytes_prove_a_copy_only_if_the_log_has_them_too(opened):
+    stream = stream_in(opened("app.log", timed(0)))
+    assert not copies.is_proven(opened("other", timed(0, 1)), stream, is_compared=True)
+
+
+def test_copies_rank_by_their_time_then_by_a_pattern_or_name_and_then_by_their_place(opened):
+    stream = stream_in(opened("app.log", STEPS))
+    best_first = [
+        opened("same time", STEPS, pattern=""),
+        opened("app.prev", STEPS, WRITTEN_S + 1, pattern=""),
+        opened("listed", STEPS, WRITTEN_S + 1),
+        opened("app.log", STEPS, WRITTEN_S + 1),
+        opened("longer", MORE_STEPS, WRITTEN_S + 1),
+        opened("unlisted", STEPS, WRITTEN_S + 1, pattern=""),
+    ]
+    assert best_first[::-1] == sorted(best_first, key=lambda file: copies.rank(file, stream))
+
+
+def test_a_difference_between_the_samples_shows_that_a_file_lacks_the_log(opened):
+    data = timed(*range(400))
+    stream = stream_in(opened("app.log", data))
+    other = opened("other", data[:5_000] + b"!" + data[5_001:])
+    assert stream.agrees_with(other)
+    assert not stream.is_all_in(other)
+    assert not copies.continues(other, stream)
+
+
+@pytest.mark.parametrize(
+    ("length", "sampled"), [(100, 100), (1_055, 1_024), (1_056, 1_056), (8_191, 4_096), (8_192, 8_192)]
+)
+def test_a_shorter_file_is_compared_up_to_the_last_sample_that_it_reaches(opened, length, sampled):
+    stream, file = stream_in(opened("app.log", STEPS * 6)), opened("copy", (STEPS * 6)[:length])
+    assert sampled == stream.sampled_length(file)
+    assert min(sampled, 4_096) == prefix_bytes(file.prefix())
+
+
+def test_a_growing_log_keeps_few_samples(opened):
+    stream = stream_in(file := opened("app.log", STEPS * 3))
+    for count in range(1, 7):
+        overwrite(file, STEPS * 3 + b"\n" * count)
+        assert stream.grow_with(file)
+    assert [2_048, 4_096, 5_103, 5_104, 5_105, 5_106] == [mark.end for mark in stream.marks]
+
+
+@pytest.mark.parametrize(
+    "compress",
+    [bytes, gzip.compress, bz2.compress, lambda data: lzma.compress(data, preset=0)],
+    ids=["plain", "gz", "bz2", "xz"],
+)
+def test_the_text_of_a_file_starts_after_its_hole_and_is_another_stream_than_without_it(opened, compress):
+    file = opened("holed", compress(bytes(10) + b"text\n"))
+    assert 10 == file.head().start
+    assert b"text\n" == file.head().sample
+    assert 15 == file.length()
+    assert not stream_in(opened("app.log", b"text\n")).starts_like(file)
+
+
+def test_a_damaged_archive_that_is_replaced_has_its_new_content_and_no_damage(opened):
+    file = opened("a.gz", gzip.compress(b"old\n")[:-4])
+    assert 4 == file.length()
+    assert b"old\n" == file.head().sample
+    assert file.damage
+    overwrite(file, gzip.compress(b"newer\n"))
+    assert 6 == file.length()
+    assert b"newer\n" == file.head().sample
+    assert not file.damage
+
+
+def test_a_zstd_archive_names_the_program_that_it_needs(opened, monkeypatch):
+    def start(*_, **__):
+        raise FileNotFoundError
+
+    monkeypatch.setattr("subprocess.Popen", start)
+    with pytest.raises(OSError, match="zstd is not installed"):
+        opened("a.zst", b"\x28\xb5\x2f\xfd....").length()
+
+
+def test_a_file_on_a_stale_mount_counts_as_deleted_and_takes_no_space(opened, monkeypatch):
+    def fail(_descriptor):
+        raise OSError("stale")
+
+    file = opened("a", b"text\n")
+    with monkeypatch.context() as stale:
+        stale.setattr(os, "fstat", fail)
+        stale.setattr(os, "fstatvfs", fail)
+        assert file.is_deleted()
+        assert 0 == file.disk_bytes()
+        assert not any(file.file_system_bytes())
+
+
+@pytest.mark.parametrize(
+    ("compress", "written_s", "born_s", "is_old"),
+    [
+        pytest.param(bytes, 2_999, 2_999, True, id="older"),
+        pytest.param(bytes, 3_000, 3_000, False, id="made at the first use"),
+        pytest.param(bytes, 2_999, 0, True, id="older, without a birth time"),
+        pytest.param(bytes, 3_000, 0, False, id="newer, without a birth time"),
+        pytest.param(gzip.compress, 2_999, 4_000, True, id="compressed later"),
+    ],
+)
+def test_a_file_from_before_the_first_use_is_a_backlog_and_is_unwanted_if_it_is_rotated(
+    opened, compress, written_s, born_s, is_old
+):
+    file = born(opened("a.log.1", compress(b"line\n"), written_s, is_matched=False), born_s)
+    assert is_old == after_restart().is_backlog(file)
+    assert is_old == after_restart().is_unwanted(file)
+
+
+@pytest.mark.parametrize(("written_s", "born_s"), [(2_500, 4_000), (4_000, 2_500)], ids=["backdated", "written since"])
+def test_a_rotated_file_with_one_old_time_is_wanted_as_a_backlog(opened, written_s, born_s):
+    file = born(opened("a.log.1", b"line\n", written_s, is_matched=False), born_s)
+    assert after_restart().is_backlog(file)
+    assert not after_restart().is_unwanted(file)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "used_s", "born_s", "is_new"),
+    [("a*", 1, 1_550, True), ("a*", 1, 0, True), ("b*", 1, 1_550, False), ("a*", 1_550, 1_550, False)],
+    ids=["matches", "no birth time", "does not match", "not older than the file"],
+)
+def test_a_file_is_no_backlog_if_a_pattern_was_already_waiting_for_it(
+    opened, tmp_path, earlier, used_s, born_s, is_new
+):
+    first_use = after_restart(last_scan_s=1_500, earlier_patterns={f"{tmp_path}/{earlier}": used_s * SECOND_NS})
+    assert is_new != first_use.is_backlog(born(opened("a.log", b"old\n", 1_600), born_s))
+
+
+def test_since_now_skips_the_lines_of_a_busy_file_only_in_the_first_listing(opened):
+    first_use, file = FirstUse(["*"], {"*": 4 * 10**9}, MemoryState(), 0), opened("a.log", b"line\n", 4 * 10**9 + 1)
+    assert 5 == first_use.first_offset(file)
+    assert not first_use.is_unwanted(file), "its later lines are wanted"
+    first_use.end_first_listing()
+    assert 0 == first_use.first_offset(file)

@@ -1,12 +1,14 @@
 """Tests of scripts.client.collector.delivery: each request is stored once, whatever happens to its answer."""
 
 import json
+from contextlib import suppress
 
 import pytest
 
 from scripts.client import RefusedError, UnavailableError
 from scripts.client.collector import delivery as module
 from scripts.client.collector.reports import Reports
+from scripts.client.collector.state import StateError
 from tests.unit.scripts.collector.fakes import EndlessSource, MemoryState, MovedClock
 
 FIRST, SECOND, THIRD = (f"2026-01-01T00:00:0{number}Z INFO line {number}" for number in (1, 2, 3))
@@ -249,3 +251,72 @@ def test_a_server_that_refuses_even_the_smallest_requests_is_an_error():
     with pytest.raises(RefusedError):
         all(delivery.step(failing(RefusedError(413, "too large"))) for _ in range(20))
     assert module.FEWEST_BYTES == source.limits[-1]
+
+
+def test_a_collector_is_drained_only_when_every_source_is():
+    delivery, _ = delivery_of(first := EndlessSource("a"), second := EndlessSource("b"))
+    first.drained = True
+    assert not delivery.is_drained()
+    second.drained = True
+    assert delivery.is_drained()
+
+
+def test_sources_learn_whether_a_request_is_under_way_also_while_the_disk_is_full():
+    def fail():
+        raise StateError("the disk is full")
+
+    delivery, state = resumed(CommittingState(), source := EndlessSource("a"))
+    state.commit = fail
+    delivery.poll()
+    with pytest.raises(StateError):
+        delivery.step(accept)
+    delivery.poll()
+    assert [False, True] == source.polls
+
+
+@pytest.mark.parametrize(("status", "query"), [(400, "topic=new"), (403, "topic=new"), (401, "topic=old")])
+def test_a_saved_request_gets_the_new_options_for_good_only_if_its_own_are_refused(status, query):
+    delivery, state = resumed(CommittingState(), EndlessSource("a", "topic=old"))
+    with pytest.raises(UnavailableError):
+        delivery.step(failing(UnavailableError("outage")))
+    delivery, state = resumed(state, EndlessSource("a", "topic=new"))
+    with suppress(RefusedError):
+        delivery.step(failing(RefusedError(status, "refused")))
+    delivery.poll()
+    assert query == state.restarted().load("pending")["query"]
+    assert (query == "topic=old") == Reports(state).is_drained(), "a changed request is a doubt"
+
+
+def test_a_refusal_is_forgotten_after_a_minute_although_its_source_has_nothing_more():
+    refused, other = EndlessSource("a"), EndlessSource("b", "topic=b")
+    delivery, _ = delivery_of(refused, other, clock=(clock := MovedClock()))
+    with pytest.raises(RefusedError):
+        delivery.step(failing(RefusedError(403, "refused")))
+    delivery.step(accept)
+    refused.read = other.read = lambda *_: None
+    assert not delivery.step(accept)
+    assert delivery.has_refusals
+    clock.now_s += 60
+    assert not delivery.step(accept)
+    assert not delivery.has_refusals
+
+
+@pytest.mark.parametrize(
+    ("may_be_stored", "stored", "is_doubt"), [(True, 1, True), (True, 0, False), (False, 1, False)]
+)
+def test_a_late_request_is_a_doubt_only_if_it_may_have_stored_records_twice(may_be_stored, stored, is_doubt):
+    delivery, reports = delivery_of(EndlessSource("a"), clock=(clock := MovedClock()))
+    with pytest.raises(UnavailableError):
+        delivery.step(failing(UnavailableError("outage", may_be_stored=may_be_stored)))
+    clock.now_s += 86_400
+    delivery.step(lambda *_: {"chunks": [{}], "stored": stored})
+    assert is_doubt != reports.is_drained()
+
+
+def test_smaller_requests_and_differing_records_are_printed_but_not_stored(capsys):
+    delivery, reports = delivery_of(EndlessSource("a"))
+    delivery.step(failing(RefusedError(413, "too large")))
+    assert "smaller" in capsys.readouterr().err
+    delivery.step(lambda *_: {"chunks": [{}], "stored": 0, "differing": 7})
+    assert "7 records" in capsys.readouterr().err
+    assert reports.is_drained()

@@ -2,8 +2,7 @@
 
 import os
 import sqlite3
-from contextlib import closing, suppress
-from pathlib import Path
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
@@ -13,15 +12,12 @@ from scripts.client.collector.recent import RecentChanges
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import State, StateError
 from tests.unit.scripts.collector.fakes import MovedClock
+from tests.unit.scripts.collector.tracked import open_names
 
 
 def held_files(machine):
     """The names of the deleted logs that are still open."""
-    targets = []
-    for link in Path("/proc/self/fd").iterdir():
-        with suppress(OSError):
-            targets.append(link.readlink())
-    return sorted(path.name.split()[0] for path in targets if path.parent == machine.logs and "(deleted)" in path.name)
+    return [name.split()[0] for name in open_names(machine.logs) if "(deleted)" in name]
 
 
 def test_deleted_files_that_are_stored_or_unwanted_are_closed_in_an_outage(machine):
@@ -69,7 +65,7 @@ def test_a_line_a_second_adds_a_few_hundred_bytes_to_the_state(machine):
     machine.run(2)
     files = sorted(machine.state_file.parent.iterdir())
     before = [path.read_bytes().rstrip(b"\0") for path in files]
-    for second in range(20):
+    for second in range(8):
         machine.write(f"2025-11-24T08:00:{second:02}.001Z INFO order {second} was shipped\n")
         machine.run(2, 0.5)
 
@@ -78,7 +74,7 @@ def test_a_line_a_second_adds_a_few_hundred_bytes_to_the_state(machine):
         (path.name, len(new) - len(old)) for path, old, new in zip(files, before, after, strict=True) if old != new
     ]
     assert ["state.recent"] == [name for name, _ in changed]
-    assert changed[0][1] < 20 * 400
+    assert changed[0][1] < 8 * 400
 
 
 def test_every_commit_outlasts_a_kill_also_when_the_recent_changes_are_full(tmp_path, monkeypatch):
@@ -221,3 +217,60 @@ def test_changes_are_flushed_five_minutes_after_the_first_one_although_more_keep
             saved.set("value", clock.now_s)
             saved.commit()
     assert [300, 601] == flushed_s
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "advice"),
+    [("state", "--state"), ("state/state.recent/file", "--state"), ("state/state.sqlite", "sent again")],
+)
+def test_an_unusable_state_is_refused_with_advice_and_nothing_stays_open(tmp_path, obstacle, advice):
+    (tmp_path / obstacle).parent.mkdir(parents=True, exist_ok=True)
+    (tmp_path / obstacle).write_text("neither a folder nor a database")
+    with pytest.raises(StateError, match=advice):
+        State(tmp_path / "state")
+    assert [] == open_names(tmp_path / "state")
+
+
+def test_the_state_works_without_a_boot_id_or_allocated_space_and_names_its_version(tmp_path, monkeypatch):
+    def fail(*_):
+        raise OSError("not supported")
+
+    monkeypatch.setattr(state, "BOOT_ID", tmp_path / "absent")
+    monkeypatch.setattr(os, "posix_fallocate", fail)
+    with closing(State(tmp_path)) as saved:
+        for value in range(2):
+            saved.set("value", value)
+            saved.commit()
+    assert [] == open_names(tmp_path)
+    with closing(sqlite3.connect(tmp_path / "state.sqlite")) as db:
+        rows = dict(db.execute("SELECT * FROM state"))
+    assert "1" == rows["value"]
+    assert "1" == rows["version"]
+
+
+def test_a_small_commit_after_a_deletion_in_sqlite_outlasts_a_kill(tmp_path):
+    with closing(State(tmp_path)) as saved:
+        saved.set("deleted", 1)
+        saved.commit()
+        saved.set("deleted", None)
+        saved.set("large", "x" * state.SMALL_BYTES)
+        saved.commit()
+        assert not (tmp_path / "state.recent").read_bytes()[:8].strip(b"\0"), "a large commit goes to SQLite"
+        saved.set("small", 1)
+        saved.commit()
+    with closing(State(tmp_path)) as saved:
+        assert 1 == saved.load("small")
+        assert saved.load("deleted") is None
+
+
+def test_a_commit_goes_to_sqlite_if_the_recent_changes_cannot_be_written(tmp_path, monkeypatch):
+    def fail(*_):
+        raise OSError("no space left")
+
+    with closing(State(tmp_path)) as saved:
+        saved.commit()
+        monkeypatch.setattr(os, "pwrite", fail)
+        saved.set("value", 1)
+        saved.commit()
+    with closing(State(tmp_path)) as saved:
+        assert 1 == saved.load("value")

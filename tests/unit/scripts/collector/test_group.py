@@ -24,3 +24,21 @@ def test_a_group_is_behind_while_any_member_is():
     assert group.is_starting()
     assert not group.is_drained()
     assert 3 == group.backlog_bytes()
+
+
+def test_a_saved_batch_without_an_owner_concerns_no_member():
+    group = Group([member := EndlessSource("a", "topic=a")], lambda _batch: None)
+    batch = group.read(100)
+    group.acknowledge(batch, [])
+    group.withdraw(batch)
+    assert [] == member.events
+    assert "" == group.query_for(batch)
+
+
+def test_every_member_is_polled_and_closed():
+    members = [EndlessSource(name) for name in "ab"]
+    group = Group(members, lambda _batch: None)
+    group.poll(is_sending=True)
+    group.close()
+    assert [[True]] * 2 == [member.polls for member in members]
+    assert [["closed"]] * 2 == [member.events for member in members]

@@ -2,10 +2,11 @@
 
 import base64
 import json
+from types import SimpleNamespace
 
 import pytest
 
-from scripts.client import UnavailableError
+from scripts.client import RefusedError, UnavailableError
 from scripts.client.collector.delivery import REQUEST_BYTES
 from scripts.client.collector.heartbeat import Heartbeat
 from scripts.client.collector.reports import Reports
@@ -54,3 +55,44 @@ def test_a_collector_keeps_up_if_it_has_started_and_needs_at_most_one_request(ba
     record = json.loads(base64.b64decode(bodies[0]["chunks"][0]["entries"][0]))
     assert behind_s == record["behind_s"]
     assert backlog == record["backlog_bytes"]
+
+
+def test_only_the_first_heartbeat_comes_as_soon_as_all_sources_have_caught_up():
+    clock, sent_s = MovedClock(), []
+    clock.now_s, sources = 0, [EndlessSource("a"), EndlessSource("b")]
+    heartbeat = Heartbeat(60, "", sources, MemoryState(), Reports(MemoryState()), clock=clock)
+    for clock.now_s in (1, 2, 3, 61, 62):
+        sources[1].starting = clock.now_s < 2
+        heartbeat.note_step(has_sent=False)
+        heartbeat.send_if_due(lambda *_: sent_s.append(clock.now_s))
+    assert [2, 62] == sent_s
+
+
+def test_the_time_of_catching_up_is_saved_at_the_start_and_at_each_heartbeat_unless_there_are_none(monkeypatch):
+    clock, state = MovedClock(), MemoryState()
+    monkeypatch.setattr("scripts.client.collector.heartbeat.time", SimpleNamespace(time=lambda: clock.now_s + 7_000))
+    heartbeat = Heartbeat(60, "", [], state, Reports(state), clock=clock)
+    assert 8_000 == state.load("caught up at")
+    clock.now_s += 20
+    heartbeat.note_step(has_sent=False)
+    clock.now_s += 10
+    heartbeat.send_if_due(lambda *_: None)
+    assert 8_020 == state.load("caught up at")
+    Heartbeat(None, "", [], state, Reports(state), clock=clock)
+    assert state.load("caught up at") is None
+
+
+@pytest.mark.parametrize(("error", "warnings"), [(UnavailableError("outage"), 0), (RefusedError(403, "no"), 1)])
+def test_a_failed_heartbeat_has_a_warning_of_its_own_unless_the_outage_is_known(capsys, error, warnings):
+    def post(query, _body):
+        queries.append(query)
+        raise error
+
+    clock, reports, queries = MovedClock(), Reports(MemoryState()), []
+    heartbeat = Heartbeat(2, "topic=a", [], MemoryState(), reports, clock=clock)
+    reports.warn("down", "delivery")
+    for _ in range(2):
+        clock.now_s += 2
+        heartbeat.send_if_due(post)
+    assert ["topic=a"] * 2 == queries
+    assert warnings == capsys.readouterr().err.count("heartbeat")

@@ -89,3 +89,66 @@ def test_a_stream_loses_its_pattern_when_that_excludes_it(tmp_path):
 
 def test_a_pattern_that_begins_with_a_dot_matches_hidden_files(tmp_path):
     assert [".b.log"] == list(labels(tmp_path, listing_of(tmp_path, ".*.log", [".b.log", "a.log"])))
+
+
+def test_only_one_rotation_is_taken_off_a_name_and_a_stem_must_be_at_its_start():
+    assert "app.1.log" == names.unrotated("app.1.log.2")
+    assert not names.has_stem_of("web.log", "app.log")
+
+
+def test_a_change_in_any_folder_is_noticed_also_above_a_wildcard(tmp_path):
+    listing = listing_of(tmp_path, "*/app.log", ["a/app.log", "b/app.log"])
+    for changed in ("a", "b", "."):
+        for name in ("a", "b", "."):
+            os.utime(tmp_path / name, (1, 1))
+        listing.names()
+        assert not listing.has_changed()
+        os.utime(tmp_path / changed, (2, 2))
+        assert listing.has_changed()
+
+
+def test_only_the_pattern_without_files_is_named_and_only_by_the_first_listing(tmp_path, capsys):
+    (tmp_path / "a.log").touch()
+    listing = Listing([f"{tmp_path}/*.log", f"{tmp_path}/absent/*.txt"], [], Reports(MemoryState()), {})
+    listing.names()
+    (tmp_path / "a.log").unlink()
+    listing.names()
+    [warning] = capsys.readouterr().err.splitlines()
+    assert "absent/*.txt" in warning
+
+
+def test_an_old_folder_counts_only_if_it_is_one_and_only_for_the_matched_logs(tmp_path, capsys):
+    listing = listing_of(tmp_path, "*.log", ["a.log", "a.txt", "archive", "old/a.txt.1", "old/a.log.1"])
+    assert {"a.log", "old/a.log.1"} == labels(tmp_path, listing).keys()
+    assert not capsys.readouterr().err
+
+
+def test_a_folder_that_cannot_be_listed_is_reported(tmp_path, capsys):
+    assert [] == listing_of(tmp_path, "file/*.log", ["file"]).names()
+    assert f"cannot read {tmp_path}/file" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("excluded", "count"), [("*/current", 0), ("*/data/a.log", 0), ("a.log.1", 1), ("b.log", 2)])
+def test_a_link_is_excluded_by_its_own_path_or_that_of_its_target(tmp_path, excluded, count):
+    listing = listing_of(tmp_path, "current", ["data/a.log", "data/a.log.1"], excluded=[excluded])
+    (tmp_path / "current").symlink_to("data/a.log")
+    assert count == len(listing.names())
+
+
+def test_neighbours_have_changed_since_the_given_time_and_are_not_behind_links(tmp_path):
+    listing = listing_of(tmp_path, "*.log", ["logs/a", "private/secret"])
+    (tmp_path / "logs/file").symlink_to(tmp_path / "private/secret")
+    (tmp_path / "logs/folder").symlink_to(tmp_path / "private")
+    changed_ns = (tmp_path / "logs/a").stat().st_ctime_ns
+    assert [f"{tmp_path}/logs/a"] == listing.neighbours(f"{tmp_path}/logs", 0)
+    assert listing.neighbours(f"{tmp_path}/logs", changed_ns)
+    assert [] == listing.neighbours(f"{tmp_path}/logs", changed_ns + 1)
+    assert [] == listing.neighbours(f"{tmp_path}/absent", 0)
+
+
+def test_a_stream_gets_the_first_pattern_that_asks_for_it_or_keeps_its_earlier_one():
+    listing = Listing(["/a/*.log", "/a/*"], [], Reports(MemoryState()), {"/a/*.log": ["debug.log"]})
+    assert "/a/*.log" == listing.pattern_of("/a/app.log", "/a/*")
+    assert "/a/*" == listing.pattern_of("/a/debug.log", "/a/*.log")
+    assert "/a/*" == listing.pattern_of("/b/app.log", "/a/*")
+    assert "" == listing.pattern_of("/b/app.log", "/b/*")

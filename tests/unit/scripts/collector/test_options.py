@@ -1,5 +1,6 @@
 """Wrong usage ends both command lines with code 2 and an example."""
 
+from types import SimpleNamespace
 from urllib.parse import parse_qs
 
 import pytest
@@ -86,3 +87,19 @@ def test_a_value_just_beyond_its_limit_is_refused(values):
 def test_docker_and_kubernetes_have_their_usual_folders():
     assert ["/var/lib/docker/containers/*/*-json.log*"] == Settings(docker=True).file_patterns()
     assert ["/var/log/pods/*/*/*.log*"] == Settings(kubernetes=True).file_patterns()
+
+
+@pytest.mark.parametrize(
+    ("variable", "zone"), [("/usr/share/zoneinfo/posix/Asia/Tokyo", "Asia/Tokyo"), ("XYZ-9", "+0900"), ("", "+0900")]
+)
+def test_the_local_zone_is_named_if_possible_and_else_is_its_offset(monkeypatch, variable, zone):
+    monkeypatch.setenv("TZ", variable)
+    monkeypatch.setattr("scripts.client.collector.options.time", SimpleNamespace(strftime={"%z": "+0900"}.get))
+    assert [zone] == parse_qs(Settings(["a.log"]).query())["tz"]
+
+
+def test_only_the_journal_needs_journalctl(monkeypatch):
+    monkeypatch.setattr("shutil.which", lambda _name: None)
+    assert Settings(["a.log"]).journal_folder() is None
+    with pytest.raises(ValueError, match="journalctl"):
+        Settings(journal=True)

@@ -14,7 +14,7 @@ from scripts.client.collector import files, inputs, run
 from scripts.client.collector.delivery import REFUSED_S, REQUEST_BYTES, Delivery
 from scripts.client.collector.heartbeat import Heartbeat
 from scripts.client.collector.options import Settings
-from scripts.client.collector.plan import plan_of
+from scripts.client.collector.plan import FILE_BYTES, plan_of
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import State
 from scripts.client.collector.syslog import Syslog
@@ -268,7 +268,15 @@ def test_a_source_overrides_flags_which_override_the_top_of_the_file_but_lists_a
         ('keep_deleted = "1GB"\nkeep-deleted = "2GB"', "twice"),
         ('[[source]]\npath = "a"', "did you mean patterns"),
         (f"{REST}fields.version = 1.10", "a text"),
-        ("[[source]]\npatterns = [1]", "list of texts"),
+        ("[[source]]\npatterns = ['a', 1]", "list of texts"),
+        ("source = 1", "double brackets"),
+        ("source = [{ journal = true }, 'a']", "double brackets"),
+        ("[[source]]\npatterns = ''", "empty"),
+        ("[[source]]\nqqq = 1", "the keys are patterns"),
+        (f"{REST}fields = ['a=b', 1]", "needs a table"),
+        (f"{REST}fields = 'a=b'", "needs a table"),
+        (f"{REST}fields.'a=b' = 'c'", "without ="),
+        pytest.param("#" * (FILE_BYTES + 1), "no list of sources", id="a log"),
         ("[[source]]\njournal = true\n" * 2, "already read by"),
     ],
 )
@@ -320,3 +328,27 @@ def test_the_budget_and_the_node_reach_the_files(tmp_path, monkeypatch):
         inputs.open_inputs(plan_of(flags), state := MemoryState(), Reports(state), stack)
     assert 5_000 == given["deleted_bytes"]
     assert "node-1" == given["node"]
+
+
+def test_a_file_in_another_encoding_is_refused(tmp_path):
+    (tmp_path / "s.toml").write_bytes("# Grüße".encode("latin-1"))
+    with pytest.raises(ValueError, match="UTF-8"):
+        plan_of({"sources": str(tmp_path / "s.toml")})
+
+
+def test_a_file_may_have_only_defaults_and_fields_as_on_the_command_line(tmp_path):
+    (tmp_path / "s.toml").write_text('field = ["env=prod"]')
+    [source] = plan_of({"sources": str(tmp_path / "s.toml"), "patterns": ["/a"]}).sources.values()
+    assert ["env=prod"] == source.field
+
+
+def test_sources_may_read_different_journals_and_files_in_a_folder_that_looks_like_a_pattern(tmp_path, monkeypatch):
+    monkeypatch.setattr("shutil.which", lambda name: name)
+    (folder := tmp_path / "[1]").mkdir()
+    (folder / "a.log").touch()
+    (folder / "s.toml").write_text(
+        '[[source]]\njournal = true\npatterns = ["a.log", "*.txt"]\n[[source]]\njournal_dir = "j"'
+    )
+    first, second = plan_of({"sources": str(folder / "s.toml")}).sources.values()
+    assert [f"{tmp_path}/[[]1]/a.log", f"{tmp_path}/[[]1]/*.txt"] == first.file_patterns()
+    assert f"{folder}/j" == second.journal_folder()

@@ -2,6 +2,7 @@
 
 import base64
 import json
+from types import SimpleNamespace
 
 import pytest
 
@@ -68,3 +69,27 @@ def test_a_waiting_loss_keeps_the_collector_from_being_drained():
     reports = Reports(MemoryState())
     reports.loss("a")
     assert not reports.is_drained()
+
+
+def test_warnings_with_different_texts_are_each_printed_once(capsys):
+    reports = Reports(MemoryState(), MovedClock())
+    for text in "abab":
+        reports.warn(text)
+    assert 2 == len(capsys.readouterr().err.splitlines())
+
+
+def test_stored_reports_are_not_sent_again_after_a_restart():
+    reports = Reports(state := MemoryState())
+    reports.loss("a")
+    reports.doubt("b")
+    reports.acknowledge(reports.read(100_000), [])
+    assert Reports(state.restarted()).is_drained()
+
+
+def test_a_loss_is_stored_although_it_cannot_be_printed(monkeypatch):
+    def fail(_text):
+        raise BrokenPipeError
+
+    monkeypatch.setattr(module, "sys", SimpleNamespace(stderr=SimpleNamespace(write=fail)))
+    (reports := Reports(MemoryState())).loss("a")
+    assert ["error: a"] == waiting(reports)

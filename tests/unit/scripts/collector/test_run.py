@@ -1,5 +1,8 @@
 """Tests of the collector's loop, with a clock that only its pauses move."""
 
+import re
+import resource
+import signal
 from itertools import pairwise
 from types import SimpleNamespace
 
@@ -7,8 +10,10 @@ import pytest
 
 from scripts.client import RefusedError, UnavailableError
 from scripts.client.collector import run
+from scripts.client.collector.options import Settings
 from scripts.client.collector.reports import Reports
-from tests.unit.scripts.collector.fakes import MemoryState
+from scripts.client.collector.state import StateError
+from tests.unit.scripts.collector.fakes import EndlessSource, MemoryState
 
 
 @pytest.fixture
@@ -19,9 +24,19 @@ def clock(monkeypatch):
     return made
 
 
-def loop_of(step=None, *, connection=None, listeners=(), has_refusals=False, noted=None, is_drained=lambda: True):
-    delivery = SimpleNamespace(poll=list, step=lambda _post: step(), is_drained=is_drained, has_refusals=has_refusals)
-    heartbeat = SimpleNamespace(send_if_due=id, note_step=lambda has_sent: noted is None or noted.append(has_sent))
+def loop_of(
+    step=None,
+    *,
+    connection=None,
+    listeners=(),
+    has_refusals=False,
+    noted=None,
+    is_drained=lambda: True,
+    poll=list,
+    beat=id,
+):
+    delivery = SimpleNamespace(poll=poll, step=lambda _post: step(), is_drained=is_drained, has_refusals=has_refusals)
+    heartbeat = SimpleNamespace(send_if_due=beat, note_step=lambda has_sent: noted is None or noted.append(has_sent))
     return run._Loop(connection, delivery, heartbeat, listeners, Reports(MemoryState()))
 
 
@@ -116,3 +131,133 @@ def test_the_pauses_between_retries_grow_and_begin_anew_after_a_success(clock):
     loop_of(step).run(once=True)
     assert attempts_s[7] - attempts_s[6] >= 2.5
     assert attempts_s[9] - attempts_s[8] <= 0.5
+
+
+def test_an_idle_collector_polls_twice_a_second_and_sends_heartbeats_until_it_is_stopped(clock):
+    def poll():
+        polls_s.append(clock.now_s)
+        if clock.now_s == 1:
+            loop.stop()
+
+    polls_s, beats_s, answers = [], [], [True, True]
+    loop = loop_of(lambda: bool(answers and answers.pop()), poll=poll, beat=lambda _post: beats_s.append(clock.now_s))
+    loop.run(once=False)
+    assert [0, 0.5, 1] == polls_s
+    assert {0, 0.5} == set(beats_s)
+
+
+@pytest.mark.usefixtures("clock")
+def test_once_ends_with_a_heartbeat_after_it_has_caught_up():
+    events = []
+    loop_of(lambda: False, noted=events, beat=lambda _post: events.append("heartbeat")).run(once=True)
+    assert [False, "heartbeat"] == events[-2:]
+
+
+@pytest.mark.usefixtures("clock")
+def test_a_stop_closes_every_listener():
+    stopped = []
+    listeners = [SimpleNamespace(stop=lambda name=name: stopped.append(name), is_drained=lambda: True) for name in "ab"]
+    (loop := loop_of(listeners=listeners)).stop()
+    loop.run(once=False)
+    assert ["a", "b"] == stopped
+
+
+@pytest.mark.usefixtures("clock")
+def test_an_outage_is_printed_at_its_start_and_its_end_and_hides_no_refusal(capsys):
+    def step():
+        if isinstance(outcome := outcomes.pop(0), Exception):
+            raise outcome
+        return outcome
+
+    outcomes = [UnavailableError("first"), UnavailableError("second"), RefusedError(403, "denied"), True]
+    outcomes += [UnavailableError("third"), False]
+    loop_of(step).run(once=True)
+    assert ["first", "denied", "again", "third"] == re.findall(
+        "first|second|third|denied|again", capsys.readouterr().err
+    )
+
+
+@pytest.mark.parametrize(("status", "blames_release"), [(400, True), (403, False)])
+def test_only_a_bad_request_for_a_new_parameter_suggests_an_old_server(status, blames_release):
+    def answer(_method, path, *_, retry_s):
+        assert 0 == retry_s, "the loop retries, and polls meanwhile"
+        if "drop=" in path:
+            raise RefusedError(status, "refused")
+        return {}, {}
+
+    with pytest.raises(RefusedError) as raised:
+        loop_of(connection=SimpleNamespace(facades=1, answer=answer)).check("tz=UTC", {"tz=UTC&drop=a": ""})
+    assert status == raised.value.status
+    assert blames_release == ("0.4.0" in str(raised.value))
+
+
+@pytest.fixture
+def process(clock, monkeypatch):  # noqa: ARG001
+    """The surroundings of `collect`: a source that is drained after one batch, a state, and a server."""
+
+    def answer(*_, **__):
+        made.events.append("request")
+        return {"chunks": [{}], "stored": 2, "dropped": made.dropped}, {}
+
+    def open_inputs(_plan, _state, _reports, _stack):
+        return SimpleNamespace(sources={"a": source}, listeners=[], queries={})
+
+    def poll(**_):
+        made.events.append("poll")
+        made.on_poll()
+
+    made = SimpleNamespace(events=[], dropped=0, on_poll=list, limits=[], state=MemoryState())
+    made.source = source = EndlessSource("a")
+    batches = [source.read(0)]
+    source.read, source.poll, source.drained = lambda *_: batches and batches.pop(), poll, True
+    made.state.folder = "/state"
+    made.state.commit = lambda: made.events.append("commit")
+    made.state.finish = lambda: made.events.append("finish")
+    made.state.close = lambda: made.events.append("close")
+    monkeypatch.setattr(run, "State", lambda _folder: made.state)
+    monkeypatch.setattr(run, "open_inputs", open_inputs)
+    monkeypatch.setattr(run, "POLL_S", 60)  # however long the thread of a request takes, no poll falls into it
+    monkeypatch.setattr(resource, "getrlimit", lambda _kind: (10, 99))
+    monkeypatch.setattr(resource, "setrlimit", lambda _kind, limits: made.limits.extend(limits))
+    made.collect = lambda **flags: run.collect(SimpleNamespace(facades=1, answer=answer), Settings(["/a"], **flags))
+    return made
+
+
+def test_a_start_is_saved_before_the_first_request_and_the_end_restores_the_signals(process, capsys):
+    handlers = list(map(signal.getsignal, (signal.SIGTERM, signal.SIGINT)))
+    assert 0 == process.collect(once=True)
+    assert ["commit", "poll", "commit", "request"] == process.events[:4]
+    assert ["finish", "close"] == process.events[-2:]
+    assert [99, 99] == process.limits
+    assert "/state" in capsys.readouterr().err
+    assert handlers == list(map(signal.getsignal, (signal.SIGTERM, signal.SIGINT)))
+
+
+def test_a_start_outlasts_a_full_disk_and_a_fixed_limit_on_open_files(process, monkeypatch):
+    def commit():
+        if "request" not in process.events:
+            raise StateError("the disk is full")
+
+    def refuse(*_):
+        raise ValueError("not allowed")
+
+    process.state.commit = commit
+    monkeypatch.setattr(resource, "setrlimit", refuse)
+    assert 0 == process.collect(once=True)
+
+
+@pytest.mark.parametrize(
+    ("drop", "dropped", "ending"), [([], 0, " 2 records stored"), (["a"], 0, " 0 dropped"), ([], 3, " 3 dropped")]
+)
+def test_the_last_line_counts_dropped_records_if_any_are_expected_or_found(process, capsys, drop, dropped, ending):
+    process.dropped = dropped
+    process.collect(once=True, drop=drop)
+    assert capsys.readouterr().err.rstrip().endswith(ending)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize(("once", "code"), [(False, 0), (True, 1)])
+def test_a_signal_before_all_is_stored_is_a_failure_only_with_once(process, number, once, code):
+    process.source.drained = False
+    process.on_poll = lambda: signal.getsignal(number)(number, None)
+    assert code == process.collect(once=once)

@@ -162,6 +162,7 @@ def test_the_unfinished_line_of_a_peer_that_hangs_up_is_stored(listener, connect
     deliver = connect("a")
     deliver(b"last words")
     deliver(b"")
+    assert -1 == deliver.accepted.fileno()
     listener.poll(is_sending=False)
     assert {"a": [b"last words"]} == by_host(listener.read(1_000))
 
@@ -169,3 +170,35 @@ def test_the_unfinished_line_of_a_peer_that_hangs_up_is_stored(listener, connect
 def test_a_full_batch_does_not_wait_for_a_poll(listener, connect):
     connect("a")(b"x" * 999 + b"\n")
     assert listener.read(1_000)
+
+
+def test_a_counted_message_of_exactly_the_largest_size_stays_whole():
+    largest = b"<1>" + b"a " * ((MESSAGE_BYTES - 4) // 2) + b"z"
+    assert [largest, b"<2>b\n"] == framed(b"%d %b<2>b\n" % (MESSAGE_BYTES, largest), 2 * MESSAGE_BYTES)
+
+
+def test_many_short_messages_that_arrive_at_once_stay_apart(monkeypatch):
+    monkeypatch.setattr(syslog, "MESSAGE_BYTES", 8)
+    assert [b"<1>a\n"] * 3 == framed(b"<1>a\n" * 3, 100)
+
+
+def test_the_rest_of_a_long_counted_message_is_not_taken_for_a_new_count(monkeypatch):
+    monkeypatch.setattr(syslog, "MESSAGE_BYTES", 8)
+    assert [b"<1>abcd ", b"5 <2>x", b"<3>\n"] == framed(b"14 <1>abcd 5 <2>x<3>\n", 1)
+
+
+def test_a_long_message_of_invalid_bytes_is_split_near_the_limit(monkeypatch):
+    monkeypatch.setattr(syslog, "MESSAGE_BYTES", 8)
+    assert [5, 5] == list(map(len, framed(b"\x80" * 10, 100)))
+
+
+def test_a_stop_queues_the_unfinished_lines_and_a_message_that_just_fits_is_no_loss(listener, connect, capsys):
+    deliver = connect("a")
+    deliver(b"last words")
+    listener.stop()
+    assert -1 == deliver.accepted.fileno()
+    batch = listener.read(10)
+    assert {"a": [b"last words"]} == by_host(batch)
+    listener.acknowledge(batch, [])
+    listener.close()
+    assert not capsys.readouterr().err

@@ -1,38 +1,31 @@
 """Which files scripts.client.collector.files puts into a batch, without a server."""
 
 import base64
+import gzip
+import json
 import os
-from types import SimpleNamespace
+from contextlib import closing
 
 import pytest
 
 from scripts.client.collector.content import OpenFile
-from scripts.client.collector.files import Files
-from scripts.client.collector.reports import Reports
-from scripts.client.collector.rotation import Tracker
-from tests.unit.scripts.collector.fakes import MemoryState, MovedClock
+from scripts.client.collector.source import Batch
+from tests.unit.scripts.collector.tracked import TrackedFolder
 
 
 @pytest.fixture
 def files_of(tmp_path):
     """Makes the source for some texts by file name, each with a pattern of its own. The first is the oldest."""
-    opened = []
 
     def make(texts, queries=(), **options):
         for time_s, (name, text) in enumerate(texts.items(), 1):
-            (tmp_path / name).write_text(text)
-            os.utime(tmp_path / name, (time_s, time_s))
-        state, clock = MemoryState(), MovedClock()
-        state.folder, reports = tmp_path / "state", Reports(state)
-        tracker = Tracker([str(tmp_path / name) for name in texts], [], state, reports, clock)
+            os.utime(logs.write(text if isinstance(text, bytes) else text.encode(), name), (time_s, time_s))
         by_pattern = {str(tmp_path / name): query for name, query in dict(queries).items()}
-        opened.append(files := Files(tracker, reports, clock, queries=by_pattern, **options))
-        files.poll(is_sending=False)
-        return SimpleNamespace(files=files, tracker=tracker, reports=reports, clock=clock)
+        logs.start(*texts, is_first=True, queries=by_pattern, **options)
+        return logs
 
-    yield make
-    for files in opened:
-        files.close()
+    with closing(TrackedFolder(tmp_path)) as logs:
+        yield make
 
 
 def take(files, most_bytes=10_000):
@@ -174,3 +167,91 @@ def test_a_loss_is_counted_only_when_no_request_may_have_its_bytes(files_of, tmp
     made.files.acknowledge(batch, [{"taken": 2}])
     made.files.poll(is_sending=False)
     assert not made.reports.has_failures
+
+
+def test_three_busy_logs_take_turns_in_a_fixed_order(files_of):
+    files = files_of({name: name * 2_000 for name in "abc"}).files
+    assert "abcabca" == "".join(take(files, 600) for _ in range(7))
+
+
+@pytest.mark.parametrize(("most_bytes", "expected"), [(635, "a"), (636, "ab"), (1_171, "ab"), (1_172, "abc")])
+def test_a_further_file_joins_a_batch_only_if_it_fits_beside_the_heads_and_fields(files_of, most_bytes, expected):
+    """Each chunk costs its 100 bytes, its head in Base64, and 300 bytes for its fields."""
+    files = files_of({name: name * 100 for name in "abc"}).files
+    assert expected == take(files, most_bytes)
+
+
+def test_a_chunk_has_the_first_lines_of_its_file_and_says_what_was_there_at_the_start(files_of):
+    made = files_of({"a": "old\n" * 20})
+    made.write(b"new\n", "a")
+    made.poll(0)
+    batch = made.files.read(10_000)
+    [first] = batch.chunks
+    assert first["is_first"]
+    assert first["is_history"]
+    assert 80 == first["backlog"]
+    made.files.acknowledge(batch, [{"taken": 30, "ends_history": True, "cut": {"part": 1}}])
+    made.start("a")
+    [second] = made.files.read(10_000).chunks
+    assert b"old\n" * 12 == base64.b64decode(second["head"])
+    assert not second["is_first"]
+    assert not second["is_history"]
+    assert 50 == second["backlog"]
+    assert {"part": 1} == second["cut"]
+
+
+def test_a_rest_that_a_server_has_left_is_offered_again_only_when_it_changes_and_keeps_its_cut(files_of):
+    made = files_of({"a": "abc"})
+    made.files.acknowledge(made.files.read(1_000), [{"taken": 1, "cut": "rest"}])
+    assert made.files.read(1_000) is None
+    made.write(b"d", "a")
+    made.poll(0)
+    made.files.acknowledge(made.files.read(1_000), [{"taken": 0}])
+    assert made.files.read(1_000) is None
+    made.poll(5)
+    [chunk] = made.files.read(1_000).chunks
+    assert b"bcd" == base64.b64decode(chunk["data"])
+    assert "rest" == chunk["cut"]
+
+
+@pytest.mark.parametrize(("name", "end"), [("a", "pause"), ("a.1", "close"), ("away", "close")])
+def test_the_unfinished_line_of_a_rotated_file_is_complete_after_five_seconds(files_of, name, end):
+    made = files_of({"a": "a"})
+    made.write(b"b", "a").rename(made.folder / name)
+    made.poll(0, 5)
+    assert end == made.files.read(1_000).chunks[0]["end"]
+
+
+def test_an_archive_is_read_to_its_end_before_the_next_but_plain_logs_keep_their_turns(files_of):
+    files = files_of({"a": gzip.compress(b"a" * 1_500), "b": gzip.compress(b"b" * 1_500), "c": "c" * 1_500}).files
+    assert "acacabcbb" == "".join(take(files, 600) for _ in range(9))
+
+
+def test_an_archive_is_a_backlog_in_its_whole_length_and_has_a_head_that_fits_the_request(files_of):
+    [chunk] = files_of({"a": gzip.compress(b"a" * 1_500)}).files.read(600).chunks
+    assert 1_500 == chunk["backlog"]
+    assert b"a" * 600 == base64.b64decode(chunk["head"])
+
+
+def test_a_collector_is_not_drained_while_any_log_lacks_lines_from_the_first_call(files_of):
+    made = files_of({"a": "a\n", "b": "b\n"}, {"b": "refused"})
+    assert not made.files.is_drained()
+    made.files.acknowledge(made.files.read(1_000, {"refused"}), [{"taken": 2}])
+    made.write(b"more\n", "a")
+    made.poll(0)
+    assert not made.files.is_drained()
+
+
+def test_a_saved_request_may_name_a_file_that_is_forgotten(files_of):
+    files = files_of({"a": "a\n"}, {"a": "x"}).files
+    batch = files.read(1_000)
+    saved = Batch(batch.chunks * 2, ["forgotten", *batch.position])
+    assert "" == files.query_for(saved)
+    files.acknowledge(saved, [{"taken": 2}] * 2)
+    assert 0 == files.backlog_bytes()
+
+
+def test_the_lines_of_a_renamed_container_get_its_new_name(files_of, tmp_path):
+    made = files_of({"abc/abc-json.log": "a\n"})
+    (tmp_path / "abc/config.v2.json").write_text(json.dumps({"Name": "/shop"}))
+    assert "shop" == made.files.read(1_000).chunks[0]["fields"]["container_name"]

@@ -38,6 +38,7 @@ def opened(tmp_path):
         ("2020-01-01 10:00:00.10{} up\n", 2),
         ("2020-01-01 10:00:0{}.000 up\n", 8),
         ("2026-01-02 10:00:00.10{} up\n", 1),
+        ("2026-13-01 10:00:00.10{} up\n", 8),
         ("160000000{}123 up\n", 2),
     ],
 )
@@ -63,11 +64,12 @@ def test_content_is_distinctive_by_a_time_or_its_length_unless_it_repeats_itself
         (b"\x1f", 59, True),
         (b"\x1f", 60, False),
         (b"text", 0, False),
+        (b"", 0, False),
         (gzip.compress(b"a"), 0.5, True),
         (gzip.compress(b"a"), 1, False),
         (gzip.compress(b"a")[:-4], 59, True),
     ],
-    ids=range(6),
+    ids=range(7),
 )
 def test_an_archive_is_awaited_while_it_is_written_or_for_a_minute_while_it_ends_early(
     opened, data, idle_s, is_unfinished
@@ -79,8 +81,15 @@ def test_an_archive_is_awaited_while_it_is_written_or_for_a_minute_while_it_ends
 
 @pytest.mark.parametrize(
     ("data", "offset"),
-    [(b"a\nb\nunfinished", 4), (b"unfinished", 0), ("a\nb".encode("utf-16-le"), 4), (b"a\n" + b"x" * 70_000, 70_002)],
-    ids=["lines", "no line", "UTF-16", "giant line"],
+    [
+        pytest.param(b"a\nb\nunfinished", 4, id="lines"),
+        pytest.param(b"ab\nunfinished", 3, id="odd length"),
+        pytest.param(b"unfinished", 0, id="no line"),
+        pytest.param("a\nb".encode("utf-16-le"), 4, id="UTF-16"),
+        pytest.param("a\nb".encode("utf-16-be"), 4, id="UTF-16, big-endian"),
+        pytest.param(b"a\n" + b"x" * 70_000, 70_002, id="giant line"),
+        pytest.param(b"x" * 70_000 + b"\nunfinished", 70_001, id="after a giant line"),
+    ],
 )
 def test_since_starts_after_the_last_whole_line_of_an_old_file(opened, data, offset):
     file = opened(data)

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from scripts.client.collector.workloads import workload_of
+from scripts.client.collector.workloads import with_workload, workload_of
 
 UID = "5f0c1c9e-7b1d-4a53-9d55-0c6f0e6b1a77"
 LONG = "kube-prometheus-stack-prometheus-node-exporter-production"
@@ -24,6 +24,10 @@ LONG = "kube-prometheus-stack-prometheus-node-exporter-production"
         ("migrate-20261124-x2kqp", "migrate-20261124"),
         ("my-nginx", "my-nginx"),
         ("debug", "debug"),
+        ("shop-7d9f8x2kqp", "shop-7d9f8x2kqp"),
+        (f"{LONG[:48]}-299489-3-x2kqp", LONG[:48]),
+        (f"{LONG[:45]}-2-3-x2kqp", f"{LONG[:45]}-2-3"),
+        (f"{LONG[:45]}-2-3-4567894-x2kqp", f"{LONG[:45]}-2-3"),
         (f"{LONG[:52]}-7d9f8x2kqp", LONG[:52]),
         (f"{LONG[:52]}-29948x2kqp", LONG[:52]),
         (f"{LONG}-x2kqp", LONG),
@@ -58,3 +62,9 @@ def test_without_the_option_the_service_stays_the_container(machine):
     machine.run()
 
     assert ["hello"] == machine.texts("@service=app")
+
+
+def test_a_file_of_no_pod_gets_no_workload_and_a_static_pod_must_end_in_its_node():
+    assert {"log.file.path": "/a.log"} == with_workload({"log.file.path": "/a.log"}, "node")
+    fields = {"k8s.pod.name": "db-0", "log.file.path": f"/pods/prod_db-0_{UID.replace('-', '')}/db/0.log"}
+    assert "db" == with_workload(fields, "node")["app"]
