@@ -99,8 +99,8 @@ class Sender:
             if self._has_given_up or is_sending():
                 self.lost += 1
                 self._report("exit", "log records are dropped while the program exits")
-            else:
-                self.lost += self._store([line], retry_s).count(False)
+            elif not all(self._store([line], retry_s)):
+                self.lost += 1  # only now, because the request itself may have logged records that are lost
         except UnavailableError as error:
             self.lost += 1
             self._has_given_up = True

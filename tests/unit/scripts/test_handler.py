@@ -4,6 +4,8 @@ import enum
 import functools
 import json
 import logging
+import math
+import queue
 import threading
 from contextlib import closing
 from decimal import Decimal
@@ -451,3 +453,50 @@ def test_the_log_lines_of_urllib3_are_hidden_only_during_a_request_of_the_handle
         logger_of(handler).info("first")
     assert not shown[0]
     assert urllib3_logger.filter(record)
+
+
+def test_each_kind_of_failure_is_printed_once_a_minute(monkeypatch, capsys):
+    def store(lines):
+        raise RefusedError(int(lines[0]), "refused")
+
+    now_s, printed_s, sender = 0, [], sender_with(store)
+    monkeypatch.setattr(sender_module, "time", SimpleNamespace(monotonic=lambda: now_s))
+    for now_s, status in {0: b"401", 1: b"403", 60: b"401", 61: b"401", 62: b"401"}.items():
+        sender.send_now(status, 0.0)
+        if capsys.readouterr().err:
+            printed_s.append(now_s)
+    assert [0, 1, 61] == printed_s
+
+
+def test_a_response_with_too_few_results_loses_the_record_but_raises_nothing(capsys):
+    sender = sender_with(lambda _lines: [])
+    sender.send_now(b"line", 0.0)
+    assert 1 == sender.lost
+    assert "ValueError" in capsys.readouterr().err
+
+
+def test_a_request_at_the_exit_does_not_send_what_it_logs_itself():
+    batches = []
+
+    def store(lines):
+        batches.append(lines)
+        if lines == [b"last words"]:
+            sender.send_now(b"about the request", 0.0)
+        return [{}]
+
+    sender = sender_with(store)
+    sender.send_now(b"last words", 0.0)
+    assert [[b"last words"]] == batches
+    assert 1 == sender.lost
+
+
+def test_a_full_batch_is_sent_without_waiting_for_further_records(monkeypatch):
+    monkeypatch.setattr(sender_module, "BATCH", 2)
+    monkeypatch.setattr(sender_module, "GATHER_S", 600)
+    batches = queue.SimpleQueue()
+    sender = sender_with(lambda lines: batches.put(lines) or [{}] * len(lines))
+    for line in (b"a", b"b", b"c"):
+        sender.put(line, 0.0)
+    assert [b"a", b"b"] == batches.get(timeout=60)
+    assert sender.flush(math.inf)
+    assert [b"c"] == batches.get_nowait()
