@@ -1,14 +1,10 @@
 """Tests of scripts.client.collector.journal, with a list of entries in place of journalctl."""
 
 import base64
-import json
 import random
-import struct
 import threading
 import time
 from contextlib import ExitStack, closing, suppress
-from itertools import dropwhile
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -16,13 +12,12 @@ import pytest
 from facade.ingest.maker import MessageMaker
 from scripts.client import UnavailableError
 from scripts.client.collector import boots, delivery, journal
-from scripts.client.collector.journalctl import Cursor, Journalctl
 from scripts.client.collector.reports import Reports
-from scripts.client.collector.source import Batch
+from scripts.client.collector.source import ENTRY_OVERHEAD, Batch
 from scripts.client.collector.state import State
 from tests.unit.scripts.collector.fakes import MemoryState, MovedClock
+from tests.unit.scripts.collector.journals import NOW_US, ListedJournal, entry_at
 
-NOW_US = time.time_ns() // 1_000
 PYTHON = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\n    g()\nValueError: no'
 JAVA = "java.lang.IllegalStateException: no\n\tat a.B.c(B.java:1)\nCaused by: java.io.IOException\n\t... 3 more"
 FRAME = "\tat a.B.c(B.java:1)"
@@ -30,46 +25,6 @@ FRAME = "\tat a.B.c(B.java:1)"
 
 def printed(text, **fields):
     return {"MESSAGE": text, "_STREAM_ID": "a", "__REALTIME_TIMESTAMP": str(NOW_US)} | fields
-
-
-def entry_at(number, text, *, boot=1, sequence=1, time_us=NOW_US, monotonic_us=None):
-    monotonic_us = number if monotonic_us is None else monotonic_us
-    cursor = f"s={sequence:032x};i={number:x};b={boot:032x};m={monotonic_us:x};t={time_us:x};x={text.encode().hex()}"
-    return {"MESSAGE": text, "__REALTIME_TIMESTAMP": str(time_us), "__CURSOR": cursor}
-
-
-class ListedJournal(Journalctl):
-    """Seeks as journalctl does: by the number in the same sequence, else by the clock of the boot, else by the time.
-
-    The entries before the number `oldest` are vacuumed while they are being read.
-    """
-
-    def __init__(self, file, entries, oldest):
-        super().__init__(str(file.parent), print)
-        entries = [{"__CURSOR": entry_at(index, "")["__CURSOR"]} | entry for index, entry in enumerate(entries, 1)]
-        self._entries = [(json.dumps(entry).encode(), Cursor.parse(entry["__CURSOR"])) for entry in entries]
-        for _, last in self._entries[-1:]:
-            ids = bytes.fromhex(last.boot + last.sequence)
-            numbers = struct.pack("<QQQ", len(entries), last.number, oldest or self._entries[0][1].number)
-            file.write_bytes(bytes(56) + ids + bytes(64) + numbers)
-
-    def boots(self):
-        return {cursor.boot for _, cursor in self._entries}
-
-    def entries(self, boot, *options):
-        given = dict(option.partition("=")[::2] for option in options)
-        start, since_us = Cursor.parse(given.get("--cursor", "")), float(given.get("--since", "@0")[1:]) * 10**6
-
-        def is_before(entry):
-            cursor = entry[1]
-            if cursor.sequence == start.sequence:
-                return cursor.number < start.number
-            if cursor.boot == start.boot:
-                return cursor.monotonic_us < start.monotonic_us
-            return cursor.time_us < max(start.time_us, since_us)
-
-        selected = list(dropwhile(is_before, (entry for entry in self._entries if entry[1].boot == boot)))
-        yield from selected[-1:] if "--lines" in given else selected
 
 
 def collect(machine, entries, requests=100, since_us=0, oldest=0):
@@ -249,130 +204,6 @@ def test_the_backlog_of_the_journal_keeps_its_times_after_a_recent_entry(machine
     assert "2017" == machine.messages("booted")[0]["time"][:4]
 
 
-def reader_of(source, put):
-    sink = SimpleNamespace(put=put, ended=lambda *_: None)
-    return boots.BootReader(source, sink, Reports(MemoryState()), positions={}, ends={}, start=None)
-
-
-def test_boots_are_read_from_the_oldest_on_and_a_damaged_one_holds_up_no_other(tmp_path, capsys):
-    class Damaged(ListedJournal):
-        def entries(self, boot, *options):
-            if int(boot, 16) == 3:
-                raise OSError("damaged")
-            return super().entries(boot, *options)
-
-    entries = [entry_at(boot, "", boot=boot, time_us=time_us) for boot, time_us in {1: 9, 2: 8, 3: 7, 4: 1}.items()]
-    read = []
-    source = Damaged(tmp_path / "system.journal", entries, 0)
-    assert reader_of(source, lambda _entry, position: not read.append(int(position.boot, 16))).read(follows=False)
-    assert [2, 1, 4] == read, "the latest boot goes last, whatever its clock says"
-    assert "cannot read the boot" in capsys.readouterr().err
-
-
-def test_a_reader_that_must_pause_continues_after_its_last_entry(tmp_path):
-    read = []
-    source = ListedJournal(tmp_path / "system.journal", [entry_at(1, "a"), entry_at(2, "b")], 0)
-    reader = reader_of(source, lambda entry, _position: read.append(json.loads(entry)["MESSAGE"]))
-    assert [False, False, True] == [reader.read(follows=False) for _ in range(3)]
-    assert ["a", "b"] == read
-
-
-@pytest.mark.parametrize("is_shown", [True, False])
-def test_a_follower_is_interrupted_only_for_an_entry_that_it_has_had_time_to_show(tmp_path, monkeypatch, is_shown):
-    class Following(ListedJournal):
-        def entries(self, boot, *options):
-            yield from super().entries(boot, *options)
-            if "--follow" in options and not self.kills:
-                grown = ListedJournal(tmp_path / "system.journal", [entry_at(1, "a"), entry_at(2, "b")], 0)
-                reader.watch()
-                assert not self.kills
-                yield from list(grown.entries(boot))[1:] if is_shown else ()
-                reader.watch()
-
-        def kill(self):
-            self.kills += 1
-
-    monkeypatch.setattr(boots, "WATCH_S", 0.0)
-    source = Following(tmp_path / "system.journal", [entry_at(1, "a")], 0)
-    source.kills = 0
-    reader = reader_of(source, lambda *_: True)
-    reader.read(follows=True)
-    assert is_shown != bool(source.kills)
-
-
-class ChangingJournal(Journalctl):
-    """Has the entries that a test has last given to `change`, and a file for each name."""
-
-    def __init__(self, folder):
-        super().__init__(str(folder), print)
-        self._files = {}
-
-    def change(self, entries, name="system.journal"):
-        self._files[name] = ListedJournal(Path(self.folder, name), entries, 0)
-
-    def boots(self):
-        return {boot for file in self._files.values() for boot in file.boots()}
-
-    def entries(self, boot, *options):
-        for file in self._files.values():
-            yield from file.entries(boot, *options)
-
-
-def test_a_boot_that_had_ended_is_read_again_when_its_file_grows(tmp_path):
-    """A folder may receive the journals of several machines."""
-    read, source = [], ChangingJournal(tmp_path)
-    reader = reader_of(source, lambda entry, _: not read.append(json.loads(entry)["MESSAGE"]))
-    remote = [entry_at(number, text, boot=2, sequence=2) for number, text in enumerate("ab", 1)]
-    source.change([entry_at(1, "local")])
-    for count in (1, 2):
-        source.change(remote[:count], "remote-web.journal")
-        assert reader.read(follows=False)
-    assert ["a", "local", "b"] == read
-
-
-def test_entries_that_move_to_another_file_while_they_are_read_are_not_repeated(tmp_path):
-    class Moving(ChangingJournal):
-        def entries(self, boot, *options):
-            yield from super().entries(boot, *options)
-            if read == ["a"] and not self.has_moved:
-                self.has_moved = True
-                self.change([entry_at(7, "a", sequence=2, monotonic_us=1), entry_at(8, "b", sequence=2)])
-                yield from super().entries(boot)
-
-    read, source = [], Moving(tmp_path)
-    source.has_moved = False
-    source.change([entry_at(1, "a")])
-    reader_of(source, lambda entry, _: not read.append(json.loads(entry)["MESSAGE"])).read(follows=False)
-    assert ["a", "b"] == read
-
-
-def test_moved_entries_from_before_the_position_are_skipped_if_journalctl_seeks_too_early(tmp_path):
-    class Early(ChangingJournal):
-        def entries(self, boot, *_options):
-            return super().entries(boot)
-
-    read, source = [], Early(tmp_path)
-    reader = reader_of(source, lambda entry, _: not read.append(json.loads(entry)["MESSAGE"]))
-    for sequence, texts in ((1, "ab"), (2, "abc")):
-        source.change([entry_at(number, text, sequence=sequence) for number, text in enumerate(texts, 1)])
-        reader.read(follows=False)
-    assert ["a", "b", "c"] == read
-
-
-def test_an_entry_that_is_too_long_is_stored_in_its_short_form_and_reported(tmp_path, capsys):
-    class Huge(ListedJournal):
-        def entries(self, boot, *options):
-            return ((b"", cursor) for _, cursor in super().entries(boot, *options))
-
-        def shortened(self, _boot, _cursor):
-            return b"short"
-
-    read, source = [], Huge(tmp_path / "system.journal", [entry_at(1, "a")], 0)
-    reader_of(source, lambda entry, _: not read.append(entry)).read(follows=False)
-    assert [b"short"] == read
-    assert "error: " in capsys.readouterr().err
-
-
 @pytest.fixture
 def clock(monkeypatch):
     made = MovedClock()
@@ -444,3 +275,229 @@ def test_a_clean_stop_and_start_keep_the_position_of_each_boot_and_the_left_entr
     with journal.open_journals({}, state, Reports(state), follows=False) as journals:
         assert [b"trace"] == entries_of(journals.read(1_000))
     assert state.load("journal progress j")["start"] is None, "the cursor is its own, and not a newer one of 0.4.0"
+
+
+@pytest.fixture
+def readers(monkeypatch, clock):  # noqa: ARG001
+    """The readers that journals start. A test calls `run` in place of the thread; each `read` calls one of `passes`."""
+    started = []
+
+    class Reader:
+        def __init__(self, program, sink, _reports, **saved):
+            self.program, self.sink, self.saved = program, sink, saved
+            self.calls, self.passes, self.has_looked, self.is_alive = [], [], False, True
+            started.append(self)
+
+        def place(self):
+            self.calls.append("place")
+
+        def watch(self):
+            self.calls.append("watch")
+
+        def read(self, *, follows):
+            self.calls.append("follow" if follows else "read")
+            return self.passes.pop(0)()
+
+    def thread(target, args, **_):
+        [reader] = args
+        reader.run = lambda: target(reader)
+        return SimpleNamespace(start=list, is_alive=lambda: reader.is_alive)
+
+    monkeypatch.setattr(journal, "BootReader", Reader)
+    monkeypatch.setattr(journal, "RESTART_S", 0)
+    monkeypatch.setattr(journal, "BLOCKED_S", 0)
+    monkeypatch.setattr(journal, "threading", SimpleNamespace(Thread=thread, Event=threading.Event))
+    return started
+
+
+def journals_of(state, *folders, since_us=0, follows=True):
+    wanted = {folder: journal.JournalOptions(f"topic={folder}", since_us) for folder in folders}
+    return journal.open_journals(wanted, state, Reports(state), follows=follows)
+
+
+def position_at(time_us, boot="b"):
+    return boots.Position(boot, f"t={time_us:x}", 1)
+
+
+def test_only_a_new_journal_starts_while_a_saved_request_is_under_way_and_only_it_gets_since(readers):
+    with journals_of(state := MemoryState(), "known"):
+        pass
+    with journals_of(state, "known", "new", since_us=7) as journals:
+        journals.poll(is_sending=True)
+        assert 1 == len(readers)
+        journals.poll(is_sending=False)
+    new, known = readers
+    assert boots.Start(7) == new.saved["start"]
+    assert ["place", "watch"] == new.calls
+    assert known.saved["start"] is None
+    assert [] == known.calls
+
+
+@pytest.mark.parametrize("next_call", ["poll", "acknowledge", "close"])
+def test_what_a_reader_has_placed_and_ended_is_saved_at_the_next_call_and_replaces_the_start(readers, next_call):
+    with journals_of(state := MemoryState(), "j", since_us=7) as journals:
+        journals.poll(is_sending=False)
+        readers[0].sink.placed([position := position_at(8)])
+        readers[0].sink.ended("b", position.cursor)
+        readers[0].is_alive = False
+        assert not journals.is_drained()
+        if next_call == "poll":
+            journals.poll(is_sending=False)
+        elif next_call == "acknowledge":
+            journals.acknowledge(Batch([{"entries": []}], {"boots": {"j": []}}), [{}])
+        else:
+            journals.close()
+        assert journals.is_drained()
+    with journals_of(state, "j", since_us=7) as journals:
+        journals.poll(is_sending=False)
+    assert {"positions": {"b": position}, "ends": {"b": position.cursor}, "start": None} == readers[1].saved
+
+
+def test_a_journal_is_starting_until_its_reader_has_looked_and_drained_when_it_has_ended_and_all_is_stored(readers):
+    with journals_of(MemoryState(), "j") as journals:
+        journals.poll(is_sending=False)
+        [reader] = readers
+        assert journals.is_starting()
+        reader.has_looked = True
+        assert not journals.is_starting()
+        assert not journals.is_drained()
+        reader.sink.put(b"a", position_at(1))
+        reader.is_alive = False
+        journals.poll(is_sending=False)
+        assert not journals.is_drained()
+        journals.acknowledge(journals.read(1_000), [{}])
+        assert journals.is_drained()
+    assert not journal_with(is_wanted=False).is_starting()
+
+
+def failing_pass():
+    raise OSError("journalctl has failed")
+
+
+def test_once_repeats_an_interrupted_pass_and_ends_after_a_whole_one(readers):
+    with journals_of(MemoryState(), "j", follows=False) as journals:
+        journals.poll(is_sending=False)
+        readers[0].passes = [lambda: False, lambda: True]
+        readers[0].run()
+    assert ["read"] * 2 == readers[0].calls
+
+
+def test_a_follower_outlasts_failures_and_does_not_report_the_one_that_its_close_causes(readers):
+    def closing_pass():
+        journals.close()
+        raise OSError("journalctl was killed")
+
+    with journals_of(state := MemoryState(), "j") as journals:
+        journals.poll(is_sending=False)
+        [reader] = readers
+        reader.passes = [failing_pass, lambda: True, closing_pass]
+        reader.run()
+    assert ["follow"] * 3 == reader.calls
+    assert reader.program.is_closed
+    [doubt] = state.load("doubts")
+    assert "has failed" in doubt
+
+
+def test_a_reader_must_pause_while_the_queue_is_full_and_after_the_close(readers, monkeypatch):
+    monkeypatch.setattr(journal, "QUEUE_BYTES", 2 * (ENTRY_OVERHEAD + 1))
+    with journals_of(MemoryState(), "j") as journals:
+        journals.poll(is_sending=False)
+        assert readers[0].sink.put(b"a", position_at(1))
+        assert not readers[0].sink.put(b"b", position_at(2))
+        journals.poll(is_sending=False)
+        journals.acknowledge(journals.read(1_000), [{}])
+    assert not readers[0].sink.put(b"c", position_at(3))
+
+
+def test_the_backlog_has_the_left_entries_and_ends_for_good_with_the_first_new_one(readers):
+    def chunk_after(*times_us, **result):
+        """Queue and store some entries in a run of their own, which is then killed."""
+        nonlocal state
+        with journals_of(state, "j") as journals:
+            journals.poll(is_sending=False)
+            for time_us in times_us:
+                readers[-1].sink.put(b"entry", position_at(time_us))
+            journals.poll(is_sending=False)
+            journals.acknowledge(batch := journals.read(1_000), [result])
+            state = state.restarted()
+        return batch.chunks[0]
+
+    state = MemoryState()
+    first = chunk_after(1, 2, left=[1], ends_history=True)
+    assert 2 == first["backlog"]
+    assert first["is_history"]
+    second = chunk_after(NOW_US - 1, NOW_US, 3)
+    assert 4 == len(second["entries"])
+    assert "open" == second["end"]
+    assert 2 == second["backlog"]
+    assert not second["is_history"]
+    assert 0 == chunk_after(4)["backlog"]
+
+
+def test_left_entries_of_the_last_run_wait_a_second_after_the_start_and_are_still_a_backlog(readers, clock):
+    with journals_of(MemoryState({"left entries": ["dHJhY2U="]}), "j") as journals:
+        journals.poll(is_sending=False)
+        assert readers
+        assert journals.read(1_000) is None
+        clock.now_s += 1
+        batch = journals.read(1_000)
+    assert "topic=j" == batch.query
+    assert 1 == batch.chunks[0]["backlog"]
+    assert batch.chunks[0]["is_history"]
+    assert "end" not in batch.chunks[0]
+
+
+def test_the_pause_that_completes_a_trace_counts_from_the_acknowledgement(clock):
+    source = journal_with(b"trace")
+    clock.now_s += 9
+    source.acknowledge(source.read(1_000), [{"left": [0]}])
+    assert source.read(1_000) is None
+
+
+@pytest.mark.usefixtures("clock")
+@pytest.mark.parametrize(("next_bytes", "most_bytes", "count"), [(1, 100, 2), (1, 99, 1), (50, 140, 2), (50, 139, 1)])
+def test_left_entries_go_alone_if_they_nearly_fill_a_batch_or_the_next_does_not_fit(next_bytes, most_bytes, count):
+    source = journal_with(b"x" * 90, b"y" * next_bytes)
+    source.acknowledge(source.read(250), [{"left": [0]}])
+    assert count == len(entries_of(source.read(most_bytes)))
+
+
+@pytest.mark.usefixtures("readers")
+def test_what_0_4_0_has_left_without_a_folder_belongs_to_the_journal_that_it_has_followed(clock):
+    state = MemoryState({"cursors": {"dropped": "i=1", "old": "i=1"}, "left entries": ["dHJhY2U="]})
+    with journals_of(state, "new", "old") as journals:
+        journals.poll(is_sending=False)
+        clock.now_s += 1
+        assert "topic=old" == journals.query_for(Batch([], {}))
+        assert "" == journals.query_for(Batch([], {"unknown": "i=1"}))
+        assert "topic=old" == journals.read(1_000).query
+        assert journals.read(1_000, refused={"topic=old"}) is None
+    assert state.load("left entries") is None
+
+
+def test_a_cursor_of_0_4_0_counts_only_once_and_its_request_moves_it(readers):
+    state = MemoryState({"cursors": {"j": "i=1", "boots": {}}})
+    with journals_of(state, "j") as journals:
+        journals.acknowledge(Batch([{"entries": []}], {"j": "i=2"}), [{}])
+    with journals_of(state, "j") as journals:
+        journals.poll(is_sending=False)
+    assert boots.Start(cursor="i=2") == readers[0].saved["start"]
+    assert [] == readers[0].calls
+    assert {"j": "i=1"} == state.load("cursors")
+    assert state.load("journal progress boots") is None
+
+
+def test_each_boot_of_a_batch_gets_the_position_of_its_last_entry(readers):
+    positions = [position_at(1, "a"), position_at(2, "a"), position_at(3, "b")]
+    with journals_of(state := MemoryState(), "j", "j 2") as journals:
+        journals.poll(is_sending=False)
+        [sink] = [reader.sink for reader in readers if reader.program.folder == "j 2"]
+        for position in positions:
+            sink.put(b"entry", position)
+        journals.poll(is_sending=False)
+        journals.acknowledge(journals.read(1_000), [{}])
+    with journals_of(state, "j", "j 2") as journals:
+        journals.poll(is_sending=False)
+    saved = {reader.program.folder: reader.saved["positions"] for reader in readers[2:]}
+    assert {"j": {}, "j 2": {"a": positions[1], "b": positions[2]}} == saved
+    assert {"j 2": positions[2].cursor} == state.load("cursors")

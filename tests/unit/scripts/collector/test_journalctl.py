@@ -2,7 +2,8 @@
 
 import io
 import json
-from contextlib import nullcontext
+import queue
+from contextlib import closing, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -27,7 +28,7 @@ def test_the_machine_of_a_file_is_its_folder_unless_it_was_received():
 @pytest.fixture
 def program(monkeypatch):
     """Stands for journalctl. Each run prints the next of its `outputs`, and ends with its `code`."""
-    program = SimpleNamespace(outputs=[], code=0, commands=[], kills=0)
+    program = SimpleNamespace(outputs=[], code=0, commands=[], kills=0, hints=[])
 
     def kill():
         program.kills += 1
@@ -35,7 +36,9 @@ def program(monkeypatch):
     def start(command, **_options):
         program.commands.append(command)
         output, code = io.BytesIO(program.outputs.pop(0)), program.code
-        return nullcontext(SimpleNamespace(stdout=output, stderr=[], kill=kill, wait=lambda: code, returncode=code))
+        return nullcontext(
+            SimpleNamespace(stdout=output, stderr=program.hints, kill=kill, wait=lambda: code, returncode=code)
+        )
 
     monkeypatch.setattr(journalctl.subprocess, "Popen", start)
     return program
@@ -73,3 +76,66 @@ def test_a_huge_entry_keeps_its_small_fields_and_the_start_of_its_message(progra
 def test_a_file_without_entries_has_no_header(tmp_path, size):
     (tmp_path / "system.journal").write_bytes(bytes(size))
     assert journalctl.header_of(tmp_path / "system.journal") is None
+
+
+def test_boots_are_the_ids_in_the_output_and_hints_are_passed_on(program):
+    program.outputs, program.hints = [b"a" * 32 + b"\nno id\n" + b"b" * 33], [b"Hint: join a group\n"]
+    hints = queue.SimpleQueue()
+    assert {"a" * 32} == journalctl.Journalctl("/j", hints.put).boots()
+    assert "journalctl: Hint: join a group" == hints.get(timeout=60)
+
+
+def test_a_close_ends_the_running_programs_but_no_finished_one(program):
+    program.outputs = [b"", b'{"__CURSOR":"i=1"}\n']
+    journal = journalctl.Journalctl("/j", print)
+    journal.boots()
+    with closing(journal.entries("b", "--follow")) as entries:
+        next(entries)
+        program.kills = 0
+        journal.close()
+        assert 1 == program.kills
+    assert journal.is_closed
+
+
+def test_an_entry_with_too_many_small_fields_keeps_its_cursor_and_message(program):
+    program.outputs = [b'{"A":"' + b"x" * journalctl.ENTRY_BYTES, b"text"]
+    entry = journalctl.Journalctl("/j", print).shortened("b", journalctl.Cursor.parse("i=1"))
+    assert {"__CURSOR": "i=1", "MESSAGE": "text"} == json.loads(entry)
+
+
+def test_a_long_entry_may_have_its_cursor_at_the_start(program, monkeypatch):
+    monkeypatch.setattr(journalctl, "ENTRY_BYTES", 80)
+    program.outputs = [b'{"__CURSOR":"i=7","A":"' + b"x" * 1_000 + b'"}\n']
+    assert [7] == [cursor.number for _, cursor in journalctl.Journalctl("/j", print).entries("b")]
+
+
+def test_a_folder_has_the_files_of_all_machines_and_the_local_journal_only_those_of_this_one(tmp_path, monkeypatch):
+    local, other = f"{'a' * 32}/system.journal", f"{'b' * 32}/system@1.journal~"
+    for name in (local, other, "remote-web.journal", "backup/system.journal", "notes"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    expected = {tmp_path / name for name in (local, other, "remote-web.journal")}
+    assert expected == set(journalctl.Journalctl(str(tmp_path), print).files())
+
+    monkeypatch.setattr(journalctl, "FOLDERS", [tmp_path / "absent", tmp_path])
+    monkeypatch.setattr(journalctl, "MACHINE_ID", tmp_path / "machine-id")
+    with pytest.raises(ValueError, match="--journal-dir"):
+        journalctl.Journalctl("", print).files()
+    (tmp_path / "machine-id").write_text("a" * 32)
+    assert [tmp_path / local] == journalctl.Journalctl("", print).files()
+
+
+def test_the_running_boot_is_spelled_as_in_the_journal_or_is_unknown(tmp_path, monkeypatch):
+    monkeypatch.setattr(journalctl, "BOOT_ID", tmp_path / "boot_id")
+    assert "" == journalctl.running_boot()
+    (tmp_path / "boot_id").write_text("ab-cd-ef\n")
+    assert "abcdef" == journalctl.running_boot()
+
+
+def test_a_file_that_may_not_be_read_is_not_taken_for_an_empty_one(tmp_path):
+    def refuse(*_, **__):
+        raise PermissionError
+
+    assert journalctl.header_of(tmp_path / "vacuumed.journal") is None
+    with pytest.raises(PermissionError):
+        journalctl.header_of(SimpleNamespace(open=refuse))
