@@ -216,12 +216,21 @@ def test_the_latest_boot_ignores_the_cursor_of_0_4_0_only_in_the_journal_of_one_
     assert texts == made.sink.texts
 
 
-def test_the_cursor_of_0_4_0_neither_reopens_an_ended_boot_nor_reports_an_earlier_one_as_gone(tmp_path):
+def test_the_cursor_of_0_4_0_does_not_reopen_an_ended_boot(tmp_path):
     entries = [entry_at(1, "earlier"), entry_at(2, "stored", boot=2), entry_at(3, "ended", boot=3)]
     source = journal_of(tmp_path, *entries, entry_at(4, "latest", boot=4))
     made = reader_after(source, ended=entries[2:], start=boots.Start(cursor=entries[1]["__CURSOR"]))
     made.reader.read(follows=False)
     assert ["latest"] == made.sink.texts
+    assert not made.state.values
+
+
+def test_a_boot_that_is_wholly_before_the_cursor_of_0_4_0_is_not_reported_as_gone(tmp_path):
+    stored = entry_at(2, "stored", boot=2)
+    source = journal_of(tmp_path, entry_at(1, "earlier"), stored)
+    made = reader_after(source, start=boots.Start(cursor=stored["__CURSOR"]))
+    made.reader.read(follows=False)
+    assert not made.sink.texts
     assert not made.state.values
 
 
@@ -370,3 +379,11 @@ def test_a_close_leaves_neither_a_partial_entry_nor_a_report(tmp_path):
         made.reader.read(follows=False)
     assert not made.sink.texts
     assert not made.state.values
+
+
+def test_a_boot_without_entries_gets_no_position(tmp_path):
+    source = journal_of(tmp_path, entry_at(1, "old", time_us=1))
+    source.boots = lambda: {f"{boot:032x}" for boot in (1, 2)}
+    made = reader_after(source, start=boots.Start(2))
+    made.reader.place()
+    assert [1] == list(map(len, made.sink.placements))

@@ -423,6 +423,7 @@ def test_the_backlog_has_the_left_entries_and_ends_for_good_with_the_first_new_o
         return batch.chunks[0]
 
     state = MemoryState()
+    assert chunk_after(1)["is_history"]
     first = chunk_after(1, 2, left=[1], ends_history=True)
     assert 2 == first["backlog"]
     assert first["is_history"]

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from scripts.client.collector import content, open_files
+from scripts.client.collector import catalog, content, open_files, rotation
 from tests.unit.scripts.collector.tracked import LINE_BYTES, STEPS, TrackedFolder, timed
 
 
@@ -149,7 +149,9 @@ def test_a_deleted_log_without_a_copy_stays_open_until_it_is_stored(logs):
     path = logs.write(timed(0, 1), age_s=100)
     logs.start()
     path.unlink()
-    logs.poll(0, 2, 2)
+    logs.poll(0)
+    assert not logs.tracker.is_settled()
+    logs.poll(2, 2)
     assert logs.tracker.is_settled(), "the search for a copy is not repeated"
     assert {"app.log": timed(0, 1)} == logs.store()
     logs.poll(0, 2)
@@ -295,6 +297,20 @@ def test_a_copy_that_has_become_a_log_is_followed_when_it_is_renamed(logs):
     assert {"other.log": timed(2, 3)} == logs.store()
 
 
+@pytest.mark.parametrize(("more", "doubts"), [(b"", 0), (timed(2), 1)], ids=["a copy", "a log"])
+def test_the_truncation_of_a_copy_is_a_doubt_only_once_it_has_become_a_log(logs, more, doubts):
+    path = stored_log(logs, timed(0, 1), age_s=100)
+    other = logs.write(timed(0, 1), "other.log")
+    path.write_bytes(b"")
+    logs.poll(0)
+    logs.write(more, "other.log")
+    logs.poll(2)
+    logs.store()
+    other.write_bytes(b"")
+    logs.poll(5, 2)
+    assert doubts == len(logs.doubts())
+
+
 def test_a_renamed_log_keeps_its_name_however_long_its_writer_pauses(logs):
     stored_log(logs, timed(0, 1)).rename(logs.folder / "other.log")
     logs.poll(0, 100)
@@ -416,12 +432,14 @@ def test_a_file_continues_after_the_longest_log_that_it_repeats(logs):
 
 @pytest.mark.parametrize(
     ("name", "compress", "expected"),
-    [("b.txt", bytes, {"b.txt": timed(0, 1)}), ("b.txt.1", bytes, {}), ("b.txt", gzip.compress, {})],
+    [("b.txt", bytes, {"b.txt": timed(*range(40))}), ("b.txt.1", bytes, {}), ("b.txt", gzip.compress, {})],
     ids=["a log", "a rotated copy", "an archive"],
 )
 def test_a_copy_for_another_topic_is_stored_only_if_it_is_a_plain_log(logs, name, compress, expected):
-    stored_log(logs, timed(0, 1), "*.log", "*.txt", tracking={"destinations": {f"{logs.folder}/*.txt": "topic=b"}})
-    logs.write(compress(timed(0, 1)), name)
+    stored_log(
+        logs, timed(*range(40)), "*.log", "*.txt", tracking={"destinations": {f"{logs.folder}/*.txt": "topic=b"}}
+    )
+    logs.write(compress(timed(*range(40))), name)
     logs.poll(0, 60)
     assert expected == logs.store()
     assert logs.reports.is_drained()
@@ -545,3 +563,166 @@ def test_old_archives_that_no_pattern_matches_are_neither_read_nor_awaited_nor_r
     assert not list(logs.tracker.streams)
     assert logs.tracker.is_settled()
     assert logs.reports.is_drained()
+
+
+@pytest.mark.parametrize(
+    ("written_s", "scanned_s", "restarts", "is_found"),
+    [(50, 1_000, False, True), (900, 1_000, False, False), (900, -100, False, True), (900, 1_000, True, True)],
+    ids=["within a minute", "long before", "since the last scan", "at a start"],
+)
+def test_an_unlisted_copy_is_found_unless_it_was_made_long_before_the_last_write(
+    logs, monkeypatch, written_s, scanned_s, restarts, is_found
+):
+    """The times count from the making of the copy. At a start, the clock may have been corrected since."""
+    clock = SimpleNamespace(time_ns=lambda: int((logs.began_s + scanned_s) * 10**9))
+    monkeypatch.setattr(rotation, "time", clock)
+    path = stored_log(logs, timed(0, 1), age_s=100)
+    logs.write(timed(2), age_s=-written_s)
+    logs.poll(0)
+    logs.write(timed(0, 1, 2), "kept")
+    path.write_bytes(b"")
+    if restarts:
+        logs.start()
+    logs.poll(0, 2)
+    assert is_found == bool(logs.store())
+    assert is_found != bool(logs.losses())
+
+
+def test_a_log_without_times_continues_in_a_file_of_any_name_that_appears_at_its_truncation(logs):
+    path = stored_log(logs, STEPS, age_s=100)
+    logs.write(STEPS + b"last\n", "next.log")
+    path.write_bytes(b"")
+    logs.poll(0)
+    assert {"app.log": b"last\n"} == logs.store()
+
+
+def test_one_copy_saves_only_one_of_two_equal_logs(logs):
+    paths = [logs.write(STEPS, name, age_s=100) for name in ("a.log", "b.log")]
+    logs.start()
+    logs.poll(60)
+    logs.write(STEPS, "kept")
+    for path in paths:
+        path.write_bytes(b"")
+    logs.poll(0, 2)
+    assert [STEPS] == list(logs.store().values())
+    assert 1 == len(logs.losses())
+
+
+def test_a_copy_that_arrives_after_the_report_of_a_loss_continues_at_the_stored_position(logs):
+    path = stored_log(logs, timed(0, 1))
+    logs.write(timed(2))
+    logs.poll(0)
+    path.write_bytes(b"")
+    logs.poll(0, 2)
+    assert logs.losses()
+    logs.write(timed(0, 1, 2), "app.log.1")
+    logs.poll(0)
+    assert {"app.log": timed(2)} == logs.store()
+
+
+def test_an_unlisted_copy_is_still_read_no_further_after_a_restart(logs):
+    path = stored_log(logs, timed(0, 1), age_s=100)
+    logs.write(timed(0, 1), "kept")
+    path.write_bytes(b"")
+    logs.poll(0)
+    logs.write(timed(2), "kept")
+    logs.start()
+    assert {} == logs.store()
+
+
+@pytest.mark.parametrize(("text", "is_awaited"), [(timed(0), True), (timed(5), False)], ids=["its own", "another"])
+def test_the_report_of_a_loss_waits_only_for_an_unfinished_archive_of_that_log(logs, text, is_awaited):
+    path = logs.write(timed(0, 1))
+    logs.start()
+    logs.write(gzip.compress(text)[:-4], "app.log.1.gz")
+    path.write_bytes(b"")
+    logs.poll(0, 2)
+    assert is_awaited != bool(logs.losses())
+
+
+def test_a_deleted_file_that_becomes_unreadable_is_closed_and_its_unsent_bytes_are_a_loss(logs, monkeypatch):
+    def fail(*_):
+        raise OSError("stale")
+
+    path = logs.write(timed(0))
+    logs.start()
+    path.unlink()
+    logs.poll(0)
+    monkeypatch.setattr(content.OpenFile, "refresh", fail)
+    logs.poll(0)
+    assert [] == logs.open_names()
+    logs.poll(2)
+    [loss] = logs.losses()
+    assert f" {LINE_BYTES} bytes" in loss
+
+
+def test_a_quiet_log_that_is_written_again_counts_as_in_use_at_the_next_start(logs):
+    path = stored_log(logs, timed(0), age_s=4_000)
+    logs.write(timed(1))
+    logs.poll(0)
+    logs.store()
+    path.unlink()
+    logs.start()
+    logs.poll(2)
+    assert 1 == len(logs.doubts())
+
+
+def test_a_file_that_was_first_seen_under_a_rotated_name_may_vanish_between_runs(logs):
+    path = logs.write(timed(0), "app.log.1")
+    logs.start()
+    assert {"app.log": timed(0)} == logs.store()
+    path.unlink()
+    logs.start()
+    logs.poll(2)
+    assert logs.reports.is_drained()
+
+
+def test_only_the_latest_streams_without_a_file_are_remembered(logs, monkeypatch):
+    monkeypatch.setattr(catalog, "MAX_GONE", 1)
+    path = stored_log(logs, timed(0))
+    for number in (1, 2, 3):
+        path.write_bytes(timed(number))
+        logs.poll(0, 2)
+        logs.store()
+    assert 3 == len(list(logs.tracker.streams)), "the current one, the one that was just reported, and one more"
+
+
+@pytest.mark.parametrize(
+    ("data", "age_s", "is_stored"),
+    [(STEPS, 50, False), (STEPS[:1_530], 50, False), (STEPS[:1_530], 200, True)],
+    ids=["equal", "shorter", "older than the log"],
+)
+def test_a_rotated_name_proves_a_copy_without_times_unless_it_is_older_than_the_log(logs, data, age_s, is_stored):
+    stored_log(logs, STEPS, age_s=100)
+    logs.write(data, "app.log.1", age_s=age_s)
+    logs.poll(0, 60)
+    assert is_stored == bool(logs.store())
+
+
+def test_a_file_waits_at_most_a_minute_for_a_deleted_log_that_is_still_written(logs):
+    path = stored_log(logs, timed(0, 1))
+    with path.open("ab", buffering=0) as writer:
+        path.unlink()
+        logs.write(timed(*range(9)), "other.log")
+        for number, pause_s in enumerate((0, 59), 2):
+            writer.write(timed(number))
+            logs.poll(pause_s)
+        assert "other.log" not in logs.store()
+        logs.poll(1)
+    assert {"other.log": timed(*range(4, 9))} == logs.store()
+
+
+def test_since_skips_only_what_the_first_listing_finds(logs):
+    logs.write(timed(0))
+    logs.start(is_first=True, tracking={"since": {f"{logs.folder}/*.log": logs.began_s + 1_000}})
+    logs.write(timed(5), "later.log", age_s=-2_000)
+    logs.poll(0)
+    assert {"later.log": timed(5)} == logs.store()
+
+
+def test_a_new_log_is_no_backlog_even_if_it_has_lines_when_it_is_found(logs):
+    logs.write(timed(0))
+    logs.start()
+    [chunk] = logs.files.read(1_000).chunks
+    assert 0 == chunk["backlog"]
+    assert not chunk["is_history"]
