@@ -3,7 +3,8 @@
 import asyncio
 import os
 import shutil
-from contextlib import closing
+from contextlib import closing, suppress
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -287,7 +288,10 @@ def test_removing_a_journal_takes_all_of_its_files_and_no_others(tmp_path):
     for name in ("node.sqlite", "node.sqlite-wal", "node.sqlite.outdated", "reserve-node", "other.sqlite"):
         (tmp_path / name).touch()
     backup.write_segment(tmp_path / "node.sqlite", "1" + ending_of(b"data", "", ""), b"data")
-    backup.remove(tmp_path / "node.sqlite")
+    removed = backup.remove(tmp_path / "node.sqlite")
+    assert [f"node.sqlite{suffix}" for suffix in ("", "-wal", ".outdated", ".segments")] == [
+        file.name for file in removed
+    ]
     assert ["other.sqlite"] == [file.name for file in tmp_path.iterdir()]
 
 
@@ -346,3 +350,76 @@ def test_a_replaced_journal_keeps_the_holder_of_its_cluster_id_only_with_that_id
     backup.install(draft, path)
 
     assert {holder} == backup.nodes_of(path)
+
+
+def test_removing_a_journal_does_not_follow_a_link_to_a_folder(tmp_path):
+    (elsewhere := tmp_path / "elsewhere").mkdir()
+    (tmp_path / "node.sqlite.segments").symlink_to(elsewhere)
+    backup.remove(tmp_path / "node.sqlite")
+
+    assert [elsewhere] == list(tmp_path.iterdir())
+
+
+def test_a_draft_begins_empty_and_private_and_is_removed_after_a_failure(tmp_path):
+    (left := tmp_path / "node.sqlite.draft").write_bytes(b"of a crash")
+    with suppress(StoreError), backup.drafted(tmp_path / "node.sqlite") as draft:
+        assert b"" == draft.read_bytes()
+        assert 0o600 == draft.stat().st_mode & 0o777
+        raise StoreError("interrupted")
+
+    assert not left.exists()
+
+
+def test_a_received_segment_is_not_stored_in_a_subfolder(tmp_path):
+    with pytest.raises(StoreError, match="damaged"):
+        backup.write_segment(tmp_path / "node.sqlite", "history/1" + ending_of(b"data", "", ""), b"data")
+
+
+async def test_a_snapshot_links_its_segments_into_a_private_folder_if_the_database_fits_twice(paths, monkeypatch):
+    path, folder = paths
+    with opened(path) as journal:
+        await add(journal, 0, 1)
+    usage = SimpleNamespace(free=2 * path.stat().st_size - 1)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _folder: usage)
+    with pytest.raises(StoreError, match="free space"):
+        backup.link(path, folder.with_name("refused"))
+
+    usage.free += 1
+    (name,) = backup.link(path, folder).segments
+    linked = backup.segment_path(folder / backup.DATABASE, name)
+    assert linked.samefile(backup.segment_path(path, name))
+    assert 0o700 == linked.parent.stat().st_mode & 0o777
+
+
+async def test_a_backup_is_one_file_that_is_restored_into_a_new_private_folder_unless_it_is_damaged(paths):
+    path, folder = paths
+    with opened(path) as journal:
+        await add(journal, 0, 1, seal=False)
+    backup.back_up(path, folder)
+    target = folder.parent / "new" / "node.sqlite"
+    assert 1 == backup.restore(folder, target).messages
+    assert 0o700 == target.parent.stat().st_mode & 0o777
+    assert [] == list(folder.glob("*-wal"))
+
+    execute(folder / backup.DATABASE, "UPDATE messages SET msg = 'rot'")
+    with pytest.raises(StoreError, match="damaged"):
+        backup.restore(folder, other := target.with_name("other.sqlite"))
+    assert not other.exists()
+
+
+async def test_an_update_replaces_a_deleted_segment_before_its_turn_to_be_verified(paths, monkeypatch):
+    monkeypatch.setattr(backup, "VERIFIED_BYTES", 0)
+    path, folder = paths
+    with opened(path) as journal:
+        await add(journal, 0, 1)
+    backup.back_up(path, folder)
+    (file,) = folder.rglob("*.parquet")
+    file.unlink()
+    backup.back_up(path, folder)
+
+    assert file.exists()
+
+
+def test_asking_whether_a_missing_journal_must_be_converted_creates_no_file(tmp_path):
+    assert not backup.must_be_converted(tmp_path / "node.sqlite")
+    assert [] == list(tmp_path.iterdir())

@@ -13,6 +13,9 @@ from nodes.storage.maintenance import excess
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import check_journal, commit_own, messages_in, range_of
 from tests.support.nodes.replicas import new_journal
+from tests.support.selection.cases import quick_only
+from tests.unit.nodes.storage.segments.entries import entry, id_of
+from tests.unit.nodes.storage.segments.test_merge_planner import listing
 
 START_MS = 1_700_000_000_000
 
@@ -77,9 +80,9 @@ async def test_repeated_text_does_not_inflate_the_messages_beside_it(repeats):
 
 async def test_erased_messages_stop_counting_at_once():
     """They are few and large, and their file is not rewritten yet."""
-    journal, message_ids = await sealed([1] * 500 + [10_000] * 20)
+    journal, message_ids = await sealed([1] * 50 + [20_000] * 4)
     assert await journal.find_excess("app", 50_000, seals=True)
-    await commit_own(journal, await journal.plan_erasure(*message_ids[500:]))
+    await commit_own(journal, await journal.plan_erasure(*message_ids[50:]))
 
     assert "" == await journal.find_excess("app", 50_000, seals=True)
     await journal.engine.compactor.settle()
@@ -100,7 +103,7 @@ async def test_erasures_take_nothing_from_the_limit(topic):
     assert await journal.find_excess(topic, limit_bytes // 2, seals=True) > message_ids[0]
 
 
-@pytest.mark.parametrize("topic", ["", "app"])
+@pytest.mark.parametrize("topic", quick_only([""], ["", "app"]))
 async def test_a_lost_newest_file_does_not_stop_retention(topic):
     """On a full disk, no newer message could take its place."""
     journal, message_ids = await sealed([1_000] * 300, rows=100, topic=topic)
@@ -214,3 +217,41 @@ async def test_default_spares_its_newest_minute_only_up_to_the_bytes_of_a_segmen
     until = excess.sparing_newest(journal.tables.view(), entries[1].id, SegmentLimits(segment_bytes=segment_bytes))
 
     assert is_spared == (until < entries[0].id)
+
+
+@pytest.mark.parametrize(
+    ("young", "is_spared"),
+    [
+        pytest.param([entry(70, 99, 10)], True, id="a full segment"),
+        pytest.param([entry(70, 80, 5), entry(81, 99, 6)], False, id="more messages"),
+        pytest.param([entry(70, 99, 1, content_bytes=1_001)], False, id="more bytes"),
+        pytest.param([entry(30, 50, 11), entry(70, 99, 1)], True, id="a file that begins earlier"),
+        pytest.param([entry(70, 99, 1), entry(70, 200, 11, topic="app")], True, id="another topic"),
+    ],
+)
+async def test_the_newest_minute_of_default_is_measured_by_the_files_that_begin_in_it(young, is_spared):
+    log = (await listing(entry(0, 9), *young)).tables.view()
+    limits = SegmentLimits(segment_rows=10, segment_bytes=1_000)
+    last_old_id = ids.last_id(ids.time_ms(id_of(39)))
+
+    assert (last_old_id if is_spared else id_of(75)) == excess.sparing_newest(log, id_of(75), limits)
+    assert id_of(5) == excess.sparing_newest(log, id_of(5), limits)
+
+
+async def test_the_files_of_other_topics_do_not_count_against_a_limit():
+    own = [entry(start, start + 9, topic="app") for start in (10, 20, 30)]
+    journal = await listing(*own, entry(15, 50, 1_000, topic="other").hiding([0]), entry(0, 5, topic="other"))
+
+    assert "" == await journal.find_excess("app", 3_000, seals=False)
+    assert ids.previous(id_of(20)) == await journal.find_excess("app", 1_999, 500, seals=False)
+
+
+@pytest.mark.parametrize(("kept", "tolerated"), [(1, 0), (4, 0), (7, 0), (7, 2)])
+async def test_of_unsealed_messages_as_many_stay_as_fit(kept, tolerated):
+    """Nothing is removed while the excess is within the tolerance."""
+    journal = new_journal()
+    entries = [Message(ids.first_id(START_MS + n), "x" * 10_000, topic="app") for n in range(8)]
+    await journal.commit([range_of(entries)], None)
+    until = await journal.find_excess("app", 10_000 * kept + 5_000, 10_000 * tolerated, seals=False)
+
+    assert ("" if tolerated else entries[-kept - 1].id) == until

@@ -16,7 +16,9 @@ from nodes import upkeep
 from nodes.storage.archive import slots
 from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
 from nodes.storage.db import checksums
+from nodes.storage.db.connections import UnusableError
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance.damage import integrity
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import check_journal, commit_own, execute, expire, numbered_entries, opened, range_of
 
@@ -135,3 +137,12 @@ async def test_a_read_of_invalid_utf_8_breaks_the_journal(path):
         execute(path, "UPDATE messages SET msg = CAST(x'ee' AS TEXT)")
         with pytest.raises(StoreError, match=r"broken: .* damaged"):
             await journal.read("", 1)
+
+
+@pytest.mark.parametrize("check", [integrity.check_catalog, integrity.check_structure])
+@pytest.mark.parametrize("damage", ["DELETE FROM spans", "UPDATE totals SET visible_bytes = 1e12"])
+def test_both_checks_find_damage_in_the_catalog_and_in_its_totals(tmp_path, intact, check, damage):
+    (path := tmp_path / "x.sqlite").write_bytes(intact)
+    execute(path, damage)
+    with closing(sqlite3.connect(path, isolation_level=None)) as connection, pytest.raises(UnusableError):
+        check(connection)

@@ -1,6 +1,7 @@
 """Tests of nodes.storage.maintenance.opening: journals of format 1 are converted, and damage is found."""
 
 import asyncio
+import itertools
 import sqlite3
 import subprocess
 import sys
@@ -17,6 +18,7 @@ from common.protocol.content import Message, canonical
 from common.protocol.replication import ERASURE, Replicate
 from nodes.storage.engine import START_MESSAGES
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import migrations, opening
 from nodes.storage.values import Retention, digest
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
@@ -30,8 +32,11 @@ from tests.support.nodes.journals import (
     opened,
     range_of,
 )
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.nodes.replicas import serving_registry
+from tests.support.selection.cases import quick_only
 from tests.support.versions import unpack
+from tests.unit.nodes.storage.tiers import holding, restarted, sent
 
 ODD = ["plain", "", "café 😀", "two\nlines\r\n", "a\x00b", "\ufeffmark", '"quoted" \\ %s', "'; DROP TABLE messages; --"]
 ODD += [" spaces ", "שלום e\u0301", "\x7f\x1b[31m", "x" * 2_000]
@@ -72,7 +77,11 @@ def opened_then(path, address="a:1"):
 
 
 @pytest.mark.parametrize(
-    "version", ["db34e4d-hazelcast", "50c0d90-hazelcast", "50c0d90-embedded", "b5032b9-embedded", "b5032b9-erasure"]
+    "version",
+    quick_only(
+        ["db34e4d-hazelcast", "50c0d90-embedded", "b5032b9-erasure"],
+        ["db34e4d-hazelcast", "50c0d90-hazelcast", "50c0d90-embedded", "b5032b9-embedded", "b5032b9-erasure"],
+    ),
 )
 async def test_a_journal_of_an_earlier_version_keeps_every_message_and_key(path, version):
     """Its name and its arrival numbers are kept, too, because followers remember them; new messages follow."""
@@ -82,6 +91,7 @@ async def test_a_journal_of_an_earlier_version_keeps_every_message_and_key(path,
         (last,) = connection.execute("SELECT seq FROM sqlite_sequence WHERE name = 'messages'").fetchone()
         address = dict(connection.execute("SELECT * FROM meta")).get("address", "a:1")
     with opened_then(path, address) as journal:
+        assert "1" == journal.engine.meta_at_opening[opening.INHERITED]
         assert name == journal.name
         assert await holds(journal, version)
         await journal.commit([range_of(numbered_entries(1))], None)
@@ -124,8 +134,8 @@ async def test_one_node_adopts_the_messages_of_the_embedded_engine(path):
     paths = [path.with_name(f"{number}.sqlite") for number in range(3)]
     for _ in range(2):
         with ExitStack() as stack:
-            opening = (asyncio.to_thread(opened_then, one, one.name) for one in paths)
-            journals = [stack.enter_context(made) for made in await asyncio.gather(*opening)]
+            starts = (asyncio.to_thread(opened_then, one, one.name) for one in paths)
+            journals = [stack.enter_context(made) for made in await asyncio.gather(*starts)]
             (adopter,) = [one for one in journals if one.opened.vector]
             assert await holds(adopter, "db34e4d-embedded")
     assert not (path.parent / "messages.sqlite").exists()
@@ -141,6 +151,7 @@ async def test_an_adoption_that_a_crash_interrupts_is_repeated(path):
     assert left.exists()
     for _ in range(2):
         with opened_then(path) as journal:
+            assert "1" == journal.engine.meta_at_opening[opening.INHERITED]
             assert await holds(journal, "db34e4d-embedded")
         left.with_name("messages.sqlite.adopted").rename(left)
 
@@ -290,3 +301,39 @@ def test_a_node_that_finds_damage_leaves_and_says_so(tmp_path):
     for one in ended:
         assert "is damaged; copy its folder" in one.stderr.splitlines()[-1]
         assert "`threefold cluster wipe N`" in one.stderr.splitlines()[-1]
+
+
+def test_a_journal_keeps_its_name_at_its_address_and_remembers_its_first_holder_elsewhere():
+    tables, draw = MemoryTables(), itertools.count(100).__next__
+    first, again, moved, moved_again = (
+        MemoryJournal(tables, draw, address=address) for address in ("a:1", "a:1", "b:1", "c:1")
+    )
+
+    assert first.name == again.name
+    assert 3 == len({first.name, moved.name, moved_again.name})
+    assert "a:1" == moved_again.engine.meta_at_opening[opening.HOLDER]
+    assert opening.INHERITED not in moved_again.engine.meta_at_opening
+    assert [(103,)] == tables.query("SELECT incarnation FROM incarnations"), "unused ones are dropped"
+
+
+async def test_the_opening_notes_a_missing_file_and_refuses_segments_without_a_database():
+    journal = await holding("files", sent(11, *numbered_entries(1)))
+    files = journal.tables.folder.files
+    without_database = MemoryTables()
+    without_database.folder.files = dict(files)
+    with pytest.raises(FatalError, match="has segments"):
+        MemoryJournal(without_database, lambda: 100)
+
+    name, _ = files.popitem()
+    assert [name] == list(restarted(journal).repairs.damaged)
+
+
+def test_damage_that_cannot_be_noted_causes_no_further_error():
+    opening.remember_damage(MemoryTables().connection, "the table meta is missing")
+
+
+async def test_the_messages_of_the_embedded_engine_are_adopted_page_by_page(path, monkeypatch):
+    monkeypatch.setattr(migrations, "PAGE_MESSAGES", 120)
+    unpack("db34e4d-embedded", path.parent / "messages.sqlite")
+    with opened_then(path) as journal:
+        assert [300] == list(journal.opened.vector.values())

@@ -5,9 +5,12 @@ from unittest.mock import AsyncMock
 import pytest
 
 from common.errors import DamagedError, StoreError
-from nodes.storage.archive import copies
+from nodes.storage.archive import archiver, copies
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.uploader import Uploader
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Tier
+from nodes.storage.values import Range
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import check_journal
@@ -204,3 +207,79 @@ async def test_a_replaced_object_stays_in_the_bucket_while_its_successor_is_dama
 
     assert old.exists()
     assert [B] == await everything(second.journal)
+
+
+def adopted(node):
+    return list(catalog.in_tier(node.tables.connection, Tier.OBJECT))
+
+
+async def test_an_object_inherits_the_arrival_the_erasures_and_the_indexed_keys_of_what_it_takes_over(memory_node):
+    """A node that has no file with a message has not indexed its key."""
+    upload = sent(11, keyed(A), B, C)
+    first = memory_node("first", leads=True)
+    await first.journal.commit([upload], None)
+    await first.archiver.flush()
+    second = await following(memory_node, upload, sent(12, E))
+    await second.journal.engine.sealer.seal_all()
+    await second.rounds()
+    (whole,) = adopted(second)
+    assert 3 == whole.newest_arrival
+    assert whole.has_claims
+    assert not whole.urgent
+
+    third = await following(memory_node, Range(11, 0, 3, upload.records[1:]))
+    await erase(third.journal, [B])
+    await third.rounds()
+    (partial,) = adopted(third)
+    assert partial.urgent
+    assert not partial.has_claims
+    assert [A, C] == await everything(third.journal)
+
+
+async def test_a_message_that_two_nodes_have_stored_in_different_terms_is_taken_over(memory_node):
+    await uploader(memory_node, [A])
+    second = await following(memory_node, sent(12, A, term=2), sent(11, A))
+    await second.rounds()
+
+    assert 0 == (await second.report()).waiting
+    assert [A] == await everything(second.journal)
+
+
+async def test_a_file_that_spans_an_object_but_shares_no_id_with_it_keeps_its_messages(memory_node):
+    await uploader(memory_node, [B, D])
+    second = await following(memory_node, sent(12, A, E))
+    for part in (sent(13, C), sent(11, B, D)):
+        await second.journal.engine.sealer.seal_all()
+        await second.journal.commit([part], None)
+    await second.rounds()
+
+    assert 3 == (await second.report()).waiting
+    assert [A, B, C, D, E] == await everything(second.journal)
+
+
+async def test_a_node_that_has_missed_the_uploads_adopts_their_merged_objects_from_its_file(memory_node, monkeypatch):
+    """Each object is downloaded in a wave of its own, and gets a copy."""
+    monkeypatch.setattr(archiver, "WAVE_BYTES", 1)
+    sizes = SIZES._replace(segment_rows=2, large_parts=1)
+    first = await uploader(memory_node, [A, C], sizes=sizes)
+    await first.journal.commit([sent(11, B, D, after=2)], None)
+    await first.archiver.flush()
+    second = await following(memory_node, sent(11, A, C, B, D, E), local_bytes=ROOMY)
+    await second.journal.engine.sealer.seal_all()
+    await second.rounds()
+
+    assert [B.id, D.id] == sorted(segment.last_id for segment in adopted(second))
+    assert {segment.name for segment in adopted(second)} == second.journal.engine.segments.copies().keys()
+    await check_shows(second.journal, [A, B, C, D, E])
+
+
+async def test_a_failure_of_the_bucket_during_an_adoption_ends_the_round_before_any_upload(
+    memory_node, tmp_path, monkeypatch
+):
+    await uploader(memory_node, [A])
+    second = await following(memory_node, sent(11, A, B), leads=True)
+    monkeypatch.setattr(copies, "read", AsyncMock(side_effect=StoreError("away")))
+    with pytest.raises(StoreError, match="away"):
+        await second.archiver.flush()
+
+    assert [A.id] == archived_ids(tmp_path)

@@ -347,3 +347,35 @@ def test_a_folder_that_disappears_is_not_an_empty_store(tmp_path, operation):
     (tmp_path / "disk").rename(tmp_path / "unmounted")
 
     assert "No such file" in error_of(OPERATIONS[operation], bucket)
+
+
+def test_each_request_and_each_received_byte_is_counted(tmp_path):
+    bucket = Bucket(f"file://{tmp_path}")
+    bucket.create("a", b"abcdef")
+    bucket.get("a")
+    bucket.get_ranges("a", [(0, 1), (3, 5)])
+
+    assert 4 == bucket.requests
+    assert 9 == bucket.received_bytes
+
+
+def test_the_folders_of_an_archive_are_private(tmp_path):
+    Bucket(f"file://{tmp_path}/bucket").create("history/a", b"1")
+
+    assert [0o700, 0o700] == [(tmp_path / name).stat().st_mode & 0o777 for name in ("bucket", "bucket/history")]
+
+
+@pytest.mark.parametrize(("operation", "is_noted"), [("get", True), ("create", False), ("delete", False)])
+def test_only_a_failed_read_keeps_other_reads_from_trying(tmp_path, operation, is_noted):
+    bucket = Bucket(f"file://{tmp_path}/unmounted/bucket")
+    message = error_of(OPERATIONS[operation], bucket)
+
+    assert (message if is_noted else "") == bucket.failure
+
+
+def test_a_range_beyond_the_end_of_a_truncated_object_is_no_failure_of_the_bucket(tmp_path):
+    bucket = Bucket(f"file://{tmp_path}")
+    bucket.create("a", b"ab")
+
+    assert b"" == bucket.get_ranges("a", [(0, 1), (4, 6)])[1]
+    assert "" == bucket.failure

@@ -170,6 +170,7 @@ async def test_a_copy_repairs_its_object_before_it_is_deleted(node, tmp_path, fa
     assert "" == (await second.report()).problem
 
 
+@pytest.mark.slow
 async def test_a_damaged_copy_does_not_replace_a_damaged_object(node, tmp_path):
     """The warning names the object, and the other copies are still deleted."""
     _, second = await archived(node, entries=ENTRIES[:21], local_bytes=10**9)

@@ -67,6 +67,7 @@ async def test_removals_hold_on_a_node_that_cannot_settle_them(node):
     assert ENTRIES[5:30] + ENTRIES[31:] == await everything(second.journal)
 
 
+@pytest.mark.slow
 async def test_an_erasure_reaches_the_bucket_during_an_upload(node, tmp_path):
     """The put of an object hangs meanwhile."""
     first = node("first", leads=True)

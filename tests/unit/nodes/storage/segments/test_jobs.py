@@ -1,8 +1,9 @@
 """Sealing, merging and repairing in memory: what changes between their steps, and what they carry over."""
 
 import asyncio
+import itertools
 from functools import partial
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -18,7 +19,8 @@ from nodes.storage.maintenance.compaction.replacing import RETRY_LARGE_S, LargeM
 from nodes.storage.maintenance.damage import patrol
 from nodes.storage.maintenance.seal import backlog, sealing
 from nodes.storage.segments import claims
-from nodes.storage.values import KEY_S, Range
+from nodes.storage.segments.catalog import Span
+from nodes.storage.values import ALL_IDS, KEY_S, Range
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, claim_of_key, commit_own, range_of
 from tests.support.nodes.memory import MemoryJournal
@@ -77,9 +79,11 @@ async def test_a_block_whose_messages_are_all_erased_is_deleted():
     journal = in_memory()
     await journal.commit([range_of(ENTRIES[:3])], None)
     await erase(journal, ENTRIES[:3])
+    journal.engine.needs_scrub = False
     await journal.engine.compactor.rewrite()
 
     assert [] == journal.tables.query("SELECT name FROM blocks")
+    assert journal.maintenance.needs_scrub
 
 
 async def test_sealing_a_block_with_an_erased_message_asks_for_a_scrub():
@@ -128,6 +132,69 @@ async def test_batches_do_not_wait_for_a_sealer_that_fails(monkeypatch):
     assert 1 == asyncio.get_running_loop().time()
 
 
+@pytest.mark.parametrize(
+    ("batches", "limits", "lengths"),
+    [
+        pytest.param([1] * 5, {"segment_rows": 3, "step_rows": 2}, [2, 1], id="rows in steps"),
+        pytest.param([3, 1, 1], {"segment_rows": 4}, [1, 3], id="rows fill the room that a block leaves"),
+        pytest.param([1, 1, 3, 1], {"segment_rows": 4}, [2], id="no row overtakes a block"),
+        pytest.param([3, 3], {"segment_rows": 6}, [6], id="short blocks together"),
+        pytest.param([6, 3], {"segment_rows": 9}, [6, 3], id="a long block alone"),
+        pytest.param([3, 3], {"segment_rows": 2}, [3], id="a block that exceeds a segment"),
+    ],
+)
+async def test_a_seal_reads_the_oldest_messages_that_fit_into_a_segment(batches, limits, lengths):
+    journal = in_memory(SIZES._replace(segment_rows=100))
+    for after, upto in itertools.pairwise(itertools.accumulate(batches, initial=0)):
+        await journal.commit([range_of(ENTRIES[after:upto], after=after)], None)
+
+    assert lengths == [len(source.records) for source in oldest_sources(journal, **limits)]
+
+
+@pytest.mark.parametrize("step_bytes", [500, 1_500])
+async def test_long_rows_are_handed_over_one_by_one_so_that_commits_get_in_between(monkeypatch, step_bytes):
+    monkeypatch.setattr(sealing, "STEP_BYTES", step_bytes)
+    journal = in_memory()
+    await journal.commit([range_of([entry._replace(msg="x" * 1_000) for entry in ENTRIES[:2]])], None)
+
+    assert [1, 1] == [len(source.records) for source in oldest_sources(journal)]
+
+
+async def test_sealing_one_topic_leaves_the_others():
+    journal = in_memory()
+    await journal.commit([range_of([ENTRIES[0], ENTRIES[1]._replace(topic="app")])], None)
+    journal.maintenance.sealing = False
+    await journal.engine.sealer.hurry("app")
+    await journal.engine.sealer.seal_all(["app"])
+    assert set() == numbers_in_files(journal)
+
+    journal.maintenance.sealing = True
+    await journal.engine.sealer.seal_all(["app"])
+    assert {1} == numbers_in_files(journal)
+    assert not journal.engine.segments.unfinished
+    assert not await journal.engine.sealer.seal("app")
+
+
+@pytest.mark.parametrize(
+    ("job", "for_readers"),
+    [
+        pytest.param(lambda sealer: sealer.seal(), {True}, id="in the background"),
+        pytest.param(lambda sealer: sealer.seal_all(), {False}, id="for an operator"),
+        pytest.param(lambda sealer: sealer.hurry(""), set(), id="in a hurry"),
+    ],
+)
+async def test_only_sealing_in_the_background_rests_for_readers(monkeypatch, job, for_readers):
+    """An earlier call of another kind does not change that."""
+    monkeypatch.setattr(pace.Pace, "rest", rest := Mock())
+    journal = in_memory()
+    await journal.engine.sealer.hurry("")
+    await journal.engine.sealer.seal_all()
+    await journal.commit([range_of(ENTRIES[:1])], None)
+    await job(journal.engine.sealer)
+
+    assert for_readers == {call.kwargs["for_readers"] for call in rest.call_args_list}
+
+
 # Merging
 
 
@@ -145,6 +212,14 @@ async def test_a_merge_does_not_bring_back_a_message_that_was_erased_meanwhile()
     with pytest.raises(ChangedError):
         await merge.finish()
     assert ENTRIES[1:2] == await everything(journal)
+
+
+async def test_a_merge_is_outdated_if_only_one_input_has_been_replaced():
+    journal = in_memory()
+    kept, replaced = neighbours(1, 1)
+    await journal.engine.in_transaction(lambda log: log.add(kept, [], []))
+
+    assert await Replacement(journal.engine, [kept, replaced], iter(())).is_outdated()
 
 
 async def test_a_merged_file_inherits_the_cutoffs_and_the_unindexed_keys_of_any_input():
@@ -199,6 +274,19 @@ async def test_after_a_large_merge_has_failed_only_an_eager_one_starts_at_once()
 
     await asyncio.sleep(RETRY_LARGE_S)
     assert await merger.start(Merge([]), eager=False)
+
+
+@in_virtual_time
+async def test_only_a_large_merge_that_is_running_waits_for_its_pace(monkeypatch):
+    monkeypatch.setattr(pace.LargeMergePace, "allows", allows := Mock(return_value=False))
+    merger, _ = large_merger()
+    await merger.advance()
+    assert not merger.must_wait()
+
+    await merger.start(Merge([]), eager=False)
+    assert merger.must_wait()
+    allows.return_value = True
+    assert not merger.must_wait()
 
 
 async def test_compact_packs_erasures():
@@ -292,6 +380,27 @@ async def test_only_keys_that_have_not_expired_are_indexed_and_the_others_are_no
 
     assert expected == indexed_keys(journal)
     assert (not expected) == (claims.complete_since_ms(journal.tables.connection) > ids.time_ms(IDS[0]))
+
+
+async def test_the_keys_of_a_file_on_the_disk_are_indexed_before_those_in_the_bucket(monkeypatch):
+    monkeypatch.setattr(settling, "index_claims", index_claims := AsyncMock())
+    remote, local = (file._replace(keyed=1, last_key_ms=2**50) for file in neighbours(1, 1))
+    remote = remote._replace(name=f"history/{remote.name}")
+    journal = in_memory()
+    await journal.engine.in_transaction(lambda log: [log.add(file, [], []) for file in (remote, local)])
+
+    assert await settling.index_next_claims(journal.engine)
+    assert local.name == index_claims.await_args.args[1].name
+
+
+async def test_a_message_does_not_expire_from_a_missing_file_whose_keys_are_not_indexed():
+    journal = await with_unindexed_key()
+    await commit_own(journal, await journal.plan_cutoffs(IDS[0]))
+    journal = lose(journal, min(journal.tables.folder.files))
+    with pytest.raises(StoreError, match="missing"):
+        await journal.maintenance.apply_cutoffs()
+
+    assert [1] == [file.messages for file in await listed(journal)]
 
 
 async def test_a_damaged_file_is_passed_over_when_keys_are_indexed():
@@ -414,3 +523,34 @@ async def test_a_repair_leaves_a_message_with_the_origin_that_stored_it_first():
     journal = await repaired(journal, name, [first, repeating])
 
     assert first == await journal.load(ORIGIN, 0, 1)
+
+
+async def test_a_repair_changes_nothing_if_the_file_is_intact_or_no_longer_listed():
+    journal, name = await with_file(range_of(ENTRIES[:2]))
+    assert [Span(ORIGIN, 0, 2)] == await journal.repairs.spans(name)
+    assert ALL_IDS == await journal.repairs.ids("1-gone.parquet")
+    journal.engine.segments.report("1-gone.parquet", "it is missing")
+    for target in (name, "1-gone.parquet"):
+        await journal.repairs.rebuild(target, [Range(ORIGIN, 0, 2, ())])
+
+    assert ENTRIES[:2] == await everything(journal)
+
+
+async def test_a_repair_drops_a_file_whose_messages_the_peer_has_removed():
+    journal, name = await with_file(range_of(ENTRIES[:2]))
+    journal.tables.folder.files[name] = b"rot"
+    await journal.repairs.verify()
+    await journal.repairs.rebuild(name, [Range(ORIGIN, 0, 2, ())])
+
+    assert [] == await everything(journal)
+    assert [] == list(journal.repairs.damaged)
+    assert {} == journal.tables.folder.files
+
+
+@pytest.mark.parametrize("erased", [0, 2])
+async def test_a_repair_leaves_out_an_erased_message_at_either_end(erased):
+    whole = range_of(ENTRIES[:3])
+    journal, name = await with_file(whole)
+    await erase(journal, [ENTRIES[erased]])
+
+    assert {0, 1, 2} - {erased} == numbers_in_files(await repaired(journal, name, [whole]))

@@ -4,6 +4,7 @@ import pytest
 
 from nodes.storage.maintenance.compaction.merge_policy import (
     BUSY_OVERLAP,
+    FAN_IN,
     NO_IDS,
     choose,
     fullness,
@@ -178,3 +179,55 @@ def test_a_large_merge_does_not_rewrite_one_segment_for_a_much_smaller_neighbour
 
 def test_a_small_segment_that_spans_a_full_one_is_not_merged_with_its_other_neighbours():
     assert [] == inputs([entry(0, 9, 1), entry(10, 1_000, 1), entry(20, 29)], eager=True)
+
+
+@pytest.mark.parametrize("late", [entry(0, 20), entry(80, 100)], ids=["at its start", "at its end"])
+def test_a_set_covers_the_time_of_all_of_its_runs(late):
+    runs = [entry(0, 40, run_set="a"), entry(45, 55, run_set="a"), entry(60, 100, run_set="a")]
+    assert [*runs, late] == inputs([*runs, late])
+
+
+def test_a_set_is_recent_while_one_of_its_runs_is():
+    assert [] == inputs([entry(0, 100, run_set="a"), entry(1, 100, run_set="a", newest_arrival=1), entry(50, 110)])
+
+
+@pytest.mark.parametrize(("messages", "merged"), [(24, 3), (25, 0)])
+def test_only_a_recent_segment_with_a_quarter_of_the_messages_delays_a_merge(messages, merged):
+    assert merged == len(inputs([entry(0, 100), entry(1, 100), entry(10, 20, messages, newest_arrival=1)]))
+
+
+@pytest.mark.parametrize(
+    ("last", "merged"),
+    [
+        pytest.param(entry(10, 35), BUSY_OVERLAP, id="a quarter of the time"),
+        pytest.param(entry(10, 34), 0, id="shorter"),
+        pytest.param(entry(10, 90, 25), BUSY_OVERLAP, id="a quarter of the messages"),
+        pytest.param(entry(10, 90, 24), 0, id="smaller"),
+        pytest.param(entry(10, 90, 400), BUSY_OVERLAP, id="four times the messages"),
+        pytest.param(entry(10, 90, 401), 0, id="larger"),
+    ],
+)
+def test_only_similar_segments_count_as_many_while_more_arrive(last, merged):
+    arriving = [entry(index, 100, newest_arrival=1) for index in range(BUSY_OVERLAP - 1)]
+    assert merged == len(inputs([*arriving, last]))
+
+
+def test_a_merge_takes_a_limited_number_of_overlapping_segments_but_at_least_two():
+    segments = [entry(index, 100) for index in range(FAN_IN + 2)]
+    assert segments[:FAN_IN] == inputs(segments, limits=LIMITS._replace(fan_in=100))
+    assert segments[:2] == inputs(segments, limits=LIMITS._replace(fan_in=1))
+
+
+@pytest.mark.parametrize(("messages", "stays_a_set"), [(400, True), (401, False)])
+def test_a_set_with_late_messages_has_at_most_twice_the_content_of_a_large_segment(messages, stays_a_set):
+    segments = [entry(0, 100, 400, run_set="a"), entry(10, 90, messages)]
+    assert stays_a_set == next_merge(segments, history=ALL_IDS).is_large
+
+
+def test_a_large_merge_leaves_out_a_straggler_that_spans_a_full_segment():
+    full = neighbours(100, 100, 100)
+    assert full == inputs([*full, entry(5, 25, 1)], history=ALL_IDS, eager=True)
+
+
+def test_a_file_above_the_limit_on_a_large_segment_is_left_alone():
+    assert [] == inputs(neighbours(100, 100), limits=LIMITS._replace(large_bytes=999), history=ALL_IDS, eager=True)

@@ -1,5 +1,8 @@
 """A large segment has a run for each large source, so that a question about one source reads only its share."""
 
+import asyncio
+from collections import Counter
+
 import pyarrow.parquet as pq
 import pytest
 
@@ -9,7 +12,11 @@ from common.protocol.search import Search
 from common.query import tree
 from common.query.labels import Label
 from common.query.parser import parse
+from common.query.sources import DENIALS
+from common.query.text import SERVICE_NOTE
+from nodes.storage.maintenance.compaction.runs import RunPlan
 from nodes.storage.read import lookups
+from nodes.storage.segments.arrow import merging
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.entries import bare
@@ -17,6 +24,7 @@ from tests.support.nodes.journals import ORIGIN, check_journal, range_of, search
 from tests.support.nodes.runs import divided_sets, merge_to_the_end, strings_in, with_wrong_sums
 from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealing
 from tests.unit.nodes.storage.segments.test_merging import listed, seal_each
+from tests.unit.nodes.storage.tiers import holding, sent
 
 SIZES = SegmentLimits(segment_rows=64, large_parts=2, indexed_rows=0)  # a source needs 4 messages for its own run
 SERVICES = ["proxy"] * 27 + ["checkout"] * 3 + ["mail", "small"]
@@ -228,3 +236,29 @@ async def test_late_messages_join_a_set_without_a_detour_through_normal_segments
 
         assert all(segment.run_set for segment in await listed(journal))
         await assert_whole(journal, with_fields(192, uneven))
+
+
+def divided(counts, fields, **limits):
+    """The numbers of the messages with these fields, grouped as the runs have them."""
+    entries = [message._replace(fields=canonical(one)) for message, one in zip(messages(9), fields, strict=False)]
+    journal = asyncio.run(holding("files", sent(11, *entries)))
+    log = journal.tables.view()
+    (rows,) = merging.merged_rows([log.file_reader(file) for file in log.overlapping("", "g")], SegmentLimits())
+    plan = RunPlan(Counter(counts), SegmentLimits(segment_rows=160, **limits))
+    numbers = {message.id: number for number, message in enumerate(entries)}
+    return sorted([numbers[message_id] for message_id in run["id"].to_pylist()] for _, run in plan.divide(rows))
+
+
+def test_small_sources_and_messages_without_one_share_the_last_run():
+    """A note that denies a service does not hide the host."""
+    fields = [{"service": "shop"}, {"service": "rare"}, {}, {SERVICE_NOTE: DENIALS[SERVICE_NOTE], "host": "h"}]
+    fields += [{"host": "h"}, {"service": "shop", "host": "h"}]
+
+    assert [[0, 5], [1, 2], [3, 4]] == divided({"shop": 10, "h": 10, "rare": 9}, fields)
+
+
+@pytest.mark.parametrize(("runs", "expected"), [(3, [[0], [1, 2], [3]]), (1, [[0, 1, 2], [3]])])
+def test_the_smallest_sources_are_joined_to_leave_room_for_the_run_of_the_rest(runs, expected):
+    fields = [{"service": name} for name in "abcd"]
+
+    assert expected == divided({"a": 50, "b": 20, "c": 10}, fields, runs=runs)

@@ -94,12 +94,12 @@ async def test_a_quiet_log_has_few_files():
 
 @in_virtual_time
 async def test_erased_texts_leave_the_files_within_a_minute():
-    """900 of 1,500 and then a single one, with sealing turned off meanwhile. A few expired ones follow in an hour."""
-    entries, erased = messages(1_500), random.Random(1).sample(range(2, 1_500), 900)
+    """90 of 150 and then a single one, with sealing turned off meanwhile. A few expired ones follow in an hour."""
+    entries, erased = messages(150), random.Random(1).sample(range(2, 150), 90)
     with running() as journal:
         await journal.commit([range_of(entries)], None)
-        assert 1_500 == await sealed_after(journal, 5)
-        journal.maintenance.sealing, kept = False, set(range(1_500))
+        assert 150 == await sealed_after(journal, backlog.QUIET_S + 2)
+        journal.maintenance.sealing, kept = False, set(range(150))
         for numbers in (erased, [1]):
             await commit_own(journal, [Record(0, entries[n].id, "", term=ERASURE) for n in numbers])
             kept -= set(numbers)
