@@ -5,7 +5,7 @@ import json
 import pytest
 
 from common.errors import RequestError
-from common.formats import journal
+from common.formats import decoding, journal
 from common.formats.decoding import lines_within, text_lines
 
 
@@ -81,3 +81,51 @@ def test_a_line_that_only_resembles_a_binary_field_is_text(rest):
 
     assert "WARNING" == first
     assert second.endswith("no length")
+
+
+def test_a_carriage_return_ends_no_line_in_a_file_with_line_feeds_or_in_a_character_of_utf_16():
+    assert ["10%\r20%", "done"] == all_lines(b"10%\r20%\ndone\n")
+    assert ["first", "second"] == all_lines(b"first\r", b"\nsecond\r\n")
+    assert ["Dvořák čeká"] == all_lines("Dvořák čeká".encode("utf-16"))
+
+
+def test_the_rest_of_an_overlong_line_is_dropped_but_not_the_next_line(monkeypatch):
+    monkeypatch.setattr(decoding, "LINE_BYTES", 10)
+
+    first, second = all_lines(*[b"x" * 8] * 10, b"\nnext\n")
+
+    assert len(first) < 30
+    assert "next" == second
+
+
+@pytest.mark.parametrize("data", [b"first\r\nsecond\r\n", b"first\n\0\0second\n", b"first\nsecond\x1a"])
+def test_the_middle_of_a_file_loses_its_line_ends_holes_and_end_mark(data):
+    assert ["first", "second"] == lines_within(data)
+
+
+def test_a_line_of_many_null_bytes_is_no_utf_16_unless_it_starts_like_that():
+    assert ["start", "ab\0\0\0\0cd"] == all_lines(b"start\nab\0\0\0\0cd\n")
+
+
+def test_an_appended_line_of_utf_16_may_end_with_any_character():
+    assert ["start", "paid 5 €"] == all_lines(b"start\n" + "paid 5 €".encode("utf-16-le"))
+    assert ["start", "paid 5"] == all_lines(b"start\n" + "paid 5".encode("utf-16-le")[:-1])
+
+
+def test_an_entry_of_a_journal_has_both_a_cursor_and_a_time_and_arrives_with_its_chunk():
+    chunks = [b"__CURSOR=1\n__REALTIME_TIMESTAMP=2\n\n", b"WARNING\nno length\n", b"A=3\n"]
+
+    first, second, last = text_lines(chunks)
+
+    assert [{"__CURSOR": "1", "__REALTIME_TIMESTAMP": "2"}] == [*map(json.loads, first)]
+    assert ["WARNING", "no length"] == second
+    assert [{"A": "3"}] == [*map(json.loads, last)]
+
+
+def test_a_field_of_a_journal_may_have_exactly_the_limit_and_a_longer_line_is_ended(monkeypatch):
+    monkeypatch.setattr(journal, "ENTRY_BYTES", 4)
+
+    (entry,) = all_lines(b"__CURSOR=1\nDATA\n" + (4).to_bytes(8, "little") + b"a\nb", b"c\n")
+
+    assert "a\nbc" == json.loads(entry)["DATA"]
+    assert ["abcde", "f"] == all_lines(b"__CURSOR=1\n", b"abcd", b"e", b"f\n")[1:]

@@ -168,3 +168,69 @@ def test_a_further_column_never_replaces_a_field_of_an_access_line():
 
 def test_only_a_path_of_windows_keeps_its_backslashes():
     assert {"a": "C:\\new", "b": "was:\nnew"} == logfmt_line(r'a="C:\new" b="was:\nnew"')
+
+
+def test_an_access_line_of_django_gives_its_time_as_it_is_written():
+    fields, written = access_line('[24/Nov/2025 08:00:01] "GET /a HTTP/1.1" 404 7')
+
+    assert "24/Nov/2025 08:00:01" == written
+    assert 404 == fields["status"]
+    assert fields["client"] is None
+
+
+def test_a_line_of_envoy_gives_each_column_and_the_pairs_after_them():
+    line = '[2025-11-24T08:00:00.310Z] "PUT /a HTTP/2" 503 UF 7 0 - - "-" "curl" "r1" "shop" "db:80" zone=eu'
+
+    fields, written = access_line(line)
+
+    assert "2025-11-24T08:00:00.310Z" == written
+    assert {
+        "method": "PUT",
+        "path": "/a",
+        "status": 503,
+        "flags": "UF",
+        "bytes_received": 7,
+        "bytes": 0,
+        "agent": "curl",
+        "request_id": "r1",
+        "vhost": "shop",
+        "upstream": "db:80",
+        "zone": "eu",
+    } == {name: value for name, value in fields.items() if value is not None}
+
+
+def test_words_between_further_columns_become_no_fields_although_a_name_is_repeated():
+    fields, _ = access_line(f'{START} "-" "-" one up=a two up=b three')
+
+    assert USUAL | {"up": "a", "up_2": "b"} == {name: value for name, value in fields.items() if value is not None}
+    assert "" not in fields
+
+
+@pytest.mark.parametrize(
+    ("line", "fields"),
+    [
+        ('done a= b=0 c="" d=false', {"b": 0, "d": False}),
+        ('done user="ada lovelace"', {"user": "ada lovelace"}),
+        ("done a=1\nnext b=2", {"a": 1}),
+        ("done \x1b[1ma\x1b[0m=1  ", {"a": 1}),
+        ("done (a=1) b=2", {"a": 1, "b": 2}),
+        ("done (a=f(1) b=2)", {"a": "f(1)", "b": 2}),
+        ("done a=1 a=2", {"a": 1, "a_2": 2}),
+        ("done smile=:)", {"smile": ":)"}),
+        ("done word=noon", {"word": "noon"}),
+        ("total = 7", {}),
+        ("x WHERE a=1 b=2", {}),
+    ],
+)
+def test_the_first_line_of_a_text_gives_the_pairs_that_have_a_value(line, fields):
+    assert fields == pairs_at_end(line)
+
+
+def test_only_the_last_groups_of_pairs_are_read():
+    names = [f"n{number}" for number in range(plain.MOST_GROUPS + 1)]
+
+    assert names[1:] == [*pairs_at_end("done " + " ".join(f"({name}=1)" for name in names))]
+
+
+def test_a_value_of_logfmt_loses_only_quotes_around_it():
+    assert {"a": "1,2,", "b": ",x,"} == logfmt_line('a="1,2," b=,x,')

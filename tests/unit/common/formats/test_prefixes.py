@@ -4,7 +4,15 @@ import pyarrow as pa
 import pytest
 import re2
 
-from common.formats.prefixes import KNOWN_HOSTS, MAY_NAME_HOST, MAY_NAME_SERVICE, Hosts, certain_host, split_prefix
+from common.formats.prefixes import (
+    KNOWN_HOSTS,
+    MAY_NAME_HOST,
+    MAY_NAME_SERVICE,
+    Hosts,
+    certain_host,
+    is_unmistakable,
+    split_prefix,
+)
 from common.formats.wrappers import MAY_WRAP, unwrapped
 from common.query.sources import SUBJECTS, source_of
 from facade.ingest.lines import LineReader
@@ -219,3 +227,54 @@ def test_a_priority_has_a_facility_unless_it_is_only_a_severity_or_impossible(li
 
 def test_the_rest_of_a_time_is_no_host():
     assert "host" not in split_prefix("<13>Nov 24 08:00:00 UTC billing invoice sent")[1]
+
+
+def test_the_facility_of_the_kernel_counts_with_a_program_in_any_format():
+    for line in (f"<3>1 {ISO} box shop - - - up", f"<3>{BSD} box shop invoice sent"):
+        assert "kern" == split_prefix(line)[1]["syslog.facility"]
+
+
+@pytest.mark.parametrize(
+    ("line", "fields"),
+    [
+        (f"{BSD} shop[7]: up", {"program": "shop"}),
+        (f"{BSD} box error[7]: up", {"host": "box", "program": "error"}),
+        (f"{BSD} note: up", {}),
+        (f"{BSD} box error: up", {}),
+    ],
+)
+def test_a_process_id_shows_that_a_lone_word_or_a_level_is_a_program(line, fields):
+    assert fields == split_prefix(line)[1]
+
+
+@pytest.mark.parametrize(
+    ("line", "is_certain"),
+    [
+        (f"shop | {ISO} up", True),
+        (f"Shop | {ISO} up", False),
+        ("shop | up", False),
+        ("shop  | up\n a | b", True),
+        (f"{ISO} box Google Chrome[7]: up", True),
+        (f"{ISO} box sudo: up", True),
+        (f"{ISO} box shop: up", False),
+    ],
+)
+def test_a_prefix_needs_enough_signs_to_be_told_from_a_sentence_or_a_table(line, is_certain):
+    assert is_certain == is_unmistakable(line)
+
+
+@pytest.mark.parametrize(
+    ("line", "host"),
+    [
+        (f"<13>{BSD} Tower billing invoice sent", None),
+        (f"<13>{BSD} loading.example.com billing invoice sent", "loading.example.com"),
+        (f'{ISO} box status @cee: {{"n":1}}', "box"),
+        (f'{ISO} stdout shop @cee: {{"n":1}}', None),
+    ],
+)
+def test_without_a_colon_a_capitalised_word_or_a_stream_is_no_host(line, host):
+    assert host == split_prefix(line)[1].get("host")
+
+
+def test_a_program_of_several_words_shows_a_host_too():
+    assert "box" == certain_host(f"{BSD} box Google Chrome[7]: up")

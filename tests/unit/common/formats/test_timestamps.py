@@ -238,3 +238,60 @@ def test_an_unreadable_time_gives_way_to_another_but_not_to_the_date_of_an_invoi
 
     assert () == time_in(members, BERLIN)[0]
     assert ("t",) == time_in(members | {"t": "2025-11-24T08:00:00Z"}, BERLIN)[0]
+
+
+@pytest.mark.parametrize(
+    ("line", "utc"),
+    [
+        ('time="2025-11-24 08:00:00" up', "2025-11-24T07:00"),
+        ('time="2025-11-24 08:00:00 +0200 EET m=+0.1" up', "2025-11-24T06:00"),
+        ("Mon Nov 24 08:00:00 UTC 2014 up", "2014-11-24T08:00"),
+        ("Mon Nov 24 08:00:00 2014 up", "2014-11-24T07:00"),
+        ("03-04 08:00:00.811  1702  2395 D Window: up", "2025-03-04T07:00:00.811"),
+        ("2025-11-24 0:30:00 UTC up", "2025-11-24T00:30"),
+    ],
+)
+def test_what_follows_a_time_may_give_its_year_its_zone_or_the_order_of_its_date(line, utc):
+    assert ns(utc) == BERLIN.leading(line)
+
+
+def test_an_invalid_timestamp_never_gets_the_time_of_the_line_before_it():
+    timestamps = Timestamps()
+    valid, invalid = "2025-11-24 08:00:00 a", "2025-02-30 08:00:00 a"
+
+    times = [timestamps.leading(line) for line in (valid, invalid, invalid, valid)]
+
+    assert [ns("2025-11-24T08:00"), None, None, ns("2025-11-24T08:00")] == times
+
+
+def test_a_column_of_seconds_is_not_the_start_of_its_line():
+    line = "- 1763971200 2025.11.24 node-1 up"
+
+    assert line == without_timestamp(line)
+    assert says_more(line)
+
+
+def test_the_level_of_logcat_or_a_far_rest_is_more_than_a_time():
+    assert lacks_year("11-24 08:00:00.000 I/")
+    assert says_more("11-24 08:00:00.000 I/")
+    assert says_more("2025-11-24 08:00:00" + " " * 300 + "rest")
+
+
+@pytest.mark.parametrize(
+    ("members", "names", "utc"),
+    [
+        ({"date": "2025-11-24", "time": "late", "clock": "09:00", "ts": "10:00"}, ("date", "clock"), "08:00"),
+        ({"date": "2025-11-24", "time": "10:00", "tz": "", "timezone": "+02:00"}, ("date", "time"), "08:00"),
+        ({"date": "2025-11-24", "time": "09:00", "tz": 3}, ("date", "time"), "08:00"),
+        ({"date": "24 Nov 2025 09:00", "clock": "10:00"}, ("date",), "08:00"),
+        ({"instant": {"epochSecond": 1_763_971_200, "nanoOfSecond": 250_000_000}}, ("instant",), "08:00:00.25"),
+        ({"t": {"$date": {"$numberLong": "1763971200250"}}}, ("t",), "08:00:00.25"),
+        ({"time": {"seconds": 1_763_971_260, "nanos": "0"}, "ts": 1_763_971_200}, ("ts",), "08:00"),
+        ({"time": {"seconds": 1_763_971_260, "unit": "s"}, "ts": 1_763_971_200}, ("ts",), "08:00"),
+    ],
+)
+def test_only_members_of_the_right_form_are_a_part_of_the_time(members, names, utc):
+    used_names, time, _written = time_in(members, BERLIN)
+
+    assert names == used_names
+    assert ns(f"2025-11-24T{utc}") == ns_of(time)

@@ -6,7 +6,8 @@ import traceback
 import pytest
 
 from common.formats.timestamps import Timestamps
-from common.formats.traces import ENTRY_BYTES, FLAT_LINES, HELD_LINES, EntryJoiner, from_logged_line
+from common.formats.traces import ENTRY_BYTES, FLAT_LINES, HELD_LINES, EntryJoiner, from_logged_line, shows_time
+from common.query.levels import level_of
 
 LOGGED, NEXT = "2025-11-24 08:00:00 ERROR failed", "2025-11-24 08:00:01 INFO up"
 JAVA = """java.lang.IllegalStateException: no order
@@ -217,3 +218,184 @@ def test_the_text_of_dotnet_continues_only_a_header_of_the_same_source(host, cou
     header, text = "Nov 24 08:00:00 web-1 shop[7]: info: Shop.Cart[0]", f"Nov 24 08:00:01 {host} shop[7]:       paid"
 
     assert count == len(entries(header, text))
+
+
+def added(joiner, *texts):
+    """The texts of the entries that a joiner makes of these lines."""
+    complete = [entry for line in "\n".join(texts).split("\n") for entry in joiner.add(line)]
+    return [entry.text for entry in (*complete, *joiner.flush())]
+
+
+@pytest.mark.parametrize(
+    ("first", "time_ns"), [("info: Shop.Cart[0]", None), ("01/02/2025 08:00:00 up", None), ('{"time":7}', 7)]
+)
+def test_the_first_line_that_starts_an_entry_decides_the_time_of_those_above_it(first, time_ns):
+    joiner = EntryJoiner(Timestamps(), time_of_record={'{"time":7}': 7}.get)
+
+    joiner.look_ahead(["a banner", first, NEXT])
+
+    assert time_ns == joiner.time_ns
+    assert bool(time_ns) == joiner.is_joining
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"{LOGGED}\n\n\n é",
+        "java.io.IOException: no\nmore text\n\tat A.b(A.java:1)",
+        "web-1  | info: Shop.Cart[0]\nweb-1  |       paid\nweb-1  |       twice",
+    ],
+    ids=["blank", "held", "dotnet"],
+)
+def test_every_kind_of_line_counts_towards_the_limit_of_an_entry(text):
+    size = len(text.encode()) + 1
+
+    assert [text] == added(EntryJoiner(Timestamps(), entry_bytes=size), text)
+    assert 1 < len(added(EntryJoiner(Timestamps(), entry_bytes=size - 1), text))
+
+
+def test_a_line_over_the_limit_is_an_entry_of_its_own():
+    assert [LOGGED, NEXT] == added(EntryJoiner(Timestamps(), entry_bytes=10), LOGGED, NEXT)
+
+
+def test_the_rest_of_a_full_trace_is_joined_too():
+    half = "failed\n\tat A.b(A.java:1)"
+
+    assert [half, "  detail\n  detail\n  detail"] == added(EntryJoiner(None, entry_bytes=27), half, *["  detail"] * 3)
+
+
+def test_nothing_continues_an_entry_that_was_flushed():
+    joiner = EntryJoiner(None)
+    added(joiner, "Traceback (most recent call last):")
+
+    assert ["  a", "  b"] == added(joiner, "  a", "  b")
+
+
+def test_only_a_dated_entry_keeps_any_number_of_blank_lines():
+    gap = "\n" * (HELD_LINES + 5)
+
+    assert [f"{LOGGED}{gap}end"] == texts_of(f"{LOGGED}{gap}end")
+    assert HELD_LINES + 1 == texts_of(f"failed{gap}\tat A.b(A.java:1)")[0].count("\n")
+
+
+@pytest.mark.parametrize(
+    "logged", [NEXT, "Exception in callback f()", "Exception ignored in: f", "panic: no\nINFO again", "an ERROR here"]
+)
+def test_a_trace_of_a_container_continues_a_line_that_was_logged(logged):
+    trace = "java.io.IOException: no\n\tat A.b(A.java:1)"
+
+    *_, last = added(EntryJoiner(None), logged, trace)
+
+    assert f"{logged.splitlines()[-1]}\n{trace}" == last
+
+
+def test_a_crash_takes_the_lines_after_it_only_in_a_container_and_only_up_to_a_level():
+    assert ["panic: no\nmain.main()", "INFO up", "a"] == added(EntryJoiner(None), "panic: no\nmain.main()\nINFO up\na")
+    assert ["panic: no", "main.main()"] == texts_of("panic: no", "main.main()")
+
+
+def test_a_record_ends_a_crash_and_gives_the_lines_of_a_container_no_time():
+    joiner = EntryJoiner(None, time_of_record=lambda _record: 7)
+    lines = ["panic: no", "a=1 b=2", "first", "second"]
+
+    assert lines == added(joiner, *lines)
+    assert joiner.time_ns is None
+
+
+def test_the_lines_after_a_level_continue_it_in_a_dated_log():
+    assert [NEXT, "WARN: slow\nquery"] == texts_of(NEXT, "WARN: slow", "query")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "::1 - - [24/Foo/2025:99] x",
+        "081109 203615 up",
+        "[    1.123456] up",
+        "Nov 31 08:00 up",
+        "E1131 08:00:00.1 up",
+        "2025-11-24\N{NO-BREAK SPACE}08:00:02 up",
+    ],
+)
+def test_a_record_or_any_kind_of_time_ends_a_dated_entry(line):
+    assert [NEXT, line] == texts_of(NEXT, line)
+
+
+def test_an_indented_time_starts_an_entry_only_among_lines_that_are_not_joined_or_are_indented_too():
+    assert [f"  {LOGGED}", f"  {NEXT}"] == texts_of(f"  {LOGGED}", f"  {NEXT}")
+    assert [None, Timestamps().leading(NEXT)] == [entry.time_ns for entry in entries("plain", f"  {NEXT}")]
+    assert not shows_time(f"  {NEXT}")
+
+
+def test_a_line_with_a_level_is_no_part_of_the_message_of_an_exception():
+    assert "java.io.IOException: no" == texts_of("java.io.IOException: no", "main INFO up", "\tat A.b(A.java:1)")[0]
+
+
+def test_a_frame_does_not_continue_what_starts_like_json():
+    assert ["{broken", "\tat A.b(A.java:1)"] == texts_of("{broken", "\tat A.b(A.java:1)")
+
+
+@pytest.mark.parametrize(
+    ("rest", "count"), [('{"a":1}', 2), ('got {"a":1} twice', 1), ("got {a}", 1), ('"GET / HTTP/1.1" 200 1', 2)]
+)
+def test_nothing_continues_a_dated_line_that_is_a_record(rest, count):
+    assert count == len(entries(f"2025-11-24T08:00:00Z {rest}", "plain"))
+
+
+def test_only_a_service_is_continued_by_its_own_lines_and_ended_by_others():
+    assert [f"{NEXT}\nname | size\nid | 7"] == texts_of(NEXT, "name | size", "id | 7")
+    assert ["web-1  | a\nweb-1  | b", "db-1  | c"] == texts_of(NEXT, '{"a":1}', "web-1  | a\nweb-1  | b\ndb-1  | c")[2:]
+
+
+@pytest.mark.parametrize(
+    "announcement", ["Exception in thread worker:", "During handling of the above exception, another occurred:\n"]
+)
+def test_a_traceback_stays_with_the_line_that_announced_it(announcement):
+    trace = f'{announcement}\nTraceback (most recent call last):\n  File "a.py", line 1, in f\nKeyError: 1'
+
+    assert texts_of(NEXT, trace)[-1].endswith(trace)
+
+
+@pytest.mark.parametrize(
+    ("texts", "count"),
+    [
+        ([NEXT, "TypeError: no\n    at f (/a.js:2:1)"], 2),
+        ([NEXT, "  detail", "TypeError: no\n    at f (/a.js:2:1)"], 2),
+        ([LOGGED, "TypeError: no\n    at f (/a.js:2:1)"], 1),
+        ([NEXT, "detail", "more", "ERROR_CODE 5"], 1),
+        ([NEXT, "java.io.IOException: no"], 1),
+        ([NEXT, 'Traceback (most recent call last):\n  File "a.py", line 1, in f'], 1),
+        ([NEXT, 'Traceback (most recent call last):\n  File "a.py", line 1, in <module>'], 2),
+    ],
+)
+def test_an_error_that_no_line_has_logged_is_an_entry_of_its_own(texts, count):
+    assert count == len(added(EntryJoiner(Timestamps(), level_of=level_of), *texts))
+
+
+def test_only_the_first_flat_line_may_start_an_error_that_was_not_logged():
+    joiner = EntryJoiner(Timestamps(), level_of=lambda text, _fields: "error" if text.startswith("boom") else "")
+
+    assert [NEXT, "boom"] == added(joiner, NEXT, "boom")
+    assert [f"{NEXT}\ndetail\nboom"] == added(joiner, NEXT, "detail", "boom")
+
+
+def test_long_flat_lines_are_a_log_of_their_own_before_they_fill_an_entry():
+    few = ["x" * (ENTRY_BYTES // 10)] * 12
+    many = ["x" * (ENTRY_BYTES // (HELD_LINES + 10))] * (HELD_LINES + 12)
+
+    assert 2 == len(entries(NEXT, *few))
+    assert [NEXT, *many] == texts_of(NEXT, *many)
+
+
+@pytest.mark.parametrize(
+    ("header", "text"),
+    [("read [1]", "      paid"), ("info: Shop.Cart[0] paid", "      again"), ("info: Shop.Cart[0]", "a      b")],
+)
+def test_only_an_indented_text_continues_only_a_bare_header_of_dotnet(header, text):
+    assert 2 == len(entries(*(f"Nov 24 08:00:00 web-1 shop[7]: {line}" for line in (header, text))))
+
+
+def test_a_header_of_dotnet_with_a_text_is_the_logged_line():
+    text = "info: Shop.Cart[0] paid\n      detail"
+
+    assert text == from_logged_line(text)

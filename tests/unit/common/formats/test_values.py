@@ -3,7 +3,7 @@
 import pytest
 
 from common.formats.colours import locator, mentions_colours
-from common.formats.values import AS_WINDOWS_1252, number, unique
+from common.formats.values import AS_WINDOWS_1252, merged, number, unique
 
 
 @pytest.mark.parametrize("text", ["19.90", "1e3", "1E3", "-0", "0.00001", "0.12345678901234567891"])
@@ -41,3 +41,12 @@ def test_a_place_in_a_text_without_colours_is_found_in_the_stored_text():
 )
 def test_a_search_may_ask_for_colour_codes(wanted, mentions):
     assert mentions == mentions_colours(wanted)
+
+
+@pytest.mark.parametrize("values", [([1], "[1]"), ("{}", {}), ([1], [1]), (number("19.90"), 19.9)])
+def test_values_of_one_name_are_the_same_only_if_they_are_scalars_of_one_spelling(values):
+    assert ["a", "a_2"] == [*unique([("a", value) for value in values])]
+
+
+def test_the_first_of_two_objects_keeps_a_name_that_both_have():
+    assert {"a": 1, "a_2": 2, "b": 3} == merged({"a": 1}, {"a": 2, "b": 3})

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from common.formats.wrappers import unwrapped
+from common.formats.wrappers import Layer, Syntax, layers, unwrapped
 from scripts.shared import output
 
 TIME = "2025-11-24T08:00:00.000Z"
@@ -61,3 +61,44 @@ def test_the_members_of_all_wrappers_are_kept():
 )
 def test_the_message_is_found_by_the_usual_names_but_not_in_what_a_visitor_sent(line, text):
     assert text == unwrapped(line)[0]
+
+
+def test_an_outer_member_precedes_an_inner_one_and_that_of_its_prefix():
+    inner = json.dumps({"msg": "done", "level": "error"})
+    line = "Nov 24 08:00:00 box shop[7]: " + json.dumps({"log": inner, "level": "info", "host": "db"})
+
+    assert {"level": "info", "host": "db", "program": "shop"} == unwrapped(line)[1]
+
+
+def test_the_prefix_of_a_runtime_is_a_layer_only_before_a_text():
+    outer, inner = layers(f"{TIME} stderr F done", json.loads)
+    (blank,) = layers(f"{TIME} stderr F  ", json.loads)
+
+    assert Layer(Syntax.CRI, {"time": TIME, "stream": "stderr"}, "done", {}, "done") == outer
+    assert Layer(Syntax.PLAIN, {}, "done", {}, "") == inner
+    assert Syntax.PLAIN is blank.syntax
+
+
+@pytest.mark.parametrize(("line", "syntax"), [('{"n":1}', Syntax.JSON), ("a=1 msg=b", Syntax.LOGFMT)])
+def test_json_without_a_text_and_logfmt_are_the_last_layer(line, syntax):
+    assert [syntax] == [layer.syntax for layer in layers(line, json.loads)]
+
+
+def test_colours_are_skipped_only_on_request_and_stay_in_the_message_of_json():
+    coloured = "\x1b[1mdone\x1b[0m"
+    decode = json.JSONDecoder(strict=False).decode
+
+    wrapper, core = layers(f'{{"msg":"{coloured}"}}', decode, skips_colours=True)
+
+    assert coloured == wrapper.message
+    assert "done" == core.source
+    assert coloured == layers(coloured, decode)[0].source
+
+
+def test_a_blank_text_of_logfmt_gives_way_to_another():
+    assert ("done", {"msg": " "}) == unwrapped('msg=" " message=done')
+
+
+@pytest.mark.parametrize("codes", [[300], ["a"]])
+def test_a_message_of_the_journal_that_is_no_list_of_bytes_stays_a_member(codes):
+    assert {"MESSAGE": codes} == unwrapped(json.dumps({"log": "done", "MESSAGE": codes}))[1]

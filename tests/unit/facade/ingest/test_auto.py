@@ -17,6 +17,7 @@ from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts
 from facade.ingest.formats.urlencoded import FORM_BYTES, MEDIA_TYPE
 from facade.ingest.maker import MessageMaker
+from facade.ingest.records import gathered
 from tests.support.facade import MemorySystem
 from tests.support.ingest import stored
 from tests.support.memory_node import MemoryNode
@@ -339,3 +340,89 @@ def test_a_large_record_with_an_array_stays_one_record():
 
     assert "imported" == record.text
     assert members["lines"] == record.fields["lines"]
+
+
+def parsed(body, content_type=None, parse=auto.parse, **options):
+    """The records of a body, before their lines are read."""
+    items = parse(content_type, Inference(**options), body.encode())
+    return [record for run in gathered(filter(None, items)) for record in run.records()]
+
+
+TRACE = [{"log": "ERROR failed\n"}, {"log": "\tat A.b(A.java:1)\n"}]
+
+
+@pytest.mark.parametrize(
+    "body",
+    [json.dumps(TRACE), "\n".join(json.dumps(line, separators=",:") for line in TRACE)],
+    ids=["array", "lines"],
+)
+def test_the_lines_of_containers_are_joined_unless_they_are_wanted_verbatim_or_their_member_is_named(body):
+    assert 1 == len(parsed(body, "application/json"))
+    assert 2 == len(parsed(body, "application/json", msg_field="log"))
+    assert 2 == len(parsed(body, "application/json", auto.parse_none))
+
+
+def test_the_export_of_a_journal_keeps_its_binary_fields_and_is_not_converted_if_it_is_wanted_verbatim():
+    start = "__CURSOR=1\n"
+    binary = "MESSAGE\n\x03" + "\0" * 7 + "a\nb\n"
+
+    assert ["a\nb"] == [record.text for record in parsed(start + binary, "text/plain; charset=utf-16")]
+    assert ["__CURSOR=1"] == [record.text for record in parsed(start, parse=auto.parse_none)]
+
+
+def test_a_body_is_a_form_only_if_it_is_labelled_as_one():
+    assert "a b" == parsed("level=error&msg=a+b", MEDIA_TYPE)[0].text
+    assert "level=error&msg=a+b" == parsed("level=error&msg=a+b", "text/plain")[0].text
+
+
+def test_a_job_may_be_a_label_only_in_a_body_that_is_labelled_as_json():
+    body = '{"msg":"a","job":"web"}\n' * 2
+
+    assert not parsed(body, "application/x-ndjson")[0].has_job_of_line
+    assert parsed(body, "text/plain")[0].has_job_of_line
+
+
+@pytest.mark.parametrize(
+    ("body", "texts"),
+    [
+        ('[{"msg":"a"}]\nplain', ["a", "plain"]),
+        ('[{"msg":"a"},\n"b"]', ["a", "b"]),
+        ('["a","b"]', ["a", "b"]),
+        ('["a"] plain', ['["a"] plain']),
+        ('{"msg":"a"} plain\n', ['{"msg":"a"} plain']),
+    ],
+)
+def test_text_after_json_shows_that_a_body_is_a_log_file(body, texts):
+    assert texts == [record.text for record in parsed(body)]
+
+
+def test_objects_on_one_line_may_have_blanks_between_them_if_they_are_labelled_as_json_or_are_many():
+    long = json.dumps({"msg": "a" * jsontext.CHUNK_BYTES})
+
+    assert 2 == len(parsed('{"msg":"a"} {"msg":"b"}', "application/json"))
+    assert 2 == len(parsed(f'{long} {{"msg":"b"}}'))
+
+
+def test_each_of_several_large_envelopes_gives_its_records():
+    envelope = json.dumps({"logs": [{"msg": "a" * jsontext.CHUNK_BYTES}]})
+
+    assert 2 == len(parsed(envelope * 2))
+
+
+def test_the_largest_member_of_an_envelope_is_decoded_one_record_at_a_time(monkeypatch):
+    monkeypatch.setattr(jsontext, "SAFE_BYTES", 1_000)
+    monkeypatch.setattr(jsontext, "VALUES", 50)
+    batch = [{"msg": "a" * (jsontext.CHUNK_BYTES // 50)}] * 60
+
+    records = parsed(json.dumps({"result": "ok", "logs": batch}))
+
+    assert [{"result": "ok"}] * 60 == [record.shared for record in records]
+
+
+def test_a_single_object_is_undated_only_if_it_names_a_time_and_has_none():
+    counts = LineCounts()
+
+    for members in ({"time": TIME, "login_time": "noon"}, {"login_time": "noon"}, {"update": 1}):
+        list(auto.parse(None, Inference(), json.dumps({"msg": "a"} | members).encode(), counts))
+
+    assert 1 == counts.undated

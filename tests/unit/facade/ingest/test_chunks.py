@@ -340,3 +340,168 @@ def test_the_rest_of_a_cut_line_keeps_its_time_although_it_starts_like_a_dated_l
     _, (rest, *_) = taken(FileChunk(lines(*[FIRST] * 10), is_first=False, cut=result.cut))
 
     assert start.time == rest.time
+
+
+def test_backlog_from_before_the_given_time_is_left_out():
+    body = msgspec.json.encode(CollectRequest("0" * 32, [FileChunk(lines(OLD, FIRST))]))
+    reader = ChunkReader(body, Limits(), Timestamps(), {}, since_ns=(NOW_MS - 86_400_000) * 10**6)
+
+    (run,) = reader.records(StorableTimes(NOW_MS, 0, None), Filters().of_upload("", Limits(), FormatOptions()))
+
+    assert [FIRST] == run.texts
+    assert run.is_read
+
+
+@pytest.mark.parametrize(
+    "chunk",
+    [
+        FileChunk(lines(OLD, FIRST)),
+        FileChunk(lines(FIRST), backlog=0),
+        FileChunk(lines("", FIRST), backlog=1),
+        FileChunk(lines(OLD, FIRST), backlog=1_000, is_history=False),
+    ],
+    ids=["no backlog given", "none", "only blank", "ended before"],
+)
+def test_only_a_chunk_that_began_in_the_history_ends_it(chunk):
+    assert not taken(chunk)[0].ends_history
+
+
+def test_a_job_in_a_collected_line_is_no_label():
+    assert taken(FileChunk(lines('{"msg":"a","job":"web"}')))[1][0].has_job_of_line
+
+
+def test_entries_are_those_of_the_journal_if_any_is_json_and_none_is_left_of_a_closed_chunk():
+    result, records = taken(FileChunk(entries=(b'{"MESSAGE":"a"}', OLD.encode() + b"\r\n\0")))
+
+    assert ["a", OLD] == texts(records)
+    assert records[1].time
+    assert msgspec.UNSET is result.left
+
+
+@pytest.mark.parametrize("start", [b"\x1f\x8b\x08", b"LPKSHHRH"])
+def test_a_later_chunk_is_refused_for_the_signature_in_its_head(start):
+    result, records = taken(FileChunk(lines(FIRST), start, is_first=False))
+
+    assert result.refused
+    assert [] == records
+
+
+def test_utf_16_is_no_binary_file_and_has_no_carriage_returns_in_its_characters():
+    text = "čeká Dvořák"
+
+    assert [text] == texts(taken(FileChunk(text.encode("utf-16")))[1])
+
+
+@pytest.mark.parametrize("head", [b"10%\r20%\n", b"10%\r"])
+def test_a_carriage_return_ends_lines_only_if_the_head_shows_no_other_line_end(head):
+    assert ["30%\r40%"] == texts(taken(FileChunk(b"30%\r40%\n", head, is_first=False))[1])
+
+
+def test_the_head_of_a_first_chunk_is_not_read_twice():
+    data = lines("time,message", "2026-11-24T07:00:00Z,first")
+
+    assert ["first"] == texts(taken(FileChunk(data, data))[1])
+
+
+def test_a_later_chunk_without_a_head_is_no_table():
+    data = lines("time,message", "2026-11-24T07:00:00Z,first")
+
+    assert 2 == len(taken(FileChunk(data, is_first=False))[1])
+
+
+@pytest.mark.parametrize(
+    ("head", "host", "is_host"),
+    [
+        ([FIRST, "Nov 24 07:00:00 pluto cron[7]: ran"], "pluto", True),
+        ([FIRST, "Nov 24 07:00:00 pluto cron[7]: ran"], "venus7", False),
+        (["Nov 24 07:00:00 pluto cron[7]: ran", FIRST], "venus7", True),
+    ],
+)
+def test_any_line_of_the_head_shows_its_own_host_and_the_first_shows_a_file_of_syslog(head, host, is_host):
+    data = lines(f"Nov 24 07:00:01 {host} billing invoice sent")
+
+    _, (record,) = taken(FileChunk(data, lines(*head), is_first=False))
+
+    assert is_host == ("host" in record.fields)
+
+
+def test_the_first_line_of_a_first_chunk_shows_a_file_of_syslog():
+    data = lines("Nov 24 07:00:00 pluto cron[7]: ran", "Nov 24 07:00:01 venus7 billing invoice sent")
+
+    assert "venus7" == taken(FileChunk(data))[1][1].fields["host"]
+
+
+def test_a_quoted_cell_waits_for_its_end_although_its_lines_are_json():
+    head = lines("time,message", "2026-11-24T07:00:00Z,first")
+    row = lines("2026-11-24T07:00:01Z,second")
+    data = row + lines('2026-11-24T07:00:02Z,"open', *['{""msg"":1}'] * 30)
+
+    result, records = taken(FileChunk(data, head, is_first=False, end="open"))
+
+    assert ["second"] == texts(records)
+    assert len(row) == result.taken
+
+
+def test_a_row_stays_whole_although_the_backlog_ends_in_it():
+    start = lines("time,message", '2026-11-24T07:00:00Z,"a')
+
+    assert ["a\nb"] == texts(taken(FileChunk(start + b'b"\n', backlog=len(start)))[1])
+
+
+@pytest.mark.parametrize(
+    ("before", "last"),
+    [
+        ([FIRST] * 20, [SECOND, FRAME]),
+        (['{"msg":"a"}'] * 30 + [FIRST], [SECOND, FRAME]),
+        ([FIRST] * 20, [SECOND, *["detail"] * 20]),
+        (["plain"] * 20, ["failed", *[FRAME] * 3]),
+        ([FIRST] * 20, [SECOND, *[f"  {FIRST}"] * 20]),
+        ([], ["2026-11-24T07:00:00Z stderr F failed", *[f"2026-11-24T07:00:00Z stderr F {FRAME}"] * 20]),
+    ],
+    ids=["dated", "json", "flat", "undated", "indented times", "container"],
+)
+def test_exactly_the_last_entry_of_many_is_left(before, last):
+    result, records = taken(FileChunk(lines(*before, *last), end="open"))
+
+    assert len(lines(*before)) == result.taken
+    assert len(before) == len(records)
+
+
+def test_nothing_is_left_after_a_record_that_nothing_can_continue():
+    data = lines(FIRST, '{"msg":"a"}')
+
+    assert len(data) == taken(FileChunk(data, end="open"))[0].taken
+
+
+def test_a_cut_line_leaves_some_text_for_its_last_part():
+    data = f"{SECOND} one two   ".encode()
+
+    result, _ = taken(FileChunk(data, end="limit"))
+
+    assert b"two" == data[result.taken :].strip()
+
+
+def test_a_dropped_trace_that_goes_on_in_a_long_line_is_dropped_to_the_end_of_that_line():
+    result, _ = taken(FileChunk(lines(SECOND, FRAME, FRAME) + b"\tat", end="limit"))
+    cut = msgspec.structs.replace(result.cut, is_dropped=True)
+
+    middle, _ = taken(FileChunk(b"\tat one two three", is_first=False, end="limit", cut=cut))
+
+    assert [FIRST] == texts(taken(FileChunk(lines("three", FIRST), is_first=False, cut=middle.cut))[1])
+
+
+@pytest.mark.parametrize(("head", "count"), [(lines("a banner"), 2), (lines("a banner", FIRST), 1)])
+def test_lines_that_start_a_later_chunk_are_joined_only_as_a_crash_of_a_dated_log(head, count):
+    assert count == len(taken(FileChunk(lines("panic: no", "main.main()"), head, is_first=False))[1])
+    assert 2 == len(taken(FileChunk(lines("first", "second"), head, is_first=False))[1])
+
+
+def test_a_long_trace_becomes_the_parts_of_one_record():
+    frame = f"\tat {'a' * 20_000}(A.java:1)"
+    printed = [
+        json.dumps({"MESSAGE": text, "__REALTIME_TIMESTAMP": "1795507100000000", "_STREAM_ID": "a"}).encode()
+        for text in ("ERROR failed", *[f"\tat A.b(A.java:1) {frame}"] * 4)
+    ]
+
+    for chunk in (FileChunk(lines(SECOND, *[frame] * 4)), FileChunk(entries=tuple(printed))):
+        assert ["1/2", "2/2"] == [record.fields.get(PART) for record in taken(chunk)[1]]

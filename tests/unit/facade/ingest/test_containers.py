@@ -1,5 +1,7 @@
 """Tests of facade.ingest.formats.containers: which lines of containers are joined."""
 
+from copy import deepcopy
+
 import pytest
 
 from facade.ingest.formats.containers import (
@@ -155,3 +157,103 @@ def test_each_trace_has_its_own_limit_on_the_lines_between():
 
 def test_the_lines_after_a_crash_report_and_a_pause_are_entries_of_their_own():
     assert ["panic: no", "a", "b"] == texts([line("panic: no"), line("a", second="05"), line("b", second="05")])
+
+
+def values_of(*lists, **options):
+    lines = ContainerLines(**options)
+    return [*(value for values in lists for value in lines.add_all(values)), *lines.end()]
+
+
+def test_a_list_that_ends_with_json_repeats_no_line():
+    assert ["a", "b", '{"n":1}', "c"] == texts([line("a")], [line("b"), line('{"n":1}')], [line("c")])
+
+
+def test_a_crash_report_goes_on_in_a_list_of_ordinary_lines():
+    assert ["panic: no\nmain.main()"] == texts([line("panic: no")], [line("main.main()")])
+
+
+@pytest.mark.parametrize("other", [{"log": 7}, {"log": None}, {"n": 1}, "text", 7])
+def test_a_value_without_a_text_keeps_its_place_and_ends_a_trace(other):
+    given = [line("failed"), other, line("\tat A.b(A.java:1)")]
+
+    assert given == values_of(deepcopy(given))
+
+
+@pytest.mark.parametrize("members", [{"msg": "a"}, {"message": "a", "logtag": "F"}])
+def test_a_frame_does_not_continue_the_field_log_of_a_record_with_a_message(members):
+    first, frame = line("failed", **members), line("\tat A.b(A.java:1)", **members)
+
+    assert [first, frame] == values_of([dict(first)], [dict(frame)])
+
+
+def test_messages_are_lines_of_a_container_only_beside_its_tag():
+    assert 2 == len(values_of([{"message": HEAD}, {"message": FRAME}, {"log": "a"}])[:-1])
+
+
+def test_a_piece_is_recognised_by_either_tag_in_a_list_that_has_both():
+    assert ["ab"] == texts([line("a", _p="P"), line("b", logtag="F")])
+
+
+def test_a_line_of_the_size_of_a_piece_is_whole_without_a_stream():
+    assert 2 == len(texts([{"log": "a" * DOCKER_PIECE}, {"log": "next"}]))
+
+
+def test_a_piece_of_docker_is_measured_in_bytes():
+    assert 1 == len(texts([line("😀" * (DOCKER_PIECE // 4)), line("end\n")]))
+
+
+@pytest.mark.parametrize("between", ["request", '{"msg":"request"}'])
+def test_a_trace_on_stderr_goes_on_after_a_list_of_stdout(between):
+    frame = "\tat A.b(A.java:1)"
+
+    assert [f"failed\n{frame}", between] == texts([line("failed")], [line(between, "stdout")], [line(frame)])
+
+
+def test_a_trace_on_stdout_is_ended_by_any_other_line_of_stdout():
+    given = [HEAD, "request", FRAME]
+
+    assert given == texts([line(HEAD, "stdout"), line("request", "stdout", pod="2"), line(FRAME, "stdout")])
+    assert [f"{HEAD}\n{FRAME}"] == texts([line(HEAD, "stdout"), line(FRAME, "stdout")])
+
+
+def test_each_trace_holds_back_a_limited_amount_of_stdout(monkeypatch):
+    monkeypatch.setattr("facade.ingest.formats.containers.INTERLEAVED_CHARACTERS", 200)
+
+    def trace(count):
+        return [line(HEAD), *(line("request", "stdout") for _ in range(count)), line(FRAME), line('{"n":1}')]
+
+    assert 2 == texts([*trace(2), *trace(2)]).count(f"{HEAD}\n{FRAME}")
+    assert HEAD == texts(trace(3))[0]
+
+
+@pytest.mark.parametrize("following", [HEAD, "panic: no", '{"n":1}', "plain"])
+def test_the_next_entry_of_stderr_follows_the_lines_that_were_held_back(following):
+    given = [line("\tat A.b(A.java:1)"), line("request", "stdout"), line(following), line("later", "stdout")]
+
+    assert [value["log"] for value in given] == texts(deepcopy(given))
+
+
+def test_a_record_of_logfmt_on_stderr_releases_the_lines_that_were_held_back():
+    complete = ContainerLines().add_all([line(HEAD), line("one", "stdout"), line("two", "stdout"), line("a=1 b=2")])
+
+    assert [HEAD, "a=1 b=2", "one"] == sorted(value["log"] for value in complete)
+
+
+def test_a_line_of_json_does_not_overtake_a_trace():
+    assert [f"{HEAD}\n{FRAME}", '{"n":1}'] == texts([line(HEAD), line(FRAME), line('{"n":1}')])
+
+
+def test_a_trace_is_split_at_the_given_limit():
+    values = values_of([line(HEAD), line(FRAME)], entry_bytes=len(HEAD) + 5)
+
+    assert [HEAD, FRAME] == [value["log"] for value in values]
+
+
+def test_a_line_that_is_not_joined_keeps_its_line_end():
+    assert [f"{HEAD}\n"] == texts([line(f"{HEAD}\n")])
+
+
+def test_a_piece_of_one_word_is_not_moved_and_each_part_has_the_time_of_its_first_piece():
+    pieces = [line("abcdefgh", logtag="P"), line("ijklmnop", second="05", logtag="F")]
+
+    assert pieces == values_of(deepcopy(pieces), entry_bytes=12)

@@ -3,6 +3,8 @@
 import pytest
 
 from facade.ingest.filters.copies import FEW_VALUES, MOST_LENGTHS, Copies
+from facade.ingest.filters.escapes import MOST_LAYERS
+from facade.ingest.filters.secrets import MASK, QUOTED_MASK
 
 MANY = [f"other-{number}" for number in range(FEW_VALUES)]
 
@@ -58,3 +60,28 @@ def test_a_copy_is_found_behind_escapes_and_a_blank_value_has_none():
     text = "to    ada%40corp"
 
     assert {"ada%40corp"} == covered(Copies(["ada@corp", "    "]).edits(text), text)
+
+
+@pytest.mark.parametrize(
+    ("text", "replacement"),
+    [
+        ('{"old":4711}', QUOTED_MASK),
+        ('{"old": 4711,"n":1}', QUOTED_MASK),
+        ('said "old": 4711 twice', MASK),
+        ('{"n":1,"note":"was 4711, not 1"}', MASK),
+    ],
+)
+def test_the_mask_has_quotes_only_in_place_of_a_whole_member_of_json(text, replacement):
+    assert [replacement] == [edit.replacement for edit in Copies(["4711"]).edits(text)]
+
+
+def test_the_search_for_copies_has_a_limit_on_layers_of_escapes():
+    def edits(layers):
+        return Copies(["ada@corp"]).edits("ada%" + "25" * (layers - 1) + "40corp")
+
+    assert edits(MOST_LAYERS)
+    assert not edits(MOST_LAYERS + 1)
+
+
+def test_an_empty_value_has_no_copies():
+    assert set() == Copies(["", "  ", "Bearer "]).values - {"Bearer "}

@@ -130,3 +130,117 @@ def test_the_limit_on_an_open_quote_applies_to_each_row(monkeypatch):
 
 def test_a_row_with_further_cells_after_a_text_in_the_middle_is_its_own_text():
     assert f"{TIME},a,b,ada" == rows("time,message,user", f"{TIME},a,b,ada")[0]["message"]
+
+
+def messages(*lines):
+    return [row["message"] for row in rows(*lines)]
+
+
+@pytest.mark.parametrize(
+    ("lines", "index"),
+    [
+        (("time,message,it's late", f"{TIME},a,b"), None),
+        (("time,user,bytes", f"{TIME},ada"), None),
+        (("time,user", ",", f"{TIME},ada"), 0),
+        (("message,time", '"open'), 0),
+        (("message,time", f"a,b,{TIME}"), 0),
+        (("level,message",), None),
+        (("level,message", "soon,a"), None),
+        (("level,user", "info,ada"), None),
+        (("status,message", "error,a"), 0),
+        (("time", TIME), None),
+        (("a title", "# time,message", f"{TIME},a"), 1),
+        (("time,message" + ",a" * (delimited.COLUMNS - 1), f"{TIME},a"), None),
+        (("time,message," + "a" * delimited.COLUMNS * 50, f"{TIME},a"), None),
+    ],
+    ids=lambda value: str(value)[:40],
+)
+def test_a_header_has_only_names_and_fits_the_rows_below_it(lines, index):
+    found = Table.find(lines, Timestamps(), ("", ""))
+
+    assert index == (found and found[0])
+
+
+def test_a_quoted_cell_of_csv_may_have_lines_that_look_like_rows():
+    assert [f"a\n{TIME},b"] == messages("time,message", f'{TIME},"a', f'{TIME},b"')
+
+
+@pytest.mark.parametrize(
+    ("header", "first", "second"),
+    [
+        ("level\tuser\tmessage", "info\tada\t", "b\tc"),
+        ("level\tmessage", "info\t", "\tat A.b"),
+        ("time\tuser\tmessage", f"{TIME}\tada\t", f"{TIME}\tc"),
+        ("time\tmessage", f"{TIME}\t", "soon\tc"),
+        ("time\tmessage", "\t", f"{TIME}\tc"),
+    ],
+)
+def test_a_quoted_cell_of_tsv_goes_on_unless_both_lines_look_like_rows(header, first, second):
+    assert [f"a\n{second}"] == messages(header, f'{first}"a', f'{second}"')
+
+
+@pytest.mark.parametrize("written", ["1704096000", "Jan 1, 2024 08:00:00"])
+def test_any_time_shows_that_a_line_of_tsv_is_a_row(written):
+    assert ['"a', 'b"'] == messages("time\tmessage", f'{written}\t"a', f'{written}\tb"')
+
+
+def test_a_quote_that_is_open_beyond_the_limit_joins_no_rows_and_spoils_no_later_one(monkeypatch):
+    monkeypatch.setattr(delimited, "ROW_CHARACTERS", 30)
+
+    assert ['"a', "long line", 'b"', "c\nd"] == messages(
+        "time,message", f'{TIME},"a', "long line", 'b"', f'{TIME},"c', 'd"'
+    )
+
+
+def test_a_short_row_of_csv_keeps_its_quoted_separator():
+    assert [{"message": "a,b", "@timestamp": TIME_NS}] == rows("time,message,user", f'{TIME},"a,b"')
+
+
+def test_a_line_of_one_cell_is_only_a_text():
+    assert {"message": "at A.b"} == rows("time,message", f"{TIME},a", "at A.b")[1]
+
+
+@pytest.mark.parametrize(("row", "text"), [("soon,a", "soon,a"), ("soon,a,ada,,", "a"), (f"{TIME},a", "a")])
+def test_a_row_that_neither_fits_nor_has_a_time_is_its_own_text(row, text):
+    assert text == messages("time,message,user", f"{TIME},a,ada", row)[1]
+
+
+def test_an_undated_row_with_further_cells_is_its_own_text_only_in_a_table_with_times():
+    assert "soon,a,b" == messages("time,message", f"{TIME},a", "soon,a,b")[1]
+    assert ["a,b"] == messages("level,message", "info,a,b")
+
+
+def test_blank_cells_beyond_the_header_do_no_harm_beside_a_number():
+    assert ["200"] == messages("time,bytes,message", f"{TIME},1,200,,")
+
+
+def test_a_column_that_the_header_lacks_is_the_text_of_a_table_without_one():
+    (row,) = rows("time,user", f"{TIME},ada,a, b")
+
+    assert {"message": "a, b", "@timestamp": TIME_NS, "user": "ada"} == row
+
+
+@pytest.mark.parametrize(
+    ("header", "cells"),
+    [
+        ("time,tz", "2024-01-01 09:00:00,cet"),
+        ("time,tz", "2024-01-01 08:00:00,"),
+        ("time,tz", "1704096000,CET"),
+        ("time,date", f"{TIME},"),
+    ],
+)
+def test_a_zone_or_a_date_in_another_column_counts_only_where_the_time_needs_it(header, cells):
+    (row,) = rows(f"{header},message", f"{cells},a")
+
+    assert TIME_NS == row["@timestamp"]
+    assert "time" not in row
+
+
+def test_a_time_of_day_without_its_date_stays_a_field():
+    assert [{"message": "a", "time": "08:00:00"}] == rows("date,time,message", ",08:00:00,a")
+
+
+def test_the_last_cell_of_a_row_with_too_many_has_the_rest(monkeypatch):
+    monkeypatch.setattr(delimited, "COLUMNS", 3)
+
+    assert ['a,b,"c",d'] == messages("time,message", f'{TIME},"a",b,"c",d')

@@ -6,6 +6,7 @@ from common import config
 from common.config import Limits
 from common.errors import ConfigError
 from common.topics import MOST_DROP_QUERIES, FilterSettings
+from facade.ingest.filters.dropping import Dropped
 from facade.ingest.filters.topic import Filters
 from facade.ingest.formats.table import FormatOptions
 from facade.ingest.maker import UndatedRun
@@ -142,3 +143,24 @@ def test_a_request_has_a_limit_on_its_drop_queries(http):
 
     assert 1 == post(MOST_DROP_QUERIES).json["dropped"]
     assert 400 == post(MOST_DROP_QUERIES + 1).status_code
+
+
+@pytest.mark.parametrize(("keeps_parts", "dropped"), [(True, ["2"]), (False, ["1", "2"])])
+def test_the_parts_of_a_record_are_spared_only_if_the_whole_was_tested(keeps_parts, dropped):
+    run = UndatedRun(["1", "2"], ["noise", "noise"], ['{"threefold.part":"1/2"}', ""], ["", ""], "web")
+
+    results = upload_filter("noise").sifted([run], keeps_parts=keeps_parts)
+
+    assert dropped == [result.id for result in results if isinstance(result, Dropped)]
+
+
+def test_a_topic_has_only_its_own_filters_and_a_counter_only_if_it_drops():
+    filters = Filters({"web": FilterSettings(drop=("noise",)), "pay": FilterSettings(mask_fields=("card",))})
+
+    web, pay = (filters.of_upload(topic, Limits(), FormatOptions()) for topic in ("web", "pay"))
+
+    assert ["web"] == [*filters.dropped]
+    assert web.drops("noise", "")
+    assert web.masker is None
+    assert not pay.drops("noise", "")
+    assert pay.masker

@@ -285,3 +285,15 @@ def test_fluent_bit_learns_of_an_invalid_document_and_of_the_stored_ones(http):
 
 def test_fluentd_gets_a_success_for_a_stored_document(http):
     assert [("index", 201)] == statuses(bulk(http, {"index": {}}, A, agent="fluentd"))
+
+
+def test_the_key_of_an_id_is_the_same_in_every_release():
+    """A shipper may repeat a request after an upgrade."""
+    _, record = parse_document(b'{"message":"a"}', "web", "1")
+
+    assert "85868eef38e52299561e2d74c5c382da" == record.key
+
+
+def test_the_error_for_a_malformed_action_gives_its_number():
+    with pytest.raises(RequestError, match="action 2 "):
+        list(BulkRequest(b'{"index":{}}\n{"message":"a"}\n{"message":"b"}\n', ""))

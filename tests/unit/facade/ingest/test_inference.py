@@ -1,12 +1,17 @@
 """Tests of facade.ingest.formats.inference and urlencoded: what is a batch, and what is the text of a record."""
 
+import json
+from copy import deepcopy
+
 import pytest
+from msgspec.structs import replace
 
 from common.errors import RequestError, TooLargeError
 from common.formats.traces import LogEntry
 from facade.ingest.formats import urlencoded
 from facade.ingest.formats.inference import Inference
 from facade.ingest.record_times import ns_of
+from facade.ingest.records import SHORTEST_RUN, Dated, gathered
 
 TIME, TIME_NS = "2026-11-24T08:00:00Z", 1_795_507_200 * 10**9
 RECORDS = [{"msg": "a"}]
@@ -116,3 +121,128 @@ def test_formatting_has_limits_on_placeholders_and_arguments(more, is_formatted)
 
     assert is_formatted == ("args" not in many)
     assert is_formatted == ("args" not in long)
+
+
+OBJECTS = {
+    "plain": {"msg": "a\n", "n": 1},
+    "shipped": {"message": "a", "@timestamp": TIME},
+    "shipped with a level": {"message": "a", "@timestamp": TIME, "level": "info"},
+    "undated with a level": {"message": "a", "level": "info"},
+    "logged": {"msg": "a", "time": TIME, "job": "web"},
+    "other time": {"msg": "a", "time": "24 Nov 2026 08:00:00 +0000", "job": "sent a mail"},
+    "date and clock": {"msg": "a", "date": "2026-11-24", "time": "08:00:00"},
+    "docker": {"log": "a", "time": TIME},
+    "data": {"body": "a", "seen": TIME},
+    "nested": {"fields": {"message": "a", "n": 1}},
+    "nested fields": {"msg": "a", "fields": {"n": 1, "time": TIME}},
+    "bytes": {"MESSAGE": [104, 105], "time": TIME},
+    "no text": {"n": 1, "time": TIME},
+    "blank": {"msg": " "},
+    "envelope": {"logs": [{"msg": "a"}], "fields": {"msg": "b"}, "time": TIME},
+    "named": {"note": "a", "msg": "b", "seen": "soon", "": "c"},
+    "named and nested": {"r": {"note": "a", "seen": TIME}, "msg": "b"},
+}
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"may_be_shipped": False},
+        {"msg_field": "note"},
+        {"time_field": "seen"},
+        {"time_field": "@timestamp"},
+        {"msg_field": "r.note"},
+        {"time_field": "r.seen"},
+        {"time_field": "msg"},
+    ],
+    ids=str,
+)
+def test_an_object_among_many_gives_the_same_record_as_alone(options):
+    def described(items):
+        records = (record for run in gathered(filter(None, items)) for record in run.records())
+        return [
+            replace(record, time=ns_of(record.time), time_field=record.time and record.time_field) for record in records
+        ]
+
+    inference, values = Inference(**options), [*OBJECTS.values()]
+
+    alone = described(item for value in deepcopy(values) for item in inference.of_value(value))
+
+    assert alone == described(inference.of_values(deepcopy(values)))
+
+
+def test_many_lines_of_text_in_a_list_are_errors_like_one():
+    assert [RequestError] * SHORTEST_RUN == [*map(type, Inference().of_values(["a"] * SHORTEST_RUN))]
+
+
+@pytest.mark.parametrize(
+    ("name", "dated"),
+    [("shipped", Dated.SHIPPED), ("shipped with a level", Dated.LOGGED), ("logged", Dated.LOGGED)],
+)
+def test_a_time_may_be_that_of_a_shipper_unless_it_is_named_or_its_object_is_that_of_an_application(name, dated):
+    assert dated is Inference().of_object(dict(OBJECTS[name])).dated
+    assert Dated.LOGGED is Inference(time_field="@timestamp").of_object(dict(OBJECTS[name])).dated
+
+
+def test_the_members_of_a_time_are_no_fields_unless_they_say_more():
+    apart = Inference().of_object({"msg": "a", "date": "2026-11-24", "time": "08:00:00", "n": 1})
+    more = Inference().of_object({"msg": "a", "time": f"{TIME} (retry)", "n": 1})
+
+    assert TIME_NS == ns_of(apart.time) == ns_of(more.time)
+    assert {"n": 1} == apart.fields
+    assert {"n": 1, "time": f"{TIME} (retry)"} == more.fields
+
+
+def test_a_named_time_may_be_nested_and_is_passed_on_although_it_is_unreadable():
+    record = Inference(time_field="r.seen").of_object({"msg": "a", "r": {"seen": "soon", "n": 1}})
+
+    assert "soon" == record.time
+    assert "r.seen" == record.time_field
+    assert {"r": {"n": 1}} == record.fields
+
+
+def test_a_job_may_be_a_label_in_an_object_of_a_batch_but_not_in_a_line():
+    members = {"msg": "a", "job": "web"}
+
+    of_object, of_line = Inference().of_batch([members, json.dumps(members)])
+
+    assert not of_object.has_job_of_line
+    assert of_line.has_job_of_line
+
+
+def test_without_batches_an_array_or_a_broken_batch_is_a_text():
+    texts = ['[{"msg":"a"},{"msg":"b"}]', '{"logs":[{"msg":"a']
+
+    records = Inference(has_batches=False).of_entries(map(LogEntry, texts))
+    (record,) = Inference(has_batches=False).of_entries([LogEntry('{"msg":"a"}')])
+
+    assert texts == [record.text for record in records]
+    assert "a" == record.text
+
+
+def test_only_a_long_line_that_starts_like_json_is_refused(monkeypatch):
+    monkeypatch.setattr("facade.ingest.formats.inference.SAFE_BYTES", 6)
+
+    fitting, error, text = Inference().of_entries(map(LogEntry, ['{"a":1', '{"a":12', "{main} started"]))
+
+    assert '{"a":1' == fitting.text
+    assert isinstance(error, TooLargeError)
+    assert "{main} started" == text.text
+
+
+@pytest.mark.parametrize(
+    "members", [{"data": "text"}, {"body": {"data": {"items": RECORDS}}, "user": "ada"}, {"logs": [1, 2]}]
+)
+def test_an_object_whose_inner_value_is_no_certain_batch_is_a_record(members):
+    assert () == Inference().batch_path(members)
+
+
+def test_an_envelope_with_data_but_only_blank_lines_is_a_record_itself():
+    assert [None] == [*Inference().of_batch([" "], {"host": "web"})]
+    assert {"order": 7} == [*Inference().of_batch([" "], {"order": 7})][-1].fields
+    assert 2 == len([*Inference().of_batch(["a", " "], {"order": 7})])
+
+
+def test_a_form_with_an_empty_text_is_still_a_form():
+    assert {"msg": "", "n": "1"} == urlencoded.parse(b"msg=&n=1")

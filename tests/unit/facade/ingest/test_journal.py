@@ -66,3 +66,19 @@ def test_an_entry_that_is_no_single_line_stays_as_it_is(text):
 
 def test_an_open_input_leaves_a_line_whose_last_piece_is_missing():
     assert [0] == join_entries([entry('{"msg":"a', _LINE_BREAK="line-max")], is_open=True).left
+
+
+def test_an_entry_with_an_unreadable_time_stays_as_it_is():
+    assert [*TRACE] == texts(*(entry(text, __REALTIME_TIMESTAMP="soon") for text in TRACE))
+
+
+def test_only_the_last_burst_of_a_stream_may_continue_and_for_one_second():
+    lines = [entry(TRACE[0]), entry(TRACE[0], 2_000), entry("other", 1_000, _STREAM_ID="b")]
+
+    assert [1, 2] == join_entries(lines, is_open=True).left
+
+
+def test_a_trace_is_split_at_the_given_limit():
+    joined = join_entries([*map(entry, TRACE)], is_open=False, entry_bytes=len("\n".join(TRACE)))
+
+    assert {0: "\n".join(TRACE[:2]), 2: TRACE[2]} == {index: value["MESSAGE"] for index, value in joined.values.items()}

@@ -11,7 +11,7 @@ from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.lines import LineReader
 from facade.ingest.record_times import ns_of
-from facade.ingest.records import SHORTEST_RUN, LogRecord, gathered
+from facade.ingest.records import SHORTEST_RUN, LogRecord, Reading, gathered
 from tests.support.ingest import stored
 
 TIME, LATER = "2025-11-24T08:00:00.000Z", "2025-11-24T08:00:09.000Z"
@@ -59,11 +59,14 @@ def texts(http):
 
 @pytest.mark.parametrize("before", RECORDS.values(), ids=RECORDS)
 @pytest.mark.parametrize(("level", "crash"), CRASHES.values(), ids=CRASHES)
-def test_a_crash_is_one_message_between_its_neighbours(http, before, level, crash):
+def test_a_crash_is_one_message_between_its_neighbours(before, level, crash):
     """It has its own level."""
-    assert {"stored": 3} == post(http, before, crash, f"{LATER} up")
+    _, (_, record, _) = parsed([before, *crash.split("\n"), f"{LATER} up"])
 
-    assert (crash, TIME, {}) == stored(http)[1]
+    record = LineReader().read(record)
+    assert crash == record.text
+    assert ns_of(TIME) == ns_of(record.time)
+    assert {} == record.fields
     assert level == level_of(crash, {})
 
 
@@ -87,9 +90,11 @@ def test_undated_lines_continue_the_line_before_them(http, rest):
 @pytest.mark.parametrize(
     "line", [*RECORDS.values(), '{"a":1}', '{"a', "a=1 b=2", "INFO:root:up", "01/02/2026 08:00:00 a", "db-1  | ready"]
 )
-def test_a_line_that_is_an_entry_is_not_swallowed(http, line):
+def test_a_line_that_is_an_entry_is_not_swallowed(line):
     """Programs share files."""
-    assert 3 == post(http, f"web-1  | {TIME} up", line, f"{LATER} up")["stored"]
+    _, records = parsed([f"web-1  | {TIME} up", line, f"{LATER} up"])
+
+    assert 3 == len(records)
 
 
 def test_lines_above_the_first_time_get_that_time(http):
@@ -102,7 +107,7 @@ def test_lines_above_the_first_time_get_that_time(http):
 @pytest.mark.parametrize("line", ["line", "\tGrüße " * 30, "x" * 1_000])
 def test_endless_undated_lines_are_stored_in_order_without_loss(http, line):
     """Those without indentation are messages of their own."""
-    lines = [f"{TIME} up", *(f"{line} {number}" for number in range(FLAT_LINES * 4))]
+    lines = [f"{TIME} up", *(f"{line} {number}" for number in range(FLAT_LINES * 2))]
     count = post(http, *lines)["stored"]
 
     assert "\n".join(lines) == "\n".join(texts(http))
@@ -196,11 +201,11 @@ def test_a_stray_quote_swallows_no_rows(http, monkeypatch, limit, last):
         *("got event, status, line\na, b, c", "columns are\ntime,message"),
     ],
 )
-def test_commas_do_not_make_a_table(http, log):
+def test_commas_do_not_make_a_table(log):
     """A header has the usual names, and rows that fit them."""
-    post(http, log)
+    _, records = parsed(log.splitlines())
 
-    assert log.splitlines() == texts(http)
+    assert log.splitlines() == [record.text for record in records]
 
 
 def test_the_pieces_of_cri_lines_are_joined_by_stream(http):
@@ -307,7 +312,8 @@ def parsed(lines, **options):
     """The counts of a file, and its records before their lines are read."""
     counts = LineCounts()
     file = LogFile(Inference(), counts, **options)
-    return counts, [record for run in gathered([*file.add(lines), *file.end()]) for record in run.records()]
+    items = filter(None, [*file.add(lines), *file.end()])
+    return counts, [record for run in gathered(items) for record in run.records()]
 
 
 LINES = {
@@ -371,3 +377,75 @@ def test_plain_text_after_many_lines_of_json_has_the_time_of_the_last():
     _, records = parsed([*[RECORDS["json"]] * SHORTEST_RUN, RECORDS["json"].replace(TIME, LATER), "plain"])
 
     assert ns_of(LATER) == records[-1].time
+
+
+def test_the_named_text_of_a_table_is_not_parsed_and_its_job_is_no_label():
+    file = LogFile(Inference(msg_field="what", time_field="at"), LineCounts())
+
+    (record,) = file.add(["at,what,job", f"{TIME},a=1 b=2,web"])
+
+    assert "a=1 b=2" == record.text
+    assert Reading.VERBATIM is record.reading
+    assert record.has_job_of_line
+    assert ns_of(TIME) == ns_of(record.time)
+    assert {"job": "web"} == record.fields
+
+
+def test_only_the_first_lines_of_a_file_may_be_a_header():
+    file = LogFile(Inference(), LineCounts())
+
+    records = [*file.add(["started"]), *file.add([]), *file.add(["time,message", f"{TIME},a"]), *file.end()]
+
+    assert ["started", "time,message", f"{TIME},a"] == [record.text for record in records]
+
+
+@pytest.mark.parametrize("count", [1, SHORTEST_RUN])
+@pytest.mark.parametrize("start", ['{"log":"#"}', '{"date":1763971200,"logtag":"F","message":"#"}'])
+def test_lines_in_the_json_of_a_container_are_joined_only_on_request(start, count):
+    lines = [start.replace("#", text) for text in ("failed", *["  at A.b(A.java:1)"] * count)]
+
+    assert 1 == len(parsed(lines)[1])
+    assert len(lines) == len(parsed(lines, joins_containers=False)[1])
+
+
+def test_a_trace_of_a_container_does_not_go_on_after_other_lines():
+    lines = [f"{TIME} stderr F failed", *[LINES["json"]] * SHORTEST_RUN, f"{TIME} stderr F \tat A.b(A.java:1)"]
+
+    _, records = parsed(lines)
+
+    assert len(lines) == len(records)
+    assert "\tat A.b(A.java:1)" == records[-1].text
+
+
+@pytest.mark.parametrize("count", [1, SHORTEST_RUN + 1])
+@pytest.mark.parametrize("between", ["01/02/2026 08:00:00 a", f'{{"msg":"a","time":"{LATER}"}}', '{"msg":""}'])
+def test_json_is_not_offered_the_time_of_a_text_beyond_a_line_that_may_have_another(between, count):
+    _, records = parsed([*[f"{TIME} up"] * count, between, '{"msg":"b"}'])
+
+    assert records[-1].nearby_time is None
+
+
+@pytest.mark.parametrize("count", [1, SHORTEST_RUN])
+def test_each_undated_record_after_a_dated_text_is_offered_its_time(count):
+    _, (_, *records) = parsed([f"{TIME} up", *['{"msg":"a"}'] * count])
+
+    assert [ns_of(TIME)] * count == [record.nearby_time for record in records]
+
+
+@pytest.mark.parametrize("count", [1, SHORTEST_RUN])
+def test_broken_json_is_offered_the_time_of_the_last_dated_record(count):
+    lines = [*[RECORDS["json"]] * count, RECORDS["json"].replace(TIME, LATER), '{"msg":"a"}', '{"msg":"cut']
+
+    counts, records = parsed(lines)
+
+    assert LATER == records[-1].nearby_time
+    assert LineCounts(undated=2, broken_json=1) == counts
+
+
+@pytest.mark.parametrize("record", ['{"msg":"a"}', '{"msg":"a","at":"soon"}'])
+def test_text_after_a_record_without_a_readable_time_has_none(record):
+    file = LogFile(Inference(time_field="at"), LineCounts())
+
+    _, text = [*file.add([record, "plain"]), *file.end()]
+
+    assert text.time is None

@@ -10,6 +10,7 @@ from common.errors import RequestError, TooLargeError
 from facade.ingest import jsontext
 from facade.ingest.formats import loki
 from facade.ingest.maker import MessageMaker
+from facade.ingest.records import Reading
 from tests.support.ingest import field, stored
 
 PATH, NS, TIME = "/loki/api/v1/push", "1763971200123000000", "2025-11-24T08:00:00.123Z"
@@ -148,3 +149,37 @@ def test_the_time_in_a_line_replaces_the_pushed_one_unless_the_sender_insists(ht
     http.simulate_post(PATH, query_string=query, json={"streams": [{"values": [[NS, line]]}]})
 
     assert [time] == [stored_time for _, stored_time, _ in stored(http)]
+
+
+def test_a_blank_line_with_metadata_is_not_parsed_and_other_lines_are():
+    body = json.dumps({"streams": [{"stream": {}, "values": [[NS, "", {"msg": "a"}], [NS, "b"]]}]}).encode()
+
+    (run,) = loki.parse_json(body)
+
+    assert [Reading.VERBATIM, Reading.SPLIT] == run.readings
+
+
+def test_an_error_passes_among_records_that_keep_the_time_of_their_sender():
+    error = RequestError("invalid")
+
+    assert [error, None] == [*loki.with_senders_times(iter([error, None]))]
+
+
+def test_a_stream_of_protobuf_may_be_empty_and_an_entry_has_a_limit_on_its_metadata(monkeypatch):
+    def push(pairs):
+        entry = field(2, b"a") + field(3, field(1, b"n") + field(2, b"1")) * pairs
+        return [*loki.parse_protobuf(field(1, field(1, b"{}")) + field(1, field(2, entry)))]
+
+    monkeypatch.setattr(loki, "VALUES", 2)
+
+    assert [[{"n": "1"}]] == [run.fields for run in push(1)]
+    with pytest.raises(TooLargeError):
+        push(2)
+
+
+@pytest.mark.parametrize(("limit", "value"), [("SLICE_ITEMS", 2), ("LONG_STEP_BYTES", 70)])
+def test_a_run_has_limits_on_its_entries_and_on_their_bytes(monkeypatch, limit, value):
+    monkeypatch.setattr(loki, limit, value)
+    body = json.dumps({"streams": [{"stream": {}, "values": [[NS, line] for line in "abcd"]}]}).encode()
+
+    assert [["a", "b"], ["c", "d"]] == [run.texts for run in loki.parse_json(body)]

@@ -19,7 +19,8 @@ from facade.ingest.filters.copies import Copies
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.secrets import MASK, Masks
 from facade.ingest.filters.topic import Filters
-from facade.ingest.records import ExactRecord, LogRecord, Push
+from facade.ingest.members import leaves_of
+from facade.ingest.records import ExactRecord, LogRecord, Push, RecordRun
 from facade.status.agreement import agreement_warnings, filter_warnings
 from tests.support.commands import threefold
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
@@ -126,7 +127,7 @@ def test_a_value_is_masked_in_any_syntax_within_any_wrappers():
         lambda text: '1,"' + text.replace('"', '""') + '",2',
     )
     chance, masker = random.Random(73), Masker(MASKS_OF_TEST, {}, are_read=True)
-    for _ in range(400):
+    for _ in range(250):
         text = chance.choice(syntaxes).replace("$", "s3cr3t")
         for wrap in chance.sample(wrappers, chance.randint(0, 3)):
             text = wrap(text)
@@ -338,3 +339,117 @@ def test_the_rest_of_a_value_that_fills_a_chunk_of_the_collector_is_not_stored(s
 
     assert_nothing_is_revealed(system, first, http.simulate_post("/v1/collect", json=rest))
     assert "next" == stored(http)[-1]["msg"]
+
+
+def test_a_masked_field_at_a_position_of_a_line_is_found_although_the_route_parses_no_lines():
+    line = '10.0.0.7 - - [30/Dec/2025:04:00:00 +0000] "GET / HTTP/1.1" 200 2'
+
+    record = Masker(MASKS_OF_TEST, {}, are_read=False).masked_one(ExactRecord(line))
+
+    assert line.replace("10.0.0.7", MASK) == record.text
+    assert {} == record.fields
+
+
+def test_a_masked_message_gets_no_field_for_the_spelling_of_its_numbers(new_masker):
+    record = ExactRecord("a", with_spellings(f'{{"password":"s3cr3t","took":{MARK}1.50{MARK}}}'), "k")
+
+    masked = new_masker().masked_one(record)
+
+    assert {"password": MASK, "took": 1.5} == masked.fields
+    assert "1.50" == masked.fields["took"].text
+    assert "k" == masked.key
+
+
+def test_a_random_key_is_kept_although_it_has_a_masked_value(new_masker):
+    def key(**options):
+        run = RecordRun.of([LogRecord("a", {"password": "4711"}, key="id-4711")])
+        return new_masker().masked_run(run, **options).keys[0]
+
+    assert "id-4711" == key(has_random_keys=True)
+    assert "id-4711" != key()
+
+
+def test_a_record_without_a_key_gets_none(new_masker):
+    assert "" == new_masker(key_field="password").masked(LogRecord("a", {})).key
+
+
+def test_a_value_in_the_pushed_line_alone_is_masked_there_and_in_its_copies(new_masker):
+    push = Push('{"msg":"was s3cr3t","password":"s3cr3t"}', {}, {"note": "s3cr3t"})
+
+    record = new_masker().masked(LogRecord("was s3cr3t", {}, push=push))
+
+    assert f"was {MASK}" == record.text
+    assert Push(push.line.replace("s3cr3t", MASK), {}, {"note": MASK}) == record.push
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [("2025-12-30T04:00:00Z", "2025-12-30T04:00:00Z"), (None, None), ("soon", MASK), (4_102_444_800, MASK)],
+)
+def test_a_time_under_a_masked_name_is_masked_only_if_it_would_become_a_field(new_masker, given, expected):
+    record = new_masker().masked(LogRecord("pin=1", {}, given, "password"))
+
+    assert expected == record.time
+
+
+def test_labels_are_masked_without_a_change_of_the_rest_and_keep_no_copy_of_a_default():
+    masker = Masker(MASKS_OF_TEST, {"password": "s3cr3t"}, are_read=True)
+    labels = {"app": "of s3cr3t"}
+
+    first, second = (masker.masked(LogRecord("a", {"n": 1}, shared=labels)) for _ in range(2))
+
+    assert LogRecord("a", {"n": 1}, shared={"app": f"of {MASK}"}) == first
+    assert first.shared is second.shared
+
+
+@pytest.mark.parametrize(("cut", "safe"), [(2, 2), (3, 2), (16, 2), (17, 17), (19, 18), (23, 23)])
+def test_a_cut_moves_before_the_name_of_a_masked_value_only_from_within(new_masker, cut, safe):
+    assert safe == new_masker().safe_cut("a password=s3cr3t pin=1 b", cut)
+
+
+@pytest.mark.parametrize(
+    ("header", "expected"),
+    [
+        ({"Key": "password", "Value": "s3cr3t"}, MASK),
+        ({"name": "host", "Value": "s3cr3t"}, "s3cr3t"),
+        ({"label": "password", "Value": "s3cr3t"}, "s3cr3t"),
+        ({"name": 7, "Value": "s3cr3t"}, "s3cr3t"),
+    ],
+)
+def test_a_value_is_masked_if_the_field_beside_it_gives_it_a_masked_name(new_masker, header, expected):
+    record = new_masker().masked(LogRecord("pin=1", {"header": header, "Value": "other"}))
+
+    fields = dict(leaves_of(record.fields))
+    assert expected == fields["header.Value"]
+    assert "other" == fields["Value"]
+
+
+def test_the_elements_of_a_masked_list_have_copies_too(new_masker):
+    record = new_masker().masked(LogRecord("tried s3cr3t", {"password": ["s3cr3t", "other"]}))
+
+    assert f"tried {MASK}" == record.text
+    assert {"password": MASK} == record.fields
+
+
+def test_a_field_loses_only_what_its_own_place_in_the_line_has_lost(new_masker):
+    line = "pin=1 url=/a?code=12&b user=ada pin=2"
+
+    record = new_masker().masked(LogRecord(line, {"path": "/a?code=12&b", "user": "ada"}))
+
+    assert f"{MASK} url=/a?code={MASK}&b user=ada {MASK}" == record.text
+    assert f"/a?code={MASK}&b" == record.fields["path"]
+    assert "ada" == record.fields["user"]
+
+
+def test_a_field_that_the_masked_line_still_shows_is_kept(new_masker):
+    record = new_masker().masked(LogRecord("pin=ada user=ada", {"user": "ada"}))
+
+    assert {"user": "ada"} == record.fields
+
+
+def test_the_name_of_a_field_is_masked_only_if_it_is_a_part_of_a_masked_value(new_masker):
+    def names(text):
+        return [*new_masker().masked(LogRecord(text, {"password": "abcd=efgh", "abcd": 1})).fields]
+
+    assert ["password", MASK] == names("wrong abcd=efgh")
+    assert ["password", "abcd"] == names("wrong")

@@ -16,7 +16,7 @@ from common.protocol.content import MESSAGE_BYTES, Message
 from facade.coding import JSON, NDJSON, TEXT
 from facade.ingest.fields import FEWEST_ROWS
 from facade.ingest.formats import native
-from facade.ingest.records import MemberNames, is_blank, record_of
+from facade.ingest.records import ExactRun, MemberNames, is_blank, record_of
 from tests.support.ingest import converted
 
 
@@ -313,8 +313,8 @@ def test_a_message_among_many_ordinary_ones_is_read_as_it_is_alone(member, membe
     changes = [{"fields": {"a": value}} if member == "fields.a" else {member: value} for value in ODD_VALUES]
     without = {name: value for name, value in ordinary.items() if name != member}
     for odd in [without, *(ordinary | change for change in changes)]:
-        assert items([ordinary]) * 30 + items([odd]) == items([ordinary] * 30 + [odd])
-        assert items([odd]) * 30 == items([odd] * 30)
+        assert items([ordinary]) * FEWEST_ROWS + items([odd]) == items([ordinary] * FEWEST_ROWS + [odd])
+        assert items([odd]) * FEWEST_ROWS == items([odd] * FEWEST_ROWS)
 
 
 TIGHT = Limits(message_bytes=8, fields=2, fields_bytes=100, key_characters=4)
@@ -418,3 +418,39 @@ def test_the_plain_text_of_a_shipper_is_truncated_instead_of_being_refused():
     text, _ = read(TEXT, b"a" * 100, MemberNames("log"), Limits(message_bytes=10))
 
     assert "a" * 10 == text
+
+
+def test_the_plain_text_of_a_shipper_must_not_be_empty():
+    with pytest.raises(RequestError, match="No message"):
+        native.parse(TEXT, b"", Limits(), MemberNames("log"))
+
+
+def test_a_single_blank_record_of_a_shipper_is_a_batch_with_nothing_to_store():
+    assert [None] == read(JSON, b'{"log":""}', MemberNames("log"))
+
+
+@pytest.mark.parametrize(("content_type", "body"), [(JSON, b'[{"msg":"a"},\n{"ms'), (NDJSON, b'[{"msg":"a"},{"ms\n')])
+def test_a_truncated_array_is_refused_whole(content_type, body):
+    with pytest.raises(RequestError, match="JSON"):
+        read(content_type, body)
+
+
+def test_no_message_beyond_the_limit_of_a_batch_is_yielded():
+    items = native.parse(NDJSON, b'{"msg":"a"}\n' * 3, Limits(batch_messages=2))
+
+    with pytest.raises(RequestError, match="1 to 2"):
+        next(items)
+
+
+@pytest.mark.parametrize("number", ["1e999", "1e+30", "1e-07"])
+@pytest.mark.parametrize("usual", ["1.5", "1.50"])
+def test_an_unusual_number_beside_usual_ones_is_read_as_it_is_alone(usual, number):
+    line = f'{{"msg":"a","fields":{{"a":{usual},"b":{number},"c":"text"}}}}\n'.encode()
+
+    assert read(NDJSON, line) * FEWEST_ROWS == read(NDJSON, line * FEWEST_ROWS)
+
+
+def test_many_ordinary_messages_are_converted_together_with_or_without_keys():
+    for key in ("", '"key":"k",'):
+        line = f'{{"msg":"a",{key}"fields":{{"a":1.5,"b":1.50,"c":"text"}}}}\n'.encode()
+        assert [ExactRun] == [*map(type, native.parse(NDJSON, line * FEWEST_ROWS, Limits()))]

@@ -14,7 +14,10 @@ from common import ids
 from common.errors import MediaTypeError, RequestError
 from common.protocol.content import Message
 from facade.coding import JSON, PROTOBUF
+from facade.ingest.fields import FEWEST_ROWS
 from facade.ingest.formats import otlp
+from facade.ingest.records import Reading
+from facade.ingest.turns import SLICE_ITEMS
 from tests.support.facade import NODES
 from tests.support.ingest import converted
 
@@ -254,6 +257,8 @@ def test_a_blank_line_of_a_file_is_skipped():
         {"body": {"intValue": "5"}},
         {"body": {"stringValue": " "}, "attributes": []},
         {"eventName": "login", "severityText": "", "severityNumber": 0},
+        {"severityText": "loud"},
+        {"body": {"stringValue": ""}},
         {"attributes": [{"key": "scope", "value": {"stringValue": "mine"}}]},
         {"attributes": [{"key": "resource.service.name", "value": {"stringValue": "mine"}}]},
     ],
@@ -261,8 +266,8 @@ def test_a_blank_line_of_a_file_is_skipped():
 def test_a_long_list_in_protobuf_is_read_as_in_json(odd):
     """Also around a record that is unlike the others."""
     usual = {"timeUnixNano": str(NS), "severityNumber": 9, "attributes": RECORD["attributes"][:5]}
-    records = [usual | {"body": {"stringValue": f"line {number}\n"}} for number in range(300)]
-    records[200] |= odd
+    records = [usual | {"body": {"stringValue": f"line {number}\n"}} for number in range(3 * FEWEST_ROWS)]
+    records[FEWEST_ROWS] |= odd
     encoded = json_format.ParseDict(request(*records), ExportLogsServiceRequest(), ignore_unknown_fields=True)
     of_json, of_protobuf = read(request(*records)), read(encoded.SerializeToString(), PROTOBUF)
 
@@ -349,3 +354,66 @@ def test_both_encodings_give_the_version_and_the_attributes_of_a_scope_and_the_o
         (parsed,) = otlp.parse(content_type, encoded)
         assert {"scope.version": "1.2", "scope.team": "pay"} == parsed.shared
         assert NS == parsed.time
+
+
+def test_a_long_list_of_blank_lines_in_protobuf_is_left_out_in_each_of_its_pieces():
+    records = [{"body": {"stringValue": "a"}}, *[{"body": {"stringValue": " "}}] * SLICE_ITEMS]
+    encoded = json_format.ParseDict(request(*records), ExportLogsServiceRequest(), ignore_unknown_fields=True)
+
+    first, *blank = otlp.parse(PROTOBUF, encoded.SerializeToString())
+
+    assert "a" == first.text
+    assert [None] * SLICE_ITEMS == blank
+
+
+def test_a_blank_record_with_a_severity_is_kept_with_its_resource_and_is_not_parsed():
+    resource = [{"key": "app", "value": {"stringValue": "shop"}}]
+
+    record = record_in_json({"body": {"stringValue": ""}, "severityText": "loud", "timeUnixNano": "7"}, resource)
+
+    assert {"severity": "loud"} == json.loads(record.text)
+    assert {"resource.app": "shop"} == record.shared
+    assert 7 == record.time
+    assert Reading.VERBATIM is record.reading
+
+
+def test_an_attribute_with_the_name_of_a_field_of_the_resource_gets_a_prefix():
+    resource, attributes = ([{"key": key, "value": {"stringValue": "x"}}] for key in ("app", "resource.app"))
+
+    record = record_in_json({"body": {"stringValue": "a"}, "attributes": attributes}, resource)
+
+    assert {"attributes.resource.app": "x"} == record.fields
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ({"stringValue": None, "intValue": "7"}, 7),
+        ({"doubleValue": "high"}, "high"),
+        ({"doubleValue": [1]}, [1]),
+        ("bare", "bare"),
+        ("", None),
+    ],
+    ids=["null", "word", "list", "bare", "empty"],
+)
+def test_a_malformed_attribute_costs_no_other_and_keeps_what_it_has(value, expected):
+    record = record_in_json({"body": {"stringValue": "a"}, "attributes": [5, {"key": "n", "value": value}]})
+
+    assert expected == record.fields.get("n")
+
+
+def test_an_id_that_is_not_hexadecimal_keeps_its_case():
+    assert "S/kvNXez" == record_in_json({"body": {"stringValue": "a"}, "traceId": "S/kvNXez"}).fields["trace_id"]
+
+
+def test_a_scope_may_have_no_records():
+    assert [] == read({"resourceLogs": [{"scopeLogs": [{"scope": {"name": "cart"}}, {"logRecords": {}}]}]})
+
+
+def test_objects_count_towards_the_limit_on_nesting_as_arrays_do(monkeypatch):
+    monkeypatch.setattr(otlp, "DEPTH", 1)
+    value = {"stringValue": "x" * otlp.CACHED_BYTES}
+    for key in ("b", ""):
+        value = {"kvlistValue": {"values": [{"key": key, "value": value}]}}
+
+    assert otlp.TOO_DEEP == attributes_in_both_encodings(("deep", value))["deep.unnamed.b"]

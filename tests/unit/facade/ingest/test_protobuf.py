@@ -1,0 +1,44 @@
+"""Tests of facade.ingest.formats.protobuf: how a message is taken apart."""
+
+import pytest
+from google.protobuf.struct_pb2 import ListValue
+
+from common.errors import RequestError, TooLargeError
+from facade.ingest.formats import protobuf
+from tests.support.ingest import field
+
+
+def test_fields_of_other_numbers_and_types_are_skipped():
+    varint, fixed_64, fixed_32 = b"\x08" + b"\xff" * 9 + b"\x01", b"\x09" + bytes(8), b"\x0d" + bytes(4)
+    message = varint + field(1, b"a") + fixed_64 + field(2, b"other") + fixed_32 + field(1, b"b" * 200)
+
+    assert [b"a", b"b" * 200] == [*map(bytes, protobuf.fields(message, 1))]
+
+
+@pytest.mark.parametrize(
+    "message",
+    [b"\x0a\x02a", b"\x08\x80", b"\x02\x00", b"\x0b", b"\x08" + b"\x80" * 10 + b"\x00"],
+    ids=["truncated", "truncated number", "field zero", "group", "overlong number"],
+)
+def test_an_invalid_message_is_refused(message):
+    with pytest.raises(RequestError, match="protobuf"):
+        list(protobuf.fields(message, 1))
+
+
+def test_a_piece_has_the_fields_that_fit_or_a_single_longer_one():
+    long, short = field(1, b"x" * 10), field(1, b"x")
+
+    pieces = protobuf.pieces(memoryview(long + short * 3), 2 * len(short))
+
+    assert [long, short * 2, short] == [*map(bytes, pieces)]
+
+
+def test_a_long_message_has_a_limit_on_the_messages_at_any_depth_in_it(monkeypatch):
+    raw = field(1, field(6, field(1, b"")))
+    monkeypatch.setattr(protobuf, "SAFE_BYTES", len(raw))
+
+    monkeypatch.setattr(protobuf, "VALUES", 3)
+    assert 1 == len(protobuf.decode(ListValue, raw).values)
+    monkeypatch.setattr(protobuf, "VALUES", 2)
+    with pytest.raises(TooLargeError):
+        protobuf.decode(ListValue, raw)
