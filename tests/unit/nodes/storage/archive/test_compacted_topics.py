@@ -144,6 +144,7 @@ async def test_a_new_uploader_adds_the_copies_that_its_predecessor_left_out(node
     assert copies == await restored_messages(node, tmp_path)
 
 
+@pytest.mark.slow
 async def test_copies_in_a_damaged_file_reach_the_bucket_after_its_repair(memory_node, tmp_path):
     """An erasure does not wait for the repair, and its manifest has the cut-off."""
     cluster = await TwoNodes.started(memory_node)

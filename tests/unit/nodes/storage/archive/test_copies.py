@@ -94,3 +94,11 @@ async def test_a_full_disk_keeps_no_copy_and_is_no_error(memory_node):
     await copies.keep(first.journal.engine, {(manifest.object_name(1, 0, DATA), (0, len(DATA))): DATA})
 
     assert {} == first.tables.folder.files
+
+
+@pytest.mark.parametrize(("limit_bytes", "expected"), [(30, [0, 2, 3]), (20, [0, 3])])
+async def test_a_large_topic_does_not_push_out_the_older_copy_of_a_small_one(memory_node, limit_bytes, expected):
+    first, entries = await with_copies(memory_node, "small", "", "", "")
+    await copies.trim(first.journal.engine, first.bucket, limit_bytes)
+
+    assert expected == kept(first, entries)

@@ -9,6 +9,7 @@ from common.protocol.replication import ERASURE, Record
 from nodes.storage.archive import manifest, restore, spool
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
+from nodes.storage.write.retention import record_of
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects, restored_journal, without_rewrites
 from tests.unit.nodes.storage.archive.test_manifest import FAMILY, numbered
 from tests.unit.nodes.storage.archive.test_rounds import uploader
@@ -76,3 +77,12 @@ async def test_a_spooled_message_replaces_its_copy_in_an_object_even_in_a_damage
 
     assert is_damaged == await journal.maintenance.has_unsettled()
     assert [A, B] == await everything(journal)
+
+
+async def test_a_restore_applies_a_cutoff_only_to_its_topic(bucket, tmp_path):
+    data = spool.encode({11: list(sent(11, A._replace(topic="audit"), B._replace(topic="debug"), C).records)})
+    bucket.create(name := spool.new_name(1, data), data)
+    head = Head(1, "token", {11: 3}, spool=name)
+    manifest.commit(bucket, ArchiveManifest(cluster="test", head=head, removals=[record_of(0, 11, 3, C.id, "debug")]))
+
+    assert [A.id, C.id] == [message.id for message in await everything(await restored_journal(tmp_path))]

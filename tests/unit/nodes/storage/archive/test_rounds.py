@@ -65,6 +65,7 @@ async def test_an_erasure_is_published_at_once_and_its_old_object_stays_for_the_
     assert [IDS[0], IDS[2]] == archived_ids(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_sweep_deletes_orphans_and_leaves_foreign_files(memory_node, tmp_path):
     first = await uploader(memory_node)
     (listed,) = objects(tmp_path)
@@ -102,6 +103,7 @@ async def test_a_failure_of_the_bucket_is_reported_until_a_round_succeeds(memory
     assert "" == (await first.report()).problem
 
 
+@pytest.mark.slow
 async def test_a_large_topic_loses_its_oldest_copies_until_it_fits_into_what_a_small_one_leaves(memory_node):
     small = ENTRIES[0]._replace(topic="small")
     with without_rewrites():

@@ -210,6 +210,7 @@ async def test_a_restore_refuses_an_archive_without_its_spool(node, tmp_path):
         await restored(node, tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_restore_applies_a_cut_off_only_to_its_topic(memory_node, tmp_path, monkeypatch):
     """Also from a checkpoint, and if a later cut-off of another topic reaches further."""
     monkeypatch.setattr(checkpoints, "LEAST_MANIFESTS", 1)

@@ -426,3 +426,27 @@ async def test_the_copies_of_a_compaction_reach_the_spool_with_its_cutoff_or_aft
     assert await getattr(jobs, job)()
     assert {AHEAD: [B.id]} == ids_by_origin(spool.read(first.bucket, jobs.head.spool))
     assert not await jobs.rewrite()
+
+
+async def test_copies_in_a_damaged_file_reach_the_spool_once_it_is_intact(memory_node):
+    first = memory_node("first")
+    await first.journal.commit([sent(11, *in_topic("_alerts", A, B))], None)
+    await first.journal.engine.sealer.seal_all()
+    await commit_own(first.journal, [record_of(0, 11, 1, A.id, "_alerts")])
+    (name,) = first.tables.folder.files
+    first.journal.engine.segments.report(name, "it is missing")
+    jobs = uploader_of(first)
+    assert not await jobs.rewrite()
+
+    await first.journal.repairs.verify()
+    assert await jobs.rewrite()
+    assert {AHEAD: [B.id]} == ids_by_origin(spool.read(first.bucket, jobs.head.spool))
+
+
+async def test_a_sweep_leaves_listed_objects_and_foreign_files(memory_node):
+    listed = entry(0, 9, name=manifest.object_name(1, 0, b"listed"))
+    first = await with_objects(memory_node, listed)
+    for name in (listed.name, "history/notes.txt"):
+        first.bucket.create(name, b"data")
+
+    assert not await uploader_of(first).sweep()
