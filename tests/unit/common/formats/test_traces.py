@@ -399,3 +399,22 @@ def test_a_header_of_dotnet_with_a_text_is_the_logged_line():
     text = "info: Shop.Cart[0] paid\n      detail"
 
     assert text == from_logged_line(text)
+
+
+def test_the_text_of_dotnet_does_not_overtake_a_line_between():
+    texts = ["web-1  | info: Shop.Cart[0]", "db-1   | ready", "web-1  |       paid"]
+
+    assert texts == texts_of(*texts)
+
+
+def test_a_blank_line_does_not_part_a_traceback_from_its_announcement():
+    trace = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\nKeyError: 1'
+    text = f"{LOGGED}\nDuring handling of the above exception, another occurred:\n\n{trace}"
+
+    assert [text] == texts_of(text)
+
+
+def test_an_indented_line_is_never_the_first_of_an_error_that_was_not_logged():
+    joiner = EntryJoiner(Timestamps(), level_of=lambda text, _fields: "error" if "boom" in text else "")
+
+    assert [f"{NEXT}\n  detail", "boom"] == added(joiner, NEXT, "  detail", "boom")

@@ -9,6 +9,7 @@ from common.config import Limits
 from common.errors import RequestError
 from common.formats.timestamps import Timestamps
 from common.security.tokens import PRINTED_PREFIX, new_secret
+from common.topics import FilterSettings
 from facade.ingest.filters.topic import Filters
 from facade.ingest.formats.chunks import BODY_BYTES, PATH, ChunkReader, CollectRequest, FileChunk
 from facade.ingest.formats.containers import DOCKER_PIECE
@@ -26,10 +27,11 @@ def lines(*texts):
     return "".join(f"{text}\n" for text in texts).encode()
 
 
-def read(*chunks, key="0" * 32):
+def read(*chunks, key="0" * 32, masks=()):
     """The reader of a request, and its records."""
     reader = ChunkReader(msgspec.json.encode(CollectRequest(key, [*chunks])), Limits(), Timestamps(), {})
-    runs = reader.records(StorableTimes(NOW_MS, 0, None), Filters().of_upload("", Limits(), FormatOptions()))
+    filters = Filters({"": FilterSettings(mask_patterns=masks)})
+    runs = reader.records(StorableTimes(NOW_MS, 0, None), filters.of_upload("", Limits(), FormatOptions()))
     return reader, [record for run in runs for record in run.records()]
 
 
@@ -505,3 +507,38 @@ def test_a_long_trace_becomes_the_parts_of_one_record():
 
     for chunk in (FileChunk(lines(SECOND, *[frame] * 4)), FileChunk(entries=tuple(printed))):
         assert ["1/2", "2/2"] == [record.fields.get(PART) for record in taken(chunk)[1]]
+
+
+def test_a_mask_does_not_change_a_key_that_it_matches_by_chance():
+    chunk = FileChunk(lines("card 000000"))
+
+    _, (plain,) = read(chunk)
+    _, (masked,) = read(chunk, masks=("0{6}",))
+
+    assert "000000" not in masked.text
+    assert plain.key == masked.key
+
+
+def test_a_short_chunk_of_a_topic_with_masks_is_cut_in_its_middle():
+    reader, _ = read(FileChunk(b"word " * 20, end="limit"), masks=("pin",))
+
+    assert 50 == reader.results[0].taken
+
+
+def test_the_end_of_a_dropped_record_leaves_no_cut():
+    result, _ = taken(FileChunk(f"{SECOND} one two three".encode(), end="limit"))
+    cut = msgspec.structs.replace(result.cut, is_dropped=True)
+
+    last, records = taken(FileChunk(lines("three"), is_first=False, cut=cut))
+
+    assert [] == records
+    assert not last.cut
+
+
+def test_a_piece_of_docker_waits_for_its_rest_although_much_json_follows():
+    piece = json.dumps({"log": "a" * DOCKER_PIECE, "stream": "stderr"}, separators=",:")
+    others = [json.dumps({"msg": "a" * (DOCKER_PIECE // 20)})] * 30
+
+    _, records = taken(FileChunk(lines(piece, *others), end="open"))
+
+    assert not any("stream" in record.fields for record in records)

@@ -257,3 +257,19 @@ def test_a_piece_of_one_word_is_not_moved_and_each_part_has_the_time_of_its_firs
     pieces = [line("abcdefgh", logtag="P"), line("ijklmnop", second="05", logtag="F")]
 
     assert pieces == values_of(deepcopy(pieces), entry_bytes=12)
+
+
+def test_a_record_with_a_message_does_not_wait_for_a_frame():
+    assert [line("failed", msg="a")] == ContainerLines().add_all([line("failed", msg="a")])
+
+
+def test_a_trace_in_messages_is_not_joined_if_the_records_have_a_log_too():
+    given = [line("a", message=HEAD, logtag="F"), line("b", message=FRAME, logtag="F")]
+
+    assert given == values_of(deepcopy(given))
+
+
+def test_a_line_of_stdout_does_not_overtake_those_that_are_held_back():
+    between = [f"request {number}" for number in range(INTERLEAVED_LINES + 2)]
+
+    assert [HEAD, *between] == texts([line(HEAD), *(line(text, "stdout") for text in between)])

@@ -226,6 +226,7 @@ def test_a_column_that_the_header_lacks_is_the_text_of_a_table_without_one():
         ("time,tz", "2024-01-01 09:00:00,cet"),
         ("time,tz", "2024-01-01 08:00:00,"),
         ("time,tz", "1704096000,CET"),
+        ("time,tz", f"{TIME},CET"),
         ("time,date", f"{TIME},"),
     ],
 )
@@ -244,3 +245,13 @@ def test_the_last_cell_of_a_row_with_too_many_has_the_rest(monkeypatch):
     monkeypatch.setattr(delimited, "COLUMNS", 3)
 
     assert ['a,b,"c",d'] == messages("time,message", f'{TIME},"a",b,"c",d')
+
+
+def test_a_quoted_cell_of_a_short_row_of_tsv_loses_its_quotes():
+    assert ["a"] == messages("time\tmessage\tuser\tapp", f'{TIME}\t"a"\tada')
+
+
+def test_a_line_that_is_open_at_the_limit_is_a_row_and_leaves_the_next_its_whole_limit(monkeypatch):
+    monkeypatch.setattr(delimited, "ROW_CHARACTERS", 30)
+
+    assert ['"a long text', "c\nd"] == messages("time,message", f'{TIME},"a long text', f'{TIME},"c', 'd"')

@@ -11,7 +11,7 @@ from common.formats.traces import LogEntry
 from facade.ingest.formats import urlencoded
 from facade.ingest.formats.inference import Inference
 from facade.ingest.record_times import ns_of
-from facade.ingest.records import SHORTEST_RUN, Dated, gathered
+from facade.ingest.records import SHORTEST_RUN, Dated, Reading, gathered
 
 TIME, TIME_NS = "2026-11-24T08:00:00Z", 1_795_507_200 * 10**9
 RECORDS = [{"msg": "a"}]
@@ -172,8 +172,20 @@ def test_an_object_among_many_gives_the_same_record_as_alone(options):
     assert alone == described(inference.of_values(deepcopy(values)))
 
 
-def test_many_lines_of_text_in_a_list_are_errors_like_one():
-    assert [RequestError] * SHORTEST_RUN == [*map(type, Inference().of_values(["a"] * SHORTEST_RUN))]
+def test_many_numbers_are_errors_like_one():
+    assert [RequestError] * SHORTEST_RUN == [*map(type, Inference().of_values([7] * SHORTEST_RUN))]
+
+
+def test_a_named_text_is_not_parsed_but_a_usual_one_is():
+    inference = Inference(msg_field="note")
+
+    assert Reading.VERBATIM is inference.of_object({"note": "a=1 b=2"}).reading
+    assert Reading.KEEP is inference.of_object({"msg": "a=1 b=2"}).reading
+    assert Reading.DOCKER is inference.of_object({"log": "a=1 b=2"}).reading
+
+
+def test_a_job_that_no_label_could_hold_is_a_member_of_its_line():
+    assert Inference().of_object({"msg": "a", "job": {"id": 7}}).has_job_of_line
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.lines import LineReader
 from facade.ingest.record_times import ns_of
-from facade.ingest.records import SHORTEST_RUN, LogRecord, Reading, gathered
+from facade.ingest.records import SHORTEST_RUN, LogRecord, Reading, RecordRun, gathered
 from tests.support.ingest import stored
 
 TIME, LATER = "2025-11-24T08:00:00.000Z", "2025-11-24T08:00:09.000Z"
@@ -449,3 +449,26 @@ def test_text_after_a_record_without_a_readable_time_has_none(record):
     _, text = [*file.add([record, "plain"]), *file.end()]
 
     assert text.time is None
+
+
+@pytest.mark.parametrize("name", ["json", "cri", "docker", "text"])
+def test_many_lines_of_one_format_are_converted_together_unless_that_is_turned_off(name):
+    def kinds(**options):
+        return {*map(type, LogFile(Inference(), LineCounts(), **options).add([LINES[name]] * 2 * SHORTEST_RUN))}
+
+    assert {RecordRun} == kinds()
+    assert {LogRecord} == kinds(gathers=False)
+
+
+def test_json_is_decoded_among_many_undated_lines():
+    _, records = parsed(['{"msg":"a"}', "n=1 user=ada"] * SHORTEST_RUN)
+
+    assert ["a", "n=1 user=ada"] * SHORTEST_RUN == [record.text for record in records]
+
+
+@pytest.mark.parametrize("line", ["n=1 user=ada", '{"msg":"01/02/2026 08:00:00 a"}', '{"msg":"{\\"cut"}'])
+def test_an_undated_record_is_offered_the_time_of_the_text_before_it_whatever_its_message_resembles(line):
+    counts, (_, record) = parsed([f"{TIME} up", line])
+
+    assert ns_of(TIME) == record.nearby_time
+    assert 0 == counts.broken_json

@@ -453,3 +453,16 @@ def test_the_name_of_a_field_is_masked_only_if_it_is_a_part_of_a_masked_value(ne
 
     assert ["password", MASK] == names("wrong abcd=efgh")
     assert ["password", "abcd"] == names("wrong")
+
+
+def test_a_field_is_masked_from_its_start_if_a_match_reaches_into_it_and_not_by_matches_elsewhere(new_masker):
+    fields = {"pin": "4711", "code": "12345"}
+
+    record = new_masker().masked(LogRecord("code=99 pin=4711 a code=12345 pin=2", fields))
+
+    assert {"pin": MASK, "code": f"{MASK}345"} == record.fields
+
+
+@pytest.mark.parametrize("text", ["pin=masked", "pin=masked unmasked"])
+def test_a_field_is_masked_although_the_mask_or_a_longer_word_contains_its_value(new_masker, text):
+    assert {"pin": MASK} == new_masker().masked(LogRecord(text, {"pin": "masked"})).fields

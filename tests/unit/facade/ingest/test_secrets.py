@@ -159,3 +159,21 @@ def test_a_pattern_with_blanks_may_match_fields_that_are_encoded_without_them():
 def test_colours_json_and_escapes_each_count_as_a_layer(text):
     assert [] == masks().edits(text, [], depth=MOST_LAYERS - 1)
     assert masks().edits(text, [], depth=MOST_LAYERS)
+
+
+def test_a_pattern_may_begin_in_the_name_of_a_member():
+    text = '{"n":1,"pin":"12"}'
+
+    assert f'{{"n":1,"pin":"{MASK}"}}' == edited(text, merged(Masks((), (r'pin":"(?P<value>\d+)',)).edits(text, [])))
+
+
+def test_colours_may_stand_inside_the_syntax_of_json():
+    text = '{\x1b[1m"password"\x1b[0m:\x1b[1m12\x1b[0m}'
+
+    assert text.replace("12", f'"{MASK}"') == masked(text)
+
+
+def test_a_name_is_found_before_json_that_is_far_into_a_line():
+    start = "word " * 20
+
+    assert Masks(("user.email",), ()).edits(f'{start}user={{"\\u0065mail":1}}', [])

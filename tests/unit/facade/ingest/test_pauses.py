@@ -1,0 +1,78 @@
+"""Tests that the formats and the filters let other requests run while they work through a long body."""
+
+import json
+import math
+
+import pytest
+
+from facade.ingest.filters.copies import FEW_VALUES, POSITIONS_PER_CHECKPOINT, Copies
+from facade.ingest.filters.masking import FIELDS_PER_CHECKPOINT, Masker
+from facade.ingest.filters.secrets import Masks
+from facade.ingest.formats import auto, loki, protobuf
+from facade.ingest.formats.inference import Inference
+from facade.ingest.formats.journal import join_entries
+from facade.ingest.records import LogRecord, RecordRun
+from facade.ingest.turns import SLICE_ITEMS, Turns
+from tests.support.ingest import field
+
+COUNT = 5
+
+
+def checkpoints_in(work):
+    """How often some work offers to pause, in a turn that never ends."""
+    turns = Turns(scheduler=None, is_contended=lambda: False)
+    turns.ends_s = math.inf
+    with turns:
+        list(work())
+    return turns.checkpoints
+
+
+@pytest.mark.parametrize(
+    ("parse", "head", "line"),
+    [(auto.parse, "", "text"), (auto.parse, "time,message\n", "2025-11-24,a"), (auto.parse_none, "", "text")],
+    ids=["log", "table", "verbatim"],
+)
+def test_a_file_may_pause_after_each_line(parse, head, line):
+    body = (head + f"{line}\n" * COUNT).encode()
+
+    assert COUNT <= checkpoints_in(lambda: parse(None, Inference(), body))
+
+
+def test_the_journal_may_pause_at_each_entry_while_it_sorts_and_while_it_joins():
+    entries = [{"MESSAGE": "a", "__REALTIME_TIMESTAMP": "1", "_STREAM_ID": "a"}] * COUNT
+
+    assert 2 * COUNT <= checkpoints_in(lambda: join_entries(entries, is_open=False))
+
+
+def test_a_push_may_pause_at_each_label_each_pair_of_metadata_and_each_stream():
+    labels = ",".join(f'n{number}="a"' for number in range(COUNT))
+    streams = json.dumps({"streams": [{"labels": labels, "values": [["1", "a"]]}] * COUNT}).encode()
+    entry = field(1, field(2, field(3, field(1, b"n")) * 10 * COUNT))
+
+    assert COUNT * (COUNT + 1) <= checkpoints_in(lambda: loki.parse_json(streams))
+    assert 10 * COUNT <= checkpoints_in(lambda: loki.parse_protobuf(entry))
+
+
+def test_protobuf_may_pause_among_many_fields_but_not_at_each():
+    assert 1 < checkpoints_in(lambda: protobuf.fields(field(1, b"") * 200, 2)) < 20
+
+
+def test_masking_may_pause_at_each_record_and_among_many_fields():
+    masker = Masker(Masks(("pin",), ()), {}, are_read=True)
+    run = RecordRun.of([LogRecord("a", {})] * COUNT)
+    wide = LogRecord("a", dict.fromkeys(["pin", *map(str, range(FIELDS_PER_CHECKPOINT))], 1))
+
+    assert COUNT <= checkpoints_in(lambda: masker.masked_run(run).texts)
+    assert 1 == checkpoints_in(lambda: masker.masked(LogRecord("pin=1", {})).text)
+    assert 1 < checkpoints_in(lambda: masker.masked(wide).fields) < FIELDS_PER_CHECKPOINT
+
+
+@pytest.mark.parametrize("text", ["[" + "1," * (SLICE_ITEMS // 2), "x " * SLICE_ITEMS], ids=["tokens", "matches"])
+def test_the_search_for_values_may_pause_in_a_long_text(text):
+    assert 1 == checkpoints_in(lambda: Masks((), ("x",)).edits(text, []))
+
+
+def test_the_search_for_copies_of_many_values_may_pause_in_a_long_text():
+    copies = Copies(f"value-{number}" for number in range(FEW_VALUES + 1))
+
+    assert 1 == checkpoints_in(lambda: copies.edits("a" * POSITIONS_PER_CHECKPOINT))
