@@ -70,3 +70,14 @@ def test_the_entries_of_a_group_end_with_its_rule_or_its_dimensions_and_a_mute_a
         assert kind.scope_of(entry) != kind.scope_of(replace(entry, by_changed_ms=1))
     assert GroupMute.scope_of(entry) != GroupMute.scope_of(moved)
     assert Retirement.scope_of(entry) == Retirement.scope_of(moved)
+
+
+@pytest.mark.parametrize(
+    ("options", "kind"),
+    [({}, "any"), ({"new_ms": 5}, "new"), ({"absent_ms": 5}, "absent")],
+)
+def test_a_rule_without_a_window_has_the_kind_of_its_option_and_no_reach(options, kind):
+    rule = replace(RULE, above=None, window_ms=0, **options)
+
+    assert kind == rule.kind
+    assert 0 == rule.reach_ms

@@ -202,3 +202,18 @@ def test_an_append_names_each_topic_that_it_writes():
     assert {"web"} == Append(entries=(), packed=packed, topic="web").topics_written
     assert {"web", ""} == Append(entries=(), packed=packed, runs=(("web", 2), ("", 1))).topics_written
     assert {"web", ""} == Append(entries=(Message(ID, "a", topic="web"), Message(ID, "b"))).topics_written
+
+
+@pytest.mark.parametrize("odd", ["of-default", key_prefix("audit"), key_prefix("audit") + "k" * (KEY_CHARACTERS + 1)])
+def test_one_invalid_key_among_valid_ones_is_refused_also_by_a_replica(odd):
+    sent = replicate(Packed.of([ID] * 2, ["a", "b"], ["", ""]), 9)
+    valid = key_prefix("audit") + "k"
+
+    assert "audit" == replace(sent, keys=(valid, valid), topic="audit").all_records[0].topic
+    with pytest.raises(InvalidMessageError):
+        codec.decode_request(codec.encode(replace(sent, keys=(valid, odd), topic="audit")))
+
+
+def test_one_text_over_the_limit_among_short_ones_is_refused():
+    with pytest.raises(InvalidMessageError, match="msg"):
+        decoded(packed=block([ID] * 2, ["a", "😀" * (MESSAGE_BYTES // 4 + 1)], ["", ""]))

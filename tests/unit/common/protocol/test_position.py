@@ -51,3 +51,21 @@ def test_an_active_origin_is_named_so_that_its_new_records_repeat_nothing():
 def test_an_origin_without_records_does_not_change_a_position():
     """Only some nodes may know it."""
     assert STORED == Position.of(STORED, STORED, recent=[], active=[]).vector(STORED | {ORIGINS[-1] - 2**32: 0, 3: 0})
+
+
+def test_an_incarnation_is_born_after_the_latest_of_several_and_else_at_its_time():
+    known = [5 << 32, 9 << 32, 7 << 32]
+
+    assert 10 == draw_incarnation(known, EPOCH_S) >> 32
+    assert 50 == draw_incarnation(known, EPOCH_S + 50) >> 32
+
+
+def test_an_origin_that_is_both_recent_and_active_takes_one_place():
+    position = Position.of(STORED, STORED, recent=ORIGINS, active=[ORIGINS[-1]])
+
+    assert [*ORIGINS[-NAMED:]] == [*position.named]
+
+
+def test_a_position_over_the_limit_of_characters_is_refused():
+    with pytest.raises(InvalidMessageError):
+        Position.parse(Position(dict.fromkeys(range(2**62, 2**62 + 700), 1)).text())

@@ -7,7 +7,7 @@ import pytest
 
 from common.errors import InvalidMessageError
 from common.protocol.content import Message
-from common.protocol.search import NO_SEARCH, Matcher, Search, staged_of, upgraded_search
+from common.protocol.search import NO_SEARCH, Matcher, Search, decoded_tree, staged_of, upgraded_search
 from common.query.parser import parse
 from common.query.text import as_text, fields_of
 from common.query.tree import Builtin, Contains, Not
@@ -103,3 +103,12 @@ def test_a_word_in_the_rule_of_an_earlier_release_also_finds_numbers():
     assert Matcher(earlier).matches(ENTRY._replace(fields='{"n":5}'))
     assert not Matcher(upgraded).matches(ENTRY._replace(fields='{"n":5}'))
     assert upgraded == upgraded_search(upgraded)
+
+
+def test_a_search_that_only_extracts_has_the_encoding_of_earlier_releases_and_decodes_to_itself():
+    query = parse('paid | extract "by <user>" | where user=ada | extract "for <sum>"')
+
+    tree = Search.of(query).tree
+
+    assert [["user"], ["sum"]] == [stage[2] for stage in json.loads(tree)[-1]]
+    assert query == decoded_tree(tree)

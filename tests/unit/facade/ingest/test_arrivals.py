@@ -136,3 +136,50 @@ def test_since_trusts_neither_the_time_of_a_neighbour_nor_an_unreadable_one():
     records = undated("banner", 1), line("before", 6), LogRecord("unreadable", {}, "soon"), LogRecord("none", {})
 
     assert ["unreadable", "none"] == [*times(dater(4, since_ns=ago(5)), *records)]
+
+
+def test_the_history_does_not_begin_again_in_a_later_chunk():
+    chunk = dater(2, is_history=False)
+
+    assert {"stray": None, "undated": None} == times(chunk, line("stray", 100), undated("undated", 100))
+    assert not chunk.is_history
+
+
+def test_an_undated_line_does_not_bring_the_history_back():
+    chunk = dater(2)
+
+    dated(chunk, line("recent", 1), undated("trace", 1))
+
+    assert not chunk.is_history
+
+
+def test_a_chunk_of_only_recent_lines_ends_the_history():
+    chunk = dater(1)
+
+    assert {"recent": ago(1)} == times(chunk, line("recent", 1))
+    assert not chunk.is_history
+
+
+def test_a_line_of_this_month_does_not_end_the_history_if_it_has_expired():
+    chunk = dater(1, retention_days=7)
+
+    dated(chunk, line("history", 20), line("arrived", 10))
+
+    assert chunk.is_history
+
+
+def test_the_cluster_is_not_asked_about_lines_that_are_within_retention_or_have_no_time():
+    asked = []
+
+    dated(dater(2, in_force=lambda: asked.append(True) or 365), line("old", 60), LogRecord("none", {}))
+
+    assert [] == asked
+
+
+@pytest.mark.parametrize(
+    ("written", "kept"), [(ago(40), "2026-10-15T08:00:00Z"), ("2026-10-15 08:00:00", "2026-10-15 08:00:00")]
+)
+def test_a_replaced_time_without_a_name_is_the_field_time(written, kept):
+    (record,) = dated(dater(0), LogRecord("a", {"n": 1}, written, ""))
+
+    assert {"time": kept, "n": 1} == record.fields

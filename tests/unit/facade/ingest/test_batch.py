@@ -4,6 +4,7 @@ import pytest
 
 from common import ids
 from common.errors import OutcomeUnknownError, RequestError, ServiceError
+from common.protocol.content import Message
 from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES
 from common.protocol.packed import Packed
 from common.query.loki.notes import CLOCK_MARK
@@ -116,3 +117,46 @@ def test_a_line_whose_time_is_restored_from_its_id_reuses_only_an_id_of_that_tim
 
     assert not batch.reuse_ids(f"{same_time},{other_time}")
     assert [same_time, new_ids[1]] == batch.columns.ids
+
+
+def test_one_message_without_an_answer_is_enough_to_make_the_outcome_unknown():
+    outcomes = [OutcomeUnknownError("a", "timeout"), NOT_SENT]
+
+    assert BatchOutcome(batch_of(run("a", "b")), [outcomes]).may_have_stored
+
+
+def test_a_batch_with_an_invalid_item_has_an_error_and_one_with_a_dropped_or_blank_item_has_none():
+    stored = [[Acknowledgement("a", "node")]]
+
+    assert isinstance(BatchOutcome(batch_of(run("a"), RequestError("invalid")), stored).error, RequestError)
+    assert BatchOutcome(batch_of(run("a"), Dropped("b"), None), stored).error is None
+
+
+def test_each_node_that_has_stored_a_part_is_named_once():
+    chunks = [[Acknowledgement("a", "second"), Acknowledgement("b", "first")], [Acknowledgement("c", "second")]]
+
+    assert ["second", "first"] == [*BatchOutcome(batch_of(run(*"abc")), chunks).nodes]
+
+
+def test_a_packed_chunk_has_its_own_rows_with_their_keys_and_their_topic():
+    batch = batch_of(*(run(name, topic="web", text=f"text {name}", key=f"key {name}") for name in "ab"))
+
+    assert [Message("b", "text b", key="key b", topic="web")] == [*batch.chunk(1, 1)]
+    assert isinstance(batch.chunk(1, 1), Packed)
+
+
+@pytest.mark.parametrize("fields", [f'{{"{LAYOUT}":"$t"}}', f'{{"template":"{CLOCK_MARK}user}}"}}'])
+def test_a_line_without_a_clock_reuses_an_id_of_any_time(fields):
+    earlier = ids.id_at(9_000_000, 1)
+    batch = batch_of(MessageRun([ids.id_at(5_000_000, 2)], ["a"], [fields], [""]))
+
+    assert batch.reuse_ids(earlier)
+    assert [earlier] == batch.columns.ids
+
+
+def test_a_line_with_a_clock_keeps_its_new_id_if_it_had_none():
+    new_id = ids.id_at(5_000_000, 2)
+    batch = batch_of(MessageRun([new_id], ["a"], [f'{{"{LAYOUT}":"{CLOCK_MARK}"}}'], [""]))
+
+    assert not batch.reuse_ids("")
+    assert [new_id] == batch.columns.ids

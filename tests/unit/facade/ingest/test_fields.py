@@ -11,13 +11,26 @@ from common.formats.values import number
 from common.protocol.content import canonical, check_fields
 from common.protocol.search import NAME_CHARACTERS
 from common.query.text import SPELLINGS
-from facade.ingest.fields import CUT, DROPPED, FEWEST_ROWS, GAP, REST, SHORTEST_BYTES, FieldEncoder, by_column, json_of
+from facade.ingest.fields import (
+    COLUMNS,
+    CUT,
+    DROPPED,
+    FEWEST_ROWS,
+    GAP,
+    LONG_CHARACTERS,
+    NAMES,
+    REST,
+    SHORTEST_BYTES,
+    FieldEncoder,
+    by_column,
+    json_of,
+)
 from scripts.client.records import line_of
 
 IMPORTANT = {"level": "error", "service.name": "shop", "trace_id": "a" * 32, "spanId": "b" * 16}
 LABELS = {f"label-{number}": "x" * 60 for number in range(300)}
 VALUES = [0, -0.0, 1.0, 1e-4, 9e-5, 1e15, 1e16, 1.5e300, 2**64, -(10**30), True, "", '\0\b\x1f\x7f\n"\\/é\u2028😀']
-NAMES = ["a", "b", "c", "a.b", "b.c.a", "é", "field_0", "level"]
+USUAL_NAMES = ["a", "b", "c", "a.b", "b.c.a", "é", "field_0", "level"]
 ODD_NAMES = ["", 'q"', "\\", "\n", "\ud800", "n" * 126, "n" * 128, "n" * 129]
 ODD_VALUES = [float("nan"), float("inf"), "\udc00", "x" * 400, {}, {"a": {}}, [], [1e-7, {"a": None}], None, "{}"]
 
@@ -25,7 +38,7 @@ ODD_VALUES = [float("nan"), float("inf"), "\udc00", "x" * 400, {}, {"a": {}}, []
 def similar_records(draw, count, depth=0):
     """Objects of one layout, in which some members are missing, in another order, or odd."""
     records = [{} for _ in range(count)]
-    for name in draw.sample(NAMES + ODD_NAMES * (draw.random() < 0.1), draw.randint(0, 5)):
+    for name in draw.sample(USUAL_NAMES + ODD_NAMES * (draw.random() < 0.1), draw.randint(0, 5)):
         if depth < 2 and draw.random() < 0.3:
             column = similar_records(draw, count, depth + 1)
         else:
@@ -37,7 +50,7 @@ def similar_records(draw, count, depth=0):
     if draw.random() < 0.1:
         records[0] = dict(reversed(records[0].items()))
     if draw.random() < 0.1:
-        records[-1][draw.choice(NAMES)] = draw.choice(VALUES + ODD_VALUES)
+        records[-1][draw.choice(USUAL_NAMES)] = draw.choice(VALUES + ODD_VALUES)
     return records
 
 
@@ -253,3 +266,128 @@ def test_a_list_that_is_nested_very_deeply_keeps_its_json():
         nested = [nested]
 
     assert "[" * 2_001 + "]" * 2_001 == json_of(nested)
+
+
+@pytest.mark.parametrize(
+    ("odd", "encoded"),
+    [
+        ({"n": 1.5, "m": 1e-7}, '{"n":1.5,"m":1e-07}'),
+        ({"n": [1, None]}, '{"n":"[1,null]"}'),
+        ({"n": None, "m": False}, '{"m":false}'),
+        ({"n": {"a": 1, "b": {}}}, '{"n.a":1}'),
+        ({"m": 2, "n": 1}, '{"m":2,"n":1}'),
+        ({"n": 1e16}, '{"n":1e+16}'),
+        ({"n": 1.5, "m": 2, "k": {"a": 3}}, '{"n":1.5,"m":2,"k.a":3}'),
+        ({}, ""),
+    ],
+)
+def test_one_odd_record_keeps_its_own_fields_and_changes_no_other(odd, encoded):
+    encoder, records = FieldEncoder(Limits()), [{"n": 1.5, "m": 2}] * FEWEST_ROWS + [odd]
+
+    _, together = encoder.encode(["a"] * len(records), records)
+
+    assert ['{"n":1.5,"m":2}'] * FEWEST_ROWS + [encoded] == together
+    assert encoded == encoder.encode_one("a", odd)[1]
+
+
+def test_nested_objects_lists_and_null_need_no_repair():
+    members = {"a": {"b": 1, "c": {"d": True}}, "list": [1], "none": None, "x": 0.5}
+    encoded = '{"a.b":1,"a.c.d":true,"list":"[1]","x":0.5}'
+
+    assert [encoded] == FieldEncoder(Limits()).encode_ordinary(["a"], [members])
+    assert ["a.b", "a.c.d", "list", "x"] == [*by_column([members] * FEWEST_ROWS).names]
+
+
+@pytest.mark.parametrize("odd", [{"n" * (NAME_CHARACTERS + 1): 1, "a": 1}, dict.fromkeys("abcd", 1), {"": 1}])
+def test_one_record_that_needs_repair_is_noticed_beside_an_ordinary_one(odd):
+    assert [] == FieldEncoder(Limits(fields=4), {"app": "web"}).encode_ordinary(["a", "b"], [{"a": 1}, odd])
+
+
+def test_the_limit_of_fields_applies_to_each_record_and_not_to_the_names_of_all():
+    records = [{f"f{number}": 1} for number in range(FEWEST_ROWS)]
+
+    assert [*map(canonical, records)] == FieldEncoder(Limits(fields=4)).encode_ordinary(["a"] * FEWEST_ROWS, records)
+
+
+@pytest.mark.parametrize(
+    "odd", [{"k": {"a": "1"}}, {"k": {"b": 1}}, {"k": {}}, {"k": None}, {"k": {"a": 1}, "n": None}]
+)
+def test_records_have_one_signature_only_if_their_names_and_types_agree_at_all_depths(odd):
+    flat = by_column([{"k": {"a": number}} for number in range(FEWEST_ROWS)] + [odd])
+
+    first, *_, last, of_odd = zip(*flat.signatures, strict=True)
+
+    assert first == last
+    assert first != of_odd
+
+
+def test_records_with_too_many_different_members_get_no_columns():
+    def records(width):
+        return [{"k": {f"f{number}": 1 for number in range(width - 2)}, "z": {"a": 1}}] * FEWEST_ROWS
+
+    assert by_column(records(COLUMNS - 1))
+    assert by_column(records(COLUMNS)) is None
+
+
+def test_added_pairs_stand_between_the_fields_of_their_record_and_the_shared_ones():
+    encoder = FieldEncoder(Limits(), {"app": "web"})
+    flat = encoder.flattened([{"a": 1}, {}, {"a": 3}])
+
+    encoded = encoder.encode_flat([*"abc"], flat, {1: {"p": 2}, 0: {"p": 1.5}})
+
+    assert ['{"a":1,"p":1.5,"app":"web"}', '{"p":2,"app":"web"}', '{"a":3,"app":"web"}'] == encoded
+    with pytest.raises(ValueError, match="number"):
+        encoder.encode_flat([*"abc"], flat, {0: {"p": 1.5, "q": 1e-7}})
+
+
+def test_shared_numbers_are_written_as_nodes_expect_them():
+    encoder = FieldEncoder(Limits(), {"a": 1.5, "b": 1e-7})
+
+    assert '{"n":1,"a":1.5,"b":1e-07}' == encoder.encode_one("a", {"n": 1})[1]
+
+
+@pytest.mark.parametrize("written", ["[1e-05]", "[1e-07]", "[1e+16]", "[NaN]", '{"a":[1.5,null]}'])
+def test_a_list_or_an_object_is_written_as_the_standard_library_writes_it(written):
+    assert written == json_of(json.loads(written))
+
+
+def test_a_repair_keeps_numbers_unless_they_are_very_long():
+    long = "0." + "1" * LONG_CHARACTERS
+
+    fields = fields_of({"": True, "float": 0.5, "spelled": number("1.50"), "long": number(long)})
+
+    assert fields["unnamed"] is True
+    assert 0.5 == fields["float"]
+    assert 1.5 == fields["spelled"]
+    assert long == fields["long"]
+
+
+def test_a_repair_notes_only_the_names_that_it_has_truncated():
+    fields = fields_of({LONGEST_NAME: 1, f"{LONGEST_NAME}n": 2})
+
+    ((short, whole),) = json.loads(fields[NAMES]).items()
+    assert f"{LONGEST_NAME}n" == whole
+    assert 1 == fields[LONGEST_NAME]
+    assert 2 == fields[short]
+
+
+def test_an_earlier_count_of_dropped_fields_that_is_no_number_is_ignored():
+    assert {CUT: "msg"} == fields_of({DROPPED: "many"}, "a" * 30, message_bytes=20)
+
+
+def test_large_shared_values_leave_room_for_the_fields_of_a_record():
+    assert "u" * 300 == fields_of({"user": "u" * 300}, shared={"dump": "x" * 4_000}, fields_bytes=2_048)["user"]
+
+
+def test_a_shared_value_is_whole_while_it_fits():
+    assert {"dump": "x" * 1_900} == fields_of({}, shared={"dump": "x" * 1_900}, fields_bytes=2_048)
+
+
+def test_important_fields_leave_no_room_for_the_rest():
+    fields = fields_of({"level": "info", "service": "web", "a": 1, "b": 2, "c": 3}, fields=4)
+
+    assert {"level": "info", "service": "web", DROPPED: 3} == fields
+
+
+def test_only_texts_are_truncated():
+    assert 10**99 == fields_of({"n": 10**99, "dump": "x" * 900}, fields_bytes=350)["n"]

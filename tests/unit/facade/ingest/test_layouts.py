@@ -10,6 +10,7 @@ from common.query.loki import notes
 from common.query.text import REMAINDER, fields_of
 from facade.ingest.fields import FEWEST_ROWS, GAP
 from facade.ingest.formats import loki
+from facade.ingest.layouts import MOST_HOLES
 from facade.ingest.maker import MessageMaker
 from facade.ingest.runs import RunReader
 from tests.support.ingest import converted
@@ -18,16 +19,20 @@ TIME, NOW_MS = "2026-11-24T08:00:00Z", 1_795_507_200_000
 NOW_NS = NOW_MS * 10**6
 
 
-def pushed(*lines, labels=None, metadata=None, time_ns=NOW_NS):
-    """The messages of one stream."""
-    values = [[str(time_ns), line, metadata] for line in lines]
+def pushed(*lines, labels=None, metadata=None, time_ns=NOW_NS, bare=0):
+    """The messages of one stream, whose first `bare` lines have no metadata."""
+    values = [[str(time_ns), line, None if row < bare else metadata] for row, line in enumerate(lines)]
     body = json.dumps({"streams": [{"stream": labels or {"app": "web"}, "values": values}]}).encode()
     maker = MessageMaker(now_ms=lambda: NOW_MS + 60_000)
     return converted(RunReader(Limits(), storable_ns=maker.storable_ns()).read_all(loki.parse_json(body)), maker=maker)
 
 
+def as_pushed(message):
+    return notes.restore(message.id, message.msg, fields_of(message.fields), "")
+
+
 def restored(message):
-    return notes.restore(message.id, message.msg, fields_of(message.fields), "").line
+    return as_pushed(message).line
 
 
 @pytest.mark.parametrize(
@@ -118,3 +123,133 @@ def test_many_lines_have_the_same_notes_about_their_metadata_as_one():
     line, metadata = '{"msg":"paid","n":1}', {"trace_id": "t"}
 
     assert pushed(line, metadata=metadata)[0].fields == pushed(*[line] * FEWEST_ROWS, metadata=metadata)[0].fields
+
+
+def test_a_second_line_of_one_form_is_not_taken_for_the_first():
+    """Too few for a run, so each is compared with the layout of the line before it."""
+    forms = [
+        ['{"msg":"a","first":1}', '{"msg":"b\\n","first":2}'],
+        ['{"msg":"a","second":1}', '{"msg":"b","second":1.50}'],
+        ['{"msg":"a","third":"x"}', '{"msg":"b","third":"\\/"}'],
+        [f'{{"msg":"a","ts":"{TIME}"}}', '{"msg":"b","ts":"2026-11-24T08:00:01Z"}', '{"msg":"c","ts":"soon"}'],
+        [f'{{"msg":"a","time":"2026-11-24T08:00:00.12345678{digit}Z"}}' for digit in (1, 2)],
+        ['{"msg":"a","{b}":1}', '{"msg":"a","{b}":2}'],
+    ]
+
+    for lines in forms:
+        assert lines == [*map(restored, pushed(*lines))]
+
+
+def test_a_line_that_gets_the_time_of_its_arrival_does_not_use_the_clock_of_the_line_before():
+    pushed(f'{{"msg":"a","seen":1,"time":"{TIME}"}}')
+    line = '{"msg":"a","seen":1,"time":"2200-01-01T00:00:00Z"}'
+
+    assert line == restored(pushed(line, time_ns=7_258_118_400 * 10**9)[0])
+
+
+def test_lines_of_a_run_may_have_times_in_several_notations_and_keep_their_nanoseconds():
+    times = [f'"{TIME}"', '"2026-11-24T08:00:00.123456789Z"', '"2026-11-24T08:00:00.987654321Z"', NOW_MS + 1]
+    lines = [f'{{"msg":"a","time":{time}}}' for time in times] * 6
+
+    assert lines == [*map(restored, pushed(*lines))]
+
+
+def test_a_rare_escape_comes_back_from_the_remainder_also_after_an_ordinary_line():
+    """A line filter relies on indexes, which do not know such escapes."""
+    ordinary, rare = pushed('{"msg":"a","key":"x"}', '{"msg":"a","key":"\\b"}')
+
+    assert REMAINDER not in ordinary.fields
+    assert "\\b" == fields_of(rare.fields)[REMAINDER]
+
+
+def test_a_number_that_equals_the_text_stays_a_number():
+    line = '{"msg":"1.50","n":1.50}'
+
+    assert line == restored(pushed(line)[0])
+
+
+@pytest.mark.parametrize("count", [MOST_HOLES, MOST_HOLES + 2])
+def test_a_line_with_more_values_than_fields_is_exact(count):
+    line = json.dumps({"msg": "a"} | {f"{number:x}": 1 for number in range(count - 1)})
+
+    assert line == restored(pushed(line)[0])
+
+
+def test_labels_and_metadata_come_back_apart_as_texts_and_without_empty_ones():
+    labels, metadata = {"app": "web", "port": 80, "empty": "", "none": None, "": "x"}, {"n": 1, "trace_id": "t"}
+
+    sent = as_pushed(pushed("a", labels=labels, metadata=metadata)[0])
+
+    assert {"app": "web", "port": "80"}.items() <= sent.stream.items()
+    assert {"empty", "none", "", "n", "trace_id"}.isdisjoint(sent.stream)
+    assert {"n": "1", "trace_id": "t"}.items() <= sent.metadata.items()
+
+
+@pytest.mark.parametrize(
+    ("metadata", "expected"),
+    [
+        ({"app": "db"}, {"app_extracted": "db"}),
+        ({"detected_level": "WARNING"}, {"detected_level": "warn"}),
+        ({"detected_level": "loud"}, {"detected_level": "loud"}),
+        ({"mood": "WARNING"}, {"mood": "WARNING"}),
+        ({"ok": True}, {"ok": "true"}),
+    ],
+)
+def test_metadata_comes_back_as_loki_has_it_and_changes_no_label(metadata, expected):
+    sent = as_pushed(pushed("a", metadata=metadata)[0])
+
+    assert expected.items() <= sent.metadata.items()
+    assert "web" == sent.stream["app"]
+
+
+def test_only_the_line_of_a_run_that_has_metadata_gets_it_back():
+    *_, without, last = pushed(*['{"msg":"a"}'] * FEWEST_ROWS, metadata={"trace_id": "t"}, bare=FEWEST_ROWS - 1)
+
+    assert "trace_id" not in as_pushed(without).metadata
+    assert "t" == as_pushed(last).metadata["trace_id"]
+
+
+def test_labels_far_over_the_limit_lose_the_largest_ones_and_keep_the_service():
+    labels = {"big": "x" * 50_000, "a": "1", "b": "2", "app": "a-long-name-of-a-service"}
+
+    stream = as_pushed(pushed("a", labels=labels)[0]).stream
+
+    assert "big" not in stream
+    assert labels["app"] == stream["app"]
+    assert "1" == stream["a"]
+
+
+def test_metadata_that_is_too_large_is_truncated_and_the_labels_and_the_line_stay():
+    sent = as_pushed(pushed("a", metadata={"dump": "x" * 70_000, "id": "7"})[0])
+
+    assert "a" == sent.line
+    assert "web" == sent.stream["app"]
+    assert "7" == sent.metadata["id"]
+    assert GAP in sent.metadata["dump"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "x" * 70_000,
+        json.dumps({"msg": "a", "list": ["x" * 70_000]}),
+        json.dumps({"msg": "a", "dump": "\b" + "x" * 70_000}),
+    ],
+    ids=["plain", "array", "rare escape"],
+)
+def test_a_long_line_that_cannot_be_rebuilt_from_its_values_loses_its_middle_as_a_whole(line):
+    (message,) = pushed(line)
+    start, end = restored(message).split(GAP)
+
+    assert message.msg == restored(message)
+    assert line.startswith(start)
+    assert line.endswith(end)
+
+
+def test_a_line_with_large_fields_keeps_its_text_while_the_notes_fit():
+    line = json.dumps({"msg": "paid", "dump": "x" * (FIELDS_BYTES // 2)})
+
+    (message,) = pushed(line)
+
+    assert "paid" == message.msg
+    assert line == restored(message)

@@ -1,14 +1,19 @@
 """Tests of facade.ingest.lines and pairs, without a route: the level, the time and the names that a line gives."""
 
+from datetime import timedelta, timezone
+
 import pytest
 
 from common.formats.timestamps import Timestamps
+from common.query.text import SERVICE_NOTE
 from facade.ingest.fields import FEWEST_ROWS
-from facade.ingest.lines import LineReader, are_roundings
+from facade.ingest.lines import LineReader, are_roundings, may_have_layers
 from facade.ingest.record_times import ns_of
-from facade.ingest.records import Dated, LogRecord, Reading, RecordRun
+from facade.ingest.records import Dated, LogRecord, Push, Reading, RecordRun
 
 TIME, TIME_NS = "2026-11-24T08:00:00Z", 1_795_507_200 * 10**9
+ACCESS = '::1 - - [24/Nov/2026:08:00:00 +0000] "GET / HTTP/1.1" 200 1'
+HOUR_NS = 3_600 * 10**9
 
 
 def read(text, fields=None, **attributes):
@@ -190,3 +195,197 @@ def test_a_line_that_needs_more_than_its_pairs_interrupts_a_run(odd):
 
     assert [list, RecordRun, list, RecordRun, list] == [*map(type, parts)]
     assert [ordinary[0], odd, ordinary[0]] == parts[2]
+
+
+@pytest.mark.parametrize("line", [ACCESS, f"ts={TIME} msg=a n=1", f'ts={TIME} msg="1=2 is false"'])
+def test_a_run_of_lines_has_the_fields_and_the_time_of_a_single_one(line):
+    first, run, last = LineReader().in_runs([line] * (FEWEST_ROWS + 2))
+
+    assert [line] == first == last
+    assert run.is_read
+    assert [read(line).fields] * FEWEST_ROWS == run.fields
+    assert [TIME_NS] * FEWEST_ROWS == run.ns()
+
+
+@pytest.mark.parametrize(
+    ("line", "count"),
+    [
+        (f"ts={TIME} msg=a", FEWEST_ROWS + 1),
+        ("plain", FEWEST_ROWS + 2),
+        ("msg=a n=1", FEWEST_ROWS + 2),
+        (f"ts={TIME} msg=a user=\x1b[1mada", FEWEST_ROWS + 2),
+    ],
+)
+def test_few_undated_or_coloured_lines_are_no_run(line, count):
+    assert [[line] * count] == [*LineReader().in_runs([line] * count)]
+
+
+def test_colours_hide_no_fields_and_stay_in_the_text():
+    line = "\x1b[36mlevel\x1b[0m=info \x1b[36mmsg\x1b[0m=paid user=ada"
+
+    record = read(line)
+
+    assert may_have_layers(line)
+    assert {"level": "info", "user": "ada"} == record.fields
+    assert line == record.text
+
+
+@pytest.mark.parametrize(
+    ("text", "may_have"), [("disk full", False), ('{"a":1}', True), ("a=1 b=2", True), (ACCESS, True)]
+)
+def test_only_a_text_with_a_structure_may_have_layers(text, may_have):
+    assert may_have == may_have_layers(text)
+
+
+@pytest.mark.parametrize(
+    ("line", "reading", "text"),
+    [
+        ('{"msg": "a"}', Reading.KEEP, '{"msg": "a"}'),
+        ('{"msg": "a"}', Reading.SPLIT, "a"),
+        ('{"n": 1}', Reading.SPLIT, '{"n": 1}'),
+        ('{"n": 1}', Reading.DOCKER, '{"n":1}'),
+        ('{"log": "{\\"msg\\": \\"a\\"}"}', Reading.SPLIT, '{"msg": "a"}'),
+    ],
+)
+def test_the_reading_decides_which_text_of_a_json_line_is_stored(line, reading, text):
+    assert text == read(line, reading=reading).text
+
+
+def test_the_innermost_text_may_give_the_time_and_the_level():
+    record = read(f'{{"msg":"{TIME} ERROR failed"}}', {"PRIORITY": "6"})
+
+    assert TIME_NS == ns_of(record.time)
+    assert "error" == record.fields["level"]
+
+
+def test_the_time_of_a_member_is_that_of_the_application_and_keeps_its_name():
+    record = read(f'{{"msg":"a","ts":"{TIME}"}}')
+
+    assert TIME_NS == ns_of(record.time)
+    assert "ts" == record.time_field
+    assert Dated.LOGGED is record.dated
+    assert {} == record.fields
+
+
+def test_a_time_that_is_not_taken_leaves_the_name_and_is_a_field_only_if_it_differs():
+    line = f'{{"msg":"a","ts":"{TIME}"}}'
+
+    same, other = (read(line, time=TIME_NS + delay_ns, dated=Dated.LOGGED) for delay_ns in (999_999, 1_000_000))
+
+    assert {} == same.fields
+    assert {"ts": TIME} == other.fields
+    assert "time" == other.time_field
+
+
+@pytest.mark.parametrize(("outer", "hours"), [('"@timestamp"', -1), ('"level":"info","@timestamp"', 0), ('"ts"', 0)])
+def test_an_inner_time_replaces_that_of_a_shipper_but_not_that_of_an_application(outer, hours):
+    record = read(f'{{{outer}:"{TIME}","message":"time=2026-11-24T07:00:00Z msg=a"}}')
+
+    assert TIME_NS + hours * HOUR_NS == ns_of(record.time)
+
+
+def test_a_date_is_the_time_of_a_record_that_has_no_other():
+    assert TIME_NS == ns_of(read(f'{{"msg":"a","date":"{TIME}"}}').time)
+
+
+def test_a_pushed_time_stays_if_the_line_only_rounds_it():
+    line, pushed_ns = f'{{"msg":"a","ts":"{TIME}"}}', TIME_NS + 400_000_000
+
+    record = read(line, time=pushed_ns, push=Push(line, {}, {}))
+
+    assert pushed_ns == record.time
+    assert {} == record.fields
+
+
+def test_a_time_without_a_zone_replaces_one_that_is_only_guessed():
+    record = read('{"msg":"a","ts":"2026-11-24T08:00:00"}', time=TIME_NS + HOUR_NS, dated=Dated.GUESSED)
+
+    assert TIME_NS == ns_of(record.time)
+
+
+def test_a_time_without_a_zone_is_in_that_of_the_reader():
+    reader = LineReader(Timestamps(timezone(timedelta(hours=1))))
+
+    assert TIME_NS == ns_of(reader.read(LogRecord('{"msg":"a","ts":"2026-11-24 09:00:00"}', {})).time)
+
+
+def test_an_access_line_has_the_time_of_its_server_and_its_request_gives_no_pairs():
+    record = read(f'{ACCESS} "-" "agent user=eve"', time=TIME_NS + HOUR_NS)
+
+    assert TIME_NS == ns_of(record.time)
+    assert 200 == record.fields["status"]
+    assert "eve" not in record.fields.values()
+
+
+def test_the_time_of_syslog_is_a_guess_and_belongs_only_to_its_record():
+    reader = LineReader(Timestamps(now_ns=lambda: TIME_NS))
+    line = "<14>Nov 24 08:00:00 web-1 shop[7]: paid"
+
+    first = reader.read(LogRecord(line, {}))
+    second = reader.read(LogRecord('{"msg":"a"}', {}))
+    shipped = reader.read(LogRecord(line, {}, TIME_NS + 1))
+
+    assert TIME_NS == ns_of(first.time)
+    assert Dated.GUESSED is first.dated
+    assert "shop" == first.fields["program"]
+    assert not second.time
+    assert TIME_NS + 1 == shipped.time
+    assert Dated.SHIPPED is shipped.dated
+
+
+def test_the_time_of_a_container_runtime_stands_against_that_of_the_line():
+    record = read(f'{TIME} stdout F {{"msg":"a","time":"2026-11-24T07:00:00Z"}}')
+
+    assert TIME_NS == ns_of(record.time)
+    assert {"stream": "stdout", "time": "2026-11-24T07:00:00Z"} == record.fields
+
+
+def test_a_prefix_without_a_colon_counts_once_an_earlier_line_has_named_its_host():
+    reader, line = LineReader(), "2025-11-04T08:00:01.000123+01:00 pluto billing invoice sent"
+
+    before = reader.read(LogRecord(line, {}))
+    reader.read(LogRecord("2025-11-04T08:00:00.000123+01:00 pluto cron[7]: ran", {}))
+    after = reader.read(LogRecord(line, {}))
+
+    assert {} == before.fields
+    assert {"host": "pluto", "program": "billing"} == after.fields
+
+
+@pytest.mark.parametrize(
+    ("outer", "members", "expected"),
+    [
+        ({"a.b": 1}, '"a":{"b":2}', {"a.b": 1, "a.b_extracted": 2}),
+        ({"a": {"b": 1}}, '"a.b":2', {"a.b": 1, "a.b_extracted": 2}),
+        ({"a": {"b": 1}}, '"a":{"b":1,"c":2}', {"a.b": 1, "a.c": 2}),
+        ({"n": 1}, '"a":{"b":1},"a.b":2', {"n": 1, "a.b": 1, "a.b_extracted": 2}),
+        ({"n": 1}, '"k":{"a":{"b":1},"a.b":2}', {"n": 1, "k.a.b": 1, "k.a.b_extracted": 2}),
+    ],
+)
+def test_a_member_that_collides_only_as_a_dotted_name_is_renamed_too(outer, members, expected):
+    assert expected == read(f'{{"msg":"a",{members}}}', outer).fields
+
+
+def test_the_labels_come_first_only_if_the_members_of_a_line_would_displace_them():
+    def names(most_fields):
+        return [*LineReader(most_fields=most_fields).read(LogRecord('{"a":1,"b":2}', {}, shared={"app": "web"})).fields]
+
+    assert ["a", "b"] == names(3)
+    assert ["app", "a", "b"] == names(2)
+
+
+def test_the_job_in_a_line_names_no_service_but_that_of_a_shipper_does():
+    assert SERVICE_NOTE in read('{"msg":"a","job":"backup"}').fields
+    assert SERVICE_NOTE not in read('{"msg":"a"}', {"job": "backup"}).fields
+
+
+@pytest.mark.parametrize(
+    ("text", "fields", "attributes"),
+    [
+        ("a", {"at": "error", "s": "x"}, {}),
+        ("INFO started", {"PRIORITY": "6"}, {}),
+        ("a", {"@l": "Verbose?"}, {"time_field": "@t"}),
+        ("a", {"status": "error", "service": "web"}, {"shared": {"level": "info"}}),
+    ],
+)
+def test_no_level_is_added_without_its_logger_or_beside_a_usual_one(text, fields, attributes):
+    assert fields == read(text, fields, **attributes).fields

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common import ids, times
-from common.config import Limits
+from common.config import Limits, TopicSettings
 from common.errors import RequestError, TooLargeError
 from common.protocol.content import Message, check_fields
 from common.query.text import LAYOUT
@@ -120,8 +120,8 @@ def test_a_wrong_part_is_named(more, reason):
         ),
         (
             "a",
-            {"x" * 40_000: {str(number): 1 for number in range(20_000)}},
-            {"x" * 128: 1, DROPPED: 19_999},
+            {"x" * 40_000: {str(number): 1 for number in range(2_000)}},
+            {"x" * 128: 1, DROPPED: 1_999},
         ),
     ],
 )
@@ -315,3 +315,49 @@ def test_large_labels_are_copied_in_steps_that_lose_no_record():
 
     assert len(runs) > 1
     assert texts == [text for run in runs for text in run.texts]
+
+
+def test_one_old_record_among_others_gets_the_longer_retention_of_its_topic_in_the_cluster():
+    in_force = maker(topics={"audit": TopicSettings(retention_days=2)}, days_in_force={"audit": 30}.__getitem__)
+    times_ms = [NOW_MS - 5 * DAY_MS, NOW_MS]
+
+    (run,) = in_force.runs([RecordRun.of([LogRecord("a", {}, time_ms) for time_ms in times_ms])], topic="audit")
+
+    assert times_ms == [*map(ids.time_ms, run.ids)]
+    assert "audit" == run.topic
+
+
+def test_the_cluster_is_not_asked_about_records_without_a_time():
+    asked = []
+
+    converted(
+        [LogRecord("a", {}), LogRecord("b", {}, NOW_MS)], maker=maker(retention_days=2, days_in_force=asked.append)
+    )
+
+    assert [] == asked
+
+
+def test_each_record_of_a_run_is_judged_by_its_own_time():
+    times_ms = [NOW_MS - 1, NOW_MS + DAY_MS, NOW_MS - 3 * DAY_MS, None]
+    run = RecordRun.of([LogRecord("a", {}, time_ms) for time_ms in times_ms])
+
+    valid, future, expired, undated = converted([run], maker=maker(retention_days=2))
+
+    assert NOW_MS - 1 == ids.time_ms(valid.id)
+    assert {"time": NOW_MS + DAY_MS} == json.loads(future.fields)
+    assert isinstance(expired, RequestError)
+    assert NOW_MS == ids.time_ms(undated.id)
+    assert "" == undated.fields
+
+
+@pytest.mark.parametrize("scope", [{"client": "shop"}, {"topic": "audit"}])
+def test_a_key_is_the_same_beside_a_record_that_has_none(scope):
+    (run,) = maker().runs([ExactRun(["a", "b"], ["", ""], ["k", ""])], **scope)
+
+    assert "k" != run.keys[0] == maker().message(ExactRecord("a", key="k"), **scope).key
+
+
+def test_a_record_without_labels_gets_the_defaults():
+    (run,) = maker().runs([LogRecord("a", {"n": 1})], defaults={"env": "prod", "n": 2})
+
+    assert ['{"n":1,"env":"prod"}'] == run.fields

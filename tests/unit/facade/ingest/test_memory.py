@@ -2,8 +2,16 @@
 
 import pytest
 
-from common.errors import TooLargeError
-from facade.ingest.memory import LARGE_BYTES, MEDIUM_BYTES, SMALL_BYTES, Reservation, UploadSlots
+from common.errors import OverloadError, TooLargeError
+from facade.ingest.memory import (
+    FEWEST_SLOTS,
+    LARGE_BYTES,
+    MEDIUM_BYTES,
+    MEDIUM_SLOTS,
+    SMALL_BYTES,
+    Reservation,
+    UploadSlots,
+)
 from facade.memory import ServerMemory
 from facade.scheduler import Scheduler
 
@@ -52,3 +60,15 @@ def test_the_limit_of_a_request_grows_with_that_of_a_batch_but_not_beyond_a_smal
     reservation.grow_to(1_000)
     with pytest.raises(TooLargeError, match="budget_mb"):
         reservation.grow_to(1_001)
+
+
+@pytest.mark.parametrize(("room", "slots"), [(0, FEWEST_SLOTS), (5, 5), (100, MEDIUM_SLOTS)])
+def test_the_memory_of_a_host_decides_how_many_medium_uploads_run_at_once(virtual_scheduler, room, slots):
+    budget = UploadSlots(virtual_scheduler, 2**20, ROOMY._replace(batch_bytes=room * MEDIUM_BYTES))
+
+    for _ in range(slots):
+        Reservation(budget).grow_to(MEDIUM_BYTES)
+
+    Reservation(budget).grow_to(SMALL_BYTES)
+    with pytest.raises(OverloadError):
+        Reservation(budget).grow_to(SMALL_BYTES + 1)

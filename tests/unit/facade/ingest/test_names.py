@@ -38,3 +38,15 @@ def test_null_displaces_nothing():
 def test_an_empty_value_may_keep_a_name_but_gets_no_other():
     assert {"user": "ada"} == object_of([("user", ""), ("user", "ada")])
     assert {"user": "", "user_2": "ada"} == object_of([("user", "ada"), ("user", "")])
+
+
+def test_a_number_that_could_be_a_time_or_a_level_has_no_claim_to_another_name():
+    assert "ada" == object_of([("user", 1_795_507_200), ("user", "ada")])["user"]
+    assert "ada" == object_of([("user", "error"), ("user", "ada")])["user"]
+
+
+def test_each_name_is_decided_by_itself_and_keeps_its_place():
+    members = object_of([("level", "error"), ("n", 1), ("level", ["info"]), ("n", {"a": 2}), ("last", 3)])
+
+    assert {"level": "error", "n": {"a": 2}, "last": 3, "level_2": ["info"], "n_2": 1} == members
+    assert ["level", "n", "last"] == [*members][:3]

@@ -7,8 +7,8 @@ import pytest
 from common.config import Limits
 from facade.ingest.fields import CUT, DROPPED, FieldEncoder
 from facade.ingest.lines import LineReader
-from facade.ingest.parts import PART, Divider, word_end
-from facade.ingest.records import LogRecord, RecordRun
+from facade.ingest.parts import PART, CutRecord, Divider, word_end
+from facade.ingest.records import Dated, LogRecord, RecordRun
 
 LIMITS = Limits(message_bytes=1_024, fields=16, fields_bytes=4_096)
 LONG = "ERROR " + "word " * 500
@@ -122,3 +122,75 @@ def test_the_rest_of_a_cut_line_gives_no_fields_and_no_time():
     assert 0 == cut.time_ns
     assert {} == rest.fields
     assert rest.time is None
+
+
+def test_the_rest_of_a_cut_record_has_a_time_of_its_own_and_ignores_invalid_fields():
+    rest = LogRecord("end", {"n": 1}, dated=Dated.GUESSED)
+
+    CutRecord(1, TIME_NS, "no json", is_in_line=False).continue_with(rest)
+
+    assert Dated.LOGGED is rest.dated
+    assert {"n": 1} == rest.fields
+
+
+def test_a_record_that_is_not_divided_is_left_to_the_later_filter_unless_it_looks_like_a_part():
+    assert 1 == len(parts(LogRecord("a", {}), drops=lambda _: True))
+    assert [] == parts(LogRecord("a", {PART: "1/2"}), drops=lambda _: True)
+    assert 1 == len(parts(LogRecord("a", {PART: "1/2"}), 1, drops=lambda _: True))
+
+
+def test_a_run_is_divided_only_where_a_record_does_not_fit():
+    run = RecordRun.of([LogRecord("a", {}), LogRecord(LONG, {}), LogRecord("b", {})])
+
+    fields = [fields for divided in Divider(LIMITS, {}, {}).divided([run]) for fields in divided.fields]
+
+    assert [None, "1/3", "2/3", "3/3", None] == [of_part.get(PART) for of_part in fields]
+
+
+def test_a_run_that_fits_is_encoded_with_the_shared_fields_and_the_defaults():
+    divider = Divider(LIMITS, {"app": "shared"}, {"app": "default", "env": "prod"})
+
+    (run,) = divider.divided([RecordRun.of([LogRecord("a", {"n": 1})])])
+
+    assert {"n": 1, "app": "shared", "env": "prod"} == json.loads(run.encoded[0])
+
+
+def test_a_field_that_is_too_large_is_left_out_of_a_record_whose_text_has_it():
+    line = json.dumps({"dump": "x" * 900, "n": 1})
+    divider = Divider(Limits(fields_bytes=600), {}, {})
+
+    assert [LogRecord(line, {"n": 1})] == [*divider.parts(LogRecord(line, json.loads(line)))]
+
+
+def test_a_record_with_too_many_small_fields_is_not_divided_if_the_rest_has_room_for_them():
+    record = LogRecord("a", {f"f{number}": number for number in range(20)})
+
+    assert [record] == parts(record)
+
+
+@pytest.mark.parametrize("limits", [Limits(fields=3), Limits(fields_bytes=256)])
+def test_limits_without_room_for_any_field_divide_no_short_line(limits):
+    record = LogRecord("a", dict.fromkeys("abcd", "x" * 100))
+
+    assert [record] == [*Divider(limits, {}, {}).parts(record)]
+
+
+def test_later_parts_get_no_second_level():
+    *_, last = parts(LogRecord(LONG, {"severity": "warn"}))
+
+    assert {"severity": "warn", PART: "3/3"} == last.fields
+
+
+def test_later_parts_repeat_the_important_fields_first_and_within_an_eighth_of_a_text():
+    *_, last = parts(LogRecord("x" * 1_100, {"a": "x" * 60, "b": "y" * 60, "c": 1, "service": "web"}))
+
+    assert ["a", "c", "service", PART] == [*last.fields]
+
+
+def test_a_field_with_a_long_name_follows_as_text_if_the_record_is_divided_anyway():
+    name = "n" * 200
+
+    first, *rest = parts(LogRecord("failed", {name: 1, "dump": "x" * 5_000}))
+
+    assert [PART] == [*first.fields]
+    assert rest[0].text.startswith(f"{name}: 1")

@@ -40,3 +40,18 @@ def test_an_uptime_or_a_date_as_a_number_is_unreadable(number):
 )
 def test_an_odd_time_means_the_same_in_a_list(given):
     assert [*map(ns_of, given)] == ns_of_each(given)
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        [S + 0.5, 12.5],
+        [S + 0.5, S * 1_000 + 0.5],
+        [str(NS), "1_795_507_200_00000"],
+        [str(NS), "0" * 9 + str(S)],
+        ["2026-11-24T08:00:00Z", "1969-12-31T23:59:59Z"],
+        ["2026-11-24T08:00:00.123456789Z", "2026-11-24T09:00:00.123456789+01:00"],
+    ],
+)
+def test_a_usual_time_does_not_decide_how_its_neighbour_is_read(given):
+    assert [*map(ns_of, given)] == ns_of_each(given)

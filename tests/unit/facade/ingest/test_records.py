@@ -16,6 +16,7 @@ from facade.ingest.records import (
     Dated,
     LogRecord,
     MemberNames,
+    Push,
     Reading,
     RecordRun,
     gathered,
@@ -174,3 +175,76 @@ def test_a_run_takes_the_time_that_reading_has_found():
 
     assert [read] == [*run.between(1, 5).records()]
     assert [SHIPPED_NS, NOW_MS * 10**6] == run.ns()
+
+
+def test_a_run_gives_back_every_attribute_of_its_records():
+    labels = {"app": "web"}
+    record = LogRecord(
+        "a",
+        {"n": 1},
+        TIME,
+        "ts",
+        "k",
+        labels,
+        Reading.DOCKER,
+        Dated.LOGGED,
+        7,
+        has_job_of_line=True,
+        push=Push("a", {}, {}),
+    )
+
+    run = RecordRun.of([record])
+
+    assert [record] == [*run.records()]
+    assert record == run.record(0)
+
+
+def test_a_column_that_a_run_leaves_out_has_the_default_of_a_record():
+    assert [LogRecord("a", {})] == [*RecordRun(["a"], [{}], [None], ["time"], [""]).records()]
+
+
+def test_short_runs_are_joined_with_single_records_but_others_pass_as_they_are():
+    record, labels = LogRecord("a", {}), {"app": "web"}
+    long, labelled = RecordRun.of([record] * FEWEST_ROWS), RecordRun.of([replace(record, shared=labels)])
+
+    items = [*gathered([long, None, labelled, record])]
+
+    assert 4 == len(items)
+    assert long is items[0]
+    assert labelled is items[2]
+    assert [record] * 2 == [each for run in gathered([RecordRun.of([record]), record]) for each in run.records()]
+
+
+def test_a_member_without_a_name_is_no_key():
+    objects = [{"m": "a", "": "k"}]
+
+    assert [LogRecord("a", {"": "k"}, None, "")] * 2 == [
+        record_of(objects[0], MemberNames("m")),
+        *records_of(objects, MemberNames("m"), 255),
+    ]
+
+
+def test_a_dotted_name_precedes_a_nested_member():
+    assert 1 == pop_member({"a.b": 1, "a": {"b": 2}}, "a.b")
+
+
+@pytest.mark.parametrize(
+    "odd",
+    [
+        shipped({"msg": "a", "time": {"cpu": 1}}, {"n": 1}, time="soon"),
+        shipped({"@m": "a", "@t": TIME, "log": {"level": "warn"}}),
+        shipped({"msg": "a", "n": 2}, shared={"n": 1}),
+        shipped({"msg": "a", "n": 1}, shared={"n": 1}),
+        shipped({"msg": "a s=E c=NETWORK ctx=1"}),
+        shipped({"msg": "a host=db-1"}),
+        shipped({"msg": " ", "log": "b"}),
+        shipped({"msg": "a", "status": "error", "service": "web"}),
+        shipped({"msg": " a=1 b=2"}),
+    ],
+    ids=range(9),
+)
+def test_a_record_without_dotted_labels_is_stored_alike_alone_and_in_a_run(odd):
+    records = [shipped({"msg": "ordinary"}, shared=odd.shared) for _ in range(SHORTEST_RUN)] + [odd]
+    run = RecordRun.of([replace(record, fields=dict(record.fields)) for record in records])
+
+    assert stored([replace(record) for record in records]) == stored([run])

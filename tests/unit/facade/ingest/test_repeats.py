@@ -246,3 +246,42 @@ def test_one_dated_record_shows_that_a_request_of_an_impatient_client_is_a_repea
         post(http, StubPeer(gone=True, patient=False), body=body)
 
     assert 2 == len(stored(http))
+
+
+def test_a_request_that_has_certainly_stored_nothing_leaves_no_ids(deliveries):
+    failed = deliveries.store(WAITS, errors=(ServiceError("no node"),))
+
+    assert failed != deliveries.store(WAITS)
+
+
+def test_confirmed_requests_do_not_displace_a_delivery_that_waits_for_its_repeat(deliveries):
+    abandoned = deliveries.store(GONE)
+
+    for body in (b"1", b"2", b"3"):
+        deliveries.scheduler.all([partial(deliveries.store, peer, body) for peer in (GONE, WAITS)])
+
+    assert abandoned == deliveries.store(WAITS)
+
+
+def test_a_request_that_is_being_stored_no_longer_counts_as_being_parsed(deliveries):
+    deliveries.repeats.preparing.add(GONE)
+
+    deliveries.store(GONE)
+
+    assert not deliveries.repeats.preparing
+
+
+@pytest.mark.parametrize("order", ["cw", "wc"])
+def test_a_closed_client_is_probed_to_learn_whether_it_has_gone(deliveries, order):
+    closed = StubPeer(gone=True)
+    closed.is_gone = lambda: False
+
+    def probe(_sleep):
+        closed.is_gone = lambda: True
+        return True
+
+    closed.probe = probe
+
+    deliveries.scheduler.all([partial(deliveries.store, closed if kind == "c" else WAITS) for kind in order])
+
+    assert 1 == len(deliveries.ids)

@@ -6,7 +6,7 @@ import pytest
 
 from common import ids
 from common.config import Limits
-from common.protocol.content import Message, canonical
+from common.protocol.content import MESSAGE_BYTES, Message, canonical
 from facade.ingest.fields import CUT, DROPPED, GAP, REST
 from facade.ingest.retries import may_be_stored_differently, same_document, same_line, same_record, same_text
 from tests.support.facade import MemorySystem
@@ -184,3 +184,57 @@ def test_a_neighbour_explains_only_the_fields_of_the_prefix():
     beside = message_of(line, {"host": "pluto", "program": "billing", "n": 1})
 
     assert not same_document(message_of(line, {}), beside, Limits())
+
+
+@pytest.mark.parametrize(
+    ("fields", "kept", "is_same"),
+    [
+        ({"a": 1, "b": 2}, {"a": 1, DROPPED: 1, REST: '{"b":2}'}, True),
+        ({"a": "12"}, {"a": 1, CUT: "a"}, False),
+        ({"n": 1, "extra.n": 2}, {"n": 1, "extra.n": 2}, True),
+        ({"n": 1, "extra.n": 2}, {"n": 1, "extra.n": 3}, False),
+        ({"n": 1, "n_2": 2}, {"n": 1, "n_2": 2}, True),
+        ({"level": "info", "level_2": "x"}, {"level": "info"}, True),
+        ({"k": '{"user":1,"user_2":2}'}, {"k": '{"user":1}'}, True),
+        ({"k": '{"user":1,"user_2":2}'}, {"k": '{"user":2}'}, False),
+        ({"k": '{"level":1,"level_2":2}'}, {"k": '{"level":2}'}, True),
+        ({"k": "[broken"}, {"k": "other"}, False),
+        ({"n": 1.5, "threefold.numbers": "1.50"}, {"n": 1.5}, True),
+        ({"n": 1.5}, {"n": 1.5, "threefold.numbers": "1.50"}, True),
+    ],
+)
+def test_a_retry_may_have_what_an_earlier_release_dropped_but_no_other_value(fields, kept, is_same):
+    assert is_same == bool(same_record(message_of("a", fields), message_of("a", kept)))
+
+
+def test_a_text_that_is_other_json_than_a_number_is_not_respelled():
+    assert not same_record(message_of(" true", {}), message_of("true", {}))
+
+
+def test_a_text_at_the_limit_cannot_have_been_stored_with_a_newline():
+    assert same_line(message_of("a" * (MESSAGE_BYTES - 1), {}), None)
+    assert same_line(message_of("a" * MESSAGE_BYTES, {}), None) is None
+
+
+def test_a_record_of_the_journal_may_have_been_stored_whole_because_its_message_was_bytes():
+    kept = message_of('{"MESSAGE":[104,105]}', {"MESSAGE": "[104,105]", "n": 1})
+
+    assert kept == same_document(message_of("hi", {"n": 1}), kept, Limits())
+    assert same_document(message_of("ho", {"n": 1}), kept, Limits()) is None
+    assert same_document(message_of("hi", {}), kept._replace(fields=""), Limits()) is None
+
+
+@pytest.mark.parametrize(
+    ("text", "fields", "kept", "is_same"),
+    [
+        ("paid", {}, {"status": 200}, False),
+        ("paid user=ada", {"user": "ada"}, {"user": "ada", "user_extracted": "bob"}, False),
+        ("paid", {}, {"user": "\x1b[1mada"}, False),
+        ("paid", {}, {"time": 1_795_507_200}, True),
+        ("paid", {}, {"time.nanos": 5}, True),
+        ("paid", {"a": "x", CUT: "a"}, {"a": "xy", CUT: "b", DROPPED: 1}, True),
+        ("paid", {"a": 1, CUT: "b"}, {"a": "1"}, False),
+    ],
+)
+def test_a_stored_field_that_the_retry_lacks_needs_an_explanation(text, fields, kept, is_same):
+    assert is_same == bool(same_document(message_of(text, fields), message_of(text, kept), Limits()))
