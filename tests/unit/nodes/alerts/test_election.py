@@ -1,4 +1,4 @@
-"""Which messages node evaluates, by which clock, and since when it takes the log to have served."""
+"""Which messages node evaluates, by which clock, and what it learns of the state of the log."""
 
 from asyncio import sleep
 
@@ -6,12 +6,14 @@ import pytest
 
 from common.errors import UnavailableError
 from common.protocol.alerts import AlertReport
-from common.protocol.messages import State, Status
+from common.protocol.messages import State, Status, Tailed
+from nodes.alerts.arrivals import FAST_RATE, Arrivals
 from nodes.alerts.clock import MedianClock
 from nodes.alerts.election import HANDOVER_S, SILENT_S, START_S, Election
 from nodes.alerts.reception import UNWATCHED_S, Reception
 from tests.support.nodes.peers import ScriptedPeers
 from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.alerts.evaluation import client_of
 
 LOW, HIGH = "127.0.0.1:900", "127.0.0.1:5001"
 
@@ -116,3 +118,88 @@ async def test_a_node_that_does_not_tell_its_uptime_has_had_no_outage():
     await reception.update()
 
     assert reception.since_s < -86_400
+
+
+@in_virtual_time
+async def test_a_node_that_is_overtaken_waits_anew_for_its_predecessor_but_an_evaluator_does_not_wait():
+    peers = ScriptedPeers({LOW: report("x", is_evaluating=True)})
+    election = Election(HIGH, peers)
+    assert await election.should_evaluate(is_evaluating=True, has_problem=False)
+    assert not await election.should_evaluate(is_evaluating=False, has_problem=True)
+    assert not election.is_next
+
+    await sleep(HANDOVER_S)
+    assert not await takes_over(election)
+
+
+@in_virtual_time
+async def test_without_a_registry_the_nodes_that_still_answer_keep_their_rank(monkeypatch):
+    async def unavailable(name):
+        raise UnavailableError(name, "no registry")
+
+    peers = ScriptedPeers({LOW: report()})
+    election = Election(HIGH, peers)
+    await takes_over(election)
+    monkeypatch.setattr(peers, "addresses", unavailable)
+
+    assert not await takes_over(election)
+
+
+@in_virtual_time
+async def test_a_node_knows_the_last_clocks_of_the_others_and_that_of_its_predecessor_until_it_evaluates():
+    peers = ScriptedPeers(
+        {
+            "a:1": AlertReport(node="a", is_evaluating=True, problem="", clock_ms=5_000, median_ms=6_000),
+            "b:1": AlertReport(node="b", is_evaluating=False, problem="", clock_ms=7_000, median_ms=8_000),
+            "c:1": report(is_evaluating=True),
+        }
+    )
+    election = Election(LOW, peers)
+    await takes_over(election)
+    assert 6_000 == election.predecessor_epoch_ms
+
+    await election.should_evaluate(is_evaluating=True, has_problem=False)
+    assert [5_000, 7_000] == sorted(election.epochs)
+    assert election.predecessor_epoch_ms is None
+
+
+class LogEnd:
+    """Answers each Tail with the given end, and notes whether it was asked to wait."""
+
+    def __init__(self):
+        self.arrivals = Arrivals(client_of(self._handle))
+        self.reply, self.has_waited = None, False
+
+    async def poll(self, end, journal="a", *, more=False, may_wait=True):
+        self.reply = Tailed(journal=journal, entries=(), next=end, more=more, node="log")
+        return await self.arrivals.poll(may_wait=may_wait)
+
+    async def _handle(self, request):
+        self.has_waited = bool(request.journal)
+        return self.reply
+
+
+@in_virtual_time
+async def test_only_a_log_that_was_idle_is_waited_for_and_only_if_the_caller_has_time():
+    log = LogEnd()
+    assert await log.poll(5)
+    assert not await log.poll(5)
+    assert not log.has_waited
+
+    await log.poll(5, may_wait=False)
+    assert not log.has_waited
+    assert await log.poll(5, more=True)
+    assert log.has_waited
+
+
+@in_virtual_time
+async def test_arrivals_are_counted_within_one_journal_and_a_high_rate_is_noticed():
+    log = LogEnd()
+    for end, journal, count in ((100, "a", 0), (105, "a", 5), (9_000, "b", 6)):
+        await log.poll(end, journal)
+        assert count == log.arrivals.count
+    assert not log.arrivals.is_fast
+
+    await sleep(1)
+    await log.poll(9_000 + 2 * FAST_RATE, "b")
+    assert log.arrivals.is_fast

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from common.backoff import Backoff
 from common.errors import DeliveryError, FailureScope
 from common.protocol.alert_rules import RuleKind
-from common.protocol.alerts import RuleReport
+from common.protocol.alerts import Delivery, RuleReport
 from common.protocol.notifications import LabelSet, Notification, Occasion
 from nodes.alerts.deliveries import FAILED_MS, Receipt, StoredDelivery
 from nodes.alerts.delivery_report import history, with_deliveries
@@ -210,3 +210,172 @@ def test_the_alert_of_an_erased_group_is_open_again_only_after_a_later_firing(oc
 
     assert is_reopened == bool(ledger.reopened("ops", [delivery(1, had_values=True)]))
     assert not ledger.reopened("ops", [delivery(3, had_values=True)])
+
+
+def test_refused_messages_are_retried_after_a_pause_that_a_success_ends():
+    pause = DestinationPause()
+    for _ in range(3):
+        pause.note_failure(DeliveryError("no", scope=FailureScope.MESSAGE), DeliveryLimits(), 100, is_new=True)
+    assert 104 == pause.retries_until_s
+
+    pause.end()
+    assert 0 == pause.retries_until_s
+
+
+def test_only_three_messages_that_fail_for_an_unknown_cause_call_for_a_probe():
+    pause, unknown = DestinationPause(), [FailureScope.UNKNOWN] * 3
+    probes = []
+    for scope in (*unknown, FailureScope.RECIPIENT, *unknown, FailureScope.DESTINATION):
+        pause.note_failure(DeliveryError("no", scope=scope), DeliveryLimits(), 0, is_new=True)
+        probes.append(pause.needs_probe)
+
+    assert [False, False, True, False] * 2 == probes
+
+
+def test_the_pause_that_a_service_asks_for_in_general_applies_only_to_its_outages():
+    assert [1] == pauses_s(FailureScope.UNKNOWN, 1, status=429)
+
+
+def test_a_round_of_resending_skips_dropped_alerts_and_keeps_its_errors_until_the_next_one():
+    first, dropped, last = alerts = [delivery(number, host=str(number)) for number in range(3)]
+    told = {each.subject: each for each in alerts}
+    resending, limits = Resending(told, lambda _: True), DeliveryLimits(batch=1, resend_s=60)
+    assert [first] == resending.next_batch(limits, 0)
+    resending.advance("r", 1)
+    resending.errors["r"] = "down"
+    del told[dropped.subject]
+
+    assert [last] == resending.next_batch(limits, 100)
+    assert resending.errors
+    resending.advance("r", 1)
+    assert [] == resending.next_batch(limits, 100)
+    assert [first] == resending.next_batch(limits, 100)
+    assert not resending.errors
+
+
+def test_a_gathered_delivery_is_not_listed():
+    ledger = Ledger()
+    ledger.adopt([delivery(1, state="gathered"), delivery(2)])
+
+    assert [2] == kept(ledger)
+
+
+def test_what_was_accepted_last_counts_whichever_was_made_last():
+    ledger, firing = Ledger(), delivery(1)
+    ledger.adopt([firing, end := delivery(2, Occasion.RESOLVED)])
+    ledger.confirm(end, "")
+    ledger.confirm(firing, "slow")
+
+    assert ledger.is_open("ops", firing.subject)
+    assert "slow" == firing.error
+
+
+def test_a_repeated_firing_is_newer_than_an_end_that_is_read_later():
+    ledger, firing = Ledger(), delivery(1)
+    ledger.confirm(firing, "")
+    for _ in range(3):
+        ledger.note_resent(firing)
+    ledger.adopt([delivery(2, Occasion.RESOLVED, state="delivered", receipt=Receipt(3, "other", seen=1))])
+
+    assert ledger.is_open("ops", firing.subject)
+
+
+def test_only_a_state_that_has_arrived_opens_an_alert():
+    ledger = Ledger()
+    ledger.adopt([delivery(1), delivery(2, kind=RuleKind.ANY, state="delivered")])
+    ledger.adopt(
+        [delivery(3, host="web", is_sign_off=True), delivery(4, host="mail", had_values=True, state="delivered")]
+    )
+
+    assert {} == ledger.told["ops"]
+
+
+def test_a_retry_keeps_the_labels_of_its_first_attempt_which_are_stored_once():
+    ledger, firing = Ledger(), delivery(1)
+    ledger.pin_labels(firing, content_of(severity="info").rule)
+    assert [firing] == [*ledger.changed.values()]
+
+    ledger.changed.clear()
+    ledger.pin_labels(firing, content_of(severity="critical").rule)
+    assert (LabelSet("info", ()),) == firing.label_sets
+    assert not ledger.changed
+
+
+def test_a_delivery_of_release_0_3_0_gets_the_next_sequence_and_keeps_it():
+    ledger = Ledger()
+    ledger.adopt([delivery(0), delivery(5, host="web")])
+    assert [6] == [each.sequence for each in ledger.changed.values()]
+
+    ledger.adopt([delivery(0, state="delivered")])
+    assert [5, 6] == kept(ledger)
+
+
+def test_a_failure_of_release_0_3_0_is_listed_for_a_day_after_its_day_of_retries():
+    assert delivery(1, state="failed").has_failed_lately(NOW_MS + 2 * FAILED_MS - 1)
+    assert not delivery(1, state="failed").has_failed_lately(NOW_MS + 2 * FAILED_MS)
+
+
+def test_an_alert_is_reopened_by_a_firing_with_values_after_the_oldest_erased_delivery():
+    ledger, erased = Ledger(), [delivery(1, had_values=True), delivery(3, had_values=True)]
+    ledger.confirm(delivery(2), "")
+    assert ledger.reopened("ops", erased)
+    assert not ledger.reopened("ops", [delivery(1)])
+
+    ledger.forget({("r", ("db",))})
+    assert not ledger.reopened("ops", erased)
+
+
+def test_an_erasure_leaves_the_alert_of_a_state_open_under_its_key_and_gives_a_match_none():
+    ledger, firing, match = Ledger(), delivery(1), delivery(2, kind=RuleKind.ANY)
+    for each in (firing, match):
+        ledger.confirm(each, "")
+    ledger.forget({("r", ("db",))})
+
+    assert ledger.is_open("ops", firing.subject)
+    assert "" == match.alert_key
+
+
+def test_pruning_keeps_an_alert_that_is_open_at_a_destination_although_its_group_has_ended():
+    ledger, firing, end = Ledger(), delivery(1), delivery(2, Occasion.RESOLVED, state="gathered")
+    ledger.confirm(firing, "")
+    ledger.record(end)
+    for number in range(3, 4 + HISTORY):
+        ledger.confirm(delivery(number, host="web", kind=RuleKind.ANY), "")
+    ledger.prune((), NOW_MS)
+
+    assert ledger.is_open("ops", firing.subject)
+    assert [1, 2, *range(4, 4 + HISTORY)] == [each.sequence for each in ledger.changed.values()]
+
+
+@pytest.mark.parametrize("other", [{}, {"is_sign_off": True, "state": "delivered"}], ids=["pending", "sign-off"])
+def test_only_finished_notifications_push_another_out_of_the_history(other):
+    ledger = Ledger()
+    ledger.confirm(delivery(1, kind=RuleKind.ANY), "")
+    ledger.adopt([delivery(number, kind=RuleKind.ANY, **other) for number in range(2, 3 + HISTORY)])
+    ledger.prune((), NOW_MS)
+
+    assert 1 in kept(ledger)
+
+
+def test_pruning_keeps_the_key_of_an_expiry_that_waits_and_the_end_that_a_history_lists():
+    ledger, end = Ledger(), delivery(1, Occasion.RESOLVED)
+    expiry = delivery(2, Occasion.RESOLVED, kind=RuleKind.ANY, alert_key="key", had_values=True, is_sign_off=True)
+    ledger.confirm(end, "")
+    ledger.record(expiry)
+    ledger.prune((), NOW_MS)
+
+    assert "key" == expiry.alert_key
+    assert end is ledger.latest[end.subject]
+
+
+def test_only_the_sign_off_of_an_event_is_an_expiry():
+    assert delivery(1, kind=RuleKind.ANY, is_sign_off=True).is_expiry
+    assert not delivery(1, kind=RuleKind.ANY).is_expiry
+    assert not delivery(1, is_sign_off=True).is_expiry
+
+
+def test_the_history_has_the_dimensions_and_the_outcome_of_a_notification():
+    (shown,) = history([delivery(1, state="failed", attempts=3, error="down")])
+
+    assert ("host",) == shown.by
+    assert (Delivery(destination="ops", state="failed", attempts=3, error="down"),) == shown.deliveries
