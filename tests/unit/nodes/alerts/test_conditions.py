@@ -8,6 +8,7 @@ import pytest
 from common.protocol.tables import Tabulate
 from nodes.alerts.conditions import absence, tables, windows
 from tests.support.alert_world import HOSTS, AlertWorld, now_ms
+from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
 
 RATE = "api | stats count() as n, count() if (status>=500) as bad by host | math bad / n as rate | where rate>0.2"
@@ -22,7 +23,7 @@ def sent(world, occasion):
     return [notification for notification in notifications if notification.occasion == occasion]
 
 
-@pytest.mark.parametrize("kind", SLIDING)
+@pytest.mark.parametrize("kind", quick_only(["above"], SLIDING))
 @in_virtual_time
 async def test_a_burst_across_the_edge_of_a_window_fires_once_and_ends_with_its_size(kind):
     query, options = SLIDING[kind]
@@ -212,7 +213,7 @@ async def test_a_late_record_fires_its_window_once(by):
         assert "@pattern" in by or 4 == len(world.receivers.received["ops"][0].lines)
 
 
-@pytest.mark.parametrize("kind", SLIDING)
+@pytest.mark.parametrize("kind", quick_only(["computed"], SLIDING))
 @in_virtual_time
 async def test_an_edit_and_a_retirement_resolve_nothing(kind):
     query, options = SLIDING[kind]

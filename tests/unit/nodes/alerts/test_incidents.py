@@ -7,6 +7,7 @@ import pytest
 from common.errors import DeliveryError
 from nodes.alerts.conditions import absence
 from tests.support.alert_world import HOSTS, AlertWorld, now_ms
+from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
 
 HOUR_MS = 3_600_000
@@ -82,7 +83,7 @@ async def test_two_days_without_power_do_not_use_up_the_retries():
         assert ["on battery"] == lines(world)
 
 
-@pytest.mark.parametrize("skew_ms", [HOUR_MS, -HOUR_MS])
+@pytest.mark.parametrize("skew_ms", quick_only([HOUR_MS], [HOUR_MS, -HOUR_MS]))
 @in_virtual_time
 async def test_an_absence_is_reported_after_a_clock_was_corrected(skew_ms):
     async with AlertWorld() as world:

@@ -530,6 +530,7 @@ async def test_an_absence_follows_the_present_duration_of_its_rule():
         assert {"": ["firing", "resolved", "firing"]} == world.told("r")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_new_rule_reports_a_job_that_is_already_overdue():
     async with AlertWorld() as world:

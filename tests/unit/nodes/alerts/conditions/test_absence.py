@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from common.errors import CostlyQueryError, TableLimitError, UnavailableError
 from common.protocol.alert_rules import Retirement
 from nodes.alerts.conditions import absence
 from nodes.alerts.conditions.state import ConditionState, GroupState, Sighting
@@ -381,3 +382,191 @@ async def test_a_rule_that_fires_as_a_whole_resolves_when_its_changed_query_find
     await edited.query(LastMatches({DB: START + HOUR - MINUTE}))
 
     assert [] == firing(edited)
+
+
+@in_virtual_time
+async def test_a_new_rule_whose_only_match_is_long_overdue_fires_after_five_minutes_and_is_stored():
+    watcher = condition(rule_of(by=(), absent_ms=26 * HOUR))
+    await watcher.query(LastMatches({(): START - 72 * HOUR}))
+
+    assert watcher.must_store
+    assert_fires_at(watcher, START + 5 * MINUTE, group=())
+    assert START - 72 * HOUR == watcher.groups[()].from_ms
+
+
+@pytest.mark.parametrize("error", [UnavailableError("log", "down"), CostlyQueryError("slow"), TableLimitError("big")])
+@in_virtual_time
+async def test_a_new_rule_whose_older_log_cannot_be_read_counts_from_its_start(error):
+    class RecentMatches(LastMatches):
+        async def counts(self, rule, _span):
+            if not rule.by:
+                raise error
+            return {}
+
+    watcher = condition(RULE)
+    await watcher.query(RecentMatches())
+
+    assert_fires_at(watcher, START + 10 * MINUTE, group=())
+
+
+@in_virtual_time
+async def test_a_rule_neither_advances_nor_is_settled_until_it_knows_its_groups():
+    watcher = condition(RULE)
+    read(watcher, START + HOUR)
+    assert START == watcher.state.checked_ms
+
+    await watcher.query(LastMatches({DB: START}))
+    assert not watcher.is_settled
+    read(watcher, START)
+    assert watcher.is_settled
+    assert tally(DB, START).ids == watcher.groups[DB].sources
+
+
+@in_virtual_time
+async def test_the_first_group_ends_the_firing_of_the_whole_rule_even_if_only_the_log_has_it():
+    watcher = await watching()
+    read(watcher, START + HOUR)
+    watcher.groups[DB] = GroupState(DB, since_ms=START + HOUR)
+    read(watcher, START + HOUR)
+
+    assert [] == firing(watcher)
+
+
+@in_virtual_time
+async def test_the_end_of_a_silence_has_the_range_of_its_matches():
+    watcher = await watching(DB)
+    read(watcher, START + HOUR)
+    read(watcher, START + HOUR, tally(DB, START + HOUR - 5, START + HOUR))
+
+    assert START + HOUR - 5 == watcher.groups[DB].ending.from_ms
+    assert START + HOUR + 1 == watcher.groups[DB].ending.to_ms
+
+
+@in_virtual_time
+async def test_a_silence_keeps_its_start_and_its_identity_across_an_outage_of_ours():
+    plain, interrupted = await watching(DB), await watching(DB)
+    read(interrupted, START + MINUTE, serving_ms=START + MINUTE)
+    for watcher in (plain, interrupted):
+        read(watcher, START + HOUR)
+
+    assert START == interrupted.groups[DB].from_ms
+    assert plain.groups[DB].event_id == interrupted.groups[DB].event_id
+
+
+@in_virtual_time
+async def test_an_outage_counts_only_as_far_as_the_log_has_been_read():
+    watcher = await watching(DB)
+    read(watcher, START + MINUTE, serving_ms=START + HOUR)
+
+    assert START + MINUTE == watcher.groups[DB].since_ms
+
+
+@in_virtual_time
+async def test_the_lag_of_a_sender_is_stored_when_it_appears_and_not_with_each_change():
+    watcher = await watching(DB)
+    for lag_ms, must_store in ((0, False), (-HOUR, True), (-2 * HOUR, False), (0, False)):
+        watcher.must_store = False
+        read(watcher, START, tally(DB, START - lag_ms))
+
+        assert lag_ms == watcher.groups[DB].lag_ms
+        assert must_store == watcher.must_store
+
+
+@in_virtual_time
+async def test_a_jump_of_our_clock_is_stored_and_voids_the_sightings_and_the_time_to_retry():
+    watcher = await watching(DB, rule=replace(RULE, absent_ms=10 * SECOND))
+    read(watcher, START + HOUR, serving_ms=START + HOUR)
+    read(watcher, START + HOUR, tally(DB, START - 5 * HOUR))
+    assert watcher.groups[DB].sighting
+    watcher.must_store = False
+    watcher.shift_clock(-MINUTE)
+    read(watcher, START + HOUR - MINUTE)
+
+    assert watcher.must_store
+    assert watcher.groups[DB].sighting is None
+    beat(watcher, WEB, START + HOUR - MINUTE)
+    assert_fires_at(watcher, START + HOUR - 50 * SECOND, group=WEB)
+
+
+@in_virtual_time
+async def test_a_change_that_is_dated_before_the_last_evaluation_is_no_jump_of_the_clock():
+    watcher = await watching(DB)
+    watcher.advance(START - MINUTE, 0, is_last=True)
+
+    assert START == watcher.state.checked_ms == watcher.groups[DB].since_ms
+
+
+@in_virtual_time
+async def test_a_commit_starts_the_minute_until_the_next_one_and_a_small_rule_is_stored_whole():
+    watcher = await watching(DB)
+    read(watcher, START + MINUTE)
+    assert not watcher.stored().is_partial
+
+    watcher.must_store = False
+    read(watcher, START + 2 * MINUTE - 1)
+    assert not watcher.must_store
+
+
+@in_virtual_time
+async def test_a_successor_takes_only_missing_groups_of_the_last_five_minutes_from_the_log():
+    watcher = await watching(DB)
+    read(watcher, START + MINUTE)
+    successor = condition(RULE, replace(watcher.stored(), is_partial=True))
+    await successor.query(LastMatches({DB: START + MINUTE, WEB: START - 5 * MINUTE}))
+
+    assert WEB not in successor.groups
+    assert START == successor.groups[DB].since_ms
+
+
+@in_virtual_time
+async def test_the_retirement_of_an_unknown_group_changes_nothing():
+    watcher = await watching(DB)
+    watcher.retire(Retirement("r", "1", "", WEB, "2", at_ms=START))
+
+    assert DB in watcher.groups
+
+
+@pytest.mark.parametrize("is_waiting", [False, True])
+@in_virtual_time
+async def test_a_state_of_release_0_3_0_keeps_the_empty_group_only_if_it_stands_for_the_rule(is_waiting):
+    groups = [GroupState((), since_ms=START - MINUTE), *([] if is_waiting else [GroupState(DB, since_ms=START)])]
+    watcher = condition(
+        RULE, replace(condition(RULE).state, checked_ms=0, is_edited=False, is_waiting=is_waiting, groups=groups)
+    )
+
+    assert [() if is_waiting else DB] == [*watcher.groups]
+    assert groups[-1].since_ms == watcher.state.checked_ms
+
+
+@in_virtual_time
+async def test_an_edit_drops_an_unmatched_group_whose_last_message_is_unknown():
+    watcher = await watching(DB, WEB)
+    watcher.groups[DB].sources = ()
+    edited = condition(RULE, replace(watcher.stored(), condition="earlier"))
+    await edited.query(LastMatches())
+
+    assert DB not in edited.groups
+    assert WEB in edited.groups
+
+
+@in_virtual_time
+async def test_an_edit_counts_a_silence_from_a_later_match_of_the_new_query():
+    watcher = await watching(DB)
+    read(watcher, START + HOUR)
+    edited = condition(RULE, replace(watcher.stored(), condition="earlier"), START + HOUR)
+    await edited.query(LastMatches({DB: START + HOUR - 9 * MINUTE}))
+
+    assert START + HOUR - 9 * MINUTE == edited.groups[DB].dated_ms
+    assert_fires_at(edited, START + HOUR + MINUTE)
+
+
+@in_virtual_time
+async def test_the_oldest_group_that_was_only_sighted_is_forgotten_first(monkeypatch):
+    monkeypatch.setattr(absence, "STRANGERS", 1)
+    watcher = await watching(("mail",))
+    read(watcher, START, tally(DB, START - 5 * HOUR), tally(WEB, START - 5 * HOUR))
+    read(watcher, START + MINUTE)
+    read(watcher, START + MINUTE, *(tally(group, START + MINUTE - 5 * HOUR) for group in (WEB, DB)))
+
+    assert WEB in watcher.groups
+    assert DB not in watcher.groups

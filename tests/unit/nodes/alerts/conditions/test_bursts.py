@@ -1,5 +1,7 @@
 """When the windows of a group are announced as a burst."""
 
+import pytest
+
 from nodes.alerts.conditions import bursts
 from nodes.alerts.conditions.bursts import BurstEvent, BurstPhase, FiringWindow, phase_of
 from nodes.alerts.conditions.state import GroupState, MatchRange
@@ -99,3 +101,76 @@ def test_a_burst_goes_on_unannounced_under_a_changed_rule():
 
     assert [] == announced(group, THRESHOLD, 10)
     assert 11 * MINUTE == group.since_ms
+
+
+def test_a_window_that_is_evaluated_again_is_shown_only_if_it_is_the_latest_of_a_firing_group():
+    group = GroupState(DB)
+    announced(group, COMPUTED, 10, 11)
+
+    def shown_after(minute, source):
+        steps = minute * MINUTE, (minute + 1) * MINUTE
+        bursts.add_window(
+            group, COMPUTED, FiringWindow(steps, steps, Row(1, (source,), (), (("n", source),))), BurstEvent.FIRES
+        )
+        return dict(group.text_sources).get("n")
+
+    assert shown_after(10, "earlier") is None
+    assert "latest" == shown_after(11, "latest")
+    finish(group)
+    assert "latest" == shown_after(11, "ended")
+    assert ("latest", "ended") == group.sources
+
+
+@pytest.mark.parametrize(
+    ("rule", "event", "expected"),
+    [(THRESHOLD, BurstEvent.FIRED, [11]), (COMPUTED, BurstEvent.FIRES, [11]), (COMPUTED, BurstEvent.FIRED, [])],
+)
+def test_a_gap_in_a_finished_burst_is_reported_if_each_window_counts_or_if_it_may_go_on(rule, event, expected):
+    group = GroupState(DB)
+    announced(group, rule, 3, 10, 12)
+    finish(group)
+
+    assert expected == announced(group, rule, 11, event=event)
+
+
+def test_a_late_window_within_an_unfinished_burst_is_counted_with_it():
+    group = GroupState(DB)
+    announced(group, COMPUTED, 10, 12)
+    announced(group, COMPUTED, 11, event=BurstEvent.FIRED)
+
+    assert [(10 * MINUTE, 13 * MINUTE)] == group.unfinished
+
+
+def test_with_for_a_gap_is_known_only_within_an_episode_that_has_lasted():
+    group = GroupState(DB)
+    assert [] == announced(group, LASTING, 1, 10, 12, event=BurstEvent.FIRED)
+    assert [14] == announced(group, LASTING, 14)
+    finish(group)
+
+    assert [] == announced(group, LASTING, 11, event=BurstEvent.FIRED)
+    assert BurstPhase.QUIET is phase_of(group)
+
+
+def test_with_for_a_threshold_is_announced_once_and_any_later_window_extends_it():
+    group, rule = GroupState(DB), rule_of(window_ms=MINUTE, above=0, for_ms=MINUTE)
+
+    assert [11] == announced(group, rule, 10, 11, 12, 20)
+    assert 21 * MINUTE == group.since_ms
+
+
+def test_an_earlier_burst_after_a_finished_one_shows_its_own_window_and_needs_its_own_end():
+    group = GroupState(DB)
+    announced(group, COMPUTED, 10)
+    finish(group)
+    announced(group, COMPUTED, 5, event=BurstEvent.FIRED)
+
+    assert 5 == group.latest.messages
+    assert group.ending is None
+
+
+def test_under_a_changed_rule_a_burst_is_counted_up_to_the_window_that_still_fires():
+    group = GroupState(DB)
+    announced(group, COMPUTED, 9, 12)
+    bursts.keep_firing(group, (10 * MINUTE, 11 * MINUTE))
+
+    assert [(9 * MINUTE, 11 * MINUTE)] == group.unfinished == group.bursts

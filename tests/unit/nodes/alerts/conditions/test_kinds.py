@@ -1,5 +1,7 @@
 """What a rule for new kinds remembers, how it reads the past, and when it reports."""
 
+import asyncio
+
 import pytest
 
 from common.errors import TableLimitError
@@ -133,3 +135,67 @@ def test_a_report_hides_variants_for_no_longer_than_the_duration_of_its_rule():
     reports.expire(START + MINUTE)
 
     assert [third] == reports.worth_reporting([third])
+
+
+class SlowTables:
+    """Each table takes the next of these seconds, and has so many rows. It notes the minutes that each one spans."""
+
+    def __init__(self, seconds, rows=0):
+        self.minutes = []
+        self._seconds, self._rows = iter(seconds), rows
+
+    async def forms(self, _rule, span, _limit):
+        self.minutes.append((span[1] - span[0]) / MINUTE)
+        await asyncio.sleep(next(self._seconds, 1))
+        return [FormRow(FULL, 1, *span)] * self._rows
+
+
+@pytest.mark.parametrize(
+    ("seconds", "rows", "minutes"),
+    [
+        pytest.param([0, 0], 0, [10, 40, 160], id="quick"),
+        pytest.param([0, 0], 5_000, [10, 10, 10], id="many forms"),
+        pytest.param([0, 2], 0, [10, 40, 40], id="slow"),
+        pytest.param([0, 5], 0, [10, 40, 10], id="very slow"),
+        pytest.param([5, 5], 0, [10, 10, 10], id="very slow from the start"),
+    ],
+)
+@in_virtual_time
+async def test_the_slices_of_the_past_grow_while_they_are_quick_and_small(seconds, rows, minutes):
+    past, tables = PastForms(START - 24 * HOUR, START), SlowTables(seconds, rows)
+    while len(tables.minutes) < len(minutes):
+        await past.read(tables, rule_of())
+
+    assert minutes == tables.minutes
+
+
+@in_virtual_time
+async def test_a_slice_of_one_second_is_taken_even_if_it_is_full(monkeypatch):
+    monkeypatch.setattr(past_forms, "SLICE_ROWS", 1)
+    past = PastForms(START - 2 * SECOND, START)
+    await past.read(SlowTables([0] * 20, rows=1), rule_of())
+
+    assert 2 == len(past.rows)
+
+
+@in_virtual_time
+async def test_a_slice_of_one_second_that_is_refused_is_an_error():
+    class RefusingTables:
+        async def forms(self, *_):
+            raise TableLimitError("too many rows")
+
+    with pytest.raises(TableLimitError):
+        await PastForms(START - HOUR, START).read(RefusingTables(), rule_of())
+
+
+def test_of_three_rewordings_that_come_together_only_two_are_reported():
+    kinds = [kind(text) for text in ("backup job done", "backup: job done", "done (backup job)")]
+
+    assert kinds[:2] == RecentReports(HOUR).worth_reporting(kinds)
+
+
+@pytest.mark.parametrize(("first_word", "count"), [("removing", 1), ("invalid", 3)])
+def test_forms_of_two_words_are_one_kind_unless_they_name_a_trouble(first_word, count):
+    kinds = [kind(f"{first_word} {word}") for word in ("ftp", "ssh", "mail")]
+
+    assert count == len(RecentReports(HOUR).worth_reporting(kinds))

@@ -3,6 +3,7 @@
 import pytest
 
 from nodes.alerts.conditions.lateness import Lateness
+from nodes.alerts.conditions.state import StoredFront
 from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START, WEB
 
 
@@ -154,3 +155,74 @@ def test_the_groups_that_a_rule_remembers_keep_their_lateness(lateness):
     lateness.keep_only({DB})
 
     assert MINUTE == late_ms(lateness, START)
+
+
+def test_a_very_late_shipper_stays_trusted_until_it_has_caught_up(lateness):
+    for seconds, late in ((0, 5 * HOUR), (20, 5 * HOUR), (21, 4 * HOUR)):
+        arrive(lateness, START + seconds * SECOND, late)
+    assert 4 * HOUR == lateness.slowest(DB, START + HOUR, START + HOUR).late_ms
+
+    arrive(lateness, START + MINUTE, 10 * MINUTE)
+    assert 15 * MINUTE > late_ms(lateness, START + HOUR) > 0
+
+
+def test_an_import_that_reaches_the_last_minutes_counts_as_a_late_shipper(lateness):
+    arrive(lateness, START, 5 * HOUR)
+    arrive(lateness, START + SECOND, 10 * MINUTE)
+
+    assert 10 * MINUTE == late_ms(lateness, START + HOUR)
+
+
+def test_old_matches_that_run_faster_than_the_clock_stay_an_import(lateness):
+    arrive(lateness, START, 5 * HOUR)
+    arrive(lateness, START + 20 * SECOND, 4 * HOUR)
+
+    assert 0 == late_ms(lateness, START + HOUR)
+
+
+@pytest.mark.parametrize(
+    "seconds_late", [[(0, 5), (1, 5), (2, 5)], [(0, 6), (20, 5), (40, 5)]], ids=["often", "after an import"]
+)
+def test_the_pace_of_a_very_late_shipper_is_judged_by_two_arrivals_that_are_far_enough_apart(lateness, seconds_late):
+    for seconds, hours in seconds_late:
+        arrive(lateness, START + seconds * SECOND, hours * HOUR)
+
+    assert 5 * HOUR == late_ms(lateness, START + HOUR)
+
+
+def test_a_greater_lateness_counts_at_once(lateness):
+    arrive(lateness, START, 10 * SECOND)
+    arrive(lateness, START + 5 * SECOND, 14 * SECOND)
+
+    assert 14 * SECOND == late_ms(lateness, START + 5 * SECOND)
+
+
+def test_stragglers_that_return_after_a_long_pause_count_with_their_new_lateness(lateness):
+    arrive(lateness, START, 0)
+    arrive(lateness, START, 8 * MINUTE)
+    arrive(lateness, START + MINUTE, 5 * MINUTE)
+
+    assert 5 * MINUTE == late_ms(lateness, START + MINUTE)
+
+
+def test_stragglers_that_have_come_twice_need_no_moment_to_show_that_they_recur(lateness):
+    arrive(lateness, START, 0)
+    for now_ms in (START, START + SECOND):
+        arrive(lateness, now_ms, 5 * MINUTE)
+
+    assert not lateness.may_recur(DB, START - 5 * MINUTE, START + SECOND)
+
+
+def test_a_successor_keeps_the_newest_stored_front_and_a_slower_one_for_its_own_burst(lateness):
+    lateness.restore(DB, StoredFront(START, 0), START)
+    lateness.restore(DB, StoredFront(START - 5 * MINUTE, 5 * MINUTE), START)
+
+    assert 0 == late_ms(lateness, START)
+    assert 5 * MINUTE == late_ms(lateness, START, end_ms=START - 5 * MINUTE)
+
+
+def test_a_restored_lateness_counts_for_30_seconds_like_a_learnt_one(lateness):
+    lateness.restore(DB, StoredFront(START - 10 * SECOND, 10 * SECOND), START)
+    arrive(lateness, START + 5 * SECOND, 9 * SECOND)
+
+    assert 10 * SECOND == late_ms(lateness, START + 5 * SECOND)

@@ -182,3 +182,91 @@ async def test_a_state_has_all_kinds_only_when_the_past_is_read_and_is_then_stor
 
     assert rule.condition.stored().kinds.is_complete
     assert rule.condition.must_store
+
+
+@pytest.mark.parametrize(("new", "step_ms"), [("10s", MINUTE), ("1h", HOUR), ("7d", 24 * HOUR)])
+@in_virtual_time
+async def test_matches_are_tallied_in_steps_of_the_duration_between_a_minute_and_a_day(new, step_ms):
+    assert step_ms == Evaluation("", new=new).condition.watch("").step_ms
+
+
+@in_virtual_time
+async def test_a_rule_needs_a_query_only_after_its_first_match_and_while_a_report_is_due():
+    assert not Evaluation("", new="1h").condition.needs_query
+    rule = await watching()
+    assert not rule.condition.needs_query
+    assert 0 == rule.condition.lag_ms
+
+    rule.post(START, "disk full")
+    await rule.at(START)
+    for after_ms, lag_ms in ((2 * SECOND - 1, 0), (2 * SECOND, 1), (5 * SECOND, 3 * SECOND)):
+        rule.condition.advance(START + after_ms, 0, is_last=False)
+        assert bool(lag_ms) == rule.condition.needs_query
+        assert lag_ms == rule.condition.lag_ms
+
+
+@in_virtual_time
+async def test_a_reported_kind_is_known_from_its_last_message_and_leaves_only_its_cooldown():
+    rule = await watching(cooldown="1m")
+    last = rule.post(START - 9, "disk full", count=2)
+    await reported(rule, START)
+
+    assert [START - 8] == [*rule.condition.stored().kinds.last_ms.values()]
+    assert [DB] == [*rule.condition.groups]
+    assert last in rule.condition.groups[DB].sources
+    assert 32 == len(rule.sent[0].id)
+
+
+@in_virtual_time
+async def test_a_stored_kind_expires_a_day_after_the_duration():
+    rule = await watching()
+    rule.post(START, "disk full")
+    await reported(rule, START)
+    for now_ms, count in ((START + 25 * HOUR, 1), (START + 25 * HOUR + 1, 0)):
+        await rule.at(now_ms)
+
+        assert count == len(rule.condition.stored().kinds.last_ms)
+
+
+@in_virtual_time
+async def test_a_waiting_kind_has_the_range_and_the_sources_of_messages_that_arrive_out_of_order():
+    rule = await watching()
+    newer = rule.post(START - 5, "disk full")
+    await rule.at(START)
+    older = rule.post(START - 9, "disk full")
+    await rule.at(START + 1)
+    (candidate,) = rule.condition.groups.values()
+
+    assert START - 9 == candidate.latest.from_ms
+    assert START - 4 == candidate.latest.to_ms
+    assert (newer, older) == candidate.sources
+
+
+@in_virtual_time
+async def test_a_late_kind_is_new_if_no_import_of_its_group_has_come_within_a_minute():
+    rule = await watching()
+    rule.post(START - 48 * HOUR, "the cache was cleared")
+    await rule.at(START)
+    rule.post(START - 5 * HOUR, "connection lost")
+
+    assert ["connection lost"] == await reported(rule, START + MINUTE)
+
+
+@in_virtual_time
+async def test_a_third_rewording_of_what_was_just_reported_is_left_out():
+    rule, texts = await watching(), ["backup job done", "backup: job done", "done (backup job)"]
+    counts = []
+    for number, text in enumerate(texts):
+        rule.post(START + number * MINUTE, text)
+        counts.append(len(await reported(rule, START + number * MINUTE)))
+
+    assert [1, 1, 0] == counts
+
+
+@pytest.mark.parametrize(("changes", "is_complete"), [({}, True), ({"release": "0.1.0"}, False)], ids=str)
+@in_virtual_time
+async def test_a_successor_has_all_kinds_before_it_reads_the_past_only_from_its_own_release(changes, is_complete):
+    rule = await watching()
+    rule.take_over(**changes)
+
+    assert is_complete == rule.condition.stored().kinds.is_complete

@@ -7,7 +7,7 @@ from common.protocol.alert_rules import Retirement
 from common.protocol.notifications import Occasion
 from nodes.alerts.conditions import any_match, notifier, sources
 from nodes.alerts.conditions.notifier import RuleNotifier
-from nodes.alerts.conditions.state import GroupState, MatchRange
+from nodes.alerts.conditions.state import ConditionState, GroupState, MatchRange
 from tests.unit.nodes.alerts.conditions.rules import DB, MINUTE, START, WEB, condition, rule_of, tally
 
 ABSENT = rule_of(absent_ms=MINUTE, remind_ms=5 * MINUTE)
@@ -208,3 +208,130 @@ def test_an_erasure_removes_only_the_texts_and_the_lines_of_its_messages():
 
     assert (("b", "kept text"),) == group.values == watcher.state.closing[0].values
     assert ("kept",) == group.latest.ids
+
+
+def test_a_notification_has_only_the_lines_of_its_own_matches_and_the_sources_of_its_group():
+    watcher = condition(rule_of(cooldown_ms=MINUTE))
+    watcher.observe([tally(DB, START)])
+    due(watcher)
+    watcher.observe(later := [tally(DB, START + 1), tally(DB, START + 2), tally((), START)])
+    of_group, of_rule = due(watcher, START + MINUTE)
+
+    assert (*later[0].ids, *later[1].ids) == of_group.ids == of_group.sources
+    assert () == of_rule.sources
+    assert not of_group.is_over
+
+
+def test_the_last_notifications_of_an_edit_are_made_once_and_at_the_present_time():
+    watcher = condition(rule_of())
+    watcher.observe([tally(DB, START)])
+    edited = condition(rule_of(by=("site",)), watcher.stored())
+    assert not edited.stored().has_reported_all
+
+    assert [START + MINUTE] == [made.made_ms for made in due(edited, START + MINUTE, is_settled=False)]
+    assert edited.state.has_dropped
+    assert [] == due(edited)
+    assert not edited.state.has_dropped
+
+
+def test_only_an_any_match_rule_can_have_reported_all():
+    assert ConditionState().has_reported_all
+    assert not condition(ABSENT).stored().has_reported_all
+
+
+def test_every_kind_of_notification_has_an_id_of_32_characters():
+    watcher = silent()
+    (firing,) = due(watcher)
+    made = [firing, *due(watcher, START + 5 * MINUTE, [firing]), *due(watcher, known=[firing.id])]
+    watcher.groups[DB].is_firing = False
+    made += due(watcher, START, [firing])
+
+    assert [32] * 4 == [len(each.id) for each in made]
+
+
+def test_a_silence_is_reported_from_its_start_and_an_end_without_matches_from_its_firing():
+    watcher = silent()
+    (firing,) = due(watcher)
+    assert START - MINUTE == firing.from_ms
+    assert not firing.is_over
+
+    watcher.groups[DB].is_firing, watcher.groups[DB].sources = False, ("newer",)
+    (end,) = due(watcher, START + MINUTE, [firing])
+    assert START == end.from_ms
+    assert START + MINUTE + 1 == end.to_ms
+    assert ("newer",) == end.sources
+    assert not end.is_over
+
+
+def ended(to_ms=START + 1):
+    """A condition in which DB has ended with three matches."""
+    watcher = condition(ABSENT)
+    watcher.groups[DB] = GroupState(DB, ending=MatchRange(3, (), to_ms - 1, to_ms))
+    return watcher
+
+
+def test_a_condition_that_has_not_caught_up_sends_an_end_only_if_that_is_new():
+    (firing,) = due(silent())
+    (end,) = due(ended(), START, [firing], is_settled=False)
+
+    assert 3 == end.count
+    assert [] == due(ended(), START, [firing], [end.id], is_settled=False)
+
+
+def test_an_end_from_before_its_firing_has_another_id_than_the_earlier_end():
+    (firing,) = due(silent())
+    (end,) = due(ended(), START, [firing])
+    (outdated,) = due(ended(firing.from_ms), START, [firing])
+
+    assert end.id != outdated.id
+
+
+def test_an_end_that_nobody_needs_is_dropped_and_an_expired_cooldown_frees_its_group():
+    watcher, matches = ended(), condition(rule_of(cooldown_ms=MINUTE))
+    matches.groups[DB] = GroupState(DB, fired_ms=START)
+
+    assert [] == due(watcher) == due(matches, START + MINUTE)
+    assert watcher.groups[DB].ending is None
+    assert {} == matches.groups
+
+
+def test_a_group_is_unwatched_if_it_has_fired_for_another_kind_of_condition():
+    (firing,) = due(silent())
+    of_threshold = replace(firing, kind=rule_of(above=0, window_ms=MINUTE).kind)
+
+    assert [(("host",), DB)] == notifier_of(silent(), told=[of_threshold]).unwatched
+
+
+def test_an_end_waits_until_its_burst_is_counted():
+    (firing,) = due(silent())
+    watcher = condition(ABSENT)
+    watcher.groups[DB] = GroupState(DB, unfinished=[(START, START + MINUTE)])
+
+    assert [] == due(watcher, START, [firing])
+
+
+def test_the_end_of_a_threshold_does_not_wait_for_the_windows_that_a_cooldown_holds():
+    rule = rule_of(above=0, window_ms=MINUTE, cooldown_ms=MINUTE)
+    (firing,) = due(silent(rule))
+    watcher = condition(rule)
+    watcher.groups[DB] = GroupState(DB, fired_ms=START, ending=MatchRange(9, (), START, START + 1))
+    watcher.groups[DB].gather_event(MatchRange(4, (), START, START + 1), START)
+
+    assert {DB: 9} == counts(due(watcher, START + 1, [firing], is_settled=False))
+
+
+def test_the_last_match_of_a_window_is_watched_for_erasure_only_while_its_group_fires():
+    group = GroupState(DB, latest=MatchRange(2, ("first", "last"), START, START + 1))
+
+    assert [] == [*sources([group])]
+    assert [((), "last")] == [*sources([replace(group, is_firing=True)])]
+
+
+def test_an_erasure_spares_a_firing_group_without_a_window_and_the_waiting_notifications_of_others():
+    watcher = silent()
+    watcher.state.closing = due(watcher)
+    notifier.forget_texts(watcher, {"erased"})
+    notifier.forget(watcher, {WEB}, START)
+
+    assert watcher.groups[DB].is_firing
+    assert [DB] == [waiting.group for waiting in watcher.state.closing]

@@ -71,3 +71,44 @@ def test_rough_arrivals_must_be_further_apart_unless_the_first_is_a_lone_heartbe
     assert is_too_soon(sighting(OLD, START, 2 * SECOND), later)
     assert not is_too_soon(sighting(OLD, START, 2 * SECOND, is_lone=True), later)
     assert not is_too_soon(sighting(OLD, START - HOUR - 6 * SECOND, HOUR), later), "over 10 s are always enough"
+
+
+def test_times_keep_no_pace_if_they_stand_still_or_arrive_too_close_together():
+    assert not keeps_pace(sighting(OLD, START, is_lone=True), sighting(OLD + SECOND, START + 2 * SECOND, MINUTE))
+    assert not keeps_pace(sighting(OLD, START), sighting(OLD + MINUTE, START, MINUTE))
+
+
+@pytest.mark.parametrize(
+    ("advanced_s", "elapsed_s", "expected"), [(1, 1, True), (2, 1, False), (1, 2, False), (-1, 1, False)]
+)
+def test_a_sighting_is_too_soon_only_if_neither_clock_has_moved_by_two_seconds(advanced_s, elapsed_s, expected):
+    assert expected == is_too_soon(
+        sighting(OLD, START), sighting(OLD + advanced_s * SECOND, START + elapsed_s * SECOND)
+    )
+
+
+@pytest.mark.parametrize(
+    ("period_ms", "span_ms", "is_lone"),
+    [(0, 10 * SECOND, True), (0, 10 * SECOND + 1, False), (MINUTE, MINUTE, True), (HOUR, 10 * MINUTE + 1, False)],
+)
+@pytest.mark.parametrize("is_read_twice", [False, True])
+def test_one_heartbeat_spans_ten_seconds_or_its_period_within_the_time_of_the_rule(
+    period_ms, span_ms, is_lone, is_read_twice
+):
+    group = GroupState(DB, period_ms=period_ms)
+    if is_read_twice:
+        live_runs(group, [(OLD, OLD)], NOW)
+    live_runs(group, [(OLD, OLD + span_ms)], NOW)
+
+    assert is_lone == group.sighting.is_lone
+
+
+def test_a_sighting_that_keeps_no_pace_is_the_base_for_the_next_one():
+    group = GroupState(DB, sighting=sighting(OLD, START - MINUTE))
+    live_runs(group, [(OLD + HOUR,) * 2], NOW)
+
+    assert OLD + HOUR == group.sighting.dated_ms
+
+
+def test_a_recent_match_is_a_sign_of_life_although_its_sender_had_a_lag():
+    assert live_runs(GroupState(DB, is_firing=True, lag_ms=5 * HOUR), [(START - MINUTE,) * 2], NOW)

@@ -1,8 +1,10 @@
 """How stored groups get the values that a new release derives from their messages."""
 
+import pytest
 from msgspec.structs import replace
 
-from nodes.alerts.conditions.spellings import respell
+from common.errors import CostlyQueryError, TableLimitError
+from nodes.alerts.conditions.spellings import has_derived_groups, respell
 from nodes.alerts.conditions.state import GroupState
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import MINUTE, START, condition, rule_of
@@ -48,3 +50,42 @@ def test_only_derived_groups_of_another_release_are_looked_up():
     assert needs_query(RULE, release="0.1.0")
     assert not needs_query(RULE)
     assert not needs_query(replace(RULE, by=("host",)), release="0.1.0")
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({"by": ("host", "@level"), "absent_ms": 1}, True),
+        ({"by": ("@level",)}, False),
+        ({"by": (), "window_ms": 1}, False),
+    ],
+    ids=str,
+)
+def test_groups_are_derived_if_any_dimension_is_and_the_rule_keeps_them(options, expected):
+    assert expected == has_derived_groups(rule_of(**options))
+
+
+@in_virtual_time
+async def test_a_group_is_left_alone_if_its_spelling_is_right_or_it_has_no_source_or_is_quiet():
+    assert {"same": ()} == await respelled({"same": "same"}, is_firing=True)
+
+    groups = {(value,): GroupState((value,)) for value in ("no source", "quiet")}
+    groups["no source",].is_firing, groups["quiet",].sources = True, ("new",)
+    await respell(groups, rule_of(by=("@pattern",), above=0, window_ms=MINUTE), RespelledLog(), START)
+    assert [("no source",), ("quiet",)] == [*groups]
+
+
+@pytest.mark.parametrize("error", [CostlyQueryError, TableLimitError])
+@in_virtual_time
+async def test_a_refused_table_keeps_no_other_group_from_its_new_values(error):
+    class RefusingLog(RespelledLog):
+        async def sizes(self, _rule, _span):
+            raise error("refused")
+
+        async def group_of(self, rule, message_id):
+            return await (self.sizes if message_id == "costly" else super().group_of)(rule, message_id)
+
+    groups = {(value,): GroupState((value,), sources=(source,)) for value, source in (("a", "costly"), ("b", "new"))}
+    await respell(groups, RULE, RefusingLog(), START)
+
+    assert [("a",), ("new",)] == [group.group for group in groups.values()] == [*groups]

@@ -73,6 +73,7 @@ async def test_a_row_counts_its_messages_through_a_second_stats_and_a_missing_va
     [
         ("stats count() as n by a, b, c, d | where n>1", ("a", "b", "c", "d")),
         ("stats count() by lower(a)", ()),
+        ("stats count() by a, b, c, d, e, f", ()),
         ("rename a as b | stats count() by b", ()),
         ("stats count() as n by a, b | stats max(n) by a", ()),
     ],

@@ -217,3 +217,75 @@ def test_beyond_the_limit_of_groups_a_late_match_concerns_all_of_them(monkeypatc
     assert stale.concerns(WEB, (30, 40))
     assert stale.concerns(DB, (30, 40))
     assert not stale.concerns(WEB, (10, 20))
+
+
+def test_the_last_window_of_a_changed_rule_includes_its_newest_match_and_what_was_evaluated():
+    timing, earlier = timing_of(), timing_of()
+    timing.observe([tally(DB, START + 20 * SECOND), tally(DB, START)])
+    timing.advance(START + 10 * SECOND, 0, is_last=True)
+    earlier.advance(START - HOUR, 0, is_last=True)
+
+    assert (START, START + 20 * SECOND + 1) == timing.windows_of((START, START + MINUTE))
+    assert (START, START + 1) == earlier.windows_of((START, START + MINUTE))
+
+
+def test_a_jump_of_our_clock_is_no_outage():
+    timing = timing_of()
+    timing.shift_clock(HOUR)
+    read(timing, START + HOUR + 2 * SECOND, serving_ms=START + MINUTE)
+
+    assert START + HOUR == timing.closed_ms
+
+
+def test_after_an_outage_a_threshold_is_evaluated_without_waiting_for_retries():
+    timing = timing_of(needs_full_windows=False)
+    read(timing, START + HOUR + 2 * SECOND, tally(DB, START - MINUTE), serving_ms=START + HOUR)
+
+    assert START + HOUR == timing.closed_ms == timing.first_open_ms(START + HOUR)
+    assert [(START - MINUTE, START)] == timing.due_late_steps()
+
+
+@pytest.mark.parametrize(("is_edited", "open_ms"), [(False, START), (True, START - MINUTE)])
+def test_only_an_edited_rule_takes_over_the_window_that_has_just_ended(is_edited, open_ms):
+    rule = rule_of(query="| stats count() by host", window_ms=MINUTE)
+    timing = WindowTiming(rule, ConditionState(checked_ms=START, is_edited=is_edited), {}, needs_full_windows=True)
+
+    assert open_ms == timing.first_open_ms(START + SECOND)
+
+
+def test_a_successor_goes_on_from_the_stored_time_and_ignores_the_old_lateness_of_a_quiet_group():
+    quiet = GroupState(DB, dated_ms=START, lag_ms=MINUTE)
+    timing = timing_of(stored=StoredWindows(read_ms=START + SECOND), groups={DB: quiet})
+
+    assert START + SECOND == timing.read_ms
+    assert 0 == timing.wait_ms(DB, START)
+
+
+def test_a_window_that_is_made_stale_concerns_only_its_group():
+    timing = timing_of()
+    timing.make_stale([(DB, START)])
+
+    assert timing.concerns(DB, (START - MINUTE, START))
+    assert not timing.concerns(WEB, (START - MINUTE, START))
+
+
+def test_late_matches_count_for_a_whole_day():
+    assert START - 24 * HOUR - MINUTE == timing_of().oldest_ms
+
+
+@pytest.mark.parametrize(("pause_ms", "due"), [(SECOND, []), (30 * SECOND, [(START - HOUR, START - HOUR + MINUTE)])])
+def test_after_a_long_pause_only_the_newest_late_window_of_a_group_waits_to_fill(pause_ms, due):
+    timing = timing_of()
+    read(timing, START + pause_ms, *(tally(DB, START - HOUR + minutes * MINUTE + 10 * SECOND) for minutes in (0, 5)))
+
+    assert due == timing.due_late_steps()
+
+
+def test_a_step_stays_stale_when_a_query_begins_and_one_before_the_last_is_not_skipped():
+    stale = StaleSteps([], step_ms=10)
+    stale.add([(10, 40)])
+    stale.begin_query()
+    assert [(10, 40)] == stale.all
+
+    stale.next_of(stale.all, 2)
+    assert [10] == stale.next_of([(10, 20)], 2)[0]

@@ -7,6 +7,7 @@ from common.errors import UnavailableError
 from common.protocol.alert_rules import Retirement
 from common.protocol.messages import Code, Failure
 from common.protocol.tables import Tabulated
+from common.query.caveats import Caveats
 from nodes.alerts.conditions import threshold, windows
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START, WEB
@@ -336,3 +337,103 @@ async def test_an_edited_rule_for_too_few_matches_goes_on_waiting_for_its_late_s
 
     assert [] == rule.sent
     assert rule.condition.state.checked_ms < START
+
+
+@pytest.mark.parametrize(("query", "members"), [("boom", THRESHOLD), (COUNT, {"window": "1m"})])
+@in_virtual_time
+async def test_a_rule_is_not_settled_and_needs_no_query_before_it_has_read_the_log(query, members):
+    watcher = Evaluation(query, **members).condition
+
+    assert not watcher.is_settled
+    assert not watcher.needs_query
+
+
+@in_virtual_time
+async def test_a_threshold_asks_again_only_when_new_matches_could_take_a_further_group_over_it():
+    rule = Evaluation("boom", **THRESHOLD | {"above": 9})
+    rule.post(START, count=10)
+    rule.post(START, host="web", count=7)
+    await rule.at(START + SECOND)
+    rule.table_count = 0
+    for host, count in (("db", 9), ("web", 2), ("mail", 5)):
+        rule.post(START + SECOND, host=host, count=count)
+    assert [] == await rule.at(START + 2 * SECOND)
+    assert 0 == rule.table_count
+
+    rule.post(START + 2 * SECOND, host="web")
+    assert ["firing"] == await rule.at(START + 3 * SECOND)
+
+
+@in_virtual_time
+async def test_a_new_threshold_finds_the_lines_of_matches_that_are_older_than_itself():
+    rule = Evaluation("boom", **THRESHOLD)
+    posted = tuple(rule.post(START + number) for number in range(3))
+    rule.skip_log()
+    await rule.at(START + SECOND)
+
+    assert [posted] == [notification.ids for notification in rule.sent]
+
+
+@in_virtual_time
+async def test_a_rule_stays_settled_when_its_next_window_ends_but_may_then_fire():
+    watcher = (await firing()).condition
+    assert not watcher.may_fire
+    watcher.advance(after(2), 0, is_last=False)
+
+    assert watcher.is_settled
+    assert watcher.may_fire
+
+
+@in_virtual_time
+async def test_a_rule_covers_its_firing_groups_and_quiet_ones_with_its_dimensions():
+    watcher = (await firing()).condition
+    assert watcher.covers(WEB)
+    assert not watcher.covers(("web", "eu"))
+
+    watcher.state.has_dropped = True
+    assert watcher.covers(DB)
+    assert not watcher.covers(WEB)
+
+
+@in_virtual_time
+async def test_at_its_limit_a_rule_forgets_finished_bursts_but_not_firing_ones(monkeypatch):
+    watcher = (await firing()).condition
+    finished = replace(watcher.groups[DB], is_firing=False, unfinished=[])
+    assert watcher.remembers(finished)
+
+    monkeypatch.setattr(windows, "GROUPS", 1)
+    assert not watcher.remembers(finished)
+    assert watcher.remembers(watcher.groups[DB])
+
+
+@in_virtual_time
+async def test_a_burst_of_release_0_3_0_goes_on_and_ends_with_its_count():
+    rule = await firing("boom", **THRESHOLD)
+    rule.take_over(checked_ms=0, groups=[replace(rule.condition.groups[DB], bursts=[], unfinished=[])])
+
+    assert ["resolved"] == await rule.at(after(2))
+    assert 3 == rule.sent[-1].count
+
+
+@in_virtual_time
+async def test_an_end_whose_count_is_refused_is_reported_without_it():
+    rule = await firing("boom", **THRESHOLD, delay="1m")
+    await rule.at(after(3) - 1)
+    rule.table_reply = Tabulated(rows=b"[]", refusal="too many groups")
+
+    assert ["resolved"] == await rule.at(after(3))
+    assert 0 == rule.sent[-1].count
+
+
+@in_virtual_time
+async def test_a_window_with_matches_is_evaluated_among_empty_ones_and_keeps_its_caveats():
+    rule = Evaluation("| stats max(took) as slowest | where slowest>1", window="1m")
+    rule.post(after(5), took="unreadable")
+    rule.post(after(5), took=2)
+    assert ["firing", "resolved"] == await rule.at(after(9))
+    assert START + 5 * MINUTE == rule.sent[0].from_ms
+    assert ["slowest"] == [name for name, _ in rule.sent[0].values]
+
+    rule.condition.recheck()
+    await rule.at(after(10))
+    assert Caveats() != rule.condition.caveats
