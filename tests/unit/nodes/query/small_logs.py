@@ -1,6 +1,7 @@
 """Messages, requests and a journal in memory, for the tests of this folder."""
 
 import itertools
+import math
 
 from common import ids
 from common.protocol.alerts import Match
@@ -10,8 +11,13 @@ from common.protocol.position import EPOCH_S, NOW, draw_incarnation
 from common.protocol.search import Search
 from common.protocol.tables import Answer, Tabulate, encoded_plan
 from common.query.parser import parse, parse_table
+from nodes.query.limits import ScanLimits
+from nodes.query.memory import DEFAULT_MEMORY
+from nodes.query.scan import Scan
 from nodes.query.scanner import Scanner
-from nodes.storage.values import Range, SegmentLimits
+from nodes.query.spill import Workspace
+from nodes.query.table.reducer import TableReducer
+from nodes.storage.values import ABOVE_ALL, Range, SegmentLimits
 from tests.support.nodes.journals import packed_range, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
@@ -75,3 +81,24 @@ def search_of(query):
 def table_request(query, step_ms=0, **options):
     table = parse_table(query, step_ms=step_ms)
     return Tabulate(plan=encoded_plan(table.plan), search=Search.of(table.search), **options)
+
+
+def reducer_of(request, memory=DEFAULT_MEMORY):
+    """The reducer of a scan or a table, without a deadline."""
+    limits = ScanLimits(math.inf, memory=memory)
+    if isinstance(request, Tabulate):
+        return TableReducer(request, limits, Workspace(memory))
+    return Scan.of(request, limits, None).reducer
+
+
+async def indexed_batch(messages):
+    """Some messages as the one part of a file with an index."""
+    node = Node(indexed_rows=0)
+    await node.add_sealed(messages)
+    [batch] = await node.journal.long_read(
+        lambda snapshot: [
+            batch for window in snapshot.windows("", ABOVE_ALL, reads_all=True) for batch in window.batches
+        ]
+    )
+    assert batch.is_whole_part
+    return batch

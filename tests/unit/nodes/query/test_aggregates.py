@@ -11,6 +11,7 @@ import pytest
 from common.query import sketch
 from common.query.reducers.summaries import REST, Summary
 from nodes.query.reducers import aggregates
+from tests.support.selection.cases import quick_only
 
 
 def encoded(values):
@@ -18,16 +19,17 @@ def encoded(values):
     return pa.array(values, pa.string()).dictionary_encode()
 
 
+@pytest.mark.parametrize("batches", quick_only([7], [7, 30]))
 @pytest.mark.parametrize("exact_points", [200, 100_000])
 @pytest.mark.parametrize("waiting", [50, pytest.param(100_000, marks=pytest.mark.slow)])
-def test_statistics_equal_those_of_a_sorted_list(monkeypatch, waiting, exact_points):
+def test_statistics_equal_those_of_a_sorted_list(monkeypatch, waiting, exact_points, batches):
     """With large, small and absent groups, values that are no numbers, and slices of longer columns."""
     monkeypatch.setattr(aggregates, "WAITING_NUMBERS", waiting)
     monkeypatch.setattr(aggregates, "WAITING_POINTS", waiting)
     monkeypatch.setattr(sketch, "EXACT_POINTS", exact_points)
     rng, table, expected, summary = random.Random(1), aggregates.NumberTable(), defaultdict(list), Summary()
     skipped = 0
-    for batch in range(30):
+    for batch in range(batches):
         numbers = [round(rng.lognormvariate(3, 2), 1) * rng.choice((-1, 0, 1, 1)) for _ in range(300)]
         odd = rng.choice([[], [None], [None, "slow", "1e999", ""]])
         spelled = [rng.choice([str(number), f"{number}0", *odd]) for number in numbers]

@@ -73,3 +73,28 @@ def test_a_small_rest_is_not_cut():
 def test_cuts_stay_within_the_range_and_follow_the_speed_since_its_start():
     found = suggested(log_of([(0, 1_000)] * 50), 200, 0.51, after=id_of(100), before=id_of(500))
     assert pytest.approx([250, 300, 350, 400, 450], abs=1) == [ids.time_ms(cut) - 10**12 for cut in found]
+
+
+def test_cuts_of_a_descending_scan_follow_its_speed_since_its_upper_bound():
+    segments = [(start, start + 9) for start in range(0, 1_000, 10)]
+    found = suggested(log_of(segments), 400, 0.51, after=id_of(100), before=id_of(500), newest_first=True)
+    assert pytest.approx([350, 300, 250, 200, 150], abs=2) == [ids.time_ms(cut) - 10**12 for cut in found]
+
+
+def test_a_long_catalog_is_cut_downwards_for_the_newest_first(monkeypatch):
+    monkeypatch.setattr(cuts, "MOST_SEGMENTS", 14)
+    segments = [(start, start + 9) for start in range(0, 1_000, 10)]
+    found = suggested(log_of(segments), 990, 1, newest_first=True)
+    assert pytest.approx([*range(980, 860, -10)], abs=2) == [ids.time_ms(cut) - 10**12 for cut in found]
+
+
+def test_one_archived_segment_among_the_next_makes_the_splits_long():
+    log = log_of((start, start + 9) for start in range(0, 1_000, 10))
+    log.is_remote = lambda segment: segment.first_id == id_of(110)
+    assert not suggested(log, 99, 2)
+    assert suggested(log, 59, 2)
+
+
+def test_a_slow_scan_is_not_cut_into_less_than_row_groups():
+    found = suggested(log_of([(0, 1_000)] * 3), 1, 0.001)
+    assert len(found) == 3 * LENGTH // cuts.FEWEST_MESSAGES - 1

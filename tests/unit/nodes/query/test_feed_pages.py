@@ -1,10 +1,15 @@
 """Where a page by position ends, and what its positions promise."""
 
+import math
+
 import pytest
 
 from common import ids
+from common.errors import OverrunError
 from common.protocol.messages import ReadSince
+from common.protocol.search import search_cost
 from nodes.query import feed
+from nodes.query.limits import ScanLimits
 from nodes.query.scanner import Scanner
 from nodes.storage.values import MERGED_ORIGINS
 from tests.unit.nodes.query.small_logs import NOW_MS, ORIGINS, Node, message, search_of
@@ -80,3 +85,50 @@ async def test_a_gap_is_reported_once_on_the_way_through_it_and_not_to_a_new_rea
     assert texts_of(*pages) == ["a", "b", "c"]
     assert [page.truncated for page in pages] == [True, False, False]
     assert not (await node.since("")).truncated
+
+
+async def test_a_page_has_more_although_it_has_read_one_of_its_origins_to_the_end():
+    node = Node()
+    await node.add([message("a")])
+    await node.add([message("b")], ORIGINS[1])
+    page = await node.since(limit=1)
+    assert page.more
+    assert page.positions == []
+
+
+async def test_the_positions_of_a_page_count_towards_its_bytes(monkeypatch):
+    node = Node()
+    await node.add([message("a") for _ in range(3)])
+    monkeypatch.setattr(feed, "PAGE_BYTES", len((await node.since(each=True)).positions[0]))
+    assert len((await node.since()).entries) == 3
+    assert len((await node.since(each=True)).entries) == 1
+
+
+@pytest.mark.parametrize(("limit", "per_cost"), [("SCANNED_COST", 1), ("STEP_WORK", 1_500)])
+async def test_a_costly_search_gets_shorter_pages(limit, per_cost, monkeypatch):
+    search = search_of("text OR other OR more")
+    monkeypatch.setattr(feed, limit, per_cost * search_cost(search))
+    node = Node()
+    await node.add([message("text" * 250) for _ in range(3)])
+    assert len((await node.since(search=search)).entries) == 2
+    assert len((await node.since(search=search_of("text"))).entries) == 3
+
+
+async def test_a_cancelled_search_by_position_stops():
+    node, limits = Node(), ScanLimits(math.inf)
+    await node.add([message()])
+    limits.cancel()
+    request = ReadSince(position="", limit=1, search=search_of("text"))
+    with pytest.raises(OverrunError):
+        await node.journal.long_read(lambda snapshot: feed.read(snapshot, request, limits, stored=node.vector, live=[]))
+
+
+async def test_a_reader_that_has_passed_a_gap_has_the_position_of_one_that_had_none():
+    node = Node()
+    await node.add([message("read")])
+    position = await node.now()
+    await node.add([message("lost", ms=NOW_MS - 10), message("kept")])
+    await node.remove(await node.journal.plan_cutoffs(ids.last_id(NOW_MS - 5)))
+    page = await node.since(position)
+    assert page.truncated
+    assert page.next == await node.now()

@@ -3,6 +3,8 @@
 import random
 from contextlib import closing
 
+import pytest
+
 from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.search import Matcher, Search
@@ -18,7 +20,8 @@ TERMS = ["disk", "12", "10.0.1", "face", '"took 1"', 'msg~"disk 1.|took 2"', "fr
 TERMS += ["trace=t1*", "burst>270", "burst<20", "(burst=9 OR burst=299)", "strasse", "10.0.17.7"]
 
 
-async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path):
+@pytest.mark.parametrize(("queries", "stride"), [(12, 97), pytest.param(25, 29, marks=pytest.mark.slow)])
+async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path, queries, stride):
     chance = random.Random(59)
 
     def message(row):
@@ -36,7 +39,7 @@ async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path):
         (segment,) = log.overlapping("", ABOVE_ALL)
         whole = log.reader(segment)
         hiding = whole.showing(segment.hiding([*range(0, 600, 7), *range(140, 220)]))
-        for text in [*(query(3) for _ in range(25)), *(str(70_000 + row) for row in range(0, 600, 29))]:
+        for text in [*(query(3) for _ in range(queries)), *(str(70_000 + row) for row in range(0, 600, stride))]:
             reader = chance.choice([whole, hiding])
             log.segments.decoded.discard_if(lambda _key: chance.randrange(4))
             rows, search = range(chance.randrange(90), chance.randrange(500, 601)), Search.of(parse(text))

@@ -12,8 +12,8 @@ from common.errors import TableLimitError
 from common.query.cost import TimeBudget
 from common.query.parser import parse_table
 from common.query.schema import Schema, Timeframe
-from nodes.query import grouping, repeats, shards
-from nodes.query.memory import DEFAULT_MEMORY
+from nodes.query import grouping, repeats, shards, spill, threads
+from nodes.query.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.query.rows import TableRows
 from nodes.query.spill import Workspace
 from nodes.query.table.aggregation import Aggregation
@@ -139,3 +139,93 @@ def test_percentiles_of_too_many_numbers_say_that_they_are_approximate(monkeypat
 
     assert pytest.approx({"low": -4_000, "high": 4_900}, rel=0.01 * bool(approximate)) == row
     assert approximate == aggregation.approximate
+
+
+def partial_with(keys):
+    return pa.table({"key": list(keys), "n": [1] * len(keys)})
+
+
+@pytest.mark.parametrize(("keys", "exceeds"), [("ab", False), ("ab" * 5, False), ("abc", True), ("a" * 8 + "bc", True)])
+def test_a_grouping_exceeds_a_limit_by_its_groups_and_not_by_its_rows(keys, exceeds):
+    groups = grouping.Grouping(["key"], {"n": "sum"}, Workspace())
+    groups.add(partial_with(keys))
+    assert groups.exceeds(2) == exceeds
+
+
+@pytest.mark.parametrize(
+    "limits", [{"WAITING_PARTIALS": 2}, {"GROUPS": 4, "WAITING_ROWS": 0}, {"GROUPS": 0, "WAITING_ROWS": 4}]
+)
+def test_partials_wait_up_to_a_limit_and_then_take_the_room_of_their_groups(limits, monkeypatch):
+    monkeypatch.setattr(shards, "SHARDS", 1)
+    for name, value in limits.items():
+        monkeypatch.setattr(grouping, name, value)
+    groups, partial = grouping.Grouping(["key"], {"n": "sum"}, Workspace()), partial_with("ab")
+    groups.add(partial)
+    groups.add(partial)
+    assert groups.rows == 4
+    assert groups.nbytes == 2 * partial.nbytes
+    groups.add(partial)
+    assert groups.rows == groups.groups == 2
+    assert groups.nbytes < 2 * partial.nbytes
+
+
+@pytest.mark.parametrize("is_spilling", [False, True])
+def test_shards_keep_their_totals_through_a_spill(is_spilling, monkeypatch, tmp_path):
+    monkeypatch.setattr(shards, "SHARDS", 2)
+    monkeypatch.setattr(spill, "FREE_BYTES", 0)
+    workspace = Workspace(DEFAULT_MEMORY._replace(merged_bytes=1), tmp_path)
+    groups = grouping.Grouping(["key"], {"n": "sum"}, workspace)
+    groups.add(partial_with([1.0, 2.5, None, 1.0]))
+    groups.merged()
+    groups.add(partial_with([2.5, 7.0]))
+    workspace.is_spilling = is_spilling
+    groups.spill()
+    groups.add(partial_with([None, 1.0]))
+    assert dict(zip(*groups.merged().to_pydict().values(), strict=True)) == {1: 3, 2.5: 2, 7: 1, None: 2}
+
+
+def test_a_partial_has_counts_beside_other_states():
+    states = {"n": pa.array([True, True, True]), "high": pa.array([1, 5, 2])}
+    partial = grouping.partial_of({"key": pa.array("aab")}, states, {"n": "sum", "high": "max"})
+    assert partial.sort_by("key").to_pydict() == {"key": ["a", "b"], "n": [2, 1], "high": [5, 2]}
+
+
+@pytest.mark.parametrize(("limit", "size", "word"), [("GROUPS", 3, "over 3 groups"), ("STATE_BYTES", 10, "memory")])
+def test_one_batch_over_a_limit_ends_a_table_at_once(limit, size, word, monkeypatch):
+    monkeypatch.setattr(shards, "SHARDS", 1)
+    monkeypatch.setattr(grouping, "WAITING_ROWS", 0)
+    monkeypatch.setattr(grouping, limit, size)
+    with pytest.raises(TableLimitError, match=word):
+        aggregation_of("| stats count() by x", range(20), DEFAULT_MEMORY._replace(merged_bytes=400))
+
+
+@pytest.mark.parametrize(("values", "is_spilling"), [([1] * 50, False), (range(50), True)])
+def test_groups_go_to_the_disk_only_if_they_outgrow_their_memory(values, is_spilling, monkeypatch):
+    monkeypatch.setattr(spill, "FREE_BYTES", 0)
+    aggregation = aggregation_of("| stats count() by x", values, DEFAULT_MEMORY._replace(resident_bytes=300))
+    assert aggregation.workspace.is_spilling == is_spilling
+    assert len(aggregation.finish()) == len(set(values))
+
+
+@pytest.mark.parametrize("reason", ["state", "one group"])
+def test_percentiles_that_need_too_much_memory_are_sketched(reason, monkeypatch):
+    monkeypatch.setattr(shards, "SHARDS", 1)
+    if reason == "state":
+        monkeypatch.setattr(grouping, "STATE_BYTES", 1_000)
+    else:
+        monkeypatch.setattr("common.query.sketch.EXACT_POINTS", 10)
+    memory = DEFAULT_MEMORY._replace(merged_bytes=1_000)
+    aggregation = aggregation_of("| stats p50(x) as p, max(x) as m", range(10_000, 10_100), memory)
+    assert aggregation.finish().to_pylist() == [{"p": pytest.approx(10_049, rel=0.01), "m": 10_099}]
+    assert aggregation.approximate == {"p"}
+
+
+def test_the_limits_of_a_query_are_shares_of_the_memory_for_all():
+    assert QueryMemory.of(320) == QueryMemory(small_bytes=10, resident_bytes=80, merged_bytes=40, answer_bytes=120)
+
+
+@pytest.mark.parametrize(("shares", "expected"), [(0, 1), (2, 2), (9, 4)])
+def test_a_query_has_as_many_threads_as_its_memory_allows_but_at_least_one(shares, expected, monkeypatch):
+    monkeypatch.setattr(threads, "THREADS", 4)
+    threads.fit_into(shares * threads.THREAD_BYTES)
+    assert expected == threads.THREADS

@@ -100,7 +100,7 @@ def test_a_cancelled_scan_stops(journal):
         await store(journal, [long_text()[:10_000], "disk full"])
         await read(journal, "disk")  # imports pyarrow
         began_s, task = time.process_time(), asyncio.create_task(read(journal, COSTLY_QUERY))
-        while time.process_time() - began_s < 0.2 * BATCH_S:
+        while time.process_time() - began_s < 0.05 * BATCH_S:
             await asyncio.sleep(0.005)
         assert task.cancel()
         await asyncio.wait([task])

@@ -429,3 +429,59 @@ async def test_watches_that_share_a_term_find_their_own_matches_in_a_sealed_file
     queries = {"host=a disk": 1, "host=b disk": 1, "disk OR absent": 2, "absent": 0, "-absent -full": 9}
     results = await node.match(*map(watch_of, queries))
     assert [counts_of([result]).total() for result in results] == list(queries.values())
+
+
+async def test_a_watch_does_not_pass_the_committed_vector():
+    node = Node()
+    await node.add([message(), message()])
+    [result] = await Scanner(node.journal).match(Match(watches=(watch_of(),)), {ORIGINS[0]: 1}, [])
+    assert counts_of([result]) == {(): 1}
+    assert counts_of(await node.match(watch_of("", result.next))) == {(): 1}
+
+
+async def test_a_watch_until_now_lacks_nothing():
+    node = Node()
+    await node.add([message()])
+    [result] = await node.match(watch_of(until=NOW))
+    assert counts_of([result]) == {(): 1}
+    assert result.missing == 0
+    assert result.behind == 0
+
+
+async def test_a_watch_without_matches_moves_although_the_reply_is_full(monkeypatch):
+    monkeypatch.setattr(matching, "SHARED_BYTES", -1)
+    monkeypatch.setattr(matching, "TALLY_BYTES", -1)
+    node = Node()
+    await node.add([message()])
+    full, quiet = await node.match(watch_of(), watch_of("absent"))
+    assert quiet.behind == 0
+    assert full.behind == 1
+    assert not full.tallies
+    assert not full.error
+
+
+async def test_the_stages_of_a_watch_filter_its_matches():
+    node = Node()
+    await node.add([message("took 5ms"), message("took 50ms"), message("idle")])
+    results = await node.match(watch_of('took | extract "took <ms>ms" | ms>9'), watch_of("took"))
+    assert [counts_of([result]).total() for result in results] == [1, 2]
+
+
+async def test_a_term_with_several_keywords_needs_only_one_and_a_field_none():
+    node = Node()
+    await node.add([message("disk"), message("other", host="net")])
+    results = await node.match(*map(watch_of, ['msg~"disk|absent"', "host=net", "host=disk"]))
+    assert [counts_of([result]).total() for result in results] == [1, 1, 0]
+
+
+def test_tallies_span_their_chunks_and_take_room_only_for_each_group():
+    tallies = match_tallies.MatchTallies(groups=9)
+    for offset, growth in ((5, match_tallies.ENCODED_BYTES), (1, 0), (3, 0)):
+        batch, addition = MessageBatch([message(ms=NOW_MS + offset)]), tallies.addition()
+        match_tallies.Selector(batch).tally(addition, batch, pa.array([True]), watch_of())
+        assert tallies.growth_by(addition) == growth
+        tallies.update(addition)
+    [tally] = tallies.result()
+    assert tally.first_ms == NOW_MS + 1
+    assert tally.last_ms == NOW_MS + 5
+    assert tallies.size_bytes == match_tallies.ENCODED_BYTES

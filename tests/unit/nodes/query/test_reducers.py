@@ -1,24 +1,19 @@
 """What the replies of scans say about a few batches, and where they end."""
 
-import math
-
 import pytest
 
 from common import ids
-from common.protocol.messages import Classify, Count, Read, Sample, Survey
+from common.protocol.messages import COUNTED_VALUES, Classify, Count, Read, Sample, Survey
+from common.protocol.samples import SAMPLED_CHARACTERS
 from common.protocol.summaries import FinalSteps
-from common.query.dimensions import VALUE_CHARACTERS
+from common.query.dimensions import FORM_WITH_CAUSE, VALUE_CHARACTERS, values_of
 from common.query.levels import LEVELS
 from common.query.reducers.summaries import REST
-from nodes.query.limits import ScanLimits
+from nodes.query.memory import DEFAULT_MEMORY
 from nodes.query.reducers import counts, fields, pages, patterns, samples
-from nodes.query.reducers.base import Reducer, WindowOverflowError
+from nodes.query.reducers.base import WindowOverflowError
 from nodes.storage.batch import MessageBatch
-from tests.unit.nodes.query.small_logs import NOW_MS, message, search_of
-
-
-def reducer_of(request):
-    return Reducer.by_request[type(request)](request, ScanLimits(math.inf))
+from tests.unit.nodes.query.small_logs import NOW_MS, message, reducer_of, search_of
 
 
 def reply_to(request, *batches, cursor=None):
@@ -206,3 +201,184 @@ def test_a_sample_refuses_the_window_that_would_overfill_its_reply(monkeypatch):
     with pytest.raises(WindowOverflowError):
         reducer.add([batch])
     assert len(reducer.finish(None).chunks) == 1
+
+
+def test_a_very_late_count_ends_after_its_first_step():
+    reducer = reducer_of(Count(step_ms=1_000, by=("host",)))
+    reducer.limits.is_very_late = lambda: True
+    assert reducer.add([MessageBatch(by_second("a", "a", "a"))]) == ids.last_id(NOW_MS + 999)
+
+
+def test_the_last_window_of_a_late_count_keeps_all_steps_but_the_last_of_any_batch():
+    messages = by_second("a", "a", "a", "a")
+    reducer = reducer_of(Count(step_ms=1_000, by=("host",)))
+    reducer.is_last_window = True
+    assert reducer.add([MessageBatch(messages[::2]), MessageBatch(messages[1::2])]) == ids.last_id(NOW_MS + 2_999)
+
+
+@pytest.mark.parametrize(
+    ("options", "cursor", "is_cut"),
+    [
+        ({}, None, True),
+        ({}, ids.last_id(NOW_MS), False),
+        ({"after": ids.last_id(NOW_MS - 1)}, None, False),
+        ({"before": ids.last_id(NOW_MS + 1)}, None, False),
+        ({"group": ("host", "@pattern")}, None, False),
+    ],
+)
+def test_the_last_step_keeps_its_rare_values_if_a_facade_may_merge_it(options, cursor, is_cut, monkeypatch):
+    monkeypatch.setattr(counts, "FEW_VALUES", 0)
+    messages = by_second([f"h{number}" for number in range(COUNTED_VALUES + 1)])
+    [summary] = reply_to(
+        Count(step_ms=1_000, top=1, **{"group": ("host",)} | options), messages, cursor=cursor
+    ).summaries
+    assert len(summary.values) == (COUNTED_VALUES if is_cut else COUNTED_VALUES + 1)
+    assert summary.has_more == is_cut
+
+
+def test_the_values_of_a_short_and_of_a_long_batch_add_up(monkeypatch):
+    monkeypatch.setattr(counts, "FEW_VALUES", 1)
+    reply = reply_to(Count(step_ms=1_000, by=("host",)), by_second("abb"), by_second("aa"))
+    assert reply.summaries[0].values == (("a", 3), ("b", 2))
+    assert reply.steps[0].values == (("a", 3), ("b", 2))
+
+
+@pytest.mark.parametrize(("limit_bytes", "is_full"), [(10, True), (1_000, False)])
+def test_a_count_is_large_and_full_by_the_memory_of_its_values(limit_bytes, is_full, monkeypatch):
+    monkeypatch.setattr(counts, "FEW_VALUES", 0)
+    memory = DEFAULT_MEMORY._replace(answer_bytes=limit_bytes, small_bytes=1_010 - limit_bytes)
+    reducer = reducer_of(Count(step_ms=1_000, by=("host",)), memory)
+    reducer.add([MessageBatch(by_second("abc"))])
+    assert reducer.is_full() == is_full
+    assert reducer.is_large() != is_full
+
+
+@pytest.mark.parametrize(("limit", "options"), [("SORTED_VALUES", {"sort": "max"}), ("EXACT_POINTS", {})])
+@pytest.mark.parametrize(("hosts", "is_full"), [("ab", False), ("abc", True)])
+def test_a_count_is_full_beyond_its_limit_on_values_or_numbers(limit, options, hosts, is_full, monkeypatch):
+    monkeypatch.setattr(counts, limit, 2)
+    reducer = reducer_of(Count(step_ms=1_000, by=("host",), of="n", **options))
+    reducer.add([MessageBatch(by_second(hosts))])
+    assert reducer.is_full() == is_full
+
+
+@pytest.mark.parametrize(("bins", "steps"), [(0, 3), (10, 2)])
+def test_numbers_and_histograms_count_towards_the_size_of_a_reply(bins, steps, monkeypatch):
+    monkeypatch.setattr(counts, "PAGE_BYTES", counts.PART_BYTES + 2 * counts.POINT_BYTES)
+    assert len(reply_to(Count(step_ms=1_000, of="n", bins=bins), by_second(*["aa"] * 5)).steps) == steps
+
+
+@pytest.mark.parametrize(
+    ("reply_bytes", "sketched"), [(3 * counts.POINT_BYTES, ()), (3 * counts.POINT_BYTES - 1, ("",))]
+)
+def test_numbers_that_would_overfill_a_frame_are_sent_as_a_sketch(reply_bytes, sketched, monkeypatch):
+    monkeypatch.setattr(counts, "REPLY_BYTES", reply_bytes)
+    assert reply_to(Count(step_ms=1_000, of="n"), by_second("aaa")).caveats[0].sketched == sketched
+
+
+def test_patterns_get_no_overtime(monkeypatch):
+    monkeypatch.setattr(counts, "SENT_VALUES", 1)
+    reducer = reducer_of(Count(step_ms=1_000, group=("@pattern",)))
+    reducer.add([MessageBatch([message("one"), message("two")])])
+    assert not reducer.needs_overtime()
+
+
+def test_an_unlisted_group_and_those_beyond_the_top_give_their_numbers_to_the_rest():
+    final = FinalSteps(after="", before="", percents=("50",), top=1, unlisted=("a",))
+    [summary] = reply_to(Count(step_ms=1_000, by=("host",), of="n", final=final), by_second("aaabbc")).summaries
+    assert summary.values == (("b", 2),)
+    assert {part.value: part.total for part in summary.numbers} == {"": 15, "b": 7, REST: 8}
+
+
+def test_a_step_that_begins_with_the_whole_question_sends_only_the_points_of_its_percentiles():
+    after = ids.first_id(NOW_MS)
+    final = FinalSteps(after=after, before="", percents=("50",), top=1)
+    [summary] = reply_to(Count(step_ms=1_000, of="n", after=after, final=final), by_second("a" * 30)).summaries
+    [part] = summary.numbers
+    assert len(part.points) < 10
+    assert sum(part.weights) == 30
+
+
+def test_a_step_without_a_number_has_an_empty_histogram_and_a_count_without_statistics_no_caveats():
+    [histogram] = reply_to(Count(step_ms=1_000, of="host", bins=10), by_second("a")).histograms
+    assert histogram.cells == ()
+    assert reply_to(Count(step_ms=1_000, by=("host",)), by_second("a")).caveats == ()
+
+
+@pytest.mark.parametrize(
+    ("before", "cursor", "seconds"),
+    [
+        ("", None, [0, 1]),
+        (ids.last_id(NOW_MS + 9_500), None, [0, 1, 9]),
+        (ids.last_id(NOW_MS + 9_500), ids.last_id(NOW_MS + 5_500), [0, 1, 5]),
+    ],
+)
+@pytest.mark.parametrize("by", [(), ("host",)])
+def test_a_client_may_end_a_count_before_each_step_and_before_the_one_in_which_it_ends(by, before, cursor, seconds):
+    reducer = reducer_of(Count(step_ms=1_000, by=by, before=before))
+    reducer.add([MessageBatch(by_second("a", "a"))])
+    reducer.finish(cursor)
+    assert reducer.stops(cursor) == [ids.last_id(NOW_MS + 1_000 * second - 1) for second in seconds]
+
+
+@pytest.mark.parametrize(("step_ms", "likely_end"), [(1_000, ids.last_id(NOW_MS + 1_001_000)), (3_600_000, "")])
+def test_a_count_in_short_steps_expects_to_end_after_a_page_of_them(step_ms, likely_end):
+    assert reducer_of(Count(step_ms=step_ms, after=ids.first_id(NOW_MS))).likely_end == likely_end
+
+
+@pytest.mark.parametrize(
+    "scan_request",
+    [Classify(search=search_of("absent")), Sample(search=search_of("absent")), Survey(search=search_of("absent"))],
+)
+def test_a_reply_without_matches_still_has_its_cursor(scan_request):
+    assert reply_to(scan_request, [message()], cursor=ids.last_id(NOW_MS)).next == ids.last_id(NOW_MS)
+
+
+def test_undated_forms_have_their_counts_but_no_example():
+    [form] = reply_to(Classify(dated=False), by_second("a", "a")).forms
+    assert form.messages == 2
+    assert form.level == -1
+    assert form.last_id == ""
+    assert form.first_ms == 0
+
+
+def test_many_batches_with_one_form_fit_into_the_room_of_one(monkeypatch):
+    monkeypatch.setattr(patterns, "MOST_BYTES", patterns.FORM_BYTES + 2 * patterns.STEP_BYTES)
+    [form] = reply_to(Classify(), *([message()] for _ in range(3))).forms
+    assert form.messages == 3
+    with pytest.raises(WindowOverflowError):
+        reply_to(Classify(), by_second("a", "a", "a"))
+
+
+def test_a_sample_has_the_step_of_each_message_and_truncates_long_values():
+    messages = [message(ms=NOW_MS + 1_999, host="x" * 300), message(ms=NOW_MS + 2_000, host="y")]
+    [chunk] = reply_to(Sample(names=("host",), step_ms=1_000), messages).chunks
+    steps, hosts = chunk.columns
+    assert [int(step) - NOW_MS // 1_000 for step in steps.values] == [1, 2]
+    assert hosts.values == ("x" * SAMPLED_CHARACTERS, "y")
+
+
+def test_a_sample_keeps_its_patterns_whole(monkeypatch):
+    monkeypatch.setattr(samples, "SAMPLED_CHARACTERS", 2)
+    [chunk] = reply_to(Sample(names=("@pattern",)), [message("disk full")]).chunks
+    assert chunk.columns[1].values == ("disk full",)
+
+
+def test_a_selection_with_stages_does_not_see_those_of_the_search():
+    request = Sample(search=search_of('| extract "<word> "'), selection=search_of('| extract " <word>" | word=call'))
+    chunks = reply_to(request, [message("slow call"), message("call me"), message("call you")]).chunks
+    assert {chunk.matches: len(chunk.columns[0].indices()) for chunk in chunks} == {True: 1, False: 2}
+
+
+@pytest.mark.parametrize("where", ["text", "stack_trace"])
+def test_messages_with_one_form_are_grouped_by_their_root_cause(where):
+    traces = [
+        f"failed\n\tat a.B.c(B.java:1)\nCaused by: java.io.{cause}: gone" for cause in ("EOFException", "IOError")
+    ]
+    messages = [message(trace) if where == "text" else message("failed", stack_trace=trace) for trace in traces]
+    messages += [message("failed"), message("other\nline")]
+    request = Count(step_ms=1_000, group=(FORM_WITH_CAUSE,), search=search_of("failed"))
+    forms = [values_of(key)[0] for key, _ in reply_to(request, messages).summaries[0].values]
+    assert len(forms) == 3
+    assert "failed" in forms
+    assert sum("eofexception" in form for form in forms) == 1

@@ -6,7 +6,8 @@ import pytest
 
 from common.errors import InvalidMessageError
 from common.query.cost import OverrunError
-from nodes.query.limits import BATCH_S, NARROWINGS, QUEUED_COST, UNLIMITED_COST, ScanLimits, ScanQueue
+from nodes.query.limits import BATCH_S, NARROWINGS, ORDINARY_COST, QUEUED_COST, UNLIMITED_COST, ScanLimits, ScanQueue
+from nodes.query.memory import QueryMemory
 
 
 @pytest.mark.parametrize(("messages", "costs"), [(2, NARROWINGS), (1, [1])])
@@ -52,3 +53,33 @@ def test_cancelling_stops_the_threads_of_a_scan_whenever_they_began():
     assert limits.is_very_late()
     assert earlier.is_late()
     assert limits.fork().is_late()
+
+
+@pytest.mark.parametrize(
+    ("cost", "narrowing", "usual_cost", "limit_s"),
+    [
+        (1, 1, 1, math.inf),
+        (2, 1, 1, BATCH_S),
+        (ORDINARY_COST, 1, 1, BATCH_S),
+        (ORDINARY_COST + 1, 1, ORDINARY_COST + 1, math.inf),
+        (2, 32, 64, math.inf),
+    ],
+)
+def test_the_windows_of_an_ordinary_search_may_grow_under_a_budget(cost, narrowing, usual_cost, limit_s):
+    limits = ScanLimits(math.inf, narrowing=narrowing)
+    assert limits.expect(cost) == usual_cost
+    assert limits.budget.limit_s == limit_s
+
+
+async def test_each_attempt_has_the_memory_of_the_node_and_its_threads_stop_with_it():
+    memory, attempts = QueryMemory.of(1_000), []
+
+    async def scan(limits):
+        attempts.append(limits)
+        if limits.admit(QUEUED_COST) == QUEUED_COST:
+            raise OverrunError
+        return "reply"
+
+    assert await ScanQueue(memory).run(scan, math.inf) == "reply"
+    assert [limits.memory for limits in attempts] == [memory] * 3
+    assert all(limits.budget.is_cancelled for limits in attempts)

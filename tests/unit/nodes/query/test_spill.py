@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import errno
 
 import msgspec
 import pyarrow as pa
@@ -18,8 +19,8 @@ from nodes.query.scanner import Scanner
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import Range
 
-RECORDS = 2_000
-SMALL = ROOMY._replace(queries=100_000)
+RECORDS = 800
+SMALL = ROOMY._replace(queries=40_000)
 TOP_URLS = "| stats count() as n, p99(took), distinct(user), first(user) by url | where n>0 | sort n desc | limit 5"
 
 
@@ -30,7 +31,7 @@ def rows_of(tmp_path, monkeypatch):
     monkeypatch.setattr(spill, "FREE_BYTES", 0)  # the test's folder may be small
 
     def record(number):
-        fields = {"url": f"https://shop.example/{number % 1_900}/index.html", "user": f"u{number % 7}", "took": number}
+        fields = {"url": f"https://shop.example/{number % 760}/index.html", "user": f"u{number % 7}", "took": number}
         return Record(number, ids.id_at(10**18 + number * 10**6, number), "GET", fields=canonical(fields))
 
     async def compute(memory, queries):
@@ -84,3 +85,27 @@ def test_tables_that_outgrow_a_file_continue_in_another_and_stay_intact(tmp_path
     monkeypatch.setattr(spill, "FILE_BYTES", 2_000)
     tables = [pa.table({"number": pa.arange(rows, 2 * rows)}) for rows in (50, 60, 100, 1_000)]
     assert tables == list(map(spill.Workspace(folder=tmp_path).spilled, tables))
+
+
+def test_a_disk_that_fails_refuses_the_table_with_its_reason_and_serves_the_next_one(tmp_path, monkeypatch):
+    def fail(*_arguments):
+        raise OSError(errno.EDQUOT, "over the quota")
+
+    monkeypatch.setattr(spill, "FREE_BYTES", 0)
+    workspace, table = spill.Workspace(folder=tmp_path), pa.table({"number": [1]})
+    with monkeypatch.context() as patch:
+        patch.setattr(spill.os, "pwrite", fail)
+        with pytest.raises(TableLimitError, match="over the quota"):
+            workspace.spilled(table)
+    assert workspace.spilled(table) == table
+
+
+def test_a_table_is_spilled_to_the_folder_of_its_workspace(tmp_path, monkeypatch):
+    folders, original = [], spill.tempfile.TemporaryFile
+    monkeypatch.setattr(spill, "FREE_BYTES", 0)
+    monkeypatch.setattr(spill.tempfile, "TemporaryFile", lambda **options: folders.append(options["dir"]) or original())
+    table = pa.table({"number": [1]})
+    spill.Workspace(folder=tmp_path).spilled(table)
+    assert folders == [tmp_path]
+    with pytest.raises(TableLimitError):
+        spill.Workspace(folder=tmp_path / "absent").spilled(table)

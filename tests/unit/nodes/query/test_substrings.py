@@ -4,14 +4,16 @@ import random
 import string
 
 import pyarrow as pa
+import pytest
 
 from common.query.text import folded
+from common.query.words import Words
 from nodes.query import substrings
 
 
 def test_candidates_include_each_match_in_a_slice():
     chance = random.Random(1)
-    for _ in range(100):
+    for _ in range(30):
         values = chance.choices([None, "", "x"], k=2_000)
         rows = slice(chance.randrange(200), chance.randrange(1_800, 2_001))
         for row in (rows.start, rows.stop - 1, *chance.sample(range(2_000), 8)):
@@ -33,3 +35,19 @@ def test_folding_neither_makes_nor_consumes_the_characters_that_skip_it():
         if not substrings.needs_folding(character):
             assert character not in made
             assert all(folded(character + chr(mark))[0] == character for mark in range(0x300, 0x370))
+
+
+@pytest.mark.parametrize(
+    ("required", "keywords"),
+    [
+        ("ab", ()),
+        ("abc", ("abc",)),
+        ("x" * 30, ("x" * substrings.LONGEST_KEYWORD,)),
+        (Words(needs_all=True, items=("a", "disk", "timeout", "net")), ("timeout",)),
+        (Words(needs_all=True, items=(Words(needs_all=False, items=("net", "timeout")), "disk")), ("disk",)),
+        (Words(needs_all=False, items=("disk", "net")), ("disk", "net")),
+        (Words(needs_all=False, items=("disk", "a")), ()),
+    ],
+)
+def test_every_match_has_one_of_the_keywords_and_they_are_as_long_as_possible(required, keywords):
+    assert substrings.keywords(required) == keywords

@@ -29,6 +29,8 @@ async def test_all_pages_are_of_one_computation():
 
     assert [b"[[1]]", b"[[2]]"] == [first.rows, last.rows]
     assert [1] == computed
+    assert last.pages == 2
+    assert last.node == "a:1"
 
 
 @in_virtual_time
@@ -61,4 +63,19 @@ async def test_a_table_over_a_limit_is_answered_with_the_reason():
     async def compute(_request):
         raise TableLimitError("too large")
 
-    assert (await TablePager("a:1", compute, 1_000).page(Tabulate(plan=""))).refusal == "too large"
+    reply = await TablePager("a:1", compute, 1_000).page(Tabulate(plan=""))
+    assert reply.refusal == "too large"
+    assert reply.node == "a:1"
+
+
+@in_virtual_time
+async def test_a_page_beyond_the_end_is_the_last_and_makes_room_for_a_waiting_table():
+    pager = pager_of([], limit_bytes=5)
+    first = await pager.page(Tabulate(plan="", job=1))
+    waiting = asyncio.create_task(pager.page(Tabulate(plan="", job=2)))
+    await asyncio.sleep(1)
+    assert not waiting.done()
+
+    assert (await pager.page(Tabulate(plan="", job=1, run=first.run, page=9))).rows == b"[[2]]"
+    await waiting
+    assert loop_time() == 1

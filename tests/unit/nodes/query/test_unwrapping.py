@@ -3,9 +3,11 @@
 import random
 
 import pyarrow as pa
+import pytest
 
 from common.formats.wrappers import unwrapped
 from common.query.arrow.unwrapping import inner_texts
+from tests.support.selection.cases import quick_only
 
 NAMES = ("msg", "msg", "message", "log", "text", "a", "b.c", "xmsg", "fields", "1", 'a\\"msg')
 TEXTS = (
@@ -40,11 +42,12 @@ VALUES = (
 )
 
 
-def test_a_column_is_unwrapped_like_its_lines():
+@pytest.mark.parametrize("rounds", quick_only([800], [800, 4_000]))
+def test_a_column_is_unwrapped_like_its_lines(rounds):
     """For seeded JSON and logfmt, valid or not."""
     choose = random.Random(47).choice
     lines = ["plain", f'a=b msg="{"x" * 70_000}"']
-    for _ in range(4_000):
+    for _ in range(rounds):
         pairs = [(choose(NAMES), choose(VALUES)) for _ in range(choose((1, 2, 2, 3)))]
         blank, end = choose(("", " ")), choose(("", "", "", "\n", " x"))
         lines.append("{" + f",{blank}".join(f'"{name}":{blank}{value}' for name, value in pairs) + "}" + end)

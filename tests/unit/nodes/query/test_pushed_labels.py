@@ -1,0 +1,145 @@
+"""The labels of records from Loki's push route, beside other records and in the index of a file."""
+
+import asyncio
+
+import pyarrow as pa
+import pytest
+
+from common.query import tree
+from common.query.arrow.columns import constant
+from common.query.cost import TimeBudget
+from common.query.labels import Label
+from common.query.loki import notes
+from common.query.loki.readings import Asked, PushReading
+from common.query.tree import Builtin
+from nodes.query import pruning
+from nodes.query.pushed import numbers, records, subjects
+from nodes.storage.batch import MessageBatch
+from tests.unit.facade.logql.test_columns import stages_of
+from tests.unit.facade.logql.test_pushed import pushed, restored
+from tests.unit.nodes.query.small_logs import indexed_batch, message
+
+SENT = [
+    *pushed(['{"msg":"paid","zone":"own","n":1}'], {"app": "shop", "env": "prod"}, {"trace": "t"}),
+    *pushed(["n=2 ERROR"], {"app": "cart", "env": "dev", "zone": "eu"}),
+]
+
+
+def label_with(asked, name, stages=""):
+    return Label(name, reading=PushReading(asked, name, stages_of(stages)).encoded())
+
+
+def values_of(messages, label, wanted=None):
+    mask = pa.array(wanted or [True] * len(messages))
+    return subjects.column(MessageBatch(messages), label, mask, TimeBudget(60)).to_pylist()
+
+
+@pytest.fixture(scope="module")
+def part():
+    return asyncio.run(indexed_batch(SENT)).index
+
+
+@pytest.mark.parametrize(
+    ("label", "fields"),
+    [
+        (label_with(Asked.STREAM_LABEL, "env"), ["env"]),
+        (label_with(Asked.STREAM_LABEL, "service_name"), ["app"]),
+        (label_with(Asked.STREAM_LABEL, "trace"), []),
+        (label_with(Asked.LABEL, "trace"), ["trace"]),
+        (label_with(Asked.LABEL, "n"), []),
+        (label_with(Asked.LABEL, "detected_level"), [Builtin.LEVEL]),
+        (Label("n"), ["n"]),
+        (label_with(Asked.STREAM_LABEL, "zone"), None),
+        (label_with(Asked.STREAM_LABEL, "detected_level"), None),
+        (label_with(Asked.LABEL, "n", "| json"), None),
+        (label_with(Asked.NUMBER, "trace"), None),
+        (label_with(Asked.LABEL, "trace")._replace(name="env"), None),
+    ],
+    ids=range(12),
+)
+def test_stored_fields_stand_for_a_label_only_if_they_have_it_as_it_was_sent(part, label, fields):
+    assert subjects.sources_in(part, label) == fields
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "may_pass"),
+    [("env", "dev", True), ("env", "eu", False), ("trace", "t", False), ("service_name", "cart", True)],
+)
+def test_a_selector_skips_a_part_in_which_no_stream_has_its_value(part, name, value, may_pass):
+    assert pruning.may_pass(tree.OneOf(label_with(Asked.STREAM_LABEL, name).subject, (value,)), part) == may_pass
+
+
+async def test_a_part_with_other_records_is_searched_by_their_fields_too():
+    part = (await indexed_batch([*SENT, message(env="test")._replace(id=SENT[0].id[:-12] + "f" * 12)])).index
+    label = label_with(Asked.STREAM_LABEL, "env")
+    assert subjects.sources_in(part, label) is None
+    assert pruning.may_pass(tree.OneOf(label.subject, ("test",)), part)
+    assert pruning.may_pass(tree.OneOf(label_with(Asked.IN_CLOCK, "env").subject, ("test",)), part)
+
+
+def test_a_pushed_record_gives_its_reading_and_any_other_its_field():
+    messages = [*SENT, message(zone="field"), message()]
+    label = label_with(Asked.STREAM_LABEL, "zone")
+    assert values_of(messages, label) == [None, "eu", "field", None]
+    assert values_of(messages, label, [False, False, True, True])[2:] == ["field", None]
+    assert values_of(messages, label_with(Asked.NOTHING, "zone")) == [None, None, "field", None]
+    assert values_of(messages, Label("zone")) == ["own", "eu", "field", None]
+
+
+def test_records_with_more_layouts_than_are_cached_keep_their_order(monkeypatch):
+    monkeypatch.setattr(notes, "CACHED_LAYOUTS", 1)
+    monkeypatch.setattr(records, "SLICE_ROWS", 1)
+    assert values_of([SENT[0], message(), SENT[1]], label_with(Asked.LABEL, "env")) == ["prod", None, "dev"]
+
+
+@pytest.mark.parametrize(
+    ("stages", "name"),
+    [
+        ("| drop env | json", "env"),
+        ("| drop env | json", "env_extracted"),
+        ("| label_format old=env | json", "env_extracted"),
+        ("| json", "env_extracted"),
+        ('| json x="n", y="env"', "y"),
+        ('| json env="n"', "env_extracted"),
+        ("| json | label_format x=n, y=env", "y"),
+        ('| json | keep n, env="prod"', "env"),
+        ("| json", "list"),
+        ('| json x="list"', "x"),
+        ('| regexp "(?P<x>n)"', "__error__"),
+    ],
+)
+def test_a_parser_treats_a_sent_label_as_it_does_in_a_single_line(stages, name):
+    lines = ['{"env":"own","n":1,"list":[1]}', '{"env_extracted":"first","env":"second"}', "n=2"]
+    messages = pushed(lines, {"env": "prod"})
+    reading = PushReading(Asked.LABEL, name, stages_of(stages))
+    assert values_of(messages, Label(name, reading=reading.encoded())) == [
+        reading.of_entry(restored(record)) for record in messages
+    ]
+
+
+def test_labels_that_only_a_parser_knows_are_part_of_a_series():
+    reading = PushReading(Asked.ALL_LABELS, stages=stages_of("| json"))
+    values = values_of(SENT, Label("series", reading=reading.encoded()))
+    assert values == [reading.of_entry(restored(record)) for record in SENT]
+    assert '"n":"1"' in values[0]
+
+
+def test_only_the_lines_that_have_their_stored_text_are_searched_by_it():
+    batch = MessageBatch(pushed(['{"msg":"paid","n":1}', '{"n":1}']))
+    both = records.PushedRecords(batch, constant(2, value=True), TimeBudget(60))
+    assert both.texts_in_lines().to_pylist()[0] == "paid"
+    for text, line in zip(both.texts_in_lines().to_pylist(), both.lines.to_pylist(), strict=True):
+        assert text is None or text in line
+
+
+def test_repeated_values_are_respelled_like_single_ones():
+    values = pa.array(["5", "0x1p4", None, "5", "many", "0x1p4"])
+    expected = numbers.respelled(values, "number", TimeBudget(60)).to_pylist()
+    assert numbers.respelled(values.dictionary_encode(), "number", TimeBudget(60)).to_pylist() == expected
+    assert float(expected[1]) == 16
+
+
+def test_an_absent_value_is_not_combined_like_any_present_one():
+    named = {"a": pa.array(["x", "y", "x"]), "b": pa.array([None, "z", "z"])}
+    combined = records.combined(named, 3, lambda labels: "".join(labels.values()))
+    assert combined.to_pylist() == ["x", "yz", "xz"]

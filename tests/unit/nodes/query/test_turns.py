@@ -1,0 +1,356 @@
+"""When a scan returns, when it gets overtime, and which queries wait for each other."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from common import ids
+from common.errors import Cause, InvalidMessageError, OverrunError
+from common.memory import ROOMY
+from common.protocol.messages import Count, Read
+from common.protocol.tables import Answer
+from common.query.steps import ALL_MS
+from nodes.query import cuts, scanner, spill, threads
+from nodes.query.limits import BATCH_S, GRACE, PROBE_SHARE, SPLIT_SHARE, ScanLimits
+from nodes.query.reducers import counts
+from nodes.query.scan import Scan
+from nodes.query.table import answer
+from nodes.query.table.reducer import TableReducer
+from nodes.storage.batch import MessageBatch, ScanWindow
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.query.small_logs import NOW_MS, message, search_of, table_request
+
+HOSTS = "abc"
+WINDOWS = [[message(ms=NOW_MS + 1_000 * second, host=host) for host in HOSTS] for second in range(12)]
+TEXT = search_of("text")
+LITTLE_MEMORY = ROOMY._replace(queries=1_000)  # Three groups are a large state.
+BY_HOST = "| stats count() by host"
+
+
+class SlowLog:
+    """A journal that is its own snapshot. Each window that a scan begins takes a second on the clock `now_s`.
+
+    Attributes:
+        turns: the name of the task of each read.
+        waits_s: for some of these names, the time of the event loop that each read takes.
+        options: of the last call to `windows`.
+    """
+
+    def __init__(self):
+        self.lists = WINDOWS
+        self.now_s = 0
+        self.scan_s = 0.5
+        self.memory = ROOMY
+        self.folder = None
+        self.shares_machine = self.has_archive = False
+        self.turns, self.waits_s, self.options = [], {}, {}
+
+    def windows(self, after, _before, **options):
+        self.options = options
+        for messages in self.lists:
+            if messages[-1].id > after:
+                self.now_s += 1
+                yield ScanWindow(
+                    iter([MessageBatch(messages)]), None if messages is self.lists[-1] else messages[-1].id
+                )
+
+    async def long_read(self, work, _view):
+        name = asyncio.current_task().get_name()
+        await asyncio.sleep(self.waits_s.get(name, 0))
+        self.turns.append(name)
+        return work(self)
+
+    async def request(self, call):
+        return call()
+
+    def scan(self, request):
+        return scanner.Scanner(self).scan(request)
+
+
+@pytest.fixture
+def log(monkeypatch):
+    """A reply has room for two values of a step."""
+    log = SlowLog()
+    clock = SimpleNamespace(monotonic=lambda: log.now_s, perf_counter=lambda: log.now_s)
+    for module in ("limits", "scan", "scanner"):
+        monkeypatch.setattr(f"nodes.query.{module}.time", clock)
+    monkeypatch.setattr(threads, "THREADS", 2)
+    monkeypatch.setattr(threads, "USES_ALL_PROCESSORS", True)
+    monkeypatch.setattr(counts, "SENT_VALUES", 2)
+    return log
+
+
+@pytest.fixture
+def suggestions(monkeypatch):
+    """The cursor and the ratio of each request for cuts."""
+    asked = []
+
+    def suggest(_snapshot, _request, cursor, split_ratio):
+        asked.append(SimpleNamespace(cursor=cursor, split_ratio=split_ratio))
+        return (WINDOWS[-2][-1].id,)
+
+    monkeypatch.setattr(cuts, "suggest", suggest)
+    return asked
+
+
+def end_of(windows):
+    return WINDOWS[windows - 1][-1].id
+
+
+def at_once(**queries):
+    return asyncio.gather(*(asyncio.create_task(query, name=name) for name, query in queries.items()))
+
+
+@pytest.mark.parametrize(("is_probe", "late_s"), [(False, 10), (True, 10 * PROBE_SHARE)])
+def test_a_scan_is_late_at_its_deadline_and_very_late_after_its_grace(log, is_probe, late_s):
+    limits = ScanLimits(10, is_probe=is_probe)
+    log.now_s = late_s - 0.1
+    assert not limits.is_late()
+    log.now_s = late_s
+    assert limits.is_late()
+    log.now_s = late_s + 10 * GRACE - 0.1
+    assert not limits.is_very_late()
+    log.now_s = late_s + 10 * GRACE
+    assert limits.is_very_late()
+
+
+@pytest.mark.parametrize(("brief", "windows"), [(False, 3), (True, 1)])
+async def test_a_page_ends_with_the_window_in_which_its_time_runs_out(log, brief, windows):
+    log.scan_s = 2.5
+    page = await log.scan(Read(after="", limit=100, brief=brief))
+    assert page.next == end_of(windows)
+    assert len(page.entries) == len(HOSTS) * windows
+
+
+async def test_a_full_page_reads_no_further_window(log):
+    log.scan_s = 60
+    page = await log.scan(Read(after="", limit=4))
+    assert page.next == WINDOWS[1][0].id
+    assert log.now_s == 2
+
+
+async def test_a_full_count_reads_no_further_window(log, monkeypatch):
+    monkeypatch.setattr(counts, "PAGE_MESSAGES", 2)
+    log.scan_s = 60
+    assert (await log.scan(Count(step_ms=1_000, by=("host",)))).next == end_of(2)
+    assert log.now_s == 2
+
+
+@pytest.mark.parametrize(
+    ("options", "shares_machine", "is_early"),
+    [
+        ({"search": TEXT}, False, True),
+        ({"group": ("@pattern",)}, False, True),
+        ({"search": search_of("host=a")}, False, False),
+        ({"search": TEXT}, True, False),
+    ],
+    ids=["searches texts", "groups by texts", "reads only fields", "no processor is left"],
+)
+async def test_a_probe_returns_early_only_if_other_nodes_could_help(log, options, shares_machine, is_early):
+    log.scan_s, log.shares_machine = 2.5, shares_machine
+    reply = await log.scan(Count(step_ms=ALL_MS - 1, brief=True, **options))
+    assert (reply.next == end_of(1)) == is_early
+
+
+@pytest.mark.parametrize(("query", "windows"), [("text", 4), ("host=a", 2)])
+async def test_a_late_scan_keeps_the_windows_that_it_has_read_ahead(log, query, windows):
+    log.scan_s = 1.5
+    reply = await log.scan(Count(step_ms=1_000, search=search_of(query)))
+    assert len(reply.steps) == windows
+    assert log.now_s == windows
+
+
+async def test_a_late_grouped_count_leaves_only_its_last_step_to_the_next_reply(log):
+    """That step may continue in a window which the scan has not begun."""
+    log.scan_s = 1.5
+    reply = await log.scan(Count(step_ms=1_000, by=("host",), search=TEXT))
+    assert len(reply.steps) == 3
+    assert reply.next == ids.last_id(NOW_MS + 2_999)
+
+
+async def test_a_late_scan_suggests_cuts_from_its_cursor_by_its_speed(log, suggestions):
+    log.now_s, log.scan_s = 100, 1.5
+    page = await log.scan(Read(after="", limit=100, scanners=3))
+    [asked] = suggestions
+    assert page.cuts == (end_of(11),)
+    assert asked.cursor == end_of(2)
+    assert asked.split_ratio == pytest.approx(SPLIT_SHARE * 1.5 / 2)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"scanners": 0}, {"limit": 1}, {"after": end_of(10)}],
+    ids=["not asked for", "full in time", "at the end"],
+)
+async def test_a_scan_suggests_no_cuts_that_its_client_cannot_use(log, suggestions, options):
+    log.scan_s = 1.5
+    assert not (await log.scan(Read(**{"after": "", "limit": 100, "scanners": 3} | options))).cuts
+    assert not suggestions
+
+
+@pytest.mark.usefixtures("suggestions")
+@pytest.mark.parametrize("reason", [None, "own machine", "free processors", "archive", "no search", "one thread"])
+async def test_a_scan_is_divided_unless_its_threads_fill_the_machine_of_all_nodes(log, reason, monkeypatch):
+    log.shares_machine = reason != "own machine"
+    log.has_archive = reason == "archive"
+    monkeypatch.setattr(threads, "USES_ALL_PROCESSORS", reason != "free processors")
+    options = {"scanners": 3} if reason == "no search" else {"scanners": 3, "search": TEXT}
+    request = Read(after="", limit=100, **options) if reason == "one thread" else Count(step_ms=1_000, **options)
+    assert bool((await log.scan(request)).cuts) == bool(reason)
+
+
+def test_a_cancelled_scan_is_not_divided(log, suggestions):
+    limits = ScanLimits(0)
+    scan = Scan.of(Read(after="", limit=100, scanners=3), limits, None)
+    scan.advance(log, limits)
+    limits.cancel()
+    assert not scan.reply(log).cuts
+    assert not suggestions
+
+
+def test_a_repeated_attempt_continues_a_count_but_begins_a_page_again(log):
+    """A page may already have a part of the window that failed."""
+    limits = ScanLimits(0)
+    count, read = Count(step_ms=1_000), Read(after="", limit=100)
+    counting, reading = Scan.of(count, limits, None), Scan.of(read, limits, None)
+    counting.advance(log, limits)
+    reading.advance(log, limits)
+    assert Scan.of(count, limits, counting).cursor == end_of(1)
+    assert Scan.of(read, limits, reading).cursor is None
+
+
+def test_each_turn_of_a_scan_has_its_own_deadline(log):
+    scan = Scan.of(Count(step_ms=1_000), ScanLimits(0), None)
+    scan.advance(log, ScanLimits(2.5))
+    assert scan.cursor == end_of(3)
+
+
+@pytest.mark.parametrize(
+    ("options", "windows"),
+    [
+        ({"ticket": 1}, 3),
+        ({}, 1),
+        ({"ticket": 1, "search": search_of("host=a")}, 1),
+    ],
+    ids=["needs it", "cannot wait", "is exact without it"],
+)
+async def test_a_step_with_many_values_gets_overtime_if_its_client_can_wait(log, options, windows):
+    log.lists = WINDOWS[:3]
+    reply = await log.scan(Count(step_ms=ALL_MS, by=("host",), **options))
+    assert len(log.turns) == windows
+    assert reply.next == (None if windows == 3 else end_of(1))
+    assert dict(reply.summaries[0].values)["a"] == windows
+
+
+async def test_overtime_has_an_end(log):
+    log.scan_s = 1.5 / scanner.OVERTIME
+    assert (await log.scan(Count(step_ms=ALL_MS, by=("host",), ticket=1))).next == end_of(2)
+
+
+@pytest.mark.parametrize(("memory", "turns"), [(ROOMY, "ababab"), (LITTLE_MEMORY, "abaabb")], ids=["small", "large"])
+@in_virtual_time
+async def test_only_one_large_count_continues_at_a_time(log, memory, turns):
+    log.lists, log.memory = WINDOWS[:3], memory
+    shared, request = scanner.Scanner(log), Count(step_ms=ALL_MS, by=("host",), ticket=1)
+    replies = await at_once(a=shared.scan(request), b=shared.scan(request))
+    assert "".join(log.turns) == turns
+    assert [reply.steps[0].messages for reply in replies] == [9, 9]
+
+
+@in_virtual_time
+async def test_a_large_count_that_gets_no_turn_in_its_overtime_returns_what_it_has(log):
+    log.lists, log.memory, log.waits_s = WINDOWS[:3], LITTLE_MEMORY, {"a": 100, "b": 101}
+    shared, request = scanner.Scanner(log), Count(step_ms=ALL_MS, by=("host",), ticket=1)
+    first, second = await at_once(a=shared.scan(request), b=shared.scan(request))
+    assert first.next is None
+    assert second.next == end_of(1)
+    assert second.steps[0].messages == 3
+
+
+@pytest.mark.parametrize("free_bytes", [0, 2**62], ids=["on the disk", "in memory, if the disk is full"])
+@in_virtual_time
+async def test_a_large_table_waits_until_another_has_ended(log, free_bytes, monkeypatch, tmp_path):
+    spilling, original = [], TableReducer.spill
+
+    def noted_spill(reducer):
+        spilling.append(asyncio.current_task().get_name())
+        original(reducer)
+
+    monkeypatch.setattr(TableReducer, "spill", noted_spill)
+    monkeypatch.setattr(spill, "FREE_BYTES", free_bytes)
+    log.lists, log.memory, log.folder = WINDOWS[:3], LITTLE_MEMORY, tmp_path
+    shared, request = scanner.Scanner(log), table_request(BY_HOST)
+    _, pages = await at_once(a=shared.table(request), b=shared.table(request))
+    assert "".join(log.turns) == "abaabb"
+    assert spilling == ["b"]
+    assert list(Answer(pages).rows()) == [[host, 3] for host in HOSTS]
+
+
+@pytest.mark.parametrize(
+    ("memory", "trial_turns", "turns"),
+    [(ROOMY, 2, "bbaa"), (ROOMY, 1, "baabb"), (LITTLE_MEMORY, 2, "baabb")],
+    ids=["quick", "slow", "large"],
+)
+@in_virtual_time
+async def test_only_a_quick_and_small_table_passes_the_running_ones(log, memory, trial_turns, turns, monkeypatch):
+    monkeypatch.setattr(scanner, "TABLES", 1)
+    monkeypatch.setattr(scanner, "TRIAL_TURNS", trial_turns)
+    log.lists, log.memory, log.waits_s = WINDOWS[:2], memory, {"a": 10}
+    shared, request = scanner.Scanner(log), table_request(BY_HOST)
+    _, pages = await at_once(a=shared.table(request), b=shared.table(request))
+    assert "".join(log.turns) == turns
+    assert Answer(pages).messages == 6
+
+
+async def test_a_table_whose_last_stages_overrun_is_refused_as_too_costly(log, monkeypatch):
+    monkeypatch.setattr(answer, "BATCH_S", -1)
+    log.lists = WINDOWS[:1]
+    with pytest.raises(InvalidMessageError) as refusal:
+        await scanner.Scanner(log).table(table_request(f"{BY_HOST} | where host=a"))
+    assert refusal.value.cause is Cause.COSTLY_SEARCH
+
+
+async def test_the_last_stages_of_a_table_have_the_limits_of_the_node_and_stop_with_its_request(log, monkeypatch):
+    given = []
+    monkeypatch.setattr(answer, "pages_of", lambda _reducer, _unmatched, limits: given.append(limits))
+    log.lists, log.memory = WINDOWS[:1], LITTLE_MEMORY
+    shared = scanner.Scanner(log)
+    await shared.table(table_request(BY_HOST))
+    [limits] = given
+    assert limits.memory == shared.memory
+    with pytest.raises(OverrunError):
+        limits.budget.check()
+
+
+async def test_the_unmatched_messages_of_a_count_are_reported_by_step(log):
+    log.lists, log.scan_s = WINDOWS[:2], 60
+    reply = await log.scan(Count(step_ms=1_000, search=search_of('| extract "took <ms>ms"')))
+    assert list(reply.unmatched) == [(ids.last_id(NOW_MS + 999), 3), ("", 3)]
+
+
+@pytest.mark.parametrize(
+    ("scan_request", "reads_texts", "reads_all"),
+    [
+        (Read(after="", limit=1), False, False),
+        (Read(after="", limit=1, search=TEXT), True, False),
+        (Count(step_ms=1_000, by=("host",)), False, True),
+        (Count(step_ms=1_000, group=("host", "@pattern")), True, True),
+    ],
+)
+async def test_a_scan_tells_the_storage_what_it_will_read(log, scan_request, reads_texts, reads_all):
+    """The storage then fetches no texts from the bucket for a scan that needs none."""
+    await log.scan(scan_request)
+    assert log.options["reads_texts"] == reads_texts
+    assert log.options["reads_all"] == reads_all
+
+
+def test_the_windows_of_a_repeated_scan_shrink_by_its_narrowing_and_have_a_budget(log):
+    limits = ScanLimits(0, narrowing=32)
+    scan = Scan.of(
+        Count(step_ms=1_000, group=("host",), search=search_of(" ".join("abcdefghijklmnopqrst"))), limits, None
+    )
+    scan.advance(log, limits)
+    assert log.options["cost"] == 20 * 32 + 1
+    assert log.options["usual_cost"] == 20 * 32 + 1
+    assert limits.budget.limit_s == BATCH_S
