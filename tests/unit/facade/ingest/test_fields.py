@@ -391,3 +391,19 @@ def test_important_fields_leave_no_room_for_the_rest():
 
 def test_only_texts_are_truncated():
     assert 10**99 == fields_of({"n": 10**99, "dump": "x" * 900}, fields_bytes=350)["n"]
+
+
+def test_a_number_keeps_its_spelling_without_a_repair():
+    (encoded,) = FieldEncoder(Limits()).encode_ordinary(["a"], [{"price": number("1.50")}])
+
+    assert {"price": 1.5, SPELLINGS: "1.50"} == json.loads(encoded)
+
+
+@pytest.mark.parametrize(
+    "shared", [{"dump": "x" * 4_000}, {f"f{number}": 1 for number in range(40)}], ids=["large", "many"]
+)
+def test_shared_fields_over_a_limit_take_three_quarters_of_it(shared):
+    encoded = FieldEncoder(Limits(fields=32, fields_bytes=2_048), shared).shared_json
+
+    assert len(encoded) <= 1_536
+    assert len(json.loads(encoded)) <= 24

@@ -12,6 +12,7 @@ from facade.ingest.fields import FEWEST_ROWS, GAP
 from facade.ingest.formats import loki
 from facade.ingest.layouts import MOST_HOLES
 from facade.ingest.maker import MessageMaker
+from facade.ingest.records import LogRecord, Push, RecordRun
 from facade.ingest.runs import RunReader
 from tests.support.ingest import converted
 
@@ -253,3 +254,56 @@ def test_a_line_with_large_fields_keeps_its_text_while_the_notes_fit():
 
     assert "paid" == message.msg
     assert line == restored(message)
+
+
+def test_a_run_whose_lines_differ_in_their_metadata_has_the_notes_of_single_lines():
+    line, metadata = '{"msg":"a","n":1}', {"trace_id": "t"}
+
+    first, *_, last = pushed(*[line] * FEWEST_ROWS, metadata=metadata, bare=1)
+
+    assert pushed(line)[0].fields == first.fields
+    assert pushed(line, metadata=metadata)[0].fields == last.fields
+
+
+def test_a_label_that_is_no_text_comes_back_from_a_run_as_from_a_single_line():
+    line, labels = '{"msg":"a","n":1}', {"port": 80}
+
+    assert {"port": "80"}.items() <= as_pushed(pushed(*[line] * FEWEST_ROWS, labels=labels)[-1]).stream.items()
+    assert pushed(line, labels=labels)[0].fields == pushed(*[line] * FEWEST_ROWS, labels=labels)[-1].fields
+
+
+@pytest.mark.parametrize("time", [TIME, "2026-11-24T08:00:00.123456789Z", "2026-11-24 08:00:00+0000"])
+def test_a_run_with_times_has_the_notes_of_a_single_line(time):
+    line = f'{{"msg":"a","time":"{time}"}}'
+
+    assert pushed(line)[0].fields == pushed(*[line] * FEWEST_ROWS)[-1].fields
+
+
+def test_a_plain_line_that_loses_its_end_to_a_limit_does_not_keep_it_in_the_layout():
+    line = "a" * 30
+    run = RecordRun.of([LogRecord(line, {}, push=Push(line, {}, {}))])
+
+    (message,) = converted([run], Limits(message_bytes=20))
+
+    assert line == fields_of(message.fields)[REMAINDER]
+    assert line == restored(message)
+
+
+def test_a_line_that_is_too_long_keeps_its_other_values_in_their_places():
+    members = {"msg": "m" * 300, "sql": "s" * 300, "dump": "x" * 70_000}
+
+    (message,) = pushed(json.dumps(members))
+    kept = json.loads(restored(message))
+
+    assert GAP in kept["dump"]
+    assert members["msg"] == kept["msg"] == message.msg
+    assert members["sql"] == kept["sql"]
+
+
+def test_metadata_with_too_many_names_loses_some_and_the_labels_stay():
+    metadata = {f"{number:0120}": "v" * 400 for number in range(300)}
+
+    sent = as_pushed(pushed("a", metadata=metadata)[0])
+
+    assert "web" == sent.stream["app"]
+    assert 0 < len(sent.metadata) < len(metadata)

@@ -389,3 +389,48 @@ def test_the_job_in_a_line_names_no_service_but_that_of_a_shipper_does():
 )
 def test_no_level_is_added_without_its_logger_or_beside_a_usual_one(text, fields, attributes):
     assert fields == read(text, fields, **attributes).fields
+
+
+def test_a_sentence_that_starts_like_a_prefix_gives_its_time_but_no_fields():
+    record = read(f"{TIME} backup failed: no space")
+
+    assert TIME_NS == ns_of(record.time)
+    assert {} == record.fields
+
+
+@pytest.mark.parametrize(("rest", "hours"), [("paid", 1), ('{"msg":"paid"}', 0)])
+def test_a_time_after_the_name_of_a_container_replaces_that_of_a_shipper_only_before_a_structure(rest, hours):
+    record = read(f"web-1  | {TIME} {rest}", time=TIME_NS + HOUR_NS)
+
+    assert TIME_NS + hours * HOUR_NS == ns_of(record.time)
+
+
+def test_the_time_of_a_prefix_stands_against_that_of_the_line():
+    record = read(f'web-1  | {TIME} {{"msg":"a","time":"2026-11-24T07:00:00Z"}}')
+
+    assert TIME_NS == ns_of(record.time)
+    assert {"container": "web-1", "time": "2026-11-24T07:00:00Z"} == record.fields
+
+
+def test_a_relayed_line_of_syslog_has_the_time_of_its_outer_prefix():
+    record = read(f'{TIME} relay-1 relay[1]: {{"msg":"2026-11-24T07:00:00Z web-1 shop[7]: paid"}}')
+
+    assert TIME_NS == ns_of(record.time)
+
+
+def test_an_access_line_with_an_impossible_date_keeps_the_guessed_time():
+    record = read(ACCESS.replace("24/Nov", "31/Nov"), time=TIME_NS, dated=Dated.GUESSED)
+
+    assert TIME_NS == record.time
+
+
+def test_an_exact_time_replaces_a_guessed_one_although_that_has_a_zone():
+    line = f'{TIME} web-1 shop[7]: {{"msg":"a","time":"2026-11-24T07:00:00Z"}}'
+
+    assert TIME_NS - HOUR_NS == ns_of(read(line, time=TIME_NS, dated=Dated.GUESSED).time)
+
+
+def test_a_time_that_is_not_rfc_3339_does_not_interrupt_a_run():
+    _, run, _ = LineReader().in_runs(['ts="2026/11/24 08:00:00" msg=a'] * (FEWEST_ROWS + 2))
+
+    assert TIME_NS == run.ns()[0]

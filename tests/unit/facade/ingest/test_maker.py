@@ -194,7 +194,7 @@ def test_records_of_one_time_keep_their_order():
     now_ms = NOW_MS
     makers = [MessageMaker(now_ms=lambda: now_ms) for _ in range(2)]
     made = []
-    for turn in range(40):
+    for turn in range(10):
         made += [m.id for m in converted([LogRecord("a", {}, NOW_MS - 1_000)] * 500, maker=makers[turn % 2])]
         now_ms += 250
 

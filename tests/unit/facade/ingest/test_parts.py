@@ -5,7 +5,7 @@ import json
 import pytest
 
 from common.config import Limits
-from facade.ingest.fields import CUT, DROPPED, FieldEncoder
+from facade.ingest.fields import CUT, DROPPED, LONG_CHARACTERS, FieldEncoder
 from facade.ingest.lines import LineReader
 from facade.ingest.parts import PART, CutRecord, Divider, word_end
 from facade.ingest.records import Dated, LogRecord, RecordRun
@@ -194,3 +194,26 @@ def test_a_field_with_a_long_name_follows_as_text_if_the_record_is_divided_anywa
 
     assert [PART] == [*first.fields]
     assert rest[0].text.startswith(f"{name}: 1")
+
+
+def test_a_record_whose_text_fits_but_whose_long_name_would_be_truncated_is_divided():
+    name = "n" * (LONG_CHARACTERS + 1)
+
+    divided = [*Divider(Limits(), {}, {}).parts(LogRecord("failed", {name: 1}))]
+
+    assert ["failed", f"{name}: 1"] == [part.text for part in divided]
+
+
+def test_a_record_is_divided_if_it_would_lose_fields_without_a_rest():
+    fields = {f"{prefix}{name}": 1 for prefix in ("", "@", "_", "dd.") for name in ("level", "lvl", "app", "service")}
+
+    first, last = parts(LogRecord("failed", fields | {"user": "ada"}))
+
+    assert "user" not in first.fields
+    assert "user: ada" in last.text
+
+
+def test_a_long_text_keeps_all_fields_in_its_first_part_while_they_fit():
+    fields = {"k": {"dump": "x" * 2_500}}
+
+    assert fields | {PART: "1/3"} == parts(LogRecord(LONG, fields))[0].fields

@@ -15,6 +15,7 @@ from facade.peer import PEER
 from tests.support.facade import NODES, ManualScheduler
 from tests.support.ingest import stored
 from tests.support.pushes import PUSHES
+from tests.support.selection.cases import quick_only
 
 
 class StubPeer:
@@ -64,7 +65,7 @@ def test_a_request_that_differs_is_no_repeat(system, other):
 
 
 @pytest.mark.parametrize("fault", ["cut", "kill"])
-@pytest.mark.parametrize("peer", [GONE, WAITS])
+@pytest.mark.parametrize("peer", quick_only([WAITS], [GONE, WAITS]))
 def test_the_repeat_of_a_failed_request_stores_what_is_missing(system, http, fault, peer):
     """Equal lines within a request stay apart."""
     for node in NODES:

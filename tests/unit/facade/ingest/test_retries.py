@@ -9,7 +9,6 @@ from common.config import Limits
 from common.protocol.content import MESSAGE_BYTES, Message, canonical
 from facade.ingest.fields import CUT, DROPPED, GAP, REST
 from facade.ingest.retries import may_be_stored_differently, same_document, same_line, same_record, same_text
-from tests.support.facade import MemorySystem
 
 RECORDS = "/v1/messages?msg_field=msg&key_field=key"
 LABELS = {f"label-{number}": number for number in range(40)}
@@ -32,9 +31,8 @@ TRACE = "first" + "x" * 30_000 + "last"
         (RECORDS, "paid", {"trace": "other", CUT: "trace"}, {"trace": TRACE}, False),
     ],
 )
-def test_a_retry_of_what_an_earlier_release_stored_is_replayed(path, text, fields, retry, is_replayed):
+def test_a_retry_of_what_an_earlier_release_stored_is_replayed(system, path, text, fields, retry, is_replayed):
     """Another record with the same key remains a conflict, and the first message stays as it is."""
-    system = MemorySystem()
     system.client.append(Message(ids.new_id(), text, canonical(fields) if fields else "", key="k"))
     http = system.http()
     posted = http.simulate_post(path, json={"msg": "paid", **retry}, headers={"Idempotency-Key": "k"})
@@ -238,3 +236,7 @@ def test_a_record_of_the_journal_may_have_been_stored_whole_because_its_message_
 )
 def test_a_stored_field_that_the_retry_lacks_needs_an_explanation(text, fields, kept, is_same):
     assert is_same == bool(same_document(message_of(text, fields), message_of(text, kept), Limits()))
+
+
+def test_only_a_name_below_extra_is_taken_for_a_contradicted_member():
+    assert not same_record(message_of("a", {"n": 1, "other.n": 2}), message_of("a", {"n": 1}))
