@@ -7,11 +7,15 @@ import pytest
 
 from common.client.log import LogClient, loop_time
 from common.errors import UnavailableError
-from common.protocol.alerts import Match
+from common.protocol.alerts import FindErased, Match
 from common.protocol.messages import Code, Failure
-from common.protocol.tables import Tabulate
+from common.protocol.tables import Tabulate, Tabulated
+from nodes.alerts.active_rule import CHANGE_ATTEMPTS
+from nodes.alerts.conditions.tables import Tables
+from nodes.alerts.courier import DEFECT
 from nodes.alerts.evaluator import RuleEvaluator
 from nodes.alerts.service import POLICY
+from tests.support.alert_log import BROKEN
 from tests.support.alert_world import START_MS, AlertWorld
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.evaluation import discovery_of
@@ -20,10 +24,14 @@ HOUR_MS = 3_600_000
 
 
 class Term:
-    """An evaluator on the clock of host `c`. Its logging node refuses the types of request in `refused`."""
+    """An evaluator on the clock of host `c`. Its logging node refuses the types of request in `refused`.
+
+    A table takes `table_s`, and is refused for the reason `table_refusal` if there is one.
+    """
 
     def __init__(self, world, predecessor_epoch_ms):
         self.refused, self.asked = (), []
+        self.table_s, self.table_refusal = 0, ""
         self._world = world
         discovery = discovery_of(self._handle)
         client = LogClient(discovery, POLICY, None)
@@ -45,6 +53,10 @@ class Term:
         self.asked.append(type(request))
         if isinstance(request, self.refused):
             return Failure(code=Code.STARTING, reason="joining")
+        if isinstance(request, Tabulate):
+            await sleep(self.table_s)
+            if self.table_refusal:
+                return Tabulated(rows=b"[]", refusal=self.table_refusal, node="c")
         return await self._world.logs["c"].handle(request)
 
 
@@ -348,3 +360,123 @@ async def test_an_evaluator_that_stops_within_a_backlog_leaves_its_heartbeats_to
         await term.rounds(2)
 
     assert hosts == set(world.told("r"))
+
+
+@in_virtual_time
+async def test_a_report_lists_the_groups_with_their_values_only_for_the_rule_that_is_asked_for():
+    world = world_with("boom | stats count() as n by host", window="1s")
+    world.define("other", "boom", by="host", cooldown="1h")
+    async with evaluating(world) as term:
+        world.post_from("db", "boom")
+        await term.rounds()
+        await sleep(0.8)
+        await term.rounds()
+        reports = {report.name: report for report in term.evaluator.reports("")}
+
+        assert [(("n", 1),)] == [firing.values for firing in term.report.groups]
+        assert term.report.caveats is None
+        assert () == reports["r"].groups
+        assert 1 == reports["r"].firing == reports["other"].firing
+
+
+@in_virtual_time
+async def test_an_end_does_not_change_when_a_rule_has_last_fired():
+    world = world_with(absent="1s")
+    async with evaluating(world) as term:
+        await sleep(2)
+        await term.rounds()
+        fired_ms = term.report.last_fired_ms
+        await sleep(1)
+        world.post("boom")
+        await term.rounds()
+
+        assert {"": ["firing", "resolved"]} == world.told("r")
+        assert 0 < fired_ms == term.report.last_fired_ms
+
+
+@in_virtual_time
+async def test_a_rule_whose_windows_are_refused_is_shown_as_broken():
+    world = world_with(above=0, window="1h")
+    async with evaluating(world) as term:
+        term.table_refusal = "too many groups"
+        world.post("boom")
+        await term.rounds()
+
+        assert "too many groups" in term.report.error
+        assert term.report.is_broken
+
+
+@in_virtual_time
+async def test_a_slow_table_is_asked_for_once_and_holds_up_no_other_rule():
+    world = world_with(above=0, window="1h")
+    world.define("other", "bang")
+    async with evaluating(world) as term:
+        term.table_s = 2
+        term.asked.clear()
+        for text in ("boom", "boom", "bang"):
+            world.post(text, count=2)
+            await term.evaluator.round()
+        await sleep(0.1)
+
+        assert world.told("other")
+        assert not world.told("r")
+        assert 1 == term.asked.count(Tabulate)
+
+
+@in_virtual_time
+async def test_a_defect_in_the_query_of_a_rule_shows_as_its_error(monkeypatch):
+    monkeypatch.setattr(Tables, "counts", None)
+    async with evaluating(world_with(above=0, window="1h")) as term:
+        assert DEFECT == term.report.error
+
+
+@in_virtual_time
+async def test_an_entry_that_cannot_be_matched_is_skipped_up_to_its_change():
+    world = world_with(BROKEN)
+    world.post("boom")
+    world.define("r", "boom")
+    world.post("boom")
+    async with evaluating(world) as term:
+        for _ in range(CHANGE_ATTEMPTS + 1):
+            await sleep(1)
+            await term.rounds()
+
+        assert not term.report.error
+    assert 1 == world.receivers.counted()
+
+
+@pytest.mark.parametrize("saves", [True, False])
+@in_virtual_time
+async def test_only_an_orderly_stop_stores_the_time_of_a_rule(saves):
+    world = world_with(absent="1h")
+    async with evaluating(world, saves=saves) as term:
+        await term.rounds(2)
+        before = world.logs["c"].end()
+
+    assert saves == (before != world.logs["c"].end())
+
+
+@in_virtual_time
+async def test_an_erasure_of_a_group_spares_the_same_values_in_another_rule_that_has_lost_a_group_too():
+    world = world_with(by="user", above=0, window="1h")
+    world.define("other", "bang", by="user", above=0, window="1h")
+    erased = world.post("boom", user="ann"), world.post("bang", user="bob")
+    world.post("boom", user="bob")
+    async with evaluating(world) as term:
+        world.erase(*erased)
+        await sleep(5)
+        await term.rounds(2)
+
+    assert {"ann": ["firing"], "": ["unwatched"], "bob": ["firing"]} == world.told("r")
+
+
+@in_virtual_time
+async def test_erasures_are_looked_for_every_five_seconds():
+    world = world_with(by="user")
+    world.post("boom", user="ann")
+    async with evaluating(world) as term:
+        await term.rounds(2)
+        assert 1 == term.asked.count(FindErased)
+        await sleep(5)
+        await term.rounds()
+        assert 2 == term.asked.count(FindErased)

@@ -7,13 +7,15 @@ from asyncio import sleep
 import pytest
 from msgspec.structs import replace
 
+from common.client.log import loop_time
 from common.config import NotifySettings
 from common.errors import DeliveryError, FailureScope
+from common.protocol.alerts import RuleReport
 from common.protocol.content import Message
 from common.protocol.notifications import Notification, Occasion
 from nodes.alerts import backlog, delivery_queue
 from nodes.alerts.destinations.services import SERVICES, limits_of
-from nodes.alerts.outbox import RECONCILE_S
+from nodes.alerts.outbox import RECONCILE_S, STOP_S
 from tests.support.alert_world import new_id
 from tests.support.outbox import heard, mute, notify, report, term, world_with_rule
 from tests.support.virtual_time import in_virtual_time
@@ -736,3 +738,107 @@ async def test_an_erasure_ends_only_its_group_and_removes_it_from_the_topic_with
 
         assert [(("host",), ("b",))] == [*outbox.firing("r")]
     assert not any("private" in message.msg for message in world.logs["c"].between(internal=True))
+
+
+@in_virtual_time
+async def test_an_orderly_stop_waits_for_the_request_under_way_so_that_a_successor_does_not_repeat_it():
+    world = world_with_rule(**ABSENT)
+    world.receivers.delay_s = 1
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        await sleep(0.5)
+    assert 1 == len(heard(world))
+
+    async with term(world):
+        await sleep(0.5)
+    assert 1 == len(world.receivers.attempts["ops"])
+
+
+@pytest.mark.parametrize(("saves", "took_s"), [(True, STOP_S), (False, 0)])
+@in_virtual_time
+async def test_a_stop_is_held_up_neither_by_a_hung_destination_nor_by_a_full_log(saves, took_s):
+    world = world_with_rule(**ABSENT)
+    world.receivers.delay_s = 60
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        await sleep(0.5)
+        world.is_full = True
+        notify(world, outbox, "b")
+        began_s = loop_time()
+        await outbox.close(saves=saves)
+
+        assert pytest.approx(took_s, abs=0.1) == loop_time() - began_s
+
+
+@in_virtual_time
+async def test_a_full_log_is_a_problem_only_after_five_seconds_and_until_a_commit_succeeds():
+    world = world_with_rule()
+    async with term(world, reads=False) as outbox:
+        world.is_full = True
+        notify(world, outbox, "a")
+        await sleep(4)
+        assert not outbox.problem
+        await sleep(4)
+        assert outbox.problem
+
+        world.is_full = False
+        await sleep(9)
+        assert not outbox.problem
+
+
+@in_virtual_time
+async def test_a_report_has_a_history_only_on_request_and_nothing_for_an_unknown_rule():
+    world = world_with_rule(**ABSENT)
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+
+        assert report(outbox).history
+        assert not outbox.report(RuleReport(name="r"), has_history=False).history
+        assert RuleReport(name="other") == outbox.report(RuleReport(name="other"), has_history=True)
+
+
+@pytest.mark.parametrize(("is_earlier", "query"), [(True, "earlier"), (False, "boom")])
+@in_virtual_time
+async def test_a_notification_of_an_earlier_rule_is_worded_by_it_but_goes_to_the_present_destinations(
+    is_earlier, query
+):
+    world = world_with_rule()
+    entry = world.rules()["r"]
+    match = Notification(id="1", rule="r", kind=entry.rule.kind, occasion=Occasion.FIRING, made_ms=0, group=("a",))
+    async with term(world) as outbox:
+        for _ in range(2):
+            outbox.add(
+                match, entry.origin, replace(entry.rule, query="earlier", notify=("chat",)), is_earlier=is_earlier
+            )
+        await sleep(0.5)
+
+    assert [query] == [content.rule.query for content in world.receivers.received["ops"]]
+
+
+@in_virtual_time
+async def test_an_unwatched_group_is_reported_up_to_the_present_and_without_its_count():
+    world = world_with_rule(**ABSENT)
+    async with term(world) as outbox:
+        notify(world, outbox, "a", count=5)
+        outbox.unwatch("r", [(("host",), ("a",)), (("host",), ("quiet",))])
+        await sleep(0.5)
+    _, ending = (content.notification for content in world.receivers.received["ops"])
+
+    assert ending.made_ms == ending.to_ms > 0
+    assert 0 == ending.count
+
+
+@in_virtual_time
+async def test_a_slow_destination_that_is_taken_off_a_rule_gets_one_sign_off_also_if_the_rule_is_then_removed():
+    world = world_with_rule(**ABSENT, notify=("ops", "chat"))
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        await sleep(0.5)
+        world.put("r", by=("host",), **ABSENT)
+        world.receivers.down["chat"] = 2 * RECONCILE_S + 1
+        await sleep(2 * RECONCILE_S + 2)
+        world.put("r", "")
+        world.receivers.down.clear()
+        await sleep(RECONCILE_S + 2)
+
+    assert [("a", "firing"), ("a", "unwatched")] == heard(world, "chat") == heard(world)

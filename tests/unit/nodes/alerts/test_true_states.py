@@ -15,7 +15,6 @@ from nodes.alerts.conditions.tables import Tables
 from nodes.alerts.conditions.tracing import Row
 from nodes.uptime import Uptime
 from tests.support.alert_world import HOSTS, START_MS, AlertWorld, now_ms
-from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
 
 HOUR_MS, MONTH_MS = 3_600_000, 30 * 86_400_000
@@ -45,7 +44,8 @@ async def serve(world, seconds, status, ages_ms, batch_s=2):
                 world.post_from(host, "GET", count=4, status=status, age_ms=age_ms + back_ms - 1_999)
 
 
-@pytest.mark.parametrize("kind", quick_only(list(WINDOWS)[:1], WINDOWS))
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", WINDOWS)
 @in_virtual_time
 async def test_an_incident_behind_a_late_shipper_fires_once_and_delays_no_other_end(kind):
     query, options = WINDOWS[kind]

@@ -437,3 +437,19 @@ async def test_a_window_with_matches_is_evaluated_among_empty_ones_and_keeps_its
     rule.condition.recheck()
     await rule.at(after(10))
     assert Caveats() != rule.condition.caveats
+
+
+@in_virtual_time
+async def test_an_incident_behind_a_late_shipper_fires_once_and_delays_no_other_end():
+    rule = Evaluation("boom", **THRESHOLD)
+    for minute in range(5):
+        if minute < 3:
+            rule.post(after(minute - 5), count=3)
+        if minute < 1:
+            rule.post(after(minute), host="web", count=3)
+        await rule.at(after(minute) + SECOND)
+        ended = [notification.group for notification in rule.sent if not notification.occasion.is_firing]
+        assert (minute >= 2) == (WEB in ended), minute
+        assert (minute >= 4) == (DB in ended), minute
+
+    assert 4 == len(rule.sent)

@@ -1,0 +1,79 @@
+"""With which rule and which lines a delivery is sent."""
+
+from asyncio import sleep
+
+import pytest
+from msgspec.structs import replace
+
+from common.client.log import loop_time
+from common.errors import DeliveryError, FailureScope
+from common.protocol.messages import Code, Failure
+from nodes.alerts.courier import LINES_TIMEOUT_S, Courier
+from tests.support.alert_world import now_ms
+from tests.support.notifications import content_of
+from tests.support.outbox import world_with_rule
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.alerts.evaluation import client_of
+from tests.unit.nodes.alerts.test_ledger import delivery
+from tests.unit.nodes.alerts.test_store import reader
+
+
+async def courier_of(world, handle=None):
+    return Courier(await reader(world), client_of(handle or world.logs["c"].handle), world.receivers, now_ms)
+
+
+@in_virtual_time
+async def test_a_delivery_is_sent_with_its_own_rule_dimensions_and_topics_and_the_time_that_it_has_waited():
+    world = world_with_rule()
+    courier, origin = await courier_of(world), world.rules()["r"].origin
+    pending = delivery(1, origin=origin, by=("site",), topics=("audit",), earlier=content_of(query="earlier").rule)
+    await sleep(3)
+    await courier.send([pending, delivery(2, origin=origin, state="delivered")])
+    first, repeated = world.receivers.received["ops"]
+
+    assert "earlier" == first.rule.query
+    assert {"site": "db"} == first.group
+    assert ("audit",) == first.rule.topics
+    assert pytest.approx(3_000, abs=100) == first.waited_ms
+    assert "boom" == repeated.rule.query
+    assert 0 == repeated.waited_ms
+
+
+@in_virtual_time
+async def test_a_delivery_whose_rule_is_unknown_is_neither_routed_nor_muted_nor_sent():
+    world = world_with_rule()
+    world.mute("r", 60)
+    courier, unknown = await courier_of(world), delivery(1)
+
+    assert not courier.is_routed(unknown)
+    assert not courier.is_muted(unknown)
+    assert courier.is_muted(delivery(1, origin=world.rules()["r"].origin))
+    with pytest.raises(DeliveryError, match="rule has not reached"):
+        await courier.send([unknown])
+
+
+@pytest.mark.parametrize(("down_s", "texts"), [(1, ["boom"]), (LINES_TIMEOUT_S + 1, [])])
+@in_virtual_time
+async def test_a_notification_waits_a_limited_time_for_its_lines(down_s, texts):
+    async def handle(request):
+        if loop_time() < down_s:
+            return Failure(code=Code.STARTING, reason="joining")
+        return await world.logs["c"].handle(request)
+
+    world = world_with_rule()
+    stored = delivery(1, origin=world.rules()["r"].origin)
+    stored.notification = replace(stored.notification, ids=(world.post("boom"),))
+    await (await courier_of(world, handle)).send([stored])
+
+    assert texts == [line.msg for line in world.receivers.received["ops"][0].lines]
+
+
+@in_virtual_time
+async def test_a_defect_in_one_request_is_a_failure_of_unknown_cause():
+    world = world_with_rule()
+    world.receivers.refusal = lambda _: KeyError("private")
+    with pytest.raises(DeliveryError) as caught:
+        await (await courier_of(world)).send([delivery(1, origin=world.rules()["r"].origin)])
+
+    assert FailureScope.UNKNOWN is caught.value.scope
+    assert "private" not in caught.value.reason
