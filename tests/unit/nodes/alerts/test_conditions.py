@@ -180,6 +180,7 @@ async def test_a_row_of_an_empty_window_fires_and_an_idle_log_is_not_queried():
         assert {"": ["firing", "resolved", "firing"]} == world.told("r")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_threshold_fires_at_once_without_a_query_for_each_match():
     async with AlertWorld() as world:

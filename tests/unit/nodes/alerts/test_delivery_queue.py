@@ -32,11 +32,13 @@ class ScriptedCourier:
         failures: the scope of the failure of each request with the delivery of this sequence.
         requests, times_s: the sequences in each request, and its time rounded to seconds.
         sent: the deliveries of all requests.
+        delivered_to: the recipients that a failed request has reached.
     """
 
     def __init__(self, pace):
         self.pace, self.table, self.is_mute = pace, None, False
         self.failures, self.requests, self.times_s, self.sent = {}, [], [], []
+        self.delivered_to = ()
         self.ledger = Ledger()
         self.queue = DeliveryQueue("ops", self.ledger, self, lambda: NOW_MS, NOW_MS)
 
@@ -77,7 +79,7 @@ class ScriptedCourier:
         await sleep(0.01)
         for each in deliveries:
             if scope := self.failures.get(each.sequence):
-                raise DeliveryError(f"no {each.sequence}", scope=scope)
+                raise DeliveryError(f"no {each.sequence}", scope=scope, delivered_to=self.delivered_to)
         return ""
 
 
@@ -455,3 +457,78 @@ async def test_the_end_of_an_erased_group_has_its_values_only_if_they_identify_t
 
     assert [[1], [2]] == ops.requests
     assert group == ops.sent[-1].notification.group
+
+
+@in_virtual_time
+async def test_rules_take_turns_within_the_rate_of_the_destination():
+    async with running(DeliveryLimits(batch=1, interval_s=2)) as ops:
+        await ops.add(*hosts(1, 2), changed(delivery(3), rule="other"), wait_s=5)
+
+    assert [[1], [3], [2]] == ops.requests
+    assert [0, 2, 4] == ops.times_s
+
+
+@in_virtual_time
+async def test_refused_deliveries_share_one_growing_pause_for_their_retries():
+    async with running(failures=dict.fromkeys((1, 2), FailureScope.MESSAGE)) as ops:
+        await ops.add(*hosts(1, 2), wait_s=7)
+
+    assert [0, 0, 2, 6] == ops.times_s
+
+
+@in_virtual_time
+async def test_an_outage_lets_no_state_overtake_another():
+    async with running(failures={1: FailureScope.DESTINATION}) as ops:
+        await ops.add(delivery(1), end(2), wait_s=16)
+
+    assert [[1]] * 5 == ops.requests
+
+
+@in_virtual_time
+async def test_the_next_state_gets_one_attempt_for_each_failure_of_the_one_before_it():
+    async with running(failures=dict.fromkeys((1, 2), FailureScope.UNKNOWN)) as ops:
+        await ops.add(delivery(1), end(2), wait_s=14)
+
+    assert [[1], [1], [1], [1], [2]] == ops.requests
+
+
+@in_virtual_time
+async def test_the_recipients_that_have_a_delivery_are_not_forgotten_in_a_later_outage():
+    firing = delivery(1)
+    async with running(failures={1: FailureScope.RECIPIENT}) as ops:
+        ops.delivered_to = ("a@example.org",)
+        await ops.add(firing)
+        ops.failures, ops.delivered_to = {1: FailureScope.DESTINATION}, ()
+        await sleep(2)
+
+    assert 2 == firing.attempts
+    assert ("a@example.org",) == firing.delivered_to
+
+
+@in_virtual_time
+async def test_during_a_mute_a_pager_gets_the_end_of_its_open_alert_and_nothing_after_it():
+    async with running(PAGERDUTY) as ops:
+        await ops.add(delivery(1))
+        ops.is_mute = True
+        await ops.add(end(2), delivery(3), end(4))
+
+    assert [[1], [2]] == ops.requests
+
+
+@in_virtual_time
+async def test_a_pager_gets_only_the_last_state_of_a_group_that_has_ended_and_fires_again():
+    async with running(PAGERDUTY) as ops:
+        await ops.add(delivery(1))
+        await ops.add(end(2), delivery(3))
+
+    assert [[1], [3]] == ops.requests
+
+
+@in_virtual_time
+async def test_an_end_that_nothing_could_identify_is_settled_without_a_request():
+    keyless = end(1, had_values=True)
+    async with running(PAGERDUTY) as ops:
+        await ops.add(keyless)
+
+    assert "delivered" == keyless.state
+    assert [] == ops.requests

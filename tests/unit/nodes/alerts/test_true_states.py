@@ -15,6 +15,7 @@ from nodes.alerts.conditions.tables import Tables
 from nodes.alerts.conditions.tracing import Row
 from nodes.uptime import Uptime
 from tests.support.alert_world import HOSTS, START_MS, AlertWorld, now_ms
+from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
 
 HOUR_MS, MONTH_MS = 3_600_000, 30 * 86_400_000
@@ -257,7 +258,7 @@ async def test_an_outage_of_ours_neither_ends_an_incident_nor_silences_a_healthy
         assert {"dying": ["firing"]} == world.told("hosts")
 
 
-@pytest.mark.parametrize("kind", WINDOWS)
+@pytest.mark.parametrize("kind", quick_only(["rate"], WINDOWS))
 @in_virtual_time
 async def test_a_rule_that_is_changed_after_an_outage_still_waits_for_the_shippers(kind):
     query, options = WINDOWS[kind]
@@ -582,6 +583,7 @@ def test_the_uptime_of_a_node_restarts_when_it_was_frozen_or_not_ready():
     assert [2, 4, 0, 2, 0, 2] == seen
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_cooldown_does_not_hold_the_end_of_a_burst_of_several_windows():
     async with AlertWorld() as world:

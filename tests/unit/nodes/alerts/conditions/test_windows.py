@@ -440,7 +440,7 @@ async def test_a_window_with_matches_is_evaluated_among_empty_ones_and_keeps_its
 
 
 @in_virtual_time
-async def test_an_incident_behind_a_late_shipper_fires_once_and_delays_no_other_end():
+async def test_an_incident_behind_a_late_shipper_ends_once_and_delays_no_other_end():
     rule = Evaluation("boom", **THRESHOLD)
     for minute in range(5):
         if minute < 3:
@@ -452,4 +452,4 @@ async def test_an_incident_behind_a_late_shipper_fires_once_and_delays_no_other_
         assert (minute >= 2) == (WEB in ended), minute
         assert (minute >= 4) == (DB in ended), minute
 
-    assert 4 == len(rule.sent)
+    assert [WEB, DB] == ended
