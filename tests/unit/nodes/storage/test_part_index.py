@@ -1,26 +1,33 @@
 """Tests of nodes.storage.index: a part is ruled out only if none of its messages can match."""
 
+from collections import Counter
+from pathlib import Path
 from types import SimpleNamespace
 
+import msgspec
+import pyarrow as pa
 import pytest
 
+from common import ids
 from common.errors import StoreError
 from common.protocol.content import canonical
 from nodes.storage.index import FIELD, TEXT_COLUMN, PartIndex
-from nodes.storage.segments.index import building, layout
+from nodes.storage.segments.index import building, cubes, id_filter, layout, parts
+from nodes.storage.segments.store import Segments
 from nodes.storage.values import ABOVE_ALL
+from tests.unit.nodes.storage.segments.entries import entry, id_of
 from tests.unit.nodes.storage.segments.journals import messages
 from tests.unit.nodes.storage.tiers import SIZES, holding, restarted, sent
 
 TRACE, NUMBER, ADDRESS = "4bf92f3577b34da6a3ce929d0e0e4736", "918273645546372", "10.20.30.41"
 CONTENTS = [
     (f"Trace {TRACE} from {ADDRESS}", {"app": "Web", "user": "\x1b[31mAnn\x1b[0m"}),
-    (f"order {NUMBER} failed", {"app": "db"}),
+    (f"order {NUMBER} failed", {"app": "db", "size": 12, "town": "KÖLN"}),
 ]
 
 
-def part_with(**entry):
-    return PartIndex(None, SimpleNamespace(**entry), range(2), "")
+def part_with(**attributes):
+    return PartIndex(None, SimpleNamespace(**attributes), range(2), "")
 
 
 async def indexed_journal():
@@ -74,6 +81,22 @@ async def test_an_index_keeps_the_words_and_values_of_its_part_and_rules_out_oth
         assert part.may_equal(FIELD + "user", "ann")
         assert part.has_everywhere("app")
         assert not part.has_everywhere("user")
+        assert part.may_equal(FIELD + "town", "köln")
+        assert part.may_contain(FIELD + "user", "ann")
+        assert not part.may_contain(FIELD + "user", "bob")
+
+        app, size, user = (FIELD + name for name in ("app", "size", "user"))
+        assert [user] == list(filter(part.may_have_colours, (TEXT_COLUMN, app, size, user)))
+        assert [] == part.unchecked_for_colours()
+        assert [TEXT_COLUMN, user] == part.candidates_for_word([TEXT_COLUMN, app, user], "order")
+        assert [] == part.candidates_for_word([TEXT_COLUMN, app, user], NUMBER[:4:-1])
+        assert [size] == part.candidates_for_number([app, size], "34")
+        assert part.may_have_shape("failed")
+        assert not part.may_have_shape("absent")
+        shapes = part.text_shapes().indices
+        assert [False, True] == part.shapes_proving("failed").take(shapes).to_pylist()
+        assert [False, True] == part.shapes_allowing(f"order {NUMBER}").take(shapes).to_pylist()
+        assert part.shapes_proving(f"order {NUMBER}") is None
 
     await (await indexed_journal()).long_read(check)
 
@@ -90,3 +113,114 @@ async def test_a_damaged_section_fails_the_read_instead_of_ruling_out_matches():
 
     with pytest.raises(StoreError, match="checksum of its index"):
         await restarted(journal).long_read(lambda snapshot: only_part(snapshot).may_contain(TEXT_COLUMN, "failed"))
+
+
+# Indexes that are made by hand
+
+BARE_ENTRY = layout.PartEntry(2, id_of(0), id_of(9), [], [], [], [TEXT_COLUMN], [], [])
+
+
+def stored_parts(*built, first_s=0, last_s=9, damage=lambda data: data):
+    """Write the indexes of some parts as a file has them, and open them."""
+    footer = b"footer"
+    data = b"PAR1" + damage(b"".join(layout.serialised(built))) + footer + len(footer).to_bytes(4, "little") + b"PAR1"
+    segment = entry(first_s, last_s, size_bytes=len(data))
+    return parts.parts_of(Segments(SimpleNamespace(path=Path())), segment, lambda start, end: data[start:end])
+
+
+def part_of(shapes, sections=(), **attributes):
+    sections = {layout.SHAPES: msgspec.msgpack.encode(shapes), **dict(sections)}
+    return layout.pack(msgspec.structs.replace(BARE_ENTRY, **attributes), sections)
+
+
+def test_each_part_has_its_own_rows_and_sections():
+    shapes = [b"short", b"long and compressible " * 20, b"last"]
+    stored = stored_parts(*(part_of({TEXT_COLUMN: joined}, length=length) for length, joined in enumerate(shapes, 1)))
+
+    assert [range(1), range(1, 3), range(3, 6)] == [part.rows for part in stored]
+    assert shapes == [part.shapes(TEXT_COLUMN) for part in stored]
+    assert stored[1].entry.sections[layout.SHAPES].size < 100
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        {"first_s": 1},
+        {"last_s": 8},
+        {"damage": lambda data: data[:-16] + bytes(4) + data[-12:]},
+        {"damage": lambda data: data[:-16] + b"\xff" * 4 + data[-12:]},
+    ],
+    ids=["another first id", "another last id", "no size", "larger than the file"],
+)
+def test_a_directory_that_does_not_fit_its_file_is_damage(fault):
+    with pytest.raises(StoreError, match="directory of its index"):
+        stored_parts(part_of({}), **fault)
+
+
+def test_an_earlier_index_rules_out_nothing_in_a_column_that_may_have_colours_until_a_scan_has_checked_it():
+    plain, coloured, unknown = columns = [FIELD + name for name in ("plain", "coloured", "unknown")]
+    (part,) = stored_parts(part_of({plain: b"word", coloured: b"\x1b[mword"}, text_columns=columns))
+    assert [coloured, unknown] == list(filter(part.may_have_colours, [*columns, FIELD + "number"]))
+    assert [unknown] == part.unchecked_for_colours()
+    assert part.may_contain(unknown, TRACE)
+    assert part.may_have_shape("anything")
+
+    part.confirm_no_colours(unknown)
+    assert [] == part.unchecked_for_colours()
+    assert not part.may_contain(unknown, TRACE)
+
+
+def test_levels_of_unknown_rules_are_trusted_only_after_a_scan_has_confirmed_them():
+    first, second = stored_parts(*[part_of({}, levels=["info"], level_rules=1_000)] * 2)
+    assert "error" in first.levels()
+    first.confirm_levels()
+    assert ["info"] == first.levels()
+    assert "error" in second.levels()
+
+
+def test_a_word_is_ruled_out_if_it_is_longer_than_each_value_of_its_column():
+    column = FIELD + "trace"
+    everything = {layout.IDS + column: id_filter.EVERYTHING}
+    (part,) = stored_parts(part_of({}, everything, hashed_columns=[column], longest_values={column: 4}))
+    assert part.may_contain(column, "four")
+    assert not part.may_contain(column, "fives")
+
+
+@pytest.mark.parametrize(
+    ("longest", "grams", "expected"), [(32, 400, True), (32, 396, True), (32, 395, False), (24, 300, False)]
+)
+def test_a_column_has_whole_ids_only_if_nearly_all_of_its_values_are_long_ones(longest, grams, expected):
+    assert expected == id_filter.has_whole_ids(100, longest, grams)
+
+
+def test_a_hex_string_rules_out_a_part_only_if_it_has_a_whole_gram_wherever_it_begins():
+    assert [] == id_filter.keys_of_word(TRACE[:14])
+    assert 1 == len(id_filter.keys_of_word(TRACE[:15]))
+    assert 1 == len(id_filter.keys_of_word(f"-{TRACE[:8]}"))
+    assert [] == id_filter.without_decimal(id_filter.keys_of_word("a" + "1" * 14))
+    assert 1 == len(id_filter.without_decimal(id_filter.keys_of_word(TRACE)))
+
+
+@pytest.mark.parametrize("most_keys", [cubes.MOST_KEYS, 1], ids=["few keys", "many keys"])
+def test_cubes_count_each_combination_of_level_and_fields_including_absent_values(monkeypatch, most_keys):
+    monkeypatch.setattr(cubes, "MOST_KEYS", most_keys)
+    columns = {
+        "level": ["info", "info", "error", "info", "info"],
+        "app": ["web", None, "web", "web", None],
+        "host": ["a", "b", "a", "a", None],
+        "long": ["x" * (cubes.MOST_VALUE_BYTES + 1)] * 5,
+    }
+    encoded = {name: pa.array(values).dictionary_encode() for name, values in columns.items()}
+    message_ids = [ids.id_at(cubes.MINUTE_MS * 10**6 + offset_ns, 0) for offset_ns in (0, 0, 0, 500_000, 600_000)]
+    times = pa.array(map(ids.time_ms, message_ids))
+    built = cubes.build(pa.chunked_array([message_ids]), times, encoded.pop("level"), encoded, lambda: None)
+
+    assert [[], ["app"], ["host"], ["app", "host"]] == [names for names, _ in built]
+    for names, cube in built:
+        axes = [
+            [[*values, None][code] for code in codes] for values, codes in zip(cube.values, cube.codes, strict=True)
+        ]
+        combinations = list(zip(*axes, strict=True))
+        rows = list(zip(*(columns[name] for name in ["level", *names]), strict=True))
+        assert Counter(rows) == dict(zip(combinations, cube.counts, strict=True))
+        assert Counter(rows[:3]) == {combinations[index]: count for index, count in cube.on_minute.items()}

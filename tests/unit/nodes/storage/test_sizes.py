@@ -6,10 +6,13 @@ from common import ids
 from common.cluster.ids import ClusterId
 from common.protocol.position import Position
 from nodes.storage.db.tables import NEAR_ROWS, set_meta
-from nodes.storage.values import Retention, TopicSize, hour_of
+from nodes.storage.log import totals
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.values import HOUR_MS, Retention, SegmentLimits, TopicSize, Usage, hour_of
 from nodes.storage.write import retention
 from tests.support.nodes.journals import ORIGIN, commit_own, expire, opened, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.unit.nodes.storage.segments.entries import entry
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
 from tests.unit.nodes.storage.test_topic_cutoffs import new_journal
 from tests.unit.nodes.storage.tiers import in_rows_and_files
@@ -151,3 +154,32 @@ async def test_only_the_wanted_ids_of_a_long_list_are_found():
 
     assert {entries[2].id} == await journal.known_ids(wanted)
     assert [entries[2].id] == [erasure.id for erasure in await journal.plan_erasure(*wanted)]
+
+
+@pytest.mark.parametrize(
+    ("limits", "segment_bytes"),
+    [(SegmentLimits(segment_rows=50), 500), (SegmentLimits(segment_bytes=1_000), 250)],
+    ids=["full of rows", "full of bytes"],
+)
+def test_the_size_of_a_full_segment_is_estimated_from_the_limit_that_it_reaches_first(limits, segment_bytes):
+    journal = new_journal()
+    log = LogWriter(journal.tables.connection, journal.engine.segments)
+    log.add(entry(0, 9, 100, topic="app", content_bytes=4_000), [], [(HOUR, 100, 0)])
+    assert {"app": Usage(1_000, 0, segment_bytes)} == totals.usages(log, ["app"], limits)
+
+
+async def test_before_the_first_segment_its_size_is_estimated_from_the_rows():
+    log = (await filled("rows")).tables.view()
+    for topic, count in (("", len(DEFAULT)), ("app", len(APP))):
+        usage = totals.usages(log, [topic], SegmentLimits(segment_rows=2 * count))[topic]
+        assert usage.stored_bytes == usage.unsealed_bytes
+        assert 2 * usage.stored_bytes == usage.segment_bytes
+
+
+@pytest.mark.parametrize("folder", ["", "history/"], ids=["missing", "archived"])
+async def test_the_oldest_time_of_an_unreadable_segment_is_the_first_hour_with_a_message(folder):
+    journal = new_journal()
+    log = LogWriter(journal.tables.connection, journal.engine.segments)
+    segment = entry(0, 3 * 3_600, 3).hiding([0])
+    log.add(segment._replace(name=folder + segment.name), [], [(HOUR + 1, 1, 0), (HOUR + 3, 1, 0)])
+    assert (HOUR + 1) * HOUR_MS == (await journal.topic_sizes())[""].oldest_ms

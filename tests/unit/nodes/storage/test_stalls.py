@@ -39,3 +39,13 @@ async def test_the_bucket_is_silent_only_while_no_download_ends():
             assert "bucket" in watch.reason(clock())
         assert "" == watch.reason(clock())
     assert "" == watch.reason(clock() + 60)
+
+
+def test_a_new_step_does_not_hide_one_that_hangs(monkeypatch):
+    clocks = SimpleNamespace(monotonic=float, process_time=float, thread_time=float)
+    monkeypatch.setattr(stalls, "time", clocks)
+    watch = stalls.StallWatch()
+    with watch.step():
+        clocks.monotonic = lambda: stalls.IDLE_S + 1
+        with watch.step():
+            assert "disk" in watch.reason(0)

@@ -2,9 +2,12 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from common import ids
-from nodes.storage.log.streams import READ_AHEAD, Place, decoded, descending_id, merge
-from nodes.storage.values import DEFAULT_LIMITS
+from common.protocol.replication import Record
+from nodes.storage.log.streams import OBJECTS_AHEAD, READ_AHEAD, Place, decoded, descending_id, merge
+from nodes.storage.values import DEFAULT_LIMITS, LOAD_BYTES, Stored
 
 
 class _ArchivedRun:
@@ -41,3 +44,45 @@ def test_a_descending_merge_orders_the_ids_of_one_millisecond():
     merged = merge(iter(rows), [(newest_first[1], iter(sealed))], descending_id)
 
     assert [message_id for message_id, _ in merged] == newest_first
+
+
+@pytest.mark.parametrize(
+    ("is_archived", "row_bytes", "read_ahead", "expected"),
+    [
+        pytest.param(False, 1, 3, 3, id="rows"),
+        pytest.param(False, LOAD_BYTES // 4, READ_AHEAD, 5, id="bytes"),
+        pytest.param(True, 1, READ_AHEAD, OBJECTS_AHEAD, id="objects"),
+        pytest.param(False, 1, READ_AHEAD, 20, id="local files"),
+    ],
+)
+def test_the_first_message_is_decoded_with_a_limited_number_of_others(is_archived, row_bytes, read_ahead, expected):
+    readers = [_ArchivedRun() for _ in range(20)]
+    for reader in readers:
+        reader.segment = SimpleNamespace(is_archived=is_archived, run_set="")
+        reader.row_bytes = lambda _row: row_bytes
+    stream = decoded(map(Place, readers, range(20)), read_ahead)
+
+    assert 0 == next(stream)
+    assert expected == sum(reader.calls for reader in readers)
+    assert list(range(1, 20)) == list(stream)
+
+
+def test_the_texts_and_fields_of_rows_count_towards_the_size_of_a_chunk():
+    reader, half = _ArchivedRun(), "x" * (LOAD_BYTES // 2)
+    row = Stored(Record(1, "id", half, fields=half), origin=11, arrival=1)
+
+    assert [0, row, 1] == list(decoded([Place(reader, 0), row, Place(reader, 1)]))
+    assert 2 == reader.calls
+
+
+def test_a_merge_opens_a_source_only_when_it_reaches_its_bound():
+    opened = []
+
+    def source(*numbers):
+        opened.append(numbers[0])
+        yield from ((number, None) for number in numbers)
+
+    merged = merge(source(1, 6), [(2, source(3, 4)), (5, source(5))], int)
+    for number, expected in ((1, [1]), (3, [1, 3]), (4, [1, 3]), (5, [1, 3, 5]), (6, [1, 3, 5])):
+        assert (number, None) == next(merged)
+        assert expected == opened

@@ -3,6 +3,7 @@
 import asyncio
 import errno
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -215,3 +216,42 @@ def test_too_many_changed_ranges_of_a_topic_become_one_that_covers_them_all():
         changed.note(segment)
     assert {"": {IdRange(id_of(0), id_of(999))}, "app": {IdRange(id_of(0), id_of(1))}} == changed.take()
     assert {} == changed.take()
+
+
+async def test_a_read_waits_for_its_read_ahead_first_and_fetches_the_missing_bytes_only_if_they_still_lack():
+    """It does not wait for the rest of the read-ahead, which may fail or be cancelled, and begins each fetch once."""
+    futures = {}
+
+    def start_at_once(call):
+        name = call()
+        assert name not in futures
+        futures[name] = future = asyncio.get_running_loop().create_future()
+        if name in ("ahead", "needed"):
+            future.set_result({(name, WHOLE): DATA})
+        return future
+
+    miss, downloads = miss_of(lambda: "needed"), Downloads(start_at_once, {})
+    miss.ahead = [Fetch((name,), partial(str, name)) for name in ("ahead", "slow", "failing", "cancelled")]
+    await downloads.complete(miss)
+    assert ["ahead", "slow", "failing", "cancelled"] == list(futures)
+    assert {OBJECT} == downloads.missed
+
+    futures["slow"].set_result({("slow", WHOLE): DATA})
+    futures["failing"].set_exception(StoreError("the reason"))
+    futures["cancelled"].cancel()
+    await asyncio.sleep(0)
+    await downloads.complete(miss)
+    assert {"ahead", "slow", "needed"} == {name for name, _ in downloads.fetched}
+
+
+def test_an_object_is_damaged_if_any_of_its_parts_is_short(segments, monkeypatch):
+    monkeypatch.setattr(store, "SMALL_BYTES", 0)
+    segments.remote = bucket_with(DATA[:-1])
+    with pytest.raises(DamagedError, match="wrong size"):
+        segments.fetch(listed(OBJECT), [(0, 2), (8, 10)])
+
+
+def test_a_damaged_copy_that_cannot_be_deleted_is_still_reported_as_damage():
+    segments = Segments(Mock(path=Path("segments"), remove=Mock(side_effect=PermissionError)))
+    assert isinstance(segments.report(OBJECT, "its checksum is wrong"), DamagedError)
+    assert not segments.is_damaged(OBJECT)
