@@ -190,20 +190,22 @@ async def test_checkpoints_keep_the_write_ahead_log_small(path):
         assert Path(f"{path}-wal").stat().st_size < 10_000_000
 
 
-async def test_a_large_log_is_truncated_once_no_reader_needs_it(path):
+async def test_a_large_log_is_truncated_once_no_reader_needs_it(path, monkeypatch):
     """A reader delays the truncation of the log, and no commit."""
+    monkeypatch.setattr("nodes.storage.db.connections.LOG_PAGES", 200)
+    monkeypatch.setattr("nodes.storage.db.connections.LOG_BYTES", 1_000_000)
     log = Path(f"{path}-wal")
 
     with opened(path) as journal:
         await journal.commit([range_of(numbered_entries(1))], None)
         with reading(path):
-            await journal.commit([range_of(numbered_entries(1_000, "x" * 20_000), after=1)], None)
-            await journal.commit([range_of(numbered_entries(1), after=1_001)], None)
-            assert log.stat().st_size > 16_777_216
-        await journal.commit([range_of(numbered_entries(1), after=1_002)], None)
-        await journal.commit([range_of(numbered_entries(1), after=1_003)], None)
+            await journal.commit([range_of(numbered_entries(100, "x" * 20_000), after=1)], None)
+            await journal.commit([range_of(numbered_entries(1), after=101)], None)
+            assert log.stat().st_size > 2_000_000
+        await journal.commit([range_of(numbered_entries(1), after=102)], None)
+        await journal.commit([range_of(numbered_entries(1), after=103)], None)
         assert log.stat().st_size < 1_000_000
-        assert 1_004 == (await journal.size()).messages
+        assert 104 == (await journal.size()).messages
 
 
 @pytest.mark.slow
@@ -258,9 +260,9 @@ async def test_the_torn_end_of_a_journal_is_cut(path, tmp_path):
 async def test_the_space_of_expired_messages_is_given_back(path):
     """The file becomes smaller."""
     with opened(path) as journal:
-        messages = numbered_entries(2_500, "x" * 1_000)
+        messages = numbered_entries(250, "x" * 10_000)
         await journal.commit([range_of(messages)], None)
-        assert 2_500 == await expire(journal, messages[-1].id)
+        assert 250 == await expire(journal, messages[-1].id)
         assert journal.maintenance.needs_scrub
         assert await journal.maintenance.scrub()
     assert path.stat().st_size < 1_000_000

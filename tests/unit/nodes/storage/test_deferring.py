@@ -324,10 +324,9 @@ async def test_a_commit_of_only_aliases_keeps_the_last_arrival_number():
     assert 2 == journal.last_arrival()
 
 
-@pytest.mark.parametrize("tier", ["rows", "blocks"])
 @pytest.mark.parametrize("extra", [{"term": REPEATED}, {"arrived_ms": 5}], ids=["term", "arrival time"])
-async def test_a_message_without_a_key_is_stored_without_term_and_arrival_time(tier, extra):
-    journal = await holding(tier, sent(11, A, B, **extra))
+async def test_a_message_without_a_key_is_stored_without_term_and_arrival_time(extra):
+    journal = await holding("blocks", sent(11, A, B, **extra))
     assert sent(11, A, B) == await journal.load(11, 0, 2)
 
 

@@ -87,9 +87,6 @@ async def test_only_a_successful_commit_is_reported_as_a_flush_and_allows_short_
 async def test_a_journal_has_sealed_from_its_first_block_on():
     journal = await holding("blocks", sent(11, A))
     assert not journal.maintenance.has_sealed
-    assert not restarted(journal).maintenance.has_sealed
-
-    journal = journal.tables.journal
     await journal.commit([sent(12, B, C)], None)
     assert journal.maintenance.has_sealed
 

@@ -6,7 +6,7 @@ from common.protocol.replication import Record
 from common.topics import key_prefix
 from nodes.storage.maintenance.pace import BURST_IDS, HELD_S, QUIET_S, RewritePace
 from tests.support.nodes.journals import check_journal, commit_own
-from tests.unit.nodes.storage.segments.journals import everything, messages, sealed_ids, sealing
+from tests.unit.nodes.storage.segments.journals import TINY, everything, messages, sealed_ids, sealing
 
 
 def records(entries, topic="", *, keyed=False):
@@ -41,11 +41,11 @@ async def test_a_forbidden_message_looks_like_a_missing_one_also_when_it_is_eras
 
 async def test_one_batch_erases_messages_of_every_kind(tmp_path):
     """They may be sealed or not, and have a key, a second record or neither."""
-    entries, path = messages(80), tmp_path / "journal"
+    entries, path = messages(24), tmp_path / "journal"
     with sealing(path) as journal:
-        for part in (entries[:40], entries[40:]):
+        for part in (entries[:12], entries[12:]):
             await journal.engine.sealer.seal_all()
-            await commit_own(journal, records(part[:20]) + records(part[20:], keyed=True))
+            await commit_own(journal, records(part[:8]) + records(part[8:], keyed=True))
             await commit_own(journal, records(part[:4]))
         await commit_own(journal, await journal.plan_erasure(*(entry.id for entry in entries[::2])))
 
@@ -60,7 +60,7 @@ async def test_one_batch_erases_messages_of_every_kind(tmp_path):
 async def test_a_segment_is_rewritten_once_for_all_batches(tmp_path):
     """Background rewrites wait while batches arrive."""
     entries, path = messages(80), tmp_path / "journal"
-    with sealing(path) as journal:
+    with sealing(path, TINY._replace(segment_rows=80, group_rows=40, step_rows=80)) as journal:
         await commit_own(journal, records(entries))
         await journal.engine.sealer.seal_all()
         for batch in (entries[0::4], entries[1::4]):

@@ -89,7 +89,7 @@ async def test_an_index_keeps_the_words_and_values_of_its_part_and_rules_out_oth
         assert [user] == list(filter(part.may_have_colours, (TEXT_COLUMN, app, size, user)))
         assert [] == part.unchecked_for_colours()
         assert [TEXT_COLUMN, user] == part.candidates_for_word([TEXT_COLUMN, app, user], "order")
-        assert [] == part.candidates_for_word([TEXT_COLUMN, app, user], NUMBER[:4:-1])
+        assert [] == part.candidates_for_word([TEXT_COLUMN, app, user], "5050505051")
         assert [size] == part.candidates_for_number([app, size], "34")
         assert part.may_have_shape("failed")
         assert not part.may_have_shape("absent")

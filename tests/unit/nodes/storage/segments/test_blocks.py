@@ -97,7 +97,7 @@ async def test_few_and_many_ids_are_found_in_overlapping_blocks(path, count):
     entries = messages(400)
     with sealing(path, SegmentLimits(block_rows=5)) as journal:
         await journal.commit([packed_range(entries[start::4], origin=20 + start) for start in range(3)], None)
-        for start in range(0, 400, count):
+        for start in range(0, 400, max(count, 21)):  # 21 reaches each block, and the last id
             wanted = entries[start : start + count]
             assert [one for one in wanted if one in entries[3::4]] == await journal.lacking(wanted)
 

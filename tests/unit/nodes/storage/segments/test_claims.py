@@ -83,3 +83,8 @@ def test_a_page_belongs_to_a_topic_only_if_all_of_its_keys_do(topics, page_topic
     assert page_topic == page.topic
     assert BEGIN_MS + 1 == page.last_ms
     assert (RECORDS[1].id if page_topic else "") == page.last_id
+
+
+def test_records_without_a_key_get_no_claim():
+    (page,) = claims.pages_of([RECORDS[0]._replace(key=None), RECORDS[1]])
+    assert ["key 1"] == page.keys

@@ -14,6 +14,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import ALL_IDS, Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, execute, packed_of, range_of
+from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealing
 from tests.unit.nodes.storage.segments.test_sealer import meta, running
@@ -33,10 +34,11 @@ async def listed(journal, tier=Tier.FILE):
     )
 
 
+@pytest.mark.parametrize("count", quick_only([3], [3, 10]))
 @in_virtual_time
-async def test_ten_busy_topics_get_full_segments_that_are_never_merged():
+async def test_busy_topics_get_full_segments_that_are_never_merged(count):
     """Although the segments overlap in time."""
-    entries = spread(200, topics := [f"t{n}" for n in range(10)], run=4)
+    entries = spread(20 * count, topics := [f"t{n}" for n in range(count)], run=4)
     with running(sizes=TINY._replace(block_rows=4)) as journal:
         for after in range(0, len(entries), 20):
             await journal.commit([range_of(entries[after : after + 20], after=after)], None)
