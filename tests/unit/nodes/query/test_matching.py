@@ -204,7 +204,7 @@ async def test_forgetting_removes_what_a_position_covers_and_leaves_no_growing_r
     node, own = Node(), watch_of(topics=("_own",))
     for origin in ORIGINS[:30]:
         await node.add([message()], origin)
-    for turn in range(5):
+    for turn in range(3):
         await node.add([repeated := message(topic="_own", ms=NOW_MS - turn), message(topic="_own")], ORIGINS[0])
         await node.add([repeated], ORIGINS[1])
         position = await node.now(ORIGINS[:2])

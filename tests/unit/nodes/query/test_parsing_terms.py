@@ -93,10 +93,17 @@ def test_an_equality_means_the_same_as_a_stored_rule_spells_it(query):
     assert upgraded_search(search) == search
 
 
-@pytest.mark.parametrize(("kind", "bits"), [(ipaddress.IPv4Address, 32), (ipaddress.IPv6Address, 128)])
-def test_a_network_has_exactly_its_addresses(kind, bits):
+@pytest.mark.parametrize(
+    ("kind", "bits", "stride"),
+    [
+        (ipaddress.IPv4Address, 32, 1),
+        (ipaddress.IPv6Address, 128, 21),
+        pytest.param(ipaddress.IPv6Address, 128, 5, marks=pytest.mark.slow),
+    ],
+)
+def test_a_network_has_exactly_its_addresses(kind, bits, stride):
     chance = random.Random(59)
-    for prefix in range(0, bits + 1, bits // 32 + 1 if bits > 32 else 1):
+    for prefix in range(0, bits + 1, stride):
         base = sum(chance.getrandbits(chance.choice((0, 0, 5, 16))) << shift for shift in range(0, bits, 16))
         term = tree.InNetwork("v", f"{kind(base)}/{prefix}")
         for bit in range(bits):

@@ -12,13 +12,13 @@ from common.query import tree
 from common.query.cost import TimeBudget
 from common.query.labels import Label
 from common.query.steps import ALL_MS
-from nodes.query import labels, pruning, searching, sources
+from nodes.query import colours, labels, parsing_terms, pruning, searching, sources
 from nodes.query.omissions import OmissionCheck
 from nodes.query.readability import ReadabilityCheck
 from nodes.query.reducers import cube_counts
 from nodes.query.steps import Steps
 from nodes.storage.batch import MessageBatch
-from nodes.storage.index import MINUTE_MS
+from nodes.storage.index import FIELD, MINUTE_MS, TEXT_COLUMN
 from nodes.storage.segments.index import building
 from tests.unit.nodes.query.small_logs import NOW_MS, indexed_batch, message, reducer_of, search_of, table_request
 from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
@@ -256,3 +256,42 @@ async def test_a_request_for_one_field_gets_the_values_that_its_index_has_left_o
         assert dict(summary.values) == values
         assert summary.messages == 3
         assert summary.has_more == (not name)
+
+
+@pytest.mark.parametrize(("stored", "may_match"), [("y", False), ('["x"]', True)])
+async def test_a_search_notes_that_a_column_of_0_3_0_has_no_array(stored, may_match):
+    with as_in_0_3_0():
+        batch = await indexed_batch([message(tags="x"), message(tags=stored)])
+    [term] = (term for term, _ in tree.terms(condition_of(search_of("tags=x"))) if isinstance(term, tree.HasElement))
+    assert parsing_terms.may_pass(term, f"{FIELD}tags", batch.index)
+    parsing_terms.note_values(term, "tags", batch.field("tags"), batch.index)
+    assert parsing_terms.may_pass(term, f"{FIELD}tags", batch.index) == may_match
+
+
+@pytest.mark.parametrize(
+    ("subject", "cleared"),
+    [
+        ("plain", {f"{FIELD}plain"}),
+        ("coloured", set()),
+        (tree.Builtin.LEVEL, set()),
+        (tree.Builtin.TEXT, {TEXT_COLUMN}),
+        (tree.Builtin.ANY_TEXT, {TEXT_COLUMN, f"{FIELD}plain"}),
+    ],
+)
+async def test_a_search_clears_only_the_old_columns_that_it_reads_and_that_have_no_colours(
+    subject, cleared, monkeypatch
+):
+    with as_in_0_3_0():
+        batch = await indexed_batch([message(plain="a", coloured="\x1b[1mb")])
+    monkeypatch.setattr(type(batch.index), "shapes", lambda *_: None)  # as for columns with too many
+    colours.check(batch, batch.index, subject)
+    assert {column for column in batch.index.entry.text_columns if not batch.index.may_have_colours(column)} == cleared
+
+
+@pytest.mark.parametrize(
+    ("values", "kind", "may_be_unreadable"),
+    [([1, 2], "number", False), ([1, True], "number", True), ([1, 2], "duration", True), (["1s"], "duration", False)],
+)
+async def test_an_index_tells_whether_a_comparison_can_read_a_column(values, kind, may_be_unreadable):
+    part = (await indexed_batch([message(v=value) for value in values])).index
+    assert parsing_terms.may_pass(tree.Unreadable("v", kind), f"{FIELD}v", part) == may_be_unreadable

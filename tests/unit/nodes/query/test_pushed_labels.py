@@ -143,3 +143,18 @@ def test_an_absent_value_is_not_combined_like_any_present_one():
     named = {"a": pa.array(["x", "y", "x"]), "b": pa.array([None, "z", "z"])}
     combined = records.combined(named, 3, lambda labels: "".join(labels.values()))
     assert combined.to_pylist() == ["x", "yz", "xz"]
+
+
+def test_a_part_without_a_cube_of_its_layouts_proves_nothing_about_its_labels(part, monkeypatch):
+    monkeypatch.setattr(type(part), "cube", lambda *_: None)
+    assert subjects.sources_in(part, label_with(Asked.STREAM_LABEL, "env")) is None
+    assert subjects.may_have_value(part, label_with(Asked.IN_CLOCK, "2025"))
+
+
+async def test_a_word_is_looked_for_in_the_times_of_lines_only_if_a_time_can_spell_it():
+    messages = pushed(['{"time":"2025-11-24T08:00:00.123Z","msg":"paid"}', '{"msg":"paid"}'])
+    part = (await indexed_batch(sorted(messages))).index
+    assert subjects.may_have_value(part, label_with(Asked.IN_CLOCK, "24t08"))
+    assert not subjects.may_have_value(part, label_with(Asked.IN_CLOCK, "paid"))
+    assert list(map(bool, values_of(messages, label_with(Asked.IN_CLOCK, "24t08")))) == [True, False]
+    assert not any(values_of(messages, label_with(Asked.IN_CLOCK, "24t09")))

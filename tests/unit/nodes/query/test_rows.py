@@ -118,3 +118,9 @@ def test_a_label_that_may_be_the_text_reads_the_texts():
 )
 def test_a_search_tells_whether_it_needs_the_texts(query, reads_texts):
     assert searching.reads_texts(search_of(query)) == reads_texts
+
+
+def test_a_stored_number_keeps_its_type_when_a_stage_changes_another_field():
+    rows = rows_of()
+    rows.write("host", pa.array("xyz"))
+    assert rows.meeting(parse("n=1.50")).to_pylist() == [True, False, False]

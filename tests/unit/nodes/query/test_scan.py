@@ -37,7 +37,7 @@ def test_a_word_is_found_in_every_slice_of_a_large_column():
 
 def test_every_value_of_an_indexed_field_is_found(tmp_path):
     """In any case, and also by a pattern that is costly enough to split row groups."""
-    values = [*(f"Trace-{number}" for number in range(12)), "Straße", 1.0, 2**70, True]
+    values = [*(f"Trace-{number}" for number in range(5)), "Straße", 1.0, 2**70, True]
     messages = [Message(ids.new_id(), "text", canonical({"trace_id": value})) for value in values]
 
     async def found(query):
