@@ -6,6 +6,7 @@ import pytest
 
 from common.client.progress import Progress
 from common.errors import UnavailableError
+from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from facade.client.batcher import Batcher, BatchLimits
 
@@ -59,3 +60,58 @@ def test_the_timeout_counts_from_the_last_progress(sender):
     sender.progress.note()
     sender.scheduler.sleep(3.0)
     assert "a" == result.result()
+
+
+def test_a_client_learns_how_long_it_has_queued_and_how_long_its_batch_took(virtual_scheduler):
+    def send(submissions, timing):
+        timing.add("node", 5.0)
+        virtual_scheduler.sleep(5.0)
+        return submissions
+
+    batcher = Batcher(virtual_scheduler, send, BatchLimits(1, 1, 0.01), virtual_scheduler.time)
+    first, second = Timing(), Timing()
+    virtual_scheduler.sleep(1.0)
+
+    virtual_scheduler.all(partial(batcher.submit, "a", 1, 1, timing) for timing in (first, second))
+
+    assert first.spent_s["queue"] == 0
+    assert second.spent_s["queue"] == pytest.approx(5.0)
+    assert second.spent_s["node"] == 5.0
+
+
+def test_a_batch_is_sent_in_the_context_of_its_first_request(virtual_scheduler):
+    def send(submissions, _timing):
+        return [request_context.current()] * len(submissions)
+
+    def submit(context):
+        request_context.set_current(context)
+        return batcher.submit("a", 1, 1, Timing())
+
+    batcher = Batcher(virtual_scheduler, send, BatchLimits(2, 1, 0.01), virtual_scheduler.time)
+    contexts = [request_context.from_headers(None, None) for _ in range(2)]
+
+    assert virtual_scheduler.all(partial(submit, context) for context in contexts) == [contexts[0]] * 2
+
+
+@pytest.mark.parametrize(
+    ("hold_s", "sizes", "sent_s"),
+    [(1.0, [1], [1]), (1.0, [1, 1], [0]), (1.0, [1, 2], [0, 0]), (None, [1, 1], [5]), (None, [1, 2], [5, 10])],
+)
+def test_a_batch_overtakes_a_slow_one_only_if_it_may_be_held_and_is_full_or_due(
+    virtual_scheduler, logged, hold_s, sizes, sent_s
+):
+    times_s = []
+
+    def send(submissions, _timing):
+        times_s.append(virtual_scheduler.time())
+        virtual_scheduler.sleep(5.0)
+        return submissions
+
+    batcher = Batcher(virtual_scheduler, send, BatchLimits(2, 1, 0.01, hold_s), virtual_scheduler.time)
+    virtual_scheduler.spawn(batcher.submit, "slow", 1, 1, Timing())
+    virtual_scheduler.sleep(0.01)
+
+    virtual_scheduler.all(partial(batcher.submit, "a", size, 1, Timing()) for size in sizes)
+
+    assert times_s[1:] == pytest.approx(sent_s, abs=0.1)
+    assert [line for line in logged if line["log_level"] == "error"] == []

@@ -260,3 +260,83 @@ def test_a_table_whose_client_has_left_is_not_fetched_further_and_frees_its_node
 
     assert len(nodes.asked) == 1
     assert not nodes.scan_load.running.total()
+
+
+def requests_of(nodes):
+    """The requests that the nodes get from now on."""
+    requests = []
+    scan = nodes.scan
+    nodes.scan = lambda request, *rest, **options: requests.append(request) or scan(request, *rest, **options)
+    return requests
+
+
+@pytest.mark.parametrize(
+    ("probes", "busy", "scanners", "is_brief"), [(True, "", 3, True), (False, "", 3, False), (True, "bc", 0, False)]
+)
+def test_a_scan_begins_with_a_probe_only_if_another_node_could_help(nodes, probes, busy, scanners, is_brief):
+    requests = requests_of(nodes)
+    nodes.scan_load.running.update(busy)
+    scan = nodes.divided(probes=probes)
+
+    next(scan)
+
+    assert requests[0].scanners == scanners
+    assert requests[0].brief == scan.has_probed == is_brief
+
+
+def test_a_read_without_a_search_is_not_divided_and_asks_only_for_what_is_still_wanted(nodes):
+    requests = requests_of(nodes)
+    scan = DividedScan(nodes, Read(after="", limit=2), Page, wanted=3)
+
+    for _ in range(4):
+        next(scan)
+
+    assert [request.limit for request in requests] == [2, 2, 1, 1]
+    assert not any(request.scanners for request in requests)
+    assert not any(nodes.scan_load.running.values())
+
+
+def test_only_a_continuation_and_the_last_few_splits_ask_for_further_cuts(nodes):
+    requests = requests_of(nodes)
+
+    list(nodes.divided())
+
+    assert [bool(request.scanners) for request in requests] == [True, True, *[False] * 4, *[True] * 3]
+
+
+@pytest.mark.parametrize(("rounds", "is_brief"), [(2, True), (3, False)])
+def test_the_last_split_is_probed_if_a_node_has_made_all_the_cuts_that_it_may(nodes, monkeypatch, rounds, is_brief):
+    monkeypatch.setattr(scans, "CUT_ROUNDS", rounds)
+    requests = requests_of(nodes)
+
+    list(nodes.divided())
+
+    assert requests[-1].brief == is_brief
+
+
+def test_a_scan_with_too_many_splits_asks_for_no_further_cuts(nodes, monkeypatch):
+    monkeypatch.setattr(scans, "MOST_SPLITS", len(IDS) - 1)
+    requests = requests_of(nodes)
+
+    list(nodes.divided())
+
+    assert requests[1].scanners == 0
+
+
+def test_a_request_counts_its_wait_for_splits_that_ran_ahead(nodes):
+    timing = Timing(nodes.scheduler.time)
+
+    with nodes.divided(timing=timing) as scan:
+        for _ in range(5):
+            next(scan)
+
+    assert timing.spent_s["node"] == pytest.approx(1.0)
+
+
+def test_a_node_that_has_answered_a_table_stays_the_preferred_one():
+    nodes = TableNodes()
+    nodes.listed_nodes = lambda: ["other", "spare"]
+
+    nodes.fetch()
+
+    assert nodes.scan_load.preferred == ["other", "spare"]

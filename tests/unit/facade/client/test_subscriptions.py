@@ -308,3 +308,71 @@ def test_a_follower_that_is_ahead_in_one_origin_still_gets_the_messages_of_the_o
 
     assert [entry.msg for entry in rest.entries] == ["new", "newer"]
     assert rest.positions == [position(1, 1), position(1, 2)]
+
+
+@pytest.mark.parametrize("wake", [Subscription.detach, Subscription.end, lambda waiting: waiting.put(delivery(""))])
+def test_a_waiting_follower_is_woken_at_once(virtual_scheduler, wake):
+    subscription = Subscription(virtual_scheduler.event())
+    subscription.attach()
+    virtual_scheduler.loop.call_later(1, wake, subscription)
+
+    subscription.wait(60)
+
+    assert virtual_scheduler.time() == pytest.approx(1)
+
+
+def test_a_follower_waits_only_while_it_has_no_backlog_and_has_not_ended(virtual_scheduler):
+    subscription = Subscription(virtual_scheduler.event())
+    subscription.attach()
+    subscription.put(delivery(""))
+    for _ in range(2):
+        subscription.wait(60)
+    assert virtual_scheduler.time() == 0
+
+    subscription.take()
+    assert subscription.wait(60)
+    subscription.end()
+    for _ in range(2):
+        assert not subscription.wait(60)
+    assert virtual_scheduler.time() == pytest.approx(60)
+
+
+@pytest.mark.parametrize("limit", [{"backlog_messages": 1}, {"backlog_bytes": delivery("").content_bytes}])
+def test_a_follower_that_attaches_again_starts_with_an_empty_backlog(limit):
+    subscription = attached(**limit)
+    subscription.put(delivery(""))
+
+    subscription.attach()
+    assert subscription.take() is None
+    subscription.put(delivery(""))
+    assert subscription.is_attached
+
+
+@pytest.mark.parametrize(
+    ("topics", "batch", "is_woken"),
+    [(("web",), delivery("db"), False), (("web",), delivery("web"), True), (None, delivery(), True)],
+)
+def test_a_detached_follower_keeps_nothing_and_is_woken_unless_all_is_in_other_topics(topics, batch, is_woken):
+    changed = threading.Event()
+    subscription = Subscription(changed, topics=topics)
+
+    subscription.put(batch)
+
+    assert changed.is_set() == is_woken
+    assert subscription.take() is None
+
+
+def test_followers_with_the_same_topics_and_search_share_their_part_of_a_batch(virtual_scheduler):
+    batch = delivery("web", "db")
+
+    first, second = (batch.within(("web",)).matching(Search("a"), virtual_scheduler) for _ in range(2))
+
+    assert first is second
+    assert first.positions == ["p0"]
+    assert first.start == batch.start
+
+
+def test_a_batch_knows_its_longest_message():
+    long = delivery("", text="x" * 100)
+
+    assert FeedDelivery([*delivery("").entries, *long.entries], [], "").longest_bytes == long.content_bytes

@@ -2,7 +2,11 @@
 
 import itertools
 
-from facade.compare.model import Against, FindingKind
+import pytest
+
+from facade.compare import ranking
+from facade.compare.model import Against, Expected, FindingKind, Trait
+from facade.compare.statistics import MatchCounts
 from tests.support.traffic import findings
 
 CUSTOMERS = "abcdefgh"
@@ -24,6 +28,11 @@ def period(rate=lambda _record: USUAL, *, size=lambda _record: 60, versions="12"
 
 def failing(rate, **traits):
     return lambda record: rate if traits.items() <= record.items() else USUAL
+
+
+def upgraded(record):
+    """One customer has replaced one of its versions."""
+    return record | {"version": "3"} if (record["customer"], record["version"]) == ("a", "2") else record
 
 
 def causes(earlier, recent, against=Against.BOTH):
@@ -97,9 +106,6 @@ def test_a_new_version_that_fails_for_one_customer_is_named_with_it():
 
 
 def test_a_new_version_that_only_one_customer_has_is_named_with_it():
-    def upgraded(record):
-        return record | {"version": "3"} if (record["customer"], record["version"]) == ("a", "2") else record
-
     assert causes(period(), period(failing(0.45, version="3"), change=upgraded)) == ["customer=a version=3"]
 
 
@@ -128,3 +134,76 @@ def test_without_a_query_the_value_whose_share_has_grown_is_named():
 
     assert first.group == (("customer", "a"),)
     assert first.kind is FindingKind.GROWN
+
+
+@pytest.mark.parametrize(
+    ("traits", "traffic", "against", "fewest"),
+    [
+        ({"customer": "a"}, {}, Against.BOTH, 10),
+        ({"region": "east"}, {}, Against.BOTH, 8),
+        ({"customer": "a", "version": "2"}, {}, Against.BOTH, 12),
+        ({"version": "3"}, {"versions": "13"}, Against.BOTH, 6),
+        ({"customer": "a", "version": "3"}, {"versions": "13"}, Against.BOTH, 11),
+        ({"customer": "a", "version": "3"}, {"change": upgraded}, Against.BOTH, 9),
+        ({"customer": "a"}, {}, Against.OTHERS, 9),
+        ({"customer": "a", "version": "2"}, {}, Against.OTHERS, 13),
+    ],
+)
+def test_a_cause_is_named_as_soon_as_chance_does_not_explain_it(traits, traffic, against, fewest):
+    """Three of 60 messages usually fail. A change of these limits trades false alarms for missed causes."""
+    earlier = period()
+
+    def named(errors):
+        return causes(earlier, period(failing(errors / 60, **traits), **traffic), against)
+
+    assert named(fewest - 1) == []
+    assert named(fewest) == [" ".join(map("=".join, traits.items()))]
+
+
+def test_no_field_crowds_out_the_others_and_the_strongest_values_stay(monkeypatch):
+    monkeypatch.setattr(ranking, "CANDIDATES_OF_FIELD", 1)
+    recent = period(lambda record: {"a": 0.6, "h": 0.9}.get(record["customer"], USUAL))
+
+    named = causes(period(), recent)
+
+    assert named[0] == "customer=h"
+    assert "customer=a" not in named
+
+
+def test_a_candidate_loses_support_with_its_score_but_gains_none():
+    candidate = ranking.Candidate((Trait("a", "b"),), FindingKind.RISEN, MatchCounts(), Expected(), 40, 1, support=10)
+
+    candidate.rescore(20)
+    assert candidate.evidence == 25
+    candidate.rescore(80)
+    assert candidate.evidence == 85
+
+
+def test_the_text_of_the_errors_describes_them_but_is_no_cause():
+    def with_text(record):
+        return record | {"@pattern": "quota" if record["customer"] == "a" else "served"}
+
+    recent = period(failing(0.4, customer="a"), change=with_text)
+
+    assert causes(period(change=with_text), recent) == ["customer=a"]
+
+
+def test_without_a_query_a_grown_pattern_is_a_cause_and_so_is_each_value_that_has_grown_with_it():
+    def with_text(record):
+        return record | {"@pattern": "quota" if record["customer"] == "a" else "served"}
+
+    recent = period(size=lambda record: 300 if record["customer"] == "a" else 60, change=with_text)
+
+    named = causes(period(change=with_text), recent, Against.BEFORE)
+
+    assert named == ["customer=a", "@pattern=quota", "region=east"]
+
+
+def test_a_value_is_not_named_if_all_values_of_its_field_vary_as_much():
+    rates = dict(zip(CUSTOMERS, [0.05, 0.5, 0.15, 0.35, 0.4, 0.1, 0.45, 0.2], strict=True))
+    later = dict(zip(CUSTOMERS, [0.35, 0.1, 0.45, 0.05, 0.1, 0.4, 0.15, 0.5], strict=True))
+
+    def varying(by_customer):
+        return [record | {"status": ""} for record in period(lambda record: by_customer[record["customer"]])]
+
+    assert causes(varying(rates), varying(later)) == []

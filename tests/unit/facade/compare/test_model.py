@@ -57,3 +57,20 @@ def test_a_sample_is_shared_equally_unless_one_kind_needs_less():
 
 def test_each_sampled_message_stands_for_those_that_its_share_leaves_out():
     assert Model(Against.BOTH, TOTAL, Shares(matches=0.5, others=0.1)).messages((1, 3)) == 32
+
+
+def test_a_high_rate_that_rises_by_the_general_factor_is_no_evidence_although_its_odds_rise_by_more():
+    counts = MatchCounts(8_000, 2_000, 4_000, 6_000)
+    total = counts + MatchCounts(2_000, 98_000, 1_000, 99_000)
+
+    assert Model(Against.BOTH, total).score(FindingKind.RISEN, counts, Expected()) == 0
+
+
+def test_a_rise_is_only_as_certain_as_the_trend_of_the_rest():
+    counts = MatchCounts(2_000, 10_000, 1_000, 10_000)
+
+    def score(rest):
+        return Model(Against.BOTH, counts + rest).score(FindingKind.RISEN, counts, Expected())
+
+    assert score(MatchCounts(5, 50, 5, 50)) < 4
+    assert score(MatchCounts(5_000, 50_000, 5_000, 50_000)) > 100

@@ -83,3 +83,41 @@ def test_a_dispersion_needs_enough_values_and_ignores_the_highest_quarter():
 
 def test_a_burst_is_measured_from_the_median():
     assert statistics.largest_burst([5, 90, 1, 7, 6]) == 84
+
+
+@pytest.mark.parametrize(
+    "strata",
+    [
+        [MatchCounts(9, 900, 0, 100), MatchCounts(1, 100, 0, 900)],
+        [MatchCounts(9, 0, 9, 100), MatchCounts(1, 0, 1, 900)],
+        [MatchCounts(9, 900, 9, 0), MatchCounts(1, 100, 1, 0)],
+        [MatchCounts(18, 900, 2, 100), MatchCounts(1, 100, 9, 900)],
+        [MatchCounts(90, 110, 90, 100), MatchCounts(1, 900, 1, 900)],
+    ],
+)
+def test_a_mix_explains_nothing_without_both_a_clear_shift_and_clearly_unequal_rates(strata):
+    assert statistics.mix_factor(strata) == 1
+
+
+def test_a_stratum_without_other_messages_passes_on_no_odds_of_its_own():
+    whole = MatchCounts(earlier_matches=200, earlier_others=10_000)
+
+    assert statistics.inherited_odds([(1, MatchCounts(earlier_matches=100))], whole) == statistics.odds(whole.earlier)
+
+
+def test_a_dispersion_in_time_needs_six_steps_with_messages():
+    steps = [(0, 10), (10, 0)] * 3
+
+    assert statistics.dispersion_in_time(steps) == pytest.approx(19)
+    assert statistics.dispersion_in_time([*steps[:5], (0, 0)]) == 1
+
+
+@pytest.mark.parametrize(("matches", "is_burst"), [(5, False), (6, True)])
+def test_among_steps_without_matches_a_burst_needs_more_than_five(matches, is_burst):
+    steps = [(0, 100)] * 9 + [(matches, 100)]
+
+    assert (statistics.without_bursts(steps) != steps) == is_burst
+
+
+def test_a_fraction_of_a_message_is_no_evidence():
+    assert statistics.excess_score((1, 1), (1, 1.5)) == 0

@@ -46,3 +46,7 @@ def test_a_duration_with_few_values_may_be_a_setting():
 def test_a_field_that_states_the_level_is_known_by_its_whole_name():
     assert all(map(terms.states_level, ["level", "log.level", "severity_text", "levelname", "PRIORITY"]))
     assert not terms.states_level("battery_level")
+
+
+def test_a_pattern_is_shown_with_its_placeholders():
+    assert terms.shown(Trait("@pattern", "took 0")) == "took <*>"

@@ -216,6 +216,7 @@ def test_a_range_with_too_many_messages_is_shortened_to_its_newest_part(store, g
     assert answer["range"]["from"] == ids.text_of_ms(BEGIN_MS + 30)
     assert answer["range"]["matches"] == 10
     assert answer["approximate"] is True
+    assert answer["range"]["from"] in " ".join(answer["notes"])
 
 
 def test_findings_beyond_top_are_announced(store, get):
@@ -243,6 +244,7 @@ def test_a_comparison_of_a_sample_says_so_and_has_exact_numbers(store, get, monk
 
     assert [finding["matches"] for finding in answer["findings"]] == [150]
     assert answer["approximate"] is True
+    assert "rare values may be missed" in " ".join(answer["notes"])
 
 
 def test_a_steep_rise_from_hardly_any_matches_is_compared_only_with_the_others(store, get):
@@ -279,3 +281,22 @@ def test_a_finding_has_its_earlier_rate_and_the_field_of_the_level_is_none(store
     [finding] = answer["findings"]
     assert finding["kind"] == "risen"
     assert finding["rate_before"] == 0.2
+    assert answer["notes"] == []
+    assert "hint" not in answer
+
+
+def test_a_rise_without_a_cause_is_noted(store, get):
+    store([{"code": code} for code in [1, 0, 0, 0] * 20 + [1, 1, 1, 0] * 20])
+
+    def notes(since_ms, **params):
+        return get("compare", q="code=1", **{"from": ids.text_of_ms(BEGIN_MS + since_ms)}, **params)["notes"]
+
+    [note] = notes(80, against="both")
+    assert "more frequent" in note
+    assert notes(80, against="others") == []
+
+
+def test_without_a_query_and_a_start_the_range_is_at_most_an_hour(store, get):
+    store(stretch(9, 0), every_ms=3_600_000)
+
+    assert get("compare")["range"]["from"] == ids.text_of_ms(BEGIN_MS + 7 * 3_600_000 + 1)

@@ -290,3 +290,29 @@ def test_messages_of_other_topics_cost_a_waiting_reader_no_request(log):
         log.feed(topics=("web",)).awaited_page(10, 1.0)
 
         assert log.scheduler.loop.time() == pytest.approx(1.1)
+
+
+def test_further_followers_cause_no_further_polls(log):
+    with log.subscriptions.subscribed(), log.subscriptions.subscribed():
+        log.scheduler.sleep(TAIL_S / 2)
+
+        assert log.polls == 2  # One finds the end of the journal, and the next one waits there.
+
+
+def test_a_poll_without_news_wakes_no_follower(log):
+    with log.subscriptions.subscribed() as subscription:
+        log.scheduler.sleep(0.1)
+        subscription.attach()
+        log.scheduler.sleep(2 * TAIL_S)
+
+        assert subscription.take() is None
+
+
+def test_a_node_searches_a_batch_that_is_too_large_as_a_whole(log, monkeypatch):
+    monkeypatch.setattr(feed, "STEP_WORK", 1)
+    follower = log.follow(search=Search("disk"))
+    reads = log.reads
+    log.add("disk")
+
+    assert texts_of(follower) == ["disk"]
+    assert log.reads == reads + 1

@@ -2,6 +2,7 @@
 
 import json
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -9,7 +10,7 @@ from common import ids
 from common.errors import RequestError, UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import Arrived
-from common.protocol.search import NO_SEARCH
+from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.metrics import Timing
 from facade.api.read import events, feed
 from facade.api.read.feed import Feed
@@ -88,3 +89,63 @@ def test_a_reader_waits_for_at_most_a_minute():
     assert feed.wait_s({"wait": "500ms"}) == 0.5
     with pytest.raises(RequestError, match="wait must"):
         feed.wait_s({"wait": "60001ms"})
+
+
+def test_lines_without_a_gap_announce_none_and_a_search_sends_a_blank_line_for_an_empty_reply():
+    reader = feed_of(page(), page("a"), page("b", more=False))
+    reader.search = Search("a")
+
+    lines = b"".join(reader.lines(pytest.fail)).splitlines()
+
+    assert [line and json.loads(line)["position"] for line in lines] == [b"", "a", "b"]
+
+
+def test_a_reader_stays_with_a_node_only_while_that_has_more_and_asks_for_the_position_of_each_line():
+    reader = feed_of(page("a"), page("b", more=False), page(more=False))
+    since = reader.client.since = Mock(side_effect=reader.client.since)
+
+    for _ in range(2):
+        list(reader.lines(pytest.fail))
+
+    assert [call.kwargs["first"] for call in since.call_args_list] == ["", "node", ""]
+    assert all(call.kwargs["each"] for call in since.call_args_list)
+
+
+def test_a_page_is_not_filled_after_its_time_limit(monkeypatch):
+    monkeypatch.setattr(feed, "SEARCH_S", 0)
+
+    assert len(feed_of(page("a"), page("b", more=False)).page(10).entries) == 1
+
+
+def idle_stream(monkeypatch, stream, **options):
+    """The seconds at which a stream without messages sends something, if it may be silent for ten."""
+    clock = SimpleNamespace(now_s=0)
+    monkeypatch.setattr(events, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+
+    def batches(interval_s):
+        while clock.now_s < 20:
+            clock.now_s += interval_s
+            yield FeedDelivery((), (), "next")
+
+    source = SimpleNamespace(
+        presenter=feed_of().presenter, batches=batches, subscriptions=SimpleNamespace(max_store_ms=0)
+    )
+    return [clock.now_s for _ in stream(source, keep_alive_s=10, **options)]
+
+
+def test_an_idle_stream_of_positions_speaks_just_often_enough(monkeypatch):
+    assert idle_stream(monkeypatch, events.by_position, check_interval_s=2) == [0, 2, 10, 18]
+    assert idle_stream(monkeypatch, events.by_position, check_interval_s=60) == [0, 5, 10, 15, 20]
+
+
+def test_an_idle_stream_of_ids_speaks_just_often_enough(monkeypatch):
+    assert idle_stream(monkeypatch, events.by_id, check_interval_s=2, after=None, reconnected=False) == [0, 10, 20]
+
+
+def test_a_stream_that_breaks_for_an_outage_does_not_claim_to_be_refused():
+    def chunks():
+        yield from ()
+        raise ConnectionAbortedError from UnavailableError("logging-service", "no node answers")
+
+    with pytest.raises(ConnectionAbortedError):
+        next(events.with_refusal(chunks()))

@@ -1,0 +1,378 @@
+"""What hints ask of the nodes, and when they give up. The node's replies are scripted."""
+
+import math
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from common import ids
+from common.errors import CostlyQueryError, UnavailableError
+from common.protocol.content import Message, canonical
+from common.protocol.messages import Page, Surveyed
+from common.protocol.summaries import SentSummary
+from facade.api import query
+from facade.api.read import hints, omissions, table, table_hints, unreadable
+from tests.unit.facade.api.read.conftest import BEGIN_MS
+from tests.unit.facade.api.read.test_counts import ScriptedNode
+
+NOW_ID = ids.first_id(BEGIN_MS + 5_000)
+RANGE = {"from": ids.text_of_ms(BEGIN_MS), "to": ids.text_of_ms(BEGIN_MS + 10_000)}
+NOTHING = Page(entries=(), next=None, node="n")
+NOTHING_YET = Page(entries=(), next=NOW_ID, node="n")
+FAILURE = UnavailableError("logging-service", "no node answers")
+
+
+@pytest.fixture(autouse=True)
+def _whole_scans(monkeypatch):
+    """Replaces the fixture of this folder, because these tests need no system. No search runs out of time."""
+    monkeypatch.setattr(hints, "CHECK_S", math.inf)
+    monkeypatch.setattr(omissions, "SEARCH_S", math.inf)
+    monkeypatch.setattr(unreadable, "SEARCH_S", math.inf)
+
+
+@pytest.fixture
+def facade(virtual_scheduler):
+    """Makes the services of a facade whose node gives some replies, and has the fields `known`."""
+
+    def make(*replies, known=(), has_topics=False):
+        node = ScriptedNode(SimpleNamespace(scheduler=virtual_scheduler), *replies)
+        node.topics = None
+        fields = tuple((name, SentSummary(1)) for name in known)
+        node.ask = Mock(return_value=Surveyed(messages=1, fields=fields, has_more=False, next=None))
+        return SimpleNamespace(client=node, seen_fields={}, has_topics=has_topics, topics=[""])
+
+    return make
+
+
+def found(text="text", **fields):
+    return Page(entries=(Message(NOW_ID, text, canonical(fields) if fields else ""),), next=None, node="n")
+
+
+def asked(q, **parameters):
+    return query.parse({"q": q, **parameters})
+
+
+def requests(services):
+    return [call.args[0] for call in services.client.scan.call_args_list]
+
+
+def missing(services, *names, must_end=bool, **parameters):
+    return hints.for_missing_field(services, query.parse(parameters), names, must_end)
+
+
+def leaves_after_one_request(services):
+    return lambda: services.client.scan.called
+
+
+# The text of a query
+
+
+@pytest.mark.parametrize(
+    ("q", "advice"),
+    [
+        ("-Status:500", "Status=500. Keep the minus"),
+        ("a | Sort b", "Here, Sort is a word"),
+        ("a | nostage b | sort c", "Here, sort is a word"),
+        ("len(path)>5", "math len("),
+        ("other(path)>5 len(path)>5", "math len("),
+        ("> a| b | where c", "space before each |"),
+        ("msg=disk", "whole text"),
+        ("disk And full", "in capitals"),
+        ("+Disk", "write disk without"),
+    ],
+)
+def test_a_likely_mistake_gets_its_advice(q, advice):
+    assert advice in hints.for_text(asked(q))
+
+
+@pytest.mark.parametrize("q", ['"status:500"', 'status:500 "status:500"', "-localhost:8080", "other(path)>5"])
+def test_a_query_that_may_mean_what_it_says_gets_no_hint(q):
+    assert hints.for_text(asked(q)) == ""
+
+
+@pytest.mark.parametrize("q", ["status:500", "-+disk"])
+def test_only_a_negated_field_is_told_to_keep_its_minus(q):
+    hint = hints.for_text(asked(q))
+
+    assert hint
+    assert "minus" not in hint
+
+
+def test_a_range_of_one_millisecond_does_not_end_before_it_starts():
+    start = ids.text_of_ms(BEGIN_MS)
+
+    assert hints.for_text(query.parse({"from": start, "to": ids.text_of_ms(BEGIN_MS + 1)})) == ""
+    assert hints.for_text(query.parse({"to": start})) == ""
+    assert "ends before" in hints.for_text(query.parse({"from": start, "to": ids.text_of_ms(BEGIN_MS - 1)}))
+
+
+def test_a_dimension_stands_for_its_stored_field_or_for_none():
+    names = ["host", "@shape(path)", "@host", "@pattern", "@level", "@time"]
+
+    assert list(hints.fields_behind(names)) == ["host", "path"]
+
+
+# Missing fields
+
+
+def test_the_first_field_that_no_message_has_is_named(facade):
+    services = facade(found(), NOTHING_YET, NOTHING)
+
+    assert missing(services, "a", "a", "b", "c", **RANGE) == "No message has a field b."
+    first = requests(services)[0]
+    assert first.newest_first
+    assert first.limit == 1
+    survey = services.client.ask.call_args.args[1]
+    assert survey.after == first.after == query.parse(RANGE).after
+    assert survey.before == first.before == query.parse(RANGE).before
+
+
+@pytest.mark.parametrize(
+    ("bounds", "is_known"),
+    [({}, True), (RANGE, True), ({"to": RANGE["from"]}, False), ({"from": RANGE["to"]}, False)],
+)
+def test_a_field_that_was_seen_within_a_range_costs_no_further_request(facade, bounds, is_known):
+    services = facade(found(), NOTHING)
+    missing(services, "a")
+
+    assert f"field {'b' if is_known else 'a'}." in missing(services, "a", "b", **bounds)
+
+
+def test_a_facade_remembers_a_limited_number_of_fields(facade, monkeypatch):
+    monkeypatch.setattr(hints, "SEEN_FIELDS", 2)
+    services = facade(found(), found(), found())
+
+    missing(services, "a", "b")
+    assert len(services.seen_fields) == 2
+    missing(services, "c")
+    assert len(services.seen_fields) == 1
+
+
+def test_a_field_is_not_called_missing_if_no_node_answers(facade):
+    assert missing(facade(FAILURE), "a") == ""
+
+
+def test_a_missing_field_is_named_although_the_search_for_a_similar_one_fails(facade):
+    services = facade(NOTHING)
+    services.client.ask.side_effect = FAILURE
+
+    assert "field a." in missing(services, "a")
+
+
+def test_the_search_for_fields_ends_when_the_client_has_left(facade):
+    services = facade(NOTHING_YET, NOTHING)
+
+    assert missing(services, "a", "b", must_end=leaves_after_one_request(services)) == ""
+    assert len(requests(services)) == 1
+
+
+@pytest.mark.parametrize("times_s", [[0, 9], [0, 0, 9]])
+def test_the_search_for_fields_ends_at_its_deadline(facade, monkeypatch, times_s):
+    monkeypatch.setattr(hints, "CHECK_S", 2)
+    monkeypatch.setattr(hints, "time", SimpleNamespace(monotonic=Mock(side_effect=times_s)))
+
+    assert missing(facade(NOTHING_YET, NOTHING), "a") == ""
+
+
+@pytest.mark.parametrize(
+    ("name", "known", "meant"),
+    [
+        ("Status", ["other", "status"], "status"),
+        ("status", ["http.status"], "http.status"),
+        ("status", ["httpstatus"], None),
+        ("status", ["status"], None),
+        ("Message", [], "msg"),
+        ("Level", [], "level"),
+        ("host", ["hostname"], "@host"),
+        ("host", ["collector.host", "hostname"], "@host"),
+        ("host", ["peer.host", "hostname"], "peer.host"),
+        ("host", ["other"], None),
+        ("topic", [], None),
+    ],
+)
+def test_a_similar_name_is_suggested_for_a_missing_field(facade, name, known, meant):
+    _, _, suggestion = missing(facade(NOTHING, known=known), name).partition("Did you mean ")
+
+    assert suggestion == (f"{meant}?" if meant else "")
+
+
+@pytest.mark.parametrize(("name", "means_topic"), [("Topic", True), ("@Topic", True), ("@topic", False), ("a", False)])
+def test_with_declared_topics_a_field_named_topic_probably_means_them(facade, name, means_topic):
+    assert ("Did you mean @topic?" in missing(facade(NOTHING, has_topics=True), name)) == means_topic
+
+
+@pytest.mark.parametrize(
+    ("q", "has_matches", "name"),
+    [
+        ("a=1 b=2", True, None),
+        ("a=1", False, "a"),
+        ("a=1 -b=2", True, "b"),
+        ("(a=1 b=2) OR (a=2 c=3)", True, "b"),
+        ("disk @level=error", False, None),
+        ("disk", False, None),
+        ('| extract "<a>" | a=1 disk', False, None),
+        ('| extract "<a>" | disk b=1', False, "b"),
+    ],
+)
+def test_only_stored_fields_that_the_matches_do_not_prove_are_looked_up(facade, q, has_matches, name):
+    services = facade(NOTHING)
+
+    hint = hints.for_query(services, asked(q), bool, has_matches=has_matches)
+
+    assert f"field {name}." in hint if name else requests(services) == []
+
+
+def test_a_missing_service_field_is_told_what_the_derived_name_finds(facade):
+    services = facade(NOTHING, found(app="web"))
+
+    hint = hints.for_query(services, asked("service=web"), bool, has_matches=False)
+
+    assert "field service." in hint
+    assert "@service=web finds more" in hint
+
+
+def test_a_missing_field_is_named_without_a_search_of_the_texts(facade):
+    assert "quote it" in hints.for_query(facade(NOTHING), asked("user=eve"), bool, has_matches=False)
+
+
+@pytest.mark.parametrize(("has_matches", "has_hint"), [(False, True), (True, False)])
+def test_two_values_of_one_field_are_a_mistake_only_without_matches(facade, has_matches, has_hint):
+    hint = hints.for_query(facade(found()), asked("a=1 a=2"), bool, has_matches=has_matches)
+
+    assert ("a=(1, 2)" in hint) == has_hint
+
+
+@pytest.mark.parametrize(
+    ("q", "advice"),
+    [("| stats count() by ts", "@time"), ("| stats count() by a/b", "math"), ("| stats count() by a", "field a.")],
+)
+def test_a_table_explains_why_its_field_may_be_missing(facade, q, advice):
+    question = table.parse({"q": q})
+
+    assert advice in table_hints.for_missing_field(facade(NOTHING), question.messages, question.table.plan, bool)
+
+
+# Omissions
+
+
+def omitted(services, q, *, must_end=bool, has_matches=False, omits_nothing=False, **parameters):
+    wanted = asked(q, **parameters)
+    return hints.for_omissions(services, wanted, must_end, has_matches=has_matches, omits_nothing=omits_nothing)
+
+
+def test_an_omission_gets_only_the_advice_that_applies_to_its_example(facade):
+    services = facade(found("login user=eve"))
+
+    hint = omitted(services, "user=eve OR level=error", after=NOW_ID, **RANGE)
+
+    assert '"user=eve"' in hint
+    assert "5xx" not in hint
+    [request] = requests(services)
+    assert request.newest_first
+    assert request.after == query.parse(RANGE).after
+
+
+def test_the_advice_for_a_service_quotes_a_name_with_a_space(facade):
+    assert '@service="my web"' in omitted(facade(found(app="my web")), 'service="my web"')
+
+
+@pytest.mark.parametrize(("has_matches", "has_hint"), [(False, True), (True, False)])
+def test_a_search_with_matches_spends_only_one_request_on_omissions(facade, has_matches, has_hint):
+    services = facade(NOTHING_YET, found(status=500))
+
+    assert ("5xx" in omitted(services, "level=error", has_matches=has_matches)) == has_hint
+
+
+def test_the_word_of_the_nodes_that_nothing_is_omitted_holds_only_without_a_cursor(facade):
+    assert omitted(facade(), "level=error", omits_nothing=True) == ""
+    assert "5xx" in omitted(facade(found(status=500)), "level=error", omits_nothing=True, after=NOW_ID)
+
+
+def test_a_search_that_can_omit_nothing_costs_no_request(facade):
+    services = facade()
+
+    assert omitted(services, "disk") == ""
+    assert omitted(services, "", **{"field.user": "eve"}) == ""
+    assert omissions.for_rule(services.client, asked("level=error").search, bool) == ""
+
+
+def test_the_search_for_omissions_ends_when_the_client_has_left(facade):
+    services = facade(NOTHING_YET, found(status=500))
+
+    for _ in range(2):
+        assert omitted(services, "level=error", must_end=leaves_after_one_request(services)) == ""
+    assert len(requests(services)) == 1
+
+
+@pytest.mark.parametrize("error", [FAILURE, CostlyQueryError("too costly")])
+def test_a_hint_whose_search_fails_is_left_out(facade, error):
+    assert omitted(facade(error), "level=error") == ""
+    assert unreadable.for_comparisons(facade(error).client, asked("v>1"), bool) == ""
+
+
+def test_a_hint_whose_search_would_be_too_long_is_left_out(facade, monkeypatch):
+    monkeypatch.setattr(omissions, "TREE_CHARACTERS", 1)
+    monkeypatch.setattr(unreadable, "TREE_CHARACTERS", 1)
+
+    assert omitted(facade(), "level=error") == ""
+    assert unreadable.for_comparisons(facade().client, asked("v>1"), bool) == ""
+
+
+def test_a_comparison_of_ranges_warns_of_unreadable_values_and_of_omissions(facade):
+    assert "fast" in hints.for_search(facade(found(v="fast")), asked("v>1"), bool, has_matches=True)
+    assert "5xx" in hints.for_search(facade(found(status=500)), asked("level=error"), bool, has_matches=True)
+
+
+# Unreadable values
+
+
+def test_the_newest_unreadable_value_is_named_however_many_replies_that_takes(facade):
+    services = facade(NOTHING_YET, found(v="fast"))
+
+    assert "fast" in unreadable.found_in(services.client, asked("v>1"), bool)
+    assert requests(services)[0].newest_first
+
+
+def test_a_search_that_runs_out_of_time_says_what_it_has_not_checked(facade, monkeypatch):
+    monkeypatch.setattr(unreadable, "SEARCH_S", 0)
+
+    assert ids.time_text(NOW_ID) in unreadable.for_comparisons(facade(NOTHING_YET).client, asked("v>1"), bool)
+    assert unreadable.for_comparisons(facade(NOTHING).client, asked("v>1"), bool) == ""
+    assert unreadable.found_in(facade(NOTHING_YET).client, asked("v>1"), bool) == ""
+
+
+def test_the_search_for_unreadable_values_ends_when_the_client_has_left(facade):
+    services = facade(NOTHING_YET, NOTHING)
+
+    for _ in range(2):
+        unreadable.for_comparisons(services.client, asked("v>1"), leaves_after_one_request(services))
+
+    assert len(requests(services)) == 1
+
+
+def test_an_example_that_the_facade_can_read_gives_no_hint(facade):
+    assert unreadable.for_comparisons(facade(found(v=5)).client, asked("v>1"), bool) == ""
+
+
+def test_a_query_without_comparisons_needs_no_search_for_unreadable_values(facade):
+    assert unreadable.for_comparisons(facade().client, asked('disk | extract "<a>" | a=1'), bool) == ""
+
+
+def test_only_the_range_that_a_response_has_covered_is_checked(facade):
+    services = facade(NOTHING, NOTHING)
+
+    for order in ("asc", "desc"):
+        unreadable.for_comparisons(services.client, asked("v>1", order=order, **RANGE), bool, NOW_ID)
+
+    ascending, descending = requests(services)
+    assert ascending.before == ids.following(NOW_ID)
+    assert descending.after == NOW_ID
+
+
+@pytest.mark.parametrize(("value", "advice"), [("250ms", "sum(seconds(v))"), ("2KB", "sum(bytes(v))"), ("n/a", "")])
+def test_statistics_that_skip_a_value_name_the_function_that_reads_its_unit(facade, value, advice):
+    hint = unreadable.for_statistics(facade(found(v=value)).client, asked(""), "v", bool, None)
+
+    assert value in hint
+    assert advice in hint if advice else "sum(" not in hint
