@@ -28,6 +28,7 @@ from nodes.query.grouping import CustomMerge, partial_of
 from nodes.query.rows import BatchRows
 from nodes.storage.batch import MessageBatch
 from tests.support.samples import SAMPLE_RECORDS
+from tests.support.selection.cases import quick_only
 
 ENTRIES = [*reference.row_stages(), *reference.table_stages(), *reference.aggregates(), *reference.scalars()]
 NUMBERS = [0.0, 1.0, -1.0, 0.5, -2.5, 0.49999999999999994, 7.0, 1e15, -1e308, None]
@@ -93,7 +94,7 @@ def test_the_row_stages_of_an_example_do_the_same_to_a_batch_and_to_single_messa
     assert_same_for_batch_and_single_messages(stages)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", quick_only([0], range(2)))
 def test_random_pipelines_do_the_same_to_a_batch_and_to_single_messages(seed):
     chance = random.Random(seed)
     for _ in range(40):

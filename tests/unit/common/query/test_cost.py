@@ -4,6 +4,7 @@ import pytest
 
 from common.query import cost
 from common.query.parser import parse
+from common.query.tree import HasElement, Wildcard
 
 
 def test_terms_on_the_same_bytes_add_up_and_those_on_different_fields_do_not():
@@ -25,3 +26,30 @@ def test_a_budget_counts_only_the_time_inside_its_steps_and_refuses_the_step_aft
     assert budget.spent_s == 1.25
     with pytest.raises(cost.OverrunError), budget:
         pass
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("*", 1),
+        ("a b -c", 3),
+        ("a=1 b=2 c=3 d=4", 2),
+        ("@shape(a)=x", cost.SKELETON_COST),
+        ('@pattern="x"', cost.FORM_COST),
+    ],
+)
+def test_a_word_costs_one_and_masking_a_text_costs_more(query, expected):
+    assert cost.cost_of(parse(query)) == expected
+
+
+def test_an_element_costs_as_much_as_the_same_test_of_a_whole_value():
+    assert cost.term_cost(HasElement("a", ("a long word",))) == 1
+    assert cost.term_cost(HasElement("a", ("x", "y"))) == cost.term_cost(Wildcard("a", ("x", "y")))
+
+
+def test_a_cancelled_budget_refuses_the_next_step():
+    budget = cost.TimeBudget(0)
+    budget.check()
+    budget.is_cancelled = True
+    with pytest.raises(cost.OverrunError):
+        budget.check()

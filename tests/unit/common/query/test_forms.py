@@ -50,3 +50,11 @@ def test_a_mark_for_a_word_fits_exactly_one_word():
 def test_a_pattern_is_shown_with_the_spelling_of_its_example():
     text = "Got Http2Error after 12 MS"
     assert masking.shown(masking.form_of(text), text) == "Got Http2Error after <*> MS"
+
+
+@pytest.mark.parametrize(
+    ("template", "example", "shown"),
+    [("user 1 left", "İİ User ann LEFT", "user <*> left"), ("up 0 up", "Up 1 UP 0 x", "Up <*> UP")],
+)
+def test_the_words_of_a_pattern_are_never_taken_from_a_wrong_place_of_its_example(template, example, shown):
+    assert masking.shown(template, example) == shown

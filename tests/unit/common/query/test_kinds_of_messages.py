@@ -117,3 +117,12 @@ def test_a_known_form_is_not_reported_beside_a_new_one_although_it_names_a_troub
     for name in [*NAMES, "failed"]:
         known.add(left(name), 0)
     assert not known.new_kinds({left("failed"): 50, left("eve"): 50})
+
+
+def test_a_template_keeps_the_forms_with_the_latest_messages_and_is_thinned_only_now_and_then(monkeypatch):
+    monkeypatch.setattr(known_kinds, "THINNING_FORMS", 5)
+    monkeypatch.setattr(known_kinds, "TEMPLATE_FORMS", 2)
+    known = KnownKinds(100)
+    for name, time_ms in zip(NAMES, [1, 9, 2, 8, 3, 4, 4, 4], strict=False):
+        known.add(left(name), time_ms)
+    assert list(known.last_ms) == [left(name) for name in ("bob", "di", "flo", "gus", "hal")]

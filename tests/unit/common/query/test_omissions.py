@@ -20,7 +20,9 @@ def test_a_field_may_be_meant_as_a_pair_with_or_without_quotes():
     assert [omission.pair for omission in omissions_of(parse("user=eve"))] == ["user=eve", 'user="eve"']
 
 
-@pytest.mark.parametrize("query", ["-user=eve", "-service=web", 'user=""', "user=" + "e" * 100])
+@pytest.mark.parametrize(
+    "query", ["-user=eve", "user=eve OR *", "msg=eve", "-service=web", 'user=""', "user=" + "e" * 100]
+)
 def test_a_negated_empty_or_long_term_omits_nothing(query):
     assert omissions_of(parse(query)) == []
 
@@ -33,3 +35,7 @@ def test_the_field_host_may_mean_the_derived_host(query):
 
 def test_only_so_many_omissions_are_checked():
     assert len(omissions_of(parse(" ".join(f"f{number}=x" for number in range(20))))) == MOST_OMISSIONS
+
+
+def test_a_term_beside_a_star_still_omits_messages():
+    assert omissions_of(parse("* user=eve")) == omissions_of(parse("user=eve"))

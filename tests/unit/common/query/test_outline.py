@@ -112,12 +112,14 @@ def test_a_plain_search_stays_as_it_is(query):
 def test_a_mistyped_stage_is_searched_for_with_a_hint():
     assert "the number of rows" in outline("x | limit five").hint
     assert not outline("ps aux | grep x").hint
+    assert not outline("x | limit 5").hint
 
 
 @pytest.mark.parametrize(
     ("query", "search", "is_table", "is_computed"),
     [
         ("x | rename a as b", "> x | rename a as b", False, False),
+        ("| where y", "y", False, False),
         ("x | where y", "(x) (y)", False, False),
         ("x | fields a", "x", True, False),
         ("x | sort took desc | limit 5", "x", True, True),
@@ -188,6 +190,14 @@ def test_a_series_keeps_its_steps_and_all_groups():
         ("| stats count() as n | sort n d", "desc "),
         ("| stats count() as n | fill | stats mean(n", "n) "),
         ('| stats count() as "a b" | where a', '"a b"'),
+        ("| stats count() as n | math abs(", "n) "),
+        ("| stats count() as n | where n>1 ", "n"),
+        ("| stats count() as n | where n>1 -", "n"),
+        ("| stats count() as n | where (", "n"),
+        ("| stats count() as Total | sort tO", "Total"),
+        ("| stats count() as n by level | fill | sort l", "level"),
+        ("| stats cou", "count() "),
+        ("| math no", "now() "),
         ("| limit 3 ", "by "),
         ("| stats count() as n | rename ", "n "),
         ('| extract "<a>!" f', "from "),
@@ -232,3 +242,128 @@ def test_a_table_whose_groups_cannot_be_followed_over_time_has_no_series(query):
 def test_the_search_of_a_long_table_has_only_the_stages_that_a_search_may_have():
     query = "".join(f"| math 1 as f{number} " for number in range(SEARCH_STAGES + 1)) + "| limit 1"
     assert len(parse(outline(query).search).stages) == SEARCH_STAGES
+
+
+@pytest.mark.parametrize("query", ["> x | rename a as b", "x | stats count()", "x | stats count by host"])
+def test_a_marked_pipeline_or_a_text_with_stats_is_typed_as_it_is_stored(query):
+    outlined = outline(query)
+    assert outlined.typed == query
+    assert outlined.stored.count(">") == (0 if "(" in query else 1)
+
+
+@pytest.mark.parametrize(
+    ("stored", "typed"),
+    [
+        ("x | limit 5", "(x | limit 5)"),
+        ('| extract "<a>!" | WHERE b', '| extract "<a>!" | where (WHERE b)'),
+        ('x | extract "<a>!" | sort a', 'x | extract "<a>!" | sort a'),
+        ('x | extract "<a>!" | fields a', 'x | extract "<a>!" | fields a'),
+    ],
+)
+def test_only_the_words_of_a_stored_search_that_look_like_a_stage_are_enclosed(stored, typed):
+    assert outline(stored).typed == typed
+
+
+@pytest.mark.parametrize(
+    ("query", "advice"),
+    [
+        ("x | stats count by", "expected a name"),
+        ("> x | limit 1 | sort", "expected a name"),
+        ("x | limit (", "number of rows"),
+        ('| extract "<a>!" | sort', "expected a name"),
+        ("| math 1 as a " * (SEARCH_STAGES + 1), f"at most {SEARCH_STAGES} stages"),
+        ("| stats count() | fill | bogus", "expected a stage"),
+        ("| stats count() by @time x", "a comma"),
+    ],
+    ids=lambda value: value[:30],
+)
+def test_a_text_that_is_meant_as_a_pipeline_gets_the_mistake_of_that(query, advice):
+    with pytest.raises(QueryError, match=advice):
+        outline(query)
+
+
+@pytest.mark.parametrize(
+    ("query", "is_expected", "is_table"),
+    [("x | stats count", True, True), ('"| stats count()"', True, False), ("> x | sort", False, True)],
+)
+def test_a_stored_text_may_be_a_table_although_it_is_not_valid(query, is_expected, is_table):
+    assert is_stored_table(query, is_expected=is_expected) == is_table
+
+
+def test_stages_are_outlined_with_their_kind_and_a_further_term_joins_the_last_filter():
+    outlined = outline('> x | extract "<a>!" (a>1 OR b) c | limit 2')
+    assert [stage.kind for stage in outlined.stages] == ["row", "filter", "table"]
+    assert [stage.name for stage in outlined.stages] == ["extract", "where", "limit"]
+    assert [stage.text for stage in outlined.stages] == ['extract "<a>!"', "where (a>1 OR b) c", "limit 2"]
+    assert with_term(outlined.places.query, "d") == '> x | extract "<a>!" | where (a>1 OR b) c d | limit 2'
+    assert with_term(outlined.places.search, "d") == 'x | extract "<a>!" | where (a>1 OR b) c d'
+
+
+def test_the_stages_of_a_plain_search_are_outlined_too():
+    outlined = outline('x | extract "<a>!" | word | where a>1')
+    assert [stage.text for stage in outlined.stages] == ['extract "<a>!"', "where word", "where a>1"]
+    assert outlined.fields == ["a"]
+
+
+def test_the_columns_of_a_table_are_described():
+    at, level, slow = outline("| stats max(seconds(a)) by @time, level").table.columns
+    assert [column.kind for column in (at, level, slow)] == ["time", "text", "number"]
+    assert [column.unit for column in (at, level, slow)] == ["milliseconds", "level", "seconds"]
+    assert [column.is_dimension for column in (at, level, slow)] == [True, True, False]
+    assert [column.is_step for column in (at, level, slow)] == [True, False, False]
+
+
+def test_a_table_of_messages_names_the_columns_that_it_shows():
+    table = outline("| sort a").table
+    assert table.query == '| sort a | fields "@time", "a", msg'
+    assert [column.name for column in table.columns] == ["@time", "a", "msg"]
+    assert not table.is_grouped
+
+
+@pytest.mark.parametrize(
+    ("query", "series"),
+    [
+        ("| stats count() as n | sort n", "| stats count() as n"),
+        ("| stats count() as n | fill | limit 1", "| stats count() as n | fill"),
+        ("| stats count() as n by @time | fields n, @time", "| stats count() as n by @time | fields n, @time"),
+    ],
+)
+def test_a_series_keeps_the_stages_that_handle_steps(query, series):
+    assert outline(query).table.series.query == series
+
+
+def test_a_stored_field_is_offered_only_where_a_name_of_messages_may_stand():
+    on_messages = complete('x | extract "<made>!" | where y | stats sum(')
+    assert on_messages.field_suffix == ") "
+    assert on_messages.fields == ["made"]
+    assert "made) " not in [suggestion.text for suggestion in on_messages.suggestions]
+    assert on_messages.unfiltered.before == '| extract "<made>!" | where '
+    assert complete("| stats count() by ").field_suffix == ""
+    on_columns = complete("| stats count() as n | sort ")
+    assert on_columns.field_suffix is None
+    assert on_columns.fields == []
+
+
+@pytest.mark.parametrize("query", ["| stats count() as n | bogus", "x | sor", "| stats count() as n | where n"])
+def test_a_stage_or_a_condition_on_columns_is_no_term_of_a_search(query):
+    assert not complete(query).is_filter
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "| rename a as ",
+        "| math a as ",
+        '| stats count() as "n"',
+        "| stats count() as n | where (n>1)",
+        "| stats count() as n | where n>1 | limit ",
+        "| stats count() as n | where x>1 ",
+    ],
+)
+def test_the_words_of_earlier_places_are_not_suggested(query):
+    assert suggested(query) == []
+
+
+def test_the_overview_shows_how_each_stage_and_function_is_written():
+    overview = reference.overview()
+    assert [entry.name for entry in ENTRIES if entry.usage not in overview] == []

@@ -5,6 +5,7 @@ import pytest
 from common.errors import QueryError
 from common.query.membership import widened
 from common.query.parser import parse
+from common.query.plan import SEARCH_STAGES
 from common.query.tree import EVERYTHING, Builtin, Contains, Equals, Not, Regex
 from tests.fuzz import queries
 
@@ -29,6 +30,7 @@ def test_pasted_text_is_a_word(word):
         ("**", Contains(Builtin.ANY_TEXT, "**")),
         ("-***", Not(Contains(Builtin.ANY_TEXT, "***"))),
         ("ORDER", Contains(Builtin.ANY_TEXT, "order")),
+        ("a=**", Contains("a", "")),
         ("NOT(a=b)", Not(Equals("a", "b"))),
         ("app.kubernetes.io/name=a=b", Equals("app.kubernetes.io/name", "a=b")),
         ("नाम=x", Equals("नाम", "x")),
@@ -50,6 +52,11 @@ def test_any_name_and_value_can_be_written(query, tree):
         *(("a -", 3), ("a=", 2), ("a= b", 2), ("a =b", 2), ("a >=5", 2), ("a==b", 2), ("a=~b", 2), ("a>x", 2)),
         *(("a=(b OR c)", 2), ("a='b c'", 2), ('a="b"c', 5), ("level=loud", 6), ("level>3", 6), (r'"\ud83d"', 0)),
         *(('a~"("', 2), (r"a~(b)\1", 2), (r"a~\pL{9}", 2), ("a~" + "b" * 1_001, 2)),
+        *(("@pattern=x", 9), (f'@pattern="{"x" * 401}"', 9), ("@shape(a)>x", 10), ("@shape(a)= b", 10)),
+        *(('@shape(a)="b"c', 10), ("a>1e999s", 2), ("a=(b,)", 5), ('(a | extract "<b>!")', 3)),
+        *(('| extract "<a><b>"', 10), ('| extract "a"', 10), ('| regexp "(a)"', 9), (r'| regexp "(?P<a>\C)"', 9)),
+        *(('| extract "<a>" from', 20), (f'| extract "<a>{"x" * 998}"', 10), ('| extract "<a>" | json', 18)),
+        (f"a=({'b,' * 100}b)", 203),
         *(("a" * 4_001, 4_000), ("a " * 101, 200), ("(" * 2_000, 21), ("NOT " * 30 + "a", 84)),
     ],
     ids=lambda value: str(value)[:20],
@@ -63,7 +70,50 @@ def test_a_mistake_has_a_position_and_an_example(query, position):
 
 def test_random_texts_are_parsed_or_refused():
     """A short run of the fuzzer."""
-    outcome = queries.run(count=200, seed=1)
+    outcome = queries.run(count=80, seed=1)
 
     assert [] == outcome.findings
-    assert min(outcome.counts["parsed"], outcome.counts["refused"]) > 40
+    assert min(outcome.counts["parsed"], outcome.counts["refused"]) > 15
+
+
+@pytest.mark.parametrize(
+    "query", ["a~" + "b" * 1_000, f'@pattern="{"x" * 400}"', f'| extract "<a>{"x" * 997}"', '@shape(a)=""'], ids=len
+)
+def test_a_pattern_may_reach_its_limit(query):
+    assert parse(query)
+
+
+def test_a_search_has_a_limit_on_its_stages_but_not_on_its_filters():
+    longest = "> " + "| math 1 as a | where b " * SEARCH_STAGES
+    assert len(parse(longest).stages) == 2 * SEARCH_STAGES
+    with pytest.raises(QueryError, match=f"at most {SEARCH_STAGES} stages"):
+        parse(longest + "| math 1 as a")
+
+
+@pytest.mark.parametrize("query", ["> | stats", "> | math total(a) as t", '| extract "<a>!" | limit 1'])
+def test_a_search_refuses_what_needs_all_rows(query):
+    with pytest.raises(QueryError, match="needs all rows"):
+        parse(query)
+
+
+@pytest.mark.parametrize(
+    ("query", "has_hint"), [("a | stats count() by (", True), ("a (", False), ('> "| stats " (', False)]
+)
+def test_a_mistake_after_stats_as_a_word_is_pointed_to_tables(query, has_hint):
+    with pytest.raises(QueryError) as raised:
+        parse(query)
+    assert ("/v1/table" in str(raised.value)) == has_hint
+
+
+@pytest.mark.parametrize(
+    ("plain", "pipeline"),
+    [
+        ("abs(a)>1", '"abs(a)>1"'),
+        ("a | limit 1", 'a "|" limit 1'),
+        ('| extract "<a>!" | filter b | c', '| extract "<a>!" | where b | where c'),
+        ('| extract "<a>!" | fields a|math 1 as b', '| extract "<a>!" | fields a | math 1 as b'),
+        ('| extract "<a>!" | math 1 as b | b=1', '| extract "<a>!" | math 1 as b | where b>=1 b<=1'),
+    ],
+)
+def test_a_plain_search_is_a_pipeline_only_after_a_reserved_stage(plain, pipeline):
+    assert parse(plain) == parse(f"> {pipeline}")

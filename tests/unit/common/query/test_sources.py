@@ -16,6 +16,7 @@ from common.query.tree import Builtin
         ({"service.name": "unknown_service:java", "service": "-", "app": " ", "job": "logs"}, ["logs"]),
         ({"_SYSTEMD_UNIT": "nginx.service"}, ["nginx"]),
         ({"unit": "nginx.service"}, ["nginx"]),
+        ({"service": "/api"}, ["/api"]),
         ({"unit": "ms"}, []),
         ({"syslogtag": "sshd[41]:"}, ["sshd"]),
         ({"service": "\x1b[31mcart\x1b[0m"}, ["cart"]),

@@ -58,3 +58,15 @@ def test_a_step_may_be_as_short_and_as_long_as_its_limits():
     for text in ("999ms", "1000000d"):
         with pytest.raises(ValueError, match="step must be"):
             steps.parse_step(text, 1_000)
+
+
+@pytest.mark.parametrize("zone", [None, BERLIN, ZoneInfo("America/New_York")], ids=str)
+def test_the_step_for_the_whole_log_is_the_same_in_every_zone(zone):
+    assert steps.step_at(1_000, steps.ALL_MS, zone) == (0, steps.ALL_MS)
+
+
+def test_the_calendar_goes_on_after_the_year_9999():
+    later_ms = 20 * 146_097 * DAY_MS  # 8,000 years
+    start_ms, end_ms = steps.step_at(ms("2028-02-10T00:00Z") + later_ms, "month")
+    assert start_ms == ms("2028-02-01T00:00Z") + later_ms
+    assert end_ms - start_ms == 29 * DAY_MS

@@ -8,7 +8,7 @@ from common.query import sketch
 from common.query.functions.percentile import Percentile, Points, SlidingPoints
 from common.query.reducers.distributions import Distribution
 from common.query.reducers.histograms import Histogram
-from common.query.reducers.summaries import REST, Summary, Tally, most_common
+from common.query.reducers.summaries import KEPT_VALUES, REST, Summary, Tally, most_common
 
 
 def distribution(*numbers):
@@ -151,6 +151,7 @@ def test_a_percentile_includes_the_numbers_that_came_after_the_last_look():
 def test_a_thinned_distribution_keeps_its_statistics():
     numbers = distribution(*range(1, 11))
     numbers.thin(["25"])
+    assert numbers.points.numbers == [3, 10]
     assert numbers.statistics(["25"]) == {"count": 10, "sum": 55, "mean": 5.5, "min": 1, "max": 10, "p25": 3}
 
 
@@ -158,3 +159,32 @@ def test_a_histogram_never_has_more_cells_than_a_reply_can_carry():
     histogram = Histogram(bins=1)
     histogram.add(0, [(cell, 1) for cell in range(11)])
     assert histogram.cells == {0: 10, 1: 1}
+
+
+def test_a_tally_stays_exact_up_to_twice_its_limit():
+    tally = Tally(limit=1)
+    tally.add([("a", 1), ("b", 3)], has_more=False)
+    assert tally.counts == {"a": 1, "b": 3}
+
+
+def test_a_part_without_values_makes_no_count_approximate():
+    tally = Tally()
+    tally.add([("a", 1)], has_more=True)
+    tally.add([], has_more=False)
+    assert tally.has_more
+    assert not tally.is_approximate
+
+
+def test_a_count_that_is_sorted_by_a_statistic_keeps_rare_values():
+    assert Summary.for_count("max", 0).values.limit > KEPT_VALUES
+    assert Summary.for_count("", 0).values.limit == KEPT_VALUES
+
+
+def test_a_histogram_without_numbers_has_no_bins():
+    histogram = Histogram()
+    histogram.add(0, [])
+    assert histogram.to_bins() == []
+
+
+def test_bins_are_as_narrow_as_the_last_decimal_of_any_number():
+    assert Histogram(100, -2, Counter([100, 110])).to_bins() == [(1, 1.1, 1), (1.1, 1.2, 1)]

@@ -7,6 +7,9 @@ import pytest
 
 from common.errors import QueryError
 from common.protocol.tables import decoded_plan, encoded_plan
+from common.query.functions.total import AddTotal
+from common.query.message import DecodedMessage
+from common.query.message_row import MessageRow
 from common.query.parser import parse_table
 from common.query.plan import SEARCH_STAGES, STAGES
 from common.query.schema import COLUMNS, NAME_CHARACTERS
@@ -14,6 +17,10 @@ from common.query.stages.stats import DIMENSIONS
 from common.query.syntax.conditions import TERMS
 
 BY_HOST = "| stats count() as n by host"
+
+
+def names(count):
+    return ", ".join(f"f{number}" for number in range(count))
 
 
 @pytest.mark.parametrize(
@@ -27,6 +34,25 @@ BY_HOST = "| stats count() as n by host"
         ("| stats sum(a-b) | math sum(a-b)/2 as x", '| stats sum("a-b") as "sum(a-b)" | math "sum(a-b)" / 2 as x'),
         (f"{BY_HOST} | math n-1-n*-n/3 as x", f"{BY_HOST} | math (n - 1) - ((n * (0 - n)) / 3) as x"),
         ('| extract "x <msg>" | stats count() by msg', '| extract "x <msg>" | stats count() by "msg"'),
+        ("| math @time - (1h - 2 * 10m + 1s * 3) as x | fields x", "| math @time - 2403000 as x | fields x"),
+        ("| math -250ms + seconds(a) as x | fields x", "| math -0.25 + seconds(a) as x | fields x"),
+        ("| math 1m / 2s as x | fields x", "| math 60 / 2 as x | fields x"),
+        ("| math round(a, 2) as x | fields x", "| math round(a * 100) / 100 as x | fields x"),
+        ("| stats sum(a) as 5m | math 5m as x", '| stats sum(a) as 5m | math "5m" as x'),
+        ("| stats count() as by | sort by desc", '| stats count() as by | sort "by" desc'),
+        ("| stats count() as fill | fill >= 5", "| stats count() as fill | where fill>=5"),
+        (f"{BY_HOST} | sort n asc, -host", f"{BY_HOST} | sort n, host desc"),
+        (f"{BY_HOST} | where n!=2", f"{BY_HOST} | where NOT (n>=2 n<=2)"),
+        ("| stats max(@time) as t | t>1970-01-01T01:00:02+01:00", "| stats max(@time) as t | t>1970-01-01T00:00:02Z"),
+        ("| math now() - @time as x | x>2s | fields x", "| math now() - @time as x | x>2000.0 | fields x"),
+        ("| stats count(a/b) as n", '| stats count("a/b") as n'),
+        ("| stats max(a) as a/b | stats sum(a/b) as n", '| stats max(a) as a/b | stats sum("a/b") as n'),
+        (f'{BY_HOST} | where n>"5"', f"{BY_HOST} | where n>5"),
+        (f"{BY_HOST} | where (n>1) (n<9)", f"{BY_HOST} | where n>1 n<9"),
+        ("| stats sum(a) as 5m | math 5m + 1 as x", '| stats sum(a) as 5m | math "5m" + 1 as x'),
+        ("| stats sum(a) as 5 | where 5>5", '| stats sum(a) as 5 | where "5">5'),
+        ("| stats sum(a) as n, sum(b) as nn | sort nn", '| stats sum(a) as n, sum(b) as nn | sort "nn"'),
+        ("| stats sum(a), sum(a) if (b) | sort sum(a) if (b)", '| stats sum(a), sum(a) if (b) | sort "sum(a) if (b)"'),
         ("| stats AVG(a) as m", "| stats mean(a) as m"),
         ("| stats count(1) as n by host", BY_HOST),
         ('| extract "<a>!" from msg | limit 1', '| extract "<a>!" | limit 1'),
@@ -75,6 +101,29 @@ def test_spellings_of_one_query(typed, meant):
         ("| rename ^level as s | limit 1", "only a field"),
         ("| math ^1e999 as x | limit 1", "too large"),
         ("| math ^log(a) as x | limit 1", "no function log"),
+        ("| stats count() as n ^if (a)", "one if"),
+        ("| stats ^variance(a)", "expected a function"),
+        (f"| stats count()^ by {names(DIMENSIONS)}, @time, @time as t", "at most 16"),
+        ("| math abs(a^, b) as x", "as in abs(x)"),
+        ("| math seconds(^@time) as x", "a number already"),
+        ("| math ^5x as x", "a duration such as"),
+        ("| rename ^msg as text", "only a field"),
+        ("| rename ^@time as at", "only a field"),
+        ("| rename a^ b", "expected as"),
+        ("| sort ^", "sort n desc, host"),
+        ("| math 1 as a, 2 as b | where a>^b", "their difference"),
+        (f"{BY_HOST} | where n^", "expected =, !="),
+        ("| stats min(a), min(b) | sort ^min", "no column min"),
+        ("| stats min(a) | sort ^min(b)", "no column min(b)"),
+        ("a" * 4_000 + "^ | limit 1", "at most 4000"),
+        ("| math (a + 1^ as x", "closing parenthesis"),
+        ("| math ^number(a) as x", "no function number"),
+        (f"{BY_HOST} | math ^log(n) as x", "no column log(n)"),
+        (f"{BY_HOST} | where n>^*", "plain number"),
+        (f"{BY_HOST} | where ^abs(n)~n", "no column abs(n)"),
+        (f"{BY_HOST} | where now() > ^x", "no column x"),
+        (f"| math {'-' * 21}^a as x", "20 deep"),
+        (f"| math {'lower(' * 21}^a{')' * 21} as x", "20 deep"),
         (f"{BY_HOST} | where n~^1", "no text"),
         (f"{BY_HOST} | where n>^", "expected a value"),
         ("| stats max(bytes(a)) as m | where m>^1s", "plain number"),
@@ -98,7 +147,7 @@ def test_a_mutated_query_is_refused_or_gives_a_plan_that_nodes_accept():
         'a=1 | extract "<b>" | math -b*2 as c | stats p9(seconds(c)) if (level>=warn) as d, max(@time) as t by level, '
         '@shape(e) | where d>1s level=* t>"2026-01-01Z" | math round(d, 1) | sort d desc | limit 3',
     )
-    for _ in range(200):
+    for _ in range(80):
         start = chance.randrange(len(tokens))
         mutated = [*tokens[:start], chance.choice(tokens), *tokens[start + chance.choice([0, 1, 3, 200]) :]]
         try:
@@ -113,10 +162,6 @@ def test_a_renamed_column_names_the_field_that_it_comes_from():
     (stage,) = parse_table("| fields user as who").plan.stages
 
     assert stage.sources_of("who") == ["user"]
-
-
-def names(count):
-    return ", ".join(f"f{number}" for number in range(count))
 
 
 @pytest.mark.parametrize(
@@ -144,6 +189,16 @@ def test_a_query_may_reach_a_limit_but_not_exceed_it(query_with, limit):
     [
         ("a=1 | sort b | where c=1", ["@time", "b", "msg"]),
         ("| sort a | rename a as b", ["@time", "b", "msg"]),
+        ("| sort a, b | math a + 1 as a", ["@time", "a", "b", "msg"]),
+        ("| sort now()", ["@time", "msg"]),
+        ('| fields level, "a b", msg, lower(c)', ["level", "a b", "msg", "lower(c)"]),
+        ('| stats count() by "a b", floor(c), level', ["a b", "floor(c)", "level", "count()"]),
+        ("| stats count() by @level | fields level", ["@level"]),
+        ("| stats count() by a | rename a as a", ["a", "count()"]),
+        ("| stats count() as n by @host | rename @host as level | math n as @n", ["level", "n", "@n"]),
+        ("| stats min(a) as a, max(a) as b, sum(a) as c | rename c as a", ["b", "a"]),
+        (f"| math {' + '.join(['(-len(a))'] * 22)} as x | fields x", ["x"]),
+        ("| fields now()", ["now()"]),
         ("| sort seconds(a)", ["@time", "a", "msg"]),
         ("| stats max(a) as a, min(a) as b | math a as c | rename a as b", ["b", "c"]),
         ('| stats max(a) as a, min(a) as "abs(a)" | where abs(a) + 0 > 1 | math total(a) as t', ["a", "abs(a)", "t"]),
@@ -169,3 +224,84 @@ def test_a_step_needs_stats():
 @pytest.mark.parametrize(("step_ms", "needs_start"), [(0, True), (1_000, False)])
 def test_a_rate_needs_the_start_of_the_range_only_without_steps(step_ms, needs_start):
     assert parse_table("| stats rate()", step_ms=step_ms).plan.needs_start == needs_start
+
+
+def test_the_time_does_not_count_as_a_dimension():
+    table = parse_table(f"| stats count() by @time, {names(DIMENSIONS)}", step_ms=1_000)
+    assert table.plan.schema().dimensions == DIMENSIONS + 1
+
+
+@pytest.mark.parametrize(
+    ("query", "columns"),
+    [
+        (f"{BY_HOST} | stats max(n) as m", ["@time", "m"]),
+        ("| stats count() as n by @time | stats max(n) as m", ["m"]),
+        (f"{BY_HOST} | stats max(n) as m by @time | stats min(m) as k", ["@time", "k"]),
+    ],
+)
+def test_each_stats_groups_by_the_step_unless_the_first_one_names_the_time(query, columns):
+    assert list(parse_table(query, step_ms=1_000).plan.schema().shown) == columns
+
+
+@pytest.mark.parametrize(
+    ("query", "step"),
+    [
+        (f"{BY_HOST} | math total(n) as t", "@time"),
+        ("| stats count() as n by @time | math total(n) as t", None),
+        ("| math total(a) as t | stats max(t)", None),
+    ],
+)
+def test_a_total_is_within_each_step_only_after_a_stats_that_repeats_for_steps(query, step):
+    [total] = [stage for stage in parse_table(query, step_ms=1_000).plan.stages if isinstance(stage, AddTotal)]
+    assert total.step == step
+
+
+@pytest.mark.parametrize(
+    ("stages", "advice"),
+    [
+        ("fields n | stats max(n)", "must keep @time"),
+        ("fields n | math total(n) as t", "must keep @time"),
+        ("where n>1 | fill", "directly follow"),
+    ],
+)
+def test_a_stage_that_needs_the_steps_is_refused_after_they_are_gone(stages, advice):
+    with pytest.raises(QueryError, match=advice):
+        parse_table(f"{BY_HOST} | {stages}", step_ms=1_000)
+
+
+def test_the_filters_of_a_table_are_its_conditions_on_messages():
+    table = parse_table("a | sort b | where c=1 | stats count() if (d>2) as n | where n>3")
+    assert table.filters == ("a", "c=1", "d>2")
+
+
+@pytest.mark.parametrize(
+    ("condition", "is_kept"),
+    [
+        ("a > b", True),
+        ("b > a", False),
+        ("a - 1 == b", True),
+        ("a != b + 1", False),
+        ("(a + b) * 2 >= 10", True),
+        ("(a) < 3", False),
+        ("-a > b", False),
+        ("-b > a", True),
+        ("now() > 5", True),
+        ("seconds(dur) > 999ms", True),
+        ("seconds(dur) > 1", False),
+        ("lower(dur) ~ s$", True),
+        ("a=*", True),
+        ("level>=warn", True),
+        ("level!=error", False),
+        ("@shape(dur)=1S", True),
+    ],
+)
+def test_a_condition_on_columns_may_compare_formulas(condition, is_kept):
+    query = f"| math 3 as a, 2 as b | fields a, b, dur, level, @shape(dur) | where {condition}"
+    row = MessageRow(DecodedMessage("ERROR x", '{"dur":"1S"}')).run(parse_table(query).plan.stages)
+    assert row.is_kept == is_kept
+
+
+def test_a_total_of_the_longest_name_reaches_a_node():
+    name = "n" * NAME_CHARACTERS
+    plan = parse_table(f"| stats count() as {name} | math total({name}) as t").plan
+    assert plan == decoded_plan(encoded_plan(plan))

@@ -4,7 +4,7 @@ import pytest
 
 from common.query import words
 from common.query.text import folded
-from common.query.tree import Builtin, Regex
+from common.query.tree import Builtin, Contains, Equals, HasElement, Regex, Wildcard
 
 
 def is_possible(required, text):
@@ -41,3 +41,27 @@ def test_a_match_has_the_words_that_its_pattern_requires(pattern, text):
 @pytest.mark.parametrize("text", ["failed", "fail:", "ended:"])
 def test_a_text_without_a_literal_of_the_pattern_is_ruled_out(text):
     assert not is_possible(words.required_by(Regex(Builtin.TEXT, "fail(ed|ure):")), text)
+
+
+@pytest.mark.parametrize(
+    ("term", "required"),
+    [
+        (Contains("a", ""), []),
+        (Regex("a", r"(?i)A\.B1.(2|3)4(5)?"), ["a.b1", "2", "3", "4"]),
+        (Equals("a", "x"), ["x"]),
+        (Wildcard("a", ("", "long", "x")), ["x", "long"]),
+        (HasElement("a", ("api/v1",)), ["[", "v1", "api"]),
+        (Regex("a", "1." * words.MOST_WORDS), ["1"] * words.MOST_WORDS),
+        (Regex("a", "1." * (words.MOST_WORDS + 1)), []),
+        (Regex("a", "(" * words.DEEPEST + "1" + ")" * words.DEEPEST), ["1"]),
+        (Regex("a", "(" * 400 + "1" + ")" * 400), []),
+    ],
+)
+def test_a_term_requires_its_literal_parts_unless_they_are_too_many(term, required):
+    assert list(words.required_by(term)) == required
+
+
+def test_a_value_needs_all_parts_of_a_wildcard_or_an_element():
+    for term in Wildcard("a", ("x", "y")), HasElement("a", ("x", "y")):
+        assert is_possible(words.required_by(term), '["xy"]')
+        assert not is_possible(words.required_by(term), '["x"]')

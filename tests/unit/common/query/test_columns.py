@@ -1,0 +1,70 @@
+"""Tests of common.query.arrow: columns give the same results in any encoding, also if they are empty or slices."""
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pytest
+
+from common.query.arrow import columns, quantities, strings
+from common.query.schema import SortKey, as_shown
+
+
+@pytest.mark.parametrize(
+    ("read", "texts", "numbers"),
+    [
+        (quantities.numbers, ["1.2.3", "4", "", "."], [None, 4, None, None]),
+        (quantities.numbers, ["inf", "nan", "4"], [None, None, 4]),
+        (quantities.numbers, ["\x1b[31m4\x1b[0m", None], [4, None]),
+        (quantities.seconds, ["0", "-1m30s", "5", "1h2m3S"], [0, -90, None, 3_723]),
+        (quantities.sizes, ["1,024", "7"], [1_024, 7]),
+        (quantities.sizes, ["1.5 KiB", "2mb", "1,2"], [1_536, 2e6, None]),
+        (quantities.lengths, ["é", ""], [2, 0]),
+        (quantities.sizes, [None], [None]),
+        (quantities.numbers, [], []),
+    ],
+)
+def test_quantities_are_read_from_any_encoding(read, texts, numbers):
+    plain = pa.array(texts, pa.string())
+    assert read(plain).to_pylist() == numbers
+    assert read(plain.dictionary_encode()).to_pylist() == numbers
+    assert read(plain.dictionary_encode()[1:]).to_pylist() == numbers[1:]
+
+
+def test_a_mask_makes_cells_absent_in_any_encoding():
+    plain = pa.array(["a", "b"])
+    for cells in plain, plain.dictionary_encode():
+        assert columns.only(cells, pa.array([False, True])).to_pylist() == [None, "b"]
+
+
+def test_only_whole_numbers_that_floats_hold_exactly_are_shown_as_integers():
+    numbers = [2.0, 0.5, None, 2.0**53 - 1, -(2.0**53)]
+    spellings = ["2", "0.5", "None", "9007199254740991", "-9007199254740992.0"]
+    assert list(map(repr, columns.python_numbers(pa.array(numbers)))) == spellings
+    assert [repr(as_shown(number)) for number in numbers] == spellings
+
+
+@pytest.mark.parametrize(
+    ("texts", "descending"),
+    [(["-1", "9", "9.0", "10", "B", "a", None], False), (["a", "10", "9.0", "9", None], True), ([], False)],
+)
+def test_texts_that_spell_numbers_sort_by_value_and_absent_cells_are_last(texts, descending):
+    cells = pa.array(texts[::-1], pa.string())
+    table, order = columns.sortable(pa.table({"other": cells, "a": cells}), [SortKey("a", descending)])
+    assert cells.take(pc.sort_indices(table, order)).to_pylist() == texts
+
+
+@pytest.mark.parametrize(("limit", "value"), [("SLICE_ROWS", 2), ("SLICE_BYTES", 16)])
+def test_a_table_is_sliced_by_rows_and_by_bytes(limit, value, monkeypatch):
+    monkeypatch.setattr(columns, limit, value)
+    assert list(map(len, columns.slices(pa.table({"a": [1.0] * 5})))) == [2, 2, 1]
+
+
+def test_a_slice_of_strings_has_as_many_as_fit_and_at_least_one():
+    values = pa.array(["skipped", "ab", "cd", "e", "too long", "f"])[1:]
+    assert [part.to_pylist() for part in strings.slices(values, 4)] == [["ab", "cd"], ["e"], ["too long"], ["f"]]
+
+
+def test_a_slice_has_only_the_colours_of_its_own_values():
+    values = pa.array(["\x1b[31mred", "plain"])
+    assert strings.has_colours(values)
+    assert not strings.has_colours(values[1:])
+    assert not strings.has_colours(values[:0])
