@@ -367,3 +367,12 @@ def test_the_words_of_earlier_places_are_not_suggested(query):
 def test_the_overview_shows_how_each_stage_and_function_is_written():
     overview = reference.overview()
     assert [entry.name for entry in ENTRIES if entry.usage not in overview] == []
+
+
+def test_a_search_for_a_topic_needs_no_mark():
+    outlined = outline('@topic=a | extract "<b>!" | stats count() by @topic', has_topics=True)
+    assert outlined.search == '@topic=a | extract "<b>!"'
+
+
+def test_a_marked_search_gets_no_second_mark():
+    assert outline("> x | fields a").stored == "> x | fields a"

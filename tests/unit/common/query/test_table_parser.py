@@ -124,6 +124,8 @@ def test_spellings_of_one_query(typed, meant):
         (f"{BY_HOST} | where now() > ^x", "no column x"),
         (f"| math {'-' * 21}^a as x", "20 deep"),
         (f"| math {'lower(' * 21}^a{')' * 21} as x", "20 deep"),
+        (f"| stats max(bytes(a)) as m | where m>^{'9' * 400}kB", "plain number"),
+        ("| math @time - ^1h * 1e305 as x", "a duration needs"),
         (f"{BY_HOST} | where n~^1", "no text"),
         (f"{BY_HOST} | where n>^", "expected a value"),
         ("| stats max(bytes(a)) as m | where m>^1s", "plain number"),
@@ -305,3 +307,13 @@ def test_a_total_of_the_longest_name_reaches_a_node():
     name = "n" * NAME_CHARACTERS
     plan = parse_table(f"| stats count() as {name} | math total({name}) as t").plan
     assert plan == decoded_plan(encoded_plan(plan))
+
+
+def test_a_formula_computes_a_function_anew_although_a_column_has_its_name():
+    *_, stage = parse_table('| stats max(a) as a, min(a) as "abs(a)" | math abs(a) as x').plan.stages
+    assert stage.reads() == ["a"]
+
+
+def test_a_formula_reads_the_column_that_a_function_of_texts_has_made():
+    *_, stage = parse_table("| stats count() by seconds(a) | math seconds(a) as x").plan.stages
+    assert stage.reads() == ["seconds(a)"]
