@@ -95,3 +95,14 @@ async def test_a_fast_peer_does_not_let_a_later_jump_of_this_clock_count():
     hosts.ahead_ms = {"own": HOUR_MS, "peer": None}
 
     assert 0 == await hosts.looks()
+
+
+@in_virtual_time
+async def test_only_a_node_whose_peers_were_silent_at_a_look_waits_for_them():
+    hosts = Hosts(peer=None)
+    assert not hosts.clock.needs_peer
+    await hosts.looks(1)
+    assert hosts.clock.needs_peer
+
+    hosts.is_lone = True
+    assert not hosts.clock.needs_peer

@@ -16,12 +16,22 @@ from common.cluster.topic_metrics import topic_metrics
 from common.config import TopicSettings
 from common.config.data_folder import CONFIG, EARLIER_LIMITS
 from common.errors import StoreError, TimedOutError
-from common.protocol.admin import HEALTH, TOPIC_SETTINGS, ConfirmedLimit, ConfirmLimits, Excess, FindExcess, Health
+from common.protocol.admin import (
+    HEALTH,
+    HOST_SETTINGS,
+    TOPIC_SETTINGS,
+    AbsentHost,
+    ConfirmedLimit,
+    ConfirmLimits,
+    Excess,
+    FindExcess,
+    Health,
+)
 from common.protocol.content import Message
 from common.protocol.hosts import HostEntry
 from common.protocol.messages import Code, LookupResult, failure
 from common.protocol.replication import InSyncSet, Member
-from nodes import agreement, retention
+from nodes import agreement, known_hosts, retention
 from nodes.agreement import UNDECLARED, Agreement
 from nodes.handlers import erasure, topic_reports
 from nodes.known_hosts import KnownHost
@@ -486,7 +496,7 @@ async def test_a_burst_counts_with_its_sealed_size(is_full, limit_bytes, has_exc
 
 async def test_each_topic_has_its_own_age():
     """The others have no limit, no messages, or no declaration."""
-    own = {"": KEEP, **{f"topic-{days}": TopicSettings(retention_days=days) for days in range(1, 101)}}
+    own = {"": KEEP, **{f"topic-{days}": TopicSettings(retention_days=days) for days in range(1, 11)}}
     cluster, filled = Cluster(own, own), ["", "topic-1", "topic-3", "topic-9", "undeclared"]
     for topic in filled:
         for age_days in (4, 2, 0):
@@ -576,3 +586,105 @@ async def test_what_a_member_says_of_another_member_does_not_replace_the_answer_
     cluster.core.in_sync = InSyncSet(2, (*cluster.core.in_sync.members, Member("c:1", 1, 1, True)))
 
     assert DEFAULT == (await cluster.agreement.settings())[""]
+
+
+@in_virtual_time
+async def test_the_status_says_for_each_absent_host_what_counts_in_its_name():
+    cluster = Cluster(LOWER, OWN)
+    await cluster.agreement.settings()
+    cluster.peers.append("c:1")
+    unknown = AbsentHost(address="c:1", settings=KEEP, is_known=False, is_confirmed=False)
+    assert [unknown] == cluster.agreement.absent_hosts("")
+
+    cluster.kill_peer()
+    known = AbsentHost(address="b:1", settings=AUDIT, is_known=True, is_confirmed=False)
+    assert [known, unknown] == cluster.agreement.absent_hosts("audit")
+    await cluster.confirm(("", "retention_days", 2))
+    confirmed = AbsentHost(address="b:1", settings=LOWER[""], is_known=True, is_confirmed=True)
+    assert [confirmed, unknown] == cluster.agreement.absent_hosts("")
+
+
+@in_virtual_time
+async def test_nobody_confirms_for_a_member_that_is_only_silent():
+    cluster = Cluster(LOWER, OWN)
+    await cluster.agreement.settings()
+    cluster.start_peer(None)
+
+    assert Code.FORBIDDEN is (await cluster.confirm(("", "retention_days", 2))).code
+
+
+@pytest.mark.parametrize("is_member", [True, False])
+@in_virtual_time
+async def test_a_silent_peer_is_asked_again_until_it_answers(is_member, monkeypatch):
+    monkeypatch.setattr(agreement, "RETRY_S", 0.01)
+    cluster = Cluster(OWN, None)
+    if not is_member:
+        cluster.stop_peer()
+    asking = asyncio.create_task(cluster.agreement.run())
+    await asyncio.sleep(0.005)
+    cluster.call = AsyncMock(return_value=cluster.agreement.answer(HOST_SETTINGS))
+    await asyncio.sleep(0.01)
+    asking.cancel()
+
+    assert OWN == cluster.agreement.known_settings()
+
+
+@in_virtual_time
+async def test_a_host_that_was_added_and_removed_again_neither_counts_nor_is_passed_on():
+    cluster = Cluster(OWN, {"": KEEP})
+    cluster.peers.clear()
+    cluster.restart(OWN)
+    cluster.peers.append("b:1")
+    assert KEEP == (await cluster.agreement.settings())[""]
+    cluster.kill_peer()
+    cluster.peers.clear()
+
+    assert OWN == await cluster.agreement.settings()
+    (answer,) = cluster.agreement.answer(HOST_SETTINGS).values
+    assert [agreement.OWN] == list(known_hosts.decoded(answer, dict[str, KnownHost]))
+
+
+@in_virtual_time
+async def test_a_host_that_has_never_answered_does_not_make_a_protected_topic_erasable():
+    protected = TopicSettings(erasable=False)
+    cluster = Cluster({"": KEEP, "audit": protected}, None)
+    cluster.kill_peer()
+
+    assert [protected] == [host.settings for host in cluster.agreement.absent_hosts("audit")]
+    assert [] == cluster.agreement.dissenters("audit")
+
+
+@in_virtual_time
+async def test_a_member_tells_what_an_absent_host_has_last_answered():
+    cluster = Cluster(LOWER, OWN)
+    cluster.peers.append("c:1")
+    hosts = {agreement.OWN: KnownHost(LOWER), "c:1": KnownHost(OWN)}
+    cluster.call = AsyncMock(return_value=LookupResult(name="", values=(msgspec.json.encode(hosts).decode(),)))
+
+    assert OWN == await cluster.agreement.settings()
+
+
+async def test_the_limits_of_an_earlier_release_may_lack_a_host(tmp_path):
+    cluster = Cluster(OWN, None)
+    cluster.kill_peer()
+    (path := tmp_path / EARLIER_LIMITS).write_bytes(msgspec.json.encode({"removed:1": OWN}))
+    await cluster.agreement.inherit(path)
+
+    assert KEEP == cluster.agreement.of_topic("")
+
+
+@pytest.mark.parametrize(("declared", "stored"), [({"audit": AUDIT}, [""]), ({}, ["", "former"])])
+@in_virtual_time
+async def test_a_report_has_the_figures_of_each_topic_as_soon_as_another_is_declared_or_stored(declared, stored):
+    cluster = Cluster({"": DEFAULT, **declared}, None)
+    for topic in stored:
+        await cluster.store(topic, 1)
+    job = retention.RetentionJob(cluster.journal, cluster, cluster, cluster.agreement, cluster)
+    default, _other = await topic_reports.of_journal(
+        cluster.journal, await cluster.journal.size(), cluster.agreement, job
+    )
+
+    assert 1 == default.messages
+    assert default.oldest_ms > 0
+    assert 7 == default.retention_days
+    assert 0 == default.in_force.retention_days

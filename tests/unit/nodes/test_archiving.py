@@ -66,3 +66,21 @@ async def test_a_node_uploads_only_confirmed_records_and_only_if_it_still_leads_
 
     node.may_be_shown = wait_for_peers
     assert not await archiver.role.leads({1: 5})
+
+
+@in_virtual_time
+async def test_the_archiver_runs_on_the_clock_of_the_loop_and_the_node_reports_it(monkeypatch):
+    node = Node()
+    await node.archiver(monkeypatch)
+    running = archive.Archiver.return_value
+
+    node.use_archive.assert_called_once_with(running)
+    running.run.assert_awaited_once()
+    assert 0 == archive.Archiver.call_args.kwargs["clock"]()
+
+
+async def test_there_is_a_bucket_only_with_a_url(monkeypatch):
+    monkeypatch.setattr(archive, "Bucket", str)
+
+    assert await archiving.bucket_of(Archive()) is None
+    assert "file:///logs" == await archiving.bucket_of(Archive(url="file:///logs/"))

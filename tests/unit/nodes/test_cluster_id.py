@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import closing
+from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner
@@ -9,11 +10,13 @@ from msgspec.structs import replace
 
 from common import config
 from common.cluster.gate import NetworkGate
-from common.cluster.identity import profile_of
-from common.cluster.ids import ClusterId
+from common.cluster.identity import Mismatch, profile_of
+from common.cluster.ids import DEFAULT_NODES, ClusterId
+from common.cluster.roster import Roster
 from common.errors import FatalError, StoreError, UnreachableError
 from common.ids import last_id
 from common.protocol.content import Message
+from common.protocol.hosts import HostEntry
 from common.protocol.identity import Certainty, Identified
 from common.protocol.messages import Lookup, LookupResult
 from common.protocol.replication import InSyncSet, Member
@@ -25,6 +28,8 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
 from scripts import restore as restore_command
 from tests.support.nodes.journals import range_of
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.nodes.peers import ScriptedPeers
 from tests.support.nodes.replicas import new_journal
 from tests.support.virtual_time import in_virtual_time
 
@@ -161,3 +166,134 @@ async def test_a_node_with_messages_takes_only_the_id_of_a_peer_that_counts_it_i
     keeper.learn([replace(profile(B, *nodes), cluster_id="b", certainty=Certainty.FINAL)])
 
     assert expected == keeper.held.text
+
+
+def journal_at(address):
+    return MemoryJournal(MemoryTables(), lambda: 1, address=address)
+
+
+async def undecided(own):
+    """The identity of a new node that has drawn the id "z", because no peer has answered."""
+    keeper = IdKeeper(own, journal_at(own.address), draw=lambda: "z")
+    await keeper.establish(NetworkGate(keeper, ScriptedPeers()))
+    return keeper
+
+
+def holding(cluster_id, own, certainty=Certainty.FINAL):
+    return replace(own, cluster_id=cluster_id, certainty=certainty)
+
+
+@in_virtual_time
+async def test_a_node_asks_its_peers_until_its_id_is_final_and_the_registries_only_if_it_is_not_listed():
+    keeper = await undecided(profile(A, A, B))
+    assert [B] == keeper.sources(C)
+    keeper.hold(FINAL)
+    assert () == keeper.sources()
+
+    unlisted = profile(C, A, B)
+    assert [A, B, *unlisted.registries] == (await undecided(unlisted)).sources()
+
+
+@pytest.mark.parametrize(("address", "peers"), [(DEFAULT_NODES[0], DEFAULT_NODES[1:]), (A, ())])
+@in_virtual_time
+async def test_the_default_list_of_nodes_counts_only_for_a_node_on_it(address, peers):
+    own = profile(address, *DEFAULT_NODES)
+
+    assert list(peers or own.registries) == (await undecided(own)).sources()
+
+
+@in_virtual_time
+async def test_the_only_host_of_a_roster_needs_no_registry_to_make_its_id_final():
+    journal, roster = journal_at(A), Roster("10.0.0.1:5000", (HostEntry("10.0.0.1:5000"),))
+    keeper = IdKeeper(profile(A, A), journal, roster, draw=lambda: "a")
+    await keeper.establish(NetworkGate(keeper, ScriptedPeers()))
+
+    assert FINAL == keeper.held == journal.cluster.cluster_id
+
+
+@pytest.mark.parametrize(
+    ("caller", "expected"),
+    [
+        pytest.param(holding("b", profile(C, A, B, C), Certainty.PROVISIONAL), "b", id="added by hand"),
+        pytest.param(holding("b", profile(C, A, B, C)), "z", id="final elsewhere"),
+        pytest.param(replace(holding("b", profile(C, A, B, C)), founders=(A, B)), "b", id="founded by these nodes"),
+    ],
+)
+@in_virtual_time
+async def test_a_caller_passes_on_a_final_id_only_if_the_nodes_of_this_cluster_have_founded_it(caller, expected):
+    keeper = await undecided(profile(A, A, B))
+    keeper.introduced(caller)
+
+    assert expected == keeper.held.text
+
+
+@in_virtual_time
+async def test_a_caller_of_another_origin_passes_on_no_id():
+    keeper = await undecided(profile(A, A, B, C))
+    keeper.introduced(holding("b", profile(B, A, B, "10.0.0.4:5002"), Certainty.PROVISIONAL))
+
+    assert "z" == keeper.held.text
+
+
+@in_virtual_time
+async def test_a_new_node_that_would_harm_the_cluster_does_not_take_its_id():
+    keeper, peer = await undecided(profile(A, A, B)), holding("b", profile(B, A, B))
+    keeper.learn([replace(peer, settings=peer.settings | {"[archive] url": '"s3://logs"'})])
+    keeper.learn([peer])
+
+    assert "z" == keeper.held.text
+
+
+@in_virtual_time
+async def test_a_node_with_a_final_id_watches_only_absent_nodes_and_names_those_of_another_cluster():
+    keeper = await undecided(profile(A, A, B, C))
+    keeper.hold(FINAL)
+    peers = ScriptedPeers({B: Identified(profile=holding("other", profile(B, A, B, C)))})
+    members = [Member(C, 1, 1, listed=True)]
+    running = asyncio.create_task(keeper.run(NetworkGate(keeper, peers), lambda: InSyncSet(1, tuple(members))))
+    await asyncio.sleep(1)
+    assert {B} == keeper.strangers == set(peers.asked)
+    peers.replies[B] = Identified(profile=holding("a", profile(B, A, B, C)))
+    await asyncio.sleep(2)
+    assert set() == keeper.strangers
+
+    members.append(Member(B, 1, 1, listed=True))
+    await asyncio.sleep(2)
+    members.clear()
+    peers.asked.clear()
+    await asyncio.sleep(5)
+    assert [] == peers.asked
+    keeper.refusal(Mismatch("other", B))
+    await asyncio.sleep(0.01)
+    running.cancel()
+    assert [B, C] == peers.asked
+
+
+@in_virtual_time
+async def test_a_node_introduces_itself_to_a_new_host_at_once():
+    own, added = HostEntry("10.0.0.1:5000"), HostEntry("10.0.0.2:5000", 1)
+    keeper, peers = IdKeeper(profile(A, A), journal_at(A), Roster(own.address, (own,))), ScriptedPeers()
+    await keeper.establish(gate := NetworkGate(keeper, peers))
+    running = asyncio.create_task(keeper.run(gate, lambda: InSyncSet(1, ())))
+    await asyncio.sleep(1)
+    keeper.use_roster(Roster(own.address, (own, added)))
+    await asyncio.sleep(0.01)
+    running.cancel()
+
+    assert [B] == peers.asked
+    assert (A, B) == keeper.profile.nodes
+
+
+@in_virtual_time
+async def test_an_id_for_which_the_disk_has_no_room_is_used_and_stored_later(monkeypatch):
+    journal, roster = journal_at(A), Roster("10.0.0.1:5000", (HostEntry("10.0.0.1:5000"),))
+    keeper = IdKeeper(profile(A, A), journal, roster, draw=lambda: "a")
+    with monkeypatch.context() as full_disk:
+        full_disk.setattr(journal.cluster, "store_cluster_id", AsyncMock(side_effect=StoreError("full")))
+        await keeper.establish(gate := NetworkGate(keeper, ScriptedPeers()))
+    assert FINAL == keeper.held
+    running = asyncio.create_task(keeper.run(gate, lambda: InSyncSet(1, ())))
+    await asyncio.sleep(1)
+    running.cancel()
+
+    assert FINAL == journal.cluster.cluster_id

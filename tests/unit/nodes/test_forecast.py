@@ -1,6 +1,8 @@
 """Tests of nodes.handlers.forecast."""
 
 import asyncio
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -121,3 +123,24 @@ def test_with_an_archive_the_disk_fills_only_if_it_is_smaller_than_the_local_lim
             return (await super().size())._replace(archived_messages=10, archived_bytes=GB // 100)
 
     assert full_s(range(24), kind=ArchivingJournal) == pytest.approx(days * DAY_S if days else -1, rel=0.05)
+
+
+@pytest.mark.parametrize(
+    ("usage", "days"),
+    [
+        pytest.param({"free_bytes": -1}, None, id="unknown free space"),
+        pytest.param({"free_bytes": 0}, 0, id="full"),
+        pytest.param({"bytes": forecast.FORECAST_BYTES}, 90, id="just enough rows"),
+        pytest.param({"bytes": forecast.FORECAST_BYTES - 1}, None, id="too few rows"),
+        pytest.param({"sealed_messages": 50, "sealed_bytes": GB // 10}, 5, id="sealing is off"),
+        pytest.param({"sealed_messages": 100, "sealed_bytes": GB // 10}, None, id="no rows"),
+        pytest.param({"archived_messages": 1, "archived_bytes": 100}, 9, id="a tiny archive"),
+    ],
+)
+def test_a_forecast_needs_a_large_sample_of_messages_as_they_will_be_stored(usage, days, monkeypatch):
+    monkeypatch.setattr(JournalMaintenance, "local_bytes", 100 * GB)
+    journal = SizedJournal(MemoryTables(), lambda: 1)
+    journal.size = AsyncMock(return_value=DiskUsage(100, GB, 0, 9 * GB)._replace(**usage))
+    journal.hours = AsyncMock(return_value={HERE_MS // HOUR_MS - 24: SimpleNamespace(messages=100)})
+
+    assert (-1 if days is None else days * DAY_S) == asyncio.run(forecast.health(journal, HERE_MS, {})).full_s

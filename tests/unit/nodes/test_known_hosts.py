@@ -38,3 +38,14 @@ def test_a_merge_is_the_same_from_both_sides_and_has_the_later_run_and_version()
 
     assert host(30, run=2, version=3) == earlier.merged(later) == later.merged(earlier)
     assert host(30) == host(7).merged(host(30)) == host(30).merged(host(7))
+
+
+def test_a_merge_is_confirmed_only_if_both_sides_are():
+    confirmed = host(7, run=2, is_confirmed=True)
+
+    assert not host(30).merged(confirmed).is_confirmed
+    assert host(30, is_confirmed=True).merged(confirmed).is_confirmed
+
+
+def test_the_stored_text_does_not_depend_on_the_order_of_the_answers():
+    assert to_stored({"a:1": host(7), "b:1": host(30)}) == to_stored({"b:1": host(30), "a:1": host(7)})

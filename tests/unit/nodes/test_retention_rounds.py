@@ -3,14 +3,16 @@
 import asyncio
 import contextlib
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from common import ids
 from common.config import TopicSettings
 from common.errors import PeerError, StoreError
 from common.protocol.admin import Excess, FindExcess
 from common.protocol.replication import InSyncSet, Member
+from nodes import retention
 from nodes.retention import GB, KEY_BYTES, QUIET_S, RETRY_S, WAIT_S, RetentionJob, expire
 from nodes.storage.maintenance.jobs import ChangeSignal
 from nodes.storage.values import Usage
@@ -316,3 +318,158 @@ async def test_keys_are_forgotten_neither_by_a_clock_that_no_peer_has_confirmed_
     async with node.running():
         node.journal.maintenance.forget_keys.assert_not_awaited()
         node.journal.maintenance.forget_removed_keys.assert_not_awaited()
+
+
+def limited_node(monkeypatch, topics, **of_clock):
+    """A node with these limits, whose agreed clock has some attributes."""
+    clock = {"steady_ms": 0, "confirmed_ms": 0, "jumped_ms": 0, "needs_peer": False} | of_clock
+    monkeypatch.setattr(retention, "AgreedClock", Mock(return_value=AsyncMock(**clock)))
+    node = Node()
+    node.topics, node.of_topic = topics, topics.get
+    node.journal.usages.side_effect = lambda sizes: dict.fromkeys(sizes, node.usage)
+    node.job = RetentionJob(node.journal, node, node, node, node.gate)
+    return node
+
+
+BY_AGE, BY_SIZE = TopicSettings(retention_days=1), TopicSettings(retention_gb=0.1)
+
+
+@in_virtual_time
+async def test_retention_ends_at_once_if_no_topic_has_a_limit(monkeypatch):
+    await asyncio.wait_for(limited_node(monkeypatch, {"": TopicSettings()}).job.run(), 1)
+
+
+@pytest.mark.parametrize("is_doubtful", [True, False])
+def test_a_doubtful_clock_is_reported_only_for_topics_with_a_limit_of_age(is_doubtful, monkeypatch):
+    topics = {"aging": BY_AGE, "sized": BY_SIZE}
+    job = limited_node(monkeypatch, topics, jumped_ms=ids.AHEAD_MS + is_doubtful, needs_peer=is_doubtful).job
+
+    assert is_doubtful == bool(job.problem("aging")) == job.needs_clock("aging")
+    assert "" == job.problem("sized")
+    assert not job.needs_clock("sized")
+
+
+@pytest.mark.parametrize(("steady_ms", "trusted_s"), [(5_000, 5), (0, 9)])
+@in_virtual_time
+async def test_keys_expire_by_the_steady_or_else_the_confirmed_clock_also_after_a_failure(
+    steady_ms, trusted_s, monkeypatch
+):
+    node = limited_node(monkeypatch, {"app": BY_SIZE}, steady_ms=steady_ms, confirmed_ms=9_000)
+    maintenance = node.journal.maintenance
+    maintenance.forget_keys.side_effect = maintenance.forget_removed_keys.side_effect = StoreError("the disk is full")
+    node.journal.usages.side_effect = StoreError("the disk is busy")
+    async with node.running():
+        await asyncio.sleep(retention.EXPIRE_S)
+
+        assert 2 == maintenance.forget_keys.await_count
+        maintenance.forget_keys.assert_awaited_with(trusted_s)
+
+
+@in_virtual_time
+async def test_a_failed_removal_by_age_is_reported_until_one_succeeds(monkeypatch):
+    node = limited_node(monkeypatch, {"app": BY_AGE}, steady_ms=retention.DAY_MS + 7)
+    node.journal.plan_cutoffs = AsyncMock(side_effect=[StoreError("a segment is damaged"), []])
+
+    async def look():
+        await asyncio.sleep(0.1)
+
+    retention.AgreedClock.return_value.look = look
+    async with node.running():
+        assert "damaged" in node.job.problem("app")
+        await asyncio.sleep(RETRY_S)
+
+        assert "" == node.job.problem("app")
+        node.journal.plan_cutoffs.assert_awaited_with(ids.last_id(7), topic="app")
+
+
+@in_virtual_time
+async def test_a_round_waits_until_the_node_can_write():
+    node = Node(IDS[1])
+    node.core.why_not_written = lambda: "this node is joining"
+    async with node.running():
+        assert [] == node.removed_until
+        node.core.why_not_written = str
+        await asyncio.sleep(0.2)
+        assert [IDS[1]] == node.removed_until
+
+
+@in_virtual_time
+async def test_a_node_that_seals_decides_without_the_absent_ones_that_seal():
+    node = Node(IDS[1])
+    node.gate.sealing_peers = frozenset({"away"})
+    async with node.running():
+        assert [IDS[1]] == node.removed_until
+
+
+@in_virtual_time
+async def test_a_node_that_has_room_troubles_no_peer():
+    node = Node("", peer=PeerError("peer", "it is busy"))
+    async with node.running():
+        assert "" == node.job.problem("app")
+
+
+@in_virtual_time
+async def test_a_round_begins_again_when_a_node_joins_while_a_peer_measures():
+    node = Node(IDS[2], peer=IDS[2])
+
+    async def hang(*_request, **_timeout):
+        await asyncio.Event().wait()
+
+    node.call = hang
+    async with node.running():
+        del node.call
+        node.excess["new"] = IDS[1]
+        node.core.in_sync = InSyncSet(2, (*node.core.in_sync.members, Member("new", 1, 2, listed=True)))
+        await asyncio.sleep(0.2)
+        assert [IDS[1]] == node.removed_until
+
+
+@in_virtual_time
+async def test_one_flooded_topic_holds_up_a_batch_for_several(monkeypatch):
+    node = limited_node(monkeypatch, {"app": BY_SIZE, "roomy": TopicSettings(retention_gb=9)})
+    node.grow_to(200 * MB)
+    await node.job.wait_if_behind(["app", "roomy"])
+
+    assert WAIT_S == asyncio.get_running_loop().time()
+    assert ("app",) == node.job.flooded(["app", "roomy"])
+
+
+@in_virtual_time
+async def test_without_a_limit_in_force_no_batch_waits_and_no_key_is_forgotten_early():
+    node = Node()
+    node.limits = TopicSettings()
+    await node.job.wait_if_behind(["app"])
+    assert 0 == asyncio.get_running_loop().time()
+    assert () == node.job.flooded(["app"])
+
+    async with node.running():
+        node.journal.maintenance.forget_removed_keys.assert_not_awaited()
+
+
+@in_virtual_time
+async def test_a_batch_does_not_wait_for_an_excess_that_the_last_round_had_to_leave():
+    node, clock = Node(), asyncio.get_running_loop().time
+    node.grow_to(200 * MB)
+    async with node.running():
+        await asyncio.sleep(2 * QUIET_S)
+        began_s = clock()
+        await node.job.wait_if_behind(["app"])
+        assert began_s == clock()
+
+
+@in_virtual_time
+async def test_under_a_small_limit_a_rough_round_still_leaves_most_of_a_segment():
+    node = Node()
+    node.limits = TopicSettings(retention_gb=MB / GB)
+    await node.job.find_excess(FindExcess(topic="app", exact=False))
+
+    assert 3 * MB == node.journal.find_excess.call_args.args[2]
+    node.ask_members.assert_awaited()
+
+
+@in_virtual_time
+async def test_a_stored_cutoff_counts_even_if_it_cannot_be_applied_yet():
+    journal, replicator = planning(IDS[2])
+    journal.maintenance.apply_cutoffs.side_effect = StoreError("the disk is full")
+
+    assert await expire(journal, replicator, IDS[2])

@@ -6,12 +6,13 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from common import config, process
+from common import config, memory, process
 from common.cluster.identity import IdFollower
 from common.cluster.roster import Roster, RosterFile, write_roster
 from common.errors import FatalError, UnreachableError
 from common.protocol.hosts import HostEntry
 from common.protocol.messages import State
+from common.rpc.server import IN_FLIGHT
 from nodes.run import hazelcast_map, logging_node, messages_node
 from nodes.run.logging_node import Options
 from tests.support.virtual_time import in_virtual_time
@@ -47,6 +48,7 @@ async def test_a_messages_node_follows_the_hosts_and_stops_its_alerts_before_it_
         "Registration": Mock(return_value=registration),
         "Server": Mock(return_value=Mock(serve=serve)),
         "PipelinedTransport": Mock(),
+        "MessagesNode": Mock(),
     }
     for name, part in parts.items():
         monkeypatch.setattr(messages_node, name, part)
@@ -60,6 +62,9 @@ async def test_a_messages_node_follows_the_hosts_and_stops_its_alerts_before_it_
     _address, discovery, _destinations = alerts.call_args.args
     assert ROSTER.registries == discovery.registries
     assert alerts.call_args.kwargs["heartbeat_s"] is None
+    assert "b:5001" == parts["Registration"].call_args.kwargs["address"]
+    parts["MessagesNode"].assert_called_once_with(discovery, alerts=alerts.return_value)
+    parts["PipelinedTransport"].return_value.close.assert_called_once()
 
 
 @in_virtual_time
@@ -75,8 +80,11 @@ async def test_a_node_prefers_its_own_member_and_feeds_the_map_only_when_it_is_r
     options = Options("b:5002", "hazelcast", tmp_path, None, None, None, hosts)
     node, replicator = Mock(**{"state.return_value": State.READY}), Mock()
     replicator.core.in_sync.listed = [SimpleNamespace(address=address) for address in ROSTER.nodes]
+    metrics, identity = Mock(), Mock()
+    (old_log := tmp_path / "logs" / "hazelcast-5002.log").parent.mkdir()
+    old_log.touch()
     running = hazelcast_map.run(
-        settings, options, node, Mock(), Mock(), journal=Mock(), replicator=replicator, identity=Mock()
+        settings, options, node, Mock(), metrics, journal=Mock(), replicator=replicator, identity=identity
     )
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(running, 1)
@@ -85,6 +93,12 @@ async def test_a_node_prefers_its_own_member_and_feeds_the_map_only_when_it_is_r
     _client, _source, budget = parts.MessageMap.call_args.args
     assert 3 * 2**20 == budget.size_bytes
     assert 120 == budget.age_s
+    assert not old_log.exists()
+    node.use_map.assert_called_once_with(parts.MessageMap.return_value, own_member="b:5701")
+    assert identity.changes.notify is parts.MapClient.return_value.on_change
+    assert identity.changes.wait is parts.MessageMap.call_args.kwargs["changed"]
+    assert metrics.map_s.observe is parts.MessageMap.call_args.kwargs["on_put"]
+    assert hazelcast_map.quiet_abandoned_calls is asyncio.get_running_loop().get_exception_handler()
     is_feeder = parts.MessageMap.call_args.kwargs["is_feeder"]
     assert not is_feeder(["a:5701", "b:5701"])
     assert is_feeder(["b:5701"])
@@ -146,6 +160,13 @@ async def test_a_logging_node_uses_its_settings_and_its_peers_and_leaves_when_it
     assert 3 == topics[""].retention_days
     assert ["a:5002"] == peers
     (parts,) = started
+    assert ROSTER.nodes == parts.replicator.core.membership.configured
+    assert parts.identity.profile.cluster_id == parts.journal.cluster.cluster_id.text != ""
+    assert parts.replicator.core.left
+    shares = memory.shares(config.Config())
+    logging_node.allocator.fit_into.assert_called_once_with(shares)
+    logging_node.threads.fit_into.assert_called_once_with(shares.queries)
+    assert IN_FLIGHT == logging_node.Server.call_args.kwargs["peer_in_flight"]
     assert State.LEAVING is parts.node.state()
 
 

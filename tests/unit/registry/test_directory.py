@@ -3,9 +3,11 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from common import config
 from common.cluster.roster import Roster, ports_of
+from common.config import Config
 from common.errors import ConfigError, InvalidMessageError
 from common.protocol.admin import Inspect, Leases, ListLeases, Report
 from common.protocol.hosts import HostEntry
@@ -316,3 +318,65 @@ async def test_a_roster_leaves_an_external_hazelcast_alone_and_hides_the_lease_o
 
     assert ("external:5701",) == shown.members
     assert [ports_of(own.address).node] == [lease.address for lease in shown.leases]
+
+
+async def test_a_configured_directory_gives_no_place_to_unknown_nodes():
+    directory = Directory.from_config(Config(), is_known="m:1".__eq__)
+    for address in ("m:1", "stranger:1"):
+        await directory.handle(Register(name="messages-service", address=address))
+    await directory.handle(
+        Renew(node="stranger:1", incarnation=1, registry=directory.replicas.id, in_sync=NO_SET, ready=False)
+    )
+
+    assert ("m:1",) == (await directory.handle(Lookup(name="messages-service"))).values
+    assert {} == directory.replicas.leases
+
+
+@pytest.mark.parametrize("launch", [True, False])
+async def test_a_roster_replaces_the_configured_nodes_and_only_launched_members(launch):
+    settings, host = Config(), ports_of("10.0.0.1:5000")
+    directory = Directory.from_config(replace(settings, hazelcast=replace(settings.hazelcast, launch=launch)))
+    directory.use_roster(Roster("10.0.0.1:5000", (HostEntry("10.0.0.1:5000"),)))
+
+    assert (host.node,) == (await directory.handle(Lookup(name="configured-logging-service"))).values
+    members = (await directory.handle(Lookup(name="hazelcast-clients"))).values
+    assert ((host.member,) if launch else settings.hazelcast.clients) == members
+
+
+async def test_the_leases_show_a_running_facade_and_a_dead_logging_node_outside_the_configuration():
+    now_s = [0.0]
+    directory = Directory({"facade": ()}, {}, clock=lambda: now_s[0], draw=lambda: 7)
+    await directory.handle(Renew(node="n:1", incarnation=1, registry=7, in_sync=NO_SET, ready=False))
+    now_s[0] += LEASE_S
+    await directory.handle(Register(name="facade", address="f:1"))
+    leases = (await directory.handle(ListLeases())).leases
+
+    assert {"n:1": False, "f:1": True} == {lease.address: lease.alive for lease in leases}
+    assert not any(lease.configured for lease in leases)
+
+
+async def test_the_node_of_a_removed_host_is_shown_while_it_still_serves():
+    own, removed = HostEntry("10.0.0.1:5000"), HostEntry("10.0.0.2:5000", removed=True)
+    directory, node = Directory({}, {}, clock=lambda: 0.0, draw=lambda: 7), ports_of(removed.address).node
+    held = InSyncSet(1, (Member(node, 1, 1, True),))
+    await directory.handle(Renew(node=node, incarnation=1, registry=7, in_sync=held, ready=True))
+    directory.use_roster(Roster(own.address, (own, removed)))
+
+    assert [node] == [lease.address for lease in (await directory.handle(ListLeases())).leases if lease.listed]
+
+
+def test_a_service_with_all_its_addresses_still_renews_them(monkeypatch):
+    monkeypatch.setattr("registry.directory.ADDRESSES", 1)
+
+    assert LeaseGranted(seconds=LEASE_S) == MessagesLeases("a").register("a")
+
+
+async def test_a_registry_that_stood_still_does_not_list_two_nodes_because_one_may_have_fenced_the_other():
+    now_s = [0.0]
+    directory = Directory({"logging-service": ("n:1", "n:2")}, {}, clock=lambda: now_s[0], draw=lambda: 7)
+    held = InSyncSet(1, (Member("n:1", 1, 1, True), Member("n:2", 1, 1, True)))
+    for member in held.members:
+        await directory.handle(Renew(node=member.address, incarnation=1, registry=7, in_sync=held, ready=True))
+    now_s[0] += LEASE_S
+
+    assert Code.STARTING is (await directory.handle(Lookup(name="logging-service"))).code

@@ -1,6 +1,7 @@
 """Tests of what registry.gossip answers; tests/simulation/test_hosts.py has the exchange between hosts."""
 
 import asyncio
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -14,6 +15,7 @@ from common.protocol.messages import Code, Lookup
 from registry.directory import Directory
 from registry.gossip import AGREED_S, GOSSIP_S, NOTIFY_S, Gossip
 from tests.support.memory_transport import AsyncMemoryTransport
+from tests.support.nodes.peers import ScriptedPeers
 from tests.support.virtual_time import in_virtual_time
 
 A, B = HostEntry("10.0.0.1:5000"), HostEntry("10.0.0.2:5000", 1)
@@ -134,3 +136,70 @@ async def test_a_new_cluster_id_is_stored_with_the_roster_and_the_identity_learn
 
     await gossip.handle(ShareHosts(cluster="logs", hosts=(A, B)))
     identity.use_roster.assert_called_with(stored[-1])
+
+
+C = HostEntry("10.0.0.3:5000", 2)
+
+
+async def run_for(gossip, seconds):
+    task = asyncio.create_task(gossip.run())
+    await asyncio.sleep(seconds)
+    task.cancel()
+
+
+@in_virtual_time
+async def test_the_directory_has_the_stored_roster_from_the_start():
+    members = await gossip_of(A, None).handle(Lookup(name="hazelcast-clients"))
+
+    assert ("10.0.0.1:5701", "10.0.0.2:5701") == members.values
+
+
+@in_virtual_time
+async def test_a_host_learns_of_a_new_one_from_an_answer_and_keeps_calling_it():
+    peers = ScriptedPeers({ports_of(B.address).registry: HostsShared(hosts=(A, B, C))})
+    gossip = gossip_of(A, peers)
+    await run_for(gossip, 2.5 * GOSSIP_S)
+
+    assert (A, B, C) == gossip.roster.entries
+    assert 3 == peers.asked.count(ports_of(C.address).registry)
+
+
+@pytest.mark.parametrize("theirs", [(A, B), (A, B, C._replace(removed=True))], ids=["no removal", "another removal"])
+@in_virtual_time
+async def test_a_removed_host_is_called_again_while_its_answer_lacks_its_removal(theirs):
+    peers = ScriptedPeers({ports_of(B.address).registry: HostsShared(hosts=theirs)})
+    gossip = gossip_of(A, peers)
+    await gossip.handle(ShareHosts(cluster="logs", hosts=(A, B._replace(removed=True), C._replace(removed=True))))
+    await run_for(gossip, 2.5 * GOSSIP_S)
+
+    assert 3 == len(peers.asked)
+
+
+@in_virtual_time
+async def test_a_cluster_id_for_which_the_disk_had_no_room_is_stored_soon_and_then_the_host_rests():
+    store, identity = Mock(), Mock()
+    peers = ScriptedPeers({ports_of(B.address).registry: HostsShared(hosts=(A, B))})
+    gossip = Gossip(Roster(A.address, (A, B)), "logs", Directory.from_config(Config()), peers, store, identity=identity)
+    identity.profile.cluster_id = ""
+    task = asyncio.create_task(gossip.run())
+    await asyncio.sleep(GOSSIP_S)
+    identity.profile.cluster_id, store.side_effect = "new", FatalError("no space left")
+    identity.on_change("new")
+    await asyncio.sleep(2.5 * GOSSIP_S)
+    assert "" == gossip.roster.cluster_id
+
+    store.side_effect = None
+    await asyncio.sleep(GOSSIP_S)
+    assert "new" == gossip.roster.cluster_id
+    peers.asked.clear()
+    await asyncio.sleep(AGREED_S / 2)
+    task.cancel()
+    assert [] == peers.asked
+
+
+@in_virtual_time
+async def test_an_answer_names_the_invited_hosts():
+    roster = replace(Roster(A.address, (A,)), invited=(B.address,))
+    gossip = Gossip(roster, "logs", Directory.from_config(Config()), None, Mock())
+
+    assert (B.address,) == (await gossip.handle(ShareHosts(cluster="logs", hosts=()))).invited

@@ -460,3 +460,58 @@ def test_a_replica_whose_lease_has_lapsed_does_not_count_for_its_side_of_a_split
     three.wait(LEASE_S + STEP_S, A, held=alone)
 
     assert (A,) == three.renew(C, both).live
+
+
+def test_a_registry_that_stood_still_changes_nothing_for_the_members_of_its_old_set(three):
+    three.now_s += STANDSTILL_S + 0.1
+
+    assert set_of(5, A, B, C) == three.fence(A, B).in_sync
+    assert set_of(5, A, B, C) == three.admit(A, D).in_sync
+
+
+def test_a_repeated_request_to_be_listed_changes_nothing(three):
+    assert set_of(5, A, B, C) == three.admit(A, A).in_sync
+
+
+def test_no_set_is_founded_without_members(world):
+    world.wait(FIRST_RENEWALS_S + STEP_S)
+
+    assert NO_SET == world.registry.bootstrap(Bootstrap(node=A, incarnation=1, term=3, members=())).in_sync
+
+
+def test_a_full_registry_still_renews_the_leases_that_it_has(three, monkeypatch):
+    monkeypatch.setattr(in_sync, "REPLICAS", 3)
+    three.wait(LEASE_S + STEP_S, A, B, C, held=set_of(5, A, B, C))
+
+    assert (A, B, C) == three.registry.listed()
+
+
+def test_a_set_counts_only_from_one_of_its_members(three):
+    assert set_of(5, A, B, C) == three.renew(D, set_of(9, A, B)).in_sync
+
+
+def test_a_newer_set_that_only_adds_a_replica_is_no_split(three):
+    larger = set_of(6, A, B, C, D)
+
+    assert larger == three.renew(D, larger).in_sync
+
+
+def test_a_member_of_both_sets_shows_that_the_newer_one_is_no_split(three):
+    newer = set_of(6, A, D)
+
+    assert newer == three.renew(A, newer).in_sync
+
+
+def test_an_older_side_of_a_split_does_not_change_the_term(three):
+    for address in (B, C):
+        three.renew(address, set_of(8, B, C))
+
+    assert set_of(8, B, C) == three.renew(A, set_of(6, A)).in_sync
+
+
+def test_each_larger_side_gets_its_own_time_to_renew(three):
+    three.renew(A, set_of(6, A))
+    three.renew(B, set_of(6, B, C))
+    three.wait(FIRST_RENEWALS_S + STEP_S, A, held=set_of(6, A))
+
+    assert set_of(6, A) == three.renew(B, set_of(7, B, D)).in_sync

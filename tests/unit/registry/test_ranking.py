@@ -93,3 +93,43 @@ def test_a_replaced_set_does_not_return_as_the_larger_side_of_a_split():
     renew(world, B, AHEAD, founded)
 
     assert founded == renew(world, A, WITHOUT_B, replaced).in_sync
+
+
+@pytest.mark.parametrize(
+    ("of_second", "of_other", "is_contested"),
+    [
+        pytest.param(None, AHEAD, True, id="one reports no lineage"),
+        pytest.param(WITHOUT_B._replace(passed_over=((B, 4),)), AHEAD, True, id="the earliest term without it counts"),
+        pytest.param(WITHOUT_B._replace(written_term=5), AHEAD, False, id="the latest write counts"),
+        pytest.param(Lineage(5, 5, records=20), AHEAD._replace(records=15), False, id="the most records count"),
+    ],
+)
+def test_a_challenger_is_compared_with_all_members_together(of_second, of_other, is_contested):
+    world = World()
+    renew(world, A, WITHOUT_B, set_of(5, A, C))
+    renew(world, C, of_second, set_of(5, A, C))
+
+    assert is_contested == renew(world, B, of_other).contested
+
+
+def test_only_a_replica_that_was_passed_over_and_reports_its_lineage_contests_a_set():
+    assert not renew(serving(), C, AHEAD).contested
+    assert not renew(serving(), B, None).contested
+
+
+@pytest.mark.parametrize(("term", "next_term"), [(5, 6), (9, 9)])
+def test_a_takeover_gets_a_term_above_the_replaced_set_which_does_not_return(term, next_term):
+    world, replaced = World(), set_of(5, A, C)
+    for address in (A, C):
+        renew(world, address, WITHOUT_B, replaced)
+    founders = (member(B, since=term),)
+
+    assert InSyncSet(next_term, founders) == renew(world, B, AHEAD, InSyncSet(term, founders)).in_sync
+    assert InSyncSet(next_term, founders) == renew(world, A, WITHOUT_B, replaced).in_sync
+
+
+def test_a_set_is_no_takeover_unless_all_its_members_have_founded_it_and_the_sender_outranks():
+    extended = InSyncSet(6, (member(B), member(C, since=6)))
+
+    assert (A,) == renew(serving(), B, AHEAD, extended).live
+    assert (A,) == renew(serving(), B, Lineage(3, 3), InSyncSet(6, (member(B, since=6),))).live

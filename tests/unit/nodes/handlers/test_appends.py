@@ -6,12 +6,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from common import ids
-from common.errors import RefusedError, StoreError
+from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import Append, Appended, Code
 from common.telemetry.request_context import RequestContext
 from common.topics import URGENT_TOPICS
-from nodes.handlers.appends import AppendHandler, ahead, appended, with_known
+from nodes.handlers.appends import AppendHandler, ahead, appended, vector_of, with_known
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from tests.support.virtual_time import in_virtual_time
 
@@ -165,3 +165,64 @@ async def test_a_batch_waits_for_retention_and_learns_of_a_flood_only_at_its_fir
 
     assert waits == node.retention.wait_if_behind.called
     assert waits == ("debug" in reply.flooded)
+
+
+@pytest.mark.parametrize(
+    ("message_id", "options", "is_looked_up"),
+    [
+        pytest.param(B, {}, True, id="with a ticket"),
+        pytest.param(B, {"ticket": 0}, False, id="a new post"),
+        pytest.param(A, {"fresh": True}, False, id="fresh"),
+        pytest.param(A, {"forwarded": True}, False, id="forwarded"),
+    ],
+)
+@in_virtual_time
+async def test_only_ids_that_may_be_known_wait_for_a_lookup(message_id, options, is_looked_up):
+    node = Node()
+    node.known_ids = AsyncMock(return_value=set())
+    reply = await node.append(Message(message_id, "text"), **options)
+
+    assert is_looked_up == node.known_ids.called
+    assert {1: 9} == dict(reply.vector)
+
+
+@in_virtual_time
+async def test_one_message_with_invalid_fields_refuses_its_batch():
+    node = Node()
+    with pytest.raises(InvalidMessageError):
+        await node.append(Message(B, "text"), Message(C, "text", "{bad"))
+
+    assert [] == node.stored
+
+
+@in_virtual_time
+async def test_a_single_post_waits_neither_for_the_upkeep_nor_for_readers():
+    node = Node()
+    await node.append(Message(B, "text"))
+
+    assert not node.maintenance.wait_for_sealer.called
+    assert not node.retention.wait_if_behind.called
+    assert not node.may_be_shown.called
+
+
+@in_virtual_time
+async def test_a_full_disk_refuses_a_batch_without_plain_entries():
+    assert Code.STARTING is (await Node(why_full="no space").append()).code
+
+
+def test_the_session_of_a_client_covers_only_the_parts_that_were_stored():
+    finishes = [FinishAppend(0, AppendOutcome.CONFLICT), FinishAppend(0, AppendOutcome.STORED, origin=1, upto=9)]
+
+    assert {1: 9} == dict(vector_of(finishes))
+
+
+def test_a_reply_names_no_ids_if_every_part_has_kept_its_own():
+    parts = [([place], FinishAppend(0, AppendOutcome.STORED, origin=place + 1, upto=9)) for place in range(3)]
+
+    assert () == appended("a:1", KEYED, parts).stored_as
+
+
+def test_one_key_is_enough_for_the_reply_to_name_the_ids_of_known_messages_too():
+    of_keyed = Appended(node="a:1", vector=(), stored_as=(FIRST,))
+
+    assert (A, FIRST) == with_known(of_keyed, [Message(A, "known"), KEYED[1]], [1], ()).stored_as

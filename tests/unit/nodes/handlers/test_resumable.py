@@ -13,18 +13,19 @@ from tests.support.virtual_time import in_virtual_time
 
 
 class Node:
-    """Runs work that takes some seconds, and counts how often it has begun."""
+    """Runs work that takes some seconds, and counts how often it has begun and ended."""
 
     def __init__(self, *, stuck="", stalled="", members=()):
         core = SimpleNamespace(replica=SimpleNamespace(own="a:1", members=members), why_stuck=lambda _now_s: stuck)
         journal = SimpleNamespace(health=SimpleNamespace(why_stalled=lambda _now_s: stalled))
         self._requests = ResumableRequests(journal, SimpleNamespace(core=core))
-        self.starts = 0
+        self.starts = self.ends = 0
 
     async def ask(self, ticket=1, work_s=100, *, is_read=True):
         async def work():
             self.starts += 1
             await sleep(work_s)
+            self.ends += 1
             return "done"
 
         return await self._requests.answer(ticket, work, is_read=is_read)
@@ -102,3 +103,25 @@ async def test_an_attempt_fails_if_another_one_has_cancelled_their_work():
 
     with pytest.raises(StoreError):
         await second
+
+
+@in_virtual_time
+async def test_a_ticket_is_free_once_its_result_is_delivered_and_its_old_deadline_ends_no_later_work():
+    node = Node()
+    await node.ask(work_s=1)
+    assert "done" == await node.ask()
+    for _ in range(5):
+        assert Code.PENDING is (await node.ask()).code
+
+    assert 2 == node.starts
+
+
+@in_virtual_time
+async def test_a_read_that_is_refused_or_abandoned_stops_working(monkeypatch):
+    monkeypatch.setattr(resumable, "PENDING_READS", 1)
+    node = Node()
+    await node.ask(1, work_s=10)
+    await node.ask(2, work_s=1.9)
+    await sleep(20)
+
+    assert 0 == node.ends

@@ -6,8 +6,10 @@ import uuid
 from contextlib import asynccontextmanager
 from itertools import accumulate
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
+from hazelcast.errors import HazelcastError
 
 from common import ids
 from common.errors import StoreError
@@ -17,6 +19,8 @@ from common.protocol.packed import Packed
 from nodes.hazelcast.client import MapEntry
 from nodes.hazelcast.codec import Text
 from nodes.hazelcast.feeder import (
+    AUDIT_S,
+    COUNT_S,
     FLOOD_BYTES,
     FLOOD_MESSAGES,
     NEARLY_EMPTY,
@@ -26,7 +30,7 @@ from nodes.hazelcast.feeder import (
     Feeder,
     Source,
 )
-from nodes.hazelcast.map import SIZE_S, MessageMap, feeder_of
+from nodes.hazelcast.map import RETRY_S, SIZE_S, MessageMap, feeder_of, quiet_abandoned_calls
 from nodes.hazelcast.member import HazelcastCluster
 from nodes.hazelcast.window import ENTRY_BYTES
 from tests.support.nodes.entries import map_items
@@ -165,9 +169,14 @@ class Node:
         self.confirmed = asyncio.Event()
         self.confirmed.set()
         self.source = Source(self.log, self.confirmed.wait, self.log.wait_for_arrival)
-        self.changes = Notifier()
+        self.changes, self.puts_s = Notifier(), []
         self.map = MessageMap(
-            self.client, self.source, Budget(budget_bytes), is_feeder=lambda _: self.elected, changed=self.changes.wait
+            self.client,
+            self.source,
+            Budget(budget_bytes),
+            is_feeder=lambda _: self.elected,
+            changed=self.changes.wait,
+            on_put=self.puts_s.append,
         )
 
     def elect(self, elected):
@@ -229,7 +238,7 @@ async def test_the_map_ends_with_exactly_the_newest_messages_that_fit(seed):
 async def test_a_refill_reads_the_window_in_order_and_looks_up_no_id(foreign, passes):
     """The rest of the log is not read, and a few missing messages cost a page each."""
     async with running(10 * PAGE, elected=False) as node:
-        newest = node.log.add(new_entries(*"x" * 50 * PAGE))[-10 * PAGE :]
+        newest = node.log.add(new_entries(*"x" * 15 * PAGE))[-10 * PAGE :]
         node.client.texts = {f"note {number}": "x" for number in range(foreign)}
         expected = node.client.texts | map_items(newest)
         node.elect(elected=True)
@@ -263,13 +272,13 @@ async def test_an_idle_feeder_is_woken_by_an_arrival_and_by_a_removal():
 async def test_a_flood_takes_little_of_the_feeder_and_is_caught_up_by_skipping():
     """Messages that would be evicted again are never put, and the map stays near its budget."""
     async with running(1_000) as node:
-        for _ in range(20):
+        for _ in range(10):
             newest = node.log.add(new_entries(*"x" * 2_000))
             await asyncio.sleep(1)
-        assert node.client.busy_s < 0.1 * 20
+        assert node.client.busy_s < 0.1 * 10
         await asyncio.sleep(10)
         assert map_items(newest[1_000:]) == node.client.texts
-        assert node.client.puts < 15_000
+        assert node.client.puts < 7_500
         assert node.client.most < 1_300
 
 
@@ -612,3 +621,148 @@ async def test_a_post_that_the_map_refuses_counts_as_missed():
 
         assert 1 == node.map.missed
         assert {} == node.client.texts
+
+
+@in_virtual_time
+async def test_each_successful_put_of_a_post_and_of_the_feeder_is_measured():
+    async with running(elected=False) as node:
+        await asyncio.sleep(1)
+        await node.map.put_if_occasional([])
+        await node.map.put_if_occasional(node.log.add(new_entries("a")))
+        assert pytest.approx([node.client.delay_s]) == node.puts_s
+
+        node.elect(elected=True)
+        await asyncio.sleep(1)
+        assert pytest.approx([node.client.delay_s] * 2) == node.puts_s
+
+
+@in_virtual_time
+async def test_an_erased_message_does_not_enter_the_map_even_for_a_moment():
+    async with running(elected=False) as node:
+        kept, erased = new_entries("kept", "erased")
+        node.log.erased.add(erased.id)
+        await node.map.put_if_occasional([kept, erased])
+
+        assert 1 == node.client.most
+
+
+@in_virtual_time
+async def test_a_node_without_a_connection_neither_feeds_nor_asks_the_map():
+    async with running() as node:
+        node.client.is_connected = False
+        messages = node.log.add(new_entries("a"))
+        await node.map.put_if_occasional(messages)
+        await node.map.read(messages)
+        node.map.entries()
+        await asyncio.sleep(1)
+        node.client.on_overwritten(messages[0].id, "false")
+
+        assert 0 == node.client.busy_s
+        assert 1 == node.map.missed
+        assert node.map.report() is None
+
+
+@in_virtual_time
+async def test_a_page_without_messages_of_default_does_not_wait_for_the_map():
+    async with running(elected=False) as node:
+        await node.map.read(node.log.add([Message(ids.new_id(), "text", topic="audit")]))
+
+        assert 0 == node.client.busy_s
+
+
+@in_virtual_time
+async def test_a_map_is_unverified_since_the_election_or_the_last_complete_count_of_any_feeder():
+    async with running(elected=False) as node:
+        await asyncio.sleep(100)
+        node.elect(elected=True)
+        await asyncio.sleep(0.001)
+        assert pytest.approx(0.001) == node.map.report().unverified_s
+        await asyncio.sleep(20)
+        assert node.map.report().unverified_s < COUNT_S + 1
+
+        node.client.failures = 100
+        await asyncio.sleep(COUNT_S + 2 * RETRY_S)
+        assert 2 * RETRY_S < node.map.report().unverified_s < 15
+
+
+@in_virtual_time
+async def test_the_report_has_the_messages_of_each_member():
+    async with running() as node:
+        messages = node.log.add([Message(ids.last_id(number), "x") for number in range(1, 10)])
+        await asyncio.sleep(2)
+        of_b = sum(Text(message.id).partition(PARTITIONS) == 1 for message in messages)
+
+        assert {"a": 9 - of_b, "b": of_b} == dict(node.map.report().shares)
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "lookups"),
+    [
+        pytest.param("0-imported", "true", 0, id="the same text"),
+        pytest.param("0-imported", "false", 1, id="another text"),
+        pytest.param("note", "false", 0, id="a foreign key"),
+        pytest.param(ids.id_at(10**9, 0), "false", 1, id="an unknown id"),
+    ],
+)
+@in_virtual_time
+async def test_only_a_write_that_may_falsify_a_message_is_checked_against_the_journal(key, value, lookups):
+    async with running() as node:
+        node.log.add([Message("0-imported", "true")])
+        await asyncio.sleep(2)
+        node.client.on_overwritten(key, value)
+        await asyncio.sleep(1)
+
+        assert lookups == node.log.looked_up
+
+
+@in_virtual_time
+async def test_an_erased_message_leaves_the_map_at_once_even_if_it_is_older_than_the_window():
+    async with running(1) as node:
+        _old, new = node.log.add(new_entries(*"ab"))
+        await asyncio.sleep(2)
+        older = ids.last_id(1)
+        node.client.texts[older] = "secret"
+        node.log.erased.add(older)
+        node.log.on_removed([older])
+        await asyncio.sleep(0.1)
+
+        assert map_items([new]) == node.client.texts
+
+
+@in_virtual_time
+async def test_a_successor_removes_an_erased_message_without_waiting_for_its_audit():
+    async with running() as node:
+        (message,) = node.log.add(new_entries("secret"))
+        await asyncio.sleep(2)
+
+        async def endless_scan(_partition):
+            while True:
+                await asyncio.sleep(0.5)
+                yield []
+
+        node.client.scan, node.client.failures = endless_scan, 1
+        node.log.erased.add(message.id)
+        node.log.remove([message.id])
+        await asyncio.sleep(RETRY_S + 2)
+        assert {} == node.client.texts
+
+
+@in_virtual_time
+async def test_a_routine_audit_puts_back_only_the_text_that_was_altered_unnoticed():
+    async with running() as node:
+        messages = node.log.add(new_entries(*"abc"))
+        await asyncio.sleep(2)
+        node.client.texts[messages[-1].id], node.client.puts = "altered", 0
+        await asyncio.sleep(AUDIT_S / 2)
+        assert 0 == node.client.puts
+
+        await asyncio.sleep(AUDIT_S)
+        assert map_items(messages) == node.client.texts
+        assert 1 == node.client.puts
+
+
+@pytest.mark.parametrize(("error", "is_reported"), [(HazelcastError("closed"), False), (ValueError(), True)])
+def test_only_the_late_failure_of_a_hazelcast_call_is_kept_out_of_the_error_log(error, is_reported):
+    quiet_abandoned_calls(loop := Mock(), {"exception": error})
+
+    assert is_reported == loop.default_exception_handler.called

@@ -111,3 +111,49 @@ async def test_a_member_is_killed_only_if_it_does_not_stop(tmp_path, waits, is_k
     await members.MemberProcess(process, "m:1", tmp_path, 0).stop()
     process.terminate.assert_called_once()
     assert is_killed == process.kill.called
+    assert len(waits) == process.wait.await_count
+
+
+@pytest.mark.parametrize("line", ["SEVERE: no port", "java.net.BindException"])
+async def test_a_severe_line_or_an_exception_explains_the_end_of_a_member(tmp_path, line):
+    (log_path := tmp_path / "member.log").write_text(f"{line}\nINFO: bye\n")
+
+    assert line in await members.MemberProcess(Mock(wait=AsyncMock()), "m:1", log_path, 0).failed()
+
+
+@in_virtual_time
+async def test_a_start_ends_when_the_member_serves_and_fails_after_a_time_limit(tmp_path, monkeypatch):
+    monkeypatch.setattr(members, "START_S", 2.5 * members.POLL_S)
+    monkeypatch.setattr(asyncio, "to_thread", AsyncMock(side_effect=[False, True, False, False, False]))
+    starting = members.MemberProcess(Mock(returncode=None), "m:1", tmp_path / "missing.log", 0)
+    await starting.started()
+
+    with pytest.raises(FatalError, match="did not start: its log cannot be read"):
+        await starting.started()
+
+
+@pytest.mark.parametrize(
+    ("address", "special"),
+    [
+        ("127.0.0.1:5701", []),
+        ("10.0.0.1:5701", []),
+        ("127.0.0.2:5701", ["-Dhazelcast.local.localAddress=127.0.0.2"]),
+        ("[::1]:5701", ["-Dhazelcast.prefer.ipv4.stack=false"]),
+    ],
+)
+async def test_a_member_gets_its_cluster_and_the_options_that_its_address_needs(
+    tmp_path, monkeypatch, address, special
+):
+    process = Mock(terminate=Mock(side_effect=ProcessLookupError))
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", launch := AsyncMock(return_value=process))
+    runtime = Mock(archive=tmp_path / "missing.jsa", command=lambda *options, **_heap: options)
+    log_path = tmp_path / "new" / "member.log"
+    async with members.running_member(
+        runtime, address=address, members=[address, "m:2"], cluster_name="logs", heap_mb=128, log_path=log_path
+    ):
+        options = launch.call_args.args
+
+    assert special == [option for option in options if "localAddress" in option or "ipv4" in option]
+    assert {"-Dthreefold.cluster=logs", "-Dthreefold.port=5701", f"-Dthreefold.members={address},m:2"} <= set(options)
+    assert log_path.exists()
+    process.terminate.assert_called_once()

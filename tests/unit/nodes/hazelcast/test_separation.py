@@ -84,3 +84,37 @@ async def test_a_removal_restarts_the_work_and_a_failure_of_the_work_is_raised(t
 
     with pytest.raises(ZeroDivisionError):
         await asyncio.wait_for(separation.run_apart(hosts, identity, work), 60)
+
+
+def test_each_removal_waits_for_the_turn_of_this_host_anew(tmp_path):
+    last = "10.0.0.4:5000"
+    write_roster(tmp_path, Roster(B).merged(map(HostEntry, (A, B, C, last))))
+    hosts, clock = RosterFile(tmp_path), ManualClock()
+    removed = RemovedHosts(hosts, set, clock)
+    for host in (C, last):
+        hosts.roster = hosts.roster.without(host)
+        assert "" == removed.why_restart()
+        clock.now_s += STAGGER_S
+        assert removed.why_restart()
+        assert not removed.is_waiting
+
+
+@in_virtual_time
+async def test_without_a_roster_only_the_calls_of_another_cluster_stop_the_work():
+    identity, events = Mock(foreign_calls=lambda: "", changes=Notifier()), []
+
+    async def work():
+        try:
+            await asyncio.Future()
+        finally:
+            await asyncio.sleep(1)
+            events.append("stopped")
+
+    task = asyncio.create_task(separation.run_apart(None, identity, work))
+    await asyncio.sleep(5)
+    assert [] == events
+    identity.foreign_calls = lambda: "another cluster calls"
+    identity.changes.notify()
+    await asyncio.sleep(5)
+    assert ["stopped"] == events
+    assert task.cancel()

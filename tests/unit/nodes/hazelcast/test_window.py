@@ -58,3 +58,23 @@ def test_expired_messages_leave_in_pages_and_do_not_return(window):
     assert ["c"] == window.expire("d", limit=1)
     assert ["d"] == window.expire("d", limit=5)
     assert not window.has_room
+
+
+def test_the_ids_up_to_a_bound_include_it(window):
+    assert ["c", "d"] == sorted(window.up_to("d"))
+    assert [] == window.up_to("b")
+
+
+def test_a_removal_above_a_message_that_does_not_fit_makes_no_room_for_it():
+    window = Window(3 * (ENTRY_BYTES + 1), partitions=2)
+    window.extend([*messages("dc"), Message("b", "x" * 1_000)], "")
+    window.discard("d")
+
+    assert not window.has_room
+
+
+def test_after_a_removal_the_oldest_of_the_remaining_messages_is_evicted_first(window):
+    window.discard("c")
+
+    assert ["d"] == window.add(messages("fg"))
+    assert "efg" == held(window)

@@ -129,10 +129,11 @@ async def test_a_joiner_gets_what_was_repaired():
             assert ["one", "two"] == await joiner.texts()
 
 
-async def test_more_hours_than_fit_into_one_message_are_compared():
+async def test_more_hours_than_fit_into_one_message_are_compared(monkeypatch):
     """The digests of a log of many weeks are requested in several messages."""
+    monkeypatch.setattr(anti_entropy, "PAGE_MESSAGES", 3)
     async with on() as (first, second):
-        entries = [at(hour * HOUR_MS, "x") for hour in range(1, PAGE_MESSAGES + 300)]
+        entries = [at(hour * HOUR_MS, "x") for hour in range(1, 9)]
         first.journal.tables.insert_all(entries)
         second.journal.tables.insert_all(entries[:-1])
         assert 1 == (await verified(second)).repaired
@@ -363,3 +364,54 @@ async def test_verify_fails_while_a_segment_stays_damaged():
 
     with pytest.raises(StoreError, match="damaged"):
         await comparing.handle(Verify(until=ids.last_id(NOW_MS)))
+
+
+@in_virtual_time
+async def test_the_steps_of_a_daily_comparison_join_without_a_gap_and_go_on_after_a_failure(monkeypatch):
+    monkeypatch.setattr(anti_entropy, "COMPARISONS_A_DAY", 1)
+    comparing, journal, _ = recorded_comparison()
+    recent, until = NOW_MS // HOUR_MS - RECENT_HOURS, ids.last_id(NOW_MS - IN_FLIGHT_MS)
+    journal.hour_after = AsyncMock(side_effect=[5, StoreError("the disk is busy"), recent])
+    comparing.verify = AsyncMock()
+    task = asyncio.create_task(comparing.run())
+    await asyncio.sleep(3.5 * COMPARE_S)
+    assert task.cancel()
+
+    expected = [(ids.last_id(5 * HOUR_MS - 1), 0), (until, recent), (until, 5)]
+    assert expected == [call.args for call in comparing.verify.call_args_list]
+
+
+@in_virtual_time
+async def test_a_comparison_of_recent_hours_lists_no_erasures_and_copies_only_within_the_hour_that_differs():
+    comparing, _, requests = recorded_comparison(lambda: (HourDigest(3, 1, 0),))
+    await comparing.verify(ids.last_id(NOW_MS), from_hour=2)
+
+    assert not any(isinstance(request, ListErasures) for request in requests)
+    assert ListEntries(after=ids.last_id(3 * HOUR_MS - 1), until=ids.last_id(4 * HOUR_MS - 1)) == requests[-1]
+
+
+@in_virtual_time
+async def test_an_erasure_that_arrives_by_replication_during_a_comparison_is_not_copied():
+    journal = new_journal()
+    pages = {"": erasure_page(1), ids.last_id(1): erasure_page()}
+    core = SimpleNamespace(replica=SimpleNamespace(own=B), in_sync=set_of(1, A, B))
+    peers = ScriptedPeers(
+        {A: lambda request: pages[request.after] if isinstance(request, ListErasures) else Digested(hours=())}
+    )
+    comparing = AntiEntropy(SimpleNamespace(core=core), journal, peers)
+    verifying = asyncio.create_task(comparing.verify(ids.last_id(9)))
+    await asyncio.sleep(anti_entropy.SETTLE_S / 2)
+    await erase_only_at(SimpleNamespace(journal=journal), [Message(ids.last_id(1), "")])
+
+    assert 0 == (await verifying).repaired
+    assert {A} == set(peers.asked)
+
+
+@in_virtual_time
+async def test_verify_looks_for_damage_and_counts_the_rebuilt_records():
+    comparing, journal, _ = recorded_comparison()
+    journal.repairs = AsyncMock(damaged=set())
+    comparing.repair.repair_all = AsyncMock(return_value=3)
+
+    assert 3 == (await comparing.handle(Verify(until=ids.last_id(NOW_MS)))).repaired
+    journal.repairs.verify.assert_awaited_once()

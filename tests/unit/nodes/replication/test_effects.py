@@ -5,14 +5,17 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from common.errors import StoreError
+from common.cluster.roster import Roster
+from common.errors import StoreError, TimedOutError
+from common.protocol import codec
 from common.protocol.content import Message
-from common.protocol.messages import Append, Appended
+from common.protocol.hosts import HostEntry
+from common.protocol.messages import Append, Appended, Code, Ping, failure
 from common.protocol.packed import WORTH_PACKING, wire_fields
 from common.protocol.replication import Heartbeat, Lineage
-from nodes.replication.core.effects import AppendOutcome, Commit, LoadRecords
+from nodes.replication.core.effects import AppendOutcome, Commit, LoadRecords, NewIncarnation, Send
 from nodes.replication.core.machine import DEFAULT
-from nodes.replication.runtime import FORWARD_S, Replicator, forwarded
+from nodes.replication.runtime import FORWARD_S, IDLE_S, Replicator, forwarded
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, set_of, vector
 from tests.support.nodes.journals import packed_of
 from tests.support.virtual_time import in_virtual_time
@@ -31,7 +34,8 @@ class Runtime:
         self.network = Mock(call=self.call)
         self.forwards = {}
         self.is_silent = False
-        self.replicator = Replicator(self.driven.core, self.journal, self.network, [])
+        self.on_change = Mock()
+        self.replicator = Replicator(self.driven.core, self.journal, self.network, [], on_change=self.on_change)
 
     async def call(self, address, request, **_options):
         self.forwards[address] = request
@@ -135,3 +139,155 @@ async def test_an_unexpected_error_ends_the_replica(effect):
     await runtime.execute(effect)
 
     assert runtime.replicator.broken.is_set()
+
+
+@in_virtual_time
+async def test_a_roster_replaces_the_configured_nodes_and_retires_those_of_removed_hosts():
+    runtime = Runtime()
+    runtime.replicator.use_roster(Roster("b:5000").merged(map(HostEntry, ("a:5000", "b:5000"))).without("a:5000"))
+
+    assert ("b:5002",) == runtime.driven.core.membership.configured
+    assert {"a:5002"} == runtime.driven.core.membership.retired
+
+
+@in_virtual_time
+async def test_each_change_of_the_set_is_announced_once_and_wakes_the_jobs_that_wait_for_it():
+    runtime = Runtime()
+    core, replicator = runtime.driven.core, runtime.replicator
+    abandoned, waiting = (
+        asyncio.create_task(replicator.until_membership(lambda: core.in_sync.term > 5)) for _ in range(2)
+    )
+    for _ in range(2):
+        runtime.hear_of(core.in_sync)
+        await asyncio.sleep(0.001)
+    assert 1 == runtime.on_change.call_count
+    assert not waiting.done()
+
+    abandoned.cancel()
+    runtime.hear_of(set_of(6, B, C))
+    await asyncio.sleep(0.001)
+    assert 2 == runtime.on_change.call_count
+    assert waiting.done()
+    assert not replicator.broken.is_set()
+
+
+@in_virtual_time
+async def test_a_job_that_waits_for_the_members_is_also_woken_by_a_tick():
+    runtime, is_due = Runtime(), asyncio.Event()
+    async with runtime.replicator.running():
+        waiting = asyncio.create_task(runtime.replicator.until_membership(is_due.is_set))
+        await asyncio.sleep(2 * IDLE_S)
+        is_due.set()
+        await asyncio.wait_for(waiting, 2 * IDLE_S)
+
+
+@in_virtual_time
+async def test_a_reader_of_an_unconfirmed_record_asks_its_origin_at_once_and_waits():
+    runtime = Runtime()
+    runtime.driven.replicates(A, term=5, origin=A, upto=1)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(runtime.replicator.may_be_shown({INCARNATION[A]: 1}), 0.01)
+
+    address, heartbeat = runtime.network.send.call_args.args
+    assert A == address
+    assert heartbeat.wants_watermark
+
+
+@in_virtual_time
+async def test_a_stopped_replica_ends_its_work_and_commits_nothing_more():
+    runtime, ended = Runtime(), asyncio.Event()
+
+    async def load(*_range):
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended.set()
+
+    runtime.journal.load = load
+    async with runtime.replicator.running():
+        await runtime.execute(LoadRecords(A, INCARNATION[C], 0, 1))
+    assert ended.is_set()
+
+    await runtime.execute(Commit((), set_of(6, B)))
+    assert not runtime.journal.commit_now.called
+    assert not runtime.replicator.broken.is_set()
+
+
+@in_virtual_time
+async def test_a_replica_that_cannot_leave_gives_up_after_its_timeout():
+    runtime = Runtime()
+    await runtime.replicator.leave(timeout_s=3)
+
+    assert 3 == asyncio.get_running_loop().time()
+    assert "leaving" in runtime.driven.core.why_not_written()
+
+
+@in_virtual_time
+async def test_a_commit_that_is_not_quick_runs_in_the_background_and_repeats_a_lineage_that_was_not_stored():
+    runtime = Runtime()
+    runtime.journal.commit_now.return_value = False
+    runtime.journal.store_lineage.side_effect = [StoreError("the disk is full"), None]
+    await runtime.execute(Commit((), None, Lineage(term=5)))
+    for in_sync in (set_of(6, B, C), set_of(7, C, B)):
+        runtime.hear_of(in_sync)
+        await asyncio.sleep(0.001)
+
+    assert 2 == runtime.journal.store_lineage.await_count
+    runtime.journal.commit.assert_awaited_with((), set_of(7, B, C), [INCARNATION[B], INCARNATION[C]])
+
+
+@in_virtual_time
+async def test_a_disk_without_room_for_a_new_incarnation_does_not_end_the_replica():
+    runtime = Runtime()
+    runtime.journal.new_incarnation.side_effect = StoreError("the disk is full")
+    await runtime.execute(NewIncarnation())
+
+    assert not runtime.replicator.broken.is_set()
+
+
+@in_virtual_time
+async def test_a_peer_of_another_version_is_reported_once_for_each_connection(logged):
+    runtime, answer = Runtime(), asyncio.Future()
+    answer.set_result(codec.encode(failure(Code.INVALID, "unknown message")))
+    runtime.network.send.return_value = answer
+    runtime.network.refuses = AsyncMock(return_value=False)
+
+    async def warnings_after_a_request():
+        await runtime.execute(Send(A, 0, Ping()))
+        return sum("different version" in line["event"] for line in logged)
+
+    assert 1 == await warnings_after_a_request() == await warnings_after_a_request()
+    runtime.network.watch.assert_called_once()
+    _address, on_connection = runtime.network.watch.call_args.args
+    on_connection(A, False)
+    assert 2 == await warnings_after_a_request()
+
+
+@pytest.mark.parametrize(
+    ("refuses", "reconnects", "has_ended"), [(True, False, True), (False, False, False), (True, True, False)]
+)
+@in_virtual_time
+async def test_the_process_of_a_peer_has_ended_only_if_its_host_refuses_and_it_has_not_returned(
+    refuses, reconnects, has_ended
+):
+    runtime = Runtime()
+    runtime.network.refuses = AsyncMock(return_value=refuses)
+    await runtime.execute(Send(A, 0, Ping()))
+    _address, on_connection = runtime.network.watch.call_args.args
+    on_connection(A, False)
+    if reconnects:
+        on_connection(A, True)
+    await asyncio.sleep(0.001)
+
+    assert has_ended == runtime.driven.core.replica.peer(A).refused
+
+
+def test_the_conflicts_and_refusals_of_an_owner_reach_the_client():
+    conflict = forwarded(A, Appended(node=A, stored_as=("first",), conflicts=(0,)), 1)
+    assert ("first",) == conflict.stored_as
+    assert (0,) == conflict.conflicts
+    assert "joining" == forwarded(A, failure(Code.STARTING, "joining"), 1).reason
+    assert "no reply" in forwarded(A, TimedOutError(A, "no reply"), 1).reason
+
+    too_few_ids = Appended(node=A, stored_as=("first",), vector=vector({A: 2}))
+    assert AppendOutcome.UNKNOWN is forwarded(A, too_few_ids, 2, is_packed=True).outcome

@@ -2,9 +2,13 @@
 
 import asyncio
 
+from msgspec.structs import replace
+
 from common.protocol.messages import Code, failure
 from common.protocol.replication import NO_SET, Lineage, Renew, Renewed, Standing
-from nodes.previous_release import RegistryFallback
+from nodes.previous_release import RegistryFallback, snapshot_request, topic_settings_of
+from tests.support.nodes.peers import ScriptedPeers
+from tests.support.virtual_time import in_virtual_time
 
 RENEWAL = Renew(node="a:1", incarnation=1, registry=0, in_sync=NO_SET, ready=False, lineage=Lineage(records=7))
 
@@ -39,3 +43,21 @@ def test_every_renewal_is_answered_through_a_rollback_and_an_upgrade_of_the_regi
     assert [True, False, False] == renew_twice()
     registry.start, registry.knows_lineage = 3, True
     assert [False, True] == renew_twice()
+
+
+@in_virtual_time
+async def test_a_refusal_is_not_repeated_if_the_lineage_cannot_be_its_cause():
+    for request, code in ((RENEWAL, Code.OVERLOADED), (replace(RENEWAL, lineage=None), Code.INVALID)):
+        registry = ScriptedPeers({"r:1": failure(code, "refused")})
+
+        assert code is (await RegistryFallback(registry).call("r:1", request, timeout_s=1.0)).code
+        assert ["r:1"] == registry.asked
+
+
+@in_virtual_time
+async def test_a_busy_peer_of_the_previous_release_has_unknown_settings():
+    assert await topic_settings_of(ScriptedPeers({"b:1": failure(Code.OVERLOADED, "busy")}), "b:1", 1.0) is None
+
+
+def test_a_joiner_tells_the_previous_release_that_it_reads_packed_erasures():
+    assert snapshot_request().packed_erasures

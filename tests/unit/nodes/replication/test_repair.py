@@ -1,5 +1,6 @@
 """How a node fetches the records of its damaged segments, and serves those of a peer."""
 
+import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -8,6 +9,8 @@ from common.protocol.messages import Code
 from common.protocol.replication import Record
 from common.protocol.transfer import FetchedRecords, FetchRecords
 from nodes.replication.repair import SegmentRepair, damage_of
+from nodes.storage.maintenance.jobs import ChangeSignal
+from nodes.storage.values import ABOVE_ALL
 from tests.support.nodes.peers import ScriptedPeers
 from tests.support.virtual_time import in_virtual_time
 
@@ -74,3 +77,32 @@ async def test_a_peer_reads_only_the_ids_and_the_topic_of_the_damaged_segment():
     await repair_of(damaged, peers).repair_all()
 
     intact.load.assert_awaited_once_with(1, 0, 3, (last_id(1), last_id(3)), ("app",))
+
+
+@in_virtual_time
+async def test_a_request_without_ids_gets_the_records_of_all_ids():
+    journal = journal_of()
+    journal.load.return_value = SimpleNamespace(upto=3, records=())
+    await repair_of(journal, ScriptedPeers()).answer(FetchRecords(origin=1, after=0, upto=3))
+
+    assert ("", ABOVE_ALL) == journal.load.call_args.args[3]
+
+
+@in_virtual_time
+async def test_a_failing_repair_is_repeated_less_and_less_often_and_new_damage_is_repaired_soon(logged):
+    journal, peers = journal_of("one"), ScriptedPeers({"b:1": None})
+    journal.changes = ChangeSignal()
+    journal.repairs.rebuild.side_effect = lambda name, _ranges: journal.repairs.damaged.remove(name)
+    running = asyncio.create_task(repair_of(journal, peers).run())
+    await asyncio.sleep(60)
+    assert 3 < len(peers.asked) < 15
+    assert "b:1" in logged[-1]["first"]
+    peers.replies["b:1"] = next_record
+    await asyncio.sleep(60)
+    assert "" == damage_of(journal)
+
+    journal.repairs.damaged.add("two")
+    journal.changes.note()
+    await asyncio.sleep(1)
+    running.cancel()
+    assert "" == damage_of(journal)

@@ -1,6 +1,8 @@
 """When a node may seal records into segments."""
 
+import asyncio
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -8,7 +10,7 @@ from common.errors import StoreError
 from common.protocol.admin import Compact, Sealing, report
 from common.protocol.messages import State
 from nodes.replication.core.state import Phase
-from nodes.replication.sealing import SealingGate
+from nodes.replication.sealing import DECIDE_S, DECIDED_S, SealingGate
 from tests.support.nodes.peers import ScriptedPeers
 from tests.support.virtual_time import in_virtual_time
 
@@ -32,10 +34,17 @@ def peer(sealing=Sealing.WAITING, **attributes):
     return report("logging-service", State.READY, sealing=sealing, **attributes)
 
 
-async def decided(journal, reports, setting="auto", *, phase=Phase.READY, is_empty=False, members=()):
-    replica = SimpleNamespace(vector={} if is_empty else {1: 1}, members=[SimpleNamespace(address=a) for a in members])
-    core = SimpleNamespace(phase=phase, replica=replica, known_peers=lambda: [*reports])
-    gate = SealingGate(SimpleNamespace(core=core), journal, ScriptedPeers(reports), setting)
+def gate_of(journal, peers, setting="auto", *, phase=Phase.READY, is_empty=False, members=()):
+    """The gate of a node whose in-sync set never changes."""
+    members = [SimpleNamespace(address=address) for address in members]
+    replica = SimpleNamespace(vector={} if is_empty else {1: 1}, members=members, peers={})
+    core = SimpleNamespace(phase=phase, replica=replica, known_peers=lambda: [*peers.replies])
+    replicator = SimpleNamespace(core=core, until_membership=lambda _condition: asyncio.Event().wait())
+    return SealingGate(replicator, journal, peers, setting)
+
+
+async def decided(journal, reports, setting="auto", **of_node):
+    gate = gate_of(journal, ScriptedPeers(reports), setting, **of_node)
     await gate.decide()
     assert journal.sealing == (gate.state is Sealing.ON)
     return gate
@@ -97,3 +106,71 @@ async def test_a_peer_that_has_not_opened_its_journal_is_awaited_and_nothing_is_
 
     with pytest.raises(StoreError, match="does not seal"):
         await gate.compact(Compact())
+
+
+@pytest.mark.parametrize(
+    ("setting", "inherited", "state"),
+    [
+        (False, False, Sealing.OFF),
+        ("auto", True, Sealing.OPT_IN),
+        ("auto", False, Sealing.WAITING),
+        (True, True, Sealing.WAITING),
+    ],
+)
+def test_a_node_knows_before_it_asks_only_that_it_must_not_seal(setting, inherited, state):
+    gate = gate_of(Journal(inherited=inherited), ScriptedPeers(), setting)
+
+    assert state is gate.state
+    assert (state is not Sealing.WAITING) == gate.is_off == bool(gate.reason)
+
+
+@in_virtual_time
+async def test_the_reason_names_the_peers_that_are_still_silent_and_ends_with_the_wait():
+    peers = ScriptedPeers({"b:1": None, "c:1": None})
+    gate = gate_of(Journal(), peers)
+    await gate.decide()
+    assert "b:1, c:1" in gate.reason
+    peers.replies["b:1"] = peer()
+    await gate.decide()
+    assert "b:1" not in gate.reason
+
+    peers.replies["c:1"] = peer()
+    await gate.decide()
+    assert "" == gate.reason
+
+
+@pytest.mark.parametrize(
+    ("reply", "pause_s"),
+    [(peer(Sealing.ON), DECIDED_S), (peer(), DECIDE_S), (None, DECIDE_S)],
+    ids=["decided", "waiting", "silent"],
+)
+@in_virtual_time
+async def test_peers_are_asked_less_often_once_all_have_decided(reply, pause_s):
+    peers = ScriptedPeers({"b:1": reply})
+    running = asyncio.create_task(gate_of(Journal(has_sealed=True), peers).run())
+    await asyncio.sleep(1.5 * pause_s)
+    running.cancel()
+
+    assert 2 == len(peers.asked)
+
+
+@in_virtual_time
+async def test_sealing_stops_for_an_inherited_log_even_if_that_cannot_be_stored_and_the_write_is_repeated_soon():
+    journal, peers = Journal(), ScriptedPeers({"b:1": peer(Sealing.ON)})
+    running = asyncio.create_task(gate_of(journal, peers).run())
+    await asyncio.sleep(1)
+    assert journal.sealing
+    peers.replies["b:1"] = peer(inherited=True)
+    journal.mark_inherited = AsyncMock(side_effect=StoreError("the disk is full"))
+    await asyncio.sleep(DECIDED_S + DECIDE_S)
+    running.cancel()
+
+    assert not journal.sealing
+    assert 2 == journal.mark_inherited.await_count
+
+
+@in_virtual_time
+async def test_a_joiner_with_an_empty_journal_does_not_take_the_cluster_for_new():
+    gate = await decided(Journal(), {"b:1": None}, phase=Phase.JOINING, is_empty=True)
+
+    assert "b:1" in gate.reason

@@ -5,7 +5,7 @@ import pytest
 from common.protocol.content import Message
 from common.protocol.messages import Code, Failure
 from common.protocol.replication import Fence, Heartbeat, Lineage, Record, Replicate, Replicated, Standing
-from nodes.replication.core.effects import AppendOutcome, LoadRecords, Send, Settings
+from nodes.replication.core.effects import AnswerPeer, AppendOutcome, LoadRecords, Send, Settings
 from nodes.replication.core.machine import DEFAULT
 from nodes.replication.core.records import total_bytes
 from nodes.replication.core.state import Phase
@@ -315,3 +315,61 @@ def test_a_replica_that_cannot_found_a_set_keeps_no_other_from_founding_one():
     driven.core.commit_failed(FULL, driven.now_s)
 
     assert driven.core.replica.renewal(driven.core.in_sync).lineage is None
+
+
+def test_a_confirmation_acknowledges_only_the_appends_that_it_covers():
+    driven = DrivenCore.in_sync()
+    driven.append()
+    driven.confirms(A)
+    driven.append()
+    driven.confirms(C)
+
+    assert [1] == [finish.upto for finish in driven.finished()]
+
+
+def test_an_append_that_ends_without_an_acknowledgement_has_the_reason():
+    fenced, too_few = DrivenCore.in_sync(), DrivenCore.in_sync(settings=Settings(min_in_sync=2))
+    for driven, in_sync in ((fenced, set_of(6, A, C)), (too_few, set_of(6, B))):
+        driven.append()
+        driven.registry_renews(in_sync)
+
+    assert "fenced" in fenced.finished()[0].reason
+    assert "min_in_sync" in too_few.finished()[0].reason
+
+
+def test_each_peer_that_waits_for_a_failed_commit_is_told_once_what_is_on_the_disk():
+    driven = DrivenCore.in_sync()
+    driven.replicates(A, term=5, origin=A, upto=1)
+    driven.disk_waits = True
+    driven.replicates(A, term=5, origin=A, after=1, upto=2)
+    for _ in range(2):
+        driven.core.commit_failed("the disk is full", driven.now_s)
+        driven.run()
+
+    assert [1, 1] == [answer.message.upto for answer in driven.effects_of(AnswerPeer)]
+
+
+def test_a_sender_gets_the_set_with_its_confirmation_only_if_it_has_an_older_one():
+    driven = DrivenCore.in_sync()
+
+    assert driven.replicates(A, term=5, origin=A, upto=1).in_sync is None
+    assert driven.replicates(A, term=0, origin=A, upto=1).in_sync is None
+    assert set_of(5, A, B, C) == driven.replicates(A, term=4, origin=A, upto=1).in_sync
+
+
+def test_a_replica_outside_the_set_takes_records_of_any_term_and_fences_no_sender():
+    driven = DrivenCore.in_sync()
+    driven.registry_renews(set_of(6, A, C))
+    reply = driven.replicates(A, term=5, origin=A, upto=2)
+
+    assert 2 == reply.upto
+    assert reply.in_sync is None
+
+
+def test_a_late_watermark_hides_nothing_and_records_carry_the_watermark_of_their_sender():
+    driven = DrivenCore.in_sync()
+    driven.replicates(A, term=5, origin=A, upto=3, watermark=2)
+    driven.beats(A, driven.core.in_sync, watermark=1)
+
+    assert driven.core.may_show({INCARNATION[A]: 2})
+    assert not driven.core.may_show({INCARNATION[A]: 3})

@@ -3,6 +3,7 @@
 import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from common.protocol.content import VECTOR_ENTRIES, VectorEntry
 from common.protocol.messages import Code, Failure
@@ -460,3 +461,182 @@ def test_a_join_with_a_full_part_of_a_vector_is_not_taken_for_the_whole_vector()
 
     driven.joins(A)
     assert driven.core.replica.peer(A).complete
+
+
+def test_a_joiner_tells_operators_what_it_is_waiting_for():
+    driven = DrivenCore()
+    why = driven.core.membership.why_joining
+    driven.registry_renews(set_of(4), standing=Standing.OUTSIDE)
+    assert "no node is listed" in why()
+    driven.registry_renews(set_of(4, A), standing=Standing.OUTSIDE)
+    assert "catching up" not in why()
+    driven.after(0.01)
+    assert f"catching up from {A}" in why()
+    driven.core.connection(A, driven.now_s, up=False)
+    assert f"{A}, cannot be reached" in why()
+
+    contested = Renewed(registry=1, standing=Standing.OUTSIDE, in_sync=set_of(4, A), live=(A,), contested=True)
+    renewal = driven.asked_registries(Renew)[-1].message
+    driven.core.registry_answered(renewal, contested, driven.now_s, renewed_s=NEVER_S)
+    assert f"may lack records: {A}" in why()
+    driven.core.registry_answered(renewal, replace(contested, live=()), driven.now_s, renewed_s=NEVER_S)
+    assert "no node is listed" in why()
+    driven.after(2 * DEFAULT.heartbeat_s + 0.01)
+    assert "any more" in why()
+
+    join = driven.effects_of(Send)[-1]
+    driven.core.answered(join.address, join.number, join.message, OTHER_VERSION, driven.now_s)
+    assert f"another version of the protocol runs at {join.address}" in why()
+
+
+def test_a_joiner_asks_a_peer_again_only_after_its_answer_and_a_pause():
+    driven = DrivenCore()
+    driven.after(0.01)
+    driven.peers_answer(A)
+    driven.clear_effects()
+    driven.after(DEFAULT.retry_s - 0.01)
+    assert [] == driven.effects_of(Send)
+
+    driven.after(0.02)
+    assert [A] == [send.address for send in driven.effects_of(Send)]
+
+
+@pytest.mark.parametrize(("broken", "source"), [((), A), ((A,), C), ((A, C), A)])
+def test_a_joiner_prefers_a_connected_source_and_never_takes_its_own_address(broken, source):
+    driven = DrivenCore()
+    earlier = InSyncSet(4, tuple(member._replace(incarnation=9) for member in set_of(4, A, B, C).members))
+    driven.registry_renews(earlier, standing=Standing.OUTSIDE)
+    for address in broken:
+        driven.core.connection(address, driven.now_s, up=False)
+    driven.after(0.01)
+
+    assert [A, C] == [send.address for send in driven.effects_of(Send)]
+    assert [source] == [send.address for send in driven.effects_of(Send) if send.message.wants_records]
+
+
+def test_a_joiner_keeps_a_slow_source_until_it_has_sent_nothing_for_a_while():
+    driven = DrivenCore(settings=dataclasses.replace(DEFAULT, source_s=1.0))
+    driven.beats(A, set_of(4, A, C), has={A: 9})
+
+    def source_after(seconds):
+        driven.registry_renews(set_of(4, A, C), standing=Standing.OUTSIDE)
+        driven.after(seconds)
+        return driven.core.replica.source
+
+    for number in range(5):
+        driven.replicates(A, term=0, origin=A, after=number, upto=number + 1)
+        assert A == source_after(1.1)
+    assert A == source_after(0.9)
+    assert C == source_after(0.2)
+    for _ in range(3):
+        assert C == source_after(1.1), "what only the former source has is not awaited from this one"
+
+
+@pytest.mark.parametrize(
+    ("in_sync", "standing"), [(set_of(6, A, B, C), Standing.LISTED), (set_of(6, A, C), Standing.OUTSIDE)]
+)
+def test_a_joiner_drops_its_source_when_it_is_listed_or_fenced(in_sync, standing):
+    driven = admitted()
+    assert A == driven.core.replica.source
+    driven.registry_renews(in_sync, standing=standing)
+
+    assert "" == driven.core.replica.source
+
+
+def test_a_join_from_outside_names_the_other_members_of_the_last_set():
+    driven = DrivenCore(opened=Opened(INCARNATION[B], {}, WITH_C))
+    driven.after(0.01)
+
+    assert {set_of(7, C)} == {send.message.in_sync for send in driven.effects_of(Send)}
+    assert not any(send.message.can_serve for send in driven.effects_of(Send)), "no registry has answered"
+
+
+def test_a_joiner_asks_every_node_for_records_once_the_answer_of_the_registry_is_old():
+    driven = DrivenCore()
+    driven.registry_renews(set_of(4, A), standing=Standing.OUTSIDE)
+    driven.after(2 * DEFAULT.heartbeat_s + 0.01)
+
+    assert [A, C] == [send.address for send in driven.effects_of(Send) if send.message.wants_records]
+
+
+def test_a_fenced_replica_waits_for_the_others_from_its_fence_on():
+    driven = DrivenCore.in_sync()
+    driven.now_s += 2 * DEFAULT.assemble_s
+    driven.registry_renews(set_of(6), standing=Standing.OUTSIDE)
+    driven.after(0.01)
+
+    assert [] == driven.asked_registries(Bootstrap)
+
+
+def test_the_time_in_which_a_set_was_listed_does_not_count_as_waiting_for_its_members():
+    driven = DrivenCore()
+    driven.now_s += 2 * DEFAULT.assemble_s
+    for in_sync in (set_of(4, A), set_of(4)):
+        driven.registry_renews(in_sync, standing=Standing.OUTSIDE)
+        driven.after(0.01)
+
+    assert [] == driven.asked_registries(Bootstrap)
+
+
+def test_a_contested_set_stays_while_one_of_its_members_can_be_reached():
+    settings = dataclasses.replace(IMPATIENT, contest_s=0.3)
+    contest = {"last": set_of(6, B), "live": (A, C), "contested": True, "settings": settings}
+
+    assert founders_after(1.5, **contest, peers={C: {}}) is None
+
+
+@pytest.mark.parametrize(("term", "founders"), [(0, None), (3, [B])])
+def test_a_newcomer_founds_a_set_only_if_a_reachable_replica_has_been_in_one(term, founders):
+    settings = dataclasses.replace(IMPATIENT, newcomer=True, gather_s=0)
+    peer = {"in_sync": set_of(term), "ready": True, "can_serve": False}
+
+    assert founders == founders_after(1, settings=settings, peers={C: peer})
+
+
+def test_a_joiner_that_leaves_records_unanswered_is_not_admitted():
+    driven = source_of_joiner()
+    driven.joins(A, has={B: 1})
+    driven.append()
+    driven.confirms(C)
+    driven.after(2 * DEFAULT.join_confirm_s)
+
+    assert [] == driven.asked_registries(Admit)
+
+
+def test_a_joiner_that_was_slow_once_is_admitted_after_an_idle_second():
+    driven = source_of_joiner()
+    driven.joins(A, has={B: 1})
+    driven.append()
+    driven.confirms(C)
+    driven.now_s += 2 * DEFAULT.join_confirm_s
+    driven.confirms(A)
+    driven.after(DEFAULT.heartbeat_s + 0.01)
+
+    assert 1 == len(driven.asked_registries(Admit))
+
+
+@pytest.mark.parametrize("change", ["admitted", "disconnected", "silent"])
+def test_nobody_asks_to_admit_a_joiner_that_is_a_member_or_gone(change):
+    driven = source_of_joiner()
+    driven.joins(A, has={B: 1})
+    if change == "admitted":
+        driven.registry_renews(set_of(6, B, C, joining=[A]))
+    elif change == "disconnected":
+        driven.core.connection(A, driven.now_s, up=False)
+    else:
+        driven.now_s += 10 * DEFAULT.retry_s
+    driven.after(0.01)
+
+    assert [] == driven.asked_registries(Admit)
+
+
+def test_a_joiner_is_listed_even_if_a_member_cannot_store_the_records_that_it_brought_along():
+    driven, in_sync = DrivenCore(opened=Opened(INCARNATION[B], {INCARNATION[B]: 1})), set_of(5, A, joining=[B])
+    driven.registry_renews(set_of(4, A), standing=Standing.OUTSIDE)
+    driven.after(0.3)
+    driven.peers_answer()
+    driven.registry_renews(in_sync, standing=Standing.JOINING)
+    driven.beats(A, in_sync)
+    driven.core.replica.peer(A).failing[Replicate] = driven.now_s
+
+    assert asks_to_be_listed(driven)

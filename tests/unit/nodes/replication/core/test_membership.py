@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from common.protocol.content import VectorEntry
-from common.protocol.replication import Admit, Fence, Heartbeat, InSyncSet, Member, Renew, Standing
-from nodes.replication.core.effects import AppendOutcome, Send
+from common.protocol.replication import Admit, Fence, Heartbeat, InSyncSet, Member, Renew, Replicate, Standing
+from nodes.replication.core.effects import AppendOutcome, LoadRecords, Send
 from nodes.replication.core.machine import DEFAULT
 from nodes.replication.core.state import Phase
 from nodes.storage.values import Opened
@@ -487,3 +487,190 @@ def test_the_node_of_a_removed_host_is_no_known_peer():
 
     driven.core.membership.retired = {A}
     assert [C] == driven.core.known_peers()
+
+
+def heartbeats_to(driven):
+    return sorted(send.address for send in driven.effects_of(Send) if isinstance(send.message, Heartbeat))
+
+
+def test_a_new_set_goes_to_the_registries_and_once_to_each_old_and_new_member():
+    driven = DrivenCore.in_sync()
+    driven.registry_renews(set_of(6, B, C))
+
+    assert [A, C] == heartbeats_to(driven)
+    assert [set_of(6, B, C)] == [ask.message.in_sync for ask in driven.asked_registries(Renew)]
+    assert {} == driven.core.replica.peer(A).unanswered, "the answer of a fenced member is not awaited"
+
+
+def test_a_replica_in_no_set_renews_with_its_last_one_once_for_each_interval():
+    driven = DrivenCore(opened=Opened(INCARNATION[B], {}, set_of(7, A, B)))
+    for _ in range(3):
+        driven.after(0.01)
+        driven.registry_renews(set_of(7), standing=Standing.OUTSIDE)
+    (asked,) = driven.asked_registries(Renew)
+
+    assert set_of(7, A, B) == asked.message.in_sync
+    assert not asked.message.ready
+
+
+def test_a_set_without_any_passed_over_replica_is_not_renewed_early_for_its_first_write():
+    driven = DrivenCore.in_sync()
+    driven.append()
+    driven.after(0.01)
+
+    assert [] == driven.asked_registries(Renew)
+
+
+def test_heartbeats_are_frequent_while_any_member_confirms_records():
+    driven = DrivenCore.in_sync()
+    driven.append()
+    driven.confirms(C)
+    driven.after(DEFAULT.retry_s + 0.01)
+
+    assert [A, C] == heartbeats_to(driven)
+
+
+def test_a_suspended_replica_asks_its_members_again_soon():
+    driven = standing_still()
+    driven.peers_answer(A)
+    driven.clear_effects()
+    driven.after(DEFAULT.retry_s + 0.01)
+
+    assert [A, C] == heartbeats_to(driven)
+
+
+def test_an_idle_member_is_asked_for_a_sign_of_life_before_a_silent_one_is_fenced():
+    driven = DrivenCore.in_sync()
+    driven.core.connection(A, driven.now_s, up=True)
+    driven.run()
+    driven.clear_effects()
+    driven.after(0.4 * DEFAULT.confirm_s)
+    assert [] == heartbeats_to(driven)
+
+    driven.after(0.2 * DEFAULT.confirm_s)
+    assert [C] == heartbeats_to(driven)
+
+
+def test_a_member_with_an_older_set_gets_the_current_one_at_the_next_tick():
+    driven = DrivenCore.in_sync()
+    driven.beats(A, set_of(4, A, B, C))
+    driven.beats(C, set_of(5, A, B, C))
+    driven.after(0.01)
+
+    assert [A] == heartbeats_to(driven)
+
+
+def test_the_watermark_in_a_heartbeat_lets_the_records_of_its_sender_be_shown():
+    driven = DrivenCore.in_sync()
+    driven.replicates(A, term=5, origin=A, upto=2)
+    driven.beats(A, driven.core.in_sync, watermark=1)
+
+    assert driven.core.may_show({INCARNATION[A]: 1})
+    assert not driven.core.may_show({INCARNATION[A]: 2})
+
+
+def test_a_member_that_answers_from_outside_any_set_is_fenced():
+    driven = DrivenCore.in_sync()
+    driven.after(DEFAULT.heartbeat_s)
+    (beat,) = [send for send in driven.effects_of(Send) if send.address == A]
+    driven.answer(replace(beat, message=replace(beat.message, in_sync=set_of(5))))
+    driven.peers_answer(C)
+    driven.after(0.01)
+
+    assert Phase.READY is driven.core.phase
+    assert [(identity(A),)] == [ask.message.targets for ask in driven.asked_registries(Fence)]
+
+
+def test_only_a_member_that_is_removed_while_it_runs_is_held_down():
+    driven = DrivenCore.in_sync()
+    driven.registry_renews(set_of(6, B, C))
+    assert driven.now_s < driven.core.membership.held_down_s(A)
+    assert driven.now_s > driven.core.membership.held_down_s(C)
+
+    driven.beats(C, set_of(0), incarnation=99)
+    driven.registry_renews(set_of(7, B))
+    assert driven.now_s > driven.core.membership.held_down_s(C)
+
+
+def test_a_new_set_forgives_no_failure_of_a_member_that_stays():
+    driven = DrivenCore.in_sync()
+    driven.core.replica.peer(C).failing[Replicate] = driven.now_s
+    driven.registry_renews(set_of(6, B, C))
+    driven.peers_answer()
+    driven.after(LATE_S)
+
+    assert [(identity(C),)] == [ask.message.targets for ask in driven.asked_registries(Fence)]
+
+
+def test_a_replica_that_was_fenced_and_admitted_again_unnoticed_is_a_joiner():
+    driven = DrivenCore.in_sync()
+    driven.append()
+    driven.registry_renews(set_of(7, A, C, joining=[B]), standing=Standing.JOINING)
+
+    assert Phase.JOINING is driven.core.phase
+    assert [AppendOutcome.UNKNOWN] == driven.outcomes()
+
+
+def test_a_new_set_does_not_make_a_leaving_replica_serve_again():
+    driven = DrivenCore.in_sync()
+    driven.core.leave(driven.now_s)
+    driven.registry_renews(set_of(6, B, C))
+
+    assert Phase.LEAVING is driven.core.phase
+
+
+def test_a_fenced_replica_sends_no_more_heartbeats():
+    driven = DrivenCore.in_sync()
+    driven.registry_renews(set_of(6, A, C), standing=Standing.OUTSIDE)
+    driven.after(DEFAULT.heartbeat_s + 0.01)
+
+    assert [] == heartbeats_to(driven)
+
+
+def test_a_new_member_gets_the_old_records_without_asking():
+    driven = DrivenCore(opened=Opened(INCARNATION[B], vector={DEAD: 3, DEAD + 1: 1}))
+    driven.registry_renews(set_of(5, B, joining=[A]))
+
+    assert [LoadRecords(A, DEAD, 0, 3)] == driven.effects_of(LoadRecords)
+
+
+def test_a_joiner_gets_the_records_after_those_that_it_has():
+    driven = DrivenCore(opened=Opened(INCARNATION[B], vector={INCARNATION[C]: 3}))
+    driven.joins(A, has={C: 1})
+
+    assert [LoadRecords(A, INCARNATION[C], 1, 3)] == driven.effects_of(LoadRecords)
+
+
+@pytest.mark.parametrize("recovery", ["member", "registry"])
+def test_renewals_resume_when_the_suspect_or_a_registry_is_back(recovery):
+    driven = DrivenCore.in_sync()
+    break_connection(driven)
+    driven.run()
+    driven.no_registry(driven.asked_registries(Fence)[-1])
+    if recovery == "member":
+        driven.core.connection(A, driven.now_s, up=True)
+    else:
+        driven.registry_renews(set_of(5, A, B, C))
+    driven.pass_time(DEFAULT.heartbeat_s + 0.1, C, *[A] * (recovery == "member"))
+
+    assert 1 == len(driven.asked_registries(Renew))
+
+
+def test_a_lease_counts_from_the_latest_renewal_that_a_registry_may_have_received():
+    driven = DrivenCore()
+    driven.after(1)
+    (asked,) = driven.asked_registries(Renew)
+    driven.no_registry(asked, renewed_s=driven.now_s - 0.5)
+    assert driven.now_s - 0.5 == driven.core.membership.renewed_s
+    driven.no_registry(asked)
+    assert driven.now_s - 0.5 == driven.core.membership.renewed_s
+
+    driven.registry_answers(asked, set_of(4, A), live=(A,))
+    assert driven.now_s == driven.core.membership.renewed_s
+
+
+def test_a_member_adopts_a_newer_set_from_any_registry():
+    driven = DrivenCore.in_sync()
+    driven.registry_renews(set_of(5, A, B, C), others=[set_of(6, B, C)])
+
+    assert set_of(6, B, C) == driven.core.in_sync
