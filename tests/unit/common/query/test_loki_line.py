@@ -1,7 +1,10 @@
 """What each stage of LogQL does to one pushed line, as in Loki."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from common.query.loki import filters
 from common.query.loki.line import ERROR, ERROR_DETAILS, LabelledLine
 from facade.logql.parser import parse_log
 
@@ -52,6 +55,12 @@ def after(stages, text):
         ('| json x="a"', '{"a":oops}', {"x": "", ERROR: "JSONParserErr"}),
         ('| json x="a", y="b"', '{"a":null,"b":["\\u0041",1]}', {"x": "", "y": '["A",1]'}),
         ('| json x="a"', "", {}),
+        ("| logfmt | drop app | logfmt", "app=x", {"app_extracted": "x"}),
+        ("| drop app | logfmt", "app=x", {"app_extracted": "x"}),
+        ("| drop trace | logfmt", "trace=x", {"trace": "x"}),
+        ('| none =~ ".*"', "text", {}),
+        ('| trace != "t"', "text", None),
+        ('| drop app!="db" | app=""', "text", {}),
         ("| none != 5", "text", None),
         ('| none = ""', "text", {}),
         ('| app =~ "we"', "text", None),
@@ -72,3 +81,26 @@ def after(stages, text):
 )
 def test_stages_give_a_line_the_labels_that_loki_gives_it(stages, text, labels):
     assert after(stages, text) == labels
+
+
+def test_a_line_has_the_details_of_its_first_error():
+    line = LabelledLine("text", {}, {"a": "many", "b": "few"})
+
+    assert line.apply(*parse_log("{} | a > 1 and b > 1").stages)
+    assert '"many"' in line.get(ERROR_DETAILS)
+
+
+def test_a_strict_filter_rejects_a_value_that_it_cannot_convert_without_an_error():
+    line = LabelledLine("text", {}, {"a": "many", "b": "1"})
+
+    assert not line.apply(filters.strict(*parse_log('{} | b="2" or a > 1').stages))
+    assert line.get(ERROR) is None
+
+
+@pytest.mark.parametrize("stage", ['a="1" or b="2" or c="3"', 'drop a="1", b="2", c="3"'])
+def test_the_time_is_checked_between_the_tests_of_one_stage(stage):
+    line = LabelledLine("text", {}, {})
+    line.check_time = Mock(side_effect=[None, None, TimeoutError])
+
+    with pytest.raises(TimeoutError):
+        line.apply(*parse_log(f"{{}} | {stage}").stages)

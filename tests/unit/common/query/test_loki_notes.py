@@ -4,7 +4,7 @@ import pytest
 
 from common import ids
 from common.query.loki import clocks, notes
-from common.query.text import LAYOUT
+from common.query.text import LAYOUT, REMAINDER
 
 TIME_NS = 1_763_971_200_123_456_000  # 2025-11-24T08:00:00.123456Z
 
@@ -84,3 +84,81 @@ def test_each_of_many_values_gets_the_longest_clock_that_agrees_with_it():
 )
 def test_a_search_looks_into_a_clock_only_for_words_that_it_can_spell(clock, word, may_contain):
     assert clocks.Clock.parse(clock).may_contain(word) == may_contain
+
+
+@pytest.mark.parametrize(
+    ("line", "fields", "expected"),
+    [
+        ("$r|$r", {REMAINDER: "a\nb\nc"}, "a|b\nc"),
+        ("$r|$r", {REMAINDER: "a"}, "a|"),
+        ("${epoch 3}|$r", {REMAINDER: "a"}, "0000000000.001|a"),
+        ("$r|${epoch 3+}|$r", {REMAINDER: "a\n7\nb"}, "a|0000000000.0017|b"),
+        ("$$$t", {}, "$text"),
+        ("{'a':[$a]}", {"a": '["x",1]'}, '{"a":["x",1]}'),
+        ("{'log':'$n'}", {}, r'{"log":"text\n"}'),
+        ("{'a':{'b':'$f'},'c':$x}", {"a.b": '"', "c": 1, "c_extracted": 2}, r'{"a":{"b":"\""},"c":2}'),
+    ],
+)
+def test_each_hole_is_filled_from_where_its_value_is_stored(line, fields, expected):
+    assert restored(f";;{line}", **fields).line == expected
+
+
+def test_a_line_without_a_level_has_the_level_unknown():
+    assert restored(";;$t").metadata == {"detected_level": "unknown"}
+
+
+def test_plain_names_are_stored_as_a_list_of_words():
+    assert notes.encode_labels(["app", "k8s.pod"], ["trace"]) == "app k8s.pod;trace;"
+
+
+@pytest.mark.parametrize(
+    "literals",
+    [
+        ['{"a":', ',"b":oops}'],
+        ['{"a":"', ' ms"}'],
+        ['{"a":"in ', '"}'],
+        ['{"', '":1}'],
+        [f'{{"a":"{notes.MARKER}0","', '":1}'],
+    ],
+)
+def test_a_layout_has_members_only_if_it_is_json_and_each_hole_is_a_whole_value(literals):
+    assert notes.sample_members(literals) is None
+
+
+@pytest.mark.parametrize(
+    ("clock", "value", "rest"),
+    [
+        ("iso 3 Z", "2025-11-24T08:00:00.123Z", ""),
+        ("iso 3 Z", "2025-11-24T08:00:00.124Z", None),
+        ("iso 3 Z", "2025-11-24T08:00:00.123X", None),
+        ("iso 6+ Z", "2025-11-24T08:00:00.123456789Z", "789"),
+        ("epoch 6", "1763971200.1234567", None),
+        ("epoch 6+", "1763971200.123456", None),
+        ("epoch 6+", "1763971200.123456x", None),
+        ("epoch 6+", "1763971200.123456\u0667", None),
+        ("epoch 3+", "1763971200.123456", None),
+    ],
+)
+def test_a_known_clock_is_reused_only_for_a_value_that_would_get_it_anyway(clock, value, rest):
+    assert clocks.Clock.parse(clock).rest_of(value, TIME_NS) == rest
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        ["2025-11-24T08:00:00Z", "2025-11-24T08:00:00Z"],
+        ["2025-11-24T08:00:00.123Z", "2025-11-24T08:00:00.123Z"],
+        ["2025-11-24T08:00:00.123Z", "2025-11-24T08:00:00.124Z"],
+        ["2025-11-24 09:00:00.1234567+01:00", "2025-11-24 09:00:00.1234568+01:00"],
+        ["1763971200123", "1763971200999"],
+    ],
+)
+def test_many_values_get_the_clocks_that_each_would_get_alone(values):
+    found, rests = clocks.find_alike(values, [TIME_NS] * len(values))
+
+    assert list(zip(found, rests, strict=True)) == [clocks.find(value, TIME_NS) for value in values]
+
+
+def test_a_value_that_only_begins_with_the_time_has_no_clock():
+    assert clocks.find("1763971200 s", TIME_NS) is None
+    assert clocks.find_alike(["1763971200 s"], [TIME_NS])[0] == [None]

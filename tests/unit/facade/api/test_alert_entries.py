@@ -7,8 +7,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.alert_rules import GroupMute, Rule
-from common.protocol.alerts import AlertReport, RuleReport
+from common.protocol.alert_rules import GroupMute, Retirement, Rule, RuleKind
+from common.protocol.alerts import AlertReport, Notified, RuleReport
+from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH
 from facade.api.alerts import entries, views
 
@@ -102,3 +103,57 @@ def test_a_limited_token_sees_no_counts_of_other_topics():
 )
 def test_a_limited_token_sees_an_error_unless_it_can_only_be_about_hidden_deliveries(state, is_shown):
     assert ("refused" if is_shown else None) == shown(topics=("web",), error="refused", **state).error
+
+
+def test_a_change_stores_its_rule_under_a_new_version():
+    entry = changed(cooldown_ms=5)
+    assert 5 == entry.rule.cooldown_ms
+    assert CHANGED == entry.version
+
+
+@pytest.mark.parametrize(("duration_ms", "until_ms"), [(500, 1_500), (0, 0)])
+def test_an_ended_mute_has_no_time_that_a_slow_clock_could_still_await(duration_ms, until_ms):
+    assert until_ms == entries.with_mute(ENTRY, duration_ms, 1_000).muted_until_ms
+    assert until_ms == entries.group_mute(ENTRY, ("a",), None, duration_ms, 1_000).until_ms
+
+
+@pytest.mark.parametrize("author", ["ada", ""])
+def test_authors_are_shown_only_if_there_are_any(author):
+    entry = replace(entries.with_author(ENTRY, author, 7), muted_until_ms=FUTURE_MS, muted_by=author)
+    alert = shown(entry, mutes={("a",): GroupMute("r", MADE, "", ("a",), MADE, FUTURE_MS, author)})
+    request = SimpleNamespace(context=SimpleNamespace(topics=None))
+    [retired] = views.retired_groups(
+        request, RULE, {("a",): Retirement("r", MADE, "", ("a",), MADE, FUTURE_MS, author)}
+    )
+
+    expected = author or UNSET
+    assert expected == alert.changed_by
+    assert expected == alert.muted_by
+    assert expected == alert.muted_groups[0].muted_by
+    assert expected == retired.retired_by
+    assert (ids.text_of_ms(7) if author else UNSET) == alert.changed
+
+
+@pytest.mark.parametrize("member", ["warning", "skipped", "approximate", "unmatched"])
+def test_a_rule_without_caveats_omits_them(member):
+    assert getattr(shown(), member) is UNSET
+
+
+def test_a_rule_gets_only_its_own_state():
+    report = AlertReport(node="n", is_evaluating=True, rules=(RuleReport(name="other"), RuleReport(name="r")))
+    assert "r" == views.state_of(report, "r").name
+    assert views.state_of(report, "new") is None
+
+
+def test_a_notification_without_a_range_is_about_the_time_when_it_was_made():
+    sent = Notification(id="n", rule="r", kind=RuleKind.ANY, occasion=Occasion.FIRING, made_ms=3)
+    [notification] = shown(history=(Notified(notification=sent, deliveries=()),)).history
+    assert ids.text_of_ms(3) == notification.since
+    assert ids.text_of_ms(3) == notification.until
+
+
+def test_a_mute_is_over_at_its_end(monkeypatch):
+    monkeypatch.setattr(ids, "now_ms", lambda: 5)
+    alert = shown(replace(ENTRY, muted_until_ms=5), mutes={("a",): GroupMute("r", MADE, "", ("a",), MADE, 5)})
+    assert "ok" == alert.state
+    assert [] == alert.muted_groups

@@ -78,3 +78,11 @@ def test_a_rule_with_for_fires_in_the_middle_of_a_long_window():
 
 def test_a_firing_at_the_end_of_a_cooldown_joins_the_notification_of_that_moment():
     assert [100, 110] == starts(firings.after_cooldown(firings.of_matches([at(100), at(103), at(110)]), 10))
+
+
+def test_a_rule_with_groups_but_no_match_at_all_is_absent():
+    assert [0] == starts(firings.of_absence(rule(absent_ms=10, by=("host",)), [], 0, 55))
+
+
+def test_overlapping_windows_above_the_threshold_are_one_firing():
+    assert [0] == starts(firings.of_threshold(rule(above=0, window_ms=20, every_ms=10), [at(1), at(11)]))

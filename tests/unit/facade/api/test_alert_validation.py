@@ -48,6 +48,8 @@ def test_equal_rules_are_stored_in_one_form():
         ({"labels": {"team": "a"}}, {"labels": {"team": ""}}),
         ({"labels": {"team": "a"}}, {"labels": {"severity": "a"}}),
         ({"runbook": "https://w/".ljust(500, "a")}, {"runbook": "https://w/".ljust(501, "a")}),
+        ({"runbook": "https://w/a"}, {"runbook": "https://w/a\x07"}),
+        ({"by": "@shape(path)"}, {"by": "@shape()"}),
         ({"above": 10**12, "window": "1m"}, {"above": 10**12 + 1}),
         ({"new": "1d"}, {"above": 0, "window": "1m"}),
         (WINDOW | {"lasting": "1d"}, {"lasting": "25h"}),
@@ -81,3 +83,22 @@ def test_a_rule_has_up_to_ten_destinations_which_are_all_configured():
     for refused in (names, ["d0", "d"], ["d0", "D1"]):
         with pytest.raises(RequestError):
             validation.check_destinations(refused, names)
+
+
+@pytest.mark.parametrize(
+    ("members", "advice"),
+    [
+        ({"query": "| stats count()", "absent": "1h"}, "use where"),
+        ({"absent": "1h", "above": 1}, "two rules"),
+        ({"absent": "1h", "window": "1m"}, "two rules"),
+        ({"query": "| stats count() as n by host, app | fields host, n", "window": "1m"}, "remove app"),
+    ],
+)
+def test_a_refusal_names_what_to_change(members, advice):
+    with pytest.raises(RequestError, match=advice):
+        rule(**members)
+
+
+def test_without_any_destination_the_refusal_says_how_to_add_one():
+    with pytest.raises(RequestError, match=r"\[notify.NAME\]"):
+        validation.check_destinations(["ops"], [])

@@ -2,13 +2,15 @@
 
 import json
 import random
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from common import ids
 from common.client.object_kinds import RULES
-from common.errors import InvalidMessageError
+from common.client.objects import next_version
+from common.errors import CostlyQueryError, InvalidMessageError, UnavailableError
 from common.protocol.alert_rules import Retirement, RuleEntry, RuleKind
 from common.protocol.alerts import Delivery, FiringGroup, Notified, RuleCaveats, RuleReport
 from common.protocol.content import Message
@@ -16,7 +18,7 @@ from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
-from facade.api.alerts import handlers, new_kinds, preview, senders
+from facade.api.alerts import handlers, new_kinds, preview, senders, warnings
 from facade.api.alerts.senders import WatchFacts
 from facade.auth.access import Access
 from facade.client import alerts, objects
@@ -302,6 +304,8 @@ def test_the_preview_tells_how_often_a_rule_would_have_fired(api):
     for members, expected in cases:
         answer = api("POST", "/a/preview", RULE | {"query": "x"} | members, "reader").json
         assert expected == answer["notifications"], members
+        assert ("absent" in members) == ("senders" in answer), members
+        assert "hint" not in answer, members
         assert 5 == answer["matches"], members
     assert 1 == api("POST", "/a/preview", {"query": "never", "absent": "1h"}).json["notifications"]
     assert 0 == api("POST", "/a/preview", {"query": "x", "topic": "audit"}).json["matches"]
@@ -848,3 +852,55 @@ def test_the_preview_of_a_table_gives_each_window_its_own_end_length_and_empty_r
 
     assert ids.text_of_ms(hour_ms - 3 * HOUR_MS) == firing["from"]
     assert firing["to"] is None
+
+
+def test_every_route_refuses_an_unknown_parameter_and_a_preview_an_unknown_destination(api):
+    for method, path in [("GET", ""), ("GET", "/a"), ("PUT", "/a"), ("POST", "/a/preview")]:
+        assert 400 == api(method, f"{path}?dryrun=true", RULE).status_code, path
+    assert 400 == api("POST", "/a/preview", RULE | {"notify": "opps"}).status_code
+
+
+def test_a_plain_rule_has_no_optional_members(api):
+    api("PUT", "/a", RULE)
+
+    assert not api("GET", "/a").json.keys() & {"retired_groups", "stopped", "warning", "hint"}
+
+
+def test_without_tokens_a_removed_rule_is_just_missing(system):
+    http = system.http(destinations=DESTINATIONS)
+    http.simulate_put("/v1/alerts/a", json=RULE)
+    http.simulate_delete("/v1/alerts/a")
+
+    missing = http.simulate_get("/v1/alerts/a")
+    assert 404 == missing.status_code
+    assert "removed" not in missing.text
+    assert 404 == http.simulate_get("/v1/alerts/never").status_code
+
+
+def test_the_same_query_changes_a_rule_if_it_has_come_to_mean_something_else(api):
+    api("PUT", "/a", RULE)
+    entry = api.entries()["a"]
+    outdated = replace(entry, version=next_version(entry), rule=replace(entry.rule, search=NO_SEARCH))
+    objects.write(api.system.client, RULES, outdated, Timing())
+
+    assert "changed" == api("PUT", "/a", RULE).json["change"]
+    assert entry.rule.search == api.entries()["a"].rule.search
+
+
+def test_a_retirement_warns_of_a_typo_only_if_its_group_is_not_among_those_that_fire(api):
+    api.system.store([Message(ids.first_id(ids.now_ms() - 72 * HOUR_MS), "ERROR", '{"host":"old"}')])
+    api("PUT", "/a", RULE | {"above": 0, "window": "1m", "by": "host"})
+    api.evaluator.rules = [
+        RuleReport(name="a", firing=2, groups=(FiringGroup(group=("a",)), FiringGroup(group=("b",))))
+    ]
+
+    assert "hint" not in api("POST", "/a/retire", {"group": {"host": "b"}}).json
+    assert "hint" in api("POST", "/a/retire", {"group": {"host": "old"}}).json
+
+
+def test_a_rule_is_shown_although_the_search_for_its_warnings_fails(api, monkeypatch):
+    api("PUT", "/a", {"query": "| stats max(took) as m", "window": "1m", "notify": "ops"})
+    for error in (UnavailableError(MESSAGES, "down"), CostlyQueryError("slow")):
+        monkeypatch.setattr(warnings, "DividedScan", Mock(side_effect=error))
+
+        assert 200 == api("GET", "/a").status_code

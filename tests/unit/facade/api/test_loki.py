@@ -3,6 +3,7 @@
 import json
 import random
 import threading
+from contextlib import closing
 from urllib.parse import urlencode
 
 import pytest
@@ -10,8 +11,9 @@ import pytest
 from common import ids
 from common.protocol.content import Message
 from facade import offload
+from facade.api import websocket
 from facade.api.loki import context
-from facade.api.loki.parameters import FORM_BYTES
+from facade.api.loki.parameters import CATEGORIZE, FLAGS_HEADER, FORM_BYTES
 from facade.logql import label_lists, lines, volumes
 from facade.memory import MemoryPool, ServerMemory
 from tests.support.facade import NODES
@@ -145,6 +147,7 @@ def test_an_answer_spans_pages(system, http):
     [
         (lines, "ANSWER_CHARACTERS", "query_range", WEB),
         (lines, "FORMATTED_LINES", "query_range", WEB + ' | line_format "on {{.host}}" |= "on a"'),
+        (volumes, "SERIES_LABELS", "index/volume", "{}"),
         (label_lists, "COMBINATIONS", "label/host/values", WEB),
     ],
 )
@@ -240,6 +243,8 @@ def test_a_pushed_stream_is_one_series_whatever_its_lines_say(http):
         (f'{WEB} | status="500"', True),
         ('sum(rate({status="500"}[1m]))', True),
         (f"sum(rate({WEB} | status >= 500 [1m]))", True),
+        (f'{WEB} |= "failed" | status="500"', True),
+        (f'sum(bytes_rate({WEB} | status="500" | decolorize [1m]))', True),
         (f'{WEB} | status="404"', False),
         (f'{WEB} |= "other"', False),
         (f'{WEB} | json | status="500"', False),
@@ -260,6 +265,7 @@ def test_a_count_skips_a_value_that_is_no_number_also_in_a_line_with_another_err
 
     assert "1" == count("| json | logfmt | took > 1s")
     assert "2" == count("| logfmt | took > 1s | drop __error__")
+    assert "1" == count('| logfmt | took > 1s | __error__!=""')
 
 
 @pytest.mark.parametrize("path", ["/v1/messages", "/v1/ingest"])
@@ -347,3 +353,79 @@ def test_the_size_of_many_lines_is_extrapolated_from_both_ends(filled, monkeypat
     monkeypatch.setattr(volumes, "SAMPLED_LINES", 1)
 
     assert get(filled, "index/stats").json["bytes"] == 3 * len("first")
+
+
+def test_a_missing_parser_is_reported_once_for_all_parts_of_a_query(http):
+    push(http, [(10**9, '{"status":500}')])
+    part = 'rate({status="500"}[1m])'
+
+    assert len(get(http, "query_range", query=f"{part} + {part}", step=60).json["warnings"]) == 1
+
+
+def test_pushed_series_lose_their_empty_labels_only_by_without(http):
+    push(http, [(10**9, '{"a":"","n":1}')])
+
+    def labels(query):
+        [series] = get(http, "query", query=query, time=BEGIN_S + 60).json["data"]["result"]
+        return series["metric"]
+
+    largest = f"max_over_time({WEB} | json | keep a, n, job | unwrap n [1m])"
+    assert labels(largest) == {"a": "", "job": "web"}
+    assert labels(f"{largest} without (job)") == {}
+    assert labels(f"avg without (job) ({largest})") == {}
+
+
+def test_answers_have_their_type_and_no_empty_warnings_and_are_not_cached(filled):
+    for path, query, kind in [
+        ("query_range", "vector(1)", "matrix"),
+        ("query_range", WEB, "streams"),
+        ("query", "1", "scalar"),
+    ]:
+        response = get(filled, path, query=query, step=60)
+
+        assert response.json["data"]["resultType"] == kind
+        assert "warnings" not in response.json
+        assert response.headers["Cache-Control"] == "no-store"
+    assert get(filled, "status/buildinfo").headers["Cache-Control"] == "no-store"
+
+
+def test_a_volume_is_a_matrix_if_any_series_has_several_points_and_omits_empty_lines(system, http):
+    lines_by_second = {0: "a", 1: "b", 30: "a"}
+    system.store([message(at * 10**9, "x", job=job) for at, job in lines_by_second.items()])
+    system.store([message(2 * 10**9, "", job="silent")])
+
+    data = get(http, "index/volume_range", query='{job=~".+"}', step=10).json["data"]
+
+    assert data["resultType"] == "matrix"
+    assert [series["metric"]["job"] for series in data["result"]] == ["a", "b"]
+
+
+def test_the_size_of_lines_is_sampled_from_the_oldest_and_the_newest(filled, monkeypatch):
+    monkeypatch.setattr(volumes, "SAMPLED_LINES", 1)
+
+    assert get(filled, "index/stats", query=WEB).json["bytes"] == len("first") + len("second")
+
+
+def test_a_detected_field_has_its_first_path_in_the_newest_json_line_and_errors_are_no_fields(http):
+    push(http, [(1, '{"a_b":1}'), (10**9, '{"a":{"b":1},"a.b":2,"job":"x"}'), (2 * 10**9, "a_b=3")])
+
+    fields = get(http, "detected_fields", query=f'{WEB} | json | label_format job="own"').json["fields"]
+
+    paths = {field["label"]: field.get("jsonPath") for field in fields}
+    assert paths == {"a_b": ["a", "b"], "job": ["job"], "job_extracted": None, "detected_level": None}
+
+
+@pytest.mark.parametrize("flags", ["", CATEGORIZE])
+def test_a_tail_begins_with_the_newest_lines_in_the_order_of_time(filled, monkeypatch, flags):
+    def answer_with_first_message(_request, response, messages, _streams):
+        with closing(messages):
+            response.data = next(messages)
+
+    monkeypatch.setattr(websocket, "accept", answer_with_first_message)
+
+    first = get(filled, "tail", {FLAGS_HEADER: flags}, query='{job=~".+"}', limit=2).json
+
+    values = [value for stream in first["streams"] for value in stream["values"]]
+    assert [value[1] for value in values] == ["second", "third"]
+    assert {len(value) for value in values} == {3 if flags else 2}
+    assert first.get("encodingFlags", [""]) == [flags]

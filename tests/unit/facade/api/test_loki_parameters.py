@@ -10,7 +10,8 @@ from common import ids
 from common.errors import RequestError
 from common.query.loki.line import LabelledLine
 from facade.api.loki import encoding
-from facade.api.loki.parameters import FLAGS_HEADER, Parameters, TimeRange, wants_categories
+from facade.api.loki.parameters import FLAGS_HEADER, FORM_BYTES, Parameters, TimeRange, wants_categories
+from facade.api.read.table import FORM
 from facade.logql.lines import StreamEntry
 from facade.logql.metrics.evaluation import Series
 
@@ -33,6 +34,8 @@ def given(monkeypatch):
         ({"since": "5m", "end": NOW_S + 100}, NOW_S - 300),
         ({"since": "5m", "start": 7}, 7),
         ({"end": 10}, 0),
+        ({"start": -(10**18)}, 0),
+        ({"start": "1969-12-31T00:00:00Z"}, 0),
         ({"start": -5}, 0),
     ],
 )
@@ -59,7 +62,7 @@ def test_a_limit_is_100_by_default_and_from_1_to_5000(given):
     assert given().limit() == 100
     assert given(limit=1).limit() == 1
     assert given(limit=5_000).limit() == 5_000
-    for limit in (0, 5_001):
+    for limit in (0, 5_001, "ten", "1_0"):
         with pytest.raises(RequestError, match="from 1 to 5000"):
             given(limit=limit).limit()
 
@@ -89,3 +92,29 @@ def test_categories_move_metadata_and_parsed_labels_from_the_stream_to_the_entry
 def test_the_time_of_a_point_has_a_fraction_only_if_it_needs_one():
     encoded = b"".join(encoding.matrix([Series({}, [(1_000, 1.0), (1_500, 2.5)])]))
     assert b'[[1,"1"],[1.5,"2.5"]]' in encoded
+
+
+@pytest.mark.parametrize(
+    ("name", "text"), [("start", "2026-13-45T08:00:00Z"), ("end", "5m"), ("since", "99999y"), ("since", "0s")]
+)
+def test_an_invalid_time_or_duration_is_refused_by_its_name(given, name, text):
+    with pytest.raises(RequestError, match=f"^{name} must"):
+        given(**{name: text}).time_range()
+
+
+def test_only_a_single_moment_is_widened_for_a_list(given):
+    assert given(start=310, end=311).list_range() == TimeRange(310 * SECOND_NS, 311 * SECOND_NS)
+    assert given(start=310, end=310).list_range() == TimeRange(300 * SECOND_NS, 600 * SECOND_NS)
+
+
+def test_a_post_without_a_body_needs_no_content_type():
+    assert Parameters(create_req(method="POST", query_string="query=a")).query() == "a"
+
+
+def test_a_form_may_have_its_full_size_but_no_more_than_1000_fields():
+    def posted(body):
+        return Parameters(create_req(method="POST", body=body, headers={"Content-Type": FORM}))
+
+    assert posted("query=a&x=".ljust(FORM_BYTES, "x")).query() == "a"
+    with pytest.raises(RequestError, match="must be a form"):
+        posted("&".join(["x=1"] * 1_001))

@@ -36,3 +36,7 @@ def test_a_dash_in_a_placeholder_removes_the_blanks_on_its_side_only():
 def test_a_wrong_literal_is_refused_with_its_reason(read, text, reason):
     with pytest.raises(RequestError, match=reason):
         read(text)
+
+
+def test_a_template_has_up_to_200_placeholders_and_no_empty_texts():
+    assert len(literals.template_of("{{.a}}" * 200)) == 200

@@ -13,10 +13,11 @@ import pytest
 from common import ids
 from common.errors import RequestError, UnavailableError
 from common.protocol.content import Message
+from common.query.steps import ALL_MS
 from common.telemetry.metrics import Timing
 from facade.logql import lines, source
-from facade.logql.metrics import evaluation, ranges, sliding
-from facade.logql.metrics.grid import Grid
+from facade.logql.metrics import evaluation, ranges, relabelling, sliding
+from facade.logql.metrics.grid import Grid, millisecond_of
 from facade.logql.parser import parse
 from nodes.query.table import reducer
 from nodes.storage.index import Cube
@@ -42,10 +43,12 @@ def asking(messages, *, is_sealed=True):
         journal.maintenance.sealing, journal.engine.sizes = True, SegmentLimits(indexed_rows=1)
         asyncio.run(journal.engine.sealer.seal_all())
 
-    def ask(query, grid=AT_END, must_end=lambda: False):
+    def ask(query, grid=AT_END, must_end=lambda: False, on_caveats=lambda _: None):
         with ExitStack() as held:
             log = source.LogSource(system.client, Timing(), must_end, ["app"], held)
-            return evaluation.evaluate(parse(query), grid, log)
+            result = evaluation.evaluate(parse(query), grid, log)
+            on_caveats(log.caveats)
+            return result
 
     yield ask
     system.scheduler.close()
@@ -101,6 +104,12 @@ def test_a_window_has_the_lines_from_after_its_start_to_its_end(
         ("vector(1) % 0", ["NaN"]),
         ("(0 - vector(10)) ^ 401", ["-Inf"]),
         ("(0 - vector(10)) ^ 400", ["+Inf"]),
+        ("vector(10) ^ 400.5", ["+Inf"]),
+        ("vector(0) ^ -0.5", ["+Inf"]),
+        ("vector(2) - 5", ["-3"]),
+        ("2 - vector(5)", ["-3"]),
+        ("sum(vector(1) > 2)", []),
+        ("count(vector(1) > 2)", []),
         ("vector(5) < bool 1", ["0"]),
         ('sum(rate({app="none"}[1m])) or vector(0)', ["0"]),
         ('sum(bytes_rate({app=~".+"}[1m] offset 1s))', ["4"]),
@@ -122,6 +131,7 @@ def having(value, **labels):
 
 PARTS = f"({having(1, host='a', code='ok')} or {having(3, host='a', code='bad')} or {having(5, host='b', code='ok')})"
 TOTALS = having(4, host="a", rack="r1")
+THREE_HOSTS = " or ".join(having(value, host=value) for value in (1, 2, 4))
 ADDRESS = having(1, at="db:5432")
 
 
@@ -142,6 +152,8 @@ ADDRESS = having(1, at="db:5432")
         ('absent_over_time({app="none", a=~"b", c="d", c!="e"}[1m])', {"app=none": 1}),
         ('absent_over_time({app="web"}[1m])', {}),
         ('max(absent_over_time({app="web"} | unwrap nothing [1m]))', {"": 1}),
+        (f'sum by (to) (label_replace(sum by (code) ({PARTS}), "to", "$1", "code", "(o).*"))', {"": 3, "to=o": 6}),
+        (f'sum(label_replace({THREE_HOSTS}, "host", "", "", ""))', {"": 7}),
         (f"stdvar by (host) ({PARTS})", {"host=a": 1, "host=b": 0}),
         (f"topk(2, {PARTS})", {"code=bad host=a": 3, "code=ok host=b": 5}),
         (f"sort_desc({PARTS} > 2)", {"code=ok host=b": 5, "code=bad host=a": 3}),
@@ -236,15 +248,21 @@ def test_the_work_of_the_facade_ends_with_the_request(ask, monkeypatch):
         ask("vector(1)", MINUTES, must_end=lambda: True)
 
 
-def test_a_quantile_becomes_approximate_before_it_is_refused(ask, monkeypatch):
-    query, grid = (
+@pytest.mark.parametrize(
+    "query",
+    [
         'quantile_over_time(0.5, {app=~".+"} | unwrap took [100m]) by ()',
-        Grid.covering(END_MS, END_MS + 1, 600_000),
-    )
-    [exact] = ask(query, grid)
+        'sum(count_over_time({app=~".+"}[100m])) * max(quantile_over_time(0.5, {} | keep took | unwrap took [100m]))',
+    ],
+)
+def test_a_quantile_becomes_approximate_before_it_is_refused(ask, monkeypatch, query):
+    grid = Grid.covering(END_MS, END_MS + 1, 600_000)
+    caveats = []
+    [exact] = ask(query, grid, on_caveats=caveats.append)
     monkeypatch.setattr(sliding, "WINDOW_SAMPLES", len(RECORDS) - 1)
-    [sketched] = ask(query, grid)
+    [sketched] = ask(query, grid, on_caveats=caveats.append)
 
+    assert [each.approximate for each in caveats] == [set(), {"quantile_over_time(took)"}]
     assert dict(exact.points) == pytest.approx(dict(sketched.points), rel=0.01)
 
 
@@ -266,7 +284,7 @@ def test_a_range_is_rounded_outwards_to_its_steps():
 
 def test_a_range_has_at_most_11000_steps():
     assert Grid.covering(0, 11_000, 1)
-    with pytest.raises(RequestError, match="longer step"):
+    with pytest.raises(RequestError, match=r"longer step.*step=1s"):
         Grid.covering(0, 11_001, 1)
 
 
@@ -327,3 +345,105 @@ def test_an_aggregation_keeps_the_grouping_of_its_range_function(ask):
     [series] = ask('max by (app) (max_over_time({app="web"} | unwrap took [1m]) by (level))')
 
     assert series.labels == {}
+
+
+@pytest.mark.parametrize(("range_ms", "offset_ms"), [(ALL_MS + 1, 0), (1, -ALL_MS - 1)])
+def test_a_window_of_over_1000_years_is_refused(range_ms, offset_ms):
+    assert MINUTES.windows(ALL_MS, ALL_MS)
+    with pytest.raises(RequestError, match="1000y"):
+        MINUTES.windows(range_ms, offset_ms)
+
+
+def test_a_millisecond_includes_its_end():
+    assert millisecond_of(ids.first_id(5)) == 4
+    assert millisecond_of(ids.last_id(5)) == 5
+
+
+@pytest.mark.parametrize(
+    ("module", "limit", "size", "query"),
+    [
+        (evaluation, "SERIES", 3, THREE_HOSTS),
+        (ranges, "SERIES_LABELS", 2, 'sum by (app, level) (rate({app="web"}[1s]))'),
+        (relabelling, "VALUE_CHARACTERS", 14, f'label_replace({ADDRESS}, "to", "$1$1", "at", "(.*)")'),
+    ],
+    ids=["series", "labels", "value"],
+)
+def test_the_size_of_a_result_is_limited(ask, monkeypatch, *, module, limit, size, query):
+    monkeypatch.setattr(module, limit, size)
+    ask(query)
+    monkeypatch.setattr(module, limit, size - 1)
+    with pytest.raises(RequestError, match=f"over {size - 1} "):
+        ask(query)
+
+
+def test_a_table_that_is_too_long_for_the_nodes_is_refused(ask, monkeypatch):
+    monkeypatch.setattr(source, "PLAN_CHARACTERS", 10)
+    with pytest.raises(RequestError):
+        ask('rate({app="web"}[1m])')
+
+
+@pytest.mark.parametrize(
+    ("query", "names"),
+    [
+        ("sum by (level) (sum without (app) (avg_over_time({} | unwrap took [1m])))", {"level"}),
+        ("sum by (level) (topk(9, count_over_time({}[1m])))", {"level"}),
+        ("topk(9, max without (level) (count_over_time({}[1m])))", {"app"}),
+        ("count_over_time({}[1m]) / ignoring (level) count_over_time({}[1m])", {"app"}),
+        ("count_over_time({} | drop app [1m])", set()),
+        ("count_over_time({} | label_format new=app [1m])", {"new"}),
+        ("max_over_time({} | keep took, level | unwrap took [1m])", {"level"}),
+    ],
+)
+def test_a_series_has_the_fields_that_its_query_keeps_by_name(ask, query, names):
+    assert {frozenset(series.labels) for series in ask(query)} == {frozenset(names)}
+
+
+@pytest.fixture(scope="module")
+def ask_odd():
+    """Asks about four lines whose numbers are huge, invalid or missing."""
+    fields = [{"n": 2**60 + 1}, {"n": "many"}, {"n": "few"}, {}]
+    messages = [
+        Message(ids.first_id(END_MS - 9 + n), "é", json.dumps(it | {"app": "web"})) for n, it in enumerate(fields)
+    ]
+    with asking(messages, is_sealed=False) as ask:
+        yield ask
+
+
+@pytest.mark.parametrize("grid", [AT_END, Grid.covering(END_MS, END_MS + 1, 30_000)], ids=["instant", "sliding"])
+@pytest.mark.parametrize("stage", ["", '| line_format "<{{.app}}>" |= "<"'], ids=["table", "lines"])
+def test_skipped_and_inexact_numbers_are_reported_by_the_names_in_the_query(ask_odd, stage, grid):
+    reported = []
+    [series] = ask_odd(f"sum_over_time({{}} {stage} | unwrap n [1m])", grid, on_caveats=reported.append)
+
+    [caveats] = reported
+    assert series.points[0][1] == pytest.approx(2**60)
+    assert caveats.skipped == {"n": 2}
+    assert caveats.approximate == {"sum_over_time(n)"}
+
+
+@pytest.mark.parametrize("stage", ["", '| line_format "<{{.app}}>" |= "<"'], ids=["table", "lines"])
+def test_exact_results_have_no_caveats(ask, stage):
+    reported = []
+    ask(f"max(avg_over_time({{}} {stage} | unwrap took [5s]))", on_caveats=reported.append)
+
+    assert not reported[0]
+
+
+def test_the_size_of_a_formatted_line_is_in_bytes(ask_odd):
+    [series] = ask_odd('bytes_over_time({} | line_format "<{{__line__}}>" [1m])')
+
+    assert series.points[0][1] == 4 * len("<é>".encode())
+
+
+def test_a_formatted_line_has_no_raw_level_beside_the_detected_one(ask):
+    result = ask('sum by (level, detected_level) (count_over_time({} | line_format "<{{.app}}>" |= "<" [9s]))')
+
+    assert {name for series in result for name in series.labels} == {"detected_level"}
+
+
+def test_a_sum_of_series_with_too_many_digits_is_approximate(ask):
+    reported = []
+    ask("sum(vector(1) / 4)", on_caveats=reported.append)
+    ask("sum(vector(100) / 3)", on_caveats=reported.append)
+
+    assert [caveats.approximate for caveats in reported] == [set(), {"sum"}]

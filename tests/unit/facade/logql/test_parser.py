@@ -5,9 +5,9 @@ import re
 import pytest
 
 from common.errors import RequestError
-from common.query.loki.stages import LabelMatcher, LogQuery, NumberFilter
+from common.query.loki.stages import LabelMatcher, LineFilter, LogQuery, NumberFilter
 from facade import problem
-from facade.logql import syntax
+from facade.logql import parser, syntax
 from facade.logql.parser import parse
 from facade.logql.pipeline import LogPipeline
 
@@ -96,6 +96,10 @@ def test_a_range_function_has_all_its_parts():
         (r'{} |~ "\d"', "invalid escape"),
         ('{a=~"b)(c"}', "not valid"),
         ('{} | regexp "(a)"', "no group with a name"),
+        ('{} | regexp "*(?P<a>b)"', "not valid"),
+        ('{} | regexp "(?P<\u00e9>b)"', "only ASCII letters"),
+        ("vector(5m)", "5m"),
+        ('{a="b"} ) c', """') c' after '{a="b"}'"""),
         ('{} | pattern "<a><b>"', "between"),
         ('{} | pattern "<a> <a>"', "twice"),
         ('{} | line_format "{{.a"', "without }}"),
@@ -115,3 +119,35 @@ def test_an_offset_and_a_compared_number_keep_their_signs():
 
     assert query.offset_ms == -2_000
     assert query.log.stages[0].value == "-5"
+
+
+@pytest.mark.parametrize(
+    ("written", "expected"),
+    [
+        ('|= ""', LineFilter("|=", ("",))),
+        ('|~ ".*"', LineFilter("|~", (".*",))),
+        ('!~ "a" or ".*"', LineFilter("!~", ("a", ".*"))),
+        ('|= "a" or ".*"', LineFilter("|=", ("a", ".*"))),
+    ],
+)
+def test_a_line_filter_keeps_its_only_value_and_all_that_it_excludes(written, expected):
+    assert parse(f"{{}} {written}").stages == (expected,)
+
+
+def test_a_list_of_filters_does_not_absorb_alternatives():
+    [group] = parse("{} | a=1, (b=2 or c=3)").stages
+
+    assert group.operands[1].operator == "or"
+
+
+@pytest.mark.parametrize(("limit", "size"), [("TOKENS", 9), ("STRINGS", 2), ("QUERY_CHARACTERS", 13)])
+def test_a_query_is_parsed_up_to_a_limit_and_refused_beyond_it(monkeypatch, limit, size):
+    monkeypatch.setattr(parser, limit, size)
+    assert parse('{a="b",c="d"}')
+    monkeypatch.setattr(parser, limit, size - 1)
+    with pytest.raises(RequestError, match="over the limit"):
+        parse('{a="b",c="d"}')
+
+
+def test_a_name_may_have_200_characters():
+    assert parse("{} | drop " + "a" * 200)

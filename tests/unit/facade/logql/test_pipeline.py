@@ -7,13 +7,15 @@ from itertools import compress
 
 import pytest
 
-from common.errors import RequestError
+from common.errors import CostlyQueryError, RequestError
 from common.protocol.content import Message
 from common.protocol.search import Matcher
+from common.query.plan import SEARCH_STAGES
 from facade.logql.parser import parse_log
 from facade.logql.pipeline import LogPipeline
 from nodes.query.searching import matching
 from nodes.storage.batch import MessageBatch
+from tests.support.selection.cases import quick_only
 
 GET, SHORT, LOGFMT, RED = "GET /a took 20ms", "get /b", r'at=db msg="disk \"a\" full"', "\x1b[31mbad\x1b[0m day"
 FIELDS = {
@@ -75,6 +77,14 @@ def lines(query, stored=FIELDS):
         ("{} | http_status != 199", [GET]),
         ('{} | line_format "{{.app}}!" |= "stored"', []),
         ('{} | json | drop msg | line_format "<{{.msg}}>" |= "<>" |= ">"', ["<>"] * 4),
+        ('{} != "GET" or ""', []),
+        ('{} |~ "(?i)" |~ ".*" | app="web"', [SHORT]),
+        ('{} | drop user | label_format user=app | user="web"', [SHORT]),
+        ('{} | label_format app=detected_level | app="unknown"', [GET, SHORT, LOGFMT, RED]),
+        ('{} | label_format detected_level=app | detected_level="unknown"', [RED]),
+        ('{} | json | label_format app=msg | app="get /b"', [SHORT]),
+        ('{} | line_format "{{__line__}}" | json |= "stored"', [GET]),
+        ('{} | line_format "{{.app}}!" | took > 1s |= "!"', ["Web!"]),
         ('{} | drop __error__ | json | at="db"', [LOGFMT]),
     ],
 )
@@ -145,14 +155,15 @@ def test_templates_cannot_exhaust_the_memory():
         lines("{}" + ' | line_format "{{__line__}}{{__line__}}"' * 50)
 
 
-def test_a_filter_sees_the_value_that_is_shown_after_any_stages():
+@pytest.mark.parametrize("queries", quick_only([40], [40, 80]))
+def test_a_filter_sees_the_value_that_is_shown_after_any_stages(queries):
     chance, labels = random.Random(1), ["app", "path", "msg", "x"]
     forms = [
         *("json", "logfmt", 'json A="B"', 'regexp "(?P<A>/.)"', 'pattern "<A> <B>"', "decolorize"),
         *("label_format A=B", 'label_format A="{{.B}}"', 'label_format A="{{__line__}}"', 'line_format "{{.A}}"'),
         *("drop A", 'drop A="web"', "keep A, B", 'keep A, B=~"/.*"'),
     ]
-    for _ in range(80):
+    for _ in range(queries):
         query = "{}"
         for form in chance.choices(forms, k=4):
             if not (form.startswith(("json", "logfmt")) and re.search("drop|keep|line_format", query)):
@@ -162,3 +173,41 @@ def test_a_filter_sees_the_value_that_is_shown_after_any_stages():
         value = chance.choice(shown).value(label)
         expected = [(line.text, line.labels) for line in shown if line.value(label) == value]
         assert expected == [(line.text, line.labels) for line in lines(f"{query} | {label}=`{value}`")], query
+
+
+def test_a_stored_field_cannot_pass_for_an_error_of_the_pipeline():
+    [line] = lines("{}", {"text": {"__error__": "own", "app": "web"}})
+
+    assert line.get("__error__") is None
+
+
+def test_a_json_path_gives_a_label_the_value_of_a_field_even_if_that_has_members_too():
+    [line] = lines('{} | json to="http"', {"text": {"http": "own", "http.status": 200}})
+
+    assert line.get("to") == "own"
+
+
+def test_an_empty_template_removes_a_label():
+    [line] = lines('{app="web"} | label_format app=""')
+
+    assert line.get("app") is None
+
+
+def test_a_line_that_takes_too_long_is_refused(monkeypatch):
+    monkeypatch.setattr("facade.logql.pipeline.LINE_S", -1)
+
+    with pytest.raises(CostlyQueryError, match="for one line"):
+        lines("{} | json")
+
+
+def test_filters_that_are_too_long_for_the_nodes_are_refused(monkeypatch):
+    monkeypatch.setattr("facade.logql.translation.TREE_CHARACTERS", 10)
+
+    with pytest.raises(RequestError, match="too long together"):
+        lines('{app="web"}')
+
+
+def test_more_parsers_than_the_nodes_run_are_left_to_the_facade():
+    parsers = "".join(f' | regexp "(?P<a{number}>/.)"' for number in range(SEARCH_STAGES + 1))
+
+    assert [line.text for line in lines(f'{{}} {parsers} | a{SEARCH_STAGES}="/b"')] == [SHORT]

@@ -264,7 +264,7 @@ def test_the_expression_of_an_empty_variable_matches_every_value(expression):
 
 
 def test_the_labels_of_an_oversized_stream_are_cut_alike_for_each_line():
-    labels = {f"k{number}": "v" for number in range(20_000)}
+    labels = {f"k{number}": "v" for number in range(6_000)}
     first, second = map(restored, pushed(["a", "b"], labels))
 
     assert "a" == first.line
