@@ -2,6 +2,7 @@
 
 import json
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -11,9 +12,10 @@ from common import ids
 from common.protocol.alerts import Delivery
 from common.protocol.content import Message
 from scripts import cli
-from scripts.client import Client, UnavailableError
+from scripts.client import Client, RefusedError, UnavailableError
 from scripts.commands.alerts import alerts as alerts_command
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
+from tests.support.commands import objects, table
 from tests.support.facade import MemorySystem
 from tests.support.servers import serving_http
 from tests.unit.scripts.fakes import run_scripted, scripted_client
@@ -258,3 +260,172 @@ def test_a_test_notification_is_never_repeated_and_unused_members_are_not_sent()
     client.put_alert("a", "x", notify="ops", above=0, window=timedelta(days=1))
     assert not requests[0].options["may_repeat"]
     assert {"query": "x", "notify": "ops", "above": 0, "window": 86_400} == json.loads(requests[1].body)
+
+
+PREVIEW = {
+    "from": "2026-01-01T00:00:00Z",
+    "to": "2026-01-02T00:00:00Z",
+    "notifications": 0,
+    "matches": 0,
+    "approximate": False,
+}
+NO_SENDERS = {"count": 0, "groups": []}
+
+
+def added(rule=(), **preview):
+    """What `add` prints for a stored rule and its preview."""
+    stored = QUIET | {"change": "created"} | dict(rule)
+    ended = run_scripted(alerts_command, ["add", "a", "x"], stored, PREVIEW | preview)
+    assert 0 == ended.exit_code, ended.exception
+    return ended
+
+
+def senders(count, *, overdue=False):
+    groups = [{"group": {"job": str(job)}, "last_seen": "noon", "overdue": overdue} for job in range(count)]
+    return {"count": count, "groups": groups}
+
+
+def absence(by, **changes):
+    """The lines about the senders of an absence rule."""
+    listed = dict.fromkeys(("watched", "stopped", "unwatched"), NO_SENDERS) | {"from": "dawn", "complete": True}
+    return added({"kind": "absent", "absent": "1h", "by": by}, senders=listed | changes).stdout.splitlines()[2:]
+
+
+@pytest.mark.parametrize(("until", "is_whole"), [("2026-01-02T00:00:00Z", True), ("2026-01-01T23:59:59Z", False)])
+def test_a_preview_of_less_than_a_day_names_its_range(until, is_whole):
+    printed = added(to=until, notifications=2, matches=3).stdout
+    assert is_whole == ("in the last day" in printed)
+    assert is_whole != (until in printed)
+    assert "fired 2 times, with 3 matches" in printed
+
+
+@pytest.mark.parametrize(("total", "heading"), [(10, []), (11, ["the last 10:"])])
+def test_a_preview_lists_the_last_ten_firings(total, heading):
+    firings = [{"from": f"t{number}", "to": f"t{number}", "group": {}, "values": {}} for number in range(total)]
+    lines = added(firings=firings, notifications=total).stdout.splitlines()[2:]
+    assert heading + [f"  t{number}" for number in range(total - 10, total)] == lines
+
+
+def test_a_firing_has_its_range_its_group_and_rounded_values():
+    firing = {"from": "noon", "to": "dusk", "group": {"host": "a"}, "values": {"rate": 1 / 3}}
+    assert "noon to dusk  host=a rate=0.333333\n" in added(firings=[firing], notifications=1).stdout
+
+
+@pytest.mark.parametrize(("new", "notifications", "learns"), [("30d", 1, True), ("30d", 0, False), (None, 1, False)])
+def test_a_rule_for_new_kinds_says_that_those_of_its_preview_will_not_fire(new, notifications, learns):
+    assert learns == ("learns these kinds" in added({"new": new}, notifications=notifications).stdout)
+
+
+def test_the_warning_of_a_preview_replaces_that_of_the_stored_rule():
+    assert "warning: newer\n" == added({"warning": "older"}, warning="newer").stderr
+
+
+def test_an_absence_without_matches_or_with_a_cut_search_says_so():
+    assert ["nothing has matched since dawn"] == absence([])
+    assert "cut short" in absence([], complete=False)[-1]
+
+
+def test_an_absence_without_groups_names_its_last_match():
+    assert ["watched: last seen noon"] == absence([], watched=senders(1))
+
+
+@pytest.mark.parametrize(("count", "last"), [(10, "  job=9  last seen noon, overdue"), (11, "  and 1 more")])
+def test_an_absence_lists_ten_groups_of_each_kind_that_it_has(count, last):
+    lines = absence(["job"], watched=senders(count, overdue=True))
+    assert f"watched: {count}" == lines[0]
+    assert last == lines[-1]
+    assert 1 + count == len(lines)
+
+
+def test_show_has_each_fact_that_is_set_and_who_muted_or_retired_a_group():
+    rule = QUIET | {
+        "topic": ["web", "db"],
+        "last_fired": "dawn",
+        "labels": {"team": "shop"},
+        "runbook": "http://wiki",
+        "changed_by": "ada",
+        "firing": 1,
+        "groups": [{"since": "noon", "group": {"host": "a"}, "values": {"n": 2}}],
+        "muted_groups": [{"until": "dusk", "muted_by": "bob", "group": {"host": "b"}}],
+        "retired_groups": [{"retired": "night", "retired_by": "eve", "group": {"host": "c"}}],
+    }
+    assert [
+        "fires: on any match, topic web,db",
+        "notify: ops",
+        "last fired: dawn",
+        "problems: muted groups: 1",
+        "labels: team=shop",
+        "runbook: http://wiki",
+        "changed by: ada",
+        "firing since noon  host=a n=2",
+        "muted until dusk by bob  host=b",
+        "retired at night by eve  host=c",
+    ] == run_scripted(alerts_command, ["show", "a"], rule).stdout.splitlines()[3:]
+    assert rule == json.loads(run_scripted(alerts_command, ["show", "a"], rule, form="json").stdout)
+
+
+def test_a_firing_rule_without_groups_counts_none():
+    assert "more" not in run_scripted(alerts_command, ["show", "a"], QUIET | {"firing": 1}).stdout
+
+
+def test_the_list_says_until_when_a_rule_is_muted():
+    ended = run_scripted(alerts_command, ["list"], {"alerts": [QUIET | {"muted_until": "dusk"}]})
+    assert "muted until dusk" == table(ended)[1][1]
+    assert "" == ended.stderr
+
+
+def test_the_list_checks_no_further_rule_after_three_seconds(monkeypatch):
+    monkeypatch.setattr("scripts.commands.alerts.time", SimpleNamespace(monotonic=iter([0, 2.9, 3, 4]).__next__))
+    rule = QUIET | {"kind": "absent", "absent": "1h"}
+    ended = run_scripted(alerts_command, ["list"], {"alerts": [rule] * 3}, rule | {"warning": "odd"})
+    assert ["odd", "-", "-"] == [row[-1] for row in table(ended)[1:]]
+    assert "stopped groups: 2" in ended.stderr
+
+
+@pytest.mark.parametrize(
+    ("line", "outcome"), [("mute a 2h", "muted host=b of a until dusk"), ("retire a", "retired host=b of a")]
+)
+def test_muting_or_retiring_a_group_sends_it_and_passes_on_the_hint(line, outcome):
+    muted = [{"group": {"host": "bb"}, "until": "noon"}, {"group": {"host": "b"}, "until": "dusk"}]
+    rule = QUIET | {"muted_groups": muted, "hint": "odd"}
+    ended = run_scripted(alerts_command, [*line.split(), "--group", "host=b"], rule)
+    assert {"host": "b"} == json.loads(ended.requests[0].body)["group"]
+    assert f"{outcome}\n" == ended.stdout
+    assert "hint: odd\n" == ended.stderr
+
+
+def test_a_script_gets_the_outcome_of_a_removal_and_of_a_failed_test():
+    removed = run_scripted(alerts_command, ["remove", "a"], {}, form="json")
+    assert {"name": "a", "change": "removed"} == json.loads(removed.stdout)
+    deliveries = [{"destination": "ops", "state": "delivered"}, {"destination": "mail", "state": "failed"}]
+    tested = run_scripted(alerts_command, ["test", "a"], {"deliveries": deliveries}, form="ndjson")
+    assert deliveries == objects(tested.stdout)
+    assert str(tested.exception).endswith("reach mail")
+
+
+@pytest.mark.parametrize(
+    ("stored", "options", "is_noted"), [("ab", [], True), ("a", [], False), ("ab", ["--prune"], False)]
+)
+def test_a_dry_run_changes_nothing_and_names_warnings_and_the_rules_that_are_kept(tmp_path, stored, options, is_noted):
+    (file := tmp_path / "rules.toml").write_text(f"[alerts.a]\n{RULE}")
+    responses = {"change": "changed", "warning": "odd"}, {"alerts": [{"name": name} for name in stored]}
+    ended = run_scripted(alerts_command, ["apply", file, "--dry-run", *options], *responses)
+    assert 0 == ended.exit_code
+    assert ended.stdout.startswith("changed a (dry run)\n")
+    assert bool(options) == ("removed b" in ended.stdout)
+    assert "warning: a: odd" in ended.stderr
+    assert is_noted == ("without --prune" in ended.stderr)
+
+
+def test_a_value_beside_the_rules_of_a_file_is_refused(tmp_path):
+    (file := tmp_path / "rules.toml").write_text(f'[alerts]\nquery = "x"\n[alerts.a]\n{RULE}')
+    assert "not a file of rules" in str(run_scripted(alerts_command, ["apply", file]).exception)
+
+
+def test_all_mistakes_of_a_file_are_named_and_a_refusal_is_their_cause(tmp_path):
+    (file := tmp_path / "rules.toml").write_text(f'[alerts.a]\n{RULE}[alerts."b/c"]\n{RULE}')
+    refusal = RefusedError(401, "no token")
+    error = run_scripted(alerts_command, ["apply", file], refusal).exception
+    assert "[alerts.a] 401" in str(error)
+    assert "[alerts.b/c]" in str(error)
+    assert refusal is error.__cause__

@@ -37,7 +37,21 @@ def test_the_users_settings_are_kept(settings_of):
     assert "/data/log" == settings.storage.directory
 
 
+def test_the_file_of_the_option_precedes_that_of_the_environment(settings_of, tmp_path):
+    (tmp_path / "own.toml").write_text("security.require_token = false")
+    assert not settings_of(f"serve --config {tmp_path}/own.toml", "# defaults").security.require_token
+
+
+def test_another_command_gets_only_the_folder_and_an_invalid_file_is_left_to_the_command(tmp_path):
+    environ = {"THREEFOLD_CONFIG": str(tmp_path / "config.toml")}
+    (tmp_path / "config.toml").write_text("# defaults")
+    assert {"THREEFOLD_STORAGE__DIRECTORY": "/data"} == container.defaults(["status"], environ)
+    (tmp_path / "config.toml").write_text("[")
+    assert {} == container.defaults(["serve"], environ)
+
+
 def test_the_collector_keeps_its_state_in_the_volume():
+    assert {"XDG_STATE_HOME": "/own"} == container.defaults(["collect"], {"XDG_STATE_HOME": "/own"})
     assert {"XDG_STATE_HOME": "/data"} == container.defaults(["--url", "http://logs", "collect", "serve"], {})
 
 
@@ -105,3 +119,17 @@ def test_a_token_comes_from_a_file_or_a_variable_and_no_error_shows_the_name_of_
     with pytest.raises(SystemExit, match="cannot read") as raised:
         started("collect", "collect", FACADE_TOKEN_FILE=token)
     assert "sesame" not in str(raised.value)
+
+
+@pytest.mark.parametrize(("main_command", "folder"), [("serve", "/logs"), ("collect", "/data")])
+def test_a_command_runs_with_the_folder_of_a_host_or_else_with_the_volume(tmp_path, monkeypatch, main_command, folder):
+    folders = []
+    monkeypatch.setattr(container, "main_arguments", lambda: [main_command, "--data", "/logs"])
+    monkeypatch.setattr(
+        "runpy.run_module", lambda *_, **_options: folders.append(os.environ["THREEFOLD_STORAGE__DIRECTORY"])
+    )
+    monkeypatch.setattr("sys.argv", ["threefold"])
+    (tmp_path / "config.toml").write_text("# defaults")
+    with mock.patch.dict(os.environ, THREEFOLD_CONFIG=str(tmp_path / "config.toml")):
+        container.run()
+    assert [folder] == folders

@@ -8,10 +8,12 @@ import pytest
 from common import ids
 from scripts.client import Client, RefusedError, UnavailableError, erasures
 from scripts.commands.erase import erase as erase_command
-from tests.support.commands import threefold
+from tests.support.commands import objects, table, threefold
 from tests.support.facade import MemorySystem
 from tests.support.servers import serving_http
-from tests.unit.scripts.fakes import message_of, run_scripted, scripted_client
+from tests.support.waiting import ManualClock
+from tests.unit.scripts.fakes import ScriptedConnection, message_of, run_scripted, scripted_client
+from tests.unit.scripts.screens import run_on_screen
 
 
 @pytest.fixture
@@ -164,3 +166,91 @@ def test_the_list_shows_past_erasures_and_erases_nothing(options, mode):
     assert "GET" == request.method
     assert mode == request.query.get("mode")
     assert "root" in ended.stdout
+
+
+def test_the_preview_has_its_sample_in_the_order_of_time_and_the_matches_of_each_topic():
+    topics = [{"name": "web", "messages": 1, "erasable": True}, {"name": "audit", "messages": 1, "erasable": False}]
+    preview = PREVIEW | {"sample": [message_of(2), message_of(1)], "topics": topics, "hint": "odd"}
+    ended = run_scripted(erase_command, ["--query", "a", "--yes"], preview, [COMPLETE])
+    older, newer, summary, outcome = ended.stdout.splitlines()
+    assert older.endswith(" 1")
+    assert newer.endswith(" 2")
+    assert summary.endswith("2 messages: 1 in web, 1 in audit (not erasable)")
+    assert "erased 2 messages" == outcome
+    assert "hint: odd" in ended.stderr
+
+
+@pytest.mark.parametrize(
+    ("options", "changes"), [([], {}), (["--yes"], {"messages": 0}), (["--yes"], {"refusal": "not erasable"})]
+)
+def test_a_script_gets_the_preview_as_json_if_nothing_is_erased(options, changes):
+    ended = run_scripted(erase_command, ["--query", "a", *options], PREVIEW | changes, form="json")
+    assert PREVIEW | changes == json.loads(ended.stdout)
+
+
+def test_ndjson_has_the_preview_and_then_the_outcome():
+    ended = run_scripted(erase_command, ["--query", "a", "--yes"], PREVIEW, [COMPLETE], form="ndjson")
+    assert [PREVIEW, {"kind": "erasure", "state": "complete", "erased": 2}] == objects(ended.stdout)
+
+
+@pytest.mark.parametrize(
+    ("fields", "examined", "ending"),
+    [(20, 2, "f19 (1)"), (21, 2, "f19 (1), and 1 more"), (1, 1, "only the newest 1 message were examined")],
+)
+def test_the_note_about_matching_fields_says_what_it_leaves_out(fields, examined, ending):
+    listed = [{"name": f"f{number}", "messages": 1} for number in range(fields)]
+    ended = run_scripted(erase_command, ["--query", "a"], PREVIEW | {"fields": listed, "examined": examined})
+    assert ended.stderr.endswith(f"{ending}\n")
+
+
+@pytest.mark.parametrize("is_broad", [False, True])
+def test_a_person_may_confirm_a_broad_query_after_a_warning(monkeypatch, is_broad):
+    terminal = SimpleNamespace(isatty=lambda: True)
+    monkeypatch.setattr("scripts.commands.erase.sys", SimpleNamespace(stdin=terminal, stderr=terminal))
+    ended = run_scripted(erase_command, ["--query", "a"], PREVIEW | {"broad": is_broad}, [COMPLETE], stdin="y\n")
+    assert "erased 2" in ended.stdout
+    assert is_broad == ("nearly all" in ended.stderr)
+
+
+def test_progress_is_a_line_every_two_seconds_in_a_log_and_one_line_on_a_terminal(monkeypatch):
+    def progress():
+        for erased in range(4):
+            clock.now_s = 1.0 + erased
+            yield json.dumps({"state": "complete" if erased == 3 else "running", "erased": erased, "messages": 3})
+
+    clock = ManualClock()
+    monkeypatch.setattr("scripts.commands.erase.time", SimpleNamespace(monotonic=clock))
+    monkeypatch.setattr(ScriptedConnection, "lines", lambda *_, **_options: progress())
+    assert "erasing … 0 of 3\nerasing … 2 of 3\n" == run_scripted(erase_command, ["--query=a", "-y"], PREVIEW).stderr
+    shown = run_on_screen(erase_command, ["--query=a", "-y"], PREVIEW)
+    assert "".join(f"\rerasing … {erased} of 3" for erased in range(4)) + "\n" == shown.stderr
+
+
+@pytest.mark.parametrize(
+    ("response", "reason"),
+    [(KeyboardInterrupt(), "repeat the command"), ([COMPLETE | {"state": "failed", "reason": "no disk"}], "no disk")],
+)
+def test_an_erasure_that_ends_early_is_an_error_with_its_reason(response, reason):
+    ended = run_scripted(erase_command, ["--query", "a", "--yes"], PREVIEW, response)
+    assert reason in str(ended.exception)
+    assert "erased" not in ended.stdout
+
+
+@pytest.mark.parametrize(
+    ("unknown", "outcome"), [([], "erased 1 message"), (["x"], "erased 0 messages; unknown ids: 1")]
+)
+def test_erasing_by_ids_reports_its_progress_and_the_unknown_ones(unknown, outcome):
+    ended = run_scripted(erase_command, ["--ids", "-"], {"unknown": unknown}, stdin=f"\ufeff{message_of(1)['id']}")
+    assert f"{outcome}\n" == ended.stdout
+    assert "1 of 1" in ended.stderr
+
+
+def test_the_line_that_is_no_id_is_named_by_its_number():
+    assert "line 2 " in run_scripted(erase_command, ["--ids", "-"], stdin="\n4711").stderr
+
+
+def test_the_list_has_the_topics_of_each_erasure_and_is_also_json():
+    page = {"erasures": [COMPLETE | {"topics": ["a", "b"]}, COMPLETE | {"topics": []}], "next": None}
+    rows = table(run_scripted(erase_command, ["--list"], page))[1:]
+    assert [["-", "complete", "-", topics, "2", "2"] for topics in ("a,b", "-")] == rows
+    assert page["erasures"] == objects(run_scripted(erase_command, ["--list"], page, form="ndjson").stdout)

@@ -379,3 +379,32 @@ def test_a_removed_host_tells_the_others_of_its_removal_before_it_relies_on_them
 def test_a_host_that_has_no_cluster_id_yet_does_not_move_while_it_runs():
     with pytest.raises(FatalError, match="is a copy"):
         Peers(A).with_id("a").client.move(founded(A, A, B), D)
+
+
+def test_a_host_that_hears_of_its_removal_asks_again_every_two_seconds(watched):
+    watched.heard = watched.heard.without(A)
+    for watched.clock.now_s in range(7):
+        roster = watched.watch.roster()
+    assert roster.is_removed
+    assert [0, 3, 6] == watched.asked_s
+
+
+def test_a_host_that_is_left_alone_asks_nobody(watched):
+    watched.heard = watched.heard.without(B)
+    for watched.clock.now_s in (0, 1, 100):
+        watched.watch.roster()
+    assert [0] == watched.asked_s
+
+
+def test_a_slow_or_failed_round_leaves_the_roster_as_it_is_and_no_rounds_overlap(tmp_path, monkeypatch):
+    rounds = []
+    pool = SimpleNamespace(submit=lambda *_: rounds.append(Future()) or rounds[-1])
+    monkeypatch.setattr(removal, "ThreadPoolExecutor", lambda _count: pool)
+    monkeypatch.setattr(removal, "time", SimpleNamespace(monotonic=ManualClock()))
+    write_roster(tmp_path, founded(A, A, B))
+    watch = RemovalWatch(RosterFile(tmp_path), lambda _roster: SimpleNamespace(current=None))
+    watch.roster()
+    watch.roster()
+    [pending] = rounds
+    pending.set_exception(FatalError("too many hosts"))
+    assert (A, B) == watch.roster().active

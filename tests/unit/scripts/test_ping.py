@@ -1,5 +1,9 @@
 """Tests of scripts.launcher.ping, which containers run as their probes."""
 
+from http import HTTPStatus
+from types import SimpleNamespace
+from unittest import mock
+
 import pytest
 from click.testing import CliRunner
 
@@ -88,3 +92,19 @@ def test_beside_serve_the_logging_node_must_be_ready_too(tmp_path, monkeypatch):
     monkeypatch.setattr(ping, "ask", lambda *_, **_options: Status(service="test", state=State.JOINING))
     write_config(config := tmp_path / "config.toml", nodes=1, more='[serve]\nhost = "127.0.0.1:5000"')
     assert "is joining" in run(config)[1]
+    assert 0 == run(config, load(config).facade.address)[0], "a probe may ask for the server alone"
+
+
+@pytest.mark.parametrize(
+    ("address", "host"), [("0.0.0.0:5000", "127.0.0.1"), ("[::]:5000", "::1"), ("logs.example:5000", "logs.example")]
+)
+@pytest.mark.parametrize("kind", ["HTTPConnection", "HTTPSConnection"])
+def test_a_probe_has_a_timeout_and_uses_loopback_only_for_a_wildcard(monkeypatch, address, host, kind):
+    connect = mock.Mock()
+    connect.return_value.getresponse.return_value.status = 200
+    client = SimpleNamespace(**{kind: connect})
+    monkeypatch.setattr(ping, "http", SimpleNamespace(client=client, HTTPStatus=HTTPStatus))
+    monkeypatch.setattr(ping, "unverified_context", lambda: None)
+    ping.ask_facade(address, "/livez", tls=kind == "HTTPSConnection")
+    assert [host, 5000] == list(connect.call_args.args)
+    assert ping.ANSWER_S == connect.call_args.kwargs["timeout"]

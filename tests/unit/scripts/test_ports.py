@@ -1,8 +1,10 @@
 """Tests of scripts.launcher.ports."""
 
 import socket
+from types import SimpleNamespace
 
 from common import config, hostport
+from scripts.launcher import ports
 from scripts.launcher.ports import free_addresses, is_free, write_config
 
 
@@ -14,11 +16,18 @@ def test_a_port_is_taken_while_a_socket_listens_there():
     assert is_free(address)
 
 
-def test_a_port_is_given_away_once():
+def test_a_port_is_given_away_once_a_minute_and_only_if_it_is_free(tmp_path, monkeypatch):
     """Until RESERVED_S have passed no caller gets it again, even if nothing listens there yet."""
-    given = [address for _ in range(20) for address in free_addresses(100)]
 
-    assert len(given) == len({*given})
+    def port_at(now_s):
+        """The search begins at the same port at all of these times."""
+        [address] = free_addresses(1, clock=lambda: now_s)
+        return hostport.split(address)[1]
+
+    monkeypatch.setattr(ports, "tempfile", SimpleNamespace(gettempdir=lambda: tmp_path))
+    monkeypatch.setattr(ports, "is_free", lambda address: address != "127.0.0.1:10001")
+
+    assert [10_000, 10_002, 10_003, 10_000] == [port_at(now_s) for now_s in (0, 11, 55, 66)]
 
 
 def test_a_written_configuration_is_valid(tmp_path):

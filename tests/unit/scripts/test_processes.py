@@ -6,13 +6,14 @@ import stat
 import subprocess
 import sys
 from functools import partial
+from types import SimpleNamespace
 
 import psutil
 import pytest
 
 from common.errors import FatalError
 from scripts.launcher import processes
-from tests.support.waiting import eventually
+from tests.support.waiting import ManualClock, eventually
 
 
 @pytest.mark.slow
@@ -64,3 +65,78 @@ def test_a_process_that_has_ended_meanwhile_can_be_stopped():
 
     assert [process] == processes.tree(process)
     processes.end(processes.tree(process), psutil.Process.kill)
+
+
+def stand_in(*command, status=psutil.STATUS_RUNNING, threads=1, is_running=True, parent=None, pid=7):
+    """A description of a process. It cannot be signalled."""
+    return SimpleNamespace(
+        pid=pid,
+        name=lambda: command[0],
+        cmdline=lambda: list(command),
+        status=lambda: status,
+        num_threads=lambda: threads,
+        is_running=lambda: is_running,
+        parent=lambda: parent,
+        parents=lambda: [parent] if parent else [],
+    )
+
+
+@pytest.mark.parametrize(
+    ("state", "is_gone"),
+    [
+        ({}, False),
+        ({"is_running": False}, True),
+        ({"status": psutil.STATUS_ZOMBIE}, True),
+        ({"status": psutil.STATUS_ZOMBIE, "threads": 2}, False),
+    ],
+)
+def test_a_zombie_is_gone_only_without_other_threads(state, is_gone):
+    assert is_gone == processes.gone(stand_in(**state))
+
+
+def test_only_the_living_main_processes_of_clusters_are_found(monkeypatch):
+    facade = stand_in("python", "-m", "facade", "--config=/a=b.toml", "x=y")
+    others = [
+        stand_in(*facade.cmdline(), parent=facade),
+        stand_in("python", "-m", "nodes", status=psutil.STATUS_ZOMBIE),
+        stand_in("python", "-m", "pytest"),
+        stand_in("nodes"),
+    ]
+    monkeypatch.setattr(psutil, "process_iter", lambda: [*others, facade])
+    assert {("facade", "--config", "/a=b.toml", "x=y"): facade} == dict(processes.running())
+
+
+def test_all_processes_are_signalled_before_the_wait_for_the_slowest(monkeypatch):
+    clock, signalled_s = ManualClock(), []
+
+    def sleep(seconds):
+        clock.now_s += seconds
+
+    monkeypatch.setattr(processes, "time", SimpleNamespace(monotonic=clock, sleep=sleep))
+    slow = stand_in()
+    slow.is_running = lambda: clock.now_s < 3
+    processes.end([stand_in(is_running=False), slow], lambda _process: signalled_s.append(clock.now_s))
+    assert [0, 0] == signalled_s
+    assert 3 <= clock.now_s <= 3 + processes.LONGEST_POLL_S
+
+
+@pytest.mark.parametrize(
+    ("port", "parent", "expected"),
+    [
+        (5000, stand_in("python", "-m", "nodes", "--config", "/srv/logs/config.toml"), "in /srv/logs, process 7"),
+        (5000, stand_in("proxy", "--config", "/etc/proxy"), "by java, process 7"),
+        (5001, None, "by another process"),
+    ],
+)
+def test_the_owner_of_a_port_is_named_by_its_cluster_or_its_program(monkeypatch, port, parent, expected):
+    listener = SimpleNamespace(pid=7, status=psutil.CONN_LISTEN, laddr=("127.0.0.1", port))
+    closed = SimpleNamespace(pid=8, status=psutil.CONN_CLOSE_WAIT, laddr=("127.0.0.1", 5000))
+    monkeypatch.setattr(psutil, "net_connections", lambda _kind: [closed, listener])
+    monkeypatch.setattr(psutil, "Process", lambda pid: stand_in("java", parent=parent, pid=pid))
+    assert processes.owner("127.0.0.1:5000").endswith(expected)
+
+
+def test_a_log_that_cannot_be_written_is_named(tmp_path):
+    (tmp_path / "data").touch()
+    with pytest.raises(FatalError, match=r"cannot start nodes with its log in .*node\.log"):
+        processes.start(["nodes"], tmp_path / "data" / "logs" / "node.log", environ={})

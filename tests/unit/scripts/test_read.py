@@ -8,12 +8,13 @@ import os
 import pytest
 
 from common.protocol.position import BEGINNING
-from scripts.client import UnavailableError
+from scripts.client import RefusedError, UnavailableError
 from scripts.client.search import arriving_context, stored_context
 from scripts.commands.bookmark import print_new
 from scripts.commands.read import read, tail
 from tests.support.commands import objects
 from tests.unit.scripts.fakes import message_of, page_of, run_scripted, scripted_client
+from tests.unit.scripts.screens import run_on_screen
 
 
 def texts(ended):
@@ -189,3 +190,73 @@ def test_the_search_for_arriving_matches_continues_where_it_has_ended():
     asked = []
     assert 2 == len(list(itertools.islice(arriving_context(page_since, "0", {"q": "a"}, 1), 2)))
     assert ["all after 0", "a after 0", "all after 1", "a after 2"] == asked
+
+
+def test_the_line_of_progress_on_a_terminal_is_erased_before_each_message_and_at_the_end():
+    shown = run_on_screen(read, [], page_of(1, following=message_of(1)["id"]), page_of(2))
+    start, blank, progress, last_blank = filter(None, shown.stderr.split("\r"))
+    assert "searching …" == start
+    assert " " * len(start) == blank
+    assert progress.startswith("searching … 1 found, at 19")
+    assert " " * len(progress) == last_blank
+
+
+def test_the_line_of_progress_is_erased_if_nothing_is_found_and_is_never_in_a_log():
+    assert ["searching …", " " * 11] == list(filter(None, run_on_screen(tail, [], page_of()).stderr.split("\r")))
+    assert "" == run_scripted(read, [], page_of(1, following=message_of(1)["id"]), page_of(2)).stderr
+
+
+@pytest.mark.parametrize("command", [read, tail])
+@pytest.mark.parametrize(
+    ("words", "form", "expected"), [(["a"], "table", "matches"), ([], "table", None), (["a"], "json", None)]
+)
+def test_matches_are_asked_for_only_if_they_can_be_highlighted(command, words, form, expected):
+    assert expected == run_on_screen(command, words, page_of(), form=form).requests[0].query.get("with")
+
+
+@pytest.mark.parametrize(("words", "hint"), [(["a"], "hint: odd\n"), ([], "")])
+def test_a_follower_without_old_lines_has_its_query_checked_and_ends_quietly_at_an_interrupt(words, hint):
+    checks = [page_of(hint="odd")] * len(words)
+    ended = run_scripted(tail, ["-f", "-n0", *words], page_of(following="p1.0"), *checks, KeyboardInterrupt())
+    assert 0 == ended.exit_code
+    assert hint == ended.stderr
+    assert "".join(words) == ended.requests[-1].query.get("q", "")
+    assert "p1.0" == ended.requests[-1].query["since"]
+
+
+def test_tail_prints_one_json_array_unless_it_follows():
+    assert [message_of(1)] == json.loads(run_scripted(tail, [], page_of(1), form="json").stdout)
+
+
+def test_a_follower_keeps_the_format_of_a_table():
+    ended = run_scripted(tail, ["-f"], page_of(following="p1.0"), page_of(1), KeyboardInterrupt())
+    assert "1970-01-01T00:00:00Z  1\n" == ended.stdout
+
+
+def test_tail_after_a_position_neither_waits_without_following_nor_hides_the_hint(tmp_path):
+    ended = run_scripted(tail, ["--position-file", tmp_path / "file"], page_of(1, following="a", hint="odd"))
+    assert "0" == ended.requests[0].query["wait"]
+    assert "hint: odd\n" == ended.stderr
+
+
+def test_a_position_that_has_not_moved_is_not_written_again(tmp_path):
+    run_scripted(read, ["--position-file", tmp_path / "file"], page_of(following=BEGINNING))
+    assert not (tmp_path / "file").exists()
+
+
+def test_a_position_in_place_of_its_file_is_refused():
+    ended = run_scripted(read, ["--position-file", "p1." + "A" * 20])
+    assert "takes the name of a file" in str(ended.exception)
+
+
+def test_a_negative_number_is_a_query_where_there_is_no_option_for_lines():
+    assert "-404" == run_scripted(read, ["-404"], page_of()).requests[0].query["q"]
+
+
+def test_one_empty_topic_among_several_is_refused():
+    assert 2 == run_scripted(read, ["--topic", "a", "--topic", ""]).exit_code
+
+
+def test_a_refusal_without_a_position_keeps_its_status():
+    refusal = RefusedError(401, "no token")
+    assert refusal is run_scripted(read, ["a"], refusal).exception

@@ -21,3 +21,26 @@ def test_a_long_text_keeps_both_ends():
     assert text.endswith("cause")
     assert GAP in text
     assert len(text) <= LONGEST
+
+
+def test_numbers_and_none_keep_their_types_unless_an_integer_is_too_long_for_python():
+    huge = 1 << 13_999
+    assert [1, 0.5, None, hex(huge)] == stored(values=[1, 0.5, None, huge])["values"]
+
+
+def test_the_attributes_that_logging_sets_are_no_fields():
+    assert {"_msg", "_time", "_key", "level", "logger"} == stored().keys()
+
+
+def test_containers_end_at_a_depth_of_sixteen():
+    nested = "core"
+    for _ in range(17):
+        nested = [nested]
+    assert "[" * 16 + '"..."' + "]" * 16 == json.dumps(stored(nested=nested)["nested"])
+
+
+def test_a_short_field_is_whole_although_long_ones_have_used_up_the_room():
+    record = stored(fields=dict.fromkeys("abcde", "x" * LONGEST), last="y" * 100)
+    assert len(record["a"]) > LONGEST - 100
+    assert len(record["e"]) < 200
+    assert "y" * 100 == record["last"]

@@ -3,13 +3,17 @@
 import io
 import json
 import os
+import ssl
 from datetime import UTC, date, datetime, timedelta
 
 import pytest
 import urllib3
 
 from scripts.api import Api
-from scripts.client import Client, RefusedError, UnavailableError, messages
+from scripts.client import Client, HintWarning, RefusedError, UnavailableError, messages
+from scripts.client.alerts import SLOW_S
+from scripts.client.client import URL
+from scripts.client.comparisons import COMPARISON_TIMEOUT_S
 from scripts.client.errors import BrokenStreamError
 from scripts.commands.alerts import MEMBERS
 from tests.unit.scripts.fakes import message_of, page_of, scripted_client
@@ -369,3 +373,167 @@ def test_a_sum_is_approximate_if_one_of_its_parts_is():
     step = {"time": "", "messages": 1, "by": {"a": 1}}
     parts = {"counts": [step], "next": ID}, {"counts": [step | {"approximate": True}], "next": None, "step": "all"}
     assert scripted_client(*parts)[0].count(by="host").steps[0].approximate
+
+
+@pytest.mark.parametrize(
+    ("use", "timeout_s"),
+    [
+        (Client.fields, 15),
+        (Client.count, 60),
+        (Client.patterns, 60),
+        (Client.compare, COMPARISON_TIMEOUT_S),
+        (USES["table"], 3_600),
+        (USES["erase_ids"], 600),
+        (USES["preview_alert"], SLOW_S),
+        (lambda client: client.preview_erasure("a"), 600),
+    ],
+)
+def test_a_slow_request_waits_longer_for_its_response_but_not_for_its_connection(network, use, timeout_s):
+    network.answer(ANYTHING)
+    use(Client("server"))
+    assert timeout_s == network.requests[0]["timeout"].read_timeout
+    assert 15 == network.requests[0]["timeout"].connect_timeout
+
+
+def test_an_erasure_waits_for_its_count_and_reports_each_state(network):
+    network.stream(b'{"erased": 1, "messages": 3}\n{"state": "complete", "erased": 3, "messages": 3}\n')
+    states = []
+    Client("server").erase_matching("a", confirm=True, on_progress=lambda done, total: states.append(f"{done}/{total}"))
+    assert ["1/3", "3/3"] == states
+    assert 600 == network.requests[0]["timeout"].read_timeout
+
+
+def test_a_refusal_is_no_stream_whatever_its_content_type(network):
+    body, headers = io.BytesIO(b'{"message": "no"}'), {"Content-Type": "application/x-ndjson"}
+    network.outcomes.append(urllib3.HTTPResponse(body, headers, 403, preload_content=False))
+    with pytest.raises(RefusedError, match="403: no"):
+        Client("server").erase_matching("a", confirm=True)
+
+
+def test_a_success_without_json_is_no_refusal_and_its_error_names_the_server(network):
+    network.outcomes.append(urllib3.HTTPResponse(b"<html>", {}, 200))
+    with pytest.raises(UnavailableError, match=r"^http://server: 200") as raised:
+        Client("server", retry_s=0).send("a")
+    assert raised.value.may_be_stored
+
+
+def test_the_next_batch_of_a_list_is_encoded_while_the_server_stores_one(network):
+    class Value:
+        def __str__(self):
+            encoded.append(len(network.requests))
+            return "value"
+
+    def request(_method, _url, *, body, headers, **_options):
+        network.requests.append(b"".join(body))
+        assert str(len(network.requests[-1])) == headers["Content-Length"]
+        answered.append(len(encoded))
+        return urllib3.HTTPResponse(json.dumps({"results": [{"id": len(answered)}]}).encode(), {}, 200)
+
+    encoded, answered, network.request = [], [], request
+    sent = Client("server").send_many(["a"] * 1_001 + [("b", {"value": Value()})])
+    assert [1, 2] == [result.id for result in sent]
+    assert answered[0] > 0
+
+
+@pytest.mark.parametrize(
+    ("reason", "advice"), [("WRONG_VERSION_NUMBER", True), ("DECRYPTION_FAILED_OR_BAD_RECORD_MAC", False)]
+)
+def test_only_a_port_without_tls_gets_the_advice_to_use_http_and_has_stored_nothing(network, reason, advice):
+    cause = ssl.SSLError()
+    cause.reason = reason
+    network.outcomes.append(urllib3.exceptions.SSLError(cause))
+    with pytest.raises(UnavailableError) as raised:
+        Client("server", retry_s=0).send("a")
+    assert advice == ("use http://" in str(raised.value))
+    assert advice != raised.value.may_be_stored
+
+
+@pytest.mark.parametrize("is_proxy", [False, True])
+def test_a_proxy_that_refuses_the_connection_is_not_taken_for_a_stopped_server(network, is_proxy):
+    error = urllib3.exceptions.NewConnectionError(None, "failed")
+    error.__cause__ = ConnectionRefusedError("refused")
+    network.outcomes.append(urllib3.exceptions.ProxyError("proxy", error) if is_proxy else error)
+    with pytest.raises(UnavailableError, match="refused") as raised:
+        Client("server", retry_s=0).cluster()
+    assert is_proxy != ("threefold serve" in str(raised.value))
+
+
+@pytest.mark.parametrize(
+    ("options", "variable", "url"),
+    [
+        ({"url": "a"}, "b", "http://a"),
+        ({}, "b", "http://b"),
+        ({}, "", URL),
+        ({"urls": "a,b http://c@d"}, "", "http://a"),
+    ],
+)
+def test_the_url_is_the_given_one_or_that_of_the_environment_or_the_default(
+    network, monkeypatch, options, variable, url
+):
+    monkeypatch.setenv("FACADE_URL", variable)
+    network.answer({"topics": [{"name": "default"}, {"name": "audit"}]})
+    assert ["default", "audit"] == Client(**options).topics()
+    assert f"{url}/v1/topics" == network.requests[0]["url"]
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [({"urls": "http://a#b"}, "expected a URL"), ({"urls": ","}, "give the URL"), ({"token": "é"}, "ASCII")],
+)
+def test_a_client_is_not_made_with_an_unusable_url_or_token(options, reason):
+    with pytest.raises(ValueError, match=reason):
+        Client(**{"urls": "server"} | options)
+
+
+def test_the_proxy_for_all_schemes_applies_unless_there_is_one_for_the_scheme(monkeypatch):
+    monkeypatch.setattr("urllib.request.getproxies", lambda: {"all": "general:3128", "https": "special:3128"})
+    monkeypatch.setattr("urllib.request.proxy_bypass", lambda _host: False)
+    assert "general" in repr(Client("http://server"))
+    assert "special" in repr(Client("https://server"))
+
+
+def test_a_page_tells_of_a_gap_only_if_it_has_one():
+    gaps = []
+    client, _ = scripted_client(page_of(), page_of(truncated=True), on_truncated=lambda: gaps.append("gap"))
+    client.page_since("p1.0", {})
+    assert [] == gaps
+    client.page_since("p1.0", {})
+    assert ["gap"] == gaps
+
+
+@pytest.mark.parametrize(
+    ("page", "options", "warned"),
+    [
+        (page_of(), {"q": "a"}, 1),
+        (page_of(), {"host": "a"}, 0),
+        (page_of(1), {"q": "a"}, 0),
+        (page_of(), {"q": "a", "limit": 0}, 0),
+    ],
+)
+def test_a_field_named_q_gets_a_warning_only_if_nothing_was_found(recwarn, page, options, warned):
+    list(scripted_client(page)[0].read(**options))
+    assert warned == len([warning for warning in recwarn if warning.category is HintWarning])
+
+
+def test_the_hint_of_the_server_is_the_only_warning_and_points_at_the_caller():
+    with pytest.warns(HintWarning) as warned:
+        list(scripted_client(page_of(hint="odd"))[0].read("a", q="b"))
+    assert ["odd"] == [str(warning.message) for warning in warned]
+    assert __file__ == warned[0].filename
+
+
+def test_a_last_page_with_a_message_beyond_the_limit_is_more():
+    results = scripted_client(page_of(1, following=ID), page_of(2))[0].read(limit=1)
+    list(results)
+    assert results.has_more()
+
+
+def test_a_preview_sends_the_argument_for_under_its_name_in_the_rule():
+    client, requests = scripted_client({})
+    client.preview_alert("a", "x", for_="5m")
+    assert {"query": "x", "for": "5m"} == json.loads(requests[0].body)
+
+
+def test_a_search_without_a_name_is_refused():
+    with pytest.raises(ValueError, match="needs a name"):
+        scripted_client()[0].remove_search("")

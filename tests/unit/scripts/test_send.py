@@ -178,3 +178,15 @@ def test_the_client_retries_for_as_long_as_the_option_says():
     terminal = Terminal(lambda retry_s: retries_s.append(retry_s) or client, "table")
     CliRunner().invoke(send.send, ["--retry", "1m", "a"], obj=terminal)
     assert [60] == retries_s
+
+
+@pytest.mark.parametrize(
+    ("settings", "options", "has_filters"),
+    [("", [], False), ("", ["--drop", "noise"], True), ('mask_fields = ["password"]', [], True)],
+)
+def test_a_dry_run_shows_the_fields_and_says_whether_its_topic_filters(tmp_path, settings, options, has_filters):
+    (tmp_path / "config.toml").write_text(f"[topics.web]\n{settings}")
+    arguments = ["send", "--dry-run", "--topic", "web", "-o", "ndjson", "--field", "user=ada", *options, "login"]
+    ended = threefold(*arguments, THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
+    assert [{"user": "ada"}] == [result["fields"] for result in objects(ended.stdout)]
+    assert has_filters != ("masks nothing" in ended.stderr)
