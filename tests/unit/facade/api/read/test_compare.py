@@ -300,3 +300,13 @@ def test_without_a_query_and_a_start_the_range_is_at_most_an_hour(store, get):
     store(stretch(9, 0), every_ms=3_600_000)
 
     assert get("compare")["range"]["from"] == ids.text_of_ms(BEGIN_MS + 7 * 3_600_000 + 1)
+
+
+def test_candidates_that_were_not_examined_are_announced(store, get, monkeypatch):
+    monkeypatch.setattr("facade.compare.ranking.CANDIDATES", 1)
+    store([{"level": "error", "host": "bad", "zone": "z"}, *stretch(3, 0)] * 30)
+
+    answer = get("compare", q="level>=error")
+
+    assert len(answer["findings"]) == 1
+    assert answer["more_findings"] is True

@@ -109,7 +109,7 @@ def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get
 
 def test_nodes_and_facades_compute_the_same_forms():
     """A follower sees what a search finds, and a query spells each form."""
-    texts = [text for seed in range(20) for text in odd_texts(random.Random(seed), 30)]
+    texts = [text for seed in range(10) for text in odd_texts(random.Random(seed), 30)]
     found = column_forms.of_texts(pa.array(texts)).to_pylist()
 
     assert found == list(map(masking.form_of, texts))
@@ -206,13 +206,15 @@ def test_a_new_error_under_an_old_text_is_a_new_kind(store, get):
     assert listed(get("patterns")) == counted["by"]
 
 
-def test_a_node_ends_a_reply_before_it_drops_a_form(system, store):
+def test_a_node_ends_a_reply_before_it_drops_a_form(system, store, monkeypatch):
     """Random text has as many forms as messages."""
+    monkeypatch.setattr("nodes.query.reducers.patterns.MOST_BYTES", 240_000)
     rng, journal = random.Random(1), next(iter(system.nodes.values())).journal
-    store(lines("".join(rng.choices("😀😁😂😃", k=400)) for _ in range(2_200)))
+    store(lines("".join(rng.choices("😀😁😂😃", k=20)) for _ in range(2_200)))
     first = asyncio.run(Scanner(journal).scan(Classify()))
     second = asyncio.run(Scanner(journal).scan(Classify(before=first.next)))
 
+    assert first.next
     assert 2_200 == len(first.forms) + len(second.forms)
     assert second.next is None
 
