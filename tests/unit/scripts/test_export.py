@@ -103,7 +103,8 @@ def test_a_json_array_is_imported_too(capsys):
     lines = [f"[{line(old, 'old')}, {line(new, 'new')}]", line(ids.first_id(1), "older")]
 
     assert 3 == export.import_lines(World().client, lines, declared={"": ids.first_id(ids.now_ms() - 5_000)})
-    assert f"line 1 is from {ids.time_text(old)}: that is older than retention_days" in capsys.readouterr().err
+    [warning] = capsys.readouterr().err.splitlines()
+    assert f"line 1 is from {ids.time_text(old)}: that is older than retention_days" in warning
 
 
 def test_an_export_and_an_import_keep_topics(capsys):
@@ -188,3 +189,29 @@ def test_the_commands_import_into_a_topic_and_export_some_topics(command):
 )
 def test_a_mistyped_or_empty_topic_is_wrong_usage(command, name, topic):
     assert 2 == command(name, "--topic", topic).returncode
+
+
+def test_a_number_keeps_its_spelling_in_an_array_whose_other_messages_have_none():
+    world = World()
+    spelled = f'{{"id": "{ids.first_id(2)}", "msg": "b", "fields": {{"price": 19.90}}}}'
+    world.load(f"[{line(ids.first_id(1), 'a')}, {spelled}]")
+    assert "19.90" in world.export()
+
+
+def test_only_a_line_that_ends_early_gets_the_advice_to_use_jq():
+    with pytest.raises(FatalError) as raised:
+        World().load("id,time,msg")
+    assert "jq" not in str(raised.value)
+
+
+def test_an_empty_declared_topic_and_an_undeclared_one_with_messages_can_be_exported(command, tmp_path):
+    assert 0 == command("export", "--topic", "web").returncode
+    command("import", "--topic", "web", stdin=line(ids.new_id(), "kept"))
+    (tmp_path / "config.toml").write_text("[topics.audit]")
+    assert ["kept"] == [message["msg"] for message in objects(command("export", "--topic", "web").stdout)]
+
+
+def test_an_import_says_that_it_does_not_mask_only_if_a_topic_does(command, tmp_path):
+    assert "masks" not in command("import").stderr
+    (tmp_path / "config.toml").write_text('[topics.web]\nmask_fields = ["password"]')
+    assert "masks" in command("import").stderr

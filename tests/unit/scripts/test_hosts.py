@@ -408,3 +408,87 @@ def test_a_slow_or_failed_round_leaves_the_roster_as_it_is_and_no_rounds_overlap
     [pending] = rounds
     pending.set_exception(FatalError("too many hosts"))
     assert (A, B) == watch.roster().active
+
+
+@pytest.mark.parametrize(
+    ("peers", "stored", "waited_s"),
+    [([A], None, 0), ([A, B], founded(A, A, B), 0), ([D], founded(A, A, B), 2), ([A, D], None, 2)],
+    ids=["itself", "a known host", "a restart", "a founder"],
+)
+def test_a_host_that_can_start_alone_looks_only_for_unknown_peers_and_only_briefly(peers, stored, waited_s):
+    nobody = Peers()
+    nobody.client.enter(A, peers, stored)
+    assert waited_s == nobody.clock()
+
+
+def test_a_restarting_host_invites_the_peers_that_do_not_answer():
+    assert (D,) == Peers().client.enter(A, [B, D], founded(A, A, B)).invited
+
+
+def test_a_new_host_waits_a_minute_for_an_id_but_only_if_no_peer_has_one():
+    without_id, with_one = Peers(B).with_id(""), with_two_ids(("", Certainty.FINAL), ("b", Certainty.FINAL))
+    without_id.client.enter(A, [B], None)
+    with_one.client.enter(A, [B, C], None)
+    assert 60 == without_id.clock()
+    assert 0 == with_one.clock()
+
+
+def test_a_host_announces_itself_neither_to_itself_nor_outside_its_roster():
+    peers = Peers(A, D)
+    peers.client.announce(founded(A, A, B), [A, D])
+    assert [] == peers.shared
+
+
+def test_one_peer_with_a_full_disk_is_enough_for_a_new_host_although_another_is_down():
+    roster = Peers(B, C).with_id("a").client.enter(A, [B], None)
+    full = Peers(B).with_id("a")
+    full.replies[ports_of(B).registry] = Failure(code=Code.FAILED, reason="no space left")
+    full.client.announce(roster, [B, C])
+    assert (B,) == full.rosters[ports_of(B).registry].active
+
+
+def test_the_registry_tells_the_profile_of_a_host_whose_node_is_down():
+    peers = Peers()
+    peers.profiles[ports_of(B).registry] = profile = Profile(name="logs", cluster_id="a")
+    assert {B: profile} == peers.client.profiles([B, C])
+
+
+def test_a_repeated_removal_does_not_need_the_removed_host():
+    peers = Peers(A, B, C)
+    peers.remove(B)
+    del peers.replies[ports_of(B).node]
+    assert (A, C) == peers.remove(B)[1].active
+
+
+@pytest.mark.parametrize("failure", [None, Failure(code=Code.FAILED, reason="no space left")], ids=["down", "full"])
+def test_a_removal_is_claimed_at_the_first_host_that_can_store_it(failure):
+    peers = Peers(A, B, C)
+    del peers.rosters[ports_of(A).registry]
+    if failure:
+        peers.replies[ports_of(A).registry] = failure
+    peers.remove(C)
+    assert [2] == [request.keep for request in peers.shared if request.keep]
+
+
+def test_a_host_may_be_removed_if_one_other_is_in_sync_with_it():
+    peers = Peers(A, B, C)
+    peers.change(C, term=9, profile=Profile(name="logs"))
+    assert (A, C) == peers.remove(B)[1].active
+
+
+@pytest.mark.parametrize("code", [Code.INVALID, Code.FORBIDDEN])
+def test_a_refusal_of_one_host_does_not_stop_a_round_among_the_running_ones(code):
+    peers = Peers(A, B, C)
+    peers.replies[ports_of(B).registry] = Failure(code=code, reason="no")
+    assert (A, B, C) == peers.client.current(founded(A, A, B)).active
+
+
+def test_a_passing_failure_of_one_peer_does_not_keep_a_new_host_out():
+    peers = Peers(B, C).with_id("a")
+    peers.replies[ports_of(B).registry] = Failure(code=Code.FAILED, reason="no space left")
+    assert (B, C, A) == peers.client.enter(A, [B, C], None).active
+
+
+def test_a_removed_host_returns_with_its_journal_although_its_list_names_only_one_host_of_the_cluster():
+    journal_id = ClusterId("a", Certainty.FINAL)
+    assert A in Peers(C, D).with_id("a").client.enter(A, [A, C], None, journal_id=journal_id).active

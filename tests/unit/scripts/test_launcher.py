@@ -2,6 +2,7 @@
 
 from contextlib import closing
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 from click.testing import CliRunner
@@ -107,14 +108,17 @@ def test_nothing_is_started_if_the_port_of_any_process_is_taken(machine, monkeyp
 
 
 def test_an_interrupted_start_ends_only_the_processes_that_it_has_started(machine):
-    def interrupt(_text):
+    def interrupt(text):
+        said.append(text)
         if not machine.events[-1].startswith("kill"):
             raise KeyboardInterrupt
 
+    said = []
     del machine.states["logging-1"]
     with pytest.raises(KeyboardInterrupt):
         machine.cluster.up(interrupt)
     assert ["start logging-1", "kill logging-1"] == machine.events
+    assert said[-1].startswith("interrupted")
 
 
 def test_down_also_stops_a_node_that_the_configuration_no_longer_lists_and_keeps_the_folder(machine):
@@ -201,12 +205,132 @@ def test_a_host_that_is_down_is_removed_only_by_force_and_within_min_in_sync(
     assert outcome in (str(ended.exception) if isinstance(ended.exception, FatalError) else ended.stdout)
 
 
-def test_the_workers_of_a_facade_and_other_programs_are_no_processes_of_a_cluster(monkeypatch):
-    def process(*arguments, parent=None):
-        command = ["python", *arguments]
-        return SimpleNamespace(cmdline=lambda: command, parent=lambda: parent, is_running=lambda: True, status=str)
+def test_up_with_hazelcast_prepares_java_and_waits_for_the_members_only_after_a_start(machine, monkeypatch):
+    monkeypatch.setattr(commands, "prepare", lambda _progress: machine.events.append("prepare"))
+    monkeypatch.setattr(launcher.Cluster, "wait_for_members", lambda *_: machine.events.append("meet"))
+    monkeypatch.setattr(launcher.Cluster, "up", lambda *_: machine.events.append("up"))
+    machine.states.clear()
+    with closing(launcher.Cluster(machine.path, engine="hazelcast")) as cluster:
+        machine.specs = {spec.name: spec for spec in cluster.specs}
+    machine.run("--engine", "hazelcast", "up")
+    assert ["prepare", "up", "meet"] == machine.events
 
-    facade = process("-m", "facade", "--config=a")
-    listed = [facade, process("-m", "facade", "--config=a", parent=facade), process("-m", "nodes2"), process("facade")]
-    monkeypatch.setattr(processes.psutil, "process_iter", lambda: listed)
-    assert [(("facade", "--config", "a"), facade)] == list(processes.running())
+    machine.states = dict.fromkeys(NAMES, State.READY)
+    machine.run("up")
+    assert ["prepare", "up"] == machine.events[3:], "a running cluster keeps its engine"
+
+
+def test_the_engine_of_another_cluster_does_not_count(machine):
+    arguments = ("nodes", "logging", "--engine", "hazelcast", "--config", "/another/config.toml")
+    machine.specs, machine.states = {"foreign": launcher.ProcessSpec("", "", arguments)}, {"foreign": State.READY}
+    with closing(launcher.Cluster(machine.path)) as cluster:
+        assert "embedded" == cluster.engine
+
+
+def test_no_member_is_started_for_the_hazelcast_of_the_operator(machine):
+    machine.states.clear()
+    environ = {"THREEFOLD_HAZELCAST__LAUNCH": "false"}
+    with closing(launcher.Cluster(machine.path, engine="hazelcast", environ=environ)) as cluster:
+        assert {None} == {spec.member for spec in cluster.specs}
+
+
+def test_a_process_gets_its_environment_and_prefix_and_its_end_is_explained_by_its_log(machine, monkeypatch):
+    start = mock.Mock(return_value=NO_PID)
+    monkeypatch.setattr(processes, "start", start)
+    monkeypatch.setattr(processes, "exit_status", {NO_PID: 7}.get)
+    del machine.states["logging-2"]
+    with closing(launcher.Cluster(machine.path, environ={"A": "b"}, within=lambda spec: (spec.name,))) as cluster:
+        (cluster.folder / "logs").mkdir(parents=True)
+        (cluster.folder / "logs" / "logging-2.log").write_text("starting\nno disk\n")
+        with pytest.raises(FatalError, match=r"no disk \(exit status 7, see .*logging-2\.log"):
+            cluster.start([2], print)
+        assert "exit status" not in cluster.last_line("facade")
+    assert {"environ": {"A": "b"}, "within": ("logging-2",)} == start.call_args.kwargs
+
+
+def test_a_process_that_has_ended_is_no_longer_found(machine):
+    assert machine.cluster.process(machine.specs["facade"])
+    del machine.states["facade"]
+    assert machine.cluster.process(machine.specs["facade"]) is None
+
+
+def test_down_kills_what_ignores_its_stop_and_spares_other_programs_with_the_same_file(machine, monkeypatch):
+    def end(victims, how):
+        if how.__name__ == "kill":
+            machine.end(victims, how)
+
+    monkeypatch.setattr(processes, "end", end)
+    machine.specs["other"] = launcher.ProcessSpec("", "", ("nodes", "backup", "--config", str(machine.path)))
+    machine.states = dict.fromkeys(["facade", "other"], State.READY)
+    assert 0 == machine.run("down").exit_code
+    assert ["kill facade"] == machine.events
+
+
+def test_a_foreign_program_at_a_port_does_not_keep_the_cluster_from_being_down(machine, monkeypatch):
+    monkeypatch.setattr(ports, "is_free", lambda _address: False)
+    assert 0 == machine.run("down").exit_code
+
+
+def test_down_removes_the_folder_of_a_demo(machine):
+    (machine.path.parent / commands.DEMO).touch()
+    machine.run("down")
+    assert not machine.path.parent.exists()
+
+
+def test_status_tells_a_silent_server_from_one_that_is_down_and_still_has_warnings(machine, monkeypatch):
+    status = SimpleNamespace(collect=lambda: SimpleNamespace(warnings=["a disk is full"]))
+    monkeypatch.setattr(commands, "StatusCollector", lambda *_, **_options: status)
+    monkeypatch.setattr(launcher, "ask_facade", ask_facade := mock.Mock(side_effect=FatalError("503")))
+    monkeypatch.setenv("COLUMNS", "40")
+    del machine.states["logging-1"]
+    machine.states["logging-2"] = State.JOINING
+    ended = machine.run("status")
+    rows = [[cell.strip() for cell in line.split("│")] for line in ended.stdout.splitlines() if "│" in line]
+    assert ["ready", "ready", "down", "joining", "ready", "no answer"] == [row[4] for row in rows]
+    assert [spec.address for spec in machine.specs.values()] == [row[2] for row in rows]
+    assert "a disk is full" in ended.stderr
+    ask_facade.assert_called_once_with(machine.specs["facade"].address, "/readyz", tls=False)
+
+
+def test_verify_has_a_row_for_each_node_and_no_warning_if_all_answer(machine):
+    machine.reply = lambda address, _: Verified(node=address, messages=12, digest=255, repaired=3)
+    ended = machine.run("verify")
+    rows = [line.replace("│", " ").split() for line in ended.stdout.splitlines() if "│" in line]
+    assert [[address, "12", "ff", "3"] for address in machine.cluster.logging_nodes()] == rows
+    assert "" == ended.stderr
+
+
+@pytest.mark.parametrize(("command", "least_s"), [("verify", 3_600), ("compact", 86_400)])
+def test_long_work_has_a_long_timeout_and_fails_with_the_reason_of_its_node(machine, monkeypatch, command, least_s):
+    def ask(transport, address, request, *more, timeout_s):
+        if isinstance(request, Ping):
+            return machine.ask(transport, address, request, *more)
+        assert timeout_s >= least_s
+        raise RefusedError(address, "no disk", Code.FAILED)
+
+    monkeypatch.setattr(launcher, "ask", ask)
+    error = machine.run(command).exception
+    assert isinstance(error, FatalError)
+    assert "no disk" in str(error)
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_confirmation_succeeds_at_one_node_and_names_another_that_is_too_old(machine, monkeypatch, is_old):
+    def reply(address, _request):
+        if is_old and address == last:
+            raise RefusedError(address, "unknown request", Code.INVALID)
+        return Report(service="logging-service", state=State.READY)
+
+    monkeypatch.setattr(confirmation.topics, "combined", lambda _: [TopicReport(topic="", retention_gb=1)])
+    absent, _, last = machine.cluster.logging_nodes()
+    del machine.states["logging-1"]
+    machine.reply = reply
+    ended = machine.run("confirm-retention", absent, "retention_gb=1")
+    confirmed, limit = ended.stdout.splitlines()
+    assert absent in confirmed
+    assert "retention_gb" in limit
+    assert is_old == (last in ended.stderr)
+
+
+def test_a_removal_needs_a_host_of_serve(machine):
+    assert "no running `threefold serve`" in str(machine.run("remove", "10.0.0.2").exception)

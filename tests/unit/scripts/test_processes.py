@@ -99,7 +99,7 @@ def test_only_the_living_main_processes_of_clusters_are_found(monkeypatch):
     others = [
         stand_in(*facade.cmdline(), parent=facade),
         stand_in("python", "-m", "nodes", status=psutil.STATUS_ZOMBIE),
-        stand_in("python", "-m", "pytest"),
+        stand_in("python", "-m", "nodes2"),
         stand_in("nodes"),
     ]
     monkeypatch.setattr(psutil, "process_iter", lambda: [*others, facade])

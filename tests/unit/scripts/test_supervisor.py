@@ -96,3 +96,19 @@ def test_a_program_that_cannot_be_started_is_tried_again(forks, logged):
     forks.start = fail
     Supervisor({"node": ["node"]}, {}, forks).check()
     assert [0.25] == [line["pause_s"] for line in logged]
+
+
+@pytest.mark.parametrize(("own_pid", "expected"), [(1, [5]), (2, [])])
+def test_process_1_reaps_orphans_but_leaves_the_status_of_a_supervised_process(
+    supervisor, forks, monkeypatch, own_pid, expected
+):
+    ended, reaped = [5, forks.processes["node"].pid, 6], []
+    system = SimpleNamespace(
+        getpid=lambda: own_pid,
+        waitid=lambda *_: SimpleNamespace(si_pid=ended[len(reaped)]),
+        waitpid=lambda pid, _options: reaped.append(pid),
+        **dict.fromkeys(("P_ALL", "WEXITED", "WNOHANG", "WNOWAIT"), 0),
+    )
+    monkeypatch.setattr("scripts.launcher.supervisor.os", system)
+    supervisor.check()
+    assert expected == reaped
