@@ -4,6 +4,7 @@ import json
 import random
 import threading
 from contextlib import closing
+from types import SimpleNamespace
 from urllib.parse import urlencode
 
 import pytest
@@ -15,7 +16,8 @@ from facade.api import websocket
 from facade.api.loki import context
 from facade.api.loki.parameters import CATEGORIZE, FLAGS_HEADER, FORM_BYTES
 from facade.logql import label_lists, lines, volumes
-from facade.memory import MemoryPool, ServerMemory
+from facade.memory import LogqlMemory, MemoryPool, ServerMemory
+from facade.scheduler import connection_closed
 from tests.support.facade import NODES
 
 BEGIN_S = 1_700_000_000
@@ -429,3 +431,28 @@ def test_a_tail_begins_with_the_newest_lines_in_the_order_of_time(filled, monkey
     assert [value[1] for value in values] == ["second", "third"]
     assert {len(value) for value in values} == {3 if flags else 2}
     assert first.get("encodingFlags", [""]) == [flags]
+
+
+def test_the_fields_of_a_sample_count_as_memory_once_for_each_value(system, http, monkeypatch):
+    counted = []
+    monkeypatch.setattr(LogqlMemory, "add", lambda _, size_bytes: counted.append(size_bytes))
+    system.store([message(n * 10**9, "text", job="web", user="u" * 200) for n in range(2)])
+
+    get(http, "detected_fields", query=WEB)
+
+    assert counted.count(lines.LABEL_BYTES + len("user") + 200) == 1
+
+
+def test_a_query_learns_that_its_client_has_left_and_then_restores_the_signal(system):
+    services = SimpleNamespace(client=system.client, loki_labels=())
+    request = SimpleNamespace(context=SimpleNamespace(timing=None, must_end=lambda: False))
+    closed = system.scheduler.event()
+    token = connection_closed.set(closed)
+    try:
+        with context.reading(services, request):
+            assert not connection_closed.get().is_set()
+            closed.set()
+            assert connection_closed.get().wait(10.0)
+        assert connection_closed.get() is closed
+    finally:
+        connection_closed.reset(token)

@@ -19,6 +19,7 @@ from facade.logql import lines, source
 from facade.logql.metrics import evaluation, ranges, relabelling, sliding
 from facade.logql.metrics.grid import Grid, millisecond_of
 from facade.logql.parser import parse
+from facade.memory import LogqlMemory
 from nodes.query.table import reducer
 from nodes.storage.index import Cube
 from nodes.storage.segments.index import cubes
@@ -447,3 +448,30 @@ def test_a_sum_of_series_with_too_many_digits_is_approximate(ask):
     ask("sum(vector(100) / 3)", on_caveats=reported.append)
 
     assert [caveats.approximate for caveats in reported] == [set(), {"sum"}]
+
+
+@pytest.fixture
+def counted(monkeypatch):
+    """The sizes in bytes that queries count towards their limit on memory."""
+    sizes = []
+    monkeypatch.setattr(LogqlMemory, "add", lambda _, size_bytes: sizes.append(size_bytes))
+    return sizes
+
+
+def test_each_point_of_a_result_counts_as_memory(ask, counted):
+    ask("vector(1)", MINUTES)
+
+    assert sum(counted) == 4 * evaluation.POINT_BYTES
+
+
+def test_a_replaced_label_counts_as_memory(ask, counted):
+    ask(having(1, host="h" * 1_000))
+
+    assert sum(counted) > evaluation.POINT_BYTES + relabelling.LABEL_BYTES + 1_000
+
+
+def test_a_series_and_the_most_samples_in_its_window_count_as_memory(ask, counted):
+    ask('sum(count_over_time({} | decolorize |= "done" [3s]))', Grid.covering(START_MS, START_MS + 9_000, 1_000))
+
+    assert ranges.SERIES_BYTES in counted
+    assert counted.count(sliding.SAMPLE_BYTES) == 4  # One enters before the oldest leaves.

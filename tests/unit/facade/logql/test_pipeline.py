@@ -85,6 +85,18 @@ def lines(query, stored=FIELDS):
         ('{} | json | label_format app=msg | app="get /b"', [SHORT]),
         ('{} | line_format "{{__line__}}" | json |= "stored"', [GET]),
         ('{} | line_format "{{.app}}!" | took > 1s |= "!"', ["Web!"]),
+        ('{} | event="get /b"', []),
+        ('{} | json | label_format msg=app | event="web"', []),
+        ('{} | json | event=""', [GET, SHORT, LOGFMT, RED]),
+        ('{} | logfmt | took=~".+"', [GET]),
+        ('{} | line_format "<{{.app}}>" | pattern "<<name>>" | name="web"', ["<web>"]),
+        ('{} | label_format x="{{.app}}!" | x="web!" or path="stored"', [GET, SHORT]),
+        ('{} | keep app="web" | app!=""', [SHORT]),
+        ('{} | label_format x=app | keep path | x!=""', []),
+        ('{} | drop app="web" | app="Web"', [GET]),
+        ('{} | regexp "GET (?P<path>..)" | label_format path=at | path="/a"', [GET]),
+        ('{} | json | label_format msg=at | msg="get /b"', [SHORT]),
+        ('{} | regexp "(?P<a>G)" | regexp "GET (?P<path>..)" | json p="path" | p="stored"', [GET]),
         ('{} | drop __error__ | json | at="db"', [LOGFMT]),
     ],
 )
@@ -125,6 +137,8 @@ def test_a_missing_event_is_the_text_only_when_compared_with_a_value(stages, tex
     [
         ('json h="http"', "to an object"),
         ("drop took | json", "after `drop`"),
+        ("drop __error__, took | json", "after `drop`"),
+        ('json | regexp "(?P<msg>/.)" | line_format "{{.msg}}" | json', "after `line_format`"),
         ("keep app | logfmt", "after `keep`"),
         ('json | line_format "{{.body}}" | json', "after `line_format`"),
     ],
@@ -211,3 +225,33 @@ def test_more_parsers_than_the_nodes_run_are_left_to_the_facade():
     parsers = "".join(f' | regexp "(?P<a{number}>/.)"' for number in range(SEARCH_STAGES + 1))
 
     assert [line.text for line in lines(f'{{}} {parsers} | a{SEARCH_STAGES}="/b"')] == [SHORT]
+
+
+@pytest.mark.parametrize(
+    ("stages", "is_exact"),
+    [
+        ('label_format x=app | regexp "(?P<a>.)" | x="web" |= "get"', True),
+        ('drop x | label_format x=app | x="web"', True),
+        ('drop x | label_format app=x | app="web"', True),
+        ('drop x | drop x="a" | x=""', True),
+        ('json | label_format detected_level=msg | detected_level="web"', True),
+        ('json | label_format msg=detected_level | msg="web"', True),
+        ('decolorize |= "web"', False),
+        ('json | label_format x="<{{.app}}>" | x="web"', False),
+    ],
+)
+def test_the_facade_filters_only_values_that_the_nodes_do_not_have(stages, is_exact):
+    assert LogPipeline(parse_log(f"{{}} | {stages}")).translation.is_exact == is_exact
+
+
+@pytest.mark.parametrize(
+    ("stages", "created"),
+    [('json a="x" | pattern "<b> <c>" | label_format d=c', ["a", "b", "d"]), ("keep a, b | drop b", ["a"])],
+)
+def test_the_created_labels_are_those_that_stages_name_and_leave(stages, created):
+    assert LogPipeline(parse_log(f"{{}} | {stages}")).translation.created == created
+
+
+def test_the_nodes_compute_neither_a_formatted_line_nor_a_label_that_a_stored_record_must_refuse():
+    assert LogPipeline(parse_log("{} | decolorize")).translation.line_subject() is None
+    assert LogPipeline(parse_log("{} | drop a | json")).translation.subject("app") is None

@@ -279,7 +279,8 @@ def test_an_oversized_stream_keeps_its_service():
     assert 1 == len(found('{app="checkout-service", service_name="checkout-service"}', pushed(["hello"], labels)))
 
 
-async def test_a_selector_skips_only_parts_without_its_streams_also_if_their_lines_name_them():
+@pytest.mark.parametrize("count", quick_only([8], [8, 15]))
+async def test_a_selector_skips_only_parts_without_its_streams_also_if_their_lines_name_them(count):
     rng = random.Random(1)
     journal = MemoryJournal(
         MemoryTables(), itertools.count(100).__next__, sizes=SegmentLimits(segment_rows=4, indexed_rows=0)
@@ -287,7 +288,7 @@ async def test_a_selector_skips_only_parts_without_its_streams_also_if_their_lin
     journal.maintenance.sealing = True
     lines = ["GET /shop", "app=shop service_name=shop", ORDER, '{"msg":"paid","service_name":"shop"}']
     parts = [pushed(["GET /shop"] * 4, {"service_name": "proxy", "app": "proxy"})]
-    for _ in range(15):
+    for _ in range(count):
         senders = [{rng.choice(["app", "service_name", "job", "pod"]): rng.choice(["shop", "proxy"])} for _ in range(2)]
         metadata = rng.choice([{}, {}, {"app": "shop"}])
         parts.append([pushed([rng.choice(lines)], rng.choice(senders), metadata)[0] for _ in range(4)])
