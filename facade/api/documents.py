@@ -35,7 +35,7 @@ def get_document(services: Services, request: falcon.Request, response: falcon.R
     if document.gzipped:
         response.append_header("Vary", "Accept-Encoding")
     if document.etag:
-        response.etag = falcon.ETag.loads(f'W/"{document.etag}"')  # weak, because gzip changes the bytes
+        response.etag = f'W/"{document.etag}"'  # weak, because gzip changes the bytes
         if any(tag in ("*", document.etag) for tag in request.if_none_match or ()):
             response.status = falcon.HTTP_304
             return
