@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 from falcon import testing
 
-from common import config
+from common import config, memory
 from common.cluster.roster import Roster, RosterFile, write_roster
 from common.protocol.hosts import HostEntry
 from common.protocol.messages import State
@@ -16,8 +16,10 @@ from facade import assembly
 from facade.assembly import Assembly
 from facade.client.connection import ClusterConnection
 from facade.scheduler import Scheduler
+from facade.status.collector import INTERVAL_S
 from scripts import tokens
 from scripts.launcher.ports import free_addresses
+from tests.support.servers import metric_values
 
 
 @pytest.fixture
@@ -171,3 +173,75 @@ def test_browsers_may_use_any_name_if_they_must_sign_in(assemble):
     http = assemble(None, tables={"sso": {"secret_sha256": digest_of("proxy")}, "roles": {"ops": role}}).http
     browser = {"Accept-Language": "en", "Host": "logs.example"}
     assert 200 == http.simulate_get("/v1/session", headers=browser).status_code
+
+
+@pytest.fixture
+def spy(monkeypatch):
+    """Records how the assembly makes one of its parts, which stays real."""
+
+    def spy(name):
+        monkeypatch.setattr(assembly, name, Mock(wraps=getattr(assembly, name)))
+        return getattr(assembly, name)
+
+    return spy
+
+
+def test_the_settings_reach_the_client_and_the_maker_of_messages(assemble, spy):
+    client, maker, subscriptions, application = map(spy, ("Client", "MessageMaker", "Subscriptions", "create_app"))
+    tables = {
+        "facade": {"attempt_timeout_s": 3, "deadline_s": 20, "streams": 7, "loki_labels": ["zone"]},
+        "storage": {"assemble_s": 44, "retention_days": 9},
+        "memory": {"budget_mb": 512},
+        "topics": {"web": {"retention_days": 2}},
+    }
+    settings = config.check(tables)
+    assemble(None, tables=tables)
+
+    assert assembly.PooledTransport.call_args.kwargs["in_flight"] == assembly.IN_FLIGHT
+    policy = client.call_args.args[3]
+    assert policy.attempt_timeout_s == 3
+    assert policy.deadline_s == 20
+    assert client.call_args.kwargs["reset_after_s"] == 44
+    assert client.call_args.kwargs["memory_bytes"] == memory.shares(settings).server
+    assert client.call_args.kwargs["abandon"] == assembly.PooledTransport.return_value.abandon
+    assert subscriptions.call_args.kwargs["max_store_ms"] == 40_000
+    assert maker.call_args.kwargs["retention_days"] == 9
+    assert maker.call_args.kwargs["topics"] == settings.topics
+    assert maker.call_args.kwargs["days_in_force"].__name__ == "retention_days"
+    assert application.call_args.args[2].limit == 7
+    assert [*application.call_args.kwargs["loki_labels"]] == ["zone"]
+
+
+def test_the_status_is_watched_and_knows_this_facade_and_its_configuration(assemble, tmp_path, monkeypatch):
+    monkeypatch.setattr(ClusterConnection, "watch", Mock())
+    facade = assemble("127.0.0.1:5000", path=tmp_path / "config.toml")
+    given = assembly.StatusCollector.call_args.kwargs
+    assert given["own"] == "127.0.0.1:5000"
+    assert given["settings"] == assembly.shared_settings(config.Config())
+    assert str(tmp_path / "config.toml") in given["command_of"](["status"])
+    assert not given["is_single_host"]()
+    ClusterConnection.watch.assert_called_once_with(facade.stop)
+    interval_s, watch, stop = facade.scheduler.repeat.call_args.args
+    assert interval_s == INTERVAL_S
+    assert watch.__name__ == "watch"
+    assert stop is facade.stop
+
+
+def test_a_facade_under_a_wsgi_server_follows_the_roster_from_its_start(assemble, tmp_path, monkeypatch):
+    monkeypatch.setattr(assembly, "IdFollower", Mock())
+    write_roster(tmp_path, Roster("a:5000").joined())
+    hosts = RosterFile(tmp_path)
+    assemble(None, hosts)
+    assembly.IdFollower.of.return_value.use_roster.assert_called_once_with(hosts.roster)
+    assert assembly.StatusCollector.call_args.args[0].connection.discovery.registries == ("a:5005",)
+    assembly.Registration.assert_not_called()
+
+
+def test_the_metrics_count_dropped_records_and_open_streams(assemble, spy):
+    application = spy("create_app")
+    http = assemble(None, tables={"topics": {"web": {"drop": ["healthz"]}}}).http
+    http.simulate_post("/facade?topic=web", json={"msg": "GET /healthz"})
+    application.call_args.args[2].admit()
+    values = metric_values(http.simulate_get("/metrics").text)
+    assert values['threefold_dropped_records_total{topic="web"}'] == 1
+    assert values["threefold_streams_open"] == 1

@@ -224,3 +224,34 @@ def test_an_error_before_a_compressed_stream_is_not_compressed(system):
     assert 503 == refused.status_code
     assert "content-encoding" not in refused.headers
     assert 503 == refused.json["status"]
+
+
+@pytest.mark.parametrize(
+    ("content_type", "charset"),
+    [("a/b; charset=x; charset", "x"), ('a/b; charset="', '"'), ('a/b; charset="x', '"x'), ('a/b; charset=""', "")],
+)
+def test_a_charset_needs_a_value_and_loses_only_a_pair_of_quotes(content_type, charset):
+    assert coding.type_and_charset(content_type)[1] == charset
+
+
+def test_the_weight_of_a_coding_may_follow_another_parameter():
+    assert coding.accepts("gzip;level=1;q=0.5", "gzip")
+    assert not coding.accepts("gzip;level=1;q=0", "gzip")
+
+
+def test_raw_deflate_is_understood_although_its_first_byte_looks_like_that_of_zlib():
+    stored_block, last_block = b"\x08\x01\x00\xfe\xffa", b"\x03\x00"
+    assert coding.decoded(stored_block + last_block, "deflate", LIMIT) == b"a"
+
+
+def test_only_the_parameter_charset_names_a_charset():
+    assert coding.type_and_charset('a/b; Charset=xy"') == ("a/b", 'xy"')
+    assert coding.type_and_charset("a/b; charset=x; version=1") == ("a/b", "x")
+
+
+def test_a_compressed_stream_that_is_closed_closes_its_source():
+    source = (chunk for chunk in (b"a", b"b"))
+    stream = coding.compressed(source)
+    next(stream)
+    stream.close()
+    assert list(source) == []

@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from common import config, idle_memory
 from facade import __main__ as program
 
 
@@ -73,3 +74,30 @@ def test_sigterm_and_sigint_stop_a_facade_in_good_order(start):
     for number in (parts.signal.SIGTERM, parts.signal.SIGINT):
         handlers[number](number, None)
     assert 2 == parts.HttpServer.return_value.run.call_args.args[0].set.call_count
+
+
+def test_a_facade_is_known_by_the_port_of_its_option(start, monkeypatch, tmp_path):
+    monkeypatch.setattr(program.process, "keyring_of", Mock())
+    parts = start("[facade]\nworkers = 1\n", "--port", "6000")
+    assert parts.Assembly.call_args.kwargs["own"] == "127.0.0.1:6000"
+    assert parts.Assembly.call_args.kwargs["path"] == tmp_path / "config.toml"
+    assert program.process.keyring_of.call_args.args[2] == "127.0.0.1:6000"
+    assert parts.HttpServer.call_args.kwargs["on_lone_post"] is parts.Assembly.return_value.look_up_early
+    assert parts.Scheduler.return_value.repeat.call_args.args[0] == idle_memory.CHECK_S
+
+
+def test_a_facade_with_tls_checks_its_files_at_once_and_keeps_a_copy_for_commands(start, tmp_path):
+    parts = start('[facade]\nworkers = 1\naddress = "127.0.0.1:5443"\ntls_cert = "cert.pem"\ntls_key = "key.pem"\n')
+    parts.worker_processes.listen.assert_called_once_with("127.0.0.1", 5_443)
+    parts.CertificateFiles.return_value.refresh.assert_called_once()
+    settings = parts.Assembly.call_args.args[1]
+    copy = config.certificate_copy(settings, tmp_path, "127.0.0.1:5443")
+    assert parts.CertificateFiles.call_args.kwargs["copy"] == copy
+
+
+def test_the_metrics_have_the_queued_and_the_refused_requests(start):
+    parts = start("[facade]\nworkers = 1\n")
+    parts.HttpServer.return_value.configure_mock(queue=[Mock()] * 2, refused=5)
+    (load,) = parts.Assembly.return_value.metrics.add.call_args.args
+    values = {metric.name: metric.samples[0].value for metric in load()}
+    assert values == {"threefold_http_queue_length": 2, "threefold_http_refused": 5}

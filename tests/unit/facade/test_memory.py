@@ -133,3 +133,22 @@ def test_the_wait_for_memory_has_a_limit(system, monkeypatch):
     pool, asked = MemoryPool(system.scheduler, 100), iter([False, False])
     with pool.reserved(60), pytest.raises(OverloadError), pool.reserved(41, must_end=asked.__next__):
         pass
+
+
+def test_a_share_is_divided_among_uploads_answers_and_samples():
+    limits = ServerMemory.of(40 * MIB)
+    assert limits.batch_bytes == 10 * MIB
+    assert limits.upload_bytes == 30 * MIB
+    assert limits.answer_bytes == 20 * MIB
+    assert limits.sample_bytes == 8 * MIB
+    assert ServerMemory.of(1_000 * MIB).sample_bytes == 100 * MIB
+
+
+def test_a_logql_query_waits_for_memory_only_once_it_is_over_the_size_of_a_small_one(virtual_scheduler):
+    limits = ServerMemory.of(32 * MIB)
+    pool = MemoryPool(virtual_scheduler, limits.answer_bytes)
+    with pool.reserved(1), ExitStack() as held:
+        memory = LogqlMemory(pool, limits, held, lambda: True)
+        memory.add(limits.answer_bytes // server_memory.SMALL_QUERIES)
+        with pytest.raises(OverloadError):
+            memory.add(1)

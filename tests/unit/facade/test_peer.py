@@ -51,3 +51,13 @@ def test_a_probe_waits_until_the_client_has_taken_the_first_byte_or_has_left(end
     server, client = ends
     client.shutdown(socket.SHUT_WR)
     assert HttpPeer(server.fileno, server.send).probe(lambda _seconds: client.close())
+
+
+def test_a_probe_does_not_wait_once_the_outcome_is_known(ends):
+    server, client = ends
+    client.shutdown(socket.SHUT_WR)
+    pauses = []
+    peer = HttpPeer(server.fileno, lambda _data: None)
+    peer.probe(pauses.append)
+    peer.is_patient(pauses.append)
+    assert pauses == []

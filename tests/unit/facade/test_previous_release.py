@@ -7,12 +7,15 @@ import pytest
 
 from common.errors import Cause
 from common.protocol.admin import TopicReport
-from common.protocol.alerts import AlertReport
+from common.protocol.alerts import AlertReport, InspectAlerts
+from common.protocol.content import Message
 from common.protocol.messages import Code, Count, failure
+from common.protocol.search import Matcher
 from common.protocol.summaries import FinalSteps, SentNumbers, SentSummary
 from common.query.reducers.summaries import Summary
 from common.topics import TopicSettings
 from facade import previous_release
+from facade.api import query
 
 REFUSAL, REPORT = failure(Code.INVALID, "unknown field"), AlertReport(node="a:1", is_evaluating=True, rules=())
 
@@ -100,3 +103,38 @@ def test_a_group_at_the_limit_is_still_exact():
 def test_a_node_of_0_4_0_removes_nothing_from_a_topic_that_it_does_not_declare():
     (completed,) = previous_release.with_settings_in_force([TopicReport(topic="a", retention_days=3.0, declared=False)])
     assert TopicSettings(erasable=False) == completed.in_force
+
+
+@pytest.mark.parametrize("weight", [1, previous_release.EXACT_NUMBERS])
+def test_a_group_keeps_its_numbers_whatever_its_size(weight):
+    summary = Summary()
+    sent = SentNumbers("", 4.0 * weight, 1.5, (1.5, 2.5), (weight, weight))
+    previous_release.add_summary(SentSummary(2 * weight, numbers=(sent,)), summary)
+    numbers = summary.numbers[""]
+    assert numbers.statistic("sum") == 4 * weight
+    assert numbers.statistic("min") == 1.5
+    assert numbers.statistic("avg") == 2
+    assert bool(numbers.total.long_numbers) == (weight > 1)
+
+
+def test_a_count_without_a_hint_is_not_repeated_and_one_with_it_keeps_its_timeout():
+    assert previous_release.call(Replies(REFUSAL), "a:1", Count(step_ms=1_000), 1.0) == REFUSAL
+    hinted = Count(step_ms=1_000, final=FinalSteps("", "", ("50",), 1))
+    assert previous_release.call(Replies(REFUSAL, REPORT), "a:1", hinted, 1.0) == REPORT
+
+
+def test_the_whole_history_of_a_rule_is_asked_for():
+    assert previous_release.with_whole_history(InspectAlerts(name="a")) == InspectAlerts(name="a", extended=True)
+
+
+def test_the_search_of_a_rule_is_respelled_but_finds_the_same():
+    typed = query.search({"q": "disk"})
+    stored = previous_release.rule_search(typed, (), is_computed=True)
+    assert stored != typed
+    assert Matcher(stored).matches(Message("", "disk"))
+    assert not Matcher(stored).matches(Message("", "cpu"))
+
+
+def test_the_settings_of_a_host_that_disagrees_with_a_node_of_0_4_0_are_unknown():
+    (completed,) = previous_release.with_settings_in_force([TopicReport(topic="a", dissenters=("b:1",))])
+    assert not completed.absent[0].is_known

@@ -71,3 +71,7 @@ def test_a_refusal_is_a_complete_response_that_keeps_the_connection():
 )
 def test_the_status_tells_a_client_whether_a_retry_can_help(error, status):
     assert status == problem.status_of(error)
+
+
+def test_a_refusal_at_the_first_route_has_its_older_form():
+    assert json.loads(problem.refusal("/facade", {}, "too many").partition(b"\r\n\r\n")[2])["status"] == "failure"

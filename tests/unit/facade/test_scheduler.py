@@ -10,7 +10,7 @@ import pytest
 from greenlet import getcurrent
 
 from common.telemetry import request_context
-from facade.scheduler import Scheduler, Semaphore, SingleFlight
+from facade.scheduler import PACE_S, Scheduler, Semaphore, SingleFlight, TimeSlices, connection_closed, is_abandoned
 from tests.support.facade import ManualScheduler
 from tests.support.waiting import ManualClock, eventually
 
@@ -307,3 +307,84 @@ def test_work_is_not_done_once_more_after_a_stop_during_its_pause():
         assert stop.wait(5)
         scheduler.sleep(0.0)
     work.assert_not_called()
+
+
+def test_an_event_calls_back_only_within_the_block_and_can_be_used_again(virtual_scheduler):
+    event, inside, after = virtual_scheduler.event(), Mock(), Mock()
+    with event.calling(after):
+        event.clear()
+    with event.calling(inside):
+        event.set()
+        event.set()
+        virtual_scheduler.sleep(1)
+    inside.assert_called_once()
+    after.assert_not_called()
+    event.clear()
+    assert not event.wait(1)
+
+
+def test_work_is_repeated_after_each_of_the_pauses_that_a_function_gives(virtual_scheduler):
+    began_s, times_s = virtual_scheduler.time(), []
+
+    def work():
+        times_s.append(virtual_scheduler.time() - began_s)
+
+    virtual_scheduler.repeat(iter([1, 2, 99]).__next__, work, virtual_scheduler.event())
+    virtual_scheduler.sleep(10)
+    assert times_s == pytest.approx([1, 3])
+
+
+def test_a_turn_has_one_number_and_there_is_none_outside_of_the_loop(virtual_scheduler):
+    def turns():
+        first, same = virtual_scheduler.turn, virtual_scheduler.turn
+        assert first == same
+        for later in (1, 2):
+            virtual_scheduler.sleep(1)
+            assert virtual_scheduler.turn == first + later
+
+    virtual_scheduler.all([turns])
+    assert virtual_scheduler.turn is None
+
+
+def test_a_long_computation_lets_others_run_and_is_checked_once_in_each_slice(monkeypatch):
+    clock, scheduler, check = ManualClock(), Mock(), Mock()
+    monkeypatch.setattr("facade.scheduler.time", Mock(perf_counter=clock))
+    for _ in TimeSlices(scheduler).paced(range(5), check):
+        clock.now_s += 0.6 * PACE_S
+    assert scheduler.sleep.call_count == 2
+    assert check.call_count == 2
+
+
+def test_a_request_is_abandoned_only_once_its_client_has_left(virtual_scheduler):
+    def request():
+        connection_closed.set(closed := virtual_scheduler.event())
+        assert not is_abandoned()
+        closed.set()
+        assert is_abandoned()
+
+    virtual_scheduler.all([request])
+
+
+def test_clearing_an_event_that_is_not_set_keeps_its_callbacks(virtual_scheduler):
+    event, callback = virtual_scheduler.event(), Mock()
+    event.then(callback)
+    event.clear()
+    event.set()
+    virtual_scheduler.sleep(1)
+    callback.assert_called_once()
+
+
+def test_closing_ends_the_greenlets_that_still_wait():
+    scheduler, ended = Scheduler(), []
+
+    def wait():
+        try:
+            scheduler.event().wait()
+        finally:
+            ended.append(True)
+
+    scheduler.spawn(wait)
+    scheduler.sleep(0.0)
+    scheduler.close()
+    assert ended
+    assert scheduler.loop.is_closed()

@@ -76,3 +76,21 @@ def test_a_worker_is_replaced_until_a_signal_stops_all_of_them(monkeypatch, logg
     assert 3 == system.fork.call_count == system.wait.call_count
     assert [101] == [line["pid"] for line in logged]
     on_stop.assert_called_once()
+
+
+@pytest.mark.parametrize(("error", "code"), [(None, 0), (ZeroDivisionError, 1)])
+def test_a_worker_dies_with_its_parent_takes_signals_and_exits_with_the_outcome_of_its_work(monkeypatch, error, code):
+    """The system is a mock that plays the new process."""
+    calls = Mock(**{"os.fork.return_value": 0, "work.side_effect": error})
+    exit_process = Mock(side_effect=SystemExit)
+    calls.os.configure_mock(_exit=exit_process)
+    for name in ("os", "signal", "process"):
+        monkeypatch.setattr(workers, name, getattr(calls, name))
+    with pytest.raises(SystemExit):
+        workers.run(1, calls.work)
+    calls.work.assert_called_once()
+    exit_process.assert_called_once_with(code)
+    calls.process.die_with_parent.return_value.assert_called_once()
+    calls.signal.signal.assert_any_call(signal.SIGTERM, calls.signal.SIG_DFL)
+    masks = [call.args[0] for call in calls.signal.pthread_sigmask.call_args_list]
+    assert masks == [calls.signal.SIG_BLOCK, calls.signal.SIG_UNBLOCK]

@@ -1,6 +1,7 @@
 """Tests of facade.wsgi: which settings a facade takes. Its parts are mocks; test_wsgi.py has real ones."""
 
-from unittest.mock import Mock
+import json
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -179,3 +180,72 @@ def test_the_status_warns_of_a_server_that_is_open_to_the_network(machine):
     wsgi.WaitressHost.call_args.kwargs["on_address"]("0.0.0.0:8080")
     (warning,) = machine.assembly.call_args.kwargs["warnings"]
     assert "0.0.0.0:8080" in warning
+
+
+def test_the_limits_of_a_host_reach_the_server_and_the_previous_facade_retires(machine):
+    wsgi.create()
+    machine.start_host("a", more="[facade]\nstreams = 7\n[limits]\nstalled_s = 9\n")
+    machine.look_again()
+    replaced = machine.bridge.return_value.replace.call_args
+    assert replaced.args[0] is machine.assembly.return_value.app
+    assert replaced.args[1].stalled_s == 9
+    assert replaced.kwargs["watch_client"] is wsgi.WaitressHost.return_value.watch_client
+    assert wsgi.WaitressHost.call_args.args == (7, 9)
+    first, second = machine.assembly.call_args_list
+    assert first.kwargs["hosts"] is None
+    assert second.kwargs["hosts"].roster.own == LISTED
+    assert second.kwargs["own"] is None
+    first.args[2].set.assert_called_once()
+    deadline_s = config.Config().facade.deadline_s
+    machine.scheduler.loop.call_later.assert_called_once_with(2 * deadline_s, machine.assembly.return_value.pools.close)
+    wsgi.logs.set_shows_writes.assert_called_with(shown=False)
+
+
+def test_a_refusal_says_whether_the_host_is_missing_or_its_settings_are_wrong(machine, monkeypatch, logged):
+    monkeypatch.setenv(config.CONFIG_FILE, str(machine.path.parent / "a" / data_folder.CONFIG))
+    wsgi.create()
+    app = machine.bridge.call_args.args[1]
+
+    def body(method="GET"):
+        return b"".join(app({"PATH_INFO": "/v1/messages", "REQUEST_METHOD": method}, Mock()))
+
+    machine.look_again()
+    assert "threefold serve" in json.loads(body())["message"]
+    assert body("HEAD") == b""
+    for more in ("[broken", "", "[broken"):
+        machine.start_host("a", more=more)
+        machine.look_again()
+    assert "see the log" in json.loads(body())["message"]
+    assert sum(line["log_level"] == "warning" for line in logged) == 2, "a mistake that returns is logged again"
+    machine.assembly.return_value.subscriptions.stop.assert_called_once()
+
+
+def test_a_facade_stops_looking_for_hosts_once_a_cluster_that_is_configured_by_hand_answers(machine):
+    wsgi.create()
+    machine.has_registry = True
+    machine.look_again()
+    machine.start_host("a")
+    machine.look_again()
+    assert machine.used_paths == [machine.path]
+    machine.scheduler.repeat.call_args.args[2].set.assert_called_once()
+
+
+def test_a_host_whose_registry_is_listed_is_followed_although_that_registry_answers(machine, monkeypatch):
+    monkeypatch.setattr(wsgi.process, "keyring_of", Mock(return_value=None))
+    machine.has_registry = True
+    host = machine.start_host("a", more='[facade]\naddress = "0.0.0.0:5000"\n')
+    wsgi.create()
+    assert machine.used_paths == [host]
+    assert wsgi.process.keyring_of.call_args.args[2] == LISTED
+    assert machine.bridge.call_args.kwargs["watch_client"] is wsgi.WaitressHost.return_value.watch_client
+    wsgi.logs.configure.assert_called_once_with("facade")
+
+
+def test_a_host_in_another_container_is_not_followed(machine, monkeypatch):
+    monkeypatch.setattr(wsgi.process, "keyring_of", Mock(return_value=None))
+    monkeypatch.setattr(wsgi, "socket", MagicMock(**{"socket.return_value.__exit__.return_value": False}))
+    wsgi.socket.socket.return_value.__enter__.return_value.bind.side_effect = OSError
+    machine.start_host("a")
+    wsgi.create()
+    assert machine.used_paths == [machine.path]
+    assert wsgi.process.keyring_of.call_args.args[2] == config.Config().facade.address

@@ -6,7 +6,9 @@ import falcon
 import falcon.testing
 import pytest
 
-from facade.api.documents import get_document
+from common import config
+from common.protocol.messages import PAGE_MESSAGES
+from facade.api.documents import client_limits, get_document
 from facade.api.responses import Document
 from tests.support.facade import NODES, OTHER_REGISTRY, REGISTRY
 
@@ -72,8 +74,8 @@ def test_the_limits_are_documented_for_clients(system):
     )
 
 
-def served(headers):
-    document = Document(b"plain", etag="v1", gzipped=b"compressed")
+def served(headers, document=None):
+    document = document or Document(b"plain", etag="v1", gzipped=b"compressed")
     request, response = falcon.testing.create_req(headers=headers), falcon.Response()
     request.uri_template = "/"
     get_document(SimpleNamespace(documents={"/": lambda _: document}), request, response)
@@ -97,3 +99,44 @@ def test_a_facade_whose_messages_all_nodes_refuse_is_not_ready(system):
         node.behind_ms = 3_600_000
     system.http().simulate_post("/facade", json={"msg": "a"})
     assert 503 == probe(system, "/readyz").status_code
+
+
+def test_a_document_has_its_media_type_and_only_the_headers_that_apply_to_it():
+    compressed = served({"Accept-Encoding": "gzip"})
+    assert compressed.get_header("Content-Encoding") == "gzip"
+    assert compressed.get_header("ETag") == 'W/"v1"'
+    assert served({}).get_header("Content-Encoding") is None
+    assert served({"If-None-Match": "*"}).data is None
+
+    plain = served({"Accept-Encoding": "gzip", "If-None-Match": "*"}, Document(b"plain", "text/css"))
+    assert plain.data == b"plain"
+    assert plain.headers == {"content-type": "text/css"}
+
+
+def test_no_cache_may_answer_for_the_server(http):
+    for path in ("/livez", "/readyz", "/v1/history", "/metrics", "/v1/topics", "/v1/session", "/v1/erasures"):
+        assert http.simulate_get(path).headers["cache-control"] == "no-store", path
+    for path in ("/v1/cluster", "/v1/limits"):
+        assert http.simulate_get(path).headers["cache-control"] == "no-cache", path
+
+
+def test_a_verbose_probe_of_a_stopping_server_has_the_details(system):
+    details = probe(system, "/readyz?verbose", draining=True).json
+    assert details["draining"] is True
+    assert details["logging_nodes"] == dict.fromkeys(NODES, "ready")
+
+
+def test_clients_are_told_the_configured_limits():
+    limits = client_limits(config.check({"facade": {"deadline_s": 33, "streams": 7}, "limits": {"key_characters": 99}}))
+    assert limits.deadline_s == 33
+    assert limits.streams == 7
+    assert limits.idempotency_key_characters == 99
+    assert limits.page_messages == PAGE_MESSAGES
+
+
+def test_the_history_counts_only_requests_for_messages(system, http):
+    http.simulate_get("/livez")
+    http.simulate_get("/v1/topics")
+    assert system.collector.request_rate.last().p50_ms is None
+    (sample,) = http.simulate_get("/v1/history").json["samples"]
+    assert sample["requests_per_s"] == 0

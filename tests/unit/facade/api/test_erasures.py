@@ -14,7 +14,7 @@ from common.errors import Cause, UnavailableError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import NOT_ERASABLE, Code, Failure, failure
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
-from facade.api import erasures, matched_fields
+from facade.api import erasures, json_body, matched_fields
 from facade.api.responses import StreamSemaphore
 from facade.auth.access import Access
 from facade.client.client import Client
@@ -533,3 +533,106 @@ def test_an_erasure_by_ids_refuses_a_parameter_that_may_be_meant_to_narrow_it(lo
 
 def test_an_unknown_mode_is_not_answered_with_an_empty_list(log):
     assert 400 == log.get("/v1/erasures?mode=ids")["status"]
+
+
+def test_a_record_of_an_erasure_by_id_is_complete_and_a_page_ends_at_its_last_record(log):
+    erase_ids(log, [1, 2, 3])
+    page = log.get("/v1/erasures?mode=id&limit=2")
+    newer, older = page["erasures"]
+    assert page["next"] == older["id"]
+    assert newer["id"] > older["id"]
+    assert newer["state"] == "complete"
+    assert newer["erased"] == 1
+    assert newer["messages"] == 1
+    assert newer["time"] == ids.time_text(newer["id"])
+    assert log.get("/v1/erasures?mod=id")["status"] == 400
+
+
+def test_without_tokens_an_erasure_by_id_is_only_logged_and_a_record_names_no_token(log, logged):
+    log.http = log.system.http()
+    message_id = ids.first_id(BEGIN_MS + 1)
+    response = log.http.simulate_delete(f"/v1/messages/{message_id}", remote_addr="192.0.2.1")
+    (line,) = [line for line in logged if line["event"] == "erased" and "client" in line]
+    assert line["id"] == message_id
+    assert line["client"] == "192.0.2.1"
+    assert response.headers["x-logging-node"] in log.system.nodes
+    assert log.get("/v1/erasures?mode=id")["erasures"] == []
+
+    done = log.post(confirm=True)
+    assert "token" not in done.json
+    assert done.headers["cache-control"] == "no-store"
+
+
+def test_an_erasure_by_id_succeeds_although_it_cannot_be_recorded(log, monkeypatch):
+    monkeypatch.setattr(erasures.erasure_records, "record_by_ids", unavailable)
+    assert erase_ids(log, [1]).json["erased"] == 1
+
+
+def test_an_interruption_is_reported_although_it_cannot_be_recorded(log, monkeypatch):
+    def unrecorded(*arguments, is_complete):
+        assert not is_complete
+        unavailable(*arguments)
+
+    before_the_first_page(monkeypatch, lambda: log.add("ada", [0]))
+    monkeypatch.setattr(erasures.erasure_records, "record_end", unrecorded)
+    response = log.post(confirm=True, at_most=7)
+    assert response.status_code == 409
+    assert "repeat it" not in response.json["detail"]
+    (record,) = log.get("/v1/erasures")["erasures"]
+    assert record["id"] == response.json["id"]
+    assert record["state"] == "unfinished"
+
+
+def test_a_body_may_reach_its_limit_but_not_exceed_it(http):
+    for path, body, limit in (
+        ("/v1/erasures", '{"query": "user=ada"}', erasures.BODY_BYTES),
+        ("/v1/erasures/ids", '{"ids": []}', json_body.BODY_BYTES),
+    ):
+        assert http.simulate_post(path, body=body.ljust(limit)).status_code == 200
+        assert http.simulate_post(path, body=body.ljust(limit + 1)).status_code == 413
+
+
+def test_a_confirmation_covers_the_same_topics_in_any_order(log):
+    preview = log.post(topic="web,default").json
+    assert "hint" not in preview
+    assert not preview["broad"]
+    assert log.post(topic="web", confirm=preview["confirmation"]).status_code == 409
+    assert log.post(topic="default,web", confirm=preview["confirmation"]).json["erased"] == 7
+
+
+def test_a_query_is_broad_only_if_it_covers_a_whole_topic_of_its_request(log):
+    assert log.post(query="@topic=web OR user=bob", topic="default", confirm=True).json["erased"] == 1
+
+
+def test_a_preview_without_matches_has_a_hint(log):
+    assert "usre" in log.post(query="usre=ada").json["hint"]
+
+
+def test_a_refusal_suggests_no_topic_if_all_matches_are_protected(log):
+    log.add("eve", [9], "audit")
+    assert "no match is in another topic" in log.post(query="user=eve").json["refusal"]
+
+
+def test_a_preview_examines_matches_only_up_to_a_number_of_fields(shop, monkeypatch):
+    monkeypatch.setattr(matched_fields, "MOST_FIELDS", 2)
+    assert shop.post(query="4711").json["examined"] == 7
+
+
+def test_a_preview_ends_when_its_client_has_left(log):
+    closed = log.system.scheduler.event()
+    closed.set()
+    body = {"query": "user=eve"}
+    response = log.system.http().simulate_post("/v1/erasures", json=body, extras={CONNECTION_CLOSED: closed})
+    assert response.status_code == 503
+
+
+def test_a_stream_of_progress_passes_proxies_at_once_and_gives_back_its_place(log):
+    streams = StreamSemaphore(1)
+    log.http = log.system.http(streams)
+    response = log.post(confirm=True, headers=NDJSON)
+    assert response.headers["content-type"] == "application/x-ndjson"
+    assert response.headers["x-accel-buffering"] == "no"
+    lines = [json.loads(line) for line in response.text.splitlines()]
+    assert [line["erased"] for line in lines] == [0, 7, 7]
+    assert [line["state"] for line in lines] == ["unfinished", "unfinished", "complete"]
+    assert streams.open == 0

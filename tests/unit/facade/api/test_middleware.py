@@ -4,9 +4,12 @@ from unittest.mock import Mock
 
 import pytest
 
+from common.errors import RateError
 from common.security.tokens import Scope, Token, Tokens, digest_of
+from facade import problem
 from facade.api.messages import MessageMaker
 from facade.auth.access import Access
+from facade.auth.origins import Origins
 from facade.scheduler import CONNECTION_CLOSED, is_abandoned
 from scripts import tokens
 from tests.support.facade import NODES, OTHER_REGISTRY, REGISTRY
@@ -164,3 +167,54 @@ def test_the_work_for_a_request_knows_that_its_client_has_left_and_later_work_do
     )
     assert [True] == seen
     assert not is_abandoned()
+
+
+SIBLING = "https://app.example"
+
+
+def test_only_a_preflight_of_an_allowed_page_is_answered_without_its_route(system):
+    http = system.http(origins=Origins(allowed=[SIBLING]))
+    page = {"Origin": SIBLING}
+    asking = page | {"Access-Control-Request-Method": "POST"}
+    assert http.simulate_options("/v1/limits", headers=asking).status_code == 204
+    assert "access-control-allow-methods" not in http.simulate_options("/v1/limits", headers=page).headers
+    assert http.simulate_get("/v1/limits", headers=asking).status_code == 200
+
+
+def test_responses_vary_by_origin_only_if_other_sites_are_allowed(system):
+    assert system.http(origins=Origins(allowed=[SIBLING])).simulate_get("/livez").headers["vary"] == "Origin"
+    assert "vary" not in system.http().simulate_get("/livez").headers
+
+
+def test_an_allowed_page_may_post_messages_and_read_what_only_admins_may(system):
+    http = system.http(origins=Origins(allowed=[SIBLING]))
+    page = {"Origin": SIBLING, "Sec-Fetch-Site": "cross-site"}
+    assert http.simulate_post("/facade", json={"msg": "a"}, headers=page).status_code == 200
+    assert http.simulate_get("/v1/erasures", headers=page).status_code == 200
+
+
+def test_a_problem_has_the_type_of_its_error_and_the_position_of_a_mistake(http):
+    refused = http.simulate_get("/v1/messages", params={"q": "disk (full"}).json
+    assert refused["type"] == f"{problem.TYPE}query"
+    assert refused["position"] >= len("disk ")
+
+
+def test_a_client_over_its_rate_is_told_the_whole_time_to_wait(system):
+    access = Mock(Access, **{"check.side_effect": RateError("too many", 77)})
+    assert system.http(access=access).simulate_get("/v1/topics").headers["retry-after"] == "77"
+
+
+def test_a_path_with_parameters_is_never_suggested(http):
+    assert "{" not in http.simulate_get("/v1/searchez/search_name").json["message"]
+
+
+def test_a_trailing_slash_is_accepted_only_in_the_paths_of_elasticsearch(http):
+    assert http.simulate_get("/elastic/").status_code == 200
+    assert http.simulate_get("/elastic/_cluster/health/").status_code == 200
+    assert http.simulate_get("/livez/").status_code == 404
+
+
+def test_a_refused_read_is_logged_each_time(http, logged):
+    for _ in range(3):
+        http.simulate_get("/v1/messages?limit=0")
+    assert [line["log_level"] for line in logged if line.get("status") == 400] == ["info"] * 3

@@ -4,7 +4,8 @@ import pytest
 
 from common import ids
 from common.errors import RequestError
-from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NAME_CHARACTERS
+from common.protocol.content import Message, canonical
+from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NAME_CHARACTERS, Matcher, Search
 from common.query.syntax.conditions import TERMS
 from facade.api import query
 
@@ -156,3 +157,59 @@ def test_each_of_several_texts_counts():
 def test_a_wait_without_a_position_is_refused():
     with pytest.raises(RequestError, match="needs a position"):
         query.parse({"wait": "10"})
+
+
+def test_the_next_page_repeats_a_repeated_parameter():
+    assert query.parse({"q": ["a", "b"]}).following(ID) == f"q=a&q=b&after={ID}"
+
+
+def test_the_request_to_a_node_has_the_bounds_the_order_and_the_search():
+    wanted = query.parse({"from": "2020-01-01Z", "after": ID, "order": "desc", "contains": "disk", "with": "level,"})
+    request = wanted.request(5)
+    assert request.after == wanted.after != ""
+    assert request.before == ID
+    assert request.limit == 5
+    assert request.newest_first
+    assert request.search == Search("disk")
+    assert wanted.extras == {"level"}
+
+
+@pytest.mark.parametrize(
+    ("text", "fields", "matches"),
+    [
+        ("disk", {"host": "b", "zone": "x"}, True),
+        ("disk", {"host": "c", "zone": "x"}, False),
+        ("disk", {"host": "a", "zone": "y"}, False),
+        ("cpu", {"host": "a", "zone": "x"}, False),
+    ],
+)
+def test_a_message_needs_the_text_and_one_value_of_each_field(text, fields, matches):
+    search = query.search({"contains": "DISK", "field.host": ["a", "B"], "field.zone": "x"})
+    assert Matcher(search).matches(Message(ID, text, canonical(fields))) == matches
+
+
+def test_an_empty_query_or_text_adds_no_condition():
+    assert query.search({"q": "", "contains": "disk"}) == Search("disk")
+    assert query.search({"q": "disk", "contains": ["", ""]}) == query.search({"q": "disk"})
+
+
+@pytest.mark.parametrize("has_topics", [False, True])
+def test_a_query_can_name_a_topic_only_if_topics_are_declared(has_topics):
+    search = query.parse({"q": "@topic=web"}, has_topics=has_topics).search
+    assert Matcher(search).matches(Message(ID, "a", topic="web")) == has_topics
+
+
+def test_only_a_search_takes_field_filters_and_it_does_not_advertise_topics():
+    query.refuse_unknown({"field.host": "a"}, query.SEARCH)
+    with pytest.raises(RequestError, match=r"'field\.host' here; known: q, topic$"):
+        query.refuse_unknown({"field.host": "a"}, ("q", "topic"), " here")
+    with pytest.raises(RequestError, match=r"field\.NAME$"):
+        query.refuse_unknown({"field": "a"}, query.SEARCH)
+
+
+def test_the_name_of_a_field_may_reach_its_limit_but_not_exceed_it():
+    name = "a" * NAME_CHARACTERS
+    assert query.field_name({"by": name}, "by") == name
+    assert query.field_name({}, "by") == ""
+    with pytest.raises(RequestError, match="by must be"):
+        query.field_name({"by": name + "a"}, "by")

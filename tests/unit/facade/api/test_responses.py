@@ -5,6 +5,7 @@ import json
 from functools import partial
 from itertools import islice
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -277,3 +278,75 @@ def test_later_chunks_of_a_stream_still_learn_that_their_client_has_left():
     stream = Stream((connection_closed.get() for _ in range(2)), lambda: None)
     connection_closed.reset(token)
     assert [closed, closed] == list(stream)
+
+
+def test_a_closed_stream_ends_its_source_and_leaves_no_trace_in_later_work():
+    source = (chunk for chunk in (b"a", b"b", b"c"))
+    token = connection_closed.set(object())
+    stream = Stream(source, lambda: None)
+    connection_closed.reset(token)
+    assert next(stream) == b"a"
+    assert connection_closed.get() is None
+    stream.close()
+    assert list(source) == []
+
+
+def test_a_page_names_the_node_of_its_first_reply_and_is_full_at_exactly_its_bytes():
+    full, beyond = Message(ids.first_id(1), "x" * PAGE_BYTES), Message(ids.first_id(2), "x")
+
+    def merge(merger, *_):
+        merger.add(Page(entries=(), next=ids.first_id(0), node="a:1"))
+        merger.add(Page(entries=(full, beyond), next=None, node="b:1"))
+
+    page = responses.fill_page(SimpleNamespace(merge=merge), 10)
+    assert page.node == "a:1"
+    assert page.next == full.id
+    assert len(page.entries) == 1
+
+
+def test_parts_are_joined_into_chunks_and_none_is_empty(monkeypatch):
+    monkeypatch.setattr(responses, "CHUNK_BYTES", 3)
+    assert list(responses.joined([b"a", b"bc", b"d", b"e", b"fg", b"h"])) == [b"abc", b"defg", b"h"]
+    assert list(responses.joined([b"abc"])) == [b"abc"]
+    assert list(responses.joined([])) == []
+
+
+class TimedScan:
+    """A scan whose pages take some seconds each; the text of a page is its one match, or "" for none."""
+
+    def __init__(self, seconds, *texts):
+        self.now_s = 0.0
+        self._seconds = seconds
+        self._texts = list(texts)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self._texts.clear()
+
+    def __iter__(self):
+        return self
+
+    def __next__(self):
+        if not self._texts:
+            raise StopIteration
+        self.now_s += self._seconds
+        text = self._texts.pop(0)
+        entries = (Message(ids.first_id(1), text),) if text else ()
+        return Page(entries=entries, next=ids.first_id(1) if self._texts else None, node="a:1")
+
+
+@pytest.mark.parametrize(
+    ("seconds", "texts", "body"),
+    [
+        (0.0, ["a", "", "b"], b'"a"\n"b"\n'),
+        (1.0, ["a", "b", "c"], b'"a"\n"b"\n"c"\n'),
+        (1.0, ["a", "", "b", ""], b'"a"\n\n"b"\n'),
+        (0.6 * responses.EMPTY_LINE_S, ["a", "", "", "", "b"], b'"a"\n\n"b"\n'),
+    ],
+)
+def test_a_stream_of_lines_has_an_empty_line_only_after_a_while_without_matches(seconds, texts, body):
+    scan = TimedScan(seconds, *texts)
+    presenter = Mock(bodies=lambda entries: [entry.msg for entry in entries])
+    assert b"".join(responses.ndjson(scan, next(scan), presenter, clock=lambda: scan.now_s)) == body

@@ -75,3 +75,13 @@ def test_searches_are_listed_by_name(http):
     for name in "ba":
         http.simulate_put(f"/v1/searches/{name}", json={"query": ""})
     assert ["a", "b"] == [search["name"] for search in http.simulate_get("/v1/searches").json["searches"]]
+
+
+def test_a_missing_search_and_a_mistyped_parameter_are_refused(http):
+    assert http.simulate_get("/v1/searches/never").status_code == 404
+    assert http.simulate_get("/v1/searches?topics=audit").status_code == 400
+
+
+def test_a_view_may_have_exactly_its_limit(http):
+    view = {"by": "x" * (searches.VIEW_BYTES - len('{"by":""}'))}
+    assert http.simulate_put("/v1/searches/a", json={"query": "", "view": view}).status_code == 201

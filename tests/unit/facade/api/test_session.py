@@ -268,3 +268,10 @@ def test_an_owner_who_has_lost_a_topic_of_a_search_cannot_replace_it(http):
 
     assert 201 == save("All Staff").status_code
     assert 403 == save("auditors").status_code
+
+
+def test_a_sign_in_is_not_cached_and_ignores_blanks_around_the_token(http):
+    response = sign_in(http, " sesame\n")
+    assert response.status_code == 204
+    assert response.headers["cache-control"] == "no-store"
+    assert f"Max-Age={cookie.LIFETIME_S};" in response.headers["set-cookie"]

@@ -51,3 +51,11 @@ def test_an_invalid_handshake_is_refused_and_takes_no_stream(method, changed):
     with pytest.raises(RequestError, match="WebSocket"):
         accept(streams, HEADERS | changed, method)
     assert 0 == streams.open
+
+
+def test_a_client_of_another_version_is_told_the_supported_one():
+    request, response = testing.create_req(headers=HEADERS | {"Sec-WebSocket-Version": "8"}), falcon.Response()
+    request.env[websocket.UPGRADE] = print
+    with pytest.raises(RequestError):
+        websocket.accept(request, response, iter(()), StreamSemaphore(1))
+    assert response.get_header("Sec-WebSocket-Version") == "13"

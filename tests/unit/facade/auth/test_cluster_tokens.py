@@ -242,3 +242,31 @@ def test_a_token_is_still_listed_as_revoked_after_later_changes(server):
     server.revoke("app")
     server.add("later", "another")
     assert "revoked" == server.ask("GET", "/v1/tokens").json["tokens"][0]["state"]
+
+
+def test_a_revocation_names_only_its_token_and_those_that_it_has_added(server):
+    server.add("of-root", "one", scopes=["read"])
+    body = {"scopes": ["read"], "sha256": digest_of("two")}
+    server.ask("PUT", "/v1/tokens/of-leaked", "leaked", body)
+
+    answer = server.ask("DELETE", "/v1/tokens/leaked").json
+
+    assert [token["name"] for token in answer["tokens"]] == ["leaked"]
+    assert answer["warning"].endswith(": of-leaked")
+    assert "warning" not in server.ask("DELETE", "/v1/tokens/of-root").json
+    assert server.add("of-root", "one", scopes=["read"]) == 400, "a revoked token is no repeated one"
+    assert "warning" not in server.ask("PUT", "/v1/tokens/leaked", body=body | {"sha256": digest_of("new")}).json
+
+
+def test_the_list_has_a_change_of_another_server_at_once_and_takes_no_parameter(server):
+    assert server.ask("GET", "/v1/tokens?name=app").status_code == 400
+    version = ids.first_id(1_000)
+    server.cluster.store(TokenEntry(Token("app", (Scope.READ,), digest_of("app"), ("audit",)), version, "ada"))
+    assert server.ask("GET", "/v1/tokens").json["tokens"][0] == {
+        "name": "app",
+        "scopes": ["read"],
+        "topics": ["audit"],
+        "state": "cluster",
+        "changed": "1970-01-01T00:00:01.000Z",
+        "changed_by": "ada",
+    }

@@ -1,10 +1,12 @@
 """Tests of who owns a saved search when tokens are replaced."""
 
 import json
+from unittest.mock import Mock
 
 import pytest
 
 from common import ids
+from common.errors import UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import Append
 from common.protocol.searches import TOPIC
@@ -123,3 +125,23 @@ def test_searches_are_read_again_only_after_a_change_of_the_tokens(system, serve
     system.transport.called.clear()
     server.binder.poll()
     assert [] == system.attempts()
+
+
+def test_searches_of_0_4_0_are_bound_at_the_next_poll_after_an_outage(server, monkeypatch):
+    server.save_as_0_4_0("errors", "token ci")
+    server.save("first", "removed")
+    server.ask("first", "DELETE", "/v1/searches/removed")
+    with monkeypatch.context() as patched:
+        patched.setattr(
+            "facade.auth.owners.objects.read", Mock(side_effect=UnavailableError("logging-service", "down"))
+        )
+        server.binder.poll()
+    server.binder.poll()
+    server.write_tokens(ci="second")
+    assert server.save("second") == 403
+
+
+def test_only_an_admin_may_change_a_search_without_an_owner(server):
+    server.save_as_0_4_0("errors", None)
+    assert "only an admin" in server.ask("first", "DELETE", "/v1/searches/errors").json["message"]
+    assert server.ask("root", "DELETE", "/v1/searches/errors").status_code == 204

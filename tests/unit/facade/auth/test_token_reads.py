@@ -1,6 +1,7 @@
 """Tests of facade.auth.cluster_tokens: when it reads the log, and what it concludes from failures and gaps."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -153,3 +154,23 @@ def test_a_server_with_a_damaged_copy_starts_and_uses_the_log(log):
     log.restart()
     log.poll()
     assert APP == log.tokens.find("app")
+
+
+def test_while_reads_succeed_a_request_needs_none_and_a_poll_reads_only_what_is_new(log):
+    log.entries = [ADDED, OTHER]
+    log.poll()
+    log.on_read = Mock()
+    log.advance(MAX_AGE_S * 0.75)
+    log.cluster.require_current()
+    log.on_read.assert_not_called()
+    for _ in range(2):
+        log.poll()
+    assert log.on_read.call_count == 2
+
+
+def test_one_ready_node_makes_failed_reads_count(log):
+    log.is_readable = False
+    log.states = lambda **_options: [("a:1", State.STARTING), ("b:1", State.READY)]
+    for _ in range(2):
+        log.poll()
+    assert log.cluster.warnings()

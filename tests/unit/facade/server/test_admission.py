@@ -1,5 +1,6 @@
 """Tests of facade.server.server without clients: which request runs, waits or is refused."""
 
+import asyncio
 import socket
 from collections import deque
 from unittest.mock import Mock
@@ -154,3 +155,118 @@ def test_a_full_server_accepts_again_and_is_not_crowded_once_connections_have_cl
     check()
     loop.add_reader.assert_called_once()
     assert not server.crowded
+
+
+def test_only_responses_that_nobody_reads_count_as_unread_memory(admission):
+    server = admission.server
+    server.opened(Mock(unread=False, unsent=1))
+    server.opened(Mock(unread=True, unsent=server_module.UNREAD_BYTES))
+    assert not server.unread_is_large()
+    server.opened(Mock(unread=True, unsent=1))
+    assert server.unread_is_large()
+
+
+def test_work_begins_early_only_for_a_post_of_a_message_while_no_other_write_runs(admission):
+    on_lone_post = Mock()
+    admission.server = server_module.HttpServer(
+        admission.scheduler, Mock(), admission.listening, requests=4, on_lone_post=on_lone_post
+    )
+    for line in ("GET /v1/messages", "POST /v1/ingest", "POST /v1/messages"):
+        admission.start(line)
+    on_lone_post.assert_not_called()
+    while admission.running:
+        admission.finish()
+    admission.start("POST /facade")
+    on_lone_post.assert_called_once()
+
+
+def test_a_refusal_names_its_limit(admission):
+    assert "connections" in admission.start("GET /v1/messages", spare=True).requests[0].error.body
+
+
+def test_a_server_without_descriptors_accepts_again_at_its_next_check_and_then_sleeps(admission):
+    loop = admission.scheduler.loop
+    _socket, accept = loop.add_reader.call_args.args
+    admission.listening.accept.side_effect = OSError(24, "Too many open files")
+    accept()
+    loop.remove_reader.assert_called_once()
+    _delay_s, check = loop.call_later.call_args.args
+    check()
+    assert loop.add_reader.call_count == 2
+    loop.call_later.assert_called_once()
+
+
+def test_a_full_server_that_stops_still_takes_the_connections_that_wait(admission):
+    for _ in range(CONNECTIONS + server_module.SPARE):
+        admission.server.opened(Mock())
+    on_stop = Mock()
+    admission.server.run(Mock(), drain_s=0.0, on_stop=on_stop)
+    on_stop.assert_called_once()
+    admission.listening.accept.assert_called_once()
+    admission.listening.close.assert_called_once()
+
+
+def test_a_connection_over_the_limit_makes_the_server_crowded_until_its_next_check(admission):
+    connections = [Mock() for _ in range(CONNECTIONS + 1)]
+    for connection in connections:
+        assert not admission.server.crowded
+        admission.server.opened(connection)
+    assert admission.server.crowded
+
+
+def test_one_timer_checks_all_connections_as_long_as_there_are_any(admission):
+    loop, connection = admission.scheduler.loop, Mock()
+    _socket, accept = loop.add_reader.call_args.args
+    admission.listening.setblocking.assert_called_once_with(False)
+    admission.server.opened(connection)
+    accept()
+    accept()
+    loop.call_later.assert_called_once()
+    _delay_s, check = loop.call_later.call_args.args
+    check()
+    connection.check.assert_called_once()
+    assert loop.call_later.call_count == 2
+
+    admission.server.run(Mock(), drain_s=0.0)
+    assert not admission.server.accepting
+    loop.remove_reader.assert_called_with(admission.listening)
+    loop.add_reader.reset_mock()
+    check()
+    loop.add_reader.assert_not_called()
+
+
+def test_connections_count_for_the_limit_while_they_are_set_up_and_one_may_fail(admission):
+    loop, tasks = admission.scheduler.loop, []
+
+    def create_task(connecting):
+        with pytest.raises(StopIteration):
+            connecting.send(None)
+        tasks.append(Mock(asyncio.Task))
+        return tasks[-1]
+
+    loop.configure_mock(create_task=create_task, **{"connect_accepted_socket.side_effect": ConnectionResetError})
+    limit = CONNECTIONS + server_module.SPARE
+    for _ in range(limit - 2):
+        admission.server.opened(object())
+    admission.listening.accept.side_effect = [(Mock(), None)] * 4
+    _socket, accept = loop.add_reader.call_args.args
+    accept()
+    assert len(tasks) == 2
+    (on_done,) = tasks[0].add_done_callback.call_args.args
+    on_done(tasks[0])
+    accept()
+    assert len(tasks) == 3
+
+
+def test_reads_that_have_ended_do_not_close_the_reserve(admission):
+    admission.start("GET /v1/messages")
+    admission.finish()
+    admission.fill(writes=2)
+    admission.start("GET /v1/messages")
+    assert not admission.server.queue
+
+
+def test_the_bodies_of_a_client_that_is_disconnected_are_released(admission):
+    request = Mock(error=None, path="/v1/ingest")
+    admission.server.start(Mock(requests=[request], unread=True, spare=True))
+    request.close.assert_called_once()

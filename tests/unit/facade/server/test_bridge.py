@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+from unittest.mock import Mock
 
 import pytest
 from falcon import testing
@@ -134,3 +135,45 @@ def test_later_requests_get_the_application_and_the_limits_that_replace_the_firs
         assert 200 == call(bridge, {"REQUEST_URI": "/" * 300})[0]
         assert 414 == call(bridge, {"REQUEST_URI": "/" * 301})[0]
         assert [] == call(bridge, {"REQUEST_URI": "/" * 301, "REQUEST_METHOD": "HEAD"})[1]
+
+
+def test_a_rejection_has_the_request_id_and_the_security_headers():
+    response = testing.StartResponseMock()
+    environ = testing.create_environ(headers={"X-Request-ID": "mine"}) | {"CONTENT_LENGTH": "1025"}
+    with bridged(hello) as bridge:
+        (body,) = bridge(environ, response)
+    assert response.headers_dict["X-Request-ID"] == "mine"
+    assert response.headers_dict["X-Content-Type-Options"] == "nosniff"
+    assert response.headers_dict["Content-Length"] == str(len(body))
+    assert b'"mine"' in body
+
+
+def test_a_url_of_loki_may_be_long_and_its_letters_arrive_in_utf_8():
+    application = Mock(wraps=hello)
+    with bridged(application) as bridge:
+        call(bridge, {"PATH_INFO": "/loki/api/v1/query", "QUERY_STRING": "query=" + "x" * 20_000 + "%E9"})
+    assert application.call_args.args[0]["QUERY_STRING"].endswith("x%C3%A9")
+
+
+def test_a_chunked_body_is_not_read_from_a_server_whose_input_has_no_end():
+    source = io.BytesIO(b"next request")
+    with bridged(hello) as bridge:
+        call(bridge, CHUNKED | {"wsgi.input_terminated": False, "wsgi.input": source})
+    assert source.tell() == 0
+
+
+def test_a_stream_is_closed_although_the_server_refuses_its_head():
+    body = Mock(__iter__=lambda _: iter([b"x"]))
+    with bridged(streaming(lambda _environ: body)) as bridge:
+        with pytest.raises(BrokenPipeError):
+            bridge(testing.create_environ(), Mock(side_effect=BrokenPipeError))
+        eventually(lambda: body.close.called)
+
+
+def test_a_request_without_a_length_has_no_body_unless_it_is_chunked_and_the_new_watcher_sees_it():
+    source, watch_client = io.BytesIO(b"next request"), Mock()
+    with bridged(hello) as bridge:
+        bridge.replace(hello, Limits(), watch_client=watch_client)
+        call(bridge, {"wsgi.input_terminated": True, "wsgi.input": source})
+    assert source.tell() == 0
+    watch_client.assert_called_once()

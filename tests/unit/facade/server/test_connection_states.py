@@ -1,14 +1,19 @@
 """Tests of facade.server.connection without a socket: its queue of requests, its refusals and its deadlines."""
 
+import json
+import threading
 from unittest.mock import Mock
 
 import pytest
+from waitress.channel import ClientDisconnected
 
 from common.config import Limits
 from facade.api.websocket import UPGRADE
+from facade.peer import PEER
 from facade.scheduler import Scheduler
 from facade.server import websocket
-from facade.server.connection import IDLE_S, READ_BYTES, Connection
+from facade.server.connection import IDLE_S, READ_BYTES, SPARE_S, Connection
+from facade.server.parser import BODY_BYTES
 from tests.support.servers import hello
 from tests.support.waiting import ManualClock
 
@@ -20,7 +25,7 @@ LIMITS = Limits()
 class Client:
     """One connection whose server and transport are mocks. A request is answered when a test says so."""
 
-    def __init__(self, scheduler):
+    def __init__(self, scheduler, new_connection=Connection):
         self.clock = ManualClock()
         self.server = Mock(scheduler=scheduler, application=hello, accepting=True, crowded=False, body_slots=None)
         self.server.received = memoryview(bytearray(4 * READ_BYTES))
@@ -28,7 +33,7 @@ class Client:
         self.transport = Mock(**{"is_closing.return_value": False, "get_write_buffer_size.return_value": 0})
         extras = {"peername": ("192.0.2.1", 1), "socket": Mock(**{"fileno.side_effect": OSError})}
         self.transport.get_extra_info = extras.get
-        self.connection = Connection(self.server, LIMITS, clock=self.clock)
+        self.connection = new_connection(self.server, LIMITS, clock=self.clock)
         self.connection.connection_made(self.transport)
 
     def send(self, data):
@@ -194,3 +199,171 @@ def test_the_time_for_a_request_begins_with_its_first_byte(client):
     client.send(b"GET / HT")
     client.check_after(LIMITS.receive_s)
     assert not client.connection.requests
+
+
+def test_the_application_gets_the_request_and_its_sender(client):
+    client.server.application = Mock(wraps=hello)
+    client.send(b"PUT //a%20b?c=d HTTP/1.1\r\nHost: x\r\nContent-Type: a/b\r\nContent-Length: 1\r\nX-Y: z\r\n\r\n!")
+    client.connection.answer()
+    environ = client.server.application.call_args.args[0]
+    expected = {
+        "REQUEST_METHOD": "PUT",
+        "REQUEST_URI": "//a%20b?c=d",
+        "PATH_INFO": "/a b",
+        "QUERY_STRING": "c=d",
+        "SERVER_PROTOCOL": "HTTP/1.1",
+        "REMOTE_ADDR": "192.0.2.1",
+        "REMOTE_PORT": "1",
+        "CONTENT_TYPE": "a/b",
+        "CONTENT_LENGTH": "1",
+        "HTTP_X_Y": "z",
+        "wsgi.url_scheme": "http",
+        PEER: client.connection.peer,
+    }
+    assert {name: environ[name] for name in expected} == expected
+    assert client.received.count(b"Content-Length") == 1
+    assert b"\r\nDate: " in client.received
+    assert b"Keep-Alive" not in client.received
+
+
+def test_an_empty_chunk_does_not_end_a_stream(client):
+    client.server.application = streaming(b"a", b"", b"b" * 16)
+    client.send(GET)
+    client.connection.answer()
+    assert client.received.endswith(b"\r\n\r\n1\r\na\r\n10\r\n" + b"b" * 16 + b"\r\n0\r\n\r\n")
+
+
+def test_a_rejection_has_the_request_id_the_security_headers_and_the_form_of_its_path(client):
+    client.send(b"POST /facade HTTP/1.1\r\nHost: x\r\nX-Request-ID: mine\r\nContent-Length: 999999999\r\n\r\n")
+    client.server.scheduler.all([client.connection.answer])
+    head, _, body = client.received.partition(b"\r\n\r\n")
+    lines = head.decode().lower().split("\r\n")
+    assert "x-request-id: mine" in lines
+    assert "x-content-type-options: nosniff" in lines
+    assert f"content-length: {len(body)}" in lines
+    assert json.loads(body)["status"] == "failure"
+
+
+def test_a_quick_refusal_leaves_the_connection_ready_for_the_next_request(client):
+    client.send(GET)
+    assert client.connection.refuse_at_once("busy")
+    assert client.received.startswith(b"HTTP/1.1 503")
+    client.send(GET)
+    assert client.server.start.call_count == 2
+
+
+def test_a_lost_connection_is_forgotten_and_wakes_its_writer(client):
+    client.send(UPLOAD)
+    client.connection.pause_writing()
+    client.transport.is_closing.return_value = True
+    client.connection.connection_lost(None)
+    client.server.closed.assert_called_once_with(client.connection)
+    assert client.connection.closed.is_set()
+    assert client.connection.peer.is_gone()
+    assert not client.connection.busy
+    with pytest.raises(ClientDisconnected):
+        client.connection.write_soon(b"late")
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+def test_a_request_keeps_its_place_until_its_response_is_read_only_if_memory_is_short(client, is_large):
+    scheduler = client.server.scheduler
+    client.server.unread_is_large.return_value = is_large
+    client.transport.write.side_effect = lambda _data: client.connection.pause_writing()
+    client.send(GET)
+    answered = scheduler.started(client.connection.answer)
+    scheduler.sleep(0.0)
+    assert answered.done() != is_large
+    client.connection.resume_writing()
+    scheduler.wait(answered, 5)
+
+
+def test_a_spare_connection_must_send_its_request_at_once(client):
+    client.connection.spare = True
+    client.check_after(SPARE_S)
+    client.transport.close.assert_not_called()
+    client.check_after(1)
+    client.transport.close.assert_called_once()
+
+
+def test_a_crowded_server_closes_an_idle_connection_early(client):
+    client.check_after(LIMITS.receive_s + 1)
+    client.transport.close.assert_not_called()
+    client.server.crowded = True
+    client.check_after(0)
+    client.transport.close.assert_called_once()
+
+
+def test_a_read_is_larger_only_while_it_belongs_to_one_body(client):
+    assert len(client.connection.get_buffer(-1)) == READ_BYTES
+    client.send(UPLOAD.replace(b"100000", b"%d" % (2 * READ_BYTES)))
+    assert len(client.connection.get_buffer(-1)) == 2 * READ_BYTES
+
+
+LARGE_UPLOAD = UPLOAD.replace(b"100000", b"%d" % BODY_BYTES)
+
+
+@pytest.mark.parametrize("end", ["close", "eof_received"])
+def test_an_upload_that_ends_early_gives_back_its_memory(client, end):
+    client.server.body_slots = slots = threading.Semaphore(1)
+    client.send(LARGE_UPLOAD)
+    assert not slots.acquire(blocking=False)
+    getattr(client.connection, end)()
+    assert slots.acquire(blocking=False)
+    assert not client.connection.busy
+
+
+def test_a_half_closed_connection_ends_after_its_last_response(client):
+    client.send(GET)
+    assert client.connection.eof_received()
+    assert client.connection.closed.is_set()
+    client.connection.answer()
+    client.transport.close.assert_called_once()
+
+
+@pytest.mark.parametrize("error", [ConnectionAbortedError, ClientDisconnected, ZeroDivisionError])
+def test_a_response_of_known_length_that_breaks_off_closes_the_connection(client, error):
+    def application(_environ, start_response):
+        start_response("200 OK", [("Content-Length", "9")])
+        yield b"begin"
+        raise error
+
+    client.server.application = application
+    client.send(GET * 2)
+    client.connection.answer()
+    client.transport.close.assert_called_once()
+    assert not client.connection.requests
+
+
+def test_a_response_without_a_body_has_no_framing(client):
+    def application(_environ, start_response):
+        start_response("304 Not Modified", [("Content-Length", "4")])
+        return [b"body"]
+
+    client.server.application = application
+    client.send(GET)
+    client.connection.answer()
+    assert client.received.endswith(b"GMT\r\n\r\n")
+
+
+def test_a_response_waits_until_the_client_has_read_the_earlier_bytes(client):
+    scheduler = client.server.scheduler
+    client.transport.set_write_buffer_limits.assert_called_once_with(0)
+    client.connection.pause_writing()
+    written = scheduler.started(lambda: client.connection.write_soon(b"later"))
+    scheduler.sleep(0.0)
+    assert client.received == b""
+    client.connection.resume_writing()
+    scheduler.wait(written, 5)
+    assert client.received == b"later"
+
+
+def test_a_client_that_still_reads_a_response_is_not_idle(client):
+    for client.transport.get_write_buffer_size.return_value in (200, 100):
+        client.check_after(IDLE_S)
+    client.transport.close.assert_not_called()
+
+
+def test_a_client_that_expects_it_is_told_to_continue_at_once(client):
+    client.send(UPLOAD.replace(b"Host", b"Expect: 100-Continue\r\nHost"))
+    assert client.received == b"HTTP/1.1 100 Continue\r\n\r\n"

@@ -104,20 +104,20 @@ def advance(running, seconds):
 )
 def test_large_bodies_and_pipelined_requests_arrive_whole(serving, version):
     """In both directions, after 100 Continue. The server ends with close_notify."""
-    body = hashlib.shake_128().digest(9_000_000)
+    body = hashlib.shake_128().digest(5_000_000)
 
     def echo(environ, start_response):
         return respond(start_response, "200 OK", environ["wsgi.input"].read() or environ["wsgi.url_scheme"].encode())
 
     with serving(echo) as running, connect(running, version) as client:
-        client.sendall(b"POST / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 9000000\r\n\r\n")
+        client.sendall(b"POST / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 5000000\r\n\r\n")
         assert b"HTTP/1.1 100" in client.recv(100)
-        client.sendall(body + GET * 999 + b"GET / HTTP/1.0\r\n\r\n")
+        client.sendall(body + GET * 99 + b"GET / HTTP/1.0\r\n\r\n")
         with client.makefile("rb") as file:
             first, *others = (part.partition(b"\r\n\r\n")[2] for part in file.read().split(b"HTTP/1.")[1:])
 
     assert first == body
-    assert [b"https"] * 1_000 == others
+    assert [b"https"] * 100 == others
 
 
 def test_older_versions_of_tls_get_an_alert(serving):

@@ -1,10 +1,12 @@
 """Tests of facade.server.waitress_host, with stand-ins for the objects of waitress."""
 
 import socket
+import sys
 from unittest.mock import Mock
 
 import pytest
 
+from facade.peer import PEER
 from facade.server.waitress_host import WaitressHost
 
 
@@ -42,3 +44,38 @@ def test_a_client_has_left_only_when_it_has_closed_its_connection(sockets):
     theirs.close()
     assert has_left()
     assert not host.watch_client({})(), "another server tells nothing of its clients"
+
+
+def test_a_client_whose_channel_is_closed_has_left_and_a_unix_socket_has_no_address():
+    on_address = Mock()
+    request = environ(Mock(adj=Mock(threads=4), effective_host="unix"), None)
+    assert WaitressHost(10, 1.0, on_address=on_address).watch_client(request)()
+    assert request[PEER].is_gone()
+    on_address.assert_not_called()
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="only Linux has that option")
+def test_a_client_that_reads_nothing_is_limited_in_milliseconds_and_a_reset_counts_as_leaving():
+    connection = Mock(**{"recv.side_effect": ConnectionResetError})
+    assert WaitressHost(10, 2.5, on_address=Mock()).watch_client(environ(server_at(1), connection))()
+    connection.setsockopt.assert_called_once_with(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 2_500)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports a half-closed connection")
+@pytest.mark.parametrize(("unsent_bytes", "written"), [(0, b"TTP/1.1"), (1, b"HTTP/1.1")])
+def test_the_first_byte_is_sent_early_only_after_earlier_responses_and_then_not_again(sockets, unsent_bytes, written):
+    ours, theirs = sockets
+
+    class Channel:
+        server, socket, total_outbufs_len = server_at(1), ours, unsent_bytes
+
+        def write_soon(self, data):
+            self.written = data
+
+    channel = Channel()
+    request = {"waitress.client_disconnected": channel.write_soon}
+    WaitressHost(10, 1.0, on_address=Mock()).watch_client(request)
+    theirs.shutdown(socket.SHUT_WR)
+    request[PEER].probe(lambda _seconds: None)
+    channel.write_soon(b"HTTP/1.1")
+    assert channel.written == written

@@ -1,6 +1,7 @@
 """Tests of facade.server.websocket: the frames that a client gets."""
 
 import threading
+from unittest.mock import Mock
 
 import pytest
 from wsproto.connection import Connection, ConnectionType
@@ -62,3 +63,24 @@ def test_only_the_latest_ping_is_answered_and_none_of_a_client_that_does_not_rea
     channel.unread = True
     channel.send(Ping(b"3"))
     assert [] == [*channel.client.events()]
+
+
+def test_a_message_of_the_client_gets_no_answer_and_neither_does_a_ping_after_the_end(channel):
+    channel.send(TextMessage("ignored"))
+    assert [*channel.client.events()] == []
+    late_ping = channel.client.send(Ping(b"late"))
+    channel.socket.send_all([])
+    channel.socket.received(late_ping)
+    assert [type(event) for event in channel.client.events()] == [CloseConnection]
+
+
+def test_the_server_waits_for_the_confirmation_of_its_close(channel):
+    channel.closed = Mock(threading.Event, **{"is_set.return_value": False})
+    channel.socket.send_all([])
+    channel.closed.wait.assert_called_once_with(websocket.CLOSE_S)
+
+
+def test_a_ping_on_a_closed_connection_is_not_answered(channel):
+    channel.closed.set()
+    channel.send(Ping(b"late"))
+    assert [*channel.client.events()] == []

@@ -5,12 +5,13 @@ from msgspec.structs import replace
 
 from common import config
 from common.cluster.identity import profile_of
-from common.cluster.settings import DROP, NOT_SET
+from common.cluster.settings import DROP, FILTERED, NOT_SET
+from common.cluster.token_digest import UNREADABLE
 from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import ArchiveReport, Report
 from common.protocol.identity import Profile
 from common.protocol.messages import UPGRADE_ADVICE, State
-from facade.status.agreement import agreement_warnings, disagreements, filter_warnings
+from facade.status.agreement import agreement_warnings, disagreements, filter_warnings, listed_elsewhere, token_warnings
 
 
 def report(tables=None, problem=None):
@@ -78,3 +79,53 @@ def test_a_server_warns_only_if_no_node_has_its_filters():
     assert not list(filter_warnings({}, {DROP: "version 2"}))
     (warning,) = filter_warnings(nodes, {DROP: "version 2"})
     assert "version 2 at this server" in warning
+
+
+def test_an_empty_archive_does_not_show_that_the_archive_works():
+    working = report(problem="")
+    empty = replace(working, archive=replace(working.archive, messages=0))
+    denied = report(problem="access denied")
+    assert list(disagreements({"a:1": empty, "b:1": denied})) == []
+    assert list(disagreements({"a:1": working, "b:1": working})) == []
+
+
+def with_digests(**digests):
+    return {address: Profile(name="logs", token_digest=digest) for address, digest in digests.items()}
+
+
+def test_hosts_with_other_tokens_and_hosts_with_an_unreadable_file_are_named_apart():
+    unreadable, differing = token_warnings(with_digests(d="x", c=UNREADABLE, b="y", a="x", e=""))
+    assert "invalid at c," in unreadable
+    assert "at a and d, another at b:" in differing
+    assert len(list(token_warnings(with_digests(a="x", b=UNREADABLE)))) == 1
+    assert list(token_warnings(with_digests(a="x", b="x", c=""))) == []
+
+
+@pytest.mark.parametrize(
+    ("called", "node_count", "is_suspected"),
+    [("abc", 3, True), ("ab", 3, False), ("abr", 3, False), ("r", 2, True), ("", 1, False)],
+)
+def test_calls_of_another_cluster_count_if_they_reach_all_nodes_or_the_cluster_is_small(
+    called, node_count, is_suspected
+):
+    profiles = {
+        address: Profile(
+            name="logs", address=address, nodes=("a", "b", "c"), foreign_calls=address if address in called else ""
+        )
+        for address in "abcr"
+    }
+    assert listed_elsewhere(profiles, node_count) == (list(called) if is_suspected else [])
+
+
+def test_a_warning_about_filters_says_what_follows_from_the_difference():
+    usual = report()
+    other = replace(usual.profile, settings={**usual.profile.settings, DROP: "version 1"})
+    nodes = {"a:1": usual, "b:1": replace(usual, profile=other)}
+    (warning,) = agreement_warnings(nodes, [], {})
+    assert warning.endswith(FILTERED[DROP])
+    assert list(disagreements(nodes)) == []
+    assert list(filter_warnings(nodes, {})) == []
+
+
+def test_a_process_of_this_release_is_not_called_outdated():
+    assert list(agreement_warnings({}, [report(), Report(service="x", state=State.READY, version="0.3.0")], {})) == []

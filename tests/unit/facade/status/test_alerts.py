@@ -7,12 +7,22 @@ import pytest
 
 from common import ids
 from common.client.object_kinds import RULES
+from common.errors import UnavailableError
 from common.protocol.alert_rules import TOPIC, Rule, RuleEntry
 from common.protocol.alerts import AlertReport, InspectAlerts, RuleReport
 from common.protocol.content import Message
 from common.protocol.messages import LookupResult, Page, Read
 from common.protocol.search import NO_SEARCH
-from facade.status.alerts import LAG_S, MISSED_MS, RECOUNT_S, AlertInquiry, AlertStatus, alert_metrics, alert_warnings
+from facade.status.alerts import (
+    LAG_S,
+    MISSED_MS,
+    RECOUNT_S,
+    AlertInquiry,
+    AlertStatus,
+    alert_metrics,
+    alert_warnings,
+    why_unevaluated,
+)
 from facade.status.inquiry import TimedReply
 from facade.status.metrics import FacadeMetrics
 from tests.support.servers import metric_values
@@ -220,3 +230,98 @@ def test_the_rules_are_not_forgotten_while_no_logging_node_answers(cluster):
     cluster.collector.collect()
 
     assert cluster.metrics()["rules"] == 1
+
+
+def test_a_node_that_does_not_evaluate_is_no_evaluator_but_may_tell_why(cluster):
+    cluster.alerts = AlertReport(node=MESSAGES, is_evaluating=False, problem="it lost its lease")
+    status = cluster.collector.collect()
+    assert not status.safe
+    assert "alerts do not work: it lost its lease" in status.warnings
+
+
+def test_an_evaluator_without_rules_and_without_a_problem_is_believed(cluster):
+    cluster.alerts = AlertReport(node=MESSAGES, is_evaluating=True)
+    assert cluster.metrics() == {}
+    assert Read not in cluster.asked
+
+
+def test_an_evaluator_with_a_problem_still_reports_its_rules(cluster):
+    cluster.alerts = AlertReport(node=MESSAGES, is_evaluating=True, rules=cluster.alerts.rules, problem="it is slow")
+    assert cluster.collector.collect().warnings == ["alerts do not work: it is slow"]
+    assert cluster.collector.alerts.reports == cluster.alerts.rules
+
+
+def test_the_warnings_about_rules_end_when_the_nodes_have_no_rules_any_more(cluster):
+    cluster.transport.kill(MESSAGES)
+    assert not cluster.collector.collect().safe
+    cluster.reports |= dict.fromkeys(NODES, replica_report())
+    cluster.collector.collect()
+    assert cluster.collector.collect().safe
+    assert cluster.collector.alerts == AlertStatus()
+
+
+def test_one_node_that_knows_of_rules_suffices(cluster):
+    cluster.reports[NODES[0]] = replica_report()
+    assert cluster.metrics()["rules"] == 1
+
+
+def test_a_slow_count_of_the_rules_is_waited_for_once_and_not_started_twice():
+    scheduler = Mock(**{"wait.side_effect": TimeoutError, "started.return_value.done.return_value": False})
+    now_s = 0.0
+    inquiry = AlertInquiry(
+        Mock(scheduler=scheduler), Mock(replies=lambda *_, **__: {}), answer_s=0.2, clock=lambda: now_s
+    )
+    assert inquiry.status((), ()) == AlertStatus()
+    now_s += RECOUNT_S
+    inquiry.status((), ())
+    scheduler.started.assert_called_once()
+    scheduler.wait.assert_called_once_with(scheduler.started.return_value, 0.2)
+
+
+def test_warnings_have_the_right_numbers_at_their_edges():
+    assert "1,200 alert rules" in why_unevaluated(AlertStatus(rules=1_200))
+    assert ", 0 seconds ago" in warning_about(RuleReport(name="a", missed_ms=NOW_MS + 9_000))
+    assert warning_about(RuleReport(name="a", lag_s=LAG_S)).endswith("is 60 seconds behind the log")
+    assert "1 delivery of" in warning_about(RuleReport(name="a", pending=1))
+
+
+def test_the_error_of_a_broken_rule_is_not_blamed_on_its_destination():
+    rule = RuleReport(name="a", is_broken=True, error="too costly", pending=1)
+    _broken, retrying = alert_warnings(AlertStatus(rules=1, evaluators=1, reports=[rule]), NOW_MS)
+    assert "too costly" not in retrying
+
+
+def test_a_late_evaluator_that_is_listed_still_counts(cluster):
+    cluster.collector.collect()
+    cluster.transport.hang(MESSAGES)
+    assert cluster.collector.collect().safe
+
+
+def test_known_rules_are_counted_again_in_the_background_only_now_and_then_and_a_failure_changes_nothing(monkeypatch):
+    monkeypatch.setattr("facade.status.alerts.objects.read", Mock(side_effect=UnavailableError("logging-service", "")))
+    clock, scheduler, asking = Mock(return_value=0.0), Mock(), Mock()
+    inquiry = AlertInquiry(Mock(scheduler=scheduler), asking, answer_s=0.2, clock=clock)
+
+    def status(*reports):
+        asking.replies.return_value = {number: TimedReply(report, 0.0, 0) for number, report in enumerate(reports)}
+        return inquiry.status((), ())
+
+    status(AlertReport(node="a", is_evaluating=True, rules=(RuleReport(name="a"),)))
+    for clock.return_value in (0.0, RECOUNT_S - 1, RECOUNT_S):
+        status()
+    assert scheduler.started.call_count == 2
+    scheduler.wait.assert_not_called()
+    (count,) = scheduler.started.call_args.args
+    count()
+    idle = AlertReport(node="a", is_evaluating=False)
+    assert status(idle, msgspec.structs.replace(idle, problem="why")) == AlertStatus(rules=1, problem="why")
+
+
+def test_a_problem_of_alerts_is_no_warning_without_rules():
+    assert list(alert_warnings(AlertStatus(problem="why"), NOW_MS)) == []
+
+
+def test_a_rule_without_an_error_does_not_hide_that_of_another():
+    assert warning_about(RuleReport(name="a", failed=1), RuleReport(name="b", failed=1, error="down")).endswith(
+        ": down"
+    )

@@ -10,11 +10,24 @@ from structlog.testing import capture_logs
 
 from common import VERSION, ids
 from common.client.log import RetryPolicy
+from common.cluster.settings import DROP
 from common.errors import ForeignError, InvalidMessageError
-from common.protocol.admin import HazelcastMember, Health, Inspect, LeaseInfo, Leases, MapReport, Report, TopicReport
+from common.protocol.admin import (
+    ArchiveReport,
+    HazelcastMember,
+    Health,
+    Inspect,
+    LeaseInfo,
+    Leases,
+    MapReport,
+    Report,
+    Sealing,
+    TopicReport,
+)
 from common.protocol.identity import Profile
 from common.protocol.messages import Lookup, State
 from common.rpc.client import PooledTransport, WaitingTransport
+from common.security.tokens import digest_of
 from facade.client.client import Client
 from facade.scheduler import Scheduler
 from facade.status.collector import (
@@ -564,3 +577,183 @@ def test_a_sample_has_nothing_of_the_requests_before_the_last_one():
 
     assert request_rate.last().requests_per_s == 1
     assert request_rate.last().p99_ms == 1
+
+
+def test_a_full_disk_and_an_empty_map_are_not_shown_as_unknown(cluster):
+    cluster.healths[NODES[0]] = Health(0, free_bytes=0, full_s=0)
+    cluster.reports[NODES[0]] = replica_report(entries=0)
+    status = cluster.collector.collect()
+    assert status.logging_nodes[0].free_bytes == 0
+    assert status.logging_nodes[0].full_in_s == 0
+    assert status.hazelcast.entries == 0
+    assert status.hazelcast.members == [], "no node sees a member"
+
+
+def test_without_any_node_the_configured_members_are_shown_and_the_map_is_unknown(cluster):
+    profile = Profile(name="logs", token_digest=digest_of("tokens"))
+    cluster.reports[REGISTRY] = Report(service="x", state=State.READY, profile=profile)
+    cluster.leases = [lease._replace(listed=False) for lease in cluster.leases]
+    for node in NODES:
+        cluster.transport.kill(node)
+    status = cluster.collector.collect()
+    assert [member.address for member in status.hazelcast.members] == ["m:1", "m:2", "m:3"]
+    assert status.hazelcast.entries is None
+    assert status.hazelcast.summary == ""
+    assert status.engine == ""
+    assert status.warnings == [], "no node can accept a revocation"
+
+
+def test_a_node_is_shown_with_the_requests_and_latencies_of_this_server(cluster):
+    for milliseconds in range(100):
+        cluster.client.statistics.record(NODES[0], milliseconds / 1_000)
+    cluster.client.statistics.nodes[NODES[0]].failures.update(timeout=2, unreachable=1)
+    used, unused, _ = cluster.collector.collect().logging_nodes
+    assert used.served == 100
+    assert used.errors == 3
+    assert used.p50_ms == 50
+    assert used.p99_ms == 99
+    assert used.round_trip_ms == 0
+    assert unused.p50_ms is None
+
+
+def test_a_lease_has_no_age_while_no_registry_answers_and_only_this_server_has_a_known_version(cluster):
+    lease = LeaseInfo("facade", FACADE, True, True, True, 0.0)
+    cluster.leases += [lease, lease._replace(address="other:1")]
+    own, other = cluster.collector.collect().facades
+    assert own.lease_age_s == 0
+    assert own.version == VERSION
+    assert other.version == ""
+    assert FACADE not in [address for address, _ in cluster.transport.called]
+    for registry in (REGISTRY, OTHER_REGISTRY):
+        cluster.transport.kill(registry)
+    assert cluster.collector.collect().facades[0].lease_age_s is None
+
+
+def test_a_process_that_has_left_and_returns_is_up_since_its_return(cluster):
+    cluster.reports[MESSAGES] = Report(service="x", state=State.READY, since_ms=1_000)
+    cluster.collector.collect()
+    lease = cluster.leases.pop()
+    assert cluster.collector.collect().messages_nodes == []
+    cluster.leases.append(lease)
+    cluster.reports[MESSAGES] = Report(service="x", state=State.READY, since_ms=2_000)
+    assert cluster.collector.collect().messages_nodes[0].since == ids.text_of_ms(2_000)
+
+
+def test_the_health_of_a_dead_node_does_not_return_with_its_successor(cluster):
+    cluster.healths[NODES[0]] = Health(0, free_bytes=10**12)
+    cluster.collector.collect()
+    cluster.healths.clear()
+    cluster.transport.kill(NODES[0])
+    cluster.collector.collect()
+    cluster.transport.revive(NODES[0])
+    assert cluster.collector.collect().logging_nodes[0].free_bytes is None
+
+
+def test_the_status_has_the_warnings_of_this_server_first_and_then_those_of_every_kind(cluster):
+    sizes = dict.fromkeys(("messages", "size_bytes", "copied_bytes", "waiting", "requests", "received_bytes"), 0)
+    cluster.healths[NODES[0]] = Health(0, free_bytes=0)
+    cluster.reports[NODES[0]] = replica_report(
+        profile=Profile(name="logs"),
+        archive=ArchiveReport(**sizes, lag_s=0.0, problem="denied"),
+        sealing=Sealing.ON,
+        sealing_reason="no room",
+        map=MapReport(shares=(), unverified_s=99.0),
+    )
+    own = []
+    collector = StatusCollector(
+        cluster.client,
+        settings={DROP: "version 1"},
+        warnings=own,
+        auth_warnings=lambda: ["tokens are unreadable"],
+        clock=lambda: cluster.now_s,
+        now_ms=lambda: int(1_000 * cluster.now_s),
+    )
+    own.append("the port is open")
+    expected = ("port is open", "version 1", "unreadable", "almost full", "local_gb", "no room", "denied", "incomplete")
+    for words, warning in zip(expected, collector.collect().warnings, strict=True):
+        assert words in warning
+
+
+def test_a_map_without_a_feeder_is_a_warning_of_the_status(cluster):
+    cluster.reports[NODES[0]] = replica_report(engine="hazelcast")
+    cluster.reports[NODES[1]] = replica_report(engine="hazelcast", members=(HazelcastMember("u1", "m:1", 271),))
+    assert "no node feeds" in cluster.collector.collect().warnings[-1]
+
+
+def test_nodes_with_different_promises_are_not_safe(cluster):
+    for node, value in zip(NODES, "122", strict=True):
+        cluster.reports[node] = replica_report(profile=Profile(name="logs", settings={"[storage] min_in_sync": value}))
+    status = cluster.collector.collect()
+    assert not status.safe
+    assert "min_in_sync" in status.reason
+
+
+@pytest.mark.parametrize("change", ["none", "failed request", "lapsed lease", "own warning", "token warning"])
+def test_a_healthy_single_host_is_asked_again_early_only_after_a_change(cluster, change):
+    cluster.leases = [cluster.leases[0], cluster.leases[-1]]
+    cluster.reports[NODES[0]] = replica_report(in_sync=NODES[:1], since_ms=ids.HIGHEST_MS)
+    cluster.client.statistics.record(NODES[0], 0.001)
+    warnings = {"own warning": [], "token warning": []}
+    collector = StatusCollector(
+        cluster.client,
+        warnings=warnings["own warning"],
+        auth_warnings=warnings["token warning"].copy,
+        is_single_host=lambda: True,
+        clock=lambda: cluster.now_s,
+    )
+    collector.watch()
+    before = collector.last
+    if change == "failed request":
+        cluster.client.statistics.nodes[NODES[0]].failures["timeout"] += 1
+    elif change == "lapsed lease":
+        cluster.leases[-1] = cluster.leases[-1]._replace(alive=False)
+    elif change in warnings:
+        warnings[change].append("something is wrong")
+    cluster.now_s += 1.0
+    collector.watch()
+    assert (collector.last is before) == (change == "none")
+
+
+def test_a_new_warning_about_tokens_is_logged_also_after_the_first_status(cluster, logged):
+    warnings = []
+    collector = StatusCollector(cluster.client, auth_warnings=warnings.copy)
+    collector.status()
+    warnings.append("unreadable")
+    for _ in range(2):
+        collector.status(max_age_s=-1)
+    assert [line["reason"] for line in logged if line["log_level"] == "warning"] == ["unreadable"]
+
+
+def test_samples_have_their_times_and_the_first_one_does_not_exaggerate_the_rate():
+    clock = ManualClock(0.0)
+    request_rate = RequestRate(clock, now_ms=lambda: int(1_000 * clock.now_s))
+    request_rate.record(0.001)
+    clock.now_s = 0.5
+    assert request_rate.last().requests_per_s == 1
+    clock.now_s = 1.5
+    request_rate.last()
+    assert [sample.time for sample in request_rate.samples()] == [ids.text_of_ms(500), ids.text_of_ms(1_500)]
+
+
+def test_the_request_rate_is_sampled_also_while_the_nodes_are_not_asked(cluster):
+    cluster.collector.request_rate = RequestRate(lambda: cluster.now_s)
+    for _ in range(3):
+        cluster.now_s += 1.0
+        cluster.collector.watch()
+    assert len(cluster.collector.request_rate.samples()) == 3
+
+
+def test_the_id_of_the_cluster_comes_from_any_node_that_has_one(cluster):
+    cluster.reports[NODES[1]] = replica_report(profile=Profile(name="logs", cluster_id="own"))
+    assert cluster.collector.collect().cluster_id == "own"
+
+
+def test_a_process_is_up_since_this_server_noticed_it_unless_it_tells_that_at_the_first_collection(
+    cluster, monkeypatch
+):
+    monkeypatch.setattr(ids, "now_ms", lambda: 9_000)
+    cluster.transport.kill(NODES[0])
+    cluster.collector.collect()
+    cluster.reports[NODES[0]] = replica_report(since_ms=1_000)
+    cluster.transport.revive(NODES[0])
+    assert {node.since for node in cluster.collector.collect().logging_nodes} == {ids.text_of_ms(9_000)}

@@ -7,11 +7,15 @@ from common.protocol.admin import ArchiveReport, HazelcastMember, MapReport, Rep
 from common.protocol.messages import State
 from facade.status.judgement import (
     BURST,
+    INCOMPLETE_S,
+    SOON_S,
     archive_warnings,
     changes,
     clock_warnings,
     disk_warnings,
+    duration,
     feeder_warnings,
+    is_one_copy,
     map_warnings,
     member_warnings,
     sealing_warnings,
@@ -367,3 +371,92 @@ def test_a_new_reason_against_safety_is_an_event():
 def test_old_failures_are_no_new_burst():
     before, after = (cluster_status(logging_nodes=[node_status(A, errors=errors)]) for errors in (BURST, BURST + 1))
     assert [] == list(changes(before, after))
+
+
+@pytest.mark.parametrize(
+    ("seconds", "text"),
+    [(119, "119 seconds"), (120, "2 minutes"), (7_140, "119 minutes"), (7_200, "2 hours"), (2 * DAY_S, "2 days")],
+)
+def test_a_duration_has_the_largest_unit_that_fits_twice(seconds, text):
+    assert duration(seconds) == text
+
+
+def test_a_registry_that_stays_down_is_no_new_event():
+    status = cluster_status(registries=[DEAD_REGISTRY])
+    assert list(changes(status, status)) == []
+
+
+def test_an_event_has_the_time_and_the_figures_of_its_change():
+    before = cluster_status(logging_nodes=[node_status(A, errors=2)], time="earlier")
+    after = cluster_status(logging_nodes=[node_status(A, errors=9)], hazelcast=members(90, 180))
+    burst, left, moved = changes(before, after)
+    assert burst.time == TIME
+    assert burst.text.startswith("7 requests")
+    assert left.text.endswith(": 2")
+    assert moved.text.endswith(": m:2 90 -> 180")
+
+
+def test_a_suspect_that_is_not_ready_is_reported_with_its_state():
+    after = cluster_status(logging_nodes=[node_status(A, status="suspect", state="joining"), *WELL[1:]])
+    assert [event.kind for event in changes(cluster_status(), after)] == ["node-changed"]
+
+
+def test_one_copy_needs_exactly_one_node_and_a_registry():
+    alone = [node_status(A, in_sync=[A])]
+    assert is_one_copy(alone, registry_answers=True)
+    assert not is_one_copy(alone, registry_answers=False)
+    assert not is_one_copy(WITHOUT_C, registry_answers=True)
+    assert not is_one_copy([], registry_answers=True)
+
+
+def test_warnings_about_disks_and_the_map_begin_at_their_limits():
+    assert list(disk_warnings([node_status(A, full_in_s=SOON_S)])) == []
+    assert len(list(disk_warnings([node_status(A, full_in_s=SOON_S, free_bytes=0)]))) == 1
+    assert len(list(disk_warnings([node_status(A, full_in_s=SOON_S - 1, free_bytes=0)]))) == 1
+    assert list(map_warnings({A: report("", map=MapReport(shares=(), unverified_s=INCOMPLETE_S))}))
+
+
+def test_a_server_without_an_address_is_still_told_that_its_clock_is_wrong():
+    (warning,) = clock_warnings(clocks(20.0, 25.0, None), "")
+    assert "this server is 22 seconds behind" in warning
+
+
+@pytest.mark.parametrize(
+    ("figures", "words"),
+    [({}, "it has all messages"), ({"damaged_objects": 1}, "slow; reads of 1 damaged or missing object may")],
+)
+def test_an_archive_that_fails_without_a_lag_is_not_called_behind(figures, words):
+    (warning,) = archive_warnings({A: with_archive("slow", **figures)})
+    assert words in warning
+
+
+def test_the_advice_to_seal_promises_no_negative_saving():
+    (advice,) = sealing_warnings({A: report("", sealing=Sealing.OPT_IN, journal_bytes=2 * 10**6, key_bytes=10**7)})
+    assert "about 0.0 MB of 2.0 MB" in advice
+
+
+@pytest.mark.parametrize(
+    "reports",
+    [
+        {A: report(""), B: report("")},
+        {A: report("", "m:7"), B: report("", "m:7")},
+        {A: report("", engine="embedded"), B: report("", "m:7")},
+    ],
+    ids=["none", "all", "all with that engine"],
+)
+def test_no_feeder_is_missed_if_the_nodes_agree_on_whether_they_reach_the_map(reports):
+    assert list(feeder_warnings(WELL[:2], reports)) == []
+
+
+def test_an_unlisted_node_without_a_report_is_not_taken_for_the_feeder():
+    assert list(feeder_warnings([*WELL[:2], FENCED], {A: report(""), B: report("", "m:7")}))
+
+
+def test_a_node_that_does_not_wait_for_a_later_one_is_out_of_sync():
+    (reason,) = why_not_safe([node_status(A, in_sync=[A, B]), *WELL[1:]], registry_answers=True)
+    assert f"{A} and {C} are not in sync" in reason
+
+
+def test_a_node_without_a_set_does_not_hide_a_fenced_replica_by_its_higher_term():
+    after = cluster_status(logging_nodes=[*WITHOUT_FENCED, node_status(C, in_sync=[], term=99)])
+    assert [event.kind for event in changes(cluster_status(), after)] == ["replica-fenced"]

@@ -1,14 +1,19 @@
 """Tests of facade.status.metrics: what Prometheus scrapes from a facade."""
 
+from unittest.mock import Mock
+
 import pytest
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as openmetrics_families
 from prometheus_client.parser import text_string_to_metric_families as text_families
 
 from common import ids
 from common.errors import KeyConflictError
+from common.protocol.admin import Health
 from common.protocol.content import Message
+from facade.status.metrics import FacadeMetrics
 from tests.support.facade import NODES, OTHER_REGISTRY, REGISTRY, MemorySystem
 from tests.support.servers import metric_values
+from tests.unit.facade.status.test_collector import MemoryCluster, replica_report
 
 
 def test_labels_are_bounded():
@@ -97,3 +102,29 @@ def test_a_scraper_gets_the_format_that_it_prefers(http, accept, media_type):
     assert media_type == scraped.headers["content-type"]
     assert 1.0 == samples["threefold_http_requests_total"].value
     assert scraped.text.endswith("# EOF\n") is (media_type == OPENMETRICS)
+
+
+def test_each_figure_of_a_node_has_its_own_metric():
+    cluster = MemoryCluster()
+    cluster.healths[NODES[0]] = Health(1_000, free_bytes=2, full_s=3)
+    cluster.reports[NODES[0]] = replica_report(key_bytes=4, erasure_bytes=5)
+    for _ in range(6):
+        cluster.client.statistics.record(NODES[0], 0.001)
+    cluster.client.session.resets = 7
+    cluster.collector.status()
+    values = metric_values(FacadeMetrics(cluster.collector).text().decode())
+    names = ("clock_ahead_seconds", "disk_free_bytes", "disk_full_seconds", "key_bytes", "erasure_bytes")
+    for expected, name in enumerate((*names, "answers_total"), 1):
+        assert values[f'threefold_node_{name}{{node="{NODES[0]}"}}'] == expected, name
+    assert values["threefold_session_resets_total"] == 7
+
+
+def test_a_request_is_in_flight_until_it_ends_and_counts_for_the_rate_only_if_it_is_about_messages(system):
+    system.collector.request_rate = Mock()
+    metrics = FacadeMetrics(system.collector)
+    for _ in range(3):
+        metrics.request_began()
+    metrics.request_ended("GET", "/facade", 200, 0.5, in_history=True)
+    metrics.request_ended("GET", "/livez", 200, 0.25, in_history=False)
+    assert metric_values(metrics.text().decode())["threefold_http_requests_in_flight"] == 1
+    system.collector.request_rate.record.assert_called_once_with(0.5)

@@ -14,7 +14,7 @@ from common.protocol.admin import AbsentHost, Report, TopicReport
 from common.protocol.messages import State
 from facade.status.judgement import full_disk_advice
 from facade.status.metrics import FacadeMetrics
-from facade.status.topics import cluster_command, combined, plain_command, topic_warnings
+from facade.status.topics import cluster_command, combined, plain_command, statuses, topic_warnings
 from scripts.launcher.confirmation import parse_limits
 from scripts.shared import output
 from tests.support.servers import metric_values
@@ -268,3 +268,56 @@ def test_a_topic_is_declared_if_any_host_declares_it():
     _, status = collected((AUDIT,), (changed(AUDIT, declared=False),), (AUDIT,))
 
     assert status["topics"][0]["declared"] is True
+
+
+def test_each_figure_and_setting_of_a_topic_has_its_place_in_the_status():
+    empty, audit = statuses([TopicReport(topic=""), changed(AUDIT, retention_gb=5.0, erasable=False, declared=False)])
+    assert empty.oldest == ""
+    assert audit.retention_gb == 5
+    assert not audit.erasable
+    assert not audit.declared
+
+
+def test_a_warning_explains_three_limits_and_its_command_confirms_all():
+    topics = [TopicReport(topic=name, retention_days=1.0, retention_gb=2.0, absent=(absent(),)) for name in "ab"]
+    topics = tuple(changed(topic, in_force=TopicSettings()) for topic in topics)
+    (warning,) = topic_warnings({"a:1": Report(service="x", state=State.READY, topics=topics)}, plain_command)
+    explanation, command, _ = warning.split("`")
+    assert "its last settings keep more" in explanation
+    assert explanation.count("is off") == 3
+    assert "1 more" in explanation
+    assert command.count("=") == 4
+
+
+def test_a_dead_host_holds_up_nothing_that_the_running_hosts_do_not_want():
+    topic = TopicReport(topic="a", erasable=False, needs_clock=True, absent=(absent(erasable=False),))
+    assert warnings_about(changed(topic, in_force=settings_of(topic))) == []
+
+
+def test_the_time_counts_as_confirmed_once_any_node_has_a_confirmation():
+    waiting = changed(AUDIT, absent=(absent(retention_days=400.0),), needs_clock=True, in_force=settings_of(AUDIT))
+    assert warnings_about(waiting, changed(waiting, needs_clock=False)) == []
+
+
+def test_the_settings_of_a_dead_host_are_unknown_if_any_node_lacks_them():
+    known = changed(AUDIT, absent=(absent(),), in_force=TopicSettings())
+    (warning,) = warnings_about(known, changed(known, absent=(absent(is_known=False),)))
+    assert "its settings are unknown" in warning
+
+
+def test_while_no_node_is_ready_the_joining_ones_tell_the_limits_in_force():
+    joining = node_with(changed(AUDIT, in_force=TopicSettings(retention_days=500.0)), State.JOINING)
+    assert combined({"a:1": joining})[0].retention_days == 500
+
+
+def test_no_limit_is_in_force_while_a_running_host_lacks_the_topic_whatever_its_peers_apply():
+    applying = changed(AUDIT, in_force=settings_of(AUDIT))
+    nodes = {"a:1": node_with(applying), "b:1": node_with(changed(applying, declared=False), State.JOINING)}
+    (topic,) = combined(nodes)
+    assert topic.retention_days == 0
+    assert not topic.erasable
+
+
+def test_a_limit_of_size_does_not_wait_for_the_time():
+    topic = TopicReport(topic="a", retention_gb=2.0, needs_clock=True, absent=(absent(retention_gb=2.0),))
+    assert warnings_about(changed(topic, in_force=settings_of(topic))) == []

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 
@@ -57,3 +58,43 @@ def test_every_field_and_parameter_is_described(document):
     for operations in document["paths"].values():
         for operation in operations.values():
             assert all(parameter["description"] for parameter in operation["parameters"])
+
+
+def test_every_reference_leads_to_a_schema(document):
+    references = set(re.findall(r'"\$ref":"([^"]+)"', openapi.description().decode()))
+    assert references
+    assert references <= {f"#/components/schemas/{name}" for name in document["components"]["schemas"]}
+
+
+def test_an_operation_requires_the_parameters_of_its_path_and_those_that_it_declares(document):
+    def required(path):
+        return [
+            parameter["name"] for parameter in document["paths"][path]["get"]["parameters"] if parameter["required"]
+        ]
+
+    assert required("/v1/messages") == []
+    assert required("/v1/messages/{message_id}") == ["message_id"]
+    assert required("/loki/api/v1/query") == ["query"]
+
+
+def test_an_operation_has_its_body_its_responses_and_its_links(document):
+    messages = document["paths"]["/v1/messages"]
+    assert "requestBody" not in messages["get"]
+    assert "application/json" in messages["post"]["requestBody"]["content"]
+    assert "X-Logging-Node" in messages["post"]["responses"]["201"]["headers"]
+    assert [*messages["post"]["responses"]["201"]["links"]] == ["getMessage"]
+    assert "links" not in messages["post"]["responses"]["200"]
+    assert "links" not in document["paths"]["/v1/tokens/{token_name}"]["put"]["responses"]["201"]
+    assert "application/x-protobuf" in document["paths"]["/v1/logs"]["post"]["responses"]["500"]["content"]
+
+
+def test_operations_on_messages_are_grouped_apart_from_those_of_operators(document):
+    assert document["paths"]["/v1/counts"]["get"]["tags"] == ["messages"]
+    assert document["paths"]["/v1/messages/{message_id}"]["delete"]["tags"] == ["messages"]
+    assert document["paths"]["/livez"]["get"]["tags"] == ["operation"]
+
+
+def test_the_document_is_served_and_must_be_revalidated(http):
+    response = http.simulate_get("/openapi.json")
+    assert response.content == openapi.description()
+    assert response.headers["cache-control"] == "no-cache"

@@ -1,5 +1,7 @@
 """Tests of facade.api.page."""
 
+import base64
+import gzip
 import hashlib
 import re
 
@@ -33,3 +35,19 @@ def test_a_browser_must_revalidate_an_asset_and_is_told_of_a_missing_one():
     assert "no-cache" == asset({"name": name}).headers["Cache-Control"]
     assert "text/javascript" == asset({"name": name}).media_type
     assert 404 == asset({"name": "index.html"}).status
+
+
+def test_a_page_has_a_tag_of_its_content_and_the_same_compressed_form_at_every_server():
+    documents = pages.page_documents()
+    index, api = documents["/"]({}), documents["/api"]({})
+    assert index.etag not in ("", api.etag)
+    assert gzip.decompress(index.gzipped) == index.body
+    assert index.gzipped[4:8] == bytes(4), "the header has no time"
+    assert index.headers["Content-Security-Policy"] == pages.content_security_policy(index.body)
+
+
+def test_the_only_inline_script_that_a_page_may_run_is_its_import_map():
+    digest = base64.b64encode(hashlib.sha256(b"\n{}\n").digest()).decode()
+    page = b'<script>other()</script><script type="importmap">\n{}\n</script><script>later()</script>'
+    assert f"script-src 'self' 'sha256-{digest}';" in pages.content_security_policy(page)
+    assert "script-src 'self';" in pages.content_security_policy(b"<script>other()</script>")
