@@ -137,9 +137,9 @@ def test_topics_times_and_tokens_narrow_an_erasure(log, request_, left):
     assert left == log.left()
 
 
-@pytest.mark.parametrize(
-    "request_",
-    [
+def test_a_request_that_may_be_a_mistake_erases_nothing(log):
+    """It is refused, and leaves no record."""
+    mistakes = [
         *({"query": text} for text in ("", "  ", "*", '""', "-user=ada", "NOT secret", "user=ada OR -x", "user=(ada")),
         *({"topic": name} for name in ("", [], "nope", "_erasures", None)),
         *({"confirm": value} for value in ("true", "", 1)),
@@ -148,11 +148,9 @@ def test_topics_times_and_tokens_narrow_an_erasure(log, request_, left):
         {"from": ""},
         {"url": "/v1/erasures?to=1h"},
         {"token": "webmaster", "topic": "default"},
-    ],
-)
-def test_a_request_that_may_be_a_mistake_erases_nothing(log, request_):
-    """It is refused, and leaves no record."""
-    assert 400 == log.post(**{"confirm": True} | request_).status_code
+    ]
+    for mistake in mistakes:
+        assert 400 == log.post(**{"confirm": True} | mistake).status_code, mistake
     assert 8 == len(log.left())
     assert [] == log.records()
 
