@@ -2,15 +2,17 @@
 
 import asyncio
 from pathlib import Path
+from unittest.mock import Mock
 
 import click
 import pytest
 from click.testing import CliRunner
 
 from common import config
-from common.config.live import IGNORED_EDIT, LiveConfig
+from common.config.live import IGNORED_EDIT, DestinationKinds, LiveConfig
 from common.config.schema import is_secret
 from common.errors import ConfigError
+from common.topics import FilterSettings, TopicSettings
 from scripts.launcher.processes import ROOT
 from tests.support.virtual_time import in_virtual_time
 
@@ -352,6 +354,28 @@ def test_a_running_process_follows_valid_edits_of_the_destinations_only(tmp_path
         ({"notify": {"ops": EMAIL | {"to": [""]}}}, "needs from and to"),
         ({"notify": {"ops": EMAIL | {"from": ""}}}, "needs from and to"),
         ({"notify": {"ops": {"kind": "slack", "url_env": "U", "user": "u", "password_env": "P"}}}, "does not use"),
+        ({"storage": {"mask_patterns": [r"\p{L}{1,99}"]}}, "too large"),
+        ({"storage": {"mask_patterns": ["\bpin"]}}, "as a backspace"),
+        ({"storage": {"mask_patterns": [r"pin\\d+"]}}, "each backslash once"),
+        ({"storage": {"mask_patterns": ["/pin/i"]}}, "without slashes"),
+        ({"storage": {"mask_patterns": ["(?<=pin)1"]}}, "cannot look ahead"),
+        ({"storage": {"mask_patterns": [r"\b"]}}, "matches the empty text"),
+        ({"storage": {"mask_fields": ["pin", "pin:"]}}, r"\[storage\] mask_fields has 'pin:'"),
+        ({"storage": {"mask_fields": ["user.-"]}}, "the name of a field"),
+        ({"storage": {"mask_fields": ["*.pin"]}}, "without the dot"),
+        ({"storage": {"mask_fields": ["/pin/"]}}, "must be one name"),
+        ({"storage": {"mask_fields": ["pin|token"]}}, "must be one name"),
+        ({"storage": {"drop": ["(open"]}}, "drop has"),
+        ({"storage": {"seal": 3}}, "true or false"),
+        ({"topics": 3}, "only tables"),
+        ({"topics": {"web": {}, "retention_days": 3}}, "only tables"),
+        ({"facade": {"deadline_s": 0}}, "over 0, at most 600"),
+        ({"facade": {"hosts": 3}}, "a list of 0 to 100"),
+        ({"facade": {"hosts": ["a.test", "b:1"]}}, "has 'b:1'"),
+        ({"registry": {"addresses": ["127.0.0.1:5701"]}}, "its own address"),
+        ({"metrics": {"logging-service": ["a:1", "a:2", "a:1"]}}, "its own address"),
+        ({"alerts": {"public_url": "logs.test"}}, "public_url must begin"),
+        ({"alerts": {"heartbeat_url_file": "url", "heartbeat_url_env": "URL"}}, "has both"),
         ({"storage": {"mask_patterns": ["x*"]}}, "matches the empty text"),
         ({"topics": {"web": {"mask_patterns": [r"\w+"]}}}, r"\[topics.web\].*every word"),
     ],
@@ -400,6 +424,8 @@ def test_a_heartbeat_may_be_configured_in_any_way(key):
         {"facade": {"attempt_timeout_s": 2, "deadline_s": 2, "address": "127.0.0.1:65535"}},
         {"limits": {"message_bytes": 2_000, "body_bytes": 2_000, "batch_bytes": 2_000}},
         {"hazelcast": {"heap_mb": 100, "map_mb": 40}},
+        {"hazelcast": {"heap_mb": 100, "map_mb": 400, "launch": False}},
+        {"storage": {"mask_patterns": ["[0-9]+"]}},
         {"topics": {f"t{number}": {} for number in range(100)}},
         {"storage": {"mask_fields": ["*token*", "a" * 128]}},
         {"notify": {"ops": {"kind": "pagerduty", "token_env": "KEY"}, "mail": EMAIL}},
@@ -428,3 +454,148 @@ def test_a_secret_is_not_shown_not_even_in_an_error(heading, key):
     with pytest.raises(ConfigError, match=key) as caught:
         config.check({table: {name: {key: ["hunter2"]}} if name else {key: ["hunter2"]}})
     assert "hunter2" not in str(caught.value)
+
+
+WEBHOOK = {"kind": "webhook", "url": "https://ops.test/"}
+LOGIN = {"user": "ann", "password_env": "PASSWORD"}
+
+
+@pytest.mark.parametrize(
+    ("destination", "message"),
+    [
+        ({"url_env": "URL"}, "has no kind: it must be alertmanager or"),
+        ({"kind": "webhook"}, "needs url"),
+        (WEBHOOK | {"url_file": "url"}, "both url and url_file"),
+        (WEBHOOK | {"token_file": "token", "token_env": "TOKEN"}, "both token_file and token_env"),
+        ({"kind": "webhook", "url_file": "https://ops.test/"}, "url_file must be the path"),
+        (WEBHOOK | {"token_env": "a-secret"}, "token_env must be the name"),
+        (WEBHOOK | {"token_env": "threefold_token"}, "token_env must be the name"),
+        (WEBHOOK | {"url": "smtp://ops.test"}, "must begin with https"),
+        (WEBHOOK | {"url": "https:///path"}, "and a host"),
+        (WEBHOOK | {"url": "https://ops.test/a b"}, "percent-encode"),
+        (WEBHOOK | {"url": "https://ops.test:port/"}, "invalid host or port"),
+        (EMAIL | {"url_env": "", "url": "https://ops.test/"}, "must begin with smtp"),
+        (WEBHOOK | {"user": "ann"}, "needs both user"),
+        (WEBHOOK | {"password_env": "PASSWORD"}, "needs both user"),
+        (WEBHOOK | LOGIN | {"token_env": "TOKEN"}, "both token_env and password_env"),
+        ({"kind": "pagerduty"}, "needs token_file"),
+        ({"kind": "telegram", "token_env": "TOKEN"}, "needs chat_id"),
+        (WEBHOOK | {"from": "a@ops.test"}, "has from, which"),
+        (WEBHOOK | {"to": ["a@ops.test"]}, "has to, which"),
+        (WEBHOOK | {"starttls": False}, "has starttls, which"),
+        (WEBHOOK | {"chat_id": 5}, "has chat_id, which"),
+        (WEBHOOK | {"kind": "ntfy", "summaries": True}, "has summaries, which"),
+        (EMAIL | {"token_env": "TOKEN"}, "has token_env, which"),
+        *((WEBHOOK | {"kind": kind, "token_env": "TOKEN"}, "has token_env, which") for kind in ("slack", "discord")),
+        *((WEBHOOK | LOGIN | {"kind": kind}, "has password_env, which") for kind in ("teams", "discord", "pagerduty")),
+    ],
+)
+def test_a_destination_that_cannot_work_is_named_with_its_key(destination, message):
+    with pytest.raises(ConfigError, match=rf"\[notify.second\].*{message}"):
+        config.check({"notify": {"first": WEBHOOK | LOGIN | {"summaries": True}, "second": destination}})
+
+
+def test_a_public_url_has_at_most_500_characters():
+    url = "https://logs.test/".ljust(500, "x")
+    assert url == config.check({"alerts": {"public_url": url}}).alerts.public_url
+    with pytest.raises(ConfigError, match="at most 500"):
+        config.check({"alerts": {"public_url": f"{url}x"}})
+
+
+def test_a_variable_does_not_hide_that_a_table_is_none(load):
+    with pytest.raises(ConfigError, match="must be a table"):
+        load("facade = 3", THREEFOLD_FACADE__THREADS="7")
+
+
+def test_a_variable_may_have_several_patterns_as_an_array(load):
+    loaded = load("# defaults", THREEFOLD_STORAGE__MASK_PATTERNS="['x[0-9]{1,3}', 'y[0-9]']")
+    assert ("x[0-9]{1,3}", "y[0-9]") == loaded.storage.mask_patterns
+
+
+def test_each_topic_has_its_own_limits_and_filters():
+    topics = {"audit": {"retention_gb": 3, "erasable": False}, "web": {"drop": ["topic=web"]}}
+    settings = config.check(
+        {"storage": {"retention_days": 1, "retention_gb": 2, "mask_fields": ["pin"]}, "topics": topics}
+    )
+    assert TopicSettings(retention_days=1, retention_gb=2) == settings.all_topics[""]
+    assert TopicSettings(retention_gb=3, erasable=False) == settings.all_topics["audit"]
+    assert {"": FilterSettings(mask_fields=("pin",)), "web": FilterSettings(drop=("topic=web",))} == settings.filters
+
+
+def test_a_key_is_set_only_in_its_own_table(tmp_path):
+    path, environ = tmp_path / "config.toml", {"THREEFOLD_FACADE__WORKERS": "1", "THREEFOLD_LOGS__TEXTS": "true"}
+    path.write_text("[storage]\nseal = 'auto'")
+    assert config.is_set(path, environ, "storage", "seal")
+    assert config.is_set(path, environ, "logs", "texts")
+    assert not config.is_set(path, environ, "storage", "directory")
+    assert not config.is_set(path, environ, "facade", "threads")
+
+
+def test_other_addresses_of_one_service_replace_those_of_the_file_and_are_checked():
+    settings = config.check({"facade": {"threads": 3}})
+    changed = config.with_service_ips(settings, {"messages-service": ["a:1"]})
+    assert config.ServiceIps(messages_service=("a:1",)) == changed.service_ips
+    assert 3 == changed.facade.threads
+    with pytest.raises(ConfigError, match="its own address"):
+        config.with_service_ips(settings, {"messages-service": [settings.facade.address]})
+
+
+def test_named_tables_are_listed_under_their_headings():
+    tables = {"storage": {"seal": True}, "topics": {"web": {"erasable": False}}}
+    assert {"storage": {"seal": True}, "topics.web": {"erasable": False}} == config.by_heading(tables)
+    assert not is_secret("archive", "url")
+    assert not is_secret("notify.ops", "kind")
+
+
+def test_tokens_or_single_sign_on_authenticate_clients():
+    assert not config.Config().authenticates_clients
+    assert config.check({"security": {"tokens": "tokens.toml"}}).authenticates_clients
+    assert config.Config(sso=config.schema.SsoSettings(secret_sha256="0" * 64)).authenticates_clients
+
+
+def test_a_facade_with_a_certificate_is_reached_by_https_and_keeps_a_copy_by_its_port():
+    assert "https://127.0.0.1:5000/" == config.Facade(tls_cert="cert.pem").local_url
+    assert Path("/etc/data/facade-81.crt") == config.certificate_copy(config.Config(), Path("/etc"), "[::1]:81")
+
+
+def test_an_account_without_a_home_has_its_state_among_the_temporary_files(monkeypatch):
+    monkeypatch.setattr(Path, "home", Mock(side_effect=RuntimeError))
+    assert Path("/scratch") == config.state_folder({"TMPDIR": "/scratch"}).parent
+
+
+def test_only_the_file_beside_the_sources_is_that_of_a_checkout(tmp_path):
+    assert config.is_of_checkout(config.CHECKOUT)
+    assert not config.is_of_checkout(config.CHECKOUT.with_name("other.toml"))
+    assert not config.is_of_checkout(tmp_path / "config.toml")
+
+
+def test_destinations_follow_a_file_that_appears_later_and_needs_the_environment(tmp_path):
+    path = tmp_path / "config.toml"
+    kinds = DestinationKinds(LiveConfig(config.Config(), path, {"THREEFOLD_FACADE__TLS_KEY": "key.pem"}))
+    assert 0 == len(kinds)
+    path.write_text('[facade]\ntls_cert = "cert.pem"\n[notify.ops]\nkind = "ntfy"\nurl_env = "URL"')
+    assert {"ops": "ntfy"} == dict(kinds)
+    assert 1 == len(kinds)
+
+
+def test_a_configuration_that_is_no_regular_file_is_not_read_again(tmp_path):
+    assert not LiveConfig(config.Config(), tmp_path).is_invalid
+
+
+def test_known_variables_of_other_purposes_cause_no_warning(logged):
+    assert () == config.overrides({config.ADDRESS: "a:1", "THREEFOLD_QUIET_SERVICE_HOST": "10.0.0.1"})
+    assert [] == logged
+
+
+@pytest.mark.parametrize("pattern", ["[0]", "['\"]pin"])
+def test_a_pattern_in_brackets_is_no_array(pattern):
+    (override,) = config.overrides({"THREEFOLD_STORAGE__MASK_PATTERNS": pattern})
+    assert [pattern] == override.value
+
+
+def test_a_variable_keeps_its_case_and_only_a_topic_cannot_be_named_default():
+    settings = config.check(
+        {"facade": {"hosts": "Logs.test"}, "sso": {"user_header": "123"}, "notify": {"default": WEBHOOK}}
+    )
+    assert ("Logs.test",) == settings.facade.hosts
+    assert "123" == settings.sso.user_header

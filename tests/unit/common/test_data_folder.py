@@ -1,9 +1,11 @@
 """Tests of common.config.data_folder: how commands find the hosts of a configuration."""
 
 import fcntl
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
+from common import config
 from common.config import data_folder
 
 
@@ -52,3 +54,41 @@ def test_a_removed_folder_is_forgotten_and_the_others_are_not(path, tmp_path):
             (tmp_path / name).rmdir()
     links = (tmp_path / "state" / "threefold" / data_folder.LINKS).iterdir()
     assert {"kept", "new"} == {link.readlink().name for link in links}
+
+
+def test_an_invalid_configuration_is_left_to_the_command(path):
+    path.write_text("[broken")
+    assert path == data_folder.running_config(path, {})
+
+
+def test_a_folder_without_files_has_no_host(path, tmp_path):
+    assert not data_folder.is_running(tmp_path)
+    assert not data_folder.was_started_with(tmp_path, path)
+    assert [] == data_folder.folders_of(path, {"XDG_STATE_HOME": str(tmp_path)})
+
+
+def test_a_host_starts_although_the_state_folder_cannot_be_written(path, tmp_path):
+    data_folder.remember(path, tmp_path, {"XDG_STATE_HOME": str(path)})
+    assert [path] == list(tmp_path.iterdir())
+
+
+def test_a_host_is_found_by_a_link_to_its_configuration_even_after_that_was_repointed(path, tmp_path):
+    environ, link, folder = {"XDG_STATE_HOME": str(tmp_path)}, tmp_path / "current.toml", tmp_path / "host"
+    link.symlink_to(path)
+    folder.mkdir()
+    (folder / data_folder.CONFIG).write_text(data_folder.started_with_line(link))
+    data_folder.remember(path, folder, environ)
+    data_folder.remember(link, folder, environ)
+    link.unlink()
+    link.write_text("# the next release")
+    for name in (path, link):
+        assert data_folder.was_started_with(folder, name)
+        assert [folder] == data_folder.folders_of(name, environ)
+
+
+@pytest.mark.parametrize(("second", "runs"), [(MagicMock(), True), (TimeoutError, False)])
+def test_a_cluster_runs_if_any_of_its_registries_listens(monkeypatch, second, runs):
+    monkeypatch.setattr(
+        data_folder, "socket", Mock(**{"create_connection.side_effect": [ConnectionRefusedError, second]})
+    )
+    assert runs == data_folder.has_registry(config.check({"registry": {"addresses": ["a.test:1", "b.test:1"]}}))

@@ -2,10 +2,12 @@
 
 import os
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from common import files
+from common.errors import FatalError
 from common.files import MARKS, arriving_lines, read_text, why_no_text
 from tests.support.waiting import ManualClock
 
@@ -107,3 +109,39 @@ def test_a_file_has_a_new_version_even_if_its_time_of_modification_stays(changed
     before = files.version_of(file)
     setattr(status, changed, 2)
     assert before != files.version_of(file)
+
+
+def test_a_private_file_gets_a_private_folder_and_keeps_its_owner(tmp_path, monkeypatch):
+    path = tmp_path / "new" / "keys" / "secret"
+    files.write_private(path, "first")
+    assert 0o700 == path.parent.stat().st_mode & 0o777
+    monkeypatch.setattr(os, "chown", Mock())
+    files.write_private(path, "second")
+    os.chown.assert_called_once_with(path.with_suffix(".new"), path.stat().st_uid, path.stat().st_gid)
+
+
+def test_a_failed_write_names_the_file_and_leaves_it_as_it_was(tmp_path, monkeypatch):
+    path = tmp_path / "secret"
+    path.write_text("old")
+    monkeypatch.setattr(os, "fsync", Mock(side_effect=OSError(28, "disk full")))
+    with pytest.raises(FatalError, match="secret: disk full"):
+        files.write_private(path, "new")
+    assert "old" == path.read_text()
+
+
+def test_a_line_end_or_a_mark_that_came_in_an_earlier_chunk_is_removed():
+    assert [[b"one"], [b"two"], [b"end"]] == list(arriving_lines([b"one\r", b"\n\xef\xbb\xbft", b"wo\n", b"end\r"]))
+
+
+def test_an_error_shows_the_last_characters_before_a_wrong_byte():
+    assert f"after '{'b' * 20}'" in why_no_text(b"a" + b"b" * 20 + b"\xff")
+
+
+def test_null_bytes_among_text_are_no_utf_16():
+    assert "" == why_no_text(b"one\0two\0\0three\0")
+
+
+def test_a_short_first_line_does_not_wait_for_the_next_chunk():
+    chunks = iter([b"a\n", b"b\n"])
+    assert [b"a"] == next(arriving_lines(chunks))
+    assert [b"b\n"] == list(chunks)

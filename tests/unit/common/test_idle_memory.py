@@ -1,13 +1,18 @@
 """An idle process unmaps the pages of libraries that it has used, and can use them again."""
 
+import mmap
 import platform
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import psutil
 import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 
-from common.idle_memory import CHECK_S, IdleMemory
+from common import idle_memory
+from common.idle_memory import CHECK_S, GROWTH_BYTES, REMAPPED_BYTES, IdleMemory
+from tests.support.waiting import ManualClock
 
 
 def mapped_bytes():
@@ -40,3 +45,42 @@ def test_libraries_are_unmapped_only_when_the_process_is_idle():
     pass_two_checks(cores=0.01)
     assert mapped_bytes() < used_bytes / 2
     assert 8 == work()
+
+
+@pytest.fixture
+def idle(monkeypatch):
+    """An idle process with a scripted /proc and C library; `check` tells if it has released memory."""
+    files, libc, clock = {}, Mock(), ManualClock()
+    monkeypatch.setattr(idle_memory, "Path", lambda path: SimpleNamespace(read_bytes=files[path]))
+    monkeypatch.setattr(idle_memory, "sys", SimpleNamespace(platform="linux"))
+    monkeypatch.setattr(idle_memory, "ctypes", SimpleNamespace(CDLL=lambda _name: libc, c_void_p=int, c_size_t=int))
+    memory = IdleMemory(clock=clock, cpu_clock=lambda: 0.0)
+
+    def check(resident_bytes, after_s=CHECK_S, error=None):
+        files["/proc/self/statm"] = Mock(return_value=b"1 %d" % (resident_bytes // mmap.PAGESIZE), side_effect=error)
+        files["/proc/self/smaps"] = lambda: (
+            b"1000-3000 r-xp 0 /lib/clean.so.1\nAnonymous: 0 kB\n"
+            b"3000-4000 r--p 0 /lib/relocated.so\nAnonymous: 4 kB\n"
+            b"4000-5000 rw-p 0 /lib/writable.so\nAnonymous: 0 kB\n"
+        )
+        libc.reset_mock()
+        clock.now_s += after_s
+        memory.check()
+        return libc.malloc_trim.called
+
+    return SimpleNamespace(check=check, libc=libc)
+
+
+def test_only_pages_that_were_unchanged_at_two_checks_are_unmapped(idle):
+    assert not idle.check(REMAPPED_BYTES, error=PermissionError)
+    assert not idle.check(REMAPPED_BYTES)
+    assert not idle.check(REMAPPED_BYTES, after_s=0.1)
+    assert idle.check(REMAPPED_BYTES)
+    idle.libc.madvise.assert_called_once_with(0x1000, 0x2000, mmap.MADV_DONTNEED)
+
+
+def test_memory_is_released_again_only_after_it_has_grown_from_its_lowest_size(idle):
+    assert [False, True] == [idle.check(REMAPPED_BYTES) for _ in range(2)]
+    assert [False, False] == [idle.check(2 * REMAPPED_BYTES) for _ in range(2)]
+    assert not idle.check(REMAPPED_BYTES)
+    assert [False, True] == [idle.check(REMAPPED_BYTES + 2 * GROWTH_BYTES) for _ in range(2)]

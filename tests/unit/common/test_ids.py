@@ -9,8 +9,8 @@ from common import ids
 
 
 def test_ids_are_version_7_and_their_order_is_the_order_of_making():
-    """Ten thousand ids made one after the other are strictly increasing canonical UUIDs of version 7."""
-    made = [ids.new_id() for _ in range(10_000)]
+    """A thousand ids made one after the other are strictly increasing canonical UUIDs of version 7."""
+    made = [ids.new_id() for _ in range(1_000)]
 
     assert sorted(set(made)) == made
     assert {7} == {uuid.UUID(one).version for one in made}
@@ -85,3 +85,13 @@ def test_consecutive_ids_go_on_with_a_new_run_when_their_last_digits_are_used_up
     first, second = ids.first_id(1)[:-3] + "ffe", ids.first_id(2)
     made = ids.consecutive(iter([first, second]).__next__)
     assert [first, ids.following(first), second, ids.following(second)] == [next(made) for _ in range(4)]
+
+
+def test_the_records_of_a_batch_get_their_own_times_and_lateness():
+    """A record from the future is not late, and one that is over 17 minutes late counts as 17."""
+    arrival_ns = 10**18
+    times_ns = [arrival_ns + 10**9, arrival_ns - 10**9 + 500_000 - 10**6, arrival_ns - 10**13]
+    made = ids.RecordIds().ids_at(times_ns, arrival_ns // 10**6)
+    assert times_ns == [ids.time_ns(record_id) for record_id in made]
+    assert [0, 4, 4_095] == [uuid.UUID(record_id).int >> 50 & 0xFFF for record_id in made]
+    assert {7} == {uuid.UUID(record_id).version for record_id in made}

@@ -135,3 +135,10 @@ def test_a_number_that_is_too_large_is_no_key(tmp_path, ring, clock):
     (tmp_path / f"{PEER}.pub").write_text("%nSc0" * 8)
     clock.now_s += RELOAD_S
     assert ring.has_key_of(PEER)
+
+
+def test_a_secret_key_is_no_public_one_and_one_wrong_group_spoils_a_key(tmp_path, ring, clock):
+    (tmp_path / f"{PEER}.pub").write_text("%nSc0" * 7 + "%nSc1")
+    clock.now_s += RELOAD_S
+    assert not ring.has_key_of(PEER)
+    assert ring.name_of(ring.secret) is None

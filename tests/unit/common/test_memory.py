@@ -1,6 +1,7 @@
 """A host has one budget of memory, which follows from its container, its machine or its configuration."""
 
 import math
+import os
 
 import pytest
 
@@ -124,3 +125,32 @@ def test_a_member_that_runs_elsewhere_takes_none_of_the_budget(host):
 def test_each_host_of_serve_has_its_whole_budget_for_one_node(host):
     nodes = {"logging-service": [f"127.0.0.1:{port}" for port in (5002, 6002, 7002)]}
     assert memory.shares(host(1_000)) == memory.shares(host(1_000, service_ips=nodes, serve={"host": "127.0.0.1:5000"}))
+
+
+@pytest.mark.parametrize(("quota", "expected"), [("250000", 3), ("max", 4), ("900000", 4)])
+def test_a_quota_is_rounded_up_to_at_most_the_processors_of_the_process(tmp_path, monkeypatch, quota, expected):
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _pid: {0, 1, 2, 3}, raising=False)
+    write(tmp_path, {"groups": "0::/\n", "cpu.max": f"{quota} 100000\n"})
+    assert expected == machine.processors(tmp_path / "groups", tmp_path)
+
+
+def test_the_group_of_another_controller_sets_no_limit(tmp_path):
+    limits = {"memory/other/memory.limit_in_bytes": "100", "memory/own/memory.limit_in_bytes": "700"}
+    write(tmp_path, {"groups": "1:cpu:/other\n2:memory:/own\n", **limits})
+    assert 700 == machine.container_bytes(tmp_path / "groups", tmp_path)
+
+
+def test_nodes_divide_their_shares_and_leave_that_of_the_server():
+    assert memory.MemoryShares(caches=300, queries=800, merges=400, server=1_000) == memory.MemoryShares.of(
+        4_000, nodes=2
+    )
+
+
+def test_the_floor_and_the_ceiling_apply_to_each_node_of_the_fullest_machine(host):
+    tables = {
+        "service_ips": {"logging-service": ["10.0.0.1:1", "localhost:2", "127.0.0.1:3"]},
+        "facade": {"workers": 2},
+    }
+    assert memory.ROOMY == memory.shares(host(64_000, **tables))
+    assert memory.MemoryShares.of(memory.LEAST_WORKING_BYTES) == memory.shares(host(100, **tables))
+    assert "needs 436 MiB" in memory.why_too_small(host(100, **tables))

@@ -39,3 +39,13 @@ def test_a_rate_is_that_of_the_last_complete_interval():
     readings = [(10, 500), (11, 900), (12, 1_000), (13, 9_000), (16, 9_000)]
 
     assert [0, 0, 250, 250, 2_000] == [meter.per_second(*reading) for reading in readings]
+
+
+def test_several_tokens_are_ready_when_the_last_of_them_is():
+    bucket = TokenBucket()
+    bucket.take(LIMIT, 100, 3)
+    assert [102, 104, 106] == [bucket.ready_s(LIMIT, tokens) for tokens in (1, 2, 3)]
+
+
+def test_a_rate_counts_from_the_first_reading():
+    assert 25 == RateMeter(2, now_s=10, count=100).per_second(14, 200)

@@ -10,6 +10,7 @@ import signal
 import stat
 import subprocess
 import sys
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -258,3 +259,65 @@ def test_sigterm_and_a_hangup_let_a_launcher_clean_up(monkeypatch):
     for number in ("term", "hangup"):
         with pytest.raises(SystemExit, match="launcher"):
             handlers[number](number, None)
+
+
+@pytest.mark.parametrize(
+    ("soft", "hard", "raised", "warns"),
+    [(1_024, 4_096, 4_096, True), (1_024, resource.RLIM_INFINITY, 16_384, False), (20_000, 30_000, None, False)],
+)
+def test_a_program_raises_its_limit_on_descriptors_as_far_as_it_may(monkeypatch, logged, soft, hard, raised, warns):
+    limits = []
+    for name in ("logs", "tracing", "gc", "startup", "signal"):
+        monkeypatch.setattr(process, name, Mock())
+    for name in ("stdin", "stdout", "stderr"):
+        monkeypatch.setattr(sys, name, io.TextIOWrapper(io.BytesIO(), encoding="ascii"))
+    monkeypatch.setattr(os, "umask", Mock())
+    monkeypatch.setattr(resource, "getrlimit", lambda _kind: (soft, hard))
+    monkeypatch.setattr(resource, "setrlimit", lambda _kind, limit: limits.append(limit))
+    process.entry("program", lambda: sys.stdout.write("é\ud800"), serves=True)()
+    assert ([(raised, hard)] if raised else []) == limits
+    assert warns == bool(logged)
+    assert "é\\ud800".encode() == sys.stdout.buffer.getvalue(), "its output is UTF-8 in every locale"
+
+
+def test_clients_get_all_connections_without_a_limit_on_descriptors(monkeypatch):
+    monkeypatch.setattr(resource, "getrlimit", lambda _kind: (resource.RLIM_INFINITY,) * 2)
+    assert 2_048 == process.connections_for_clients(2_048)
+
+
+def test_a_command_has_its_name_in_logs_and_traces_its_own_umask_and_ends_at_a_hangup(enter):
+    enter(lambda: None, umask=process.SHARED_UMASK)
+    process.logs.configure.assert_called_once_with("program")
+    process.tracing.configure.assert_called_once_with("program")
+    os.umask.assert_called_once_with(0o022)
+    process.signal.signal.assert_not_called()
+
+
+def test_a_command_whose_reader_has_left_has_not_failed(enter, monkeypatch):
+    def main():
+        monkeypatch.setattr(sys, "stdout", SimpleNamespace(flush=lambda: None))  # as click does
+        sys.exit(1)
+
+    with pytest.raises(SystemExit, match="0"):
+        enter(main)
+
+
+@pytest.mark.parametrize("number", [errno.EPIPE, errno.ENOSPC])
+def test_output_that_cannot_be_written_is_not_tried_again_at_the_exit(enter, number):
+    with pytest.raises(SystemExit):
+        enter(Mock(side_effect=OSError(number, "failed")))
+    process.discard_output.assert_called_once_with()
+
+
+async def test_a_cancelled_background_task_causes_no_error_in_the_loop():
+    asyncio.get_running_loop().set_exception_handler(errors := Mock())
+    (task,) = process.in_background(asyncio.Event().wait())
+    task.cancel()
+    await asyncio.wait([task])
+    errors.assert_not_called()
+
+
+def test_the_arguments_of_a_server_stay_as_they_are(enter):
+    sys.argv += ["--config", "named.toml"]
+    enter(lambda: None, serves=True)
+    assert ["program", "--config", "named.toml"] == sys.argv

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,7 +14,7 @@ from common.cluster.registry_client import (
     Registration,
 )
 from common.errors import TimedOutError, UnreachableError
-from common.protocol.messages import LEASE_S, RENEWAL_S, Deregister, Lookup, LookupResult, Register
+from common.protocol.messages import LEASE_S, RENEWAL_S, Code, Deregister, Lookup, LookupResult, Register, failure
 from common.protocol.replication import NO_SET, Fence, Identity, InSyncSet, Member, Renew, Renewed, Standing
 from common.rpc.client import PipelinedTransport
 from registry.directory import Directory
@@ -216,3 +217,55 @@ async def test_no_renewal_is_sent_together_with_the_deregistration():
     registration.renew()
     await asyncio.wait(registration.deregister())
     assert [Deregister] == [type(request) for _, request in answers.asked]
+
+
+async def test_each_outage_of_a_registry_is_logged_once(logged):
+    timeout = TimedOutError(FIRST, "no reply")
+    answers = ScriptedTransport(first=Mock(side_effect=[timeout, timeout, renewed()(FENCE), timeout]))
+    registries = registries_of(answers, FIRST)
+    for _ in range(4):
+        await registries.ask(FENCE)
+    assert [FIRST, FIRST] == [line["registry"] for line in logged]
+
+
+async def test_a_registry_that_refuses_decides_nothing():
+    answers = ScriptedTransport(first=lambda _request: failure(Code.OVERLOADED, "busy"), second=renewed(start=8))
+    reply, others = await registries_of(answers).ask(renewal())
+    assert 8 == reply.registry
+    assert [] == others
+
+
+async def test_of_several_starting_registries_the_first_one_answers():
+    first, second = (renewed(start=start, standing=Standing.STARTING) for start in (7, 8))
+    reply, _ = await registries_of(ScriptedTransport(first=first, second=second)).ask(FENCE)
+    assert 7 == reply.registry
+
+
+@in_virtual_time
+async def test_a_new_set_does_not_wait_for_an_unreachable_registry():
+    await registries_of(ScriptedTransport(first=renewed(), second=unreachable)).ask(FENCE)
+    assert 0 == asyncio.get_running_loop().time()
+
+
+async def test_a_registry_that_restarts_during_both_renewals_has_granted_none():
+    answers = ScriptedTransport(first=lambda request: renewed(start=request.registry + 1)(request))
+    reply, _ = await registries_of(answers, FIRST).ask(renewal())
+    assert reply is None
+    assert 2 == len(answers.asked)
+
+
+async def test_a_process_may_leave_before_it_has_registered():
+    answers = ScriptedTransport(first=hung)
+    leaving = Registration(asyncio.get_running_loop(), answers, [FIRST], name=NAME, address="n:1").deregister()
+    await asyncio.gather(*leaving)
+    assert [Deregister(name=NAME, address="n:1")] == [request for _, request in answers.asked]
+
+
+@in_virtual_time
+async def test_only_the_current_registries_are_asked_and_only_their_answers_are_passed_on():
+    answers = ScriptedTransport(first=unreachable, second=renewed(start=8))
+    registries = registries_of(answers, FIRST)
+    registries.use_registries([SECOND, FIRST])
+    reply, others = await registries.ask(FENCE)
+    assert 8 == reply.registry
+    assert [] == others

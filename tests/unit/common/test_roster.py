@@ -5,13 +5,15 @@ import itertools
 import os
 import random
 import stat
+from unittest.mock import Mock
 
 import pytest
 
+from common import config
 from common.cluster import roster as rosters
 from common.cluster.roster import FILE, Roster, RosterFile, ports_of, read_roster, write_roster
 from common.errors import FatalError
-from common.protocol.hosts import HostEntry
+from common.protocol.hosts import HOST_ENTRIES, HostEntry
 from tests.support.virtual_time import in_virtual_time
 
 A, B, C, D = (f"10.0.0.{number}:5000" for number in (1, 2, 3, 4))
@@ -133,3 +135,39 @@ def test_a_roster_is_on_the_disk_before_it_replaces_the_last_one_and_its_name_af
     monkeypatch.setattr(os, "fsync", fsync)
     write_roster(tmp_path, Roster(A).joined())
     assert ["content before", "folder after"] == steps
+
+
+def test_the_number_of_removed_hosts_is_limited():
+    full = Roster(A).merged(HostEntry(f"host{number}:5000", removed=True) for number in range(HOST_ENTRIES))
+    with pytest.raises(FatalError, match="with the removed ones"):
+        full.joined()
+
+
+def test_rosters_overlap_in_any_one_host_even_a_removed_one():
+    roster = Roster(A).merged([HostEntry(A), HostEntry(B)]).without(B)
+    assert roster.overlaps([HostEntry(C), HostEntry(B, 7)])
+    assert not roster.overlaps([HostEntry(C)])
+
+
+def test_a_node_belongs_to_the_host_at_its_first_port():
+    assert "[::1]:6000" == rosters.host_of_node("[::1]:6002")
+
+
+def test_only_a_process_of_a_host_reads_the_roster_and_checks_it_less_often_while_alone(tmp_path):
+    assert RosterFile.of(config.Config(), tmp_path) is None
+    write_roster(tmp_path / "data", alone := Roster(A).joined())
+    file = RosterFile.of(config.check({"serve": {"host": A}}), tmp_path)
+    assert rosters.FOLLOW_ALONE_S == file.pause_s()
+    write_roster(tmp_path / "data", alone.merged([HostEntry(B, 1)]))
+    file.refresh()
+    assert rosters.FOLLOW_S == file.pause_s()
+
+
+def test_a_folder_that_cannot_be_flushed_is_named(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "fsync", Mock(side_effect=[None, OSError(5, "broken disk")]))
+    with pytest.raises(FatalError, match=r"cannot flush .*broken disk"):
+        write_roster(tmp_path, Roster(A).joined())
+
+
+def test_a_host_joins_after_the_latest_of_all_others():
+    assert (B, C, A) == Roster(A).merged([HostEntry(B), HostEntry(C, 5)]).joined().active

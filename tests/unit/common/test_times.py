@@ -69,7 +69,7 @@ def test_a_time_without_an_offset_is_that_of_a_zone(text):
     [
         *("", "yesterday", "24.11.2026", "2026-13-01", "2026-11-24T25:00:00Z", "2026-11-24T08:00:00+99"),
         *("Nov 24 08:00:00", "99/Nov/2026:09:00:00 Z", "Tue Nov 24 08:00:00 CET 2026"),
-        *("24 Nov 2026 08:00:00 Berlin", "24 Nov 2026 08:00:00 (CET)", "-5", "1e9", "9" * 30),
+        *("24 Nov 2026 08:00:00 Berlin", "24 Nov 2026 08:00:00 (CET)", "24 Abc 2026 08:00:00 Z", "-5", "1e9", "9" * 30),
     ],
 )
 def test_other_texts_are_no_times(text):
@@ -154,3 +154,12 @@ def test_a_number_is_a_time_from_the_year_2000_on_or_zero():
     assert 0 == times.ns_of_number(0)
     with pytest.raises(ValueError, match="no time since 2000"):
         times.ns_of_number(times.SINCE_S - 1)
+
+
+def test_an_empty_text_is_not_today():
+    with pytest.raises(ValueError, match="not a time"):
+        times.ns_of_typed(" ", SECOND * 10**9, UTC)
+
+
+def test_an_hour_after_noon_keeps_its_value_whatever_half_of_the_day_is_named():
+    assert SECOND * 10**9 == times.ns_of_text("24 Nov 2026 13:00:00 AM +05")

@@ -124,3 +124,11 @@ def test_a_missing_file_is_unreadable_only_where_a_facade_needs_it(tmp_path):
     assert UNREADABLE == TokenDigest(file, is_required=True).current()
     file.write_text("nonsense")
     assert UNREADABLE == optional.current()
+
+
+def test_one_limited_token_among_others_makes_the_key_count(tmp_path):
+    file, digests = tmp_path / "tokens.toml", set()
+    for key in "ab":
+        token_files.write(file, [token_named("all"), token_named("limited", topics=("audit",))], key * 64)
+        digests.add(TokenDigest(file, is_required=True).current())
+    assert 2 == len(digests)

@@ -1,6 +1,6 @@
 """Tests of common.client.health."""
 
-from common.client.health import RECENT_ANSWERS, FailureDetector, NodeStatistics
+from common.client.health import NODES, RECENT_ANSWERS, SUSPECTS, FailureDetector, NodeStatistics
 
 
 def test_suspects_are_tried_last_until_they_answer():
@@ -25,3 +25,20 @@ def test_latencies_are_those_of_the_last_answers():
     assert 2 * RECENT_ANSWERS == counts.answers
     assert {"timedout": 1} == counts.failures
     assert (1_500.0, 1_990.0, 1_999.0) == tuple(round(counts.quantile_ms(share), 3) for share in (0.5, 0.99, 1.0))
+
+
+def test_the_number_of_suspects_is_limited():
+    detector = FailureDetector()
+    assert all(detector.suspect(f"node:{number}") for number in range(SUSPECTS))
+    assert not detector.suspect("surplus")
+    assert "surplus" not in detector
+    detector.clear("node:0")
+    assert detector.suspect("surplus")
+
+
+def test_known_nodes_are_still_counted_when_no_further_one_is():
+    statistics = NodeStatistics()
+    for number in (*range(NODES + 1), 0):
+        statistics.record(f"node:{number}", 0.1)
+    assert NODES == len(statistics.nodes)
+    assert 2 == statistics.nodes["node:0"].answers

@@ -2,6 +2,8 @@
 
 import asyncio
 from itertools import islice
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -18,15 +20,31 @@ from common.errors import (
     Cause,
     CostlyQueryError,
     DisconnectedError,
+    FailedError,
     NotErasableError,
+    RefusedError,
     TimedOutError,
     UnavailableError,
     UnlistedError,
+    UnreachableError,
 )
 from common.protocol.content import Message
 from common.protocol.hosts import HostEntry
-from common.protocol.messages import Append, Appended, Code, Lookup, LookupResult, Page, Read, State, Status, failure
+from common.protocol.messages import (
+    Append,
+    Appended,
+    Code,
+    Lookup,
+    LookupResult,
+    Page,
+    Read,
+    State,
+    Status,
+    Tail,
+    failure,
+)
 from common.protocol.search import Search
+from common.telemetry.metrics import Timing
 from tests.support.virtual_time import in_virtual_time
 
 POLICY = RetryPolicy(attempt_timeout_s=1.0, deadline_s=10.0)
@@ -482,3 +500,188 @@ async def test_a_suspect_is_cleared_by_an_answer_or_by_a_probe_in_the_background
     await asyncio.sleep(1)
     assert () == network.discovery.detector.suspects()
     probing.cancel()
+
+
+@in_virtual_time
+async def test_each_attempt_is_timed_and_counted_at_its_node():
+    network, timing = SlowNetwork(script=[failure(Code.STARTING, "joining")], latency_s=0.25), Timing(loop_time)
+    network.faults = {"R": 0.125}
+    await asyncio.sleep(5)
+    await network.client.ask(READ, Page, timing=timing)
+    assert 0.125 == timing.spent_s["registry"]
+    assert 0.5 == timing.spent_s["node"]
+    assert 0 == timing.spent_s["store"]
+    counts = network.discovery.statistics.nodes
+    assert {"starting": 1} == counts["a"].failures
+    assert 0 == counts["a"].answers
+    assert [0.25] == list(counts["b"].recent_s)
+
+
+@in_virtual_time
+async def test_the_time_within_a_node_is_taken_from_its_reply():
+    timing = Timing(loop_time)
+    await SlowNetwork(script=[SimpleNamespace(took_ms=40.0)]).client.ask(READ, SimpleNamespace, timing=timing)
+    assert 0.04 == timing.spent_s["store"]
+
+
+@in_virtual_time
+async def test_the_wait_of_a_long_poll_is_no_latency():
+    network = SlowNetwork()
+    await network.client.ask(Tail(journal="", after=0), Page)
+    assert {} == network.discovery.statistics.nodes
+
+
+@in_virtual_time
+async def test_messages_are_fetched_one_by_one_in_the_order_of_their_ids():
+    """One that was removed is left out."""
+    first, last = (Message(ids.id_at(10**18, number), "text") for number in (1, 3))
+    pages = [Page(entries=entries, next=None, node="a") for entries in ((first,), (), (last,))]
+    network = SlowNetwork(script=pages)
+    assert [first, last] == await network.client.messages([first.id, ids.following(first.id), last.id], None)
+    assert last.id == ids.only_between(network.last_request.after, network.last_request.before)
+    assert 1 == network.last_request.limit
+
+
+@in_virtual_time
+async def test_a_request_keeps_its_ticket_and_gets_one_only_if_it_has_none():
+    network = Network()
+    network.faults = {"a": 0.0}
+    client = LogClient(network.discovery, POLICY, Session(), shuffled=list, new_ticket=iter([5, 6]).__next__)
+    await client.ask(READ, Page)
+    assert 5 == network.last_request.ticket
+    await client.ask(Read(after="", limit=1, ticket=9), Page)
+    assert 9 == network.last_request.ticket
+
+
+@in_virtual_time
+async def test_a_sticky_client_has_a_node_for_each_service():
+    network = Network(policy=RetryPolicy(1.0, 10.0, is_sticky=True))
+    await network.read()
+    network.listed["R"] = "m"
+    assert "m" == (await network.client.ask(READ, Page, service="messages-service")).node
+    assert "a" == (await network.read()).node
+
+
+@in_virtual_time
+async def test_a_sticky_node_that_has_failed_is_not_preferred_any_more():
+    network = Network("ab", RetryPolicy(1.0, 10.0, rounds=1, is_sticky=True))
+    await network.read()
+    network.faults = dict.fromkeys("ab", failure(Code.STARTING, "joining"))
+    with pytest.raises(UnavailableError):
+        await network.read()
+    network.faults, network.listed["R"] = {}, "ba"
+    assert "b" == (await network.read()).node
+
+
+@pytest.mark.parametrize(
+    ("script", "named"),
+    [
+        ([FailedError, FailedError, failure(Code.STARTING, "joining")], "b: scripted"),
+        ([failure(Code.STARTING, "joining"), failure(Code.BEHIND, "less"), UnreachableError], "b: behind: less"),
+        ([UnreachableError] * 3, "c: scripted"),
+    ],
+)
+@in_virtual_time
+async def test_the_error_has_the_last_of_the_most_telling_failures(script, named):
+    with pytest.raises(UnavailableError) as caught:
+        await SlowNetwork(script=script).client.ask(READ, Page, policy=RetryPolicy(1.0, 10.0, rounds=1))
+    assert named == caught.value.reason
+    assert LOGGING == caught.value.service
+
+
+@in_virtual_time
+async def test_a_dead_node_does_not_keep_a_refusal_from_being_final():
+    with pytest.raises(UnavailableError, match=r"finish the upgrade.*unknown field"):
+        await SlowNetwork("ab", script=[UnreachableError, failure(Code.INVALID, "unknown field")]).read()
+
+
+@in_virtual_time
+async def test_a_refused_erasure_has_the_words_of_the_node():
+    with pytest.raises(NotErasableError, match=r"^audit is kept$"):
+        await SlowNetwork(script=[failure(Code.INVALID, "audit is kept", Cause.NOT_ERASABLE)]).read()
+
+
+@in_virtual_time
+async def test_a_read_is_served_without_its_session_if_no_node_ever_covers_it():
+    network, session = (
+        SlowNetwork("a", script=[failure(Code.BEHIND, "less")] * 3),
+        Session(reset_after_s=1, clock=loop_time),
+    )
+    session.observe([(1, 5)])
+    await LogClient(network.discovery, POLICY, session).ask(READ, Page)
+    assert () == network.last_request.session
+    assert ((7, 9),) == session.vector
+
+
+@in_virtual_time
+async def test_a_slow_search_is_not_resumed_after_its_client_has_left():
+    network = SlowNetwork(script=[PROGRESS] * 9)
+    client = LogClient(network.discovery, POLICY, None, shuffled=list, is_abandoned=lambda: loop_time() > 1)
+    with pytest.raises(UnavailableError):
+        await client.ask(SEARCH, Page)
+    assert "Raa" == network.asked
+
+
+@pytest.mark.parametrize(
+    ("error", "is_suspected"),
+    [(UnreachableError, True), (TimedOutError, True), (DisconnectedError, True), (FailedError, False)],
+)
+@in_virtual_time
+async def test_only_a_node_that_does_not_answer_is_suspected_and_reported_once(error, is_suspected):
+    on_suspect = Mock()
+    discovery = Discovery(SlowNetwork(script=[error] * 2), "R", on_suspect=on_suspect)
+    for _ in range(2):
+        with pytest.raises(error):
+            await discovery.call("a", READ, Page, 1.0)
+    assert is_suspected == ("a" in discovery.detector)
+    assert int(is_suspected) == on_suspect.call_count
+
+
+@in_virtual_time
+async def test_a_suspect_that_only_refuses_stays_suspected():
+    discovery = Discovery(SlowNetwork(script=[failure(Code.STARTING, "joining")]), "R")
+    discovery.detector.suspect("a")
+    with pytest.raises(RefusedError):
+        await discovery.call("a", READ, Page, 1.0)
+    assert "a" in discovery.detector
+
+
+@in_virtual_time
+async def test_a_dead_suspect_does_not_keep_the_next_one_from_being_probed():
+    network = Network()
+    network.faults = {"a": 0.0, "b": failure(Code.OVERLOADED, "busy"), "c": Status(service=LOGGING, state=State.READY)}
+    for address in "abc":
+        network.discovery.detector.suspect(address)
+    await network.discovery.probe_suspects()
+    assert ("a", "b") == network.discovery.detector.suspects()
+
+
+@in_virtual_time
+async def test_only_a_clock_that_is_behind_moves_a_node_to_the_end_for_later_writes():
+    network = SlowNetwork("ab", script=[failure(Code.OVERLOADED, "busy")])
+    await network.client.ask(FRESH_APPEND, Page)
+    assert "a" == (await network.client.ask(FRESH_APPEND, Page)).node
+
+
+@in_virtual_time
+async def test_a_read_whose_client_has_left_is_still_tried_once():
+    client = LogClient(Network().discovery, POLICY, None, shuffled=list, is_abandoned=lambda: True)
+    assert "a" == (await client.ask(SEARCH, Page)).node
+
+
+@in_virtual_time
+async def test_an_empty_listing_does_not_lengthen_the_timeout():
+    network = Network("", RetryPolicy(1.0, 10.0, rounds=2))
+    network.faults = {"a": 99.0}
+    reading = asyncio.create_task(network.read())
+    await asyncio.sleep(0.01)
+    network.listed["R"] = "ab"
+    await reading
+    assert pytest.approx(1.05) == loop_time()
+
+
+@in_virtual_time
+async def test_an_append_that_times_out_after_its_node_has_begun_is_counted_as_a_timeout():
+    network = SlowNetwork(script=[PROGRESS, TimedOutError])
+    await network.client.ask(FRESH_APPEND, Page)
+    assert {"timedout": 1} == network.discovery.statistics.nodes["a"].failures

@@ -8,16 +8,29 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
+from common.client import token_copy
 from common.client.alert_groups import GroupTable
 from common.client.alert_rules import RuleTable
-from common.client.object_kinds import RULES
-from common.client.objects import KEEP_MS, CompactedTopic, ObjectTable, new_version, next_version
+from common.client.object_kinds import RULES, TOKENS
+from common.client.objects import (
+    APPEND_BYTES,
+    KEEP_MS,
+    SPARE_BYTES,
+    CompactedTopic,
+    ObjectTable,
+    is_mostly_outdated,
+    new_version,
+    next_version,
+)
+from common.errors import UnavailableError
 from common.protocol.alert_rules import GroupMute, Rule, RuleEntry
 from common.protocol.alerts import Forget
 from common.protocol.content import Message
 from common.protocol.messages import Append, ReadSince
 from common.protocol.position import Position
 from common.protocol.search import Search
+from common.security.tokens import TokenEntry
+from tests.unit.common.test_tokens import token_named
 
 RULE = Rule(name="errors", query="", search=Search(), notify=("ops",))
 
@@ -149,3 +162,87 @@ async def test_new_ids_increase_but_stay_within_what_nodes_accept():
     assert ids.time_ms(topic.new_id()) < ids.time_ms(topic.new_id())
     await topic.read(lambda _texts: None)
     assert ids.time_ms(topic.new_id()) < ids.AHEAD_MS
+
+
+def test_a_topic_is_outdated_above_twice_its_live_entries_and_a_spare():
+    assert not is_mostly_outdated(2_000 + SPARE_BYTES, 1_000)
+    assert is_mostly_outdated(2_001 + SPARE_BYTES, 1_000)
+
+
+async def test_the_copies_of_a_compaction_cause_no_further_one():
+    topic = CompactedTopic("_alerts", OnePageLog(), now_ms=lambda: 1)
+    await topic.compact(["x" * 200_000])
+    for _ in range(2):
+        await topic.read(lambda _texts: None)
+        assert not topic.needs_compaction
+    await topic.read(lambda _texts: None)
+    assert topic.needs_compaction
+
+
+async def test_texts_are_appended_in_batches_of_limited_bytes_and_counted_once_stored():
+    client = AsyncMock(**{"ask.side_effect": [None, None, UnavailableError("log", "down")]})
+    topic, text = CompactedTopic("_alerts", client, now_ms=lambda: 1), "é" * (APPEND_BYTES // 20)
+    await topic.append([text] * 11)
+    requests = [call.args[0] for call in client.ask.call_args_list]
+    assert [10, 1] == [len(request.entries) for request in requests]
+    assert all(request.fresh for request in requests)
+    assert "_alerts" == requests[1].entries[0].topic
+    with pytest.raises(UnavailableError):
+        await topic.append(["lost"])
+    assert 11 == topic.written
+
+
+async def test_a_page_that_could_not_be_used_is_read_again():
+    client = AsyncMock(**{"ask.return_value": page_of("text", 1)})
+    topic = CompactedTopic("_alerts", client, now_ms=lambda: 1)
+    with pytest.raises(ZeroDivisionError):
+        await topic.read(lambda _texts: 1 / 0)
+    await topic.read(lambda _texts: None)
+    first, second = (call.args[0] for call in client.ask.call_args_list)
+    assert first == second
+    assert ("_alerts",) == second.topics
+
+
+def test_each_option_of_a_rule_keeps_its_own_value_beside_the_search():
+    entry = entry_at(1, replace(RULE, search=Search(tree='["word","a"]'), delay_ms=1, for_ms=2, new_ms=3))
+    assert entry == RuleTable([RULES.encode(entry)]).entries["errors"]
+
+
+def test_a_compaction_copies_the_newest_entry_with_the_members_of_later_releases():
+    newest = RULES.encode(entry_at(2)).removesuffix("}") + ',"later":1}'
+    table = ObjectTable(RULES, [newest, '{"type":"other","name":"errors"}', RULES.encode(entry_at(1))])
+    assert [newest] == table.prune(now_ms=2)
+
+
+def test_the_copy_of_the_tokens_is_replaced_as_a_whole(tmp_path):
+    file = tmp_path / "new" / "data" / token_copy.FILE
+    added, revoked = (TokenEntry(token_named("ci"), id_of(1), "me", is_revoked=flag) for flag in (False, True))
+    assert {} == token_copy.load(file)
+    token_copy.save(file, [added, revoked])
+    assert [added, revoked] == list(token_copy.load(file).values())
+    token_copy.save(file, [revoked])
+    assert {revoked.name: revoked} == token_copy.load(file)
+    assert [file] == list(file.parent.iterdir())
+    assert 0o700 == file.parent.stat().st_mode & 0o777
+    with pytest.raises(IsADirectoryError):
+        token_copy.load(file.parent)
+
+
+def test_a_revocation_never_expires():
+    text = TOKENS.encode(TokenEntry(token_named("ci"), id_of(1), "me", is_revoked=True))
+    assert [text] == ObjectTable(TOKENS, [text]).prune(now_ms=10 * KEEP_MS)
+
+
+def test_a_mute_by_release_0_3_is_not_attributed_to_the_author_of_an_earlier_one():
+    table = RuleTable([RULES.encode(entry_at(1, edited_ms=1, muted_until_ms=5, muted_by="ann"))])
+    assert "ann" == table.entries["errors"].muted_by
+    table.add([RULES.encode(entry_at(2, muted_until_ms=9))])
+    assert "" == table.entries["errors"].muted_by
+
+
+def test_a_rule_without_later_options_is_stored_as_the_previous_release_reads_it():
+    assert entry_at(1) == msgspec.json.decode(RULES.encode(entry_at(1)), type=RuleEntry)
+
+
+def test_an_amendment_is_one_millisecond_after_its_entry():
+    assert 8 == ids.time_ms(next_version(entry_at(7)))

@@ -36,3 +36,12 @@ def test_a_table_is_given_up_after_too_many_computations(table):
 def test_the_refusal_of_a_node_ends_the_table(table):
     with pytest.raises(TableLimitError, match="too many groups"):
         table.add(Tabulated(rows=b"", refusal="too many groups"))
+
+
+def test_all_pages_are_requested_as_one_job_of_one_computation(table):
+    job = table.request.job
+    assert not table.is_complete
+    table.add(Tabulated(rows=b"first", run=7, pages=2))
+    assert job == table.request.job == table.request.ticket
+    assert 7 == table.request.run
+    assert job != TablePages(Tabulate(plan="[]")).request.job

@@ -1,23 +1,26 @@
 """Tests of the checks of cluster ids, between processes that call each other in memory."""
 
 import asyncio
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from common import config
-from common.cluster.gate import BlockingGate, Gate
+from common.cluster.gate import REVIEWS, BlockingGate, Gate, NetworkGate
 from common.cluster.identity import LASTING_S, QUIET_S, IdFollower, profile_of
 from common.errors import ForeignError, OutdatedError, UnreachableError
 from common.protocol import codec
 from common.protocol.admin import Inspect, Report
-from common.protocol.identity import Certainty
-from common.protocol.messages import UPGRADE_ADVICE, Code, Failure, Ping, Register, State
+from common.protocol.identity import Certainty, Identify
+from common.protocol.messages import UPGRADE_ADVICE, Code, Failure, LookupResult, Ping, Register, State
 from common.protocol.replication import NO_SET, Join
 from common.rpc.server import DirectHandler
+from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import ManualClock
 from tests.unit.common.cluster.test_ids import node
+from tests.unit.common.test_registry_client import renewal
 
 READY = Report(service="test", state=State.READY)
 
@@ -179,3 +182,98 @@ def test_a_call_leaves_the_request_of_its_caller_unchanged(servers, call):
     request = Ping()
     call("1:5005", request)
     assert Ping() == request
+
+
+async def test_only_a_renewal_without_an_id_names_its_node_as_outdated(servers):
+    identity = servers.add("1:5005", "1", "a")
+    await servers.call("1:5005", replace(renewal(), cluster_id="a"), timeout_s=1.0)
+    await servers.call("1:5005", Ping(), timeout_s=1.0)
+    assert () == identity.outdated()
+    assert READY == await servers.call("1:5005", renewal(), timeout_s=1.0)
+    assert (renewal().node,) == identity.outdated()
+
+
+async def test_a_server_learns_the_profile_of_a_process_that_introduces_itself(servers):
+    identity = servers.add("1:5005", "1", "a")
+    identity.introduced = Mock()
+    await servers.call("1:5005", Identify(), timeout_s=1.0)
+    await Gate(IdFollower(node(9)), servers).profiles(["1:5005"])
+    identity.introduced.assert_called_once_with(node(9))
+    assert [] == servers.handled
+
+
+async def test_a_server_with_an_old_id_adopts_the_new_one_before_it_answers(servers):
+    servers.add("1:5005", "123", "b")
+    handler = Gate(IdFollower(node(9, cluster_id="a"), clock=servers.clock), servers).guard(servers.handle)
+    await handler(Ping(cluster_id="b"))
+    assert ["b"] == servers.handled
+    assert "b" == (await handler(Ping(cluster_id="a"))).cluster_id
+
+
+def test_another_refusal_is_returned_and_not_repeated(servers, call):
+    refusal = Failure(code=Code.OVERLOADED, reason="busy")
+    servers.handlers["1:5005"] = handler = AsyncMock(return_value=refusal)
+    assert refusal == call("1:5005")
+    assert 1 == handler.call_count
+
+
+async def test_a_process_that_refuses_has_no_profile(servers):
+    servers.handlers["1:5005"] = AsyncMock(return_value=Failure(code=Code.OVERLOADED, reason="busy"))
+    assert [] == await Gate(IdFollower(node(9)), servers).profiles(["1:5005"])
+
+
+async def test_the_configured_nodes_are_those_of_the_first_registry_that_lists_them(servers):
+    servers.handlers["2:5005"] = AsyncMock(return_value=Failure(code=Code.STARTING, reason="starting"))
+    for host in "34":
+        listed = LookupResult(name="configured-logging-service", values=(f"{host}:5002",))
+        servers.handlers[f"{host}:5005"] = AsyncMock(return_value=listed)
+    gate = Gate(IdFollower(node(9)), servers)
+    assert ("3:5002",) == await gate.configured_nodes(node(9, "1234").registries)
+    assert () == await gate.configured_nodes(node(9, "12").registries)
+
+
+@in_virtual_time
+async def test_a_flood_of_foreign_ids_causes_few_reviews_at_a_time(servers):
+    servers.handlers["1:5005"] = source = AsyncMock(return_value=READY)
+    handler = Gate(IdFollower(node(9, cluster_id="a"), clock=servers.clock), servers).guard(servers.handle)
+    await asyncio.gather(*(handler(Ping(cluster_id=f"b{number // 2}")) for number in range(4 * REVIEWS)))
+    assert REVIEWS == source.call_count
+    await handler(Ping(cluster_id="b0"))
+    assert REVIEWS == source.call_count
+    servers.clock.now_s += QUIET_S
+    await handler(Ping(cluster_id="b0"))
+    assert REVIEWS + 1 == source.call_count
+
+
+async def test_the_gate_of_a_node_adds_its_id_and_passes_on_the_rest():
+    network = Mock(refuses=AsyncMock(return_value=True))
+    gate = NetworkGate(IdFollower(node(1, cluster_id="a")), network)
+    assert network.send.return_value is gate.send("2:5002", Ping(), timeout_s=3.0)
+    network.send.assert_called_once_with("2:5002", Ping(cluster_id="a"), timeout_s=3.0)
+    gate.watch("2:5002", print)
+    network.watch.assert_called_once_with("2:5002", print)
+    assert await gate.refuses("2:5002")
+
+
+def test_a_stranger_gets_each_request_once_and_causes_one_review_in_a_while(servers, call):
+    servers.add("1:5005", "123", "a")
+    call("1:5005")
+    servers.handlers["1:5005"] = source = Mock(wraps=servers.handlers["1:5005"])
+    servers.handlers["8:5002"] = stranger = AsyncMock(return_value=Failure(code=Code.OVERLOADED, reason="busy"))
+    call("8:5002")
+    assert 0 == source.call_count
+    stranger.return_value = Failure(code=Code.FOREIGN, reason="another cluster", cluster_id="b")
+    for _ in range(2):
+        with pytest.raises(ForeignError):
+            call("8:5002")
+    assert 1 == source.call_count
+    assert 3 == sum(isinstance(asked.args[0], Ping) for asked in stranger.call_args_list)
+
+
+@in_virtual_time
+async def test_a_call_waits_for_a_review_no_longer_than_its_timeout(servers):
+    servers.add("8:5002", "8", "b")
+    servers.handlers["1:5005"] = lambda _request: asyncio.sleep(9)
+    with pytest.raises(ForeignError):
+        await Gate(IdFollower(node(9)), servers).call("8:5002", Ping(), timeout_s=0.125)
+    assert 0.125 == asyncio.get_running_loop().time()

@@ -1,9 +1,12 @@
 """Tests of common.cluster.identity: whom a process follows, and what it reports of strangers."""
 
+from types import SimpleNamespace
+
+import pytest
 from msgspec.structs import replace
 
 from common import config
-from common.cluster.identity import LASTING_S, QUIET_S, REVIEW_S, IdFollower, Mismatch, with_hosts
+from common.cluster.identity import LASTING_S, QUIET_S, REMEMBERED, REVIEW_S, IdFollower, Mismatch, with_hosts
 from common.cluster.ids import ClusterId
 from common.cluster.roster import Roster
 from common.cluster.settings import shared_settings
@@ -118,3 +121,115 @@ def test_a_process_reports_its_current_settings():
     identity, settings = IdFollower(PROFILE), config.check({"storage": {"min_in_sync": 2}})
     identity.use_settings(settings)
     assert shared_settings(settings) == identity.report().settings
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "reason"),
+    [("ours", "theirs", "id ours, not theirs"), ("ours", "", "the caller has no"), ("", "theirs", "it has no")],
+)
+def test_a_refusal_says_which_side_lacks_an_id(own, other, reason):
+    refusal = IdFollower(replace(PROFILE, cluster_id=own)).refusal(Mismatch(other, ""))
+    assert reason in refusal.reason
+    assert own == refusal.cluster_id
+
+
+def test_callers_without_an_id_are_no_other_cluster(logged):
+    clock = ManualClock()
+    identity = IdFollower(PROFILE, clock=clock)
+    for clock.now_s in (0, LASTING_S):
+        identity.refusal(Mismatch("", "x:5002"))
+    assert "" == identity.foreign_calls()
+    assert [] == logged
+
+
+def test_a_limited_number_of_outdated_peers_is_reported_and_each_new_encounter_is_logged(logged):
+    clock = ManualClock()
+    identity = IdFollower(PROFILE, clock=clock)
+    for number in range(REMEMBERED + 1):
+        identity.note_outdated(f"host{number}:5002")
+    assert REMEMBERED == len(identity.outdated())
+    clock.now_s = QUIET_S
+    identity.note_outdated("host0:5002")
+    assert ("host0:5002",) == identity.outdated()
+    assert REMEMBERED + 1 == len(logged)
+
+
+def test_a_limited_number_of_unknown_addresses_is_asked():
+    identity = IdFollower(PROFILE)
+    assert all(f"x:{port}" in identity.sources(f"x:{port}") for port in range(REMEMBERED))
+    assert list(PROFILE.registries) == identity.sources("surplus:1")
+    assert "x:0" in identity.sources("x:0")
+
+
+def test_a_review_of_one_mismatch_does_not_end_the_pause_of_another():
+    identity = IdFollower(PROFILE, clock=ManualClock())
+    identity.reviewed(STRANGER, [])
+    identity.reviewed(Mismatch("third", ""), [])
+    assert not identity.should_review(STRANGER)
+
+
+def test_a_registry_at_an_unconfigured_address_lists_itself():
+    elsewhere = replace(PROFILE, address="x:1")
+    assert (*PROFILE.registries, "x:1") == IdFollower(elsewhere, is_registry=True).profile.registries
+    assert PROFILE.registries == IdFollower(elsewhere).profile.registries
+    assert PROFILE.registries == IdFollower(replace(PROFILE, address="a:5005"), is_registry=True).profile.registries
+
+
+def test_a_single_node_is_a_placeholder_except_for_a_registry_or_a_host():
+    single = replace(PROFILE, address="a:5005", nodes=("a:5002",))
+    assert () == IdFollower(single).profile.nodes
+    assert single.nodes == IdFollower(single, is_registry=True).profile.nodes
+    assert single.nodes == IdFollower(single, ROSTER).profile.nodes
+
+
+def test_a_process_of_a_host_starts_with_the_id_and_the_addresses_of_its_roster():
+    hosts = SimpleNamespace(roster=Roster(ROSTER.own, ROSTER.entries, cluster_id="stored"))
+    identity = IdFollower.of(config.Config(), hosts, "b:5005", is_registry=True)
+    assert "stored" == identity.profile.cluster_id
+    assert "b:5005" == identity.profile.address
+    assert ("a:5005", "b:5005") == identity.profile.registries
+    assert shared_settings(config.Config()) == identity.profile.settings
+    assert ["b:5002"] == identity.sources()
+
+
+def test_a_new_roster_changes_the_addresses_and_the_source():
+    identity = IdFollower(PROFILE)
+    identity.use_roster(ROSTER)
+    assert ("a:5005", "b:5005", "c:5005") == identity.profile.registries
+    assert ["b:5005"] == identity.sources()
+
+
+def test_a_follower_takes_the_certainty_with_the_id_and_then_follows_no_less_similar_process():
+    identity = IdFollower(replace(PROFILE, cluster_id=""))
+    identity.learn([replace(PROFILE, certainty=Certainty.FINAL)])
+    assert Certainty.FINAL is identity.profile.certainty
+    identity.learn([replace(PROFILE, cluster_id="theirs", nodes=("a:5002", "b:5002", "x:5002"))])
+    assert "ours" == identity.profile.cluster_id
+
+
+def test_a_follower_accepts_a_new_id_from_a_source_whose_addresses_have_changed_before():
+    identity, grown = IdFollower(PROFILE), replace(PROFILE, nodes=(*PROFILE.nodes, "d:5002"))
+    for source in (PROFILE, grown, replace(grown, cluster_id="new")):
+        identity.learn([source])
+    assert "new" == identity.profile.cluster_id
+
+
+def test_mismatches_are_still_throttled_after_many_earlier_ones():
+    clock = ManualClock()
+    identity = IdFollower(PROFILE, clock=clock)
+    for number in range(REMEMBERED):
+        identity.reviewed(Mismatch(str(number), ""), [])
+    clock.now_s += REVIEW_S
+    identity.reviewed(STRANGER, [])
+    assert not identity.should_review(STRANGER)
+
+
+def test_a_starting_facade_asks_the_registries_after_a_node_has_refused_it():
+    assert [*PROFILE.registries, "b:5002"] == IdFollower(replace(PROFILE, cluster_id="")).sources("b:5002")
+
+
+def test_the_most_similar_holder_of_the_id_sets_the_standard_for_a_new_one():
+    identity, grown = IdFollower(PROFILE), replace(PROFILE, nodes=(*PROFILE.nodes, "d:5002"))
+    identity.learn([PROFILE, replace(grown, certainty=Certainty.FINAL), replace(grown, cluster_id="new")])
+    identity.learn([replace(grown, cluster_id="new")])
+    assert "ours" == identity.profile.cluster_id

@@ -131,3 +131,30 @@ def test_a_source_without_an_id_is_not_followed():
 
 def test_the_lists_of_nodes_decide_about_a_common_origin_if_only_one_side_has_founders():
     assert ids.have_common_origin(replace(node(1), founders=("1:5002",)), node(2))
+
+
+@pytest.mark.parametrize(("nodes", "is_related"), [(ids.DEFAULT_NODES, True), ((), False)])
+def test_without_a_common_registry_the_default_nodes_relate_processes_and_no_nodes_do_not(nodes, is_related):
+    assert is_related == ids.are_related(replace(node(1, "1"), nodes=nodes), replace(node(2, "2"), nodes=nodes))
+
+
+def test_similarity_is_the_common_share_of_all_nodes_and_registries():
+    assert 0.5 == ids.similarity(node(1, "123"), node(1, "124"))
+    assert 0.75 == ids.similarity(node(1, "12"), replace(node(1, "12"), registries=("1:5005",)))
+
+
+def test_two_common_nodes_relate_processes_whose_registries_differ():
+    assert ids.are_related(node(1), replace(node(2, "128"), registries=("8:5005",)))
+
+
+def test_a_provisional_id_outlasts_a_restart_and_a_peer_without_one():
+    assert ClusterId("a") == ids.id_at_start(ClusterId("a"), is_copy=False, of_host="", fresh="new")
+    assert ClusterId("a") == ids.id_for_node(node(1, cluster_id="a"), [node(2)], node(1).nodes)
+
+
+def test_no_id_is_never_final():
+    assert NO_ID == ids.id_for_node(node(1, "1"), [], ("1:5002",))
+
+
+def test_founders_on_the_second_side_alone_do_not_decide_about_a_common_origin():
+    assert ids.have_common_origin(node(2), replace(node(1), founders=("1:5002",)))

@@ -1,7 +1,7 @@
 """Peers are asked for their versions, and outdated ones are refused."""
 
 import asyncio
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -26,6 +26,7 @@ from common.protocol.messages import (
 from common.protocol.replication import NO_SET, Heartbeat, Join
 from common.protocol.tables import Tabulate
 from common.rpc.server import DirectHandler
+from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import ManualClock
 from tests.unit.common.cluster.test_gate import Blocking
 
@@ -164,3 +165,56 @@ def test_an_outdated_node_gets_no_kind_of_request_about_the_log():
     transport = ReleaseCheckingTransport(Blocking(Peer("0.3.0")), ManualClock())
     for kind in (Append, Erase, Count, Tabulate, ReadSince, Tail, Match, Forget, FindErased):
         assert OUTDATED == transport.call(PEER, Mock(kind), timeout_s=1.0), kind
+
+
+@in_virtual_time
+async def test_a_watcher_learns_of_each_change_and_only_a_new_connection_is_checked():
+    peer, changes = Peer("0.4.0"), []
+    ReleaseCheckingNetwork(peer, print).watch(PEER, lambda _address, is_up: changes.append(is_up))
+    for is_up in (False, True, True):
+        peer.watcher(PEER, is_up)
+        await asyncio.sleep(1)
+    assert [False, True, True] == changes
+    assert [Inspect()] * 2 == peer.received
+
+
+@pytest.mark.parametrize("refuses", [True, False])
+async def test_a_refused_connection_is_reported_as_the_network_sees_it(refuses):
+    network = Mock(refuses=AsyncMock(return_value=refuses))
+    assert refuses is await ReleaseCheckingNetwork(network, print).refuses(PEER)
+
+
+@in_virtual_time
+async def test_a_request_that_has_waited_for_the_check_keeps_its_timeout_and_may_be_cancelled():
+    peer, sent = Peer("0.4.0"), asyncio.get_running_loop().create_future()
+    peer.send = Mock(return_value=sent)
+    reply = ReleaseCheckingNetwork(peer, print).send(PEER, JOIN, timeout_s=7.0)
+    sent.cancel()
+    await asyncio.sleep(1)
+    assert reply.cancelled()
+    peer.send.assert_called_once_with(PEER, JOIN, timeout_s=7.0)
+
+
+@in_virtual_time
+async def test_the_first_join_of_an_outdated_replica_and_what_follows_it_are_refused():
+    replies = []
+    network = ReleaseCheckingNetwork(Peer("0.3.0"), lambda _address: None)
+    direct = network.guard_direct(DirectHandler((Join, Heartbeat), lambda _request, reply: reply(ANSWER)))
+    for request in (JOIN, HEARTBEAT):
+        direct.take(request, replies.append)
+    await asyncio.sleep(1)
+    assert [OUTDATED_REPLICA] * 2 == replies
+    assert (Join, Heartbeat) == direct.kinds
+
+
+@in_virtual_time
+async def test_simultaneous_requests_share_one_check_and_a_cancelled_one_causes_no_error():
+    peer, errors = Peer("0.4.0"), Mock()
+    asyncio.get_running_loop().set_exception_handler(errors)
+    network = ReleaseCheckingNetwork(peer, print, ManualClock())
+    network.send(PEER, JOIN, timeout_s=1.0).cancel()
+    assert ANSWER == codec.decode_reply(await network.send(PEER, JOIN, timeout_s=1.0))
+    network.guard_direct(DirectHandler((Join,), Mock())).take(JOIN, print)
+    await asyncio.sleep(1)
+    assert 1 == peer.received.count(Inspect())
+    errors.assert_not_called()

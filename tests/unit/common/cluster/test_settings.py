@@ -5,12 +5,21 @@ import pytest
 from common import config
 from common.cluster.settings import (
     ARCHIVE_URL,
+    DROP,
+    MASKS,
     NO_ARCHIVE,
+    NOT_SET,
+    NOTIFY,
+    ROLES,
+    TOKENS,
     differences,
     settings_in_force,
     shared_settings,
+    spell_limit,
     why_not_join,
 )
+from common.cluster.topic_metrics import topic_metrics
+from common.protocol.admin import ConfirmedLimit, TopicReport
 from common.topics import TopicSettings
 
 
@@ -83,3 +92,56 @@ def test_other_spellings_and_paths_are_no_difference():
         for url, path in (("s3://logs/a", "a.toml"), ("s3://logs/a/", "b.toml"))
     )
     assert shared_settings(first) == shared_settings(second)
+
+
+def test_hosts_compare_the_names_and_kinds_of_destinations_but_no_secrets():
+    notify = {
+        name: {"kind": kind, "url": "https://hooks.test/hunter2"} for name, kind in (("b", "slack"), ("a", "ntfy"))
+    }
+    shared = shared_settings(config.check({"notify": notify}))
+    assert "a (ntfy), b (slack)" == shared[NOTIFY]
+    assert "hunter2" not in str(shared)
+    assert {NOT_SET} == {shared[key] for key in (DROP, MASKS, TOKENS)}
+    assert ROLES not in shared
+
+
+def test_hosts_compare_their_roles_and_whether_single_sign_on_is_set():
+    def shared(digit, scope):
+        roles = {"staff": {"groups": ["*"], "scopes": [scope], "topics": ["*"]}}
+        return shared_settings(config.check({"sso": {"secret_sha256": digit * 64}, "roles": roles}))
+
+    assert shared("0", "read") == shared("1", "read")
+    assert shared("0", "read")[ROLES] != shared("0", "admin")[ROLES]
+    assert "set" == shared("0", "read")["[sso] secret_sha256"]
+
+
+@pytest.mark.parametrize(("key", "changed"), [("drop", DROP), ("mask_fields", MASKS), ("mask_patterns", MASKS)])
+def test_a_filter_differs_under_its_own_key_only(key, changed):
+    hosts = {"plain": config.Config(), "filtering": config.check({"storage": {key: ["password"]}})}
+    compared = differences({name: shared_settings(settings) for name, settings in hosts.items()})
+    assert [changed] == [difference.key for difference in compared]
+
+
+def test_a_limit_is_spelled_as_the_command_takes_it():
+    assert "retention_gb=50" == spell_limit(ConfirmedLimit("", "retention_gb", 50.0))
+    assert "debug.retention_days=0.5" == spell_limit(ConfirmedLimit("debug", "retention_days", 0.5))
+
+
+def test_the_metrics_of_topics_are_in_seconds_and_bytes_and_have_the_limits_in_force():
+    in_force = TopicSettings(retention_days=2, retention_gb=3)
+    reports = [
+        TopicReport(topic=""),
+        TopicReport(topic="web", messages=5, size_bytes=6, oldest_ms=7_500, in_force=in_force),
+    ]
+    values = {
+        metric.name.removeprefix("threefold_topic_"): {
+            sample.labels["topic"]: sample.value for sample in metric.samples
+        }
+        for metric in topic_metrics(reports)
+    }
+    assert {"default": 0, "web": 5} == values["messages"]
+    assert {"default": 0, "web": 6} == values["bytes"]
+    assert {"web": 7.5} == values["oldest_time_seconds"]
+    assert {"default": 0, "web": 172_800} == values["retention_seconds"]
+    assert {"default": 0, "web": 3e9} == values["retention_bytes"]
+    assert [] == list(topic_metrics(reports[:1]))

@@ -2,10 +2,12 @@
 
 import asyncio
 import contextlib
+import itertools
 import socket
 import threading
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -129,3 +131,16 @@ def test_a_name_has_one_lookup_at_a_time_and_a_pause_between_two(names, monkeypa
     second.result()
     assert second is not first
     assert second is resolver.refresh("node.test")
+
+
+def test_each_outage_of_a_known_name_is_logged_once(logged, monkeypatch):
+    monkeypatch.setattr("common.rpc.resolver.time", SimpleNamespace(monotonic=itertools.count().__next__))
+    outcomes = [OSError, ("192.0.2.1",), OSError, UnicodeError, ("192.0.2.2",), OSError]
+    cache, warnings = Resolver(Mock(side_effect=outcomes)), []
+    for _ in outcomes:
+        lookup = cache.refresh("node.test")
+        assert not lookup.cancel(), "other callers share it"
+        lookup.result(60)
+        warnings.append(len(logged))
+    assert [0, 0, 1, 1, 1, 2] == warnings
+    assert ("192.0.2.2",) == cache.known("node.test")

@@ -1,18 +1,23 @@
-"""Tests of common.telemetry.logs: the lines that a process writes, each from a process of its own."""
+"""Tests of common.telemetry.logs: the lines that a process writes."""
 
+import contextlib
+import importlib.util
 import io
 import json
+import logging
 import os
 import re
 import select
 import socket
 import subprocess
 import sys
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import structlog
 
-from common.telemetry import logs
+from common.telemetry import logs, request_context
 from scripts.launcher.processes import ROOT
 from tests.support.waiting import eventually
 
@@ -32,21 +37,6 @@ except ZeroDivisionError:
 log.debug("too much")
 """
 ON_A_TERMINAL = "import sys; sys.stdout.isatty = lambda: True\n"
-RECORDING = """
-import io, json
-import structlog
-from common.telemetry import logs
-
-class Recorder(io.BytesIO):
-    writes = []
-
-    def write(self, data):
-        self.writes.append([json.loads(line)["event"] for line in bytes(data).splitlines()])
-        return len(data)
-
-logs.configure("test", io.TextIOWrapper(Recorder()))
-log = structlog.get_logger()
-"""
 
 
 def output_of(script):
@@ -57,6 +47,7 @@ def output_of(script):
     return ended.stdout
 
 
+@pytest.mark.slow
 def test_without_a_terminal_each_line_is_a_json_object():
     """Lines of a library, with a traceback, or with a value that JSON lacks are JSON objects, too."""
     script = LOGGING + 'log.info("odd", text="\\ud800", path=sys)'
@@ -78,31 +69,6 @@ def test_on_a_terminal_lines_are_for_a_person():
     assert all(part in output for part in ("stored", "order-7", "\\x1b[2Jx"))
     assert "{" not in output.splitlines()[0]
     assert "\x1b[2J" not in output
-
-
-def test_a_line_that_cannot_be_written_is_dropped():
-    """A process works on if the disk under its log is full."""
-    script = LOGGING.replace("sys.stdout", "open('/dev/full', 'w')") + "print('done')"
-
-    assert "done\n" == output_of(script)
-
-
-def test_the_lines_of_a_block_are_one_write():
-    """At its end, also if it raises; before and after the block each line is a write of its own."""
-    script = """
-log.info("before")
-try:
-    with logs.in_one_write():
-        log.info("first")
-        log.info("second")
-        assert [["before"]] == Recorder.writes
-        raise ZeroDivisionError
-except ZeroDivisionError:
-    log.info("after")
-print(json.dumps(Recorder.writes))
-"""
-
-    assert [["before"], ["first", "second"], ["after"]] == json.loads(output_of(RECORDING + script))
 
 
 def test_a_block_without_configured_logs_does_nothing(logged):
@@ -202,3 +168,100 @@ def test_dropped_lines_are_counted_and_reported_once_there_is_room(monkeypatch):
     note, *lines = written.decode().strip().splitlines()
     assert 3 == json.loads(note)["lines"]
     assert ["first", "second"] == lines
+
+
+@pytest.fixture
+def configured(monkeypatch):
+    """Configures a copy of the module `logs`, so that the loggers of other tests stay as they are."""
+
+    def configure(*, is_terminal=False):
+        module = importlib.util.module_from_spec(logs.__spec__)
+        logs.__spec__.loader.exec_module(module)
+        file = Mock(**{"fileno.side_effect": io.UnsupportedOperation, "isatty.return_value": is_terminal})
+        with monkeypatch.context() as patched:
+            patched.setattr(structlog, "configure", ours := Mock())
+            patched.setattr(logging, "basicConfig", theirs := Mock())
+            module.configure("part", file)
+        options = dict(ours.call_args.kwargs)
+        log = structlog.wrap_logger(options.pop("logger_factory")(), **options)
+        (handler,) = theirs.call_args.kwargs["handlers"]
+        return SimpleNamespace(log=log, handler=handler, file=file.buffer, in_one_write=module.in_one_write)
+
+    return configure
+
+
+def writes_to(file):
+    return [call.args[0] for call in file.write.call_args_list]
+
+
+def test_a_line_has_the_common_fields_first_and_the_request_unless_it_names_its_own(configured):
+    process = configured()
+    with request_context.use(request_context.from_headers("order-7", None)):
+        process.log.info("stored", reason=OSError("disk"))
+        process.log.warning("own", request_id="order-8")
+        process.log.error("batch", request_ids=["order-9"], text="\ud800")
+        process.log.debug("too much")
+    stored, own, batch = map(json.loads, writes_to(process.file))
+    assert ["time", "level", "service", "event"] == list(stored)[:4]
+    assert {"level": "info", "service": "part", "request_id": "order-7", "reason": "disk"}.items() <= stored.items()
+    assert stored["time"].endswith("Z")
+    assert "order-8" == own["request_id"]
+    assert "request_id" not in batch
+    assert "\ud800" == batch["text"]
+    assert 3 == process.file.flush.call_count
+
+
+def test_tracebacks_and_the_lines_of_libraries_are_json_too(configured):
+    process = configured()
+    process.log.error("broke", exc_info=ZeroDivisionError())
+    process.handler.handle(logging.LogRecord("library", logging.WARNING, "", 0, "low on %s", ("ports",), None))
+    broke, library = map(json.loads, writes_to(process.file))
+    assert "ZeroDivisionError" in broke["exception"]
+    assert {
+        "event": "low on ports",
+        "level": "warning",
+        "logger": "library",
+        "service": "part",
+    }.items() <= library.items()
+
+
+def test_a_terminal_gets_readable_lines_without_the_escape_codes_of_a_client(configured):
+    process = configured(is_terminal=True)
+    process.log.info("stored", msg="\x1b[2Jx")
+    (line,) = writes_to(process.file)
+    assert b"\\x1b[2Jx" in line
+    assert b"{" not in line
+
+
+@pytest.mark.parametrize("error", [OSError("disk full"), ValueError("closed file")])
+def test_a_line_that_cannot_be_written_is_dropped(configured, error):
+    """A process works on if the disk under its log is full."""
+    process = configured()
+    process.file.write.side_effect = [error, None]
+    process.log.info("lost")
+    process.log.info("written")
+    assert "written" == json.loads(writes_to(process.file)[-1])["event"]
+
+
+def test_the_lines_of_a_block_are_one_write(configured):
+    """At its end, also if it raises; before and after the block each line is a write of its own."""
+    process = configured()
+    process.log.info("before")
+    with contextlib.suppress(ZeroDivisionError), process.in_one_write():
+        process.log.info("first")
+        process.log.info("second")
+        raise ZeroDivisionError
+    process.log.info("after")
+    events = [[json.loads(line)["event"] for line in write.splitlines()] for write in writes_to(process.file)]
+    assert [["before"], ["first", "second"], ["after"]] == events
+
+
+def test_the_warnings_of_a_full_queue_are_throttled_anew_with_each_configuration():
+    shown = []
+    try:
+        for _ in range(2):
+            logs.set_shows_writes(shown=False)
+            shown += [bool(logging.getLogger("waitress.queue").filter(logging.makeLogRecord({}))) for _ in range(2)]
+    finally:
+        logs.set_shows_writes(shown=True)
+    assert [True, False, True, False] == shown

@@ -55,3 +55,10 @@ def test_a_tracestate_goes_on_with_its_trace(traceparent, tracestate, kept):
 
     assert kept == context.tracestate
     assert {"request_id", "traceparent"} == context.fields().keys()
+
+
+def test_the_outer_context_returns_after_a_block_even_if_it_raises():
+    with request_context.use(outer := request_context.from_headers("outer", None)):
+        with pytest.raises(ZeroDivisionError), request_context.use(None):
+            raise ZeroDivisionError
+        assert outer == request_context.current()

@@ -173,6 +173,9 @@ def test_each_span_is_below_that_of_its_caller(recording, exported):
     assert root.context.span_id == client.parent.span_id
     assert client.context.span_id == server.parent.span_id
     assert not root.status.is_ok
+    assert ["SERVER", "CLIENT", "SERVER"] == [span.kind.name for span in (root, client, server)]
+    assert {"request.id": "order-7", "http.response.status_code": 500} == dict(root.attributes)
+    assert {"server.address": "a:1"} == dict(client.attributes)
 
 
 def test_a_request_without_a_trace_gets_one_and_background_work_does_not(recording, exported):
@@ -201,3 +204,20 @@ def test_an_endpoint_without_the_packages_is_an_error(monkeypatch):
     with pytest.raises(FatalError, match="OpenTelemetry is not installed; in a checkout: pip install"):
         tracing.configure("test", {tracing.ENDPOINT: "http://127.0.0.1:1"})
     tracing.configure("test", {})
+
+
+def test_a_call_outside_of_any_span_continues_the_trace_of_its_request(recording, exported):
+    """As a batch does, which is sent by another task than that of the request."""
+    context = request_context.RequestContext("order-7", f"00-{TRACE}-{SPAN}-01")
+    with request_context.use(context), recording.client_span("Append", "a:1"):
+        pass
+    recording.end_request(None, 200)
+    (span,) = exported()
+    assert int(SPAN, 16) == span.parent.span_id
+
+
+def test_without_an_endpoint_a_request_still_gets_its_context():
+    with request_context.use(None):
+        tracing.end_request(tracing.start_request("HTTP GET", "order-7", f"00-{TRACE}-{SPAN}-01", "vendor=1"), 200)
+        assert "order-7" == request_context.current().request_id
+        assert "vendor=1" == request_context.current().tracestate
