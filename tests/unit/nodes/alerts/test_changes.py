@@ -74,6 +74,7 @@ async def test_a_change_just_before_a_match_gets_the_records_after_it(monkeypatc
         assert sorted(posted) == reported(world)
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_query_that_cannot_be_evaluated_does_not_block_its_correction():
     """The correction does not get the records from before it."""
@@ -109,6 +110,7 @@ async def test_records_before_a_change_are_awaited_for_some_time(away_s, word):
         assert [posted[word]] == reported(world)
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_earlier_threshold_finishes_its_windows():
     """Its burst is reported and resolved, although the rule has another condition by then."""
@@ -180,15 +182,14 @@ async def test_no_match_is_lost_in_changes_splits_and_kills(seed, monkeypatch):
 
 
 @pytest.mark.parametrize(("before", "ahead_ms", "fired"), [(2, 0, []), (4, 0, [4]), (4, 60_000, [13])])
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_earlier_threshold_does_not_count_the_records_after_the_change(before, ahead_ms, fired):
     """Unless they are dated before one of its own, which it must not miss."""
     async with AlertWorld() as world:
-        for host in HOSTS:
-            world.kill(host)
+        world.kill("c")
         await sleep((3_600_000 - now_ms() % 3_600_000) / 1_000 + 1)
-        for host in HOSTS:
-            world.start(host)
+        world.start("c")
         world.put("r", "bang")
         world.put("r", above=3, window_ms=3_600_000)
         world.post("boom", time_ms=now_ms() + ahead_ms, count=before)
@@ -200,6 +201,7 @@ async def test_an_earlier_threshold_does_not_count_the_records_after_the_change(
         assert fired == [one.count for one in made if one.occasion is Occasion.FIRING]
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_content_names_the_query_and_topics_of_its_matches():
     """Its link would otherwise open a search that does not find them."""
@@ -216,6 +218,7 @@ async def test_a_content_names_the_query_and_topics_of_its_matches():
         ]
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_threshold_that_is_changed_back_fires_again():
     """The change has ended it, so the burst in the same window is no repeat."""

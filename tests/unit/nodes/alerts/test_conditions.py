@@ -24,6 +24,7 @@ def sent(world, occasion):
 
 
 @pytest.mark.parametrize("kind", quick_only(["above"], SLIDING))
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_burst_across_the_edge_of_a_window_fires_once_and_ends_with_its_size(kind):
     query, options = SLIDING[kind]
@@ -88,6 +89,7 @@ async def test_a_burst_stays_whole_if_its_sender_lags_or_its_rule_is_edited(age_
         assert 24 == sent(world, "resolved")[0].count
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_stream_of_late_records_does_not_hold_up_a_newer_late_burst(monkeypatch):
     monkeypatch.setattr(windows, "QUERIED_STEPS", 2)
@@ -151,6 +153,7 @@ async def test_an_absence_watches_a_group_that_has_stopped_just_before_it(earlie
         assert {"db": ["firing"]} == world.told("r")
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_computed_row_fires_with_its_values_reminds_and_is_ended_by_late_records():
     async with AlertWorld() as world:
@@ -215,6 +218,7 @@ async def test_a_late_record_fires_its_window_once(by):
 
 
 @pytest.mark.parametrize("kind", quick_only(["computed"], SLIDING))
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_edit_and_a_retirement_resolve_nothing(kind):
     query, options = SLIDING[kind]
@@ -284,6 +288,7 @@ async def test_a_dead_host_outlasts_retention_an_edit_and_a_takeover():
         assert 1 == world.report("r").firing
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_absence_warns_of_groups_that_it_cannot_watch(monkeypatch):
     monkeypatch.setattr(absence, "GROUPS", 3)
@@ -294,6 +299,7 @@ async def test_an_absence_warns_of_groups_that_it_cannot_watch(monkeypatch):
         assert "divide them" in world.report("r").error
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_rule_reports_the_values_that_its_last_window_with_messages_has_skipped():
     async with AlertWorld() as world:
@@ -312,6 +318,7 @@ async def test_a_rule_reports_the_values_that_its_last_window_with_messages_has_
         assert world.report("r").caveats is None
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_group_keeps_its_name_through_later_stages_and_now_is_the_end_of_the_window():
     query = """| stats max(@time) as last by hostname | math now() - last as quiet | where quiet>3s

@@ -17,6 +17,8 @@ from tests.unit.nodes.alerts.evaluation import client_of
 from tests.unit.nodes.alerts.test_ledger import delivery
 from tests.unit.nodes.alerts.test_store import reader
 
+pytestmark = pytest.mark.usefixtures("one_host")
+
 
 async def courier_of(world, handle=None):
     return Courier(await reader(world), client_of(handle or world.logs["c"].handle), world.receivers, now_ms)

@@ -20,6 +20,8 @@ from tests.support.alert_world import START_MS, AlertWorld
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.evaluation import discovery_of
 
+pytestmark = pytest.mark.usefixtures("one_host")
+
 HOUR_MS = 3_600_000
 
 
@@ -309,6 +311,7 @@ async def test_an_erasure_removes_the_values_that_only_earlier_commits_have():
     world = world_with(by="user")
     erased = world.post("boom", user="private")
     async with evaluating(world) as term:
+        assert any("private" in message.msg for message in world.logs["c"].between(internal=True))
         world.erase(erased)
         await sleep(5)
         await term.rounds(2)

@@ -15,10 +15,11 @@ HOUR_MS = 3_600_000
 
 def restart(world, skew_ms):
     """Restart all hosts with clocks that are this far ahead."""
-    for host in HOSTS:
+    hosts = sorted(world.services)
+    for host in hosts:
         world.kill(host)
-    world.skew_ms = dict.fromkeys(HOSTS, skew_ms)
-    for host in HOSTS:
+    world.skew_ms = dict.fromkeys(hosts, skew_ms)
+    for host in hosts:
         world.start(host)
 
 
@@ -68,6 +69,7 @@ async def test_waiting_notifications_go_to_the_destination_that_replaces_a_dead_
         assert not world.report("payments").pending
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_two_days_without_power_do_not_use_up_the_retries():
     async with AlertWorld() as world:
@@ -84,6 +86,7 @@ async def test_two_days_without_power_do_not_use_up_the_retries():
 
 
 @pytest.mark.parametrize("skew_ms", quick_only([HOUR_MS], [HOUR_MS, -HOUR_MS]))
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_absence_is_reported_after_a_clock_was_corrected(skew_ms):
     async with AlertWorld() as world:
@@ -170,6 +173,7 @@ async def test_an_edit_resolves_no_dead_host():
         assert {"db": ["firing"], "old": ["firing", "unwatched"]} == world.told("heartbeat")
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_each_of_many_hosts_that_stop_is_reported():
     hosts = [f"web-{number}" for number in range(200)]

@@ -12,7 +12,7 @@ from common.query.reducers.known_kinds import GroupForm, MessageKind
 from nodes.alerts.conditions import kind_memory, new_kinds
 from nodes.alerts.conditions.kind_reports import RecentReports
 from nodes.alerts.conditions.tables import Tables
-from tests.support.alert_world import HOSTS, AlertWorld, new_id, now_ms
+from tests.support.alert_world import AlertWorld, new_id, now_ms
 from tests.support.virtual_time import in_virtual_time
 
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
@@ -36,13 +36,15 @@ def unrelated(count):
 
 
 async def restart(world):
-    for host in HOSTS:
+    hosts = sorted(world.services)
+    for host in hosts:
         world.kill(host)
-    for host in HOSTS:
+    for host in hosts:
         world.start(host)
     await sleep(10)
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_kind_is_reported_once_for_each_group_unless_it_occurred_within_the_duration():
     async with AlertWorld() as world:
@@ -95,6 +97,7 @@ async def test_names_are_one_kind_but_another_trouble_is_not(pause_s, expected):
         assert [*expected, "boom for user deadlock today"] == told(world)
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_one_text_with_another_cause_is_another_kind_wherever_its_stack_trace_is():
     def post(cause):
@@ -114,6 +117,7 @@ async def test_one_text_with_another_cause_is_another_kind_wherever_its_stack_tr
         assert {"TypeError: x is null"} == {value["cause"] for value in values}
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_the_class_of_a_cause_is_no_word_that_varies():
     def post(*classes):
@@ -153,6 +157,7 @@ def test_the_variants_of_a_text_are_reported_at_most_twice(rounds, expected):
     assert expected == templates
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_late_record_that_arrives_while_the_past_is_read_is_new(monkeypatch):
     async def forms(*arguments, read=Tables.forms):
@@ -171,6 +176,7 @@ async def test_a_late_record_that_arrives_while_the_past_is_read_is_new(monkeypa
         assert ["boom"] == told(world)
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_import_reports_nothing_but_teaches_and_a_late_record_is_reported():
     async with AlertWorld() as world:
@@ -188,6 +194,7 @@ async def test_an_import_reports_nothing_but_teaches_and_a_late_record_is_report
 
 
 @pytest.mark.parametrize("digests", [0, 100])
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_restart_neither_repeats_nor_loses_a_kind(monkeypatch, digests):
     monkeypatch.setattr(kind_memory, "STORED_DIGESTS", digests)
@@ -208,6 +215,7 @@ async def test_a_restart_neither_repeats_nor_loses_a_kind(monkeypatch, digests):
         assert ["boom (late)", "boom, waiting", "boom: told"] == sorted(told(world))
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_kind_stays_known_when_retention_has_removed_it():
     async with AlertWorld() as world:
@@ -222,6 +230,7 @@ async def test_a_kind_stays_known_when_retention_has_removed_it():
         assert ["boom again"] == told(world)
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_changed_rule_reports_what_waits_and_learns_the_past_of_its_new_query():
     async with AlertWorld() as world:
@@ -237,6 +246,7 @@ async def test_a_changed_rule_reports_what_waits_and_learns_the_past_of_its_new_
         assert ["boom", "crash again"] == told(world)
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_no_erased_text_is_sent_or_stays_stored():
     async with AlertWorld() as world:
@@ -255,6 +265,7 @@ async def test_no_erased_text_is_sent_or_stays_stored():
         assert not any(word in stored + repr(world.report("r")) for word in ("mallory", "trudy", "acme"))
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_after_an_upgrade_that_changes_the_forms_the_log_tells_what_is_old(monkeypatch):
     async with AlertWorld() as world:
@@ -271,6 +282,7 @@ async def test_after_an_upgrade_that_changes_the_forms_the_log_tells_what_is_old
         assert ["boom again"] == told(world)
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_rule_learns_only_from_its_topics():
     async with AlertWorld() as world:
@@ -282,6 +294,7 @@ async def test_a_rule_learns_only_from_its_topics():
         assert ["boom"] == told(world)
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_release_0_4_0_can_read_all_that_is_stored():
     async with AlertWorld() as world:
@@ -294,6 +307,7 @@ async def test_release_0_4_0_can_read_all_that_is_stored():
         assert '"kind":"new"' not in stored
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_flood_is_one_summary_that_counts_every_kind_also_at_a_webhook(monkeypatch):
     monkeypatch.setattr(new_kinds, "NAMED_KINDS", 8)

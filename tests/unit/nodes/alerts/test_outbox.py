@@ -18,7 +18,10 @@ from nodes.alerts.destinations.services import SERVICES, limits_of
 from nodes.alerts.outbox import RECONCILE_S, STOP_S
 from tests.support.alert_world import new_id
 from tests.support.outbox import heard, mute, notify, report, term, world_with_rule
+from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
+
+pytestmark = pytest.mark.usefixtures("one_host")
 
 ABSENT = {"absent_ms": 60_000}
 
@@ -71,7 +74,7 @@ async def test_a_mute_stops_a_flood_of_single_requests_at_once():
 
 
 @pytest.mark.parametrize("scope", [FailureScope.MESSAGE, FailureScope.UNKNOWN])
-@pytest.mark.parametrize("refused", ["0", "57"])
+@pytest.mark.parametrize("refused", quick_only(["57"], ["0", "57"]))
 @in_virtual_time
 async def test_one_refused_notification_does_not_hold_back_its_summary(scope, refused):
     world = world_with_rule()
@@ -223,7 +226,7 @@ async def test_a_state_that_always_gets_an_internal_error_does_not_hold_back_its
         assert 1 == report(outbox).failed
 
 
-@pytest.mark.parametrize("outage_s", [1.5, 7.5, 8.5, 15.5, 25])
+@pytest.mark.parametrize("outage_s", quick_only([1.5, 8.5, 15.5], [1.5, 7.5, 8.5, 15.5, 25]))
 @in_virtual_time
 async def test_an_outage_with_internal_errors_loses_no_firing(outage_s):
     world = world_with_rule(**ABSENT)
@@ -479,11 +482,16 @@ async def test_a_successor_knows_which_recipients_have_a_deferred_notification()
     assert [("a@example.org",)] == [content.delivered_to for content in world.receivers.received["ops"]]
 
 
+def firing_of(entry, **members):
+    """A notification of the host `a`, with a new id unless one is given."""
+    rule = entry.rule
+    made = Notification(id=new_id(), rule=rule.name, kind=rule.kind, occasion=Occasion.FIRING, made_ms=0, group=("a",))
+    return replace(made, **members)
+
+
 def add(world, outbox, rule="r", **members):
-    """Queue a notification of the host `a`, with a new id unless one is given."""
     entry = world.rules()[rule]
-    made = Notification(id=new_id(), rule=rule, kind=entry.rule.kind, occasion=Occasion.FIRING, made_ms=0, group=("a",))
-    outbox.add(replace(made, **members), entry.origin, entry.rule)
+    outbox.add(firing_of(entry, **members), entry.origin, entry.rule)
 
 
 @in_virtual_time
@@ -520,8 +528,7 @@ async def test_the_mute_of_a_group_does_not_hold_the_same_values_of_earlier_dime
     world.put("r", by=("site",))
     world.mute("r", 60, ("a",))
     async with term(world) as outbox:
-        made = Notification(id="1", rule="r", kind=earlier.rule.kind, occasion=Occasion.FIRING, made_ms=0, group=("a",))
-        outbox.add(made, earlier.origin, earlier.rule)
+        outbox.add(firing_of(earlier), earlier.origin, earlier.rule)
         await sleep(2)
 
     assert [("a", "firing")] == heard(world)
@@ -603,25 +610,11 @@ async def test_the_destinations_of_a_rule_get_lines_only_from_the_topics_that_it
     world.put("r", by=("host",), topics=("audit",))
     async with term(world) as outbox:
         ids = tuple(line.id for line in lines)
-        made = Notification(id="1", rule="r", kind=earlier.rule.kind, occasion=Occasion.FIRING, made_ms=0, ids=ids)
-        outbox.add(made, earlier.origin, earlier.rule, is_earlier=True)
+        outbox.add(firing_of(earlier, group=(), ids=ids), earlier.origin, earlier.rule, is_earlier=True)
         await sleep(2)
 
     (content,) = world.receivers.received["ops"]
     assert ["audit"] == [line.msg for line in content.lines]
-
-
-@in_virtual_time
-async def test_rules_take_turns_at_a_destination_that_gets_no_more_than_its_rate():
-    world = world_with_rule()
-    world.put("other")
-    world.receivers.pace = world.receivers.pace._replace(interval_s=2)
-    async with term(world) as outbox:
-        notify(world, outbox, "abc")
-        add(world, outbox, "other")
-        await sleep(4)
-
-    assert ["r", "other"] == [content.rule.name for content in world.receivers.received["ops"]]
 
 
 @in_virtual_time
@@ -650,8 +643,7 @@ async def test_a_summary_has_only_groups_of_the_same_dimensions():
     entry = world.rules()["r"]
     async with term(world) as outbox:
         notify(world, outbox, "abc")
-        made = Notification(id="1", rule="r", kind=entry.rule.kind, occasion=Occasion.FIRING, made_ms=0, group=("d",))
-        outbox.add(made, entry.origin, replace(entry.rule, by=("site",)))
+        outbox.add(firing_of(entry, group=("d",)), entry.origin, replace(entry.rule, by=("site",)))
         await sleep(4)
 
     assert 2 == len(world.receivers.attempts["ops"])
@@ -733,6 +725,7 @@ async def test_an_erasure_ends_only_its_group_and_removes_it_from_the_topic_with
         await sleep(1)
         world.mute("r", 3_600, ("private",))
         await sleep(1.5)
+        assert any("private" in message.msg for message in world.logs["c"].between(internal=True))
         outbox.forget({("r", ("private",))})
         await sleep(3)
 
@@ -804,7 +797,7 @@ async def test_a_notification_of_an_earlier_rule_is_worded_by_it_but_goes_to_the
 ):
     world = world_with_rule()
     entry = world.rules()["r"]
-    match = Notification(id="1", rule="r", kind=entry.rule.kind, occasion=Occasion.FIRING, made_ms=0, group=("a",))
+    match = firing_of(entry)
     async with term(world) as outbox:
         for _ in range(2):
             outbox.add(

@@ -10,9 +10,11 @@ from common.errors import DeliveryError, FailureScope
 from nodes.alerts import delivery_queue
 from nodes.alerts.destinations.content import Envelope
 from nodes.alerts.destinations.services import SERVICES
-from tests.support.alert_world import HOSTS, AlertWorld, now_ms
+from tests.support.alert_world import AlertWorld, now_ms
 from tests.support.outbox import mute, notify, report, term, world_with_rule
 from tests.support.virtual_time import in_virtual_time
+
+pytestmark = pytest.mark.usefixtures("one_host")
 
 KINDS = pytest.mark.parametrize("kind", ["pagerduty", "alertmanager"])
 BURSTS = {"above": 1, "window_ms": 60_000}
@@ -297,12 +299,10 @@ async def test_a_successor_ends_an_alert_that_its_predecessor_has_opened_but_cou
         world.define("r", "boom", by="host", above=1, window="4s")
         world.post_from("acme", "boom", count=2)
         await sleep(4)
-        for host in HOSTS:
-            world.kill(host)
+        world.kill("c")
         await sleep(10)
         world.is_full = False
-        for host in HOSTS:
-            world.start(host)
+        world.start("c")
         await sleep(5)
 
         assert ["open", "event", "end"] == requests(world, kind)

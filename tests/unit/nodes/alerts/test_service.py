@@ -77,6 +77,7 @@ async def test_takeover_and_handover_repeat_nothing_that_was_stored():
         assert 47 == sum(content.notification.count for content in world.receivers.received["ops"])
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_matches_of_earlier_topics_are_reported_by_themselves():
     """Their notification has those topics, so that the facade can hide it from a token that may see only the rule."""
@@ -96,6 +97,7 @@ async def test_matches_of_earlier_topics_are_reported_by_themselves():
         assert [(2, ("",)), (7, None), (1, None)] == [(one.count, one.topics) for one in made]
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_deliveries_about_earlier_topics_are_counted_apart():
     """The facade hides them from a limited token."""
@@ -255,6 +257,7 @@ async def test_a_dead_destination_delays_no_other_and_loses_no_count():
         assert first not in [line.id for line in receivers.received["ops"][0].lines]
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_delivery_is_retried_with_back_off_and_then_given_up(monkeypatch):
     """The wait that a destination asks for is kept. A destination that this host lacks is an error, too."""
@@ -356,6 +359,7 @@ async def test_the_topic_stays_small_and_keeps_every_rule(monkeypatch):
         assert ledger.HISTORY == len(world.report("r").history)
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_absence_goes_by_the_clock_but_not_while_the_rule_cannot_read():
     """The report has the error and the lag meanwhile, and what retention has removed."""
@@ -435,6 +439,7 @@ async def test_a_backlog_is_read_once_although_a_rule_queries_the_log(monkeypatc
         assert {1} == set(map(len, positions))
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_match_is_paced_by_the_time_that_it_really_takes(monkeypatch):
     """A node reports only the time of the last attempt of a request that it has resumed."""
@@ -658,7 +663,11 @@ async def test_erased_values_leave_the_history_and_the_topic(kind, is_taken_over
             False,
         ),
         ("last(msg) if (user=*) as gone, last(msg) as kept by hostname", True),
-        ("first(user) as u, last(msg) as m by hostname | stats last(u) as gone, last(m) as kept", False),
+        pytest.param(
+            "first(user) as u, last(msg) as m by hostname | stats last(u) as gone, last(m) as kept",
+            False,
+            marks=pytest.mark.slow,
+        ),
         pytest.param("values(msg) as gone, last(msg) as kept by hostname", False, marks=pytest.mark.slow),
         pytest.param(
             "values(msg) as all, last(msg) as m by hostname | stats last(all) as gone, last(m) as kept",
@@ -705,6 +714,7 @@ async def test_an_evaluator_stops_while_its_wait_for_the_log_ends():
         assert [] == world.evaluators()
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_source_that_cannot_be_read_does_not_stop_the_rules(monkeypatch):
     """Such as one in an archive that hangs. It is read because the other source of its group was erased."""

@@ -18,6 +18,8 @@ from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import DB, WEB
 from tests.unit.nodes.alerts.evaluation import client_of
 
+pytestmark = pytest.mark.usefixtures("one_host")
+
 
 async def reader(world):
     store = AlertStore(client_of(world.logs["c"].handle), now_ms)

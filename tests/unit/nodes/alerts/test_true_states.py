@@ -184,6 +184,7 @@ async def test_an_edit_keeps_the_lateness_of_a_group_that_is_about_to_fire():
         assert {"lb": ["firing"]} == world.told("r")
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_rule_lags_only_for_as_long_as_its_window_has_been_due(monkeypatch):
     async with AlertWorld() as world:
@@ -196,6 +197,7 @@ async def test_a_rule_lags_only_for_as_long_as_its_window_has_been_due(monkeypat
         assert 3 < world.report("r").lag_s < 7
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_import_and_a_straggler_do_not_hold_up_an_end():
     query, options = WINDOWS["above"]
@@ -259,6 +261,7 @@ async def test_an_outage_of_ours_neither_ends_an_incident_nor_silences_a_healthy
 
 
 @pytest.mark.parametrize("kind", quick_only(["rate"], WINDOWS))
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_rule_that_is_changed_after_an_outage_still_waits_for_the_shippers(kind):
     query, options = WINDOWS[kind]
@@ -335,6 +338,7 @@ async def test_an_edit_leaves_a_half_filled_late_window_to_the_new_rule():
         assert "firing" == changes(world)["stops"][0]
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_edit_just_after_the_end_of_a_window_does_not_skip_it():
     query, options = WINDOWS["rate"]
@@ -408,6 +412,7 @@ async def test_a_window_that_fills_in_the_middle_of_a_finished_burst_is_not_repo
         assert not world.told("r")
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_edit_does_not_revive_a_host_whose_clock_was_once_ahead():
     async with AlertWorld() as world:
@@ -439,6 +444,7 @@ async def test_restarts_of_an_idle_cluster_do_not_put_off_a_long_absence_for_eve
 
 
 @pytest.mark.parametrize("age_ms", [HOUR_MS, pytest.param(MONTH_MS, marks=pytest.mark.slow)])
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_import_revives_nobody_but_a_wrong_clock_is_watched(age_ms):
     async with AlertWorld() as world:
@@ -496,6 +502,7 @@ async def test_a_sender_that_ships_batches_stays_alive_when_its_clock_is_set_bac
         assert not world.told("r")
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_sender_whose_clock_is_set_back_stays_alive():
     async with AlertWorld() as world:
@@ -519,6 +526,7 @@ async def test_a_late_sender_that_an_edit_adds_gets_time_to_show_that_it_is_aliv
         assert not world.told("r")
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_absence_follows_the_present_duration_of_its_rule():
     async with AlertWorld() as world:
@@ -542,6 +550,7 @@ async def test_a_new_rule_reports_a_job_that_is_already_overdue():
         assert {"": ["firing"]} == world.told("r")
 
 
+@pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_window_whose_matches_are_erased_no_longer_fires():
     async with AlertWorld() as world:

@@ -17,6 +17,9 @@ from nodes.query.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.query.rows import TableRows
 from nodes.query.spill import Workspace
 from nodes.query.table.aggregation import Aggregation
+from tests.support.selection.cases import quick_only
+
+ID_FORMS = ["{}", "é{}é", "{}@example.com", "request-{:012}"]
 
 
 def aggregation_of(query, values, memory=DEFAULT_MEMORY):
@@ -61,7 +64,7 @@ def test_partitions_keep_equal_keys_together(monkeypatch, texts, way):
 
 
 @pytest.mark.parametrize("rounds", [1, repeats.ROUNDS])
-@pytest.mark.parametrize("form", ["{}", "é{}é", "{}@example.com", "request-{:012}"])
+@pytest.mark.parametrize("form", quick_only(ID_FORMS[1::2], ID_FORMS))
 def test_rare_repeats_among_ids_are_merged(monkeypatch, form, rounds):
     """Texts that differ only in the middle or by blanks have the same fingerprint, and stay apart."""
     monkeypatch.setattr(grouping, "UNIQUE_CHECK_ROWS", 300)

@@ -9,6 +9,8 @@ from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START
 from tests.unit.nodes.alerts.evaluation import Evaluation
 
+pytestmark = pytest.mark.usefixtures("one_host")
+
 JOINING = Failure(code=Code.STARTING, reason="joining")
 
 

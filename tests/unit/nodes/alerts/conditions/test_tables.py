@@ -13,6 +13,8 @@ from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import DB, MINUTE, START, WEB
 from tests.unit.nodes.alerts.evaluation import Evaluation, client_of, parsed_rule
 
+pytestmark = pytest.mark.usefixtures("one_host")
+
 WINDOW = START, START + MINUTE
 
 

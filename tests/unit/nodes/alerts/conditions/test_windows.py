@@ -13,6 +13,8 @@ from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START, WEB
 from tests.unit.nodes.alerts.evaluation import Evaluation
 
+pytestmark = pytest.mark.usefixtures("one_host")
+
 COUNT = "boom | stats count() as n by host"
 THRESHOLD = {"by": "host", "above": 2, "window": "1m"}
 
