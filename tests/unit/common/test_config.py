@@ -502,7 +502,7 @@ def test_a_public_url_has_at_most_500_characters():
         config.check({"alerts": {"public_url": f"{url}x"}})
 
 
-def test_a_variable_does_not_hide_that_a_table_is_none(load):
+def test_a_number_in_place_of_a_table_is_refused_even_if_a_variable_sets_one_of_its_keys(load):
     with pytest.raises(ConfigError, match="must be a table"):
         load("facade = 3", THREEFOLD_FACADE__THREADS="7")
 

@@ -25,6 +25,7 @@ def work():
     return pc.sum(pc.utf8_length(pa.array(["disk", "full"]))).as_py()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
 def test_libraries_are_unmapped_only_when_the_process_is_idle():
     """A busy process would map them again at once."""
@@ -50,13 +51,13 @@ def test_libraries_are_unmapped_only_when_the_process_is_idle():
 @pytest.fixture
 def idle(monkeypatch):
     """An idle process with a scripted /proc and C library; `check` tells if it has released memory."""
-    files, libc, clock = {}, Mock(), ManualClock()
+    files, libc, clock, cpu_clock = {}, Mock(), ManualClock(), ManualClock()
     monkeypatch.setattr(idle_memory, "Path", lambda path: SimpleNamespace(read_bytes=files[path]))
     monkeypatch.setattr(idle_memory, "sys", SimpleNamespace(platform="linux"))
     monkeypatch.setattr(idle_memory, "ctypes", SimpleNamespace(CDLL=lambda _name: libc, c_void_p=int, c_size_t=int))
-    memory = IdleMemory(clock=clock, cpu_clock=lambda: 0.0)
+    memory = IdleMemory(clock=clock, cpu_clock=cpu_clock)
 
-    def check(resident_bytes, after_s=CHECK_S, error=None):
+    def check(resident_bytes, after_s=CHECK_S, error=None, cores=0.01):
         files["/proc/self/statm"] = Mock(return_value=b"1 %d" % (resident_bytes // mmap.PAGESIZE), side_effect=error)
         files["/proc/self/smaps"] = lambda: (
             b"1000-3000 r-xp 0 /lib/clean.so.1\nAnonymous: 0 kB\n"
@@ -65,10 +66,16 @@ def idle(monkeypatch):
         )
         libc.reset_mock()
         clock.now_s += after_s
+        cpu_clock.now_s += cores * after_s
         memory.check()
         return libc.malloc_trim.called
 
     return SimpleNamespace(check=check, libc=libc)
+
+
+def test_a_busy_process_releases_nothing(idle):
+    assert [False, False] == [idle.check(REMAPPED_BYTES, cores=0.5) for _ in range(2)]
+    assert [False, True] == [idle.check(REMAPPED_BYTES) for _ in range(2)]
 
 
 def test_only_pages_that_were_unchanged_at_two_checks_are_unmapped(idle):

@@ -34,8 +34,8 @@ class SizedJournal(MemoryJournal):
 def full_s(hours, keeps=KEEP_ALL, kind=SizedJournal):
     """The forecast of a journal with 100 messages a day, which came so many hours ago."""
     journal = kind(MemoryTables(), lambda: 1)
-    for number in range(hours.start * 100 // 24, hours.stop * 100 // 24):
-        journal.tables.insert_all([Message(ids.first_id(HERE_MS - 1 - number * DAY_S * 10), "x")])
+    numbers = range(hours.start * 100 // 24, hours.stop * 100 // 24)
+    journal.tables.insert_all([Message(ids.first_id(HERE_MS - 1 - number * DAY_S * 10), "x") for number in numbers])
     limits = TopicSettings(retention_days=keeps.days, retention_gb=keeps.gb)
     found = asyncio.run(forecast.health(journal, HERE_MS, {"": limits}))
     assert (HERE_MS, 9 * GB) == found[:2]

@@ -20,7 +20,13 @@ from tests.support.facade import NODES
 from tests.support.servers import metric_values, scrape
 
 
-def test_a_node_counts_its_replies_by_outcome_and_shows_its_report():
+@pytest.fixture(autouse=True)
+def patient_scrapes(monkeypatch):
+    """A busy machine may take longer for a report than a scrape usually waits."""
+    monkeypatch.setattr(metrics_module, "REPORT_S", 60)
+
+
+def test_a_node_counts_its_replies_by_outcome_and_shows_its_report(monkeypatch):
     """Refusals and errors are outcomes, too; a scrape leaves out a report that is not made in time."""
     hang, full_s = [False], [777_600]
 
@@ -51,6 +57,7 @@ def test_a_node_counts_its_replies_by_outcome_and_shows_its_report():
                 float("inf") == metric_values(await asyncio.to_thread(scrape, address))["threefold_disk_full_seconds"]
             )
             hang[0] = True
+            monkeypatch.setattr(metrics_module, "REPORT_S", 0.01)
             second = metric_values(await asyncio.to_thread(scrape, address))
             with pytest.raises(FatalError, match=f"cannot serve metrics at {address}"), new_metrics().served(address):
                 pass

@@ -10,6 +10,7 @@ from common.protocol.content import Message
 from common.protocol.messages import Append, Appended
 from nodes.agreed_clock import LOOKS, AgreedClock
 from tests.simulation.cluster import Simulation, ending_all
+from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
 
 HOUR_MS = 3_600_000
@@ -112,6 +113,7 @@ def confirm_days(simulation, dead, days):
     simulation.ask(ConfirmLimits(host=dead.address, limits=limits), Report)
 
 
+@pytest.mark.slow
 def test_a_node_learns_the_limit_of_a_dead_host_from_its_peer():
     """It was down when that host raised its limit, so its own memory would remove too much."""
     with ending_all():
@@ -162,7 +164,7 @@ def test_a_clock_that_is_wrong_for_a_moment_removes_nothing():
     assert [] == log_after(5, [2, 1], clocks_h=(200, 200, 200))
 
 
-@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("restarts", quick_only([False], [False, True]))
 def test_a_lone_node_with_a_wrong_clock_removes_nothing_young(restarts):
     """Its facade shares the clock, and its decisions would reach the other disks when they return."""
     with ending_all():
@@ -189,8 +191,8 @@ def test_a_lone_node_with_a_wrong_clock_removes_nothing_young(restarts):
 
 def test_the_oldest_messages_are_removed_until_the_size_fits():
     """Messages of the last minute stay, however small the limit is."""
-    assert [7, 0.01, 0] == log_after(1, [9, 8, 7, 0.01, 0], gb=210_000 / 1e9, text="x" * 60_000)
-    assert [0.01, 0] == log_after(1, [9, 8, 7, 0.01, 0], gb=1e-7)
+    assert [7, 0.01, 0] == log_after(1, [9, 8, 7, 0.01, 0], gb=210_000 / 1e9, text="x" * 60_000, clocks_h=(0, 0))
+    assert [0.01, 0] == log_after(1, [9, 8, 7, 0.01, 0], gb=1e-7, clocks_h=(0,))
 
 
 @pytest.mark.slow

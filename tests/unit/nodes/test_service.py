@@ -80,6 +80,11 @@ class FaultyJournal(MemoryJournal):
         return await super().read(after, limit, **bounds)
 
 
+@pytest.fixture(autouse=True)
+def servers_close_at_once(monkeypatch):
+    monkeypatch.setattr("common.rpc.server.LAST_REPLIES_S", 0)
+
+
 @asynccontextmanager
 async def on(*, journal=None, address="", min_in_sync=1):
     """A node that is ready."""
@@ -313,19 +318,16 @@ async def test_a_repeated_key_is_acknowledged_with_the_first_message():
         assert (first,) == late.stored_as
 
 
-@pytest.mark.parametrize(
-    "fields",
-    ["{bad", "[]", '{"a": "b"}', '{"a":{}}', '{"a":null}', f'{{"a":"{"é" * 33_000}"}}'],
-    ids=lambda text: text[:12],
-)
-async def test_fields_that_are_not_compact_json_are_refused(fields):
+async def test_fields_that_are_not_compact_json_are_refused():
     """Every node searches them and passes them on as they are."""
     async with on() as one:
-        with pytest.raises(InvalidMessageError, match="fields"):
-            await one.node.handle(Append(entries=(Message(ids.new_id(), "a", fields),)))
-        if len(fields) < 100:  # the codec limits the size of a packed one
+        for fields in ("{bad", "[]", '{"a": "b"}', '{"a":{}}', '{"a":null}', f'{{"a":"{"é" * 33_000}"}}'):
+            entries = (Message(ids.new_id(), "a", fields),)
             with pytest.raises(InvalidMessageError, match="fields"):
-                await one.node.handle(Append(entries=(), packed=packed_of([Message(ids.new_id(), "a", fields)])))
+                await one.node.handle(Append(entries=entries))
+            if len(fields) < 100:  # the codec limits the size of a packed one
+                with pytest.raises(InvalidMessageError, match="fields"):
+                    await one.node.handle(Append(entries=(), packed=packed_of(entries)))
         assert [] == await one.texts()
 
 
@@ -571,8 +573,9 @@ async def test_a_follower_gets_a_message_as_soon_as_it_is_stored():
         assert [one.address] * 2 == [entry.node for entry in tailed.entries]
 
 
-async def test_a_long_poll_without_a_message_ends_after_a_second():
+async def test_a_long_poll_without_a_message_ends_after_its_timeout(monkeypatch):
     """Both sides learn that the other one is alive, and the follower continues from the same number."""
+    monkeypatch.setattr("nodes.handlers.reads.TAIL_S", 0.1)
     async with on() as one:
         await appended(one, "a")
         loop = asyncio.get_running_loop()
@@ -582,7 +585,7 @@ async def test_a_long_poll_without_a_message_ends_after_a_second():
         assert () == tailed.entries
         assert 1 == tailed.next
         assert tailed.more is False
-        assert TAIL_S - 0.05 < loop.time() - began_s
+        assert 0.05 < loop.time() - began_s
 
 
 async def test_a_follower_that_is_far_behind_gets_a_page_at_a_time():

@@ -36,7 +36,7 @@ def test_the_number_of_suspects_is_limited():
     assert detector.suspect("surplus")
 
 
-def test_known_nodes_are_still_counted_when_no_further_one_is():
+def test_known_nodes_are_still_counted_at_the_limit_on_nodes():
     statistics = NodeStatistics()
     for number in (*range(NODES + 1), 0):
         statistics.record(f"node:{number}", 0.1)

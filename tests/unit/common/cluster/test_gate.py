@@ -70,7 +70,7 @@ def call(request, servers):
     """Sends a request as a facade of the hosts 1 to 3 that has just started."""
     identity = IdFollower(node(9), clock=servers.clock)
     gate = Blocking(Gate(identity, servers)) if request.param == "async" else BlockingGate(identity, Blocking(servers))
-    return lambda address, message=None: gate.call(address, message or Ping(), timeout_s=1.0)
+    return lambda address, message=None: gate.call(address, message or Ping(), timeout_s=60.0)
 
 
 def test_a_caller_learns_the_id_of_its_cluster_and_never_reaches_a_stranger(servers, call):

@@ -130,11 +130,13 @@ def test_a_source_without_an_id_is_not_followed():
 
 
 def test_the_lists_of_nodes_decide_about_a_common_origin_if_only_one_side_has_founders():
-    assert ids.have_common_origin(replace(node(1), founders=("1:5002",)), node(2))
+    founded = replace(node(1), founders=("1:5002",))
+    assert ids.have_common_origin(founded, node(2))
+    assert ids.have_common_origin(node(2), founded)
 
 
 @pytest.mark.parametrize(("nodes", "is_related"), [(ids.DEFAULT_NODES, True), ((), False)])
-def test_without_a_common_registry_the_default_nodes_relate_processes_and_no_nodes_do_not(nodes, is_related):
+def test_without_a_common_registry_the_default_nodes_relate_processes_but_empty_lists_do_not(nodes, is_related):
     assert is_related == ids.are_related(replace(node(1, "1"), nodes=nodes), replace(node(2, "2"), nodes=nodes))
 
 
@@ -152,9 +154,5 @@ def test_a_provisional_id_outlasts_a_restart_and_a_peer_without_one():
     assert ClusterId("a") == ids.id_for_node(node(1, cluster_id="a"), [node(2)], node(1).nodes)
 
 
-def test_no_id_is_never_final():
+def test_a_single_node_without_an_id_does_not_declare_it_final():
     assert NO_ID == ids.id_for_node(node(1, "1"), [], ("1:5002",))
-
-
-def test_founders_on_the_second_side_alone_do_not_decide_about_a_common_origin():
-    assert ids.have_common_origin(node(2), replace(node(1), founders=("1:5002",)))

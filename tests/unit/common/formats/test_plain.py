@@ -8,6 +8,7 @@ import pytest
 
 from common.formats import plain
 from common.formats.plain import LINE_CHARACTERS, access_line, logfmt_line, pairs_at_end
+from tests.support.selection.cases import quick_only
 
 TIME, NS = "[24/Nov/2025:09:00:01 +0100]", 1_763_971_201 * 10**9
 START = f'::1 - - {TIME} "GET /a?b=c HTTP/1.1" 200 5'
@@ -111,10 +112,11 @@ def test_what_only_resembles_a_further_pair_is_none(line, fields):
     assert fields == pairs_at_end(line)
 
 
-def test_the_shortcut_for_simple_pairs_finds_what_the_general_search_finds(monkeypatch):
+@pytest.mark.parametrize("count", quick_only([1_500], [1_500, 5_000]))
+def test_the_shortcut_for_simple_pairs_finds_what_the_general_search_finds(count, monkeypatch):
     rng = random.Random(0)
     pieces = (" ", " ", " ", ", ", "a=1", "b=x", "c=", "d=1:2", "word", " failed.", *",;=()'\"./")
-    lines = ["retry attempt=3 failed.", *("".join(rng.choices(pieces, k=rng.randint(1, 7))) for _ in range(5_000))]
+    lines = ["retry attempt=3 failed.", *("".join(rng.choices(pieces, k=rng.randint(1, 7))) for _ in range(count))]
     quick = list(map(pairs_at_end, lines))
 
     monkeypatch.setattr(plain, "_split_simple_pairs", lambda _: None)

@@ -217,7 +217,7 @@ def test_a_record_has_its_first_plausible_time(members):
         ("Jan  3 13:01:00 more than a day ahead", "2025-01-03T12:01"),
     ],
 )
-def test_december_the_afternoon_and_tomorrow_are_edges_of_what_is_ambiguous(line, utc):
+def test_an_ambiguous_date_is_not_read_and_a_date_without_a_year_is_at_most_a_day_ahead(line, utc):
     assert (utc and ns(utc)) == BERLIN.leading(line)
 
 
@@ -271,7 +271,7 @@ def test_a_column_of_seconds_is_not_the_start_of_its_line():
     assert says_more(line)
 
 
-def test_the_level_of_logcat_or_a_far_rest_is_more_than_a_time():
+def test_a_value_says_more_than_its_time_with_a_level_of_logcat_or_a_text_after_many_spaces():
     assert lacks_year("11-24 08:00:00.000 I/")
     assert says_more("11-24 08:00:00.000 I/")
     assert says_more("2025-11-24 08:00:00" + " " * 300 + "rest")

@@ -32,9 +32,9 @@ def python_trace(error):
         return traceback.format_exc().rstrip()
 
 
-def entries(*texts):
+def entries(*texts, joiner=None):
     """The entries in the lines of these texts."""
-    joiner = EntryJoiner(Timestamps())
+    joiner = joiner or EntryJoiner(Timestamps())
     return [entry for line in "\n".join(texts).split("\n") for entry in joiner.add(line)] + list(joiner.flush())
 
 
@@ -96,6 +96,10 @@ def test_an_endless_trace_is_split_without_loss():
 
 def texts_of(*texts):
     return [entry.text for entry in entries(*texts)]
+
+
+def joined_by(joiner, *texts):
+    return [entry.text for entry in entries(*texts, joiner=joiner)]
 
 
 def test_many_flat_lines_are_a_log_of_their_own():
@@ -197,8 +201,10 @@ def test_an_entry_may_have_exactly_its_limit_with_its_line_ends():
     assert 2 == count(size - 1)
 
 
-@pytest.mark.parametrize("text", ["read [1]\n      paid", "info: Shop.Cart[0]"])
-def test_any_other_text_is_its_own_logged_line(text):
+@pytest.mark.parametrize(
+    "text", ["read [1]\n      paid", "info: Shop.Cart[0]", "info: Shop.Cart[0] paid\n      detail"]
+)
+def test_a_text_without_a_bare_header_of_dotnet_above_it_is_the_logged_line(text):
     assert text == from_logged_line(text)
 
 
@@ -218,12 +224,6 @@ def test_the_text_of_dotnet_continues_only_a_header_of_the_same_source(host, cou
     header, text = "Nov 24 08:00:00 web-1 shop[7]: info: Shop.Cart[0]", f"Nov 24 08:00:01 {host} shop[7]:       paid"
 
     assert count == len(entries(header, text))
-
-
-def added(joiner, *texts):
-    """The texts of the entries that a joiner makes of these lines."""
-    complete = [entry for line in "\n".join(texts).split("\n") for entry in joiner.add(line)]
-    return [entry.text for entry in (*complete, *joiner.flush())]
 
 
 @pytest.mark.parametrize(
@@ -250,25 +250,27 @@ def test_the_first_line_that_starts_an_entry_decides_the_time_of_those_above_it(
 def test_every_kind_of_line_counts_towards_the_limit_of_an_entry(text):
     size = len(text.encode()) + 1
 
-    assert [text] == added(EntryJoiner(Timestamps(), entry_bytes=size), text)
-    assert 1 < len(added(EntryJoiner(Timestamps(), entry_bytes=size - 1), text))
+    assert [text] == joined_by(EntryJoiner(Timestamps(), entry_bytes=size), text)
+    assert 1 < len(joined_by(EntryJoiner(Timestamps(), entry_bytes=size - 1), text))
 
 
 def test_a_line_over_the_limit_is_an_entry_of_its_own():
-    assert [LOGGED, NEXT] == added(EntryJoiner(Timestamps(), entry_bytes=10), LOGGED, NEXT)
+    assert [LOGGED, NEXT] == joined_by(EntryJoiner(Timestamps(), entry_bytes=10), LOGGED, NEXT)
 
 
 def test_the_rest_of_a_full_trace_is_joined_too():
     half = "failed\n\tat A.b(A.java:1)"
 
-    assert [half, "  detail\n  detail\n  detail"] == added(EntryJoiner(None, entry_bytes=27), half, *["  detail"] * 3)
+    assert [half, "  detail\n  detail\n  detail"] == joined_by(
+        EntryJoiner(None, entry_bytes=27), half, *["  detail"] * 3
+    )
 
 
 def test_nothing_continues_an_entry_that_was_flushed():
     joiner = EntryJoiner(None)
-    added(joiner, "Traceback (most recent call last):")
+    joined_by(joiner, "Traceback (most recent call last):")
 
-    assert ["  a", "  b"] == added(joiner, "  a", "  b")
+    assert ["  a", "  b"] == joined_by(joiner, "  a", "  b")
 
 
 def test_only_a_dated_entry_keeps_any_number_of_blank_lines():
@@ -284,13 +286,15 @@ def test_only_a_dated_entry_keeps_any_number_of_blank_lines():
 def test_a_trace_of_a_container_continues_a_line_that_was_logged(logged):
     trace = "java.io.IOException: no\n\tat A.b(A.java:1)"
 
-    *_, last = added(EntryJoiner(None), logged, trace)
+    *_, last = joined_by(EntryJoiner(None), logged, trace)
 
     assert f"{logged.splitlines()[-1]}\n{trace}" == last
 
 
 def test_a_crash_takes_the_lines_after_it_only_in_a_container_and_only_up_to_a_level():
-    assert ["panic: no\nmain.main()", "INFO up", "a"] == added(EntryJoiner(None), "panic: no\nmain.main()\nINFO up\na")
+    assert ["panic: no\nmain.main()", "INFO up", "a"] == joined_by(
+        EntryJoiner(None), "panic: no\nmain.main()\nINFO up\na"
+    )
     assert ["panic: no", "main.main()"] == texts_of("panic: no", "main.main()")
 
 
@@ -298,7 +302,7 @@ def test_a_record_ends_a_crash_and_gives_the_lines_of_a_container_no_time():
     joiner = EntryJoiner(None, time_of_record=lambda _record: 7)
     lines = ["panic: no", "a=1 b=2", "first", "second"]
 
-    assert lines == added(joiner, *lines)
+    assert lines == joined_by(joiner, *lines)
     assert joiner.time_ns is None
 
 
@@ -369,14 +373,14 @@ def test_a_traceback_stays_with_the_line_that_announced_it(announcement):
     ],
 )
 def test_an_error_that_no_line_has_logged_is_an_entry_of_its_own(texts, count):
-    assert count == len(added(EntryJoiner(Timestamps(), level_of=level_of), *texts))
+    assert count == len(joined_by(EntryJoiner(Timestamps(), level_of=level_of), *texts))
 
 
 def test_only_the_first_flat_line_may_start_an_error_that_was_not_logged():
     joiner = EntryJoiner(Timestamps(), level_of=lambda text, _fields: "error" if text.startswith("boom") else "")
 
-    assert [NEXT, "boom"] == added(joiner, NEXT, "boom")
-    assert [f"{NEXT}\ndetail\nboom"] == added(joiner, NEXT, "detail", "boom")
+    assert [NEXT, "boom"] == joined_by(joiner, NEXT, "boom")
+    assert [f"{NEXT}\ndetail\nboom"] == joined_by(joiner, NEXT, "detail", "boom")
 
 
 def test_long_flat_lines_are_a_log_of_their_own_before_they_fill_an_entry():
@@ -395,12 +399,6 @@ def test_only_an_indented_text_continues_only_a_bare_header_of_dotnet(header, te
     assert 2 == len(entries(*(f"Nov 24 08:00:00 web-1 shop[7]: {line}" for line in (header, text))))
 
 
-def test_a_header_of_dotnet_with_a_text_is_the_logged_line():
-    text = "info: Shop.Cart[0] paid\n      detail"
-
-    assert text == from_logged_line(text)
-
-
 def test_the_text_of_dotnet_does_not_overtake_a_line_between():
     texts = ["web-1  | info: Shop.Cart[0]", "db-1   | ready", "web-1  |       paid"]
 
@@ -417,4 +415,4 @@ def test_a_blank_line_does_not_part_a_traceback_from_its_announcement():
 def test_an_indented_line_is_never_the_first_of_an_error_that_was_not_logged():
     joiner = EntryJoiner(Timestamps(), level_of=lambda text, _fields: "error" if "boom" in text else "")
 
-    assert [f"{NEXT}\n  detail", "boom"] == added(joiner, NEXT, "  detail", "boom")
+    assert [f"{NEXT}\n  detail", "boom"] == joined_by(joiner, NEXT, "  detail", "boom")

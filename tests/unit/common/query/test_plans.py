@@ -124,7 +124,7 @@ def test_the_steps_of_time_are_followed_through_later_stages(query, step):
     assert parse_table(query, step_ms=1_000).plan.schema().step_column == step
 
 
-def test_dimensions_keep_their_order_and_a_replaced_one_is_none():
+def test_dimensions_keep_their_order_and_an_overwritten_column_is_no_dimension():
     schema = plan_of("| stats count() by a, b, c | math 1 as b | fields c, b, a as first, a").schema()
     assert schema.dimension_names() == ["first", "c"]
 

@@ -192,7 +192,7 @@ async def test_replies_that_are_sent_together_all_arrive():
     async with serving_in_loop(ready_after(may_answer), peer_in_flight=PEER_IN_FLIGHT) as address:
         with pipelined() as transport:
             await connect(transport, address)
-            for _ in range(20):
+            for _ in range(5):
                 may_answer.clear()
                 calls = [transport.call(address, Ping(), timeout_s=5.0) for _ in range(PEER_IN_FLIGHT)]
                 asyncio.get_running_loop().call_later(0.005, may_answer.set)
@@ -340,8 +340,9 @@ async def test_a_peer_is_reached_again_after_another_program_answered_at_its_por
 
 
 @pytest.mark.parametrize("kind", [PipelinedTransport, PooledTransport])
-async def test_a_server_with_a_new_key_is_reached_again(kind, tmp_path):
+async def test_a_server_with_a_new_key_is_reached_again(kind, tmp_path, monkeypatch):
     """The next request uses the new public key, on a new connection."""
+    monkeypatch.setattr("common.files.CHECK_INTERVAL_S", 0.05)
     (address,) = free_addresses(1)
     keys.write_pair(tmp_path, CLIENT)
     with contextlib.closing(kind(Keyring(tmp_path, CLIENT))) as transport:

@@ -151,8 +151,9 @@ OTHER_PROTOCOLS = (
 
 
 @pytest.mark.parametrize("keyed", [False, True])
-def test_a_client_of_another_protocol_is_disconnected(tmp_path, keyed):
-    """Within 5 s, whatever it sends."""
+def test_a_client_of_another_protocol_is_disconnected(tmp_path, keyed, monkeypatch):
+    """After the timeout of a handshake, whatever it sends."""
+    monkeypatch.setattr("common.rpc.sockets.HANDSHAKE_MS", 100)
     (address,) = free_addresses(1)
     keys.write_pair(tmp_path, address)
     ring = Keyring(tmp_path, address) if keyed else None

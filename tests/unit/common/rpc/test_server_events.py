@@ -67,9 +67,8 @@ async def test_a_backlog_is_received_before_any_of_it_is_answered(scripted):
 
 @pytest.mark.parametrize(("is_stopping", "replies"), [(False, 2), (True, 1)])
 @in_virtual_time
-async def test_a_request_whose_signal_a_reply_has_cleared_is_taken_unless_the_server_stops(
-    scripted, is_stopping, replies
-):
+async def test_after_a_reply_a_server_looks_for_waiting_requests_unless_it_stops(scripted, is_stopping, replies):
+    """Sending a reply may clear the socket's signal that a request has arrived."""
     scripted.add_requests(1)
     await scripted.start(lambda _request: asyncio.sleep(1, READY))
     scripted.add_requests(1)

@@ -51,8 +51,10 @@ class EncryptedServer:
 
 
 @pytest.fixture
-def encrypted(tmp_path):
-    """A running server that knows CLIENT and OTHER."""
+def encrypted(tmp_path, monkeypatch):
+    """A running server that knows CLIENT and OTHER. It soon notices changed keys, and soon logs a refusal."""
+    monkeypatch.setattr("common.files.CHECK_INTERVAL_S", 0.05)
+    monkeypatch.setattr("common.rpc.server.GATHER_REFUSED_S", 0.05)
     made = EncryptedServer(tmp_path)
     with running_in_thread(made.server):
         yield made

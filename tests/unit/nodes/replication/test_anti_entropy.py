@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -26,15 +27,24 @@ from common.protocol.replication import (
 )
 from common.rpc.client import PipelinedTransport
 from nodes.replication import anti_entropy
-from nodes.replication.anti_entropy import COMPARE_S, IN_FLIGHT_MS, RECENT_HOURS, AntiEntropy
+from nodes.replication.anti_entropy import COMPARE_S, ERASURES_AT_ONCE, IN_FLIGHT_MS, RECENT_HOURS, AntiEntropy
 from nodes.retention import expire
 from nodes.storage.values import HOUR_MS, Range
 from scripts.launcher.ports import free_addresses
+from tests.support.nodes import replicas
 from tests.support.nodes.driven_core import A, B, set_of
 from tests.support.nodes.journals import messages_in
 from tests.support.nodes.peers import ScriptedPeers
 from tests.support.nodes.replicas import new_journal, running, serving_registry
+from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
+
+
+@pytest.fixture(autouse=True)
+def without_pauses(monkeypatch):
+    """Real replicas copy a difference at once, and their servers close at once."""
+    monkeypatch.setattr(replicas, "AntiEntropy", partial(AntiEntropy, settle_s=0))
+    monkeypatch.setattr("common.rpc.server.LAST_REPLIES_S", 0)
 
 
 @contextlib.asynccontextmanager
@@ -221,10 +231,11 @@ async def erase_only_at(one, messages):
     await one.journal.commit([Range(7, 0, len(records), records)], None)
 
 
-async def test_missing_erasures_are_copied_and_their_messages_are_not():
-    """One comparison at each replica makes them equal, also with more erasures than fit a page."""
+@pytest.mark.parametrize("erasures", quick_only([ERASURES_AT_ONCE + 1], [ERASURES_AT_ONCE + 1, PAGE_MESSAGES + 5]))
+async def test_missing_erasures_are_copied_and_their_messages_are_not(erasures):
+    """One comparison at each replica makes them equal, also with more erasures than fit an append or a page."""
     async with on() as (first, second):
-        kept, *erased = [at(HOUR_MS, "x") for _ in range(PAGE_MESSAGES + 6)]
+        kept, *erased = [at(HOUR_MS, "x") for _ in range(1 + erasures)]
         for one in (first, second):
             one.journal.tables.insert_all([kept, *erased])
         await erase_only_at(first, erased)

@@ -19,6 +19,7 @@ from nodes.storage.db.files import segments_of
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.driven_core import A, B, set_of
 from tests.support.nodes.journals import check_journal, commit_own, messages_in, numbered_entries, opened, range_of
+from tests.support.selection.cases import quick_only
 
 ENTRIES = [Message(ids.new_id(), secrets.token_urlsafe(22_000)) for _ in range(30)]  # over one chunk when sealed
 ENTRIES[:28] = [entry._replace(topic="t" * 64) for entry in ENTRIES[:28]]  # gives their file the longest name
@@ -67,7 +68,7 @@ async def test_a_joiner_gets_the_log_but_not_the_identity_of_its_source(tmp_path
         assert copy.name not in (source.name, joiner.name)
 
 
-@pytest.mark.parametrize("fault", ["lacks records", "damaged", "missing"])
+@pytest.mark.parametrize("fault", quick_only(["lacks records", "damaged"], ["lacks records", "damaged", "missing"]))
 async def test_a_failed_transfer_leaves_the_journal_as_it_was(tmp_path, fault, logged):
     """Above all, records that only the joiner has are never dropped."""
     own = range_of(numbered_entries(3), origin=77) if fault == "lacks records" else range_of(ENTRIES[:3])
