@@ -228,10 +228,17 @@ def test_an_error_before_a_compressed_stream_is_not_compressed(system):
 
 @pytest.mark.parametrize(
     ("content_type", "charset"),
-    [("a/b; charset=x; charset", "x"), ('a/b; charset="', '"'), ('a/b; charset="x', '"x'), ('a/b; charset=""', "")],
+    [
+        ("a/b; charset=x; charset", "x"),
+        ("a/b; charset=x; version=1", "x"),
+        ('a/b; charset="', '"'),
+        ('a/b; charset="x', '"x'),
+        ('a/b; Charset=xy"', 'xy"'),
+        ('a/b; charset=""', ""),
+    ],
 )
 def test_a_charset_needs_a_value_and_loses_only_a_pair_of_quotes(content_type, charset):
-    assert coding.type_and_charset(content_type)[1] == charset
+    assert coding.type_and_charset(content_type) == ("a/b", charset)
 
 
 def test_the_weight_of_a_coding_may_follow_another_parameter():
@@ -242,11 +249,6 @@ def test_the_weight_of_a_coding_may_follow_another_parameter():
 def test_raw_deflate_is_understood_although_its_first_byte_looks_like_that_of_zlib():
     stored_block, last_block = b"\x08\x01\x00\xfe\xffa", b"\x03\x00"
     assert coding.decoded(stored_block + last_block, "deflate", LIMIT) == b"a"
-
-
-def test_only_the_parameter_charset_names_a_charset():
-    assert coding.type_and_charset('a/b; Charset=xy"') == ("a/b", 'xy"')
-    assert coding.type_and_charset("a/b; charset=x; version=1") == ("a/b", "x")
 
 
 def test_a_compressed_stream_that_is_closed_closes_its_source():

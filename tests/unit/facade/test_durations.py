@@ -19,6 +19,7 @@ from facade.api.read import counts, feed, table
 from facade.logql import literals
 from scripts import cli
 from tests.support.javascript import results_in_page
+from tests.support.selection.cases import quick_only
 
 NOW_MS = 1_795_507_200_000
 SPELLINGS_MS = {
@@ -126,9 +127,10 @@ def test_counts_and_tables_have_the_same_steps(system, http, step, expected):
 
 
 @pytest.mark.needs("node")
-def test_the_page_reads_the_same_durations():
+@pytest.mark.parametrize("length", quick_only([3], [3, 4]))
+def test_the_page_reads_the_same_durations(length):
     pieces = ["", "1", "2.5", ".", " ", "e2", "+", "-", "m", "M", "h", "s"]
-    texts = [*SPELLINGS_MS, *MISTAKES, *map("".join, itertools.product(pieces, repeat=4))]
+    texts = [*SPELLINGS_MS, *MISTAKES, *map("".join, itertools.product(pieces, repeat=length))]
     texts += [f"3{spelled}" for unit in durations.TYPED_NANOSECONDS for spelled in (unit, unit.upper())]
     expected = [(durations.typed_ns(text) or 0) / 10**6 for text in texts]
 

@@ -281,6 +281,7 @@ def test_a_block_does_not_run_without_its_turn():
 
 
 def test_a_wait_for_a_semaphore_ends_when_the_queue_has_stopped_moving():
+    """The first waiter is served during the second's first timeout, so the second waits once more."""
     scheduler = Mock()
     semaphore = Semaphore(scheduler, 0)
 

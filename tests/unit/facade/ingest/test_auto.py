@@ -254,8 +254,9 @@ def test_a_wrong_request_is_explained(http, body, query, content_type, status, h
     assert hint in response.json["detail"]
 
 
-@pytest.mark.parametrize("count", [2, 900])
-@pytest.mark.parametrize("name", ["data", "result"])
+@pytest.mark.parametrize(
+    ("name", "count"), [("data", 2), ("result", 2), ("result", 900), pytest.param("data", 900, marks=pytest.mark.slow)]
+)
 def test_a_batch_may_be_wrapped_twice(http, name, count):
     """The other members of both wrappers are fields of each record."""
     post(http, json.dumps({"app": "shop", name: {"page": 1, "logs": RECORDS[:1] * count}}))

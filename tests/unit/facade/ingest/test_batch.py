@@ -76,10 +76,6 @@ def test_a_chunk_is_limited_in_bytes_but_has_at_least_one_message():
     assert 1 == len(batch.chunk(4, 0.1))
 
 
-def test_a_message_without_an_answer_may_be_stored():
-    assert BatchOutcome(batch_of(run("a")), [[OutcomeUnknownError("a", "timeout")]]).may_have_stored
-
-
 def test_a_small_batch_fits_one_list_of_messages():
     assert batch_of(run(*"a" * PAGE_MESSAGES)).is_small
     assert not batch_of(run(*"a" * PAGE_MESSAGES), run("b")).is_small

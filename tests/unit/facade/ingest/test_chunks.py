@@ -17,6 +17,7 @@ from facade.ingest.formats.table import FormatOptions
 from facade.ingest.maker import StorableTimes
 from facade.ingest.parts import PART
 
+pytestmark = pytest.mark.usefixtures("endless_turns")
 NOW_MS = 1_795_507_200_000  # 2026-11-24T08:00:00Z
 FIRST, SECOND = "2026-11-24T07:00:00Z INFO started", "2026-11-24T07:00:01Z ERROR failed"
 OLD = "2026-10-01T07:00:00Z INFO old"

@@ -83,5 +83,5 @@ def test_the_search_for_copies_has_a_limit_on_layers_of_escapes():
     assert not edits(MOST_LAYERS + 1)
 
 
-def test_an_empty_value_has_no_copies():
-    assert set() == Copies(["", "  ", "Bearer "]).values - {"Bearer "}
+def test_a_blank_value_is_not_searched_for():
+    assert Copies(["", "  ", "Bearer "]).values <= {"Bearer "}

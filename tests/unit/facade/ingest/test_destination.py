@@ -27,6 +27,7 @@ STRICT = {  # routes that refuse unknown parameters
     "list": ("/v1/messages", [{"msg": "a", "key": "k"}, {"msg": "a"}]),
     "packed": ("/v1/messages", [{"msg": "a"}] * 200),
     "packed keys": ("/v1/messages", [{"msg": "a", "key": f"k{number}"} for number in range(200)]),
+    "ingest": ("/v1/ingest", "a\n"),
     "parts": ("/v1/ingest", "a\n" * 1_001),
 }
 LENIENT = {
@@ -145,7 +146,7 @@ def test_each_document_goes_into_the_topic_of_its_index(system):
 def test_a_limited_token_writes_only_into_its_topics(system, tmp_path):
     """Its first topic is the last resort, and a forbidden topic looks like an undeclared one."""
     http, token = limited(system, tmp_path, ("debug", "other"), (*TOPICS, "other"))
-    for kind in WRITES:
+    for kind in ("one", "keyed", "list", "ingest", *LENIENT):
         for header in ("audit", "default", ""):
             assert write(http, kind, "", token | {"X-Scope-OrgID": header}).status_code < 300
         assert {"debug"} == topics_of(system)

@@ -5,6 +5,8 @@ import pytest
 from common.errors import RequestError
 from facade.ingest.jsontext import DIGITS, FEW_LINES, LENIENT, STRICT, DecodedLines, as_utf8, json_in, members
 
+pytestmark = pytest.mark.usefixtures("endless_turns")
+
 
 @pytest.mark.parametrize(
     ("line", "separator"),

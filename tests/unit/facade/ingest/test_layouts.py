@@ -16,6 +16,7 @@ from facade.ingest.records import LogRecord, Push, RecordRun
 from facade.ingest.runs import RunReader
 from tests.support.ingest import converted
 
+pytestmark = pytest.mark.usefixtures("endless_turns")
 TIME, NOW_MS = "2026-11-24T08:00:00Z", 1_795_507_200_000
 NOW_NS = NOW_MS * 10**6
 

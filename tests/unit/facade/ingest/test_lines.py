@@ -16,7 +16,6 @@ from common.protocol.content import Message, canonical
 from facade.ingest.maker import MessageMaker
 from scripts.client.records import KEY, MSG, TIME
 from scripts.commands.parsing import ParsingSender
-from tests.support.facade import MemorySystem
 from tests.support.ingest import stored
 
 START = datetime(2025, 11, 24, 8, tzinfo=UTC)
@@ -181,13 +180,17 @@ def test_a_line_means_the_same_by_every_route(http, send, wrap):
     assert expected == meanings(http)
 
 
+@pytest.fixture(scope="module")
+def many_samples():
+    rng = random.Random(0)
+    return [sample(rng, START + timedelta(seconds=number)) for number in range(3_000)]
+
+
 @pytest.mark.parametrize("send", [_by_file, _by_command])
 @pytest.mark.parametrize("start", ["192.0.2.1", "ts="])
-def test_a_long_file_of_one_format_is_read_as_its_single_lines(http, send, start):
+def test_a_long_file_of_one_format_is_read_as_its_single_lines(http, many_samples, send, start):
     """An undated line among them gets the time of the line before it."""
-    rng = random.Random(0)
-    samples = [sample(rng, START + timedelta(seconds=number)) for number in range(3_000)]
-    lines, expected = map(list, zip(*[pair for pair in samples if pair[0].startswith(start)][:70], strict=True))
+    lines, expected = map(list, zip(*[pair for pair in many_samples if pair[0].startswith(start)][:70], strict=True))
     lines.insert(41, "restarted")
     expected.insert(41, ("restarted", expected[40][1], None, {}))
     send(http, lines)
@@ -344,9 +347,8 @@ def test_nested_members_join_those_of_the_shipper(http):
         ({"MESSAGE": [27, 97]}, '{"MESSAGE":[27,97]}', {"MESSAGE": "[27,97]"}),
     ],
 )
-def test_a_retry_of_a_document_that_an_earlier_release_stored_is_replayed(document, text, fields):
+def test_a_retry_of_a_document_that_an_earlier_release_stored_is_replayed(system, document, text, fields):
     """That release stored this text and these fields. Another document with the same `_id` remains a conflict."""
-    system = MemorySystem()
     key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
     system.client.append(Message(ids.new_id(), text, canonical(fields | {"_index": "logs"}), key=key))
     http = system.http()
@@ -430,10 +432,9 @@ def test_a_member_neither_replaces_an_outer_field_nor_is_lost(http, is_batch, ou
     assert fields == stored(http)[0][2]
 
 
-def test_a_retry_is_replayed_although_its_line_now_exceeds_the_limit_on_fields():
+def test_a_retry_is_replayed_although_its_line_now_exceeds_the_limit_on_fields(system):
     """4a33425 stored none of the pairs. A document with another outer field remains a conflict."""
     line = json.dumps({"log": " ".join(f"name{number}=1" for number in range(400))})
-    system = MemorySystem()
     key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
     system.client.append(Message(ids.new_id(), line, canonical({"n": 1, "_index": "logs"}), key=key))
     http = system.http()
@@ -507,9 +508,8 @@ def test_the_level_that_serilog_leaves_out_is_info(http, send):
     assert sorted(level for _, _, level, _ in meanings(http)) == ["error", *["info"] * 40]
 
 
-def test_a_retry_of_serilog_is_replayed_although_it_now_has_a_level():
+def test_a_retry_of_serilog_is_replayed_although_it_now_has_a_level(system):
     """0.3.0 stored none."""
-    system = MemorySystem()
     key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
     system.client.append(Message(ids.new_id(), "up", canonical({"_index": "logs"}), key=key))
 

@@ -14,6 +14,7 @@ from facade.ingest.record_times import ns_of
 from facade.ingest.records import SHORTEST_RUN, LogRecord, Reading, RecordRun, gathered
 from tests.support.ingest import stored
 
+pytestmark = pytest.mark.usefixtures("endless_turns")
 TIME, LATER = "2025-11-24T08:00:00.000Z", "2025-11-24T08:00:09.000Z"
 CRASHES = {
     "go": ("fatal", "panic: no\n\ngoroutine 1 [running]:\nmain.main()\n\t/app/main.go:7 +0x1d\nexit status 2"),

@@ -20,6 +20,7 @@ from facade.ingest.maker import FUTURE_MS, MARGIN_MS, MessageMaker, StorableTime
 from facade.ingest.records import ExactRecord, ExactRun, LogRecord, RecordRun
 from tests.support.ingest import converted
 
+pytestmark = pytest.mark.usefixtures("endless_turns")
 NOW_MS = 1_795_507_200_000
 DAY_MS = 86_400_000
 SMALL = Limits(message_bytes=20, fields=4, fields_bytes=300)
@@ -267,13 +268,6 @@ def test_the_cluster_is_asked_for_its_retention_once_and_only_about_an_old_time(
     assert 1 == len(asked)
 
 
-@pytest.mark.parametrize("scope", [{"client": "shop"}, {"topic": "audit"}])
-def test_a_record_without_a_key_gets_none_beside_one_that_has_a_key(scope):
-    (run,) = maker().runs([ExactRun(["a", "b"], ["", ""], ["k", ""])], **scope)
-
-    assert [True, False] == [bool(key) for key in run.keys]
-
-
 @pytest.mark.parametrize("record", [ExactRecord("a", f'{{"{LAYOUT}":"x"}}'), LogRecord("a", {LAYOUT: "x"})])
 def test_only_a_line_that_was_pushed_to_loki_has_a_layout(record):
     for message in (maker().message(record), *converted([record])):
@@ -351,10 +345,11 @@ def test_each_record_of_a_run_is_judged_by_its_own_time():
 
 
 @pytest.mark.parametrize("scope", [{"client": "shop"}, {"topic": "audit"}])
-def test_a_key_is_the_same_beside_a_record_that_has_none(scope):
+def test_a_run_scopes_a_key_as_a_single_message_does_and_adds_none(scope):
     (run,) = maker().runs([ExactRun(["a", "b"], ["", ""], ["k", ""])], **scope)
 
-    assert "k" != run.keys[0] == maker().message(ExactRecord("a", key="k"), **scope).key
+    assert "k" != run.keys[0]
+    assert [maker().message(ExactRecord("a", key="k"), **scope).key, ""] == run.keys
 
 
 def test_a_record_without_labels_gets_the_defaults():

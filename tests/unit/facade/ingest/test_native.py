@@ -19,6 +19,8 @@ from facade.ingest.formats import native
 from facade.ingest.records import ExactRun, MemberNames, is_blank, record_of
 from tests.support.ingest import converted
 
+pytestmark = pytest.mark.usefixtures("endless_turns")
+
 
 def read(content_type, body, member_names=None, limits=None):
     """Text and fields of the only message, or of each of a batch; the text of each error."""

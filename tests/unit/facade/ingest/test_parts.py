@@ -10,6 +10,7 @@ from facade.ingest.lines import LineReader
 from facade.ingest.parts import PART, CutRecord, Divider, word_end
 from facade.ingest.records import Dated, LogRecord, RecordRun
 
+pytestmark = pytest.mark.usefixtures("endless_turns")
 LIMITS = Limits(message_bytes=1_024, fields=16, fields_bytes=4_096)
 LONG = "ERROR " + "word " * 500
 TIME_NS = 1_795_507_200 * 10**9

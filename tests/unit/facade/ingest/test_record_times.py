@@ -36,13 +36,6 @@ def test_an_uptime_or_a_date_as_a_number_is_unreadable(number):
 
 
 @pytest.mark.parametrize(
-    "given", [[str(NS), "soon".ljust(19)], [str(NS), "0" * 19], [10**9, 10**10], ["1969-12-31T23:59:59Z"], [S, S + 0.5]]
-)
-def test_an_odd_time_means_the_same_in_a_list(given):
-    assert [*map(ns_of, given)] == ns_of_each(given)
-
-
-@pytest.mark.parametrize(
     "given",
     [
         [S + 0.5, 12.5],
@@ -51,7 +44,12 @@ def test_an_odd_time_means_the_same_in_a_list(given):
         [str(NS), "0" * 9 + str(S)],
         ["2026-11-24T08:00:00Z", "1969-12-31T23:59:59Z"],
         ["2026-11-24T08:00:00.123456789Z", "2026-11-24T09:00:00.123456789+01:00"],
+        [str(NS), "soon".ljust(19)],
+        [str(NS), "0" * 19],
+        [10**9, 10**10],
+        ["1969-12-31T23:59:59Z"],
+        [S, S + 0.5],
     ],
 )
-def test_a_usual_time_does_not_decide_how_its_neighbour_is_read(given):
+def test_a_time_means_the_same_alone_and_in_a_list(given):
     assert [*map(ns_of, given)] == ns_of_each(given)

@@ -28,6 +28,7 @@ from facade.ingest.records import (
 from facade.ingest.runs import RunReader
 from tests.support.ingest import converted
 
+pytestmark = pytest.mark.usefixtures("endless_turns")
 TIME, NOW_MS = "2026-11-24T08:00:00Z", 1_795_507_200_000
 SHIPPED_NS = (NOW_MS + 5_000) * 10**6
 LIMITS = Limits(fields=24)
@@ -98,14 +99,14 @@ ODD_RECORDS = {
 def test_a_record_is_stored_alike_alone_and_in_a_run(odd):
     labels = {"app": "web", "port": "80", "env": "a", "env_extracted": "b", "k8s.pod": "p"}
     records = [shipped({"msg": "ordinary", "time": NOW_MS}) for _ in range(SHORTEST_RUN)] + [odd]
-    records = [replace(record, shared=labels) for record in records]
+    records = [replace(record, fields=dict(record.fields), shared=labels) for record in records]
     run = RecordRun.of(copy.deepcopy(records))
 
     assert stored(records) == stored([run])
 
 
 def test_a_logged_time_stays_although_another_record_of_its_run_has_an_unusable_one():
-    records = [copy.copy(ODD_RECORDS[name]) for name in ["logged time", "future time"] * SHORTEST_RUN]
+    records = [replace(ODD_RECORDS[name], fields={}) for name in ["logged time", "future time"] * SHORTEST_RUN]
     run = RecordRun.of(copy.deepcopy([replace(record, shared={}) for record in records]))
 
     assert stored(records) == stored([run])

@@ -135,6 +135,19 @@ def test_a_conflict_is_examined_if_an_earlier_release_had_lower_limits_or_other_
         ({"n": 12}, {"n": 1, CUT: "n"}, False),
         ({"sql": f"sel{GAP}t", CUT: "sql"}, {"sql": f"select{GAP}", CUT: "sql"}, True),
         ({"a": 1, DROPPED: 1}, {"a": 1, "b": 2, DROPPED: 1, REST: "{}"}, True),
+        ({"a": 1, "b": 2}, {"a": 1, DROPPED: 1, REST: '{"b":2}'}, True),
+        ({"a": "12"}, {"a": 1, CUT: "a"}, False),
+        ({"n": 1, "extra.n": 2}, {"n": 1, "extra.n": 2}, True),
+        ({"n": 1, "extra.n": 2}, {"n": 1, "extra.n": 3}, False),
+        ({"n": 1, "n_2": 2}, {"n": 1, "n_2": 2}, True),
+        ({"level": "info", "level_2": "x"}, {"level": "info"}, True),
+        ({"k": '{"user":1,"user_2":2}'}, {"k": '{"user":1}'}, True),
+        ({"k": '{"user":1,"user_2":2}'}, {"k": '{"user":2}'}, False),
+        ({"k": '{"level":1,"level_2":2}'}, {"k": '{"level":2}'}, True),
+        ({"k": "[broken"}, {"k": "other"}, False),
+        ({"n": 1.5, "threefold.numbers": "1.50"}, {"n": 1.5}, True),
+        ({"n": 1.5}, {"n": 1.5, "threefold.numbers": "1.50"}, True),
+        ({"n": 1, "other.n": 2}, {"n": 1}, False),
     ],
 )
 def test_a_value_may_differ_only_in_the_way_that_a_limit_or_an_earlier_release_changed_it(fields, kept, is_same):
@@ -163,6 +176,13 @@ def test_a_text_that_is_a_number_may_only_be_respelled():
         ("paid", {"a": "x", CUT: "a"}, {"a": "xy", "time": "2026-11-24T08:00:00Z"}, True),
         ("paid", {"a": "x", CUT: "a"}, {"a": "yz"}, False),
         ("paid", {"a": "x", CUT: "a"}, {"a": "xy", "b": 2}, False),
+        ("paid", {}, {"status": 200}, False),
+        ("paid user=ada", {"user": "ada"}, {"user": "ada", "user_extracted": "bob"}, False),
+        ("paid", {}, {"user": "\x1b[1mada"}, False),
+        ("paid", {}, {"time": 1_795_507_200}, True),
+        ("paid", {}, {"time.nanos": 5}, True),
+        ("paid", {"a": "x", CUT: "a"}, {"a": "xy", CUT: "b", DROPPED: 1}, True),
+        ("paid", {"a": 1, CUT: "b"}, {"a": "1"}, False),
     ],
 )
 def test_a_document_may_differ_only_in_its_time_in_what_its_text_gives_or_by_truncation(text, fields, kept, is_same):
@@ -184,27 +204,6 @@ def test_a_neighbour_explains_only_the_fields_of_the_prefix():
     assert not same_document(message_of(line, {}), beside, Limits())
 
 
-@pytest.mark.parametrize(
-    ("fields", "kept", "is_same"),
-    [
-        ({"a": 1, "b": 2}, {"a": 1, DROPPED: 1, REST: '{"b":2}'}, True),
-        ({"a": "12"}, {"a": 1, CUT: "a"}, False),
-        ({"n": 1, "extra.n": 2}, {"n": 1, "extra.n": 2}, True),
-        ({"n": 1, "extra.n": 2}, {"n": 1, "extra.n": 3}, False),
-        ({"n": 1, "n_2": 2}, {"n": 1, "n_2": 2}, True),
-        ({"level": "info", "level_2": "x"}, {"level": "info"}, True),
-        ({"k": '{"user":1,"user_2":2}'}, {"k": '{"user":1}'}, True),
-        ({"k": '{"user":1,"user_2":2}'}, {"k": '{"user":2}'}, False),
-        ({"k": '{"level":1,"level_2":2}'}, {"k": '{"level":2}'}, True),
-        ({"k": "[broken"}, {"k": "other"}, False),
-        ({"n": 1.5, "threefold.numbers": "1.50"}, {"n": 1.5}, True),
-        ({"n": 1.5}, {"n": 1.5, "threefold.numbers": "1.50"}, True),
-    ],
-)
-def test_a_retry_may_have_what_an_earlier_release_dropped_but_no_other_value(fields, kept, is_same):
-    assert is_same == bool(same_record(message_of("a", fields), message_of("a", kept)))
-
-
 def test_a_text_that_is_other_json_than_a_number_is_not_respelled():
     assert not same_record(message_of(" true", {}), message_of("true", {}))
 
@@ -220,23 +219,3 @@ def test_a_record_of_the_journal_may_have_been_stored_whole_because_its_message_
     assert kept == same_document(message_of("hi", {"n": 1}), kept, Limits())
     assert same_document(message_of("ho", {"n": 1}), kept, Limits()) is None
     assert same_document(message_of("hi", {}), kept._replace(fields=""), Limits()) is None
-
-
-@pytest.mark.parametrize(
-    ("text", "fields", "kept", "is_same"),
-    [
-        ("paid", {}, {"status": 200}, False),
-        ("paid user=ada", {"user": "ada"}, {"user": "ada", "user_extracted": "bob"}, False),
-        ("paid", {}, {"user": "\x1b[1mada"}, False),
-        ("paid", {}, {"time": 1_795_507_200}, True),
-        ("paid", {}, {"time.nanos": 5}, True),
-        ("paid", {"a": "x", CUT: "a"}, {"a": "xy", CUT: "b", DROPPED: 1}, True),
-        ("paid", {"a": 1, CUT: "b"}, {"a": "1"}, False),
-    ],
-)
-def test_a_stored_field_that_the_retry_lacks_needs_an_explanation(text, fields, kept, is_same):
-    assert is_same == bool(same_document(message_of(text, fields), message_of(text, kept), Limits()))
-
-
-def test_only_a_name_below_extra_is_taken_for_a_contradicted_member():
-    assert not same_record(message_of("a", {"n": 1, "other.n": 2}), message_of("a", {"n": 1}))

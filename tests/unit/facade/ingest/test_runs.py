@@ -19,6 +19,7 @@ from tests.bench.load import loggers
 from tests.bench.load.records import generated
 from tests.support.json_lines import NOW_S, random_request
 
+pytestmark = pytest.mark.usefixtures("endless_turns")
 ARRIVAL_ID = "00000000-0000-7000-8000-000000000000"
 SETTINGS = (
     ({}, FilterSettings()),
@@ -47,7 +48,7 @@ def content_of(message):
     return message.id[:18], message.msg, message.fields.partition(f'"{LAYOUT}"')[0], message.key, pushed
 
 
-@pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 300), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 300), marks=pytest.mark.slow)])
 def test_each_route_stores_the_same_by_column_as_one_by_one(system, monkeypatch, seeds):
     sent = sent_messages(system)
     clients = [

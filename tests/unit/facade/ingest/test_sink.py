@@ -48,16 +48,22 @@ def test_each_message_of_a_batch_has_its_own_result(http, content_type):
     assert [("a", good[0]), ("b", good[1]), ("c", good[2])] == [(item["msg"], item["id"]) for item in messages]
 
 
-def test_a_batch_has_at_most_ten_thousand_messages(http):
-    """A batch at the limit is stored, in several requests to a node; one more message is refused."""
+def test_a_batch_of_over_ten_thousand_messages_is_refused(http):
+    refused = http.simulate_post("/v1/messages", body='{"msg":"x"}\n' * 10_001, content_type=coding.NDJSON)
+
+    assert 400 == refused.status_code
+    assert "a batch has 1 to 10000 messages, not more" == refused.json["message"]
+    assert [] == stored(http)
+
+
+@pytest.mark.slow
+def test_a_batch_of_ten_thousand_messages_is_stored(http):
+    """It takes several requests to a node."""
     lines = '{"msg":"x"}\n' * 10_000
     posted = http.simulate_post("/v1/messages", body=lines, content_type=coding.NDJSON)
-    refused = http.simulate_post("/v1/messages", body=lines + '{"msg":"x"}', content_type=coding.NDJSON)
 
     assert 200 == posted.status_code
     assert 10_000 == len({item["id"] for item in posted.json["results"]})
-    assert 400 == refused.status_code
-    assert "a batch has 1 to 10000 messages, not more" == refused.json["message"]
     assert 10_000 == len(http.simulate_get("/facade").json["logs"])
 
 

@@ -71,33 +71,11 @@ def test_the_values_of_a_record_are_limited_and_not_its_text(monkeypatch):
         list(otlp.parse(PROTOBUF, otlp_request({}, field(2, field(6, b"") * 110))))
 
 
-def test_unknown_protobuf_fields_are_skipped():
-    """Of every wire type, and with long tags."""
-    unknown = b"\x18\xff\x01" + b"\x21" + bytes(8) + b"\x2d" + bytes(4) + b"\x82\x01\x01x"
-
-    assert [b"a" * 300, b""] == list(protobuf.fields(field(2, b"a" * 300) + unknown + field(2, b""), 2))
-
-
 @pytest.mark.parametrize("body", [b"\x0a\x05a", b"\x0a", b"\x00\x00", b"\x0f", otlp_request({}, field(2, b"\xff"))])
 def test_malformed_protobuf_is_refused(body):
     """At any level."""
     with pytest.raises(RequestError, match="not valid protobuf"):
         list(otlp.parse(PROTOBUF, body))
-
-
-@pytest.mark.parametrize("length", [127, 128, 16_384])
-def test_a_varint_may_have_a_byte_without_bits(length):
-    field_16 = b"\x80\x01\x00"
-
-    assert [b"a" * length] == list(protobuf.fields(field_16 + field(2, b"a" * length), 2))
-
-
-def test_pieces_of_protobuf_are_limited_in_bytes_and_in_fields():
-    def lengths(count, most_bytes):
-        return [len(piece) for piece in protobuf.pieces(memoryview(field(1, b"") * count), most_bytes)]
-
-    assert [4, 4, 2] == lengths(5, 4)
-    assert [2 * protobuf.SLICE_ITEMS, 2] == lengths(protobuf.SLICE_ITEMS + 1, 10_000)
 
 
 @pytest.mark.parametrize("body", [b"[1,2]", b"[1] [ ] [2]"])

@@ -18,6 +18,7 @@ from facade.ingest.records import ExactRecord, LogRecord, RecordRun
 from facade.ingest.sink import Body, Producer, Sink
 from tests.unit.facade.ingest.test_repeats import GONE, WAITS, StubPeer
 
+pytestmark = pytest.mark.usefixtures("endless_turns")
 NOW_MS = 1_795_507_200_000
 UNAVAILABLE = UnavailableError("logging-service", "no node")
 UNREAD = Format(lambda *_: None)

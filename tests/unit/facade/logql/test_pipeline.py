@@ -169,7 +169,7 @@ def test_templates_cannot_exhaust_the_memory():
         lines("{}" + ' | line_format "{{__line__}}{{__line__}}"' * 50)
 
 
-@pytest.mark.parametrize("queries", quick_only([40], [40, 80]))
+@pytest.mark.parametrize("queries", quick_only([15], [15, 80]))
 def test_a_filter_sees_the_value_that_is_shown_after_any_stages(queries):
     chance, labels = random.Random(1), ["app", "path", "msg", "x"]
     forms = [

@@ -77,7 +77,8 @@ def test_values_that_are_stored_anyway_are_not_stored_again():
 
 
 @pytest.mark.parametrize("limits", [Limits(), Limits(message_bytes=20, fields=3, fields_bytes=300)])
-def test_any_line_comes_back_byte_for_byte(limits):
+@pytest.mark.parametrize("rounds", quick_only([5], [5, 15]))
+def test_any_line_comes_back_byte_for_byte(limits, rounds):
     chance = random.Random(1)
     pieces = [
         *"{}[]\":,\\$' \n\t",
@@ -94,7 +95,7 @@ def test_any_line_comes_back_byte_for_byte(limits):
     ]
     pieces += ['"threefold.layout":"x"', '",":",",', "\x1b[31m", "a=b"]
     lines = [ORDER, *streams.ODD_JSON, *streams.BROKEN, *streams.ODD_LOGFMT, *streams.BLANK]
-    for line in list(lines) * 15:
+    for line in list(lines) * rounds:
         start = chance.randrange(len(line) + 1)
         lines.append(line[:start] + chance.choice(pieces) + line[start + chance.randrange(3) :])
     labels, metadata = {"app": "shop", "level": "1", "user": 'it\'s "$f"'}, {"app": "other", "trace.id": "t"}
@@ -172,7 +173,7 @@ def check_columns_against_single_lines(seed, count, monkeypatch):
             assert list(map(reading.of_entry, entries)) == by_column.to_pylist(), (case.query, reading.asked, label)
 
 
-@pytest.mark.parametrize("count", quick_only([40], [40, 100]))
+@pytest.mark.parametrize("count", quick_only([15], [15, 100]))
 def test_columns_give_the_same_as_single_lines(monkeypatch, count):
     """test_columns.py has an example of each rule."""
     check_columns_against_single_lines(1, count, monkeypatch)
@@ -279,7 +280,7 @@ def test_an_oversized_stream_keeps_its_service():
     assert 1 == len(found('{app="checkout-service", service_name="checkout-service"}', pushed(["hello"], labels)))
 
 
-@pytest.mark.parametrize("count", quick_only([8], [8, 15]))
+@pytest.mark.parametrize("count", quick_only([4], [4, 15]))
 async def test_a_selector_skips_only_parts_without_its_streams_also_if_their_lines_name_them(count):
     rng = random.Random(1)
     journal = MemoryJournal(

@@ -6,6 +6,7 @@ import http.client
 import json
 import socket
 import threading
+from functools import partial
 
 import psutil
 import pytest
@@ -18,6 +19,7 @@ from tests.support.facade import ManualScheduler
 from tests.support.servers import hello, respond, serving_http
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.usefixtures("short_waits")
 GET = b"GET /%b HTTP/1.1\r\nHost: x\r\n\r\n"
 
 
@@ -170,7 +172,7 @@ def test_a_client_that_does_not_read_its_response_is_disconnected(sends):
         while True:
             yield b"x" * 100_000
 
-    with serving_http(endless, Limits(stalled_s=0.5)) as running, contextlib.ExitStack() as stack:
+    with serving_http(endless, Limits(stalled_s=0.25)) as running, contextlib.ExitStack() as stack:
         stalled = [stack.enter_context(socket.create_connection(split(running.address), 10.0)) for _ in range(2)]
         for client in stalled:
             client.sendall(GET % b"endless" + b"G")
@@ -249,11 +251,11 @@ def test_an_incomplete_request_of_a_half_closed_client_is_not_awaited():
 )
 def test_a_request_that_is_not_complete_in_time_is_408(sent):
     """The client reads which deadline it missed."""
-    with serving_http(hello, Limits(receive_s=0.2)) as running:
+    with serving_http(hello, Limits(receive_s=0.05)) as running:
         received = exchange(running.address, sent)
 
     assert b"HTTP/1.1 408 " in received or b"HTTP/1.0 408 " in received
-    assert b"within 0.2 s, and the body at 1024 bytes per second" in received
+    assert b"within 0.05 s, and the body at 1024 bytes per second" in received
 
 
 @pytest.mark.parametrize("rest", [b"Ho", b"Host: x\r\nContent-Length: 9\r\n\r\nhalf"])
@@ -270,17 +272,23 @@ def test_a_late_request_of_a_shipper_is_503(path, rest):
     assert b"timed out" in received
 
 
+def advance(running, seconds):
+    """Move the clock of a server that has read what was sent, and let it check its deadlines."""
+
+    async def check():
+        for _ in range(5):
+            await asyncio.sleep(0)
+        running.server.scheduler.now_s += seconds
+        for connection in tuple(running.server.connections):
+            connection.check()
+
+    asyncio.run_coroutine_threadsafe(check(), running.server.scheduler.loop).result()
+
+
 @contextlib.contextmanager
 def in_virtual_time(application, limits, scheduler=None):
     """A client's socket, and a function that advances the server's clock and has it check its deadlines."""
     scheduler = scheduler or ManualScheduler()
-
-    async def check_after(seconds):
-        for _ in range(3):  # turns of the loop, in which it reads what the client has sent
-            await asyncio.sleep(0)
-        scheduler.now_s += seconds
-        for connection in tuple(running.server.connections):
-            connection.check()
 
     with (
         serving_http(application, limits, scheduler) as running,
@@ -288,28 +296,28 @@ def in_virtual_time(application, limits, scheduler=None):
     ):
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         eventually(lambda: running.server.connections)
-        yield client, lambda seconds: asyncio.run_coroutine_threadsafe(check_after(seconds), scheduler.loop).result()
+        yield client, partial(advance, running)
 
 
 @pytest.mark.parametrize("sent", [b"", b"\r\n", GET % b"", GET % b"" + b"\r\n"])
 def test_an_idle_connection_stays_open_for_a_minute(sent):
     """Load balancers and browsers open connections for later, and use theirs again; a line end begins no request."""
-    with in_virtual_time(hello, Limits()) as (client, advance):
+    with in_virtual_time(hello, Limits()) as (client, pass_time):
         client.sendall(sent)
         assert not sent.strip() or b"hello" in client.recv(65_536)
-        advance(61.0)
+        pass_time(61.0)
         client.sendall(GET % b"")
         assert b"hello" in client.recv(65_536)
-        advance(IDLE_S + 1.0)
+        pass_time(IDLE_S + 1.0)
         assert b"" == client.recv(1)
 
 
 def test_a_slow_body_is_received_as_long_as_it_keeps_the_minimum_rate():
     """A long upload over a slow line takes many times `receive_s`."""
-    with in_virtual_time(hello, Limits(receive_s=2.0, body_bytes_per_s=1_024)) as (client, advance):
+    with in_virtual_time(hello, Limits(receive_s=2.0, body_bytes_per_s=1_024)) as (client, pass_time):
         client.sendall(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 8192\r\nConnection: close\r\n\r\n")
         for _ in range(8):
-            advance(1.0)
+            pass_time(1.0)
             client.sendall(b"x" * 1_024)
         assert b"HTTP/1.1 200" == client.recv(12)
 
@@ -322,10 +330,10 @@ def test_a_request_behind_a_slow_one_has_its_full_time():
         scheduler.now_s += 10.0
         return hello(environ, start_response)
 
-    with in_virtual_time(slow, Limits(receive_s=5.0), scheduler) as (client, advance):
+    with in_virtual_time(slow, Limits(receive_s=5.0), scheduler) as (client, pass_time):
         client.sendall(GET % b"" + b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n")
         first = client.recv(65_536)
-        advance(4.0)
+        pass_time(4.0)
         client.sendall(b"abc")
         assert [b"HTTP/1.1 200"] * 2 == [first[:12], client.recv(65_536)[:12]]
 

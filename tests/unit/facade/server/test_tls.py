@@ -25,8 +25,9 @@ from tests.support.facade import ManualScheduler
 from tests.support.receiver import Receiver
 from tests.support.servers import get, hello, raw_response, respond, serving_http
 from tests.support.waiting import becomes, eventually
+from tests.unit.facade.server.test_connection import advance
 
-pytestmark = pytest.mark.needs("openssl")
+pytestmark = [pytest.mark.needs("openssl"), pytest.mark.usefixtures("short_waits")]
 GET = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
 
 
@@ -84,19 +85,6 @@ class Records:
 
     def read(self):
         return self.until_done(partial(self.tls.read, 65_536))
-
-
-def advance(running, seconds):
-    """Move the clock of a server that has read what was sent, and let it check its deadlines."""
-
-    async def check():
-        for _ in range(5):
-            await asyncio.sleep(0)
-        running.server.scheduler.now_s += seconds
-        for connection in tuple(running.server.connections):
-            connection.check()
-
-    asyncio.run_coroutine_threadsafe(check(), running.server.scheduler.loop).result()
 
 
 @pytest.mark.parametrize(
@@ -292,8 +280,9 @@ def test_a_half_closed_client_gets_its_response(serving, notifies):
         eventually(lambda: not running.server.connections)
 
 
-def test_a_stopping_server_waits_for_a_handshake(serving):
+def test_a_stopping_server_waits_for_a_handshake(serving, monkeypatch):
     """The request that follows it is answered."""
+    monkeypatch.setattr("facade.server.server.QUIET_S", 0.3)  # A busy machine may stall for longer than the short wait.
     stopping, replies = threading.Event(), []
 
     def finish(raw, client):
@@ -306,6 +295,7 @@ def test_a_stopping_server_waits_for_a_handshake(serving):
         with serving(hello, Limits(receive_s=60.0), Scheduler(), on_stop=stopping.set) as running:
             client = Records(raw := stack.enter_context(tcp(running)))
             raw.sendall(client.hello())
+            assert raw.recv(1, socket.MSG_PEEK)  # The server has begun the handshake.
             (thread := threading.Thread(target=finish, args=(raw, client))).start()
         thread.join()
 
