@@ -114,6 +114,8 @@ class MemoryTables:
         self.changed = threading.Condition()
         self.journal, self._outdated = None, False
         self.objects, self._viewed = {}, Segments(MemoryFolder(self.connection))
+        # A test may keep only a view or a writer. Their folders keep the garbage collector from closing the connection.
+        self.folder.tables = self._viewed.folder.tables = self
 
     def start(self, work):
         done = asyncio.get_running_loop().create_future()

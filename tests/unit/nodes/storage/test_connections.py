@@ -9,6 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from common.errors import FatalError
 from nodes.storage.db import connections, files, folder
 from nodes.storage.db.connections import BUSY_MS, Database, UnusableError, WriteAheadLog
 from tests.unit.nodes.storage.test_failures import sqlite_error
@@ -218,7 +219,7 @@ def test_locking_makes_the_files_of_an_earlier_version_private_and_leaves_folder
 
 def test_a_file_of_another_owner_can_be_locked(file, monkeypatch):
     monkeypatch.setattr(type(file), "chmod", Mock(side_effect=PermissionError))
-    with connections.exclusive(file):
+    with connections.exclusive(file), pytest.raises(FatalError, match="another"), connections.exclusive(file):
         pass
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import math
 import resource
 from contextlib import closing, contextmanager
 
@@ -17,6 +18,7 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import HOUR_MS, KEY_S, Claim, Opened, Range, checksum, digest, hour_of
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import claim_of_key, expire, messages_in, range_of, search_page
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 ONE, TWO = 11, 12  # incarnations of two nodes
 IN_SYNC = InSyncSet(3, (Member("a:1", ONE, 1, True), Member("b:2", TWO, 2, False)))
@@ -31,8 +33,16 @@ def opening(tmp_path):
 
 
 @pytest.fixture
-def journal(opening):
-    """An empty journal."""
+def journal():
+    """An empty journal in memory, whose scans have no deadline."""
+    journal = MemoryJournal(MemoryTables(), itertools.count(101).__next__)
+    journal.scan_s = math.inf
+    return journal
+
+
+@pytest.fixture
+def journal_in_file(opening):
+    """An empty journal with files and threads."""
     with opening() as opened:
         yield opened
 
@@ -73,8 +83,9 @@ def run_on(opening, steps):
     asyncio.run(run())
 
 
-async def test_messages_are_read_in_id_order(journal):
+async def test_messages_are_read_in_id_order(journal_in_file):
     """Messages are read in the order of their ids, whatever the order of their commits, with both bounds excluded."""
+    journal = journal_in_file
     entries = entries_of(range(50))
     await journal.commit([range_of(entries[::-1], origin=ONE)], None)
     assert entries == await messages_in(journal)
@@ -300,8 +311,9 @@ async def test_messages_that_one_journal_lacks_reach_every_joiner(journal):
     assert digests_of(5, entries) == await journal.hours(0, id_in_hour(9))
 
 
-async def test_the_oldest_messages_are_removed_until_the_journal_is_small_enough(journal):
+async def test_the_oldest_messages_are_removed_until_the_journal_is_small_enough(journal_in_file):
     """No more of them than that takes, and none above the given id."""
+    journal = journal_in_file
     entries = entries_of(range(60), text="x" * 60_000)
     await journal.commit([range_of(entries, origin=ONE)], None)
     assert 10 == await expire(journal, entries[9].id, above_bytes=100_000)
@@ -330,8 +342,9 @@ async def test_a_search_finds_what_matches(journal):
     assert [] == (await search_page(journal, "", 100, search=Search("tape"))).entries
 
 
-async def test_fields_are_stored_with_their_message(journal):
+async def test_fields_are_stored_with_their_message(journal_in_file):
     """They are in pages, arrivals, ranges for peers, and the digest of a key."""
+    journal = journal_in_file
     entry = Message(last_id(4_102_444_800_000), "x", '{"a":"é"}')  # its key is not older than a day
     await journal.commit([range_of([entry], origin=ONE, key="key")], None)
     assert [entry] == await messages_in(journal)

@@ -19,8 +19,8 @@ from tests.support.nodes.journals import commit_own
 from tests.unit.nodes.storage.segments.entries import entry, id_of
 from tests.unit.nodes.storage.segments.journals import everything, messages
 from tests.unit.nodes.storage.test_commits import erasure_without_key, hide_files
-from tests.unit.nodes.storage.test_pending import cutoff, in_app
-from tests.unit.nodes.storage.tiers import check_settles_to, check_shows, holding, keyed, sent
+from tests.unit.nodes.storage.test_pending import cutoff
+from tests.unit.nodes.storage.tiers import check_settles_to, check_shows, holding, in_topic, keyed, sent
 
 A, B, C, D, E, F = messages(6)
 SPANS = [Span(11, 10, 20), Span(12, 0, 5)]
@@ -213,7 +213,7 @@ async def test_a_peer_gets_the_highest_of_the_cutoffs_that_end_at_one_record():
 
 async def test_forgetting_includes_earlier_cutoffs_and_is_planned_while_any_record_is_uncovered():
     """The earlier cut-off has a higher id than the row that is left."""
-    journal = await holding("blocks", sent(11, *in_app(E, F)), sent(11, *in_app(A), after=2))
+    journal = await holding("blocks", sent(11, *in_topic("app", E, F)), sent(11, *in_topic("app", A), after=2))
     await commit_own(journal, [cutoff(2, F, topic="app")])
 
     assert [cutoff(3, F, topic="app")] == await journal.plan_forgetting("app", Position({11: 3}).text())

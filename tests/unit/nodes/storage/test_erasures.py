@@ -6,7 +6,9 @@ from common.protocol.replication import Record
 from common.topics import key_prefix
 from nodes.storage.maintenance.pace import BURST_IDS, HELD_S, QUIET_S, RewritePace
 from tests.support.nodes.journals import check_journal, commit_own
+from tests.support.nodes.memory import MemoryTables
 from tests.unit.nodes.storage.segments.journals import TINY, everything, messages, sealed_ids, sealing
+from tests.unit.nodes.storage.tiers import journal_on
 
 
 def records(entries, topic="", *, keyed=False):
@@ -17,26 +19,26 @@ def records(entries, topic="", *, keyed=False):
 
 @pytest.mark.parametrize("keyed", [False, True])
 @pytest.mark.parametrize("sealed", [False, True])
-async def test_a_forbidden_message_looks_like_a_missing_one_also_when_it_is_erased(tmp_path, keyed, sealed):
+async def test_a_forbidden_message_looks_like_a_missing_one_also_when_it_is_erased(keyed, sealed):
     """A replica that loads the erasure learns its topic, too."""
     plain, web, internal = messages(3)
     wanted = [plain.id, web.id, internal.id]
-    with sealing(tmp_path / "a") as journal, sealing(tmp_path / "b") as replica:
-        for entry, topic in ((plain, ""), (web, "web"), (internal, "_erasures")):
-            await commit_own(journal, records([entry], topic, keyed=keyed))
-        if sealed:
-            await journal.engine.sealer.seal_all()
+    journal, replica = (journal_on(MemoryTables(), seals=True, sizes=TINY) for _ in range(2))
+    for entry, topic in ((plain, ""), (web, "web"), (internal, "_erasures")):
+        await commit_own(journal, records([entry], topic, keyed=keyed))
+    if sealed:
+        await journal.engine.sealer.seal_all()
 
-        async def planned(at):
-            plans = [await at.plan_erasure(*wanted, topics=topics) for topics in (None, ("",), ("web",), ())]
-            return [sorted(record.id for record in plan) for plan in plans]
+    async def planned(at):
+        plans = [await at.plan_erasure(*wanted, topics=topics) for topics in (None, ("",), ("web",), ())]
+        return [sorted(record.id for record in plan) for plan in plans]
 
-        expected = [[plain.id, web.id], [plain.id], [web.id], []]
-        assert expected == await planned(journal)
-        erased = await commit_own(journal, await journal.plan_erasure(*wanted))
-        await replica.commit([await journal.load(erased.origin, 0, erased.upto)], None)
-        assert expected == await planned(journal)
-        assert expected == await planned(replica)
+    expected = [[plain.id, web.id], [plain.id], [web.id], []]
+    assert expected == await planned(journal)
+    erased = await commit_own(journal, await journal.plan_erasure(*wanted))
+    await replica.commit([await journal.load(erased.origin, 0, erased.upto)], None)
+    assert expected == await planned(journal)
+    assert expected == await planned(replica)
 
 
 async def test_one_batch_erases_messages_of_every_kind(tmp_path):

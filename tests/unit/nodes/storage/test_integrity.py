@@ -21,6 +21,7 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance.damage import integrity
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import check_journal, commit_own, execute, expire, numbered_entries, opened, range_of
+from tests.support.selection.cases import quick_only
 
 MADE_S = 1_790_000_000  # with fixed times and ids, every run flips the same bits
 
@@ -93,14 +94,17 @@ def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips):
         "UPDATE messages SET fields = CAST(x'ee' AS TEXT)",
         "UPDATE messages SET msg = CAST(msg AS BLOB)",
         "UPDATE messages SET fields = x''",
-        "UPDATE messages SET term = 1 WHERE key IS NULL",
-        "UPDATE incarnations SET upto = upto + 1",
+        pytest.param("UPDATE messages SET term = 1 WHERE key IS NULL", marks=pytest.mark.slow),
+        pytest.param("UPDATE incarnations SET upto = upto + 1", marks=pytest.mark.slow),
         "UPDATE hours SET messages = messages + 1",
         "DELETE FROM hours",
         "UPDATE sqlite_sequence SET seq = 1",
         "DROP INDEX messages_by_origin",
         "ALTER TABLE messages RENAME COLUMN msg TO msf",
-        *(f"DELETE FROM {table}" for table in checksums.SUMMED),  # noqa: S608
+        *quick_only(
+            ["DELETE FROM erasures", "DELETE FROM aliases", "DELETE FROM slots"],
+            [f"DELETE FROM {table}" for table in checksums.SUMMED],  # noqa: S608
+        ),
     ],
 )
 async def test_the_check_of_a_running_node_finds_damage(tmp_path, intact, damage):

@@ -23,6 +23,7 @@ from tests.unit.nodes.storage.tiers import (
     holding,
     in_each_tier,
     in_rows_and_files,
+    in_topic,
     keyed,
     restarted,
     sent,
@@ -37,10 +38,6 @@ def cutoff(upto, last, *, origin=11, topic=""):
     return record_of(0, origin, upto, last.id, topic)
 
 
-def in_app(*entries):
-    return [entry._replace(topic="app") for entry in entries]
-
-
 @pytest.fixture
 def one_row_at_a_time(monkeypatch):
     """A commit removes one of the rows that its cut-off covers, and leaves the others pending."""
@@ -51,7 +48,7 @@ def one_row_at_a_time(monkeypatch):
 @pytest.mark.usefixtures("one_row_at_a_time")
 async def test_every_read_applies_a_pending_cutoff(tier):
     """It ends within an hour, and spares older messages of another origin and of another topic."""
-    (other_topic,) = in_app(B)
+    (other_topic,) = in_topic("app", B)
     journal = await holding(tier, sent(11, C, D, E, F), sent(11, other_topic, after=4), sent(12, A))
     await commit_own(journal, [cutoff(5, E)])
     journal = restarted(journal)
@@ -159,7 +156,9 @@ async def test_a_cutoff_with_more_records_but_lower_ids_does_not_replace_an_earl
 
 
 async def test_a_reader_is_told_only_of_the_cutoffs_that_it_has_not_passed_in_its_topics():
-    journal = await holding("rows", sent(11, A, B, *in_app(C)), sent(12, cutoff(2, B), cutoff(3, C, topic="app")))
+    journal = await holding(
+        "rows", sent(11, A, B, *in_topic("app", C)), sent(12, cutoff(2, B), cutoff(3, C, topic="app"))
+    )
 
     async def gaps(got, topics):
         return await journal.short_read(lambda snapshot: snapshot.gaps_ahead([11], {11: got}), topics)
@@ -200,10 +199,10 @@ async def test_one_decision_covers_a_limited_number_of_files(monkeypatch):
 
 async def test_forgetting_reaches_what_retention_has_left_and_nothing_beyond_the_position():
     """Retention has covered all three records, but only the lowest id."""
-    journal = await holding("rows", sent(11, *in_app(A, B, C)), sent(12, cutoff(3, A, topic="app")))
+    journal = await holding("rows", sent(11, *in_topic("app", A, B, C)), sent(12, cutoff(3, A, topic="app")))
     await commit_own(journal, await journal.plan_forgetting("app", Position({11: 2}).text()))
 
-    assert in_app(C) == await everything(journal)
+    assert in_topic("app", C) == await everything(journal)
 
 
 # Jobs that have read a state which a removal has changed since

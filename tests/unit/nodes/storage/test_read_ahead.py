@@ -10,12 +10,11 @@ import pytest
 from nodes.storage.log import read_ahead
 from nodes.storage.log.reader import Course, Log, together
 from nodes.storage.segments import catalog, remote
-from nodes.storage.segments.catalog import HISTORY
 from nodes.storage.segments.remote import NotFetchedError
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import ABOVE_ALL
 from tests.support.nodes.memory import MemoryTables
-from tests.unit.nodes.storage.segments.entries import entry, id_of
+from tests.unit.nodes.storage.segments.entries import as_object, entry, id_of
 from tests.unit.nodes.storage.tiers import journal_on
 
 PAGE = Course("", ABOVE_ALL, newest_first=False)
@@ -23,13 +22,8 @@ SCAN = PAGE._replace(is_scan=True)
 PARTS = [range(2), range(2, 4), range(4, 6)]  # The row group n has the seconds from 10 n to 10 n + 9.
 
 
-def archived(first_s, last_s, **options):
-    segment = entry(first_s, last_s, **options)
-    return segment._replace(name=f"{HISTORY}/{segment.name}")
-
-
-OBJECTS = [archived(second, second) for second in range(20)]
-RUNS = [archived(100 + number, 160, run_set="abc") for number in range(3)]
+OBJECTS = [as_object(entry(second, second)) for second in range(20)]
+RUNS = [as_object(entry(100 + number, 160, run_set="abc")) for number in range(3)]
 LOCAL = entry(0, 1)
 SEGMENTS = {segment.name: segment for segment in (*OBJECTS, *RUNS, LOCAL)}
 
@@ -79,7 +73,7 @@ def segments_in(planned):
 
 def test_a_look_up_and_a_segment_that_is_gone_get_no_plan(plan):
     assert [] == plan(None, OBJECTS[0])
-    assert [] == plan(SCAN, archived(50, 51))
+    assert [] == plan(SCAN, as_object(entry(50, 51)))
 
 
 @pytest.mark.parametrize(("misses", "count"), [(0, 1), (1, 4), (2, 16), (3, 16)])

@@ -13,8 +13,7 @@ from nodes.storage.read import chunks
 from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import ABOVE_ALL, MERGED_ORIGINS, SegmentLimits
 from tests.unit.nodes.storage.segments.journals import messages
-from tests.unit.nodes.storage.test_pending import in_app
-from tests.unit.nodes.storage.tiers import chunks_of, holding, sent
+from tests.unit.nodes.storage.tiers import chunks_of, holding, in_topic, sent
 
 ALL = messages(24)
 IDS = [message.id for message in ALL]
@@ -145,7 +144,7 @@ async def test_a_page_merges_the_origins_that_arrived_first_and_finishes_those_t
     origins = list(range(20, 22 + MERGED_ORIGINS))
     first, *others = origins
     ranges = [sent(origin, message, after=1) for origin, message in zip(others[::-1], ALL, strict=False)]
-    snapshot = snapshot_of(await holding("rows", *ranges, sent(first, *in_app(ALL[-1]), after=1))).within([""])
+    snapshot = snapshot_of(await holding("rows", *ranges, sent(first, *in_topic("app", ALL[-1]), after=1))).within([""])
     stored = dict.fromkeys(origins, 2)
 
     assert (origins[:MERGED_ORIGINS], math.inf) == snapshot.next_origins(origins[:MERGED_ORIGINS], {}, stored)

@@ -33,6 +33,10 @@ def keyed(message, key="key"):
     return message._replace(key=key)
 
 
+def in_topic(topic, *messages):
+    return [message._replace(topic=topic) for message in messages]
+
+
 def journal_on(tables, *, seals, sizes=SIZES, **options):
     """Open a journal. Its clock stands at the time of the first of `messages`."""
     journal = MemoryJournal(tables, _incarnations.__next__, sizes=sizes, clock=lambda: BEGIN_S, **options)

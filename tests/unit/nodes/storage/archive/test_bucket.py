@@ -10,6 +10,7 @@ import pytest
 from common.errors import StoreError
 from nodes.storage.archive.bucket import ATTEMPTS, Bucket
 from tests.support.s3 import PREFIX, Fault, s3_mock
+from tests.support.selection.cases import quick_only
 
 SECRET = "hunter2"  # noqa: S105
 DATA = random.Random(0).randbytes(2_000_000)
@@ -186,7 +187,15 @@ def test_unusual_but_valid_settings_work(s3):
     assert {"a", "my logs/2026/a"} == s3.objects.keys()
 
 
-@pytest.mark.parametrize("fault", [Fault(503, "SlowDown"), Fault(), Fault(stall_after=0), Fault(stall_after=100_000)])
+@pytest.mark.parametrize(
+    "fault",
+    [
+        Fault(503, "SlowDown"),
+        Fault(),
+        pytest.param(Fault(stall_after=0), marks=pytest.mark.slow),
+        Fault(stall_after=100_000),
+    ],
+)
 def test_a_failed_or_stalled_download_is_retried(bucket, s3, fault):
     """The caller notices nothing."""
     bucket.create("a", DATA)
@@ -300,7 +309,7 @@ def test_a_store_without_checksums_and_bulk_deletes_works(bucket, s3):
     assert {} == s3.objects
 
 
-@pytest.mark.parametrize("operation", OPERATIONS)
+@pytest.mark.parametrize("operation", quick_only(["get", "create"], OPERATIONS))
 @pytest.mark.parametrize(
     ("fault", "cause"),
     [
@@ -309,13 +318,17 @@ def test_a_store_without_checksums_and_bulk_deletes_works(bucket, s3):
         (Fault(400, "ExpiredToken", SECRET), "renew AWS_SESSION_TOKEN"),
         (Fault(403, "RequestTimeTooSkewed"), "clock"),
         (Fault(403, "SignatureDoesNotMatch", SECRET), "refuses the credentials"),
-        (Fault(404, "NoSuchBucket"), "bucket that does not exist"),
     ],
 )
 def test_a_refusal_names_its_cause(bucket, s3, operation, fault, cause):
-    """In particular, a missing bucket is not a missing object."""
     s3.hook = lambda _request: fault
     assert cause in error_of(OPERATIONS[operation], bucket)
+
+
+def test_no_operation_takes_a_missing_bucket_for_a_missing_object(bucket, s3):
+    s3.hook = lambda _request: Fault(404, "NoSuchBucket")
+    for name, operation in OPERATIONS.items():
+        assert "bucket that does not exist" in error_of(operation, bucket), name
 
 
 def test_dropped_connections_are_named(bucket, s3):
@@ -377,5 +390,6 @@ def test_a_range_beyond_the_end_of_a_truncated_object_is_no_failure_of_the_bucke
     bucket = Bucket(f"file://{tmp_path}")
     bucket.create("a", b"ab")
 
+    assert [b""] == bucket.get_ranges("a", [(4, 6)])
     assert b"" == bucket.get_ranges("a", [(0, 1), (4, 6)])[1]
     assert "" == bucket.failure

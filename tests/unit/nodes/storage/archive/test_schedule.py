@@ -17,10 +17,10 @@ from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.archive.nodes import INTERVAL_S
 from tests.unit.nodes.storage.archive.test_manifest import numbered
 from tests.unit.nodes.storage.archive.test_rounds import ENTRIES, ROOMY, uploader
-from tests.unit.nodes.storage.segments.entries import entry
+from tests.unit.nodes.storage.segments.entries import as_object, entry
 from tests.unit.nodes.storage.segments.journals import erase
 from tests.unit.nodes.storage.segments.test_job_schedule import in_background, now_s
-from tests.unit.nodes.storage.segments.test_merge_planner import add, as_object
+from tests.unit.nodes.storage.segments.test_merge_planner import add
 
 JOBS = ["sweep", "upload", "rewrite", "merge", "add_index"]
 
@@ -196,7 +196,8 @@ async def test_an_upload_is_due_after_the_interval_also_if_the_clock_was_set_bac
     commit_empty(first, 1, uploaded_ms=first.now_ms() - 1_000 * age_s)
     await first.archiver.step()
 
-    assert [{"only_full": False}] * is_due == [call.kwargs for call in jobs.upload.await_args_list]
+    expected = [{"only_full": False}] if is_due else []
+    assert expected == [call.kwargs for call in jobs.upload.await_args_list]
 
 
 @pytest.mark.parametrize(
@@ -249,6 +250,7 @@ async def test_copies_are_trimmed_on_a_change_above_the_limit_in_a_flush_and_els
 
 
 async def test_the_bucket_is_probed_once(memory_node):
+    """A probe puts its object twice, to see that the second put is refused."""
     first = memory_node("first")
     created = []
     first.bucket.before_create = created.append

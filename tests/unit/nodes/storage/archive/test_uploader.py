@@ -19,10 +19,10 @@ from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import commit_own
 from tests.unit.nodes.storage.archive.nodes import GRACE_S
 from tests.unit.nodes.storage.archive.test_manifest import numbered
-from tests.unit.nodes.storage.segments.entries import entry, neighbours
+from tests.unit.nodes.storage.segments.entries import as_object, entry, neighbours
 from tests.unit.nodes.storage.segments.journals import erase, messages
-from tests.unit.nodes.storage.segments.test_merge_planner import NO_LARGE, PAIRS, add, as_object, listing, names
-from tests.unit.nodes.storage.tiers import SIZES, holding, sent
+from tests.unit.nodes.storage.segments.test_merge_planner import NO_LARGE, PAIRS, add, listing, names
+from tests.unit.nodes.storage.tiers import SIZES, holding, in_topic, sent
 
 A, B, C, D, E = messages(5)
 FIRST = Head(1, "token")
@@ -37,10 +37,6 @@ def uploader_of(node, head=FIRST):
 def orphan_in(node, index=0):
     node.bucket.create(name := manifest.object_name(1, index, b"orphan"), b"orphan")
     return name
-
-
-def in_topic(topic, *entries):
-    return [message._replace(topic=topic) for message in entries]
 
 
 def ids_by_origin(spooled):

@@ -30,15 +30,11 @@ from tests.unit.nodes.storage.archive.nodes import (
 from tests.unit.nodes.storage.archive.test_rounds import ROOMY, uploader
 from tests.unit.nodes.storage.archive.test_topics import spooled_text
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, messages
-from tests.unit.nodes.storage.tiers import SIZES, check_shows, holding, keyed, sent
+from tests.unit.nodes.storage.tiers import SIZES, check_shows, holding, in_topic, keyed, sent
 
 ENTRIES = messages(24)
 A, B, C, D, E, F = ENTRIES[:6]
 OTHER = "other"  # identifies the manifests of another uploader
-
-
-def into(topic, *entries):
-    return [entry._replace(topic=topic) for entry in entries]
 
 
 def ids_of(*entries):
@@ -88,7 +84,7 @@ async def test_a_backlog_is_uploaded_in_limited_steps_the_oldest_first(monkeypat
 
 
 async def test_the_spool_gets_the_files_blocks_and_rows_of_quiet_topics_up_to_the_vector():
-    quiet = into("quiet", B, C, D, E, F)
+    quiet = in_topic("quiet", B, C, D, E, F)
     journal = await holding("files", sent(11, A, quiet[0]))
     for part in (sent(11, *quiet[1:3], after=2), sent(11, quiet[3], after=4), sent(11, quiet[4], after=5)):
         await journal.commit([part], None)
@@ -111,7 +107,7 @@ async def test_the_spool_keeps_a_record_whose_message_this_node_holds_under_a_la
 
 
 async def test_the_spool_keeps_what_a_damaged_file_may_hold_unless_it_is_removed():
-    spooled = sent(11, *into("quiet", A, B, C))
+    spooled = sent(11, *in_topic("quiet", A, B, C))
     journal = await holding("files", spooled)
     (damaged,) = journal.tables.folder.files
     await commit_own(journal, [record_of(0, 11, 1, A.id, "quiet"), *await journal.plan_erasure(B.id)])
@@ -124,7 +120,7 @@ async def test_the_spool_keeps_what_a_damaged_file_may_hold_unless_it_is_removed
 
 async def test_a_spooled_copy_that_this_node_lacks_stays_until_a_cutoff_explains_that():
     """Of its own messages, only those beyond the vector are added."""
-    outdated, covered, foreign, ahead = into("_own", A, B, C, D)
+    outdated, covered, foreign, ahead = in_topic("_own", A, B, C, D)
     journal = await holding("rows", sent(11, covered, ahead), sent(12, record_of(0, 13, 1, A.id, "_own")))
     present = {spool.AHEAD: list(sent(13, outdated, foreign).records)}
     records = await journal.engine.in_background(lambda log: spool.collect_ahead(log, {11: 1}, present, ()))
@@ -151,6 +147,7 @@ async def test_a_few_messages_are_uploaded_when_the_interval_ends_and_they_have_
     assert first.now_ms() - 3_000 == (await first.head()).until_ms
 
 
+@pytest.mark.slow
 async def test_files_that_take_half_of_the_local_limit_are_uploaded_early(memory_node, tmp_path, monkeypatch):
     monkeypatch.setattr(archiver, "SMALL_BYTES", 0)
     first = await uploader(memory_node, [A], local_bytes=1_000)
@@ -161,6 +158,7 @@ async def test_files_that_take_half_of_the_local_limit_are_uploaded_early(memory
     assert B.id in archived_ids(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_node_that_does_not_seal_uploads_nothing_and_says_so_when_that_is_late(memory_node):
     first = await uploader(memory_node, [A])
     await first.journal.commit([sent(11, B, after=1)], None)
@@ -301,6 +299,7 @@ async def test_a_replaced_archive_is_refused_by_a_node_whose_messages_have_moved
     assert OTHER == (await second.head()).token
 
 
+@pytest.mark.slow
 async def test_uploads_wait_for_the_repair_of_a_file_and_then_go_on_without_claiming_to_be_complete(
     memory_node, tmp_path
 ):
@@ -336,7 +335,7 @@ async def with_spool(memory_node, quiet):
 async def test_an_erased_message_leaves_the_spool_and_the_others_get_an_object_when_they_are_overdue(
     memory_node, tmp_path
 ):
-    first = await with_spool(memory_node, into("quiet", A, B))
+    first = await with_spool(memory_node, in_topic("quiet", A, B))
     await first.rounds()
     await erase(first.journal, [A])
     await first.rounds()
@@ -352,7 +351,7 @@ async def test_an_erased_message_leaves_the_spool_and_the_others_get_an_object_w
 
 
 async def test_a_sweep_leaves_the_spool_and_a_lost_one_fails_restores_until_it_is_replaced(memory_node, tmp_path):
-    first = await with_spool(memory_node, quiet := into("quiet", A))
+    first = await with_spool(memory_node, quiet := in_topic("quiet", A))
     head = await first.head()
     first.open()
     with without_rewrites():
@@ -372,7 +371,7 @@ async def test_a_sweep_leaves_the_spool_and_a_lost_one_fails_restores_until_it_i
 
 async def test_the_cutoff_of_a_compaction_reaches_the_bucket_together_with_its_copies(memory_node, tmp_path):
     """An erasure causes the manifest, long before the next upload."""
-    original, copy = into("_own", A, C)
+    original, copy = in_topic("_own", A, C)
     first = await uploader(memory_node, [original, B], local_bytes=ROOMY)
     await first.journal.commit([sent(11, copy, record_of(0, 11, 1, A.id, "_own"), after=2)], None)
     await erase(first.journal, [B])
@@ -401,8 +400,9 @@ async def test_a_restore_has_the_later_upload_of_each_message_and_merges_twins_a
     assert "d" == stored[D.id].record.key
 
 
+@pytest.mark.slow
 async def test_a_restore_prefers_the_spool_to_an_object(memory_node, tmp_path):
-    (quiet,) = into("quiet", A)
+    (quiet,) = in_topic("quiet", A)
     first = await uploader(memory_node, [quiet], local_bytes=ROOMY, sizes=TINY._replace(segment_rows=4))
     await first.journal.commit([sent(11, keyed(quiet), B, C, D, E, after=1)], None)
     await first.journal.engine.compactor.settle()
@@ -426,11 +426,3 @@ async def test_a_restore_knows_the_family_of_its_cluster_and_the_keys_that_have_
     assert ClusterId("a" * 16, Certainty.COPIED) == journal.cluster.cluster_id
     assert (await claim_of_key(journal, "key")).matches(B)
     assert await claim_of_key(journal, "old") is None
-
-
-def test_a_range_beyond_a_truncated_object_does_not_fail_the_bucket(tmp_path):
-    bucket = Bucket(f"file://{tmp_path}")
-    bucket.create("history/cut", b"data")
-
-    assert [b""] == bucket.get_ranges("history/cut", [(10, 20)])
-    assert "" == bucket.failure

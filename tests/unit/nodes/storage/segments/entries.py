@@ -1,7 +1,7 @@
 """Entries of the catalog without files, for the code that only plans."""
 
 from common import ids
-from nodes.storage.segments.catalog import IN_SET, Segment, suffix_of
+from nodes.storage.segments.catalog import HISTORY, IN_SET, Segment, suffix_of
 from tests.unit.nodes.storage.segments.journals import BEGIN_S
 
 
@@ -33,3 +33,8 @@ def entry(first_s, last_s, messages=100, *, topic="", run_set="", **attributes):
 def neighbours(*sizes, begin_s=0):
     """Files with these numbers of messages, each in ten seconds of its own."""
     return [entry(begin_s + 10 * index, begin_s + 10 * index + 9, size) for index, size in enumerate(sizes)]
+
+
+def as_object(segment):
+    """The entry of the same segment in the bucket."""
+    return segment._replace(name=f"{HISTORY}/{segment.name}")

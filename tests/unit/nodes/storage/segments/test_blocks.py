@@ -19,6 +19,7 @@ from tests.support.nodes.journals import ORIGIN, check_journal, execute, expire,
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealed_ids, sealing
 from tests.unit.nodes.storage.segments.test_sealer import meta, running, with_keys
+from tests.unit.nodes.storage.segments.test_upkeep import in_memory
 
 SIZES = SegmentLimits(segment_rows=20, block_rows=5)
 ALL = messages(30)
@@ -73,50 +74,50 @@ async def test_a_journal_that_does_not_seal_has_rows(path):
 
 @pytest.mark.parametrize("earlier", ["row", "block", "segment", "same commit", "same batch", "erased"])
 @pytest.mark.parametrize("neighbours", [0, 150])
-async def test_a_known_id_is_not_stored_again(path, earlier, neighbours):
+async def test_a_known_id_is_not_stored_again(earlier, neighbours):
     """Wherever the first copy is, and however many rows lie between the ids of the batch."""
     first, *between, last = messages(neighbours + 7)
     batch, others = [first, *between[:5], last], between[5:]
     known = packed_range(batch[-5:] if earlier == "block" else [last], origin=12)
-    with sealing(path, SIZES) as journal:
-        await journal.commit([range_of(others, origin=13), *([] if earlier.startswith("same") else [known])], None)
-        if earlier == "segment":
-            await journal.engine.sealer.seal_all()
-        if earlier == "erased":
-            await erase(journal, [last])
-        ranges = [packed_range([*batch, last] if earlier == "same batch" else batch)]
-        await journal.commit([known, *ranges] if earlier == "same commit" else ranges, None)
+    journal = in_memory(SIZES)
+    await journal.commit([range_of(others, origin=13), *([] if earlier.startswith("same") else [known])], None)
+    if earlier == "segment":
+        await journal.engine.sealer.seal_all()
+    if earlier == "erased":
+        await erase(journal, [last])
+    ranges = [packed_range([*batch, last] if earlier == "same batch" else batch)]
+    await journal.commit([known, *ranges] if earlier == "same commit" else ranges, None)
 
-        assert [first, *between, last][: -1 if earlier == "erased" else None] == await everything(journal)
-        await check_journal(journal)
+    assert [first, *between, last][: -1 if earlier == "erased" else None] == await everything(journal)
+    await check_journal(journal)
 
 
 @pytest.mark.parametrize("count", [1, 2 * blocks.FEW])
-async def test_few_and_many_ids_are_found_in_overlapping_blocks(path, count):
+async def test_few_and_many_ids_are_found_in_overlapping_blocks(count):
     """They are searched in different ways."""
     entries = messages(400)
-    with sealing(path, SegmentLimits(block_rows=5)) as journal:
-        await journal.commit([packed_range(entries[start::4], origin=20 + start) for start in range(3)], None)
-        for start in range(0, 400, max(count, 21)):  # 21 reaches each block, and the last id
-            wanted = entries[start : start + count]
-            assert [one for one in wanted if one in entries[3::4]] == await journal.lacking(wanted)
+    journal = in_memory(SegmentLimits(block_rows=5))
+    await journal.commit([packed_range(entries[start::4], origin=20 + start) for start in range(3)], None)
+    for start in range(0, 400, max(count, 21)):  # 21 reaches each block, and the last id
+        wanted = entries[start : start + count]
+        assert [one for one in wanted if one in entries[3::4]] == await journal.lacking(wanted)
 
 
-async def test_a_known_key_makes_one_message(path):
+async def test_a_known_key_makes_one_message():
     """Two replicas that were apart have stored one keyed batch under different ids."""
     again = [old._replace(id=new.id) for old, new in zip(ALL[:10], ALL[10:], strict=False)]
-    with sealing(path, SIZES) as journal:
-        await journal.commit([with_keys(ALL[:10]), Range(12, 0, 10, with_keys(again).records)], None)
-        assert ALL[:10] == await everything(journal)
+    journal = in_memory(SIZES)
+    await journal.commit([with_keys(ALL[:10]), Range(12, 0, 10, with_keys(again).records)], None)
+    assert ALL[:10] == await everything(journal)
 
 
-async def test_an_import_finds_a_twin_of_the_same_commit(path):
+async def test_an_import_finds_a_twin_of_the_same_commit():
     """The imported record has the twin's id, and no key."""
     first, twin = ALL[0], ALL[0]._replace(id=ALL[1].id)
-    with sealing(path, SIZES) as journal:
-        await journal.commit([range_of([first], origin=12, key="k")], None)
-        await journal.commit([range_of([twin], origin=13, key="k"), packed_range([twin, *ALL[2:10]])], None)
-        assert [first, *ALL[2:10]] == await everything(journal)
+    journal = in_memory(SIZES)
+    await journal.commit([range_of([first], origin=12, key="k")], None)
+    await journal.commit([range_of([twin], origin=13, key="k"), packed_range([twin, *ALL[2:10]])], None)
+    assert [first, *ALL[2:10]] == await everything(journal)
 
 
 async def test_rows_and_blocks_are_sealed_in_the_order_of_their_arrival(path):

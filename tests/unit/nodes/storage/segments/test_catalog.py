@@ -1,33 +1,22 @@
-"""The queries of the catalog and the search for merges, on entries without files. A full segment has 100 messages."""
-
-import asyncio
+"""The queries of the catalog, on entries without files."""
 
 import pytest
 
-from nodes.storage.db.tables import RECENT_AFTER, raise_meta_number
-from nodes.storage.maintenance.compaction import merge_planner
-from nodes.storage.maintenance.compaction.merge_planner import MergePlanner
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Span, Tier
 from nodes.storage.segments.topic_filter import FEW_TOPICS, TopicFilter
-from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits
+from nodes.storage.values import ABOVE_ALL, Cutoff
 from tests.support.nodes.journals import ORIGIN
-from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.entries import entry, id_of, neighbours
 from tests.unit.nodes.storage.segments.test_upkeep import in_memory
 
-LIMITS = SegmentLimits(segment_rows=100, large_parts=2, unmerged=2)
 SPANS = (Span(ORIGIN, 10, 20),)
 
 
-async def add(journal, segments, spans=SPANS):
-    await journal.engine.in_transaction(lambda log: [log.add(segment, spans, []) for segment in segments])
-
-
-async def listing(*segments, **options):
+async def listing(*segments, spans=SPANS):
     """A journal whose catalog has some entries, and its connection."""
-    journal = in_memory(LIMITS)
-    await add(journal, segments, **options)
+    journal = in_memory()
+    await journal.engine.in_transaction(lambda log: [log.add(segment, spans, []) for segment in segments])
     return journal, journal.tables.connection
 
 
@@ -110,73 +99,3 @@ async def test_an_erasure_has_the_files_rewritten_in_which_its_message_may_be_hi
     catalog.mark_urgent(sql, [id_of(second)])
 
     assert {hiding.name, stale.name} == set(names(catalog.wasteful(sql, SEALED, waste=1)))
-
-
-# The search for merges
-
-
-async def next_inputs(planner, **options):
-    merge = await planner.next(**{"eager": False} | options)
-    return names(merge.inputs) if merge else []
-
-
-@in_virtual_time
-async def test_the_newest_segments_are_merged_into_a_large_one_when_they_have_become_history(monkeypatch):
-    monkeypatch.setattr(merge_planner, "MARGIN", 2)
-    segments = neighbours(*[100] * 7)
-    journal = in_memory(LIMITS._replace(unmerged=5))
-    await add(journal, segments[:6])
-    planner = MergePlanner(journal.engine, Tier.FILE)
-    assert [] == await next_inputs(planner)
-
-    await add(journal, segments[6:])
-    assert names(segments[:2]) == await next_inputs(planner)
-    assert [] == await next_inputs(planner, allows_large=False)
-    assert names(segments[:2]) == await next_inputs(planner, eager=True)
-
-
-@in_virtual_time
-async def test_files_that_are_about_to_be_uploaded_are_not_merged_into_large_ones():
-    journal, _ = await listing(*neighbours(*[100] * 5))
-    journal.engine.segments.remote = object()
-
-    assert [] == await next_inputs(MergePlanner(journal.engine, Tier.FILE))
-
-
-@pytest.mark.parametrize("eager", [False, True])
-@in_virtual_time
-async def test_after_a_start_a_merge_is_found_beyond_the_first_window(monkeypatch, eager):
-    monkeypatch.setattr(merge_planner, "WINDOW", 2)
-    monkeypatch.setattr(merge_planner, "MARGIN", 2)
-    overlapping = [entry(100, 200), entry(101, 200)]
-    journal = in_memory(LIMITS._replace(large_parts=1))
-    await add(journal, [*neighbours(*[100] * 7), *overlapping])
-    journal.engine.segments.changed[Tier.FILE].take()
-    planner = MergePlanner(journal.engine, Tier.FILE)
-    while not (inputs := await next_inputs(planner, eager=eager)) and planner.has_unseen:
-        await asyncio.sleep(merge_planner.UNSEEN_S)
-
-    assert names(overlapping) == inputs
-
-
-@in_virtual_time
-async def test_overlapping_segments_are_merged_once_they_are_no_longer_recent():
-    overlapping = [entry(0, 100, newest_arrival=5), entry(1, 100)]
-    journal, sql = await listing(*overlapping)
-    planner = MergePlanner(journal.engine, Tier.FILE)
-    assert [] == await next_inputs(planner)
-
-    raise_meta_number(sql, RECENT_AFTER, 5)
-    assert names(overlapping) == await next_inputs(planner)
-
-
-@in_virtual_time
-async def test_a_set_is_merged_only_whole_and_so_waits_for_a_run_that_cannot_be_replaced():
-    segments = [entry(0, 100, run_set="a"), entry(1, 100, run_set="a"), entry(2, 100)]
-    journal, _ = await listing(*segments)
-    damaged = {segments[0].name}
-    planner = MergePlanner(journal.engine, Tier.FILE, lambda segment: segment.name not in damaged)
-    assert [] == await next_inputs(planner)
-
-    damaged.clear()
-    assert names(segments) == await next_inputs(planner)

@@ -13,8 +13,8 @@ from nodes.storage.maintenance.compaction.indexing import RETRY_S, Preloader, Un
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.storage.segments.entries import entry, neighbours
-from tests.unit.nodes.storage.segments.test_merge_planner import NO_LARGE, add, as_object, listing, names
+from tests.unit.nodes.storage.segments.entries import as_object, entry, neighbours
+from tests.unit.nodes.storage.segments.test_merge_planner import NO_LARGE, add, listing, names
 
 SIZES = NO_LARGE._replace(indexed_rows=50)
 CURRENT, EARLIER = (SimpleNamespace(is_current=is_current, preload=lambda: 10) for is_current in (True, False))

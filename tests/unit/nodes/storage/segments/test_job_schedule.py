@@ -18,10 +18,10 @@ from nodes.storage.maintenance.seal import backlog, sealer
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, commit_own, range_of
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.storage.segments.entries import entry, neighbours
+from tests.unit.nodes.storage.segments.entries import as_object, entry, neighbours
 from tests.unit.nodes.storage.segments.journals import erase
 from tests.unit.nodes.storage.segments.test_jobs import with_file
-from tests.unit.nodes.storage.segments.test_merge_planner import PAIRS, add, as_object, listing, names
+from tests.unit.nodes.storage.segments.test_merge_planner import PAIRS, add, listing, names
 from tests.unit.nodes.storage.segments.test_sealer import numbers_in_files
 from tests.unit.nodes.storage.segments.test_upkeep import ENTRIES, IDS, SIZES, in_memory
 from tests.unit.nodes.storage.tiers import sent

@@ -25,7 +25,7 @@ from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, claim_of_key, commit_own, range_of
 from tests.support.nodes.memory import MemoryJournal
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.storage.segments.entries import neighbours
+from tests.unit.nodes.storage.segments.entries import as_object, neighbours
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything
 from tests.unit.nodes.storage.segments.test_merging import listed
 from tests.unit.nodes.storage.segments.test_sealer import numbers_in_files
@@ -385,7 +385,7 @@ async def test_only_keys_that_have_not_expired_are_indexed_and_the_others_are_no
 async def test_the_keys_of_a_file_on_the_disk_are_indexed_before_those_in_the_bucket(monkeypatch):
     monkeypatch.setattr(settling, "index_claims", index_claims := AsyncMock())
     remote, local = (file._replace(keyed=1, last_key_ms=2**50) for file in neighbours(1, 1))
-    remote = remote._replace(name=f"history/{remote.name}")
+    remote = as_object(remote)
     journal = in_memory()
     await journal.engine.in_transaction(lambda log: [log.add(file, [], []) for file in (remote, local)])
 

@@ -14,6 +14,7 @@ from common.protocol.search import Search
 from nodes import upkeep
 from nodes.handlers import forecast
 from nodes.storage import engine
+from nodes.storage.maintenance import opening
 from nodes.storage.maintenance.compaction import compactor
 from nodes.storage.maintenance.damage import patrol
 from nodes.storage.segments import catalog
@@ -119,8 +120,10 @@ async def test_the_jobs_of_an_idle_journal_sleep():
 
 
 @in_virtual_time
-async def test_damage_anywhere_in_a_long_log_is_found():
+async def test_damage_anywhere_in_a_long_log_is_found(monkeypatch):
     """A missing, a truncated and an altered file. A stray one is deleted, but only when no file is missing."""
+    for module in (patrol, opening):
+        monkeypatch.setattr(module, "STEP_FILES", 2 * long_log.RUNS)
     files = (tables := await history(3 * patrol.STEP_FILES // long_log.RUNS)).folder.files
     missing, truncated, altered = sorted(files)[: 3 * patrol.STEP_FILES : patrol.STEP_FILES]
     del files[missing]

@@ -9,12 +9,12 @@ from nodes.storage.db.tables import RECENT_AFTER, raise_meta_number
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compaction import merge_planner
 from nodes.storage.maintenance.compaction.merge_planner import UNSEEN_S, MergePlanner
-from nodes.storage.segments.catalog import HISTORY, Tier
+from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import hour_of
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, commit_own, range_of
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.storage.segments.entries import entry, neighbours
+from tests.unit.nodes.storage.segments.entries import as_object, entry, neighbours
 from tests.unit.nodes.storage.segments.test_merge_policy import LIMITS
 from tests.unit.nodes.storage.segments.test_upkeep import ENTRIES, IDS, in_memory
 
@@ -36,10 +36,6 @@ async def listing(*segments, sizes=NO_LARGE):
     for changed in journal.engine.segments.changed.values():
         changed.take()
     return journal
-
-
-def as_object(segment):
-    return segment._replace(name=f"{HISTORY}/{segment.name}")
 
 
 def names(segments):

@@ -23,6 +23,7 @@ from tests.support.nodes import matching
 from tests.support.nodes.journals import check_journal, commit_own, expire, packed_range
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.nodes.runs import divided_sets, merge_to_the_end, service_fields, strings_in, with_wrong_sums
+from tests.support.selection.cases import quick_only
 
 NOW_MS = 497_000 * HOUR_MS
 ORIGINS = (11, 12, 2**63 - 1)
@@ -268,16 +269,18 @@ async def test_every_read_equals_that_of_a_list(seed):
     assert model.sets
 
 
-async def test_a_thousand_field_names_need_few_columns():
+@pytest.mark.parametrize("names", quick_only([300], [300, 1_000]))
+async def test_many_field_names_need_few_columns(names):
     """The rare ones share the overflow column, also after a merge."""
     model = Model(0, SegmentLimits())
     for half in (range(5), range(5, 10)):
-        await model.commit([model.new_record(NOW_MS + n, **{f"f{n}_{k}": k for k in range(100)}) for n in half])
+        keys = range(names // 10)
+        await model.commit([model.new_record(NOW_MS + n, **{f"f{n}_{k}": k for k in keys}) for n in half])
         await model.seal()
     await model.merge()
     await model.compare()
 
     (batch,) = await model.journal.engine.in_background(lambda log: list(next(windows(log, "", ABOVE_ALL)).batches))
     assert len(batch.columns) <= 100
-    assert len(batch.names()) >= 1_000
+    assert len(batch.names()) >= names
     assert [None] * 9 + ["7"] == batch.field("f9_7").to_pylist()

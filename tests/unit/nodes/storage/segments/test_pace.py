@@ -11,12 +11,17 @@ from nodes.storage.maintenance.pace import HELD_S, READING_S, Pace, RewritePace
 )
 def test_the_sealer_rests_only_under_light_load(rate, pages, share):
     """Then clients notice latency. Under heavy load, resting would let rows pile up."""
-    spent = []
-    pace = Pace(lambda: int(rate * sum(spent)), spent.append, lambda: sum(spent), pages=lambda: int(pages * sum(spent)))
+    now_s = 0
+
+    def spend(seconds):
+        nonlocal now_s
+        now_s += seconds
+
+    pace = Pace(lambda: int(rate * now_s), spend, lambda: now_s, pages=lambda: int(pages * now_s))
     for _ in range(1_000):
-        spent.append(0.01)
+        spend(0.01)
         pace.rest()
-    assert share == pytest.approx(10 / sum(spent), abs=0.02)
+    assert share == pytest.approx(10 / now_s, abs=0.02)
 
 
 def test_a_write_ends_the_rest_for_readers():

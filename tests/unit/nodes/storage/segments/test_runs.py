@@ -85,6 +85,7 @@ async def test_large_sources_get_their_own_files_and_small_ones_share_one(path):
     assert 1 == len({file.name.partition("-")[0].partition("_set")[2] for file in files(path)})
 
 
+@pytest.mark.slow
 async def test_the_smallest_sources_share_a_run_if_there_are_too_many(path):
     with sealing(path, SIZES._replace(runs=3)) as journal:
         await compacted(journal, UNEVEN)

@@ -23,6 +23,7 @@ from nodes.storage.maintenance.seal import backlog, sealer
 from nodes.storage.values import Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, execute, expire, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.selection.cases import quick_only
 from tests.support.versions import ROOT, unpack
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, everything, files, messages, sealing
@@ -170,7 +171,9 @@ async def test_retries_do_not_make_retention_remove_more_than_the_excess(path):
         assert 0 < await expire(journal, entries[-1].id, above_bytes=limit) <= 1_000
 
 
-@pytest.mark.parametrize("version", ["db34e4d-hazelcast", "50c0d90-embedded", "b5032b9-erasure"])
+@pytest.mark.parametrize(
+    "version", quick_only(["b5032b9-erasure"], ["db34e4d-hazelcast", "50c0d90-embedded", "b5032b9-erasure"])
+)
 async def test_the_journal_of_an_earlier_version_is_sealed_whole(path, version):
     """Messages and keys stay. Its format changes only then."""
     unpack(version, path)

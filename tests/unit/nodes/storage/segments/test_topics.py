@@ -18,6 +18,7 @@ from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealing
 from tests.unit.nodes.storage.segments.test_sealer import meta, running
+from tests.unit.nodes.storage.segments.test_upkeep import in_memory
 
 THREE = ("", "audit", "debug")
 
@@ -117,19 +118,19 @@ async def test_compact_seals_and_merges_each_topic_apart(path):
 
 
 @pytest.mark.parametrize("is_packed", [True, False])
-async def test_a_range_of_several_topics_becomes_a_block_for_each_long_run(path, is_packed):
+async def test_a_range_of_several_topics_becomes_a_block_for_each_long_run(is_packed):
     """Short runs become rows, and all arrive in the order of their sequence numbers."""
     runs = (("audit", 5), ("", 1), ("debug", 3), ("", 4), ("audit", 1))
     packed = packed_of(messages(14)).in_topic("", runs)
     records = PackedRecords(1, packed)
-    with sealing(path, TINY._replace(block_rows=8)) as journal:
-        await journal.commit([Range(ORIGIN, 0, 14, records if is_packed else tuple(records))], None)
-        assert [("audit", 5), ("debug", 3), ("", 4)] == await listed(journal, Tier.BLOCK)
-        for _ in range(2):
-            assert tuple(records) == (await journal.load(ORIGIN, 0, 14)).records
-            assert list(packed) == [one._replace(node="") for one in (await journal.arrivals(0, 14))[0]]
-            await check_journal(journal)
-            await journal.engine.compactor.compact()
+    journal = in_memory(TINY._replace(block_rows=8))
+    await journal.commit([Range(ORIGIN, 0, 14, records if is_packed else tuple(records))], None)
+    assert [("audit", 5), ("debug", 3), ("", 4)] == await listed(journal, Tier.BLOCK)
+    for _ in range(2):
+        assert tuple(records) == (await journal.load(ORIGIN, 0, 14)).records
+        assert list(packed) == [one._replace(node="") for one in (await journal.arrivals(0, 14))[0]]
+        await check_journal(journal)
+        await journal.engine.compactor.compact()
 
 
 async def test_the_size_of_a_topic_does_not_depend_on_the_others(path):
@@ -179,16 +180,16 @@ async def test_a_damaged_topic_of_a_row_is_noticed(path, job):
 
 
 @pytest.mark.parametrize(("first", "is_sealed"), [("audit", False), ("debug", True)])
-async def test_an_id_that_two_nodes_imported_into_different_topics_stays_in_one(path, first, is_sealed):
+async def test_an_id_that_two_nodes_imported_into_different_topics_stays_in_one(first, is_sealed):
     """A replica shows it once, with the content of the record that arrived first."""
     audit, debug = (spread(1, [topic])[0]._replace(msg=topic) for topic in ("audit", "debug"))
     kept, other = (audit, debug) if first == "audit" else (debug, audit)
-    with sealing(path) as journal:
-        await journal.commit([range_of([kept])], None)
-        if is_sealed:
-            await journal.engine.compactor.compact()
-        await journal.commit([range_of([other], origin=12)], None)
+    journal = in_memory(TINY)
+    await journal.commit([range_of([kept])], None)
+    if is_sealed:
         await journal.engine.compactor.compact()
-        await check_journal(journal)
-        assert [kept] == await everything(journal)
-        assert (Record.of(kept, 1),) == (await journal.load(12, 0, 1)).records
+    await journal.commit([range_of([other], origin=12)], None)
+    await journal.engine.compactor.compact()
+    await check_journal(journal)
+    assert [kept] == await everything(journal)
+    assert (Record.of(kept, 1),) == (await journal.load(12, 0, 1)).records
