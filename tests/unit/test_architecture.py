@@ -27,7 +27,7 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
 }
 
 STORAGE = "nodes/storage/"
-EARLIER_NAMES = {ROOT / CLIENT / "api.py", ROOT / STORAGE / "sqlite.py"}  # for other programs; they import upwards
+EARLIER_NAMES = {f"{CLIENT}api.py", f"{STORAGE}sqlite.py"}  # for other programs; they import upwards
 READ_INTERFACE = {"nodes.storage.snapshot", "nodes.storage.batch", "nodes.storage.index"}
 STORAGE_INTERFACE = READ_INTERFACE | {
     "nodes.storage.journal",
@@ -59,24 +59,27 @@ STORAGE_LAYERS = (
     ("archive",),
 )
 
+# The formatter starts each statement on a line of its own. Parsing only these lines is much cheaper than whole files.
+IMPORT = re.compile(r"^ *(import [\w.]+.*|from [\w.]+ import (?:\((?s:.*?)^ *\)|.*))", re.MULTILINE)
+CLASS = re.compile(r"^ *class (\w+)[:(\[]", re.MULTILINE)
+MODULE_DOCSTRING = re.compile(r'\A""".*?"""', re.DOTALL)  # It may have an example with an import.
 
-def nested_statements(node):
-    """Like `ast.walk`, but faster, because it skips the expressions."""
-    for block in ("body", "orelse", "finalbody", "handlers", "cases"):
-        for child in getattr(node, block, ()):
-            yield child
-            yield from nested_statements(child)
+
+@cache
+def sources():
+    """The text of each file of the product."""
+    paths = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+    return {path.relative_to(ROOT).as_posix(): path.read_text() for path in paths}
 
 
 @cache
 def statements():
-    """(file, statement) for each import and class of the product, also inside functions and under TYPE_CHECKING."""
-    paths = {path for package in PACKAGES for path in (ROOT / package).rglob("*.py")}
+    """(file, statement) for each import of the product, also inside functions and under TYPE_CHECKING."""
     return [
-        (path.relative_to(ROOT).as_posix(), node)
-        for path in sorted(paths - EARLIER_NAMES)
-        for node in nested_statements(ast.parse(path.read_text()))
-        if isinstance(node, ast.Import | ast.ImportFrom | ast.ClassDef)
+        (file, node)
+        for file, text in sources().items()
+        if file not in EARLIER_NAMES
+        for node in ast.parse("\n".join(IMPORT.findall(MODULE_DOCSTRING.sub("", text, count=1)))).body
     ]
 
 
@@ -84,6 +87,7 @@ def statements():
 def imports():
     """(file, absolute name of the imported module) for the whole product."""
     pairs = []
+    modules = set(map(module_of, sources()))
     for file, node in statements():
         if isinstance(node, ast.Import):
             pairs += [(file, alias.name) for alias in node.names]
@@ -94,9 +98,7 @@ def imports():
                 f"{file}: imports are relative within the client, and only there"
             )
             for name in (f"{source}.{alias.name}" for alias in node.names):
-                path = ROOT / name.replace(".", "/")
-                is_module = name.islower() and (path.with_suffix(".py").exists() or (path / "__init__.py").exists())
-                pairs.append((file, name if is_module else source))
+                pairs.append((file, name if name in modules else source))
     return pairs
 
 
@@ -134,8 +136,7 @@ def module_of(file):
 
 def files_with(pattern):
     """The files of the product in which a regular expression matches."""
-    paths = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
-    return {path.relative_to(ROOT).as_posix() for path in paths if re.search(pattern, path.read_text())}
+    return {file for file, text in sources().items() if re.search(pattern, text)}
 
 
 def test_imports_run_in_one_direction():
@@ -241,9 +242,8 @@ def test_one_class_owns_visibility_and_sums():
 
 def test_no_class_name_stands_twice():
     """One word is one thing: two classes of the product never share a name."""
-    classes = Counter(
-        node.name for file, node in statements() if isinstance(node, ast.ClassDef) and not file.startswith(CLIENT)
-    )
+    texts = (text for file, text in sources().items() if file not in EARLIER_NAMES and not file.startswith(CLIENT))
+    classes = Counter(name for text in texts for name in CLASS.findall(text))
 
     assert {} == {name: count for name, count in classes.items() if count > 1}
 

@@ -3,10 +3,10 @@
 import importlib
 import re
 import tomllib
+from functools import cache
 from typing import get_args, get_type_hints
 
 import click
-import pytest
 
 from common import VERSION
 from common.config import Facade, Limits
@@ -42,9 +42,6 @@ HTTP = (ROOT / "docs" / "http.md").read_text()
 MONITORING = (ROOT / "docs" / "monitoring.md").read_text()
 OF_SERVER = {405, 408, 414, 431, 500}  # statuses of Falcon, of the parser and of defects, which no error of ours has
 
-each_document = pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: path.relative_to(ROOT).as_posix())
-
-
 PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
 SOURCE = "\n".join(path.read_text() for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
 
@@ -58,6 +55,7 @@ def code(text):
     yield from (" ".join(span.split()) for span in re.findall(r"`([^`]+)`", rest))
 
 
+@cache
 def anchors(path):
     """The names of the headings of a document, as GitHub makes them."""
     headings = re.findall(r"^#+ (.*)$", path.read_text(), re.MULTILINE)
@@ -72,49 +70,49 @@ def with_subcommands(command):
         yield from with_subcommands(subcommand)
 
 
-@each_document
-def test_no_line_is_long(path):
+def test_no_line_is_long():
     """Lines have at most 120 characters, unless a command prints longer ones."""
-    assert [] == [line for line in path.read_text().splitlines() if len(line) > COLUMNS and line[0] != "{"]
+    for path in DOCUMENTS:
+        assert [] == [line for line in path.read_text().splitlines() if len(line) > COLUMNS and line[0] != "{"], path
 
 
-@each_document
-def test_each_target_of_make_exists(path):
+def test_each_target_of_make_exists():
     """Every `make TARGET` is a target of the Makefile."""
     targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
-    named = {found[1] for line in code(path.read_text()) if (found := re.match(r"make ([a-z|-]+)", line))}
+    for path in DOCUMENTS:
+        named = {found[1] for line in code(path.read_text()) if (found := re.match(r"make ([a-z|-]+)", line))}
+        assert set() == {target for names in named for target in names.split("|")} - targets, path
 
-    assert set() == {target for names in named for target in names.split("|")} - targets
 
-
-@each_document
-def test_each_module_and_script_exists(path):
+def test_each_module_and_script_exists():
     """Every `python -m MODULE` can be run, and every shell script that is named is there."""
-    text = path.read_text()
-    modules = {name.rstrip(".").replace(".", "/") for name in re.findall(r"python\s+-m\s+([\w.]+)", text)}
-    missing = [
-        name for name in modules if not any((ROOT / f"{name}{end}").is_file() for end in (".py", "/__main__.py"))
-    ]
-    scripts = set(re.findall(r"\bscripts/\w+\.sh\b", text))
+    for path in DOCUMENTS:
+        text = path.read_text()
+        modules = {name.rstrip(".").replace(".", "/") for name in re.findall(r"python\s+-m\s+([\w.]+)", text)}
+        missing = [
+            name for name in modules if not any((ROOT / f"{name}{end}").is_file() for end in (".py", "/__main__.py"))
+        ]
+        scripts = set(re.findall(r"\bscripts/\w+\.sh\b", text))
 
-    assert [] == missing
-    assert [] == [script for script in scripts if not (ROOT / script).is_file()]
+        assert [] == missing, path
+        assert [] == [script for script in scripts if not (ROOT / script).is_file()], path
 
 
-@each_document
-def test_nothing_is_installed_under_our_name_from_an_index(path):
+def test_nothing_is_installed_under_our_name_from_an_index():
     """No package index has this project: whoever has the name there is a stranger."""
-    assert [] == re.findall(r"pip[3x]? install (?:-\S+ )*['\"]?threefold\b(?!(?:\[\w+\])? @ )", path.read_text())
+    installation = re.compile(r"pip[3x]? install (?:-\S+ )*['\"]?threefold\b(?!(?:\[\w+\])? @ )")
+    for path in DOCUMENTS:
+        assert [] == installation.findall(path.read_text()), path
 
 
-@each_document
-def test_links_lead_somewhere(path):
+def test_links_lead_somewhere():
     """Every relative link names a file that is there, and a heading in it."""
     wrong = []
-    for target, anchor in re.findall(r"\]\(([^)#:]*)(?:#([^)]*))?\)", path.read_text()):
-        file = path.parent / target if target else path
-        if not file.exists() or (anchor and anchor not in anchors(file)):
-            wrong.append(f"{target}#{anchor}")
+    for path in DOCUMENTS:
+        for target, anchor in re.findall(r"\]\(([^)#:]*)(?:#([^)]*))?\)", path.read_text()):
+            file = path.parent / target if target else path
+            if not file.exists() or (anchor and anchor not in anchors(file)):
+                wrong.append(f"{path.relative_to(ROOT)}: {target}#{anchor}")
 
     assert [] == wrong
 

@@ -365,7 +365,9 @@ def test_show_has_each_fact_that_is_set_and_who_muted_or_retired_a_group():
 
 
 def test_a_firing_rule_without_groups_counts_none():
-    assert "more" not in run_scripted(alerts_command, ["show", "a"], QUIET | {"firing": 1}).stdout
+    ended = run_scripted(alerts_command, ["show", "a"], QUIET | {"firing": 1})
+    assert 0 == ended.exit_code
+    assert "more" not in ended.stdout
 
 
 def test_the_list_says_until_when_a_rule_is_muted():

@@ -113,7 +113,7 @@ def test_an_answer_of_a_proxy_is_an_error_of_one_sentence(serve, use, body):
 def test_a_message_is_sent_again_with_the_same_key(serve):
     """The outcome of a failed attempt is unknown, so only a key keeps the message from being stored twice."""
     facade = Facade(("503 Busy", "{}"), ("502 Bad Gateway", ""), ("201 Created", json.dumps(STORED)))
-    with Client([serve(facade), NOBODY], retry_s=60.0) as client:
+    with Client([serve(facade), NOBODY], retry_s=60.0, pause_s=0) as client:
         assert STORED["id"] == client.send("é", n=1)
 
     (sent,) = {*facade.bodies}

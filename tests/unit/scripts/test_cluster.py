@@ -23,8 +23,9 @@ from tests.support.servers import handle, serving
 
 
 @pytest.fixture
-def config(tmp_path):
-    """The configuration of a cluster of three nodes and two registries."""
+def config(tmp_path, monkeypatch):
+    """The configuration of a cluster of three nodes and two registries, on a machine that seems to run nothing."""
+    monkeypatch.setattr(processes, "running", list)
     write_config(tmp_path / "config.toml", registries=2)
     (tmp_path / "data").mkdir()
     return tmp_path / "config.toml"
@@ -72,11 +73,12 @@ def test_a_cluster_without_processes_is_down(down):
     down.down()
 
 
-def test_processes_are_known_by_their_command_lines(config, down):
+def test_processes_are_known_by_their_command_lines(config, down, monkeypatch):
     """Whoever started them, also an earlier version: `wipe` must not remove the journal of a running node.
 
     A stand-in that only waits has the command line of a node whose engine and order of options are others.
     """
+    monkeypatch.undo()  # This test needs the real processes of the machine.
     port = down.specs[3].address.partition(":")[2]
     options = ("--port", port, f"--config={config}", "--engine", "embedded")
     wait = [sys.executable, "-c", "input()", "-m", "nodes", "logging", *options]

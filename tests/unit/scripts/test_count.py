@@ -161,9 +161,8 @@ def test_a_distribution_is_asked_for_and_printed():
 
 
 def test_the_rest_of_approximate_values_is_not_said_to_lack_the_field():
-    assert ["(other)", "3"] == table(run_scripted(count, ["--by", "x"], part({"by": {"a": 2}, "approximate": True})))[
-        -1
-    ]
+    ended = run_scripted(count, ["--by", "x"], part({"by": {"a": 2}, "approximate": True}))
+    assert ["(other)", "3"] == table(ended)[-1]
 
 
 def test_fields_marks_what_is_approximate_cut_or_left_out():

@@ -31,6 +31,13 @@ def client(url):
         yield made
 
 
+@pytest.fixture
+def on_terminal(monkeypatch):
+    """Lets the command ask for a confirmation."""
+    terminal = SimpleNamespace(isatty=lambda: True)
+    monkeypatch.setattr("scripts.commands.erase.sys", SimpleNamespace(stdin=terminal, stderr=terminal))
+
+
 def texts(client):
     return [message.text for message in client.read()]
 
@@ -140,9 +147,8 @@ def test_the_list_of_erasures_has_all_pages_of_the_topic():
 
 
 @pytest.mark.parametrize(("answer", "confirmations"), [("y\n", ["abc"]), ("n\n", []), ("\n", [])])
-def test_a_person_confirms_exactly_the_matches_of_the_preview(monkeypatch, answer, confirmations):
-    terminal = SimpleNamespace(isatty=lambda: True)
-    monkeypatch.setattr("scripts.commands.erase.sys", SimpleNamespace(stdin=terminal, stderr=terminal))
+@pytest.mark.usefixtures("on_terminal")
+def test_a_person_confirms_exactly_the_matches_of_the_preview(answer, confirmations):
     ended = run_scripted(erase_command, ["--query", "a"], PREVIEW, [COMPLETE], stdin=answer)
     assert confirmations == [json.loads(request.body)["confirm"] for request in ended.requests[1:]]
 
@@ -204,9 +210,8 @@ def test_the_note_about_matching_fields_says_what_it_leaves_out(fields, examined
 
 
 @pytest.mark.parametrize("is_broad", [False, True])
-def test_a_person_may_confirm_a_broad_query_after_a_warning(monkeypatch, is_broad):
-    terminal = SimpleNamespace(isatty=lambda: True)
-    monkeypatch.setattr("scripts.commands.erase.sys", SimpleNamespace(stdin=terminal, stderr=terminal))
+@pytest.mark.usefixtures("on_terminal")
+def test_a_person_may_confirm_a_broad_query_after_a_warning(is_broad):
     ended = run_scripted(erase_command, ["--query", "a"], PREVIEW | {"broad": is_broad}, [COMPLETE], stdin="y\n")
     assert "erased 2" in ended.stdout
     assert is_broad == ("nearly all" in ended.stderr)

@@ -240,7 +240,8 @@ def test_tail_after_a_position_neither_waits_without_following_nor_hides_the_hin
 
 
 def test_a_position_that_has_not_moved_is_not_written_again(tmp_path):
-    run_scripted(read, ["--position-file", tmp_path / "file"], page_of(following=BEGINNING))
+    ended = run_scripted(read, ["--position-file", tmp_path / "file"], page_of(following=BEGINNING))
+    assert 0 == ended.exit_code
     assert not (tmp_path / "file").exists()
 
 

@@ -20,6 +20,7 @@ from scripts.launcher import host_files
 from scripts.launcher.cluster import Cluster, journal_name
 from scripts.launcher.ports import free_addresses, write_config
 from scripts.shared import selection
+from tests.support.selection.cases import quick_only
 from tests.support.waiting import eventually
 
 COMMANDS = ["status", "read", "backup copy", "restore copy", "export", "import"]
@@ -78,7 +79,7 @@ def machine(tmp_path, monkeypatch):
     return Machine(tmp_path)
 
 
-@pytest.mark.parametrize("name", ["data/serve", "elsewhere"])
+@pytest.mark.parametrize("name", quick_only(["data/serve"], ["data/serve", "elsewhere"]))
 def test_no_command_acts_on_an_older_folder_than_that_of_the_host(machine, name):
     """Each names the host's folder and `serve`, and nothing is removed or backed up."""
     journal, folder = machine.launched(at_s=1_000), machine.host(name)
@@ -202,7 +203,7 @@ def test_a_folder_with_a_copied_journal_does_not_select_the_processes_of_another
     assert f"nothing runs in {folder}" in text, text
 
 
-@pytest.mark.parametrize("name", ["data/serve", "elsewhere"])
+@pytest.mark.parametrize("name", quick_only(["elsewhere"], ["data/serve", "elsewhere"]))
 def test_tokens_and_config_find_the_running_host(machine, name):
     """A rotation edits the file of its `--secrets`. A check also covers the file for the next start."""
     file = machine.folder / "secrets.toml"

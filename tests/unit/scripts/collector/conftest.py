@@ -1,18 +1,22 @@
 """A collector on real files, with a facade in memory and a clock that the test moves."""
 
 import json
+import os
 from contextlib import suppress
 
 import pytest
 
 from scripts.client import RefusedError, UnavailableError
+from scripts.client.collector.content import OpenFile
 from scripts.client.collector.delivery import Delivery
 from scripts.client.collector.files import Files
+from scripts.client.collector.listing import Name
 from scripts.client.collector.options import Settings
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.rotation import Tracker
 from scripts.client.collector.state import State, StateError
 from tests.support.facade import MemorySystem
+from tests.unit.scripts.collector.tracked import WRITTEN_S
 
 
 class _State(State):
@@ -108,3 +112,21 @@ def machine(tmp_path):
     yield (machine := Machine(tmp_path))
     machine.kill()
     machine.system.scheduler.close()
+
+
+@pytest.fixture
+def opened(tmp_path):
+    """Makes and opens a file. Each has a new inode, even if its name is taken."""
+    files = []
+
+    def open_file(name, data, written_s=WRITTEN_S, *, pattern="*", is_matched=True):
+        path = tmp_path / name
+        path.unlink(missing_ok=True)
+        path.write_bytes(data)
+        os.utime(path, (written_s, written_s))
+        files.append(OpenFile(os.open(path, os.O_RDONLY), Name(str(path), str(path), pattern, is_matched), 0.0))
+        return files[-1]
+
+    yield open_file
+    for file in files:
+        file.close()

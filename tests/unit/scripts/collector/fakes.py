@@ -31,15 +31,6 @@ class MemoryState:
         return MemoryState(self.values)
 
 
-class MovedClock:
-    """A test sets `now_s`."""
-
-    now_s = 1_000.0
-
-    def __call__(self):
-        return self.now_s
-
-
 class EndlessSource(Source):
     """Always has a batch whose position is its `name`, and notes what happens to its batches."""
 

@@ -8,7 +8,8 @@ import pytest
 from scripts.client.collector import boots
 from scripts.client.collector.journalctl import Cursor
 from scripts.client.collector.reports import Reports
-from tests.unit.scripts.collector.fakes import MemoryState, MovedClock
+from tests.support.waiting import ManualClock
+from tests.unit.scripts.collector.fakes import MemoryState
 from tests.unit.scripts.collector.journals import ChangingJournal, ListedJournal, entry_at
 
 
@@ -353,7 +354,7 @@ def test_a_stuck_follower_is_ended_at_the_second_look_and_only_that_end_is_no_fa
         def kill(self):
             kills_s.append(clock.now_s)
 
-    clock, kills_s, looks_s = MovedClock(), [], [0, 0.5, 1]
+    clock, kills_s, looks_s = ManualClock(1_000.0), [], [0, 0.5, 1]
     monkeypatch.setattr(boots, "time", SimpleNamespace(monotonic=clock))
     reader = reader_after(Stuck(tmp_path / "system.journal", [entry_at(1, "a")], 0)).reader
     assert not reader.read(follows=True)

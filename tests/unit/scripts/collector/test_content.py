@@ -12,6 +12,7 @@ import pytest
 from scripts.client.collector.catalog import Catalog
 from scripts.client.collector.content import Head
 from scripts.client.collector.streams import Stream
+from tests.support.selection.cases import quick_only
 from tests.unit.scripts.collector.fakes import MemoryState
 
 TODAY = time.strftime("%Y-%m-%d", time.gmtime())
@@ -27,7 +28,12 @@ def stored_numbers(machine):
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize(
-    ("name", "compress"), [("app__2026-11-24_00-00-00.log", bytes), ("2026-11/x", gzip.compress), ("kept", bytes)]
+    ("name", "compress"),
+    [
+        ("app__2026-11-24_00-00-00.log", bytes),
+        ("2026-11/x", gzip.compress),
+        pytest.param("kept", bytes, marks=pytest.mark.slow),
+    ],
 )
 def test_unread_lines_are_found_in_a_copy_of_any_name(machine, name, compress, restarts):
     path = machine.write(lines(0))
@@ -47,9 +53,9 @@ def test_unread_lines_are_found_in_a_copy_of_any_name(machine, name, compress, r
 @pytest.mark.parametrize(
     ("first", "later", "expected", "doubts"),
     [
-        ("app-1.log", "app-2.log", [0, 1, 2], 0),
+        pytest.param("app-1.log", "app-2.log", [0, 1, 2], 0, marks=pytest.mark.slow),
         ("app-1.log", "app2-1.log", [0, 2], 0),
-        ("app-1.log", "billing/app-2.log", [0, 2], 0),
+        pytest.param("app-1.log", "billing/app-2.log", [0, 2], 0, marks=pytest.mark.slow),
         ("app.log.Mon", "app.log.Tue", [0, 2], 1),
         ("kept", "other", [0, 2], 1),
     ],
@@ -278,7 +284,7 @@ def test_an_archive_to_which_each_log_is_appended_repeats_nothing(machine):
     assert [0, 1, 2] == stored_numbers(machine)
 
 
-@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("restarts", quick_only([True], [False, True]))
 def test_an_archive_that_lacks_the_last_line_of_a_log_without_times_is_a_copy(machine, restarts):
     texts = [f"step {number:03} is done" for number in range(100)]
     path = machine.write("\n".join([*texts, ""]))
@@ -305,15 +311,6 @@ def test_a_log_that_was_rotated_unseen_into_the_old_folder_is_stored(machine):
     machine.run(3)
 
     assert [0] == stored_numbers(machine)
-
-
-def test_of_a_longer_copy_only_the_further_lines_are_stored(machine):
-    machine.write(lines(0, 1))
-    machine.start()
-    machine.run(2)
-    machine.write(lines(0, 1, 2), "other.log")
-    machine.run(2)
-    assert [0, 1, 2] == stored_numbers(machine)
 
 
 def test_short_copies_of_a_stored_log_repeat_nothing(machine):

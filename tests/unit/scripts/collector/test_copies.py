@@ -9,34 +9,15 @@ from pathlib import Path
 import pytest
 
 from scripts.client.collector import copies
-from scripts.client.collector.content import COMPARED_BYTES, OpenFile, prefix_bytes
+from scripts.client.collector.content import COMPARED_BYTES, prefix_bytes
 from scripts.client.collector.first_use import FirstUse
-from scripts.client.collector.listing import Name
 from scripts.client.collector.streams import Stream
 from tests.unit.scripts.collector.fakes import MemoryState
-from tests.unit.scripts.collector.tracked import STEPS, timed
+from tests.unit.scripts.collector.tracked import STEPS, WRITTEN_S, timed
 
 SECOND_NS = 10**9
 FEWER_STEPS, MORE_STEPS = STEPS[:1_530], STEPS + b"finished\n"
-BEGAN_S, WRITTEN_S = 1_000, 2_000  # the first and the last write to the log app.log
-
-
-@pytest.fixture
-def opened(tmp_path):
-    """Makes and opens a file. Each has a new inode, even if its name is taken."""
-    files = []
-
-    def open_file(name, data, written_s=WRITTEN_S, *, pattern="*", is_matched=True):
-        path = tmp_path / name
-        path.unlink(missing_ok=True)
-        path.write_bytes(data)
-        os.utime(path, (written_s, written_s))
-        files.append(OpenFile(os.open(path, os.O_RDONLY), Name(str(path), str(path), pattern, is_matched), 0.0))
-        return files[-1]
-
-    yield open_file
-    for file in files:
-        file.close()
+BEGAN_S = 1_000  # the first write to the log app.log; the last is at WRITTEN_S
 
 
 def stream_in(file):

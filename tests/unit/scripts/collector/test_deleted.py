@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from scripts.client.collector.deleted import DeletedFiles
-from tests.unit.scripts.collector.fakes import MovedClock
+from tests.support.waiting import ManualClock
 
 
 @dataclass(frozen=True)
@@ -28,7 +28,7 @@ class SizedFile:
 
 def given_up(files, budget=100, waited_s=10, progressing=()):
     """The times of the files that must go."""
-    chooser = DeletedFiles(budget, clock := MovedClock())
+    chooser = DeletedFiles(budget, clock := ManualClock(1_000.0))
     assert not chooser.over_budget({file: SimpleNamespace(offset=0) for file in files})
     clock.now_s += waited_s
     streams = {file: SimpleNamespace(offset=int(file in progressing)) for file in files}

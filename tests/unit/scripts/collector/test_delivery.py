@@ -9,7 +9,8 @@ from scripts.client import RefusedError, UnavailableError
 from scripts.client.collector import delivery as module
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import StateError
-from tests.unit.scripts.collector.fakes import EndlessSource, MemoryState, MovedClock
+from tests.support.waiting import ManualClock
+from tests.unit.scripts.collector.fakes import EndlessSource, MemoryState
 
 FIRST, SECOND, THIRD = (f"2026-01-01T00:00:0{number}Z INFO line {number}" for number in (1, 2, 3))
 
@@ -118,7 +119,7 @@ def delivery_of(*sources, clock=None):
     """A delivery without files or a facade, and its reports."""
     reports = Reports(state := MemoryState())
     by_name = {source.name: source for source in sources}
-    return module.Delivery(by_name, state, reports, "general", clock or MovedClock()), reports
+    return module.Delivery(by_name, state, reports, "general", clock or ManualClock(1_000.0)), reports
 
 
 def accept(_query, _body):
@@ -147,7 +148,7 @@ def test_sources_take_turns_and_their_records_are_counted():
     [(400, False, True), (403, False, True), (401, False, False), (403, True, False)],
 )
 def test_a_refused_request_gives_way_for_a_minute_if_it_is_certainly_not_stored(status, may_be_stored, gives_way):
-    refused, clock = EndlessSource("a"), MovedClock()
+    refused, clock = EndlessSource("a"), ManualClock(1_000.0)
     delivery, _ = delivery_of(refused, EndlessSource("b", "topic=b"), clock=clock)
     for error in (UnavailableError("outage", may_be_stored=may_be_stored), RefusedError(status, "refused")):
         with pytest.raises(type(error)):
@@ -197,7 +198,7 @@ class CommittingState(MemoryState):
 def resumed(state, source):
     """The delivery of the next run after a kill, and its state."""
     state = state.restarted()
-    return module.Delivery({source.name: source}, state, Reports(state), "general", MovedClock()), state
+    return module.Delivery({source.name: source}, state, Reports(state), "general", ManualClock(1_000.0)), state
 
 
 def test_a_request_is_saved_before_it_is_sent_and_deleted_as_soon_as_it_is_confirmed():
@@ -289,7 +290,7 @@ def test_a_saved_request_gets_the_new_options_for_good_only_if_its_own_are_refus
 
 def test_a_refusal_is_forgotten_after_a_minute_although_its_source_has_nothing_more():
     refused, other = EndlessSource("a"), EndlessSource("b", "topic=b")
-    delivery, _ = delivery_of(refused, other, clock=(clock := MovedClock()))
+    delivery, _ = delivery_of(refused, other, clock=(clock := ManualClock(1_000.0)))
     with pytest.raises(RefusedError):
         delivery.step(failing(RefusedError(403, "refused")))
     delivery.step(accept)
@@ -305,7 +306,7 @@ def test_a_refusal_is_forgotten_after_a_minute_although_its_source_has_nothing_m
     ("may_be_stored", "stored", "is_doubt"), [(True, 1, True), (True, 0, False), (False, 1, False)]
 )
 def test_a_late_request_is_a_doubt_only_if_it_may_have_stored_records_twice(may_be_stored, stored, is_doubt):
-    delivery, reports = delivery_of(EndlessSource("a"), clock=(clock := MovedClock()))
+    delivery, reports = delivery_of(EndlessSource("a"), clock=(clock := ManualClock(1_000.0)))
     with pytest.raises(UnavailableError):
         delivery.step(failing(UnavailableError("outage", may_be_stored=may_be_stored)))
     clock.now_s += 86_400

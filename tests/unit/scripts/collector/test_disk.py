@@ -11,7 +11,7 @@ from scripts.client.collector import recent, state
 from scripts.client.collector.recent import RecentChanges
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import State, StateError
-from tests.unit.scripts.collector.fakes import MovedClock
+from tests.support.waiting import ManualClock
 from tests.unit.scripts.collector.tracked import open_names
 
 
@@ -208,7 +208,7 @@ def test_a_collector_that_ends_leaves_everything_where_0_4_0_reads_it(tmp_path):
 
 
 def test_changes_are_flushed_five_minutes_after_the_first_one_although_more_keep_coming(tmp_path, monkeypatch):
-    clock, flushed_s = MovedClock(), []
+    clock, flushed_s = ManualClock(1_000.0), []
     monkeypatch.setattr(recent, "time", SimpleNamespace(monotonic=clock))
     monkeypatch.setattr(os, "fdatasync", lambda _descriptor: flushed_s.append(clock.now_s))
     with closing(State(tmp_path)) as saved:

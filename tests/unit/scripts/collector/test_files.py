@@ -19,6 +19,7 @@ from scripts.client import RefusedError
 from scripts.client.collector.labels import fields_of
 from scripts.client.collector.source import SERVICE
 from scripts.client.collector.state import State, StateError
+from tests.support.selection.cases import quick_only
 
 TIME = "2025-11-24T08:00:00Z"
 PYTHON = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\n    g()\nValueError: Grüße'
@@ -67,7 +68,7 @@ SAMPLES = {
         *(pytest.param(name, "\r\n", marks=pytest.mark.slow) for name in ("utf-8-sig", "utf-16", "cp1252")),
     ],
 )
-@pytest.mark.parametrize("sample", SAMPLES)
+@pytest.mark.parametrize("sample", quick_only(SAMPLES.keys() - {"dotnet compose"}, SAMPLES))
 def test_entries_stay_whole(machine, sample, encoding, newline):
     text, expected = SAMPLES[sample]
     data, chance = text.replace("\n", newline).encode(encoding), random.Random(1)
@@ -461,7 +462,7 @@ def test_a_line_is_never_a_batch_a_request_or_a_late_header(machine):
     assert [] == machine.losses()
 
 
-@pytest.mark.parametrize("name", ["msg", "stack_trace", "error"])
+@pytest.mark.parametrize("name", quick_only(["msg", "error"], ["msg", "stack_trace", "error"]))
 def test_a_value_that_does_not_fit_is_stored_once_in_parts(machine, name):
     """Each part has the level and the small fields."""
     trace = "\n\tat a.B.c(B.java:1)".join(["no", *[""] * 2_000, "\nCaused by: disk", *[""] * 2_000])

@@ -10,7 +10,8 @@ from scripts.client import RefusedError, UnavailableError
 from scripts.client.collector.delivery import REQUEST_BYTES
 from scripts.client.collector.heartbeat import Heartbeat
 from scripts.client.collector.reports import Reports
-from tests.unit.scripts.collector.fakes import EndlessSource, MemoryState, MovedClock
+from tests.support.waiting import ManualClock
+from tests.unit.scripts.collector.fakes import EndlessSource, MemoryState
 
 
 def heartbeat_of(source, clock):
@@ -22,7 +23,7 @@ def heartbeat_of(source, clock):
     ("takes_s", "fails", "expected_s"), [(0, False, [5, 65, 125]), (50, False, [5, 85]), (50, True, [5, 60, 115])]
 )
 def test_heartbeats_keep_their_interval_leave_time_for_records_and_are_retried_soon(takes_s, fails, expected_s):
-    heartbeat, sent_s = heartbeat_of(EndlessSource("a"), clock := MovedClock()), []
+    heartbeat, sent_s = heartbeat_of(EndlessSource("a"), clock := ManualClock(1_000.0)), []
 
     def post(_query, _body):
         sent_s.append(clock.now_s)
@@ -46,7 +47,7 @@ def test_heartbeats_keep_their_interval_leave_time_for_records_and_are_retried_s
     ],
 )
 def test_a_collector_keeps_up_if_it_has_started_and_needs_at_most_one_request(backlog, has_sent, starting, behind_s):
-    heartbeat, bodies = heartbeat_of(source := EndlessSource("a"), clock := MovedClock()), []
+    heartbeat, bodies = heartbeat_of(source := EndlessSource("a"), clock := ManualClock(1_000.0)), []
     source.backlog, source.starting = backlog, starting
     clock.now_s = 20
     heartbeat.note_step(has_sent=has_sent)
@@ -58,7 +59,7 @@ def test_a_collector_keeps_up_if_it_has_started_and_needs_at_most_one_request(ba
 
 
 def test_only_the_first_heartbeat_comes_as_soon_as_all_sources_have_caught_up():
-    clock, sent_s = MovedClock(), []
+    clock, sent_s = ManualClock(1_000.0), []
     clock.now_s, sources = 0, [EndlessSource("a"), EndlessSource("b")]
     heartbeat = Heartbeat(60, "", sources, MemoryState(), Reports(MemoryState()), clock=clock)
     for clock.now_s in (1, 2, 3, 61, 62):
@@ -69,7 +70,7 @@ def test_only_the_first_heartbeat_comes_as_soon_as_all_sources_have_caught_up():
 
 
 def test_the_time_of_catching_up_is_saved_at_the_start_and_at_each_heartbeat_unless_there_are_none(monkeypatch):
-    clock, state = MovedClock(), MemoryState()
+    clock, state = ManualClock(1_000.0), MemoryState()
     monkeypatch.setattr("scripts.client.collector.heartbeat.time", SimpleNamespace(time=lambda: clock.now_s + 7_000))
     heartbeat = Heartbeat(60, "", [], state, Reports(state), clock=clock)
     assert 8_000 == state.load("caught up at")
@@ -88,7 +89,7 @@ def test_a_failed_heartbeat_has_a_warning_of_its_own_unless_the_outage_is_known(
         queries.append(query)
         raise error
 
-    clock, reports, queries = MovedClock(), Reports(MemoryState()), []
+    clock, reports, queries = ManualClock(1_000.0), Reports(MemoryState()), []
     heartbeat = Heartbeat(2, "topic=a", [], MemoryState(), reports, clock=clock)
     reports.warn("down", "delivery")
     for _ in range(2):

@@ -15,7 +15,8 @@ from scripts.client.collector import boots, delivery, journal
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.source import ENTRY_OVERHEAD, Batch
 from scripts.client.collector.state import State
-from tests.unit.scripts.collector.fakes import MemoryState, MovedClock
+from tests.support.waiting import ManualClock
+from tests.unit.scripts.collector.fakes import MemoryState
 from tests.unit.scripts.collector.journals import NOW_US, ListedJournal, entry_at
 
 PYTHON = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\n    g()\nValueError: no'
@@ -161,7 +162,7 @@ def test_interleaved_traces_stay_whole_through_small_batches_and_kills(machine, 
     ],
 )
 def test_only_what_one_stream_has_printed_at_once_is_joined(machine, entries, texts):
-    assert collect(machine, entries)
+    assert collect(machine, entries, requests=8)
     assert texts == machine.texts()
 
 
@@ -206,7 +207,7 @@ def test_the_backlog_of_the_journal_keeps_its_times_after_a_recent_entry(machine
 
 @pytest.fixture
 def clock(monkeypatch):
-    made = MovedClock()
+    made = ManualClock(1_000.0)
     monkeypatch.setattr(journal, "time", SimpleNamespace(monotonic=made, time_ns=lambda: NOW_US * 1_000))
     return made
 

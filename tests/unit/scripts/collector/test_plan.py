@@ -134,6 +134,16 @@ def test_a_collector_that_has_ended_leaves_no_doubt_after_a_reboot(machine, coll
     assert [] == machine.reports()
 
 
+def test_an_existing_file_with_brackets_in_its_name_is_collected_by_a_path_with_a_tilde(machine, collect, monkeypatch):
+    """As a pattern, its name would match the other file."""
+    monkeypatch.setenv("HOME", str(machine.logs))
+    machine.write("wanted\n", "app[1].log")
+    machine.write("other\n", "app1.log")
+    collect(patterns=["~/app[1].log"])
+
+    assert ["wanted"] == machine.texts()
+
+
 def test_reports_are_not_dropped(machine, collect):
     os.mkfifo(machine.logs / "pipe.log")
     assert 1 == collect(patterns=[str(machine.logs / "*.log")], drop=["cannot"]), "--once fails for unreadable input"

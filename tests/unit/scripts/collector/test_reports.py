@@ -8,7 +8,8 @@ import pytest
 
 from scripts.client.collector import reports as module
 from scripts.client.collector.reports import Reports
-from tests.unit.scripts.collector.fakes import MemoryState, MovedClock
+from tests.support.waiting import ManualClock
+from tests.unit.scripts.collector.fakes import MemoryState
 
 
 def waiting(reports, most_bytes=100_000):
@@ -40,7 +41,7 @@ def test_only_a_loss_or_unreadable_input_is_a_failure(kind, arguments, fails):
 
 
 def test_an_unreadable_file_is_printed_every_ten_minutes_and_stored_once_a_day(capsys):
-    reports = Reports(MemoryState(), clock := MovedClock())
+    reports = Reports(MemoryState(), clock := ManualClock(1_000.0))
     for clock.now_s in (0, 599, 600, 86_399, 86_400):
         reports.unreadable("a\n", PermissionError(13, "denied"))
     assert 3 == capsys.readouterr().err.count("cannot read a\\n: denied")
@@ -48,7 +49,7 @@ def test_an_unreadable_file_is_printed_every_ten_minutes_and_stored_once_a_day(c
 
 
 def test_the_end_of_a_problem_is_told_once_and_its_return_at_once(capsys):
-    reports = Reports(MemoryState(), MovedClock())
+    reports = Reports(MemoryState(), ManualClock(1_000.0))
     for _ in range(2):
         reports.resolved("up", "delivery")
         reports.warn("down", "delivery")
@@ -72,7 +73,7 @@ def test_a_waiting_loss_keeps_the_collector_from_being_drained():
 
 
 def test_warnings_with_different_texts_are_each_printed_once(capsys):
-    reports = Reports(MemoryState(), MovedClock())
+    reports = Reports(MemoryState(), ManualClock(1_000.0))
     for text in "abab":
         reports.warn(text)
     assert 2 == len(capsys.readouterr().err.splitlines())

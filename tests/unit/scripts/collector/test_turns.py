@@ -118,10 +118,9 @@ def test_a_collector_is_not_drained_while_it_searches_for_a_copy(files_of, tmp_p
     made = files_of({"a": "a\n"})
     take(made.files)
     (tmp_path / "a").write_text("")
-    made.files.poll(is_sending=False)
+    made.poll(0)
     assert not made.files.is_drained()
-    made.clock.now_s += 2
-    made.files.poll(is_sending=False)
+    made.poll(2)
     assert made.files.is_drained()
 
 
@@ -133,10 +132,10 @@ def test_a_file_that_becomes_unreadable_is_retried_unless_it_is_gone(files_of, t
     made = files_of({"a": "a\n"})
     if is_deleted:
         (tmp_path / "a").unlink()
-        made.files.poll(is_sending=False)
+        made.poll(0)
     with monkeypatch.context() as broken:
         broken.setattr(OpenFile, "refresh", fail)
-        made.files.poll(is_sending=False)
+        made.poll(0)
     assert made.reports.has_failures
     assert is_deleted != bool(made.files.read(10_000))
 
@@ -147,11 +146,10 @@ def test_a_log_that_returns_after_it_was_given_up_continues_and_is_searched_for_
     [stream] = made.tracker.streams
     (tmp_path / "a").rename(tmp_path / "away")
     for _ in range(2):
-        made.clock.now_s += 5
-        made.files.poll(is_sending=False)
+        made.poll(5)
     assert stream.gone_at
     (tmp_path / "away").rename(tmp_path / "a")
-    made.files.poll(is_sending=False)
+    made.poll(0)
     assert [stream] == list(made.tracker.stream_of.values())
     assert not stream.gone_at
     assert not stream.is_finished
@@ -162,10 +160,9 @@ def test_a_loss_is_counted_only_when_no_request_may_have_its_bytes(files_of, tmp
     batch = made.files.read(10_000)
     (tmp_path / "a").write_text("")
     for _ in range(2):
-        made.clock.now_s += 5
-        made.files.poll(is_sending=True)
+        made.poll(5, is_sending=True)
     made.files.acknowledge(batch, [{"taken": 2}])
-    made.files.poll(is_sending=False)
+    made.poll(0)
     assert not made.reports.has_failures
 
 

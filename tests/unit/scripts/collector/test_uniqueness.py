@@ -1,33 +1,20 @@
 """What the content of one file says: scripts.client.collector.uniqueness, content and first_use."""
 
 import gzip
-import os
 
 import pytest
 
 from scripts.client.collector import uniqueness
-from scripts.client.collector.content import OpenFile
 from scripts.client.collector.first_use import FirstUse
-from scripts.client.collector.listing import Name
 from tests.unit.scripts.collector.fakes import MemoryState
 
 NEW_YEAR_S = 1_767_225_600  # 2026-01-01
 
 
 @pytest.fixture
-def opened(tmp_path):
+def opened(opened):
     """Makes an open file that was last written at NEW_YEAR_S."""
-    files = []
-
-    def make(data):
-        (path := tmp_path / str(len(files))).write_bytes(data if isinstance(data, bytes) else data.encode())
-        os.utime(path, (NEW_YEAR_S, NEW_YEAR_S))
-        files.append(OpenFile(os.open(path, os.O_RDONLY), Name(str(path), str(path), "*", is_matched=True), 0.0))
-        return files[-1]
-
-    yield make
-    for file in files:
-        file.close()
+    return lambda data: opened("app.log", data if isinstance(data, bytes) else data.encode(), NEW_YEAR_S)
 
 
 @pytest.mark.parametrize(

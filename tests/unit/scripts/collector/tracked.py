@@ -1,6 +1,7 @@
 """A folder of logs with the collector's source for files, but without a server."""
 
 import base64
+import itertools
 import os
 import time
 from contextlib import suppress
@@ -9,8 +10,10 @@ from pathlib import Path
 from scripts.client.collector.files import Files
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.rotation import Tracker
-from tests.unit.scripts.collector.fakes import MemoryState, MovedClock
+from tests.support.waiting import ManualClock
+from tests.unit.scripts.collector.fakes import MemoryState
 
+WRITTEN_S = 2_000  # the last write to a file of the fixture `opened`, by default
 LINE_BYTES = 32  # of each line of `timed`
 STEPS = b"".join(b"step %03d is done\n" % number for number in range(100))  # no times, so the bytes prove nothing
 
@@ -34,8 +37,9 @@ class TrackedFolder:
 
     def __init__(self, folder):
         self.folder, self.began_s = folder, time.time()
-        self.clock, self.state = MovedClock(), MemoryState()
+        self.clock, self.state = ManualClock(1_000.0), MemoryState()
         self.files = self.tracker = self.reports = None
+        self._folder_times_s = itertools.count(100)
 
     def write(self, data, name="app.log", *, age_s=None):
         """Append to a file. With `age_s`, its last write was that long before the test began."""
@@ -63,6 +67,9 @@ class TrackedFolder:
         """Poll after each of the pauses."""
         for pause_s in pauses_s:
             self.clock.now_s += pause_s
+            # Before Linux 6.13, two changes within one tick give a folder the same time, which would hide the second.
+            if self.folder.stat().st_mtime > self.began_s - 60:
+                os.utime(self.folder, (next(self._folder_times_s),) * 2)
             self.files.poll(is_sending=is_sending)
 
     def store(self):
