@@ -18,7 +18,7 @@ from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
-from facade.api.alerts import handlers, new_kinds, preview, senders, warnings
+from facade.api.alerts import bounded, handlers, new_kinds, preview, senders, warnings
 from facade.api.alerts.senders import WatchFacts
 from facade.auth.access import Access
 from facade.client import alerts, objects
@@ -63,6 +63,12 @@ def api(tmp_path):
     """A facade without rules."""
     yield (made := Api(tmp_path))
     made.system.scheduler.close()
+
+
+@pytest.fixture
+def _few_ranges(monkeypatch):
+    """Previews and searches for senders read the log in about half as many tables."""
+    monkeypatch.setattr(bounded, "GROWTH", 64)
 
 
 def test_a_rule_starts_when_it_is_made_and_keeps_its_position_until_it_is_removed(api):
@@ -283,6 +289,7 @@ def test_a_rule_shows_what_the_evaluator_reports(api):
     assert listed["alerts"][0]["error"]
 
 
+@pytest.mark.usefixtures("_few_ranges")
 def test_the_preview_tells_how_often_a_rule_would_have_fired(api):
     """It covers the last day, and stores nothing."""
     start_ms = ids.now_ms() // HOUR_MS * HOUR_MS - 10 * HOUR_MS
@@ -356,6 +363,7 @@ def test_a_preview_that_stops_early_says_how_far_it_came(api, monkeypatch):
     assert 100 == len(answer["firings"]) < answer["notifications"] == answer["matches"]
 
 
+@pytest.mark.usefixtures("_few_ranges")
 def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fired(api):
     edge_ms = ids.now_ms() // HOUR_MS * HOUR_MS - 2 * HOUR_MS
     api.system.store([Message(ids.first_id(edge_ms + 1_000 * at), "x", '{"host":"a"}') for at in range(-57, 57)])
@@ -379,6 +387,7 @@ def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fire
         ({"query": "| stats count() as n | where n>0", "for": "5m", "delay": "2m"}, [(29, 37)]),
     ],
 )
+@pytest.mark.usefixtures("_few_ranges")
 def test_in_the_preview_a_blip_does_not_fire_and_a_flapping_rate_fires_once(api, rule, expected):
     start_ms = ids.now_ms() // HOUR_MS * HOUR_MS - 2 * HOUR_MS
     api.system.store([Message(ids.first_id(start_ms + at * MINUTE_MS), "x") for at in (0, 20, 22, 24, 26, 28)])
@@ -436,6 +445,7 @@ def test_a_computed_rule_is_returned_as_it_can_be_stored_again(api):
     assert "any" == api("PUT", "/b", RULE | {"query": '"a | stats count()"'}).json["kind"]
 
 
+@pytest.mark.usefixtures("_few_ranges")
 def test_one_group_is_muted_or_retired_until_the_dimensions_change(api):
     api("PUT", "/a", RULE | {"absent": "1m", "by": "host,port"})
     api.evaluator.rules = [RuleReport(name="a", firing=1, groups=(FiringGroup(group=("a", "80")),))]
@@ -498,6 +508,7 @@ def test_the_preview_of_an_absence_names_what_it_watches_and_what_has_stopped(ap
     assert ["slow"] == hosts_in(cut_short["watched"])
 
 
+@pytest.mark.usefixtures("_few_ranges")
 def test_a_group_that_had_stopped_is_a_warning_until_it_returns_or_is_retired(api, monkeypatch):
     beat(api, well=1, returning=50, gone=60, dead=72)
     assert "host=dead (last seen " in api("PUT", "/a", ABSENCE).json["warning"]
@@ -523,6 +534,7 @@ def test_a_search_that_is_cut_short_calls_no_healthy_group_stopped(api, monkeypa
     assert api("PUT", "/a", ABSENCE).json["warning"].startswith("The search for stopped groups was cut short")
 
 
+@pytest.mark.usefixtures("_few_ranges")
 def test_a_group_that_fires_stays_watched_when_its_rule_changes(api):
     beat(api, dead=72)
     api("PUT", "/a", ABSENCE)
@@ -541,6 +553,7 @@ def test_a_longer_absence_looks_for_groups_again(api):
 
 
 @pytest.mark.parametrize(("hours_ago", "warning"), [(1, ""), (72, "Already overdue"), (999, "Nothing has matched")])
+@pytest.mark.usefixtures("_few_ranges")
 def test_a_new_absence_without_groups_warns_if_its_job_has_stopped(api, hours_ago, warning):
     beat(api, job=hours_ago)
     api("PUT", "/a", ABSENCE | {"by": None})
@@ -573,6 +586,7 @@ def test_a_rule_names_who_changed_and_who_muted_it(api):
 
 
 @pytest.mark.parametrize("topic", ["audit", "default"])
+@pytest.mark.usefixtures("_few_ranges")
 def test_readers_of_its_topics_learn_who_muted_or_retired_a_group_and_who_removed_a_rule(api, topic):
     rule = {"query": "login", "notify": ["ops"], "topic": topic, "absent": "1h", "by": "host"}
     for name in ("/kept", "/removed"):
@@ -608,6 +622,7 @@ def test_a_rule_warns_of_recent_values_that_it_cannot_compare(api, rule):
     assert '"3.000, 0.020"' in api("GET", "/a").json["warning"]
 
 
+@pytest.mark.usefixtures("_few_ranges")
 def test_a_preview_warns_of_values_that_its_table_skips(api):
     api.system.store([Message(ids.first_id(ids.now_ms() - HOUR_MS), "retried", '{"upstream_time":"3.000, 0.020"}')])
 
@@ -694,6 +709,7 @@ def test_a_group_is_retired_until_it_has_a_later_match():
     assert not watch.is_retired(("db",), 5)
 
 
+@pytest.mark.usefixtures("_few_ranges")
 def test_a_preview_lists_the_latest_firings_in_order_and_counts_all(api, monkeypatch):
     monkeypatch.setattr(preview, "LISTED_FIRINGS", 2)
     now_ms = ids.now_ms()
@@ -753,6 +769,7 @@ def test_a_rule_shows_the_caveats_of_its_last_window_and_the_range_of_a_notifica
     assert ids.text_of_ms(5) == shown["missed"]
 
 
+@pytest.mark.usefixtures("_few_ranges")
 def test_a_limited_token_can_neither_see_nor_use_a_rule_with_one_topic_too_many(api):
     beat(api, secret=0)
     api("PUT", "/a", ABSENCE | {"topic": "audit,payroll"})
@@ -772,6 +789,7 @@ def test_a_rule_for_any_match_has_no_group_to_retire(api):
     assert 400 == api("POST", "/a/retire", {"group": {"host": "a"}}).status_code
 
 
+@pytest.mark.usefixtures("_few_ranges")
 def test_a_dry_run_does_not_warn_of_a_group_that_fires(api):
     beat(api, dead=72)
     api("PUT", "/a", ABSENCE)
@@ -780,6 +798,7 @@ def test_a_dry_run_does_not_warn_of_a_group_that_fires(api):
     assert "warning" not in api("PUT", "/a?dry_run=true", ABSENCE | {"query": "alive OR well"}).json
 
 
+@pytest.mark.usefixtures("_few_ranges")
 def test_the_preview_of_an_absence_leaves_out_a_retired_group_and_allows_for_the_delay(api):
     beat(api, gone=1, late=27)
     api("PUT", "/a", ABSENCE | {"delay": "2h"})
@@ -790,6 +809,7 @@ def test_the_preview_of_an_absence_leaves_out_a_retired_group_and_allows_for_the
     assert not sender["overdue"]
 
 
+@pytest.mark.usefixtures("_few_ranges")
 def test_a_job_without_groups_is_watched_however_overdue_and_is_no_warning_once_it_fires(api):
     beat(api, job=72)
     whole = ABSENCE | {"by": None}

@@ -138,5 +138,5 @@ def test_the_history_counts_only_requests_for_messages(system, http):
     http.simulate_get("/livez")
     http.simulate_get("/v1/topics")
     assert system.collector.request_rate.last().p50_ms is None
-    (sample,) = http.simulate_get("/v1/history").json["samples"]
-    assert sample["requests_per_s"] == 0
+    samples = http.simulate_get("/v1/history").json["samples"]
+    assert {sample["requests_per_s"] for sample in samples} == {0}

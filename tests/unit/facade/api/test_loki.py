@@ -351,7 +351,7 @@ def test_the_values_of_a_detected_field_are_those_of_the_newest_lines_up_to_the_
     assert get(http, "detected_field/user/values", query=WEB, line_limit=1).json["values"] == ["c"]
 
 
-def test_the_size_of_many_lines_is_extrapolated_from_both_ends(filled, monkeypatch):
+def test_the_size_of_many_lines_is_extrapolated_from_a_sample(filled, monkeypatch):
     monkeypatch.setattr(volumes, "SAMPLED_LINES", 1)
 
     assert get(filled, "index/stats").json["bytes"] == 3 * len("first")

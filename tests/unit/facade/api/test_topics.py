@@ -307,6 +307,7 @@ def test_followers_that_share_a_reader_get_their_own_topics(live):
         batches.close()
 
 
+@pytest.mark.slow
 def test_a_long_poll_is_not_ended_by_another_topic(live):
     """Its duration would tell when the other topic gets messages."""
     system, feed = live

@@ -1,7 +1,6 @@
 """Tests of facade.auth.access: which requests are allowed, how many, and from which pages."""
 
 import base64
-import threading
 from functools import partial
 
 import pytest
@@ -173,13 +172,14 @@ def test_each_client_has_a_rate_of_its_own(file):
     by_token.check(Scope.WRITE, sent("Bearer writer"), "10.0.0.1")
 
 
-def test_a_client_that_waits_as_long_as_it_is_told_is_allowed_again():
-    """The seconds in the error suffice; this waits for one real second."""
+def test_a_client_that_waits_as_long_as_it_is_told_is_allowed_again(monkeypatch):
+    clock = ManualClock(1_000.25)
+    monkeypatch.setattr("time.time", clock)  # The library that counts requests takes no clock.
     access = Access(None, "1/second")
     access.check(Scope.WRITE, sent(None), "10.0.0.1")
     with pytest.raises(RateError) as refused:
         access.check(Scope.WRITE, sent(None), "10.0.0.1")
-    threading.Event().wait(refused.value.retry_after_s)
+    clock.now_s += refused.value.retry_after_s
     access.check(Scope.WRITE, sent(None), "10.0.0.1")
 
 

@@ -191,7 +191,7 @@ def test_no_address_is_known_until_a_registry_has_answered(nodes):
     assert nodes.client.listed_nodes() == []
 
 
-def test_posts_that_arrive_together_begin_one_early_lookup_which_serves_at_any_time_of_day(nodes):
+def test_posts_that_arrive_together_begin_one_early_lookup_which_serves_the_next_request(nodes):
     nodes.scheduler.sleep(100)
     for _ in range(2):
         nodes.client.connection.discovery.look_up_early()

@@ -35,6 +35,15 @@ def upgraded(record):
     return record | {"version": "3"} if (record["customer"], record["version"]) == ("a", "2") else record
 
 
+def with_text(record):
+    return record | {"@pattern": "quota" if record["customer"] == "a" else "served"}
+
+
+def with_burst(records, customer, size):
+    error = next(record for record in records if (record["customer"], record["level"]) == (customer, "error"))
+    return [*records[:500], *[error] * size, *records[500:]]
+
+
 def causes(earlier, recent, against=Against.BOTH):
     found = findings(earlier, recent, against)
     return [" ".join(map("=".join, finding.group)) for finding in found if not finding.describes]
@@ -119,12 +128,7 @@ def test_a_restarted_pod_inherits_the_rate_of_its_customer():
 
 
 def test_errors_in_one_burst_are_no_cause_where_bursts_are_usual():
-    def with_burst(customer):
-        records = period()
-        error = next(record for record in records if (record["customer"], record["level"]) == (customer, "error"))
-        return [*records[:500], *[error] * 60, *records[500:]]
-
-    assert causes(with_burst("h"), with_burst("a")) == []
+    assert causes(with_burst(period(), "h", 60), with_burst(period(), "a", 60)) == []
 
 
 def test_without_a_query_the_value_whose_share_has_grown_is_named():
@@ -180,18 +184,12 @@ def test_a_candidate_loses_support_with_its_score_but_gains_none():
 
 
 def test_the_text_of_the_errors_describes_them_but_is_no_cause():
-    def with_text(record):
-        return record | {"@pattern": "quota" if record["customer"] == "a" else "served"}
-
     recent = period(failing(0.4, customer="a"), change=with_text)
 
     assert causes(period(change=with_text), recent) == ["customer=a"]
 
 
 def test_without_a_query_a_grown_pattern_is_a_cause_and_so_is_each_value_that_has_grown_with_it():
-    def with_text(record):
-        return record | {"@pattern": "quota" if record["customer"] == "a" else "served"}
-
     recent = period(size=lambda record: 300 if record["customer"] == "a" else 60, change=with_text)
 
     named = causes(period(change=with_text), recent, Against.BEFORE)

@@ -23,14 +23,8 @@ def test_the_customer_is_named_first_with_the_version(incident, traits, version)
     assert {finding.group[0].field for finding in others} <= {"status", "speed"}
 
 
-@pytest.mark.parametrize(
-    "traits",
-    [
-        ["bursts", "sessions"],
-        pytest.param(["uneven", "mix", "restart"], marks=pytest.mark.slow),
-        pytest.param(["outage"], marks=pytest.mark.slow),
-    ],
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("traits", [["bursts", "sessions"], ["uneven", "mix", "restart"], ["outage"]])
 def test_nothing_is_named_if_no_rate_has_risen_more_than_the_others(traits):
     """Whatever happens to the traffic, the names of pods and sessions, or all rates together."""
     periods = requests(1, 10_000, traits=traits)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.facade.compare.test_causes import USUAL, causes, failing, period
+from tests.unit.facade.compare.test_causes import USUAL, causes, failing, period, with_burst
 
 
 def rates(errors, by_customer, usual=USUAL, **traits):
@@ -12,11 +12,6 @@ def rates(errors, by_customer, usual=USUAL, **traits):
         return errors / 60 if traits.items() <= record.items() else by_customer.get(record["customer"], usual)
 
     return rate
-
-
-def with_burst(records, customer, size):
-    error = next(record for record in records if (record["customer"], record["level"]) == (customer, "error"))
-    return [*records[:500], *[error] * size, *records[500:]]
 
 
 def during_a_general_rise(errors):

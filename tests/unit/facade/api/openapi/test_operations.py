@@ -11,7 +11,6 @@ from facade import coding
 from facade.api import query
 from facade.api.openapi import IN_PATHS, OPERATIONS
 from facade.ingest.formats import native
-from tests.support.facade import MemorySystem
 
 MESSAGES = OPERATIONS["/v1/messages"]
 
@@ -26,13 +25,14 @@ def fits(value, kind):
 
 
 @pytest.mark.parametrize("path", [path for path in OPERATIONS if "get" in OPERATIONS[path] and path != "/metrics"])
-def test_a_response_has_exactly_the_fields_of_its_type(path):
+def test_a_response_has_exactly_the_fields_of_its_type(system, path):
     """The JSON of each GET can be read as the type in the table, and nothing of it is lost."""
-    system = MemorySystem()
     entry = system.store_message("hi")
     http = system.http(destinations={"ops": "webhook"})
-    http.simulate_put("/v1/alerts/rule", json={"query": "hi", "notify": ["ops"]})
-    http.simulate_put("/v1/searches/saved", json={"query": "hi"})
+    if path.startswith(("/v1/alerts", "/v1/cluster")):
+        http.simulate_put("/v1/alerts/rule", json={"query": "hi", "notify": ["ops"]})
+    if path.startswith("/v1/searches"):
+        http.simulate_put("/v1/searches/saved", json={"query": "hi"})
     required = dict.fromkeys(OPERATIONS[path]["get"].required, "vector(1)" if path.endswith("/query") else '{a="b"}')
     response = http.simulate_get(
         path.format(message_id=entry.id, name="rule", search_name="saved", label="service_name"), params=required

@@ -269,7 +269,7 @@ def test_patterns_that_a_limit_leaves_out_make_a_comparison_approximate(store, g
     assert get("compare", q="code=1")["approximate"] is True
 
 
-def test_a_finding_has_its_earlier_rate_and_the_field_of_the_level_is_none(store, get):
+def test_a_finding_has_its_earlier_rate_and_the_searched_level_is_no_finding(store, get):
     def hosts(errors):
         bad = [{"host": "bad", "level": "error" if number < errors else "info"} for number in range(5)]
         return [*bad, *({"host": "good", "level": level} for level in ("error", "info", "info", "info", "info"))]

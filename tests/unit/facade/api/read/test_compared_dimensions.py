@@ -15,18 +15,12 @@ from facade.compare import counting
 from facade.compare.counting import ClusterSource, Period
 from facade.compare.model import Against
 from facade.compare.statistics import MatchCounts
-from tests.unit.facade.api.read.test_counts import ScriptedNode
-from tests.unit.facade.api.read.test_merged_replies import requests, surveyed, values
+from tests.unit.facade.api.read.scripted import ScriptedNode, surveyed, values
 
 RANGE = Period(1_000, 4_000)
 COMMON = values(a=5)
 EVERYWHERE = values(a=100)
 NO_ROWS = Sampled(chunks=(), next=None)
-
-
-@pytest.fixture(autouse=True)
-def _whole_scans():
-    """Replaces the fixture of this folder, because these tests need no system."""
 
 
 def survey(summaries, **changes):
@@ -38,13 +32,13 @@ def sampled(virtual_scheduler):
     """Samples RANGE from a node that gives some replies. Returns the source, its requests and the dimensions."""
 
     def sample(*replies, q="disk", against=Against.OTHERS, has_topics=False, must_end=bool, memory_bytes=10**6):
-        node = ScriptedNode(SimpleNamespace(scheduler=virtual_scheduler), *replies, NO_ROWS)
+        node = ScriptedNode(virtual_scheduler, *replies, NO_ROWS)
         node.memory = SimpleNamespace(sample_bytes=memory_bytes)
         source = ClusterSource(node, query.search({"q": q}), Timing(), must_end, has_topics=has_topics)
         source.periods = [RANGE]
         source.total = MatchCounts(100, 100)
         source.sample(against)
-        sent = requests(node)
+        sent = node.requests
         return SimpleNamespace(source=source, requests=sent, names=sent[-1].names, notes=" ".join(source.notes()))
 
     return sample

@@ -3,7 +3,6 @@
 import itertools
 import random
 from datetime import datetime
-from unittest.mock import Mock
 
 import pytest
 
@@ -13,8 +12,8 @@ from common.protocol.messages import Counted, StepCount, Surveyed
 from common.protocol.summaries import SentSummary
 from common.telemetry.metrics import Timing
 from facade.api.read import counts, fields
-from facade.client.client import ScanLoad
 from tests.unit.facade.api.read.conftest import BEGIN_MS
+from tests.unit.facade.api.read.scripted import ScriptedNode
 
 
 def answers(system, seconds=3, **params):
@@ -151,20 +150,10 @@ def test_an_invalid_parameter_is_named(http, given):
     assert given.partition("=")[0] == answer["detail"].split()[0]
 
 
-class ScriptedNode:
-    """A facade's client whose node gives these replies to a scan."""
-
-    def __init__(self, system, *replies):
-        self.scheduler = system.scheduler
-        self.scan_load = ScanLoad()
-        self.listed_nodes = list
-        self.scan = Mock(side_effect=replies)
-
-
-def test_a_day_of_a_time_zone_that_two_replies_share_is_one_step(system):
+def test_a_day_of_a_time_zone_that_two_replies_share_is_one_step(virtual_scheduler):
     midnight_ms = BEGIN_MS - 3_600_000
     node = ScriptedNode(
-        system,
+        virtual_scheduler,
         Counted(steps=(StepCount(midnight_ms, 2, ()),), next=ids.first_id(BEGIN_MS + 1), node="n"),
         Counted(steps=(StepCount(midnight_ms, 3, ()),), next=None, node="n"),
     )
@@ -191,12 +180,12 @@ def test_messages_without_a_value_take_no_place_among_the_top_groups(store, get)
     assert get("counts", by="@shape(path)", top=1)["counts"][0]["by"] == {"/a": 1}
 
 
-def test_a_field_is_approximate_if_a_reply_that_left_names_out_lacks_it(system):
+def test_a_field_is_approximate_if_a_reply_that_left_names_out_lacks_it(virtual_scheduler):
     def reply(*names, **rest):
         return Surveyed(messages=1, fields=tuple((name, SentSummary(1, (("v", 1),))) for name in names), **rest)
 
     node = ScriptedNode(
-        system, reply("a", has_more=True, next=ids.first_id(9)), reply("a", "b", has_more=False, next=None)
+        virtual_scheduler, reply("a", has_more=True, next=ids.first_id(9)), reply("a", "b", has_more=False, next=None)
     )
     _, request, top = fields.parse({})
 

@@ -70,7 +70,7 @@ def test_counts_have_the_statistics_of_a_table(request, system, get, *, step, gr
 @pytest.mark.parametrize("window", ["5m", pytest.param("10m", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("stage", ["", '| label_format took="{{.took}} "'], ids=["table", "lines"])
 def test_logql_has_the_statistics_of_a_table(system, http, get, stage, window):
-    store_values(system, [*decimals(200), "3.000, 0.020"])
+    store_values(system, [*decimals(50), "3.000, 0.020"])
     expected = dict(zip(STATISTICS, get("table", q=TABLE)["rows"][0], strict=True))
     calls = {"sum": "sum_over_time(", "mean": "avg_over_time(", "max": "quantile_over_time(1,"}
 

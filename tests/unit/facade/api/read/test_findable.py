@@ -135,8 +135,8 @@ def test_coloured_values_are_computed_and_name_the_same_service(system, get, sto
         ('declined | extract "took <ms>ms" | ms=12', "declined"),
     ],
 )
-def test_matches_are_found_and_marked_across_colours(get, store, q, marked):
-    store([{"_msg": COLOURED}, {"_msg": "other"}])
+def test_matches_are_found_and_marked_across_colours(shared_get, q, marked):
+    get = shared_get([{"_msg": COLOURED}, {"_msg": "other"}])
 
     (message,) = get("messages", q=q, **{"with": "matches"})["messages"]
     assert COLOURED == message["msg"]
@@ -157,9 +157,10 @@ def test_matches_are_found_and_marked_across_colours(get, store, q, marked):
         *((q, "") for q in ("level>=error OR status>=500", "level>=error @service=api", 'user=eve OR "user=eve"')),
     ],
 )
-def test_a_search_has_a_hint_if_it_misses_what_was_probably_meant(get, store, q, hint):
+def test_a_search_has_a_hint_if_it_misses_what_was_probably_meant(shared_get, q, hint):
     declined = {"_msg": "ERROR card declined user=eve", "collector.service": "billing"}
-    store([{"service": "api", "user": "ada"}, {"service": "billing"}, declined, {"_msg": ACCESS, "status": 502}])
+    access = {"_msg": ACCESS, "status": 502}
+    get = shared_get([{"service": "api", "user": "ada"}, {"service": "billing"}, declined, access])
 
     for answer in (get("messages", q=q), get("counts", q=q), get("table", q=f"{q} | stats count()")):
         assert hint in answer["hint"] if hint else "hint" not in answer

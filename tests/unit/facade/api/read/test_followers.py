@@ -18,11 +18,6 @@ from facade.client.subscriptions import BACKLOG_BYTES, Subscriptions
 ORIGIN = 2
 
 
-@pytest.fixture(autouse=True)
-def _whole_scans():
-    """Replaces the fixture of this folder, because these tests need no system."""
-
-
 def position_after(messages):
     return Position({ORIGIN: messages}).text()
 
@@ -283,7 +278,7 @@ def test_a_reader_stops_waiting_when_its_client_has_left(log):
     assert log.scheduler.loop.time() <= feed.POLL_S
 
 
-def test_messages_of_other_topics_cost_a_waiting_reader_no_request(log):
+def test_a_message_of_another_topic_does_not_end_the_wait_of_a_reader(log):
     with log.subscriptions.subscribed():
         log.scheduler.sleep(0.1)
         log.scheduler.loop.call_later(0.1, log.add, "other topic")

@@ -17,11 +17,6 @@ from facade.api.read.feed import Feed
 from facade.client.subscriptions import FeedDelivery
 
 
-@pytest.fixture(autouse=True)
-def _whole_scans():
-    """Replaces the fixture of this folder, because these tests need no system."""
-
-
 def page(*texts, more=True, truncated=False):
     entries = tuple(Message(ids.first_id(1), text) for text in texts)
     return Arrived(entries=entries, positions=texts, next="next", more=more, truncated=truncated, node="node")
@@ -133,12 +128,12 @@ def idle_stream(monkeypatch, stream, **options):
     return [clock.now_s for _ in stream(source, keep_alive_s=10, **options)]
 
 
-def test_an_idle_stream_of_positions_speaks_just_often_enough(monkeypatch):
+def test_an_idle_stream_of_positions_sends_keep_alives_in_time_but_not_more_often(monkeypatch):
     assert idle_stream(monkeypatch, events.by_position, check_interval_s=2) == [0, 2, 10, 18]
     assert idle_stream(monkeypatch, events.by_position, check_interval_s=60) == [0, 5, 10, 15, 20]
 
 
-def test_an_idle_stream_of_ids_speaks_just_often_enough(monkeypatch):
+def test_an_idle_stream_of_ids_sends_keep_alives_in_time_but_not_more_often(monkeypatch):
     assert idle_stream(monkeypatch, events.by_id, check_interval_s=2, after=None, reconnected=False) == [0, 10, 20]
 
 

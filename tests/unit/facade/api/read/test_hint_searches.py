@@ -14,7 +14,7 @@ from common.protocol.summaries import SentSummary
 from facade.api import query
 from facade.api.read import hints, omissions, table, table_hints, unreadable
 from tests.unit.facade.api.read.conftest import BEGIN_MS
-from tests.unit.facade.api.read.test_counts import ScriptedNode
+from tests.unit.facade.api.read.scripted import ScriptedNode
 
 NOW_ID = ids.first_id(BEGIN_MS + 5_000)
 RANGE = {"from": ids.text_of_ms(BEGIN_MS), "to": ids.text_of_ms(BEGIN_MS + 10_000)}
@@ -24,8 +24,8 @@ FAILURE = UnavailableError("logging-service", "no node answers")
 
 
 @pytest.fixture(autouse=True)
-def _whole_scans(monkeypatch):
-    """Replaces the fixture of this folder, because these tests need no system. No search runs out of time."""
+def _without_deadlines(monkeypatch):
+    """No search runs out of time."""
     monkeypatch.setattr(hints, "CHECK_S", math.inf)
     monkeypatch.setattr(omissions, "SEARCH_S", math.inf)
     monkeypatch.setattr(unreadable, "SEARCH_S", math.inf)
@@ -36,7 +36,7 @@ def facade(virtual_scheduler):
     """Makes the services of a facade whose node gives some replies, and has the fields `known`."""
 
     def make(*replies, known=(), has_topics=False):
-        node = ScriptedNode(SimpleNamespace(scheduler=virtual_scheduler), *replies)
+        node = ScriptedNode(virtual_scheduler, *replies)
         node.topics = None
         fields = tuple((name, SentSummary(1)) for name in known)
         node.ask = Mock(return_value=Surveyed(messages=1, fields=fields, has_more=False, next=None))
@@ -51,10 +51,6 @@ def found(text="text", **fields):
 
 def asked(q, **parameters):
     return query.parse({"q": q, **parameters})
-
-
-def requests(services):
-    return [call.args[0] for call in services.client.scan.call_args_list]
 
 
 def missing(services, *names, must_end=bool, **parameters):
@@ -120,7 +116,7 @@ def test_the_first_field_that_no_message_has_is_named(facade):
     services = facade(found(), NOTHING_YET, NOTHING)
 
     assert missing(services, "a", "a", "b", "c", **RANGE) == "No message has a field b."
-    first = requests(services)[0]
+    first = services.client.requests[0]
     assert first.newest_first
     assert first.limit == 1
     survey = services.client.ask.call_args.args[1]
@@ -164,7 +160,7 @@ def test_the_search_for_fields_ends_when_the_client_has_left(facade):
     services = facade(NOTHING_YET, NOTHING)
 
     assert missing(services, "a", "b", must_end=leaves_after_one_request(services)) == ""
-    assert len(requests(services)) == 1
+    assert len(services.client.requests) == 1
 
 
 @pytest.mark.parametrize("times_s", [[0, 9], [0, 0, 9]])
@@ -220,7 +216,7 @@ def test_only_stored_fields_that_the_matches_do_not_prove_are_looked_up(facade, 
 
     hint = hints.for_query(services, asked(q), bool, has_matches=has_matches)
 
-    assert f"field {name}." in hint if name else requests(services) == []
+    assert f"field {name}." in hint if name else services.client.requests == []
 
 
 def test_a_missing_service_field_is_told_what_the_derived_name_finds(facade):
@@ -268,7 +264,7 @@ def test_an_omission_gets_only_the_advice_that_applies_to_its_example(facade):
 
     assert '"user=eve"' in hint
     assert "5xx" not in hint
-    [request] = requests(services)
+    [request] = services.client.requests
     assert request.newest_first
     assert request.after == query.parse(RANGE).after
 
@@ -284,8 +280,8 @@ def test_a_search_with_matches_spends_only_one_request_on_omissions(facade, has_
     assert ("5xx" in omitted(services, "level=error", has_matches=has_matches)) == has_hint
 
 
-def test_the_word_of_the_nodes_that_nothing_is_omitted_holds_only_without_a_cursor(facade):
-    assert omitted(facade(), "level=error", omits_nothing=True) == ""
+def test_a_reply_that_omits_nothing_saves_the_search_for_omissions_only_without_a_cursor(facade):
+    assert omitted(facade(found(status=500)), "level=error", omits_nothing=True) == ""
     assert "5xx" in omitted(facade(found(status=500)), "level=error", omits_nothing=True, after=NOW_ID)
 
 
@@ -295,6 +291,7 @@ def test_a_search_that_can_omit_nothing_costs_no_request(facade):
     assert omitted(services, "disk") == ""
     assert omitted(services, "", **{"field.user": "eve"}) == ""
     assert omissions.for_rule(services.client, asked("level=error").search, bool) == ""
+    assert services.client.requests == []
 
 
 def test_the_search_for_omissions_ends_when_the_client_has_left(facade):
@@ -302,7 +299,7 @@ def test_the_search_for_omissions_ends_when_the_client_has_left(facade):
 
     for _ in range(2):
         assert omitted(services, "level=error", must_end=leaves_after_one_request(services)) == ""
-    assert len(requests(services)) == 1
+    assert len(services.client.requests) == 1
 
 
 @pytest.mark.parametrize("error", [FAILURE, CostlyQueryError("too costly")])
@@ -315,8 +312,8 @@ def test_a_hint_whose_search_would_be_too_long_is_left_out(facade, monkeypatch):
     monkeypatch.setattr(omissions, "TREE_CHARACTERS", 1)
     monkeypatch.setattr(unreadable, "TREE_CHARACTERS", 1)
 
-    assert omitted(facade(), "level=error") == ""
-    assert unreadable.for_comparisons(facade().client, asked("v>1"), bool) == ""
+    assert omitted(facade(found(status=500)), "level=error") == ""
+    assert unreadable.for_comparisons(facade(found(v="fast")).client, asked("v>1"), bool) == ""
 
 
 def test_a_comparison_of_ranges_warns_of_unreadable_values_and_of_omissions(facade):
@@ -331,7 +328,7 @@ def test_the_newest_unreadable_value_is_named_however_many_replies_that_takes(fa
     services = facade(NOTHING_YET, found(v="fast"))
 
     assert "fast" in unreadable.found_in(services.client, asked("v>1"), bool)
-    assert requests(services)[0].newest_first
+    assert services.client.requests[0].newest_first
 
 
 def test_a_search_that_runs_out_of_time_says_what_it_has_not_checked(facade, monkeypatch):
@@ -348,7 +345,7 @@ def test_the_search_for_unreadable_values_ends_when_the_client_has_left(facade):
     for _ in range(2):
         unreadable.for_comparisons(services.client, asked("v>1"), leaves_after_one_request(services))
 
-    assert len(requests(services)) == 1
+    assert len(services.client.requests) == 1
 
 
 def test_an_example_that_the_facade_can_read_gives_no_hint(facade):
@@ -356,7 +353,10 @@ def test_an_example_that_the_facade_can_read_gives_no_hint(facade):
 
 
 def test_a_query_without_comparisons_needs_no_search_for_unreadable_values(facade):
-    assert unreadable.for_comparisons(facade().client, asked('disk | extract "<a>" | a=1'), bool) == ""
+    node = facade().client
+
+    assert unreadable.for_comparisons(node, asked('disk | extract "<a>" | a=1'), bool) == ""
+    assert node.requests == []
 
 
 def test_only_the_range_that_a_response_has_covered_is_checked(facade):
@@ -365,7 +365,7 @@ def test_only_the_range_that_a_response_has_covered_is_checked(facade):
     for order in ("asc", "desc"):
         unreadable.for_comparisons(services.client, asked("v>1", order=order, **RANGE), bool, NOW_ID)
 
-    ascending, descending = requests(services)
+    ascending, descending = services.client.requests
     assert ascending.before == ids.following(NOW_ID)
     assert descending.after == NOW_ID
 

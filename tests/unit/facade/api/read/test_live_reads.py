@@ -181,8 +181,8 @@ def test_a_tail_has_the_newest_lines_in_the_order_of_time_and_then_the_new_ones(
 
 
 def test_a_tail_begins_at_its_start(system):
-    first = line("b", 2)
-    system.store([line("a", 3), first])
+    earlier, first = line("a", 3), line("b", 2)
+    system.store([earlier, first])
 
     assert tailed(system, start=ids.time_ns(first.id)) == ["b"]
 

@@ -1,7 +1,6 @@
 """Counts, field lists and patterns are merged from several replies. The node's replies are scripted."""
 
 import itertools
-from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -10,7 +9,7 @@ from msgspec import UNSET
 from common import ids
 from common.errors import RequestError, UnavailableError
 from common.protocol.content import Message
-from common.protocol.messages import Classified, Counted, StepCount, Surveyed
+from common.protocol.messages import Classified, Counted, StepCount
 from common.protocol.summaries import FormCount, SentCaveats, SentNumbers, SentSummary
 from common.query.dimensions import key_of
 from common.query.levels import LEVELS
@@ -19,16 +18,11 @@ from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.read import counts, fields, patterns
 from tests.unit.facade.api.read.conftest import BEGIN_MS
-from tests.unit.facade.api.read.test_counts import ScriptedNode
+from tests.unit.facade.api.read.scripted import ScriptedNode, surveyed, values
 
 HOUR_MS = 3_600_000
 WITHIN = ids.first_id(BEGIN_MS + 5)  # a cursor within the first step
 LATER = ids.text_of_ms(BEGIN_MS + HOUR_MS)
-
-
-@pytest.fixture(autouse=True)
-def _whole_scans():
-    """Replaces the fixture of this folder, because these tests need no system."""
 
 
 @pytest.fixture
@@ -36,15 +30,11 @@ def scripted(virtual_scheduler):
     """Makes a client whose node gives some replies, and finds no message by its id."""
 
     def make(*replies):
-        node = ScriptedNode(SimpleNamespace(scheduler=virtual_scheduler), *replies)
+        node = ScriptedNode(virtual_scheduler, *replies)
         node.find = Mock(return_value=(None, "n"))
         return node
 
     return make
-
-
-def requests(node):
-    return [call.args[0] for call in node.scan.call_args_list]
 
 
 def has_left():
@@ -58,10 +48,6 @@ def counted(*summaries, cursor=None, first_hour=0, caveats=()):
     """A reply with a summary for each of some consecutive hours."""
     steps = [StepCount(BEGIN_MS + hour * HOUR_MS, sent.messages) for hour, sent in enumerate(summaries, first_hour)]
     return Counted(steps=tuple(steps), summaries=summaries, caveats=caveats, next=cursor, node="n")
-
-
-def values(has_more=False, **messages):
-    return SentSummary(sum(messages.values()), tuple(messages.items()), has_more)
 
 
 def numbers(*points):
@@ -168,7 +154,7 @@ def test_a_count_starts_over_only_if_a_probe_has_just_cut_a_step_of_too_many_val
     [step] = count(node, clock=lambda: took_s * node.scan.call_count, by="host").counts
 
     assert step.by == {"a": 2 if restarts else 3}
-    assert not requests(node)[1].brief
+    assert not node.requests[1].brief
 
 
 def test_a_response_names_the_statistic_that_ranks_its_groups(scripted):
@@ -219,10 +205,6 @@ def test_a_count_asks_the_nodes_for_no_more_than_it_lists():
 # Field lists
 
 
-def surveyed(summaries, cursor=None):
-    return Surveyed(messages=1, fields=tuple(summaries.items()), has_more=False, next=cursor)
-
-
 def survey(node, **parameters):
     _, request, top = fields.parse(parameters)
     return fields.survey(node, request, top, Timing(), bool, clock=float)
@@ -253,7 +235,7 @@ def test_a_field_is_approximate_if_it_lacks_wanted_values_or_exact_counts(script
 
     assert field.approximate is is_approximate
     assert field.values[0].truncated is UNSET
-    assert not requests(node)[0].brief
+    assert not node.requests[0].brief
 
 
 @pytest.mark.parametrize(("most", "is_approximate"), [(2, False), (1, True)])
@@ -321,7 +303,7 @@ def test_a_trend_covers_exactly_the_range(scripted):
 
     assert pattern.trend == [0, 0, 1, 0]
     assert pattern.level == LEVELS[0]
-    [request] = requests(node)
+    [request] = node.requests
     assert request.after == query.parse(bounds).after
     assert request.before == query.parse(bounds).before
     assert request.search == query.search({"q": "disk"})
@@ -352,7 +334,7 @@ def test_new_patterns_are_listed_by_frequency_and_start_where_the_history_ends(s
 
     assert [pattern.pattern for pattern in answer.patterns] == ["hello", "disk failed"]
     assert not answer.approximate
-    in_range, history = requests(node)
+    in_range, history = node.requests
     assert ids.following(in_range.after) == history.before
     assert history.search == in_range.search
 
@@ -403,7 +385,7 @@ def test_the_groups_of_a_count_are_named_from_its_whole_range_whatever_its_curso
     search = patterns.PatternSearch(node, Timing(), bool, clock=itertools.count().__next__)
 
     assert search.names(query.parse(whole | {"after": WITHIN}), 1, {"disk"}) == {"disk": "disk"}
-    [request] = requests(node)
+    [request] = node.requests
     assert request.after == query.parse(whole).after
     assert request.before == query.parse(whole).before
     assert request.search == query.search(whole)

@@ -16,11 +16,6 @@ ALWAYS = {"id", "time", "msg"}
 WRAPPED = Message(ID, '{"msg":"disk full"}', '{"app":"disk","level":"warn"}')
 
 
-@pytest.fixture(autouse=True)
-def _whole_scans():
-    """Replaces the fixture of this folder, because these tests need no system."""
-
-
 def decoded(body):
     return json.loads(msgspec.json.encode(body))
 

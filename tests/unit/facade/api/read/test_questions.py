@@ -61,10 +61,10 @@ def test_without_fields_a_list_shows_what_its_stages_name(get, store):
         ("nothing | sort took | math took + 1 as x | fields x", []),
     ],
 )
-def test_stages_go_on_after_messages_are_sorted_or_cut(rows, store, q, expected):
-    store(REQUESTS)
+def test_stages_go_on_after_messages_are_sorted_or_cut(shared_get, q, expected):
+    get = shared_get(REQUESTS)
 
-    assert expected == rows(q)
+    assert expected == get("table", q=q)["rows"]
 
 
 def test_a_scan_keeps_only_the_messages_that_a_limit_may_keep(rows, get, store, monkeypatch):
@@ -330,8 +330,8 @@ def test_a_sort_that_cannot_find_the_slowest_says_how_it_could(get, store, value
         ("| fields dur | stats count()", "must keep @time"),
     ],
 )
-def test_a_query_that_only_looks_right_is_explained(get, store, q, advice):
-    store([{"dur": "5s"}])
+def test_a_query_that_only_looks_right_is_explained(shared_get, q, advice):
+    get = shared_get([{"dur": "5s"}])
 
     answer = get("table", q=q, step="1m" if "stats" in q else "all")
 
@@ -376,15 +376,15 @@ def test_a_mean_of_large_numbers_that_cancel_is_marked(get, store):
 
 @pytest.mark.parametrize("route", ["messages", "table"])
 @pytest.mark.parametrize("q", ["> host=b| took=100", "> host=b|took>1", "> host=b|fields host"])
-def test_a_pipe_without_a_space_before_it_is_explained(get, store, route, q):
-    store(REQUESTS)
+def test_a_pipe_without_a_space_before_it_is_explained(shared_get, route, q):
+    get = shared_get(REQUESTS)
 
     assert "a space before" in get(route, q=f"{q} | fields host")["hint"]
 
 
 @pytest.mark.parametrize("q", ["> host=b|math took * 2 as twice", "> msg~(slow|failed)"])
-def test_a_pipe_that_needs_no_space_gets_no_hint(get, store, q):
-    store(REQUESTS)
+def test_a_pipe_that_needs_no_space_gets_no_hint(shared_get, q):
+    get = shared_get(REQUESTS)
 
     assert "hint" not in get("messages", q=q)
 

@@ -24,11 +24,6 @@ RECORDS = [  # seconds after midnight, text, fields
 ]
 
 
-@pytest.fixture(autouse=True)
-def _whole_scans():
-    """Replaces the fixture of this folder, which would make a system for each test."""
-
-
 def serving(tier):
     system = MemorySystem()
     for node in system.nodes.values():

@@ -30,9 +30,11 @@ def table(header):
 RECORDS = [{"_msg": text, **json.loads(fields)} for _, text, fields in table("| # | text |")]
 
 
-@pytest.fixture(autouse=True)
-def _examples(store):
+@pytest.fixture
+def http(http, store):
+    """A facade whose log has the messages of the manual."""
     store(RECORDS)
+    return http
 
 
 def numbers(messages):
@@ -85,8 +87,10 @@ def test_the_documented_mistakes_and_questions_are_answered(http, get):
         *(("type=TimeoutError", "mean exception.type?"), ("message~disk", "mean msg?")),
     ],
 )
-def test_the_syntax_of_other_tools_gets_a_hint(get, q, advice):
+def test_the_syntax_of_other_tools_gets_a_hint(shared_get, q, advice):
     """It says how to write the same here."""
+    get = shared_get(RECORDS)
+
     assert advice in get("messages", q=q)["hint"]
 
 
@@ -108,8 +112,9 @@ def test_a_hint_judges_the_whole_range_and_nothing_else(get):
         *(("disk OR rhost=1", "field rhost"), ("rhost!=1", "field rhost"), ('| extract "/<a>" from url', "field url")),
     ],
 )
-def test_a_hint_does_not_need_an_empty_result(get, q, advice):
+def test_a_hint_does_not_need_an_empty_result(shared_get, q, advice):
     """Under OR or a negation, a mistake changes the result silently."""
+    get = shared_get(RECORDS)
     pages = [get("messages", q=q), get("messages", q=q, limit=1), get("messages", q=q, position="")]
 
     assert all(page["messages"] for page in pages)

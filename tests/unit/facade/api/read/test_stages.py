@@ -108,9 +108,9 @@ def test_extracted_fields_are_counted_listed_and_highlighted(get, store):
         {"q": f'{TOOK} | extract "<digit>00" from ms|digit=7'},
     ],
 )
-def test_further_filters_see_the_extracted_fields(get, store, params):
+def test_further_filters_see_the_extracted_fields(shared_get, params):
     """A filter before a stage sees the stored ones."""
-    store(LINES)
+    get = shared_get(LINES)
 
     assert ["700"] == [message["fields"]["ms"] for message in get("messages", **params)["messages"]]
 
@@ -149,9 +149,9 @@ def test_each_unmatched_message_is_counted_by_one_response(get, store, request, 
 
 
 @pytest.mark.parametrize("q", ["a|b", "a | b", "a |b", '"a | extract"', "a | extract b", "|", "a|*"])
-def test_a_bar_without_a_stage_is_text(get, store, q):
+def test_a_bar_without_a_stage_is_text(shared_get, q):
     """As before there were stages."""
-    store([{"_msg": "a|b a | extract b"}, {"_msg": "a b extract"}])
+    get = shared_get([{"_msg": "a|b a | extract b"}, {"_msg": "a b extract"}])
 
     assert ["a|b a | extract b"] == [message["msg"] for message in get("messages", q=q)["messages"]]
 
@@ -173,8 +173,10 @@ def test_a_bar_without_a_stage_is_text(get, store, q):
     ],
     ids=lambda value: str(value)[:30],
 )
-def test_a_wrong_stage_is_explained(get, q, reason):
+def test_a_wrong_stage_is_explained(shared_get, q, reason):
     """With status 400."""
+    get = shared_get()
+
     answer = get("messages", q=q)
 
     assert 400 == answer["status"]
@@ -184,9 +186,9 @@ def test_a_wrong_stage_is_explained(get, q, reason):
 @pytest.mark.parametrize(
     ("q", "hint"), [(f"{TOOK} | host=db| ms>1", "a space before"), ('-*"took long"*', "without *"), (r"a\*b", "escape")]
 )
-def test_a_misplaced_bar_or_star_gets_a_hint(get, store, q, hint):
+def test_a_misplaced_bar_or_star_gets_a_hint(shared_get, q, hint):
     """These queries are valid, but search for other words than they seem to."""
-    store(LINES)
+    get = shared_get(LINES)
 
     assert hint in get("messages", q=q)["hint"]
 

@@ -87,8 +87,8 @@ def test_a_table_over_a_limit_is_refused_with_advice(get, store):
     ],
 )
 @pytest.mark.parametrize("rest", ["| stats sum(x) as n", f"| where x=1 {COUNT}", "| stats count() if (x=1) as n"])
-def test_whatever_depends_on_a_rounded_integer_says_so(get, store, formula, rest):
-    store([{"id": 2**53 + 1, "a": 10**8 + 1}])
+def test_whatever_depends_on_a_rounded_integer_says_so(shared_get, formula, rest):
+    get = shared_get([{"id": 2**53 + 1, "a": 10**8 + 1}])
 
     for earlier in ("", "| stats count() by id, a"):
         assert ["n"] == get("table", q=f"{earlier} | math {formula} as x {rest}")["approximate"]
@@ -122,8 +122,8 @@ def test_steps_can_be_compared_and_combined(get, store):
         ("messages", '| extract "took <a>ms" | where a>1', ""),
     ],
 )
-def test_a_likely_mistake_gets_a_hint(get, store, path, q, advice):
-    store(RECORDS)
+def test_a_likely_mistake_gets_a_hint(shared_get, path, q, advice):
+    get = shared_get(RECORDS)
 
     answer = get(path, q=q)
 
@@ -221,7 +221,7 @@ def test_the_topics_in_a_body_limit_a_table(system):
     http = system.http(topics=["audit"])
 
     assert http.simulate_post("/v1/table", json={"topic": ["audit"], "from": None}).json["rows"] == [[2]]
-    assert http.simulate_post("/v1/table", json={"topic": ["unknown"]}).status_code in (400, 404)
+    assert http.simulate_post("/v1/table", json={"topic": ["unknown"]}).status_code == 400
     assert http.simulate_post("/v1/table").json["rows"] == [[3]]
 
 

@@ -17,11 +17,6 @@ RECORDS = {  # by their seconds after midnight
 }
 
 
-@pytest.fixture(autouse=True)
-def _whole_scans():
-    """Replaces the fixture of this folder, which would make a system for each test."""
-
-
 @pytest.fixture(scope="module")
 def table():
     system = MemorySystem()

@@ -11,12 +11,11 @@ from tests.unit.facade.api.read.conftest import BEGIN_MS
 
 
 @pytest.fixture
-def _values(store):
+def get_values(shared_get):
     values = [("a", 700), ("a", " 800 "), ("b", "250ms"), ("b", 900), ("c", "10.0.0.1"), ("c", "\x9b"), ("d", [1, 2])]
-    store([{"_msg": f"took {value}", "app": app, "v": value} for app, value in values])
+    return shared_get([{"_msg": f"took {value}", "app": app, "v": value} for app, value in values])
 
 
-@pytest.mark.usefixtures("_values")
 @pytest.mark.parametrize(
     ("q", "example"),
     [
@@ -25,31 +24,28 @@ def _values(store):
         *(("app=a v>100", ""), ("app=b (v>100 OR v>1s)", ""), ("app=b v>100 v!=250ms", ""), ("v=1 v=2", "")),
     ],
 )
-def test_an_unreadable_value_is_named_beside_the_matches_unless_the_query_leaves_it_out(get, q, example):
+def test_an_unreadable_value_is_named_beside_the_matches_unless_the_query_leaves_it_out(get_values, q, example):
     for route in ("messages", "counts"):
-        answer = get(route, q=q)
+        answer = get_values(route, q=q)
         assert answer[route]
         assert example in answer["hint"] if example else "hint" not in answer
 
 
-@pytest.mark.usefixtures("_values")
-def test_the_page_that_passes_an_unreadable_value_has_the_hint(get):
-    first = get("messages", q="v>100 app~a|b", limit=2)
+def test_the_page_that_passes_an_unreadable_value_has_the_hint(get_values):
+    first = get_values("messages", q="v>100 app~a|b", limit=2)
 
     assert "hint" not in first
-    assert "250ms" in get("messages", q="v>100 app~a|b", limit=1, after=first["next"])["hint"]
-    assert "250ms" in get("messages", q="v>100 app~a|b", limit=2, order="desc")["hint"]
+    assert "250ms" in get_values("messages", q="v>100 app~a|b", limit=1, after=first["next"])["hint"]
+    assert "250ms" in get_values("messages", q="v>100 app~a|b", limit=2, order="desc")["hint"]
 
 
-@pytest.mark.usefixtures("_values")
-def test_a_sum_ignores_blanks_and_names_what_it_leaves_out(get):
-    answer = get("counts", q="app=a OR app=b", of="v", step="all")
+def test_a_sum_ignores_blanks_and_names_what_it_leaves_out(get_values):
+    answer = get_values("counts", q="app=a OR app=b", of="v", step="all")
 
     assert answer["counts"][0]["stats"]["sum"] == 2_400
     assert "250ms" in answer["hint"]
 
 
-@pytest.mark.usefixtures("_values")
 @pytest.mark.parametrize(
     ("q", "ours"),
     [
@@ -63,8 +59,8 @@ def test_a_sum_ignores_blanks_and_names_what_it_leaves_out(get):
         *(("timeout~", "Lucene"), ("v>1.5 GiB", "v>1.5GiB"), ("v=10.0.0.0/33", "10.0.0.0/8")),
     ],
 )
-def test_another_language_gets_our_form_whether_it_parses_or_not(get, q, ours):
-    answer = get("messages", q=q)
+def test_another_language_gets_our_form_whether_it_parses_or_not(get_values, q, ours):
+    answer = get_values("messages", q=q)
     assert ours in answer.get("hint", answer.get("detail"))
 
 
@@ -73,7 +69,6 @@ def test_our_own_queries_are_no_other_language(q):
     assert not dialects.hint(q)
 
 
-@pytest.mark.usefixtures("_values")
 @pytest.mark.parametrize(
     "q",
     [
@@ -84,8 +79,8 @@ def test_our_own_queries_are_no_other_language(q):
         "| stats count() by app, v | where app=b v>100 | stats count()",
     ],
 )
-def test_a_table_names_an_unreadable_value(get, q):
-    answer = get("table", q=q)
+def test_a_table_names_an_unreadable_value(get_values, q):
+    answer = get_values("table", q=q)
 
     assert answer["rows"] == [[1]]
     assert "250ms" in answer["hint"]
