@@ -37,11 +37,11 @@ $(TESTABLE): $(CHECKABLE) .ci/requirements-test.txt
 demo: $(INSTALLED)
 	$(BIN)/python -m scripts.demo
 
-# Tests run in several processes, because some wait while others compute. Each process collects all tests.
+# Tests run in several processes, because some wait while others compute.
 PROCESSES ?= 4
 QUICK_PROCESSES ?= 4
 PYTEST = $(BIN)/python -m pytest --quiet
-SIDE_BY_SIDE := --no-print-directory --jobs 3
+SIDE_BY_SIDE := --no-print-directory --jobs
 
 # Static checks, unit tests, some simulator seeds and the walk of docs/failover.md.
 test: $(CHECKABLE)
@@ -58,11 +58,15 @@ test-all:
 
 # What `make test` leaves out.
 test-rest: $(TESTABLE)
-	@$(MAKE) $(SIDE_BY_SIDE) --keep-going suite-rest suite-simulated javascript audit
+	@$(MAKE) --no-print-directory --jobs 3 --keep-going suite-rest suite-simulated javascript audit
 	@$(MAKE) --no-print-directory suite-alone
 
-suite-quick: $(CHECKABLE)
-	$(PYTEST) --suite quick --numprocesses $(QUICK_PROCESSES) $(FOLDERS)
+# Each process takes a part of the files. With pytest-xdist each would import them all, and report every test to a
+# further process, which costs more than most of these tests do.
+suite-quick: $(addprefix quick-part-,$(shell seq $(QUICK_PROCESSES)))
+
+quick-part-%: $(CHECKABLE)
+	@$(PYTEST) --suite quick --part $*/$(QUICK_PROCESSES) --costs 0 -o console_output_style=classic $(FOLDERS)
 
 suite-rest: $(TESTABLE)
 	$(PYTEST) --suite rest --numprocesses $(PROCESSES) --costs 30

@@ -52,6 +52,7 @@ hypothesis.settings.load_profile("steady")
 def pytest_addoption(parser):
     parser.addoption("--costs", type=int, default=10, metavar="N", help="show the N tests and files with most CPU time")
     parser.addoption("--suite", choices=suites.NAMES, help="only one suite; `make test` runs quick")
+    parser.addoption("--part", type=suites.Part.of, metavar="K/N", help="only the K-th of N parts of the files")
 
 
 def pytest_configure(config):
@@ -60,9 +61,15 @@ def pytest_configure(config):
 
 
 def pytest_ignore_collect(collection_path, config):
-    """Do not import the files of other suites: that takes time, and their libraries may not be installed."""
-    if collection_path.match("test_*.py") and (suite := config.getoption("suite")):
-        return not suites.may_have_tests(suite, collection_path, config.rootpath) or None
+    """Do not import the files of other suites or parts: that takes time, and their libraries may not be installed."""
+    if not collection_path.match("test_*.py"):
+        return None
+    suite = config.getoption("suite")
+    if suite and not suites.may_have_tests(suite, collection_path, config.rootpath):
+        return True
+    part = config.getoption("part")
+    if part and not part.has(collection_path, config.rootpath):
+        return True
     return None
 
 

@@ -1,5 +1,8 @@
 """The suites: `make test` runs `quick`, and `make test-all` adds `rest` beside `simulated`, and then `alone`."""
 
+import zlib
+from typing import NamedTuple
+
 NAMES = ("quick", "rest", "simulated", "alone")
 SIMULATED = "tests/simulation/"
 WALK = "tests/cluster/interface/test_walk.py"
@@ -9,6 +12,23 @@ QUICK = (
     WALK,
 )
 QUICK_NEEDS = {"node", "openssl"}  # Many machines have these programs, and they start at once.
+
+
+class Part(NamedTuple):
+    """The test files of one of several processes. Each file belongs to exactly one part, by a checksum of its path."""
+
+    number: int  # from 1 to `parts`
+    parts: int
+
+    @classmethod
+    def of(cls, text):
+        """The part that is written as `2/4`."""
+        number, parts = text.split("/")
+        return cls(int(number), int(parts))
+
+    def has(self, file, root):
+        path = file.relative_to(root).as_posix()
+        return zlib.crc32(path.encode()) % self.parts + 1 == self.number
 
 
 def may_have_tests(suite, file, root):
