@@ -26,7 +26,7 @@ def main(*, folder, records, count, rounds):
     bodies = map(b"".join, batches(lines_of(records, count)))
     with running(ROOT, folder, "hazelcast") as side:
         report("ingestion", rate_of(count, lambda address: post_all(address, bodies, *NDJSON), side))
-        settle(side)
+        side.run("compact")  # Merging falls behind in an import, and would compete with the questions.
         report("peak MB of each node", peaks(side))
         side.run("down")
         side.up()

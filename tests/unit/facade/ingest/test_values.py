@@ -81,6 +81,14 @@ def test_a_spelled_number_is_found_compared_and_summed(http):
     assert SPELLINGS not in http.simulate_get("/v1/fields").text
 
 
+def test_a_stage_that_overwrites_a_spelled_number_shows_its_own_result(http):
+    http.simulate_post("/v1/messages", body='{"msg":"paid 7 coins","fields":{"amount":19.50}}')
+
+    [message] = http.simulate_get("/v1/messages", params={"q": '| extract "paid <amount> coins"'}).json["messages"]
+
+    assert "7" == message["fields"]["amount"]
+
+
 @pytest.mark.parametrize(
     ("members", "fields"),
     [
