@@ -82,7 +82,8 @@ def test_a_spelled_number_is_found_compared_and_summed(http):
 
 
 def test_a_stage_that_overwrites_a_spelled_number_shows_its_own_result(http):
-    http.simulate_post("/v1/messages", body='{"msg":"paid 7 coins","fields":{"amount":19.50}}')
+    body = '{"msg":"paid 7 coins","fields":{"amount":19.50}}'
+    http.simulate_post("/v1/messages", body=body, content_type="application/json")
 
     [message] = http.simulate_get("/v1/messages", params={"q": '| extract "paid <amount> coins"'}).json["messages"]
 
