@@ -241,10 +241,10 @@ class HttpServer:
         # Keep serving until no connection has been busy for QUIET_S, or until `drain_s` is over.
         ends_s = time.monotonic() + drain_s
         quiet_since_s = time.monotonic()
-        while (now_s := time.monotonic()) < min(ends_s, quiet_since_s + QUIET_S):
+        while time.monotonic() < min(ends_s, quiet_since_s + QUIET_S):
             self.scheduler.sleep(QUIET_S / 20)
             if any(connection.busy for connection in self.connections):
-                quiet_since_s = now_s
+                quiet_since_s = time.monotonic()  # read anew, because a request may have stalled the loop
         for connection in tuple(self.connections):
             connection.close()
         self.scheduler.sleep(0.0)  # The loop closes their sockets in its next turn.

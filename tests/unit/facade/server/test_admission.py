@@ -121,13 +121,19 @@ def test_a_request_that_fails_or_whose_client_has_left_gives_back_its_place(admi
     assert not admission.server.queue
 
 
-@pytest.mark.parametrize(("busy_s", "ended_s"), [(0.0, server_module.QUIET_S), (1.0, 1.2), (99.0, 3.0)])
-def test_a_stopping_server_waits_for_busy_connections_until_its_deadline(admission, monkeypatch, busy_s, ended_s):
+@pytest.mark.parametrize(
+    ("busy_s", "stall_s", "ended_s"),
+    [(0.0, 0.0, server_module.QUIET_S), (1.0, 0.0, 1.2), (1.0, 0.5, 1.2), (99.0, 0.0, 3.0)],
+)
+def test_a_stopping_server_waits_for_busy_connections_until_its_deadline(
+    admission, monkeypatch, busy_s, stall_s, ended_s
+):
+    """Also if a request first blocks the loop for `stall_s`."""
     clock, connection = ManualClock(), Mock()
     monkeypatch.setattr(server_module, "time", Mock(monotonic=clock))
 
     def sleep(seconds):
-        clock.now_s += seconds
+        clock.now_s = max(clock.now_s + seconds, stall_s)
         connection.busy = clock.now_s < busy_s
 
     admission.scheduler.sleep = sleep
