@@ -351,6 +351,7 @@ async def test_a_confirmed_size_limit_applies_at_once():
         assert 10 == cluster.count("debug")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_growing_topic_is_trimmed_at_once_unless_a_host_has_no_limit():
     """Its messages are young, and no minute passes. Another topic fails meanwhile."""

@@ -71,6 +71,7 @@ def started(path, own, *peers, draws="a"):
     return asyncio.run(start())
 
 
+@pytest.mark.slow
 def test_a_backup_keeps_the_id_in_its_cluster_and_forks_it_elsewhere(tmp_path):
     """Another cluster does not overwrite the backup."""
     assert FINAL == started(tmp_path / "a", profile(A, A)).held
@@ -94,6 +95,7 @@ def test_a_node_that_lists_only_itself_asks_the_peers_that_its_registry_lists(tm
     assert "b" == started(tmp_path / "a", profile(A, A), peer).held.text
 
 
+@pytest.mark.slow
 def test_a_journal_at_another_address_forgets_its_peers(tmp_path):
     """It would ask them for records, and those of an earlier version would send them."""
     started(tmp_path / "a", profile(A, A))
@@ -102,6 +104,7 @@ def test_a_journal_at_another_address_forgets_its_peers(tmp_path):
     assert started(tmp_path / "a", profile(B, B)).opened.in_sync is None
 
 
+@pytest.mark.slow
 def test_an_archive_belongs_to_its_family_and_to_a_cluster_that_has_its_records(tmp_path):
     """A journal that is restored from it is of that family."""
     (tmp_path / "bucket").mkdir()
@@ -116,6 +119,7 @@ def test_an_archive_belongs_to_its_family_and_to_a_cluster_that_has_its_records(
     assert "a.x" == started(tmp_path / "journal", own, draws="x").held.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "expected"), [((), "a.x"), (("--merge",), "b")])
 def test_a_backup_joins_another_cluster_only_if_it_is_told_to(tmp_path, options, expected):
     """As after the loss of all disks, when the cluster has started empty."""

@@ -50,6 +50,7 @@ def test_a_message_is_removed_when_it_is_old_by_every_clock(clocks_h, left):
     assert left == log_after(5, [300, 169, 2], clocks_h=clocks_h)
 
 
+@pytest.mark.slow
 def test_a_quiet_single_host_trusts_its_steady_clock():
     """No new message is needed to confirm the time."""
     assert [] == log_after(5, [300, 200], clocks_h=(0,))

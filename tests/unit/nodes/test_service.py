@@ -384,6 +384,7 @@ async def test_appends_are_refused_below_min_in_sync():
         assert isinstance(await one.node.handle(Read(after="", limit=1)), Page)
 
 
+@pytest.mark.slow
 async def test_a_failed_commit_is_an_error_until_commits_succeed_again():
     """The outcome of that append is unknown; later ones are refused with the reason until the disk works."""
     journal = FaultyJournal()
@@ -588,6 +589,7 @@ async def test_a_long_poll_without_a_message_ends_after_its_timeout(monkeypatch)
         assert 0.05 < loop.time() - began_s
 
 
+@pytest.mark.slow
 async def test_a_follower_that_is_far_behind_gets_a_page_at_a_time():
     """Each page says that there is more, except the last one."""
     async with on() as one:
@@ -608,6 +610,7 @@ async def test_a_follower_that_is_far_behind_gets_a_page_at_a_time():
         assert 2_001 == reached
 
 
+@pytest.mark.slow
 async def test_a_restarted_node_has_a_new_incarnation():
     """Its messages are still there, and the sequence of new ones begins at one again."""
     tables, origins, (address,) = MemoryTables(), [], free_addresses(1)

@@ -104,6 +104,7 @@ def test_for_delay_and_new_mean_the_same_as_options_and_in_a_file(run, tmp_path)
     assert "unchanged a\nunchanged b\n" == run("apply", file)[1]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("client")
 @pytest.mark.parametrize(
     ("query", "hint"),
@@ -129,6 +130,7 @@ def test_add_names_the_jobs_that_an_absence_watches_and_those_that_have_stopped(
     assert "already stopped" in run("add", "b", "job=dead", "--absent", "26h", "--notify", "ops")[1]
 
 
+@pytest.mark.slow
 def test_the_query_of_a_rule_may_begin_with_a_minus(run, client):
     """As that of a search may."""
     assert 0 == run("add", "a", "-cron level>=error", "--notify", "ops")[0]
@@ -424,6 +426,7 @@ def test_a_value_beside_the_rules_of_a_file_is_refused(tmp_path):
     assert "not a file of rules" in str(run_scripted(alerts_command, ["apply", file]).exception)
 
 
+@pytest.mark.slow
 def test_all_mistakes_of_a_file_are_named_and_a_refusal_is_their_cause(tmp_path):
     (file := tmp_path / "rules.toml").write_text(f'[alerts.a]\n{RULE}[alerts."b/c"]\n{RULE}')
     refusal = RefusedError(401, "no token")

@@ -106,6 +106,7 @@ def test_patterns_lists_the_kinds_and_those_that_are_new(run):
     assert {"request <*>": "9"} == kinds("--top", 1)
 
 
+@pytest.mark.slow
 def test_compare_names_the_customer_whose_error_rate_rose(shop, run):
     def record(number):
         fails = number % 7 < (6 if number >= 140 and number % 4 == 0 else 1)
@@ -157,6 +158,7 @@ def test_erase_removes_only_the_named_message(shop, run):
     run("get", secret.id, code=1)
 
 
+@pytest.mark.slow
 def test_erase_by_query_needs_consent_and_keeps_to_its_limit(shop, run):
     with Client(shop, topic="other") as client:
         client.send_many(["doomed one", "doomed two", "doomed-looking but spared"])
@@ -169,6 +171,7 @@ def test_erase_by_query_needs_consent_and_keeps_to_its_limit(shop, run):
     assert ["doomed-looking but spared"] == texts(run("read", "doomed", "-o", "ndjson"))
 
 
+@pytest.mark.slow
 def test_the_python_client_keeps_to_the_time_range_and_the_topic(shop):
     minutes_2_and_3 = {"since": MINUTE_2, "until": MINUTE_4}
     with Client(shop) as client:

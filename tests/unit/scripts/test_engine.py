@@ -66,6 +66,7 @@ def test_a_plain_installation_runs_embedded_without_a_warning(machine, has_java)
         assert [] == machine.warnings
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["", PEERS])
 def test_hazelcast_comes_with_the_extra_unless_the_other_engine_is_named(machine, options):
     """Each start chooses anew, alone or in a cluster, as in 0.4.0."""
@@ -98,6 +99,7 @@ def test_a_host_whose_java_was_missing_returns_to_hazelcast(machine):
     assert "hazelcast" == machine.start()
 
 
+@pytest.mark.slow
 def test_a_host_that_was_told_to_run_embedded_no_longer_waits_for_java(machine):
     machine.has_extra = True
     machine.start()

@@ -42,6 +42,7 @@ def texts(client):
     return [message.text for message in client.read()]
 
 
+@pytest.mark.slow
 def test_a_script_learns_where_a_number_matches_and_erases_at_most_its_limit(url, client):
     refused = threefold("erase", "--url", url, "--query", "4711", "--yes", "--at-most", 6)
     assert refused.returncode == 1

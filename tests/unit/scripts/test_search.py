@@ -95,6 +95,7 @@ def test_keys_are_distinct_and_compress():
     assert len(zlib.compress("".join(keys).encode())) < 4 * len(keys)
 
 
+@pytest.mark.slow
 def test_a_forked_process_has_other_keys():
     """Otherwise its messages would be taken for retries of its parent's."""
     program = (

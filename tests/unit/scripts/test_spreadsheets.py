@@ -33,6 +33,7 @@ def test_only_what_could_run_is_guarded(text, expected):
     assert expected == guarded(text)
 
 
+@pytest.mark.slow
 def test_no_cell_is_a_formula_wherever_a_spreadsheet_splits_the_lines():
     texts = [f"{text}SUM(1)" for text in TEXTS]
     write_csv(stream := io.StringIO(), ["=name", "a;@name"], [[text, text] for text in texts])

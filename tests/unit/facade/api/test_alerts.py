@@ -289,6 +289,7 @@ def test_a_rule_shows_what_the_evaluator_reports(api):
     assert listed["alerts"][0]["error"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_few_ranges")
 def test_the_preview_tells_how_often_a_rule_would_have_fired(api):
     """It covers the last day, and stores nothing."""
@@ -351,6 +352,7 @@ def test_the_preview_warns_of_grouping_by_a_field_that_no_message_has(api, monke
         assert hint.startswith(expected), members
 
 
+@pytest.mark.slow
 def test_a_preview_that_stops_early_says_how_far_it_came(api, monkeypatch):
     """It covers the latest part of the day, and is exact there."""
     start_ms = ids.now_ms() // 1_000 * 1_000 - 1_100_000
@@ -363,6 +365,7 @@ def test_a_preview_that_stops_early_says_how_far_it_came(api, monkeypatch):
     assert 100 == len(answer["firings"]) < answer["notifications"] == answer["matches"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_few_ranges")
 def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fired(api):
     edge_ms = ids.now_ms() // HOUR_MS * HOUR_MS - 2 * HOUR_MS
@@ -545,6 +548,7 @@ def test_a_group_that_fires_stays_watched_when_its_rule_changes(api):
     assert "warning" not in api("PUT", "/a", changed).json
 
 
+@pytest.mark.slow
 def test_a_longer_absence_looks_for_groups_again(api):
     api("PUT", "/a", ABSENCE | {"absent": "5m"})
     api("PUT", "/a", ABSENCE)
@@ -552,6 +556,7 @@ def test_a_longer_absence_looks_for_groups_again(api):
     assert api.entries()["a"].revision
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hours_ago", "warning"), [(1, ""), (72, "Already overdue"), (999, "Nothing has matched")])
 @pytest.mark.usefixtures("_few_ranges")
 def test_a_new_absence_without_groups_warns_if_its_job_has_stopped(api, hours_ago, warning):
@@ -564,6 +569,7 @@ def test_a_new_absence_without_groups_warns_if_its_job_has_stopped(api, hours_ag
     assert bool(shown) == bool(warning)
 
 
+@pytest.mark.slow
 def test_a_retirement_is_listed_for_a_week(api, monkeypatch):
     api("PUT", "/hosts", {"query": "alive", "notify": ["ops"], "absent": "1h", "by": "host"})
     api("POST", "/hosts/retire", {"group": {"host": "old"}})
@@ -622,6 +628,7 @@ def test_a_rule_warns_of_recent_values_that_it_cannot_compare(api, rule):
     assert '"3.000, 0.020"' in api("GET", "/a").json["warning"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_few_ranges")
 def test_a_preview_warns_of_values_that_its_table_skips(api):
     api.system.store([Message(ids.first_id(ids.now_ms() - HOUR_MS), "retried", '{"upstream_time":"3.000, 0.020"}')])
@@ -709,6 +716,7 @@ def test_a_group_is_retired_until_it_has_a_later_match():
     assert not watch.is_retired(("db",), 5)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_few_ranges")
 def test_a_preview_lists_the_latest_firings_in_order_and_counts_all(api, monkeypatch):
     monkeypatch.setattr(preview, "LISTED_FIRINGS", 2)

@@ -89,6 +89,7 @@ def log(tmp_path):
     made.system.scheduler.close()
 
 
+@pytest.mark.slow
 def test_a_preview_erases_nothing_and_its_confirmation_no_later_message(log):
     """The record has the token, the topics and the number, and appears in no read of messages."""
     preview = log.post().json
@@ -107,6 +108,7 @@ def test_a_preview_erases_nothing_and_its_confirmation_no_later_message(log):
     assert [("complete", "root", ["default", "web"], 7, 7)] == log.records()
 
 
+@pytest.mark.slow
 def test_a_confirmation_does_not_cover_another_request_or_a_backfill(log):
     """Neither does that of a preview without matches."""
     confirmation, of_nothing = log.post().json["confirmation"], log.post(query="user=eve").json["confirmation"]
@@ -155,6 +157,7 @@ def test_a_request_that_may_be_a_mistake_erases_nothing(log):
     assert [] == log.records()
 
 
+@pytest.mark.slow
 def test_a_broad_query_is_confirmed_by_its_preview(log):
     """The preview says that it is broad."""
     preview = log.post(query="-user=bob").json
@@ -401,11 +404,13 @@ def test_the_list_of_erasures_has_pages_with_the_newest_first(log):
     assert last["next"] is None
 
 
+@pytest.mark.slow
 def test_an_erasure_gives_back_its_stream(log):
     for _ in range(5):  # one more than the facade has
         assert 200 == log.post(query="user=eve", confirm=True).status_code
 
 
+@pytest.mark.slow
 def test_late_matches_stop_an_erasure_of_several_pages_at_the_confirmed_number(log, monkeypatch):
     confirmation = log.post().json["confirmation"]
     pages = erasures._pages

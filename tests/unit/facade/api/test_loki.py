@@ -56,6 +56,7 @@ def filled(system):
     return system.http(topics=["audit"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("direction", ["forward", "BACKWARD"])
 def test_paging_by_the_times_of_lines_returns_each_once(system, http, direction):
     """Many lines share a millisecond, as in Grafana's context view of a burst."""
@@ -118,6 +119,7 @@ def test_a_wrong_request_is_told_why(http, path, given, named):
     assert named in response.json["message"]
 
 
+@pytest.mark.slow
 def test_lists_have_what_the_selected_lines_have(filled):
     assert ["host", "job", "service_name", "unit"] == get(filled, "labels").json["data"]
     assert ["host", "job", "service_name"] == get(filled, "labels", query=WEB).json["data"]
@@ -184,6 +186,7 @@ def test_the_deadline_ends_the_wait_behind_costly_queries(filled, monkeypatch):
     assert "timed out" in response.json["message"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "query"),
     [
@@ -258,6 +261,7 @@ def test_an_answer_that_is_empty_for_lack_of_a_parser_says_so(http, query, has_w
     assert has_warning == ("needs a parser" in get(http, "query_range", query=query).text)
 
 
+@pytest.mark.slow
 def test_a_count_skips_a_value_that_is_no_number_also_in_a_line_with_another_error(http):
     push(http, [(10**9, "took=abc"), (2 * 10**9, "took=2s")])
 

@@ -44,6 +44,7 @@ def shop(http):
     return http
 
 
+@pytest.mark.slow
 def test_show_context_finds_the_neighbours_in_the_stream(shop):
     """Grafana asks for the labels at the line's millisecond, and selects by those that the line has."""
     [stream] = get(shop, "query_range", query=f'{TILL} |= "sale 5"', step="20000ms")["data"]["result"]
@@ -60,6 +61,7 @@ def test_show_context_finds_the_neighbours_in_the_stream(shop):
     assert ["sale 5", "sale 6"] == neighbours(start=moment, end=moment + 7_200 * S, direction="forward")
 
 
+@pytest.mark.slow
 def test_a_list_at_a_moment_serves_the_five_minutes_for_which_grafana_keeps_it(shop):
     moment = {"start": BEGIN + 299 * S, "end": BEGIN + 299 * S}
 
@@ -69,6 +71,7 @@ def test_a_list_at_a_moment_serves_the_five_minutes_for_which_grafana_keeps_it(s
     assert [] == get(shop, "labels", start=BEGIN + 300 * S, end=BEGIN + 300 * S)["data"]
 
 
+@pytest.mark.slow
 def test_the_size_of_a_query(shop):
     assert {"streams": 2, "chunks": 2, "bytes": 66, "entries": 11} == get(shop, "index/stats", query=TILL)
     assert {0} == set(get(shop, "index/stats", query='{app="none"}').values())

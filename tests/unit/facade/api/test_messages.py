@@ -146,6 +146,7 @@ def test_a_long_log_is_read_page_by_page_whole_and_in_order(system, http, count)
     assert [entry.msg for entry in entries] == http.simulate_get("/facade").json["logs"]
 
 
+@pytest.mark.slow
 def test_a_node_that_dies_during_a_read_is_replaced_for_the_next_page():
     """A stream survives the death of the node that it reads from."""
     system = dying_system(NODES[0])
@@ -155,6 +156,7 @@ def test_a_node_that_dies_during_a_read_is_replaced_for_the_next_page():
     assert NODES[1] in system.attempts()
 
 
+@pytest.mark.slow
 def test_the_connection_breaks_when_all_nodes_die_during_a_read():
     """A response that cannot be finished must not look complete."""
     system = dying_system(*NODES)
@@ -238,6 +240,7 @@ def test_a_time_range_is_read(system, http):
         assert expected == [one["msg"] for one in found]
 
 
+@pytest.mark.slow
 def test_the_whole_log_is_streamed_as_lines(system, http, streams):
     """There is one JSON object per line, page after page, from either end; each stream is released at its end."""
     entries = store_messages(system, 2_345)
@@ -360,6 +363,7 @@ def test_another_member_becomes_a_field(http, path):
     assert {"level": "error"} == http.simulate_get("/v1/messages").json["messages"][0]["fields"]
 
 
+@pytest.mark.slow
 def test_pages_and_lines_can_be_searched(http):
     """With bounds, an order and a cursor, which keeps the search."""
     for number in range(10):

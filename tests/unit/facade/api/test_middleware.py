@@ -55,6 +55,7 @@ def test_every_response_says_where_its_time_went(system, http):
     assert timings[0]["registry"] > 0 < timings[-1]["node"]  # all nodes were tried
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("broken", "how", "message"),
     [

@@ -169,6 +169,7 @@ def test_events_can_be_searched(system, subscriptions):
     chunks.close()
 
 
+@pytest.mark.slow
 def test_a_page_of_a_search_is_filled_until_its_deadline(system):
     """A node scans for a limited time, so one page may need several scans, and ends with a cursor if it is not full."""
     entries = [Message(ids.new_id(), f"disk {number}") for number in range(1_000)]
@@ -231,6 +232,7 @@ async def ended_scan(cursor, request):
     return Page(entries=(), next=None if request.after == cursor else cursor, node="a:1")
 
 
+@pytest.mark.slow
 def test_a_page_of_a_search_is_limited_in_bytes(system):
     """It ends with the message that reaches the limit."""
     entries = [system.store_message("x" * 60_000) for _ in range(40)]

@@ -186,6 +186,7 @@ def test_each_role_applies_only_in_its_own_topics():
     assert {Scope.READ: None, Scope.WRITE: ("audit", ""), Scope.ADMIN: ("audit",)} == topics
 
 
+@pytest.mark.slow
 def test_a_reader_saves_a_search_that_only_its_owner_and_admins_of_its_topics_may_change(http, signed_in):
     def send(method, headers, name="bobs"):
         body = {"query": "disk", "owner": "user eve"}

@@ -286,6 +286,7 @@ def live():
     return system, feed
 
 
+@pytest.mark.slow
 def test_followers_that_share_a_reader_get_their_own_topics(live):
     """Each gets each of its messages once."""
     system, feed = live

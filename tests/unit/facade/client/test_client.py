@@ -232,6 +232,7 @@ class RefusingNode(MemoryNode):
         return STARTING if self.address in self._refusing else await super().append(request)
 
 
+@pytest.mark.slow
 def test_a_node_that_is_starting_is_passed_over():
     """A refusal is no unknown outcome: the next node is asked, and without one the message is not stored."""
     refusing = {*NODES}

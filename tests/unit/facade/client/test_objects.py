@@ -79,6 +79,7 @@ def test_the_highest_version_counts_in_any_order_of_arrival(client):
     assert () == client.page("").entries
 
 
+@pytest.mark.slow
 def test_compaction_keeps_objects_recent_tombstones_and_unknown_members(client):
     expired = ids.first_id(ids.now_ms() - KEEP_MS - 1_000)
     of_later_release = f'{{"type":"note","name":"old","version":"{expired}","text":"kept","pinned":true}}'
@@ -93,6 +94,7 @@ def test_compaction_keeps_objects_recent_tombstones_and_unknown_members(client):
     assert len(stored(client)) < 10
 
 
+@pytest.mark.slow
 def test_a_removal_during_a_compaction_wins_over_the_copy(client, monkeypatch):
     put(client, "a", "copied")
     removal = Note("a", new_version(objects.read(client, NOTES, Timing())["a"]), None)

@@ -232,6 +232,7 @@ def test_a_batch_loses_only_its_records_from_the_future(system, ahead, dead):
     assert len(system.attempts()) < 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cut", "behind_s", "error"),
     [((), None, UnavailableError), (NODES[1:2], None, OutcomeUnknownError), (NODES[:1], 300, OutcomeUnknownError)],
@@ -253,6 +254,7 @@ def test_a_write_that_failed_is_unknown_only_if_an_attempt_got_no_answer(system,
     assert system.now_s <= 10.0
 
 
+@pytest.mark.slow
 def test_batches_of_several_topics_lose_only_what_is_ahead_of_the_nodes(system):
     """They share one packed request, and each accepted message keeps its topic when that request is divided."""
     set_clocks_behind(system, 300, 300, 300)

@@ -111,6 +111,7 @@ def test_only_the_value_is_replaced(text, masked):
     assert record.text == masked.replace("#", "[masked]")
 
 
+@pytest.mark.slow
 def test_a_value_is_masked_in_any_syntax_within_any_wrappers():
     syntaxes = (
         *("password=$", 'token="$"', "password: $", "--password $", "<password>$</password>", "/reset/$"),
@@ -207,6 +208,7 @@ def test_a_retry_of_a_masked_message_is_a_replay(http):
     assert first == second
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("secret", [b"4111 1111 1111 1111", b'password="a s3cr3t b s3cr3t"', b'"token": [1, "s3cr3t"]'])
 def test_the_collector_cuts_no_value_in_two(system, http, secret):
     data = b"word " * 6 + secret + b" word" * 30 + b"\n"

@@ -223,6 +223,7 @@ def test_an_array_may_be_sent_as_lines(body):
     assert [("a", ""), ("b", ""), ("c", "")] == read(NDJSON, body, MemberNames("log"))
 
 
+@pytest.mark.slow
 def test_records_are_limited_by_their_bytes():
     """A shipper cannot send them in smaller batches."""
     assert 15_000 == len(read(NDJSON, b'{"log":"a"}\n' * 15_000, MemberNames("log")))

@@ -189,6 +189,7 @@ def test_an_exporter_of_protobuf_gets_protobuf(http):
     assert ["a"] == http.simulate_get("/facade").json["logs"]
 
 
+@pytest.mark.slow
 def test_an_exporter_tries_again_when_no_node_confirmed(system, http):
     """503 is what exporters retry."""
     for node in NODES:

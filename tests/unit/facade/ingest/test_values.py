@@ -68,6 +68,7 @@ def test_no_decimal_is_respelled():
         assert text == json_of(number(text))
 
 
+@pytest.mark.slow
 def test_a_spelled_number_is_found_compared_and_summed(http):
     """Beside ordinary numbers in the same field."""
     body = "".join(f'{{"msg":"paid","fields":{{"amount":{amount}}}}}' for amount in ("19.50", "1e3", "0.5"))

@@ -264,6 +264,7 @@ def test_the_expression_of_an_empty_variable_matches_every_value(expression):
     assert 1 == len(found(f'{{app="shop"}} | json | level=~"{expression}"', pushed([ORDER])))
 
 
+@pytest.mark.slow
 def test_the_labels_of_an_oversized_stream_are_cut_alike_for_each_line():
     labels = {f"k{number}": "v" for number in range(6_000)}
     first, second = map(restored, pushed(["a", "b"], labels))

@@ -58,6 +58,7 @@ def test_each_mistake_names_its_file_and_nothing_prompts_or_waits(tmp_path):
             load(certificate, key)
 
 
+@pytest.mark.slow
 def test_a_chain_and_the_key_may_share_one_file(tmp_path):
     """The expiry is that of the first certificate."""
     root = issue(tmp_path / "root", days=900)
@@ -70,6 +71,7 @@ def test_a_chain_and_the_key_may_share_one_file(tmp_path):
         assert 30 == round((load(file, file).expires_s - time.time()) / DAY_S)
 
 
+@pytest.mark.slow
 def test_the_old_pair_stays_until_both_files_are_replaced(tmp_path, logged):
     """A mismatch that lasts is a warning, once in the log; so are missing files."""
     old, new = issue(tmp_path / "old"), issue(tmp_path / "new")

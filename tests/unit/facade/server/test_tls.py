@@ -108,6 +108,7 @@ def test_large_bodies_and_pipelined_requests_arrive_whole(serving, version):
     assert [b"https"] * 100 == others
 
 
+@pytest.mark.slow
 def test_older_versions_of_tls_get_an_alert(serving):
     """So the client can say what is wrong."""
     with serving(hello) as running:
@@ -146,6 +147,7 @@ def test_a_client_tells_the_mistakes_with_tls_apart(serving):
     assert not any(error.may_be_stored for error in errors)
 
 
+@pytest.mark.slow
 def test_a_client_learns_that_its_body_is_too_large(serving, pair):
     """The server refuses it while the client still sends."""
     limits = Limits(message_bytes=1_024, body_bytes=1_024, batch_bytes=1_024)

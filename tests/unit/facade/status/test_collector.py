@@ -364,6 +364,7 @@ def test_a_slow_node_is_waited_for_only_until_its_first_report():
         eventually(lambda: messages() > [1])
 
 
+@pytest.mark.slow
 def test_without_requests_the_nodes_of_a_healthy_cluster_are_rarely_asked(cluster):
     """A change of the registries' lists is an event within a second, and so is the recovery."""
 

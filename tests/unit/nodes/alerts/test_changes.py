@@ -54,6 +54,7 @@ async def test_each_query_gets_the_records_of_its_time(crash_after, monkeypatch)
         assert 1 == len([*RULES.decode(message.msg for message in world.logs["c"].between(internal=True))])
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_change_just_before_a_match_gets_the_records_after_it(monkeypatch):
     """The evaluator has read the topic, and the old query passes the change."""
@@ -74,6 +75,7 @@ async def test_a_change_just_before_a_match_gets_the_records_after_it(monkeypatc
         assert sorted(posted) == reported(world)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_query_that_cannot_be_evaluated_does_not_block_its_correction():
@@ -201,6 +203,7 @@ async def test_an_earlier_threshold_does_not_count_the_records_after_the_change(
         assert fired == [one.count for one in made if one.occasion is Occasion.FIRING]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_content_names_the_query_and_topics_of_its_matches():

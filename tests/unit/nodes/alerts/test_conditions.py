@@ -89,6 +89,7 @@ async def test_a_burst_stays_whole_if_its_sender_lags_or_its_rule_is_edited(age_
         assert 24 == sent(world, "resolved")[0].count
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_stream_of_late_records_does_not_hold_up_a_newer_late_burst(monkeypatch):
@@ -103,6 +104,7 @@ async def test_a_stream_of_late_records_does_not_hold_up_a_newer_late_burst(monk
         assert {"db": ["firing"]} == world.told("r")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_group_is_retired_and_returns_beside_constant_queries_and_a_wrong_clock(monkeypatch):
     monkeypatch.setattr(tables.Tables, "_rest", lambda _self: sleep(0.3))
@@ -153,6 +155,7 @@ async def test_an_absence_watches_a_group_that_has_stopped_just_before_it(earlie
         assert {"db": ["firing"]} == world.told("r")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_computed_row_fires_with_its_values_reminds_and_is_ended_by_late_records():
@@ -299,6 +302,7 @@ async def test_an_absence_warns_of_groups_that_it_cannot_watch(monkeypatch):
         assert "divide them" in world.report("r").error
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_rule_reports_the_values_that_its_last_window_with_messages_has_skipped():

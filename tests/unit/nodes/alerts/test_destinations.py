@@ -604,6 +604,7 @@ def test_https_is_verified(pair, tmp_path):
     assert 0 == len(misnamed.requests)
 
 
+@pytest.mark.slow
 def test_an_email_is_plain_text_with_the_id_as_message_id():
     """No text makes a header, ends the message, or exceeds the length of a line."""
     contents = [largest(text) for text in TEXTS[:4]]

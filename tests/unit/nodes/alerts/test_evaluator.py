@@ -278,6 +278,7 @@ async def test_the_warning_of_a_rule_quotes_no_value_because_an_erasure_could_no
         assert "private" not in term.report.caveats.warning
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_erasure_ends_the_group_only_in_the_rule_whose_matches_are_all_gone():
     world = world_with(by="user", above=0, window="1h")
@@ -294,6 +295,7 @@ async def test_an_erasure_ends_the_group_only_in_the_rule_whose_matches_are_all_
     assert {"ann": ["firing"]} == world.told("other")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_retired_group_is_no_longer_watched():
     world = world_with(by="host", absent="1s")

@@ -69,6 +69,7 @@ async def test_waiting_notifications_go_to_the_destination_that_replaces_a_dead_
         assert not world.report("payments").pending
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_two_days_without_power_do_not_use_up_the_retries():
@@ -173,6 +174,7 @@ async def test_an_edit_resolves_no_dead_host():
         assert {"db": ["firing"], "old": ["firing", "unwatched"]} == world.told("heartbeat")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_each_of_many_hosts_that_stop_is_reported():

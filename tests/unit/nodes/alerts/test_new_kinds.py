@@ -97,6 +97,7 @@ async def test_names_are_one_kind_but_another_trouble_is_not(pause_s, expected):
         assert [*expected, "boom for user deadlock today"] == told(world)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_one_text_with_another_cause_is_another_kind_wherever_its_stack_trace_is():
@@ -117,6 +118,7 @@ async def test_one_text_with_another_cause_is_another_kind_wherever_its_stack_tr
         assert {"TypeError: x is null"} == {value["cause"] for value in values}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_the_class_of_a_cause_is_no_word_that_varies():
@@ -157,6 +159,7 @@ def test_the_variants_of_a_text_are_reported_at_most_twice(rounds, expected):
     assert expected == templates
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_late_record_that_arrives_while_the_past_is_read_is_new(monkeypatch):
@@ -176,6 +179,7 @@ async def test_a_late_record_that_arrives_while_the_past_is_read_is_new(monkeypa
         assert ["boom"] == told(world)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_import_reports_nothing_but_teaches_and_a_late_record_is_reported():
@@ -215,6 +219,7 @@ async def test_a_restart_neither_repeats_nor_loses_a_kind(monkeypatch, digests):
         assert ["boom (late)", "boom, waiting", "boom: told"] == sorted(told(world))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_kind_stays_known_when_retention_has_removed_it():
@@ -230,6 +235,7 @@ async def test_a_kind_stays_known_when_retention_has_removed_it():
         assert ["boom again"] == told(world)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_changed_rule_reports_what_waits_and_learns_the_past_of_its_new_query():
@@ -246,6 +252,7 @@ async def test_a_changed_rule_reports_what_waits_and_learns_the_past_of_its_new_
         assert ["boom", "crash again"] == told(world)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_no_erased_text_is_sent_or_stays_stored():
@@ -282,6 +289,7 @@ async def test_after_an_upgrade_that_changes_the_forms_the_log_tells_what_is_old
         assert ["boom again"] == told(world)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_rule_learns_only_from_its_topics():
@@ -307,6 +315,7 @@ async def test_release_0_4_0_can_read_all_that_is_stored():
         assert '"kind":"new"' not in stored
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_flood_is_one_summary_that_counts_every_kind_also_at_a_webhook(monkeypatch):

@@ -60,6 +60,7 @@ async def test_a_webhook_gets_a_request_for_each_group(delay_s, hosts):
     assert len(world.receivers.attempts["ops"]) == hosts + 10
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_mute_stops_a_flood_of_single_requests_at_once():
     world = world_with_rule(**ABSENT)
@@ -180,6 +181,7 @@ async def test_a_new_destination_learns_what_fires_and_that_the_rule_is_removed(
     assert [("a", "firing"), ("b", "firing"), ("b", "resolved"), ("a", "unwatched")] == heard(world)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_alertmanager_keeps_hearing_what_fires_after_a_takeover_and_during_a_mute():
     world = world_with_rule(**ABSENT)
@@ -196,6 +198,7 @@ async def test_alertmanager_keeps_hearing_what_fires_after_a_takeover_and_during
     assert [("a", "firing")] * 2 == heard(world)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_state_is_repeated_once_if_two_evaluators_have_contradicted_each_other():
     world = world_with_rule(**ABSENT)
@@ -276,6 +279,7 @@ async def test_a_changed_destination_does_not_inherit_the_pause_of_the_old_one()
     assert [("a", "firing")] == heard(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "status", "attempts"),
     [("webhook", 503, 7), ("webhook", 500, 7), ("webhook", 400, 12), ("ntfy", 429, 3), ("discord", 404, 1)],
@@ -329,6 +333,7 @@ async def test_one_message_that_always_gets_an_internal_error_does_not_lengthen_
     assert heard(world) == [("b", "firing")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("scope", "groups"), [(FailureScope.MESSAGE, 3), (FailureScope.UNKNOWN, 3)])
 @in_virtual_time
 async def test_refused_messages_are_retried_in_one_pause_which_does_not_hold_a_new_one(scope, groups):
@@ -401,6 +406,7 @@ async def test_a_destination_that_has_refused_everything_gets_each_state_in_orde
     assert [occasion for host, occasion in heard(world) if host == "0"] == ["firing", "resolved"]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_trickle_of_refused_messages_delays_no_good_one():
     world = world_with_rule()

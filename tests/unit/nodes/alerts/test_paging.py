@@ -291,6 +291,7 @@ async def test_an_erased_group_ends_at_an_alertmanager_that_its_rule_has_just_dr
     assert requests(world, "alertmanager") == ["open", "end"]
 
 
+@pytest.mark.slow
 @KINDS
 @in_virtual_time
 async def test_a_successor_ends_an_alert_that_its_predecessor_has_opened_but_could_not_store(kind):
@@ -308,6 +309,7 @@ async def test_a_successor_ends_an_alert_that_its_predecessor_has_opened_but_cou
         assert ["open", "event", "end"] == requests(world, kind)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_alert_that_the_other_side_of_a_split_has_sent_again_is_ended_again():
     world = world_with_pager("alertmanager")

@@ -50,6 +50,7 @@ async def test_each_match_is_reported_once_and_soon():
         assert posted == report.history[0].notification.ids[0]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_takeover_and_handover_repeat_nothing_that_was_stored():
     """What a cooldown has gathered survives the death of two hosts, and their return."""
@@ -112,6 +113,7 @@ async def test_deliveries_about_earlier_topics_are_counted_apart():
         assert 1 == world.report("r").hidden_pending
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_host_that_starts_does_not_evaluate_beside_another():
     """It does not know the others at first. If they stay away, it evaluates alone."""
@@ -257,6 +259,7 @@ async def test_a_dead_destination_delays_no_other_and_loses_no_count():
         assert first not in [line.id for line in receivers.received["ops"][0].lines]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_delivery_is_retried_with_back_off_and_then_given_up(monkeypatch):
@@ -359,6 +362,7 @@ async def test_the_topic_stays_small_and_keeps_every_rule(monkeypatch):
         assert ledger.HISTORY == len(world.report("r").history)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_absence_goes_by_the_clock_but_not_while_the_rule_cannot_read():
@@ -545,6 +549,7 @@ async def test_a_commit_counts_when_it_is_complete_also_across_a_compaction(monk
     assert "p" == (await read()).progress(entry).position
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_what_was_gathered_survives_a_change_of_the_query_and_a_crash():
     """The successor cannot find these matches again, because it has only the new query."""
@@ -597,6 +602,7 @@ async def test_a_slow_destination_serves_every_rule_and_group_during_a_flood():
         assert {(), *((site,) for site in sites)} == groups
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_waiting_notification_keeps_the_names_of_its_group():
     """The rule gets other dimensions while its destination is down."""
@@ -714,6 +720,7 @@ async def test_an_evaluator_stops_while_its_wait_for_the_log_ends():
         assert [] == world.evaluators()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_source_that_cannot_be_read_does_not_stop_the_rules(monkeypatch):
@@ -740,6 +747,7 @@ async def test_a_source_that_cannot_be_read_does_not_stop_the_rules(monkeypatch)
         assert 3 == world.receivers.counted()
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_match_that_is_refused_as_too_costly_is_retried_without_a_restart(monkeypatch):
     """A restart of the evaluator would forget which deliveries are done, and pause all rules."""

@@ -76,6 +76,7 @@ async def test_a_mute_by_the_release_keeps_the_options_that_it_does_not_know():
             assert changed == RuleTable([*texts, RULES.encode(changed)]).entries["r"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_computed_rule_works_without_its_stored_plan():

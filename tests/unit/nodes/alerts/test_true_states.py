@@ -184,6 +184,7 @@ async def test_an_edit_keeps_the_lateness_of_a_group_that_is_about_to_fire():
         assert {"lb": ["firing"]} == world.told("r")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_rule_lags_only_for_as_long_as_its_window_has_been_due(monkeypatch):
@@ -338,6 +339,7 @@ async def test_an_edit_leaves_a_half_filled_late_window_to_the_new_rule():
         assert "firing" == changes(world)["stops"][0]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_edit_just_after_the_end_of_a_window_does_not_skip_it():
@@ -412,6 +414,7 @@ async def test_a_window_that_fills_in_the_middle_of_a_finished_burst_is_not_repo
         assert not world.told("r")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_edit_does_not_revive_a_host_whose_clock_was_once_ahead():
@@ -502,6 +505,7 @@ async def test_a_sender_that_ships_batches_stays_alive_when_its_clock_is_set_bac
         assert not world.told("r")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_sender_whose_clock_is_set_back_stays_alive():
@@ -526,6 +530,7 @@ async def test_a_late_sender_that_an_edit_adds_gets_time_to_show_that_it_is_aliv
         assert not world.told("r")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_absence_follows_the_present_duration_of_its_rule():
@@ -550,6 +555,7 @@ async def test_a_new_rule_reports_a_job_that_is_already_overdue():
         assert {"": ["firing"]} == world.told("r")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_window_whose_matches_are_erased_no_longer_fires():

@@ -118,6 +118,7 @@ def test_a_live_stream_has_the_matches():
         assert letters_of(filter(Matcher(search).matches, MESSAGES.values())) == FINDS[query], query
 
 
+@pytest.mark.slow
 def test_unsealed_rows_have_the_matches():
     batch = MessageBatch(list(MESSAGES.values()))
     for query, search in SEARCHES.items():

@@ -100,6 +100,7 @@ def test_each_word_and_each_other_term_costs_a_look_up(query, cost):
     assert pruning.cost_of(search_of(query)) == cost
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", [nullcontext, as_in_0_3_0])
 async def test_a_search_learns_nothing_that_hides_a_match_from_the_next_one(release):
     with release():

@@ -4,6 +4,7 @@ import asyncio
 from contextlib import closing
 
 import pyarrow as pa
+import pytest
 
 from common import ids
 from common.protocol.content import Message, canonical
@@ -35,6 +36,7 @@ def test_a_word_is_found_in_every_slice_of_a_large_column():
     assert not searching.matching(batch, Search("end0x")).true_count
 
 
+@pytest.mark.slow
 def test_every_value_of_an_indexed_field_is_found(tmp_path):
     """In any case, and also by a pattern that is costly enough to split row groups."""
     values = [*(f"Trace-{number}" for number in range(5)), "Straße", 1.0, 2**70, True]

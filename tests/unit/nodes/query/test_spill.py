@@ -67,6 +67,7 @@ def test_a_spilled_table_takes_no_memory_of_arrow(tmp_path, monkeypatch):
     assert pa.total_allocated_bytes() - before_bytes < table.nbytes / 10
 
 
+@pytest.mark.slow
 def test_a_full_disk_refuses_only_the_table_that_needs_it(rows_of, monkeypatch):
     monkeypatch.setattr(spill, "FREE_BYTES", 2**62)
 
@@ -75,6 +76,7 @@ def test_a_full_disk_refuses_only_the_table_that_needs_it(rows_of, monkeypatch):
         rows_of(SMALL, TOP_URLS)
 
 
+@pytest.mark.slow
 def test_an_answer_that_does_not_fit_is_refused_with_advice(rows_of):
     with pytest.raises(TableLimitError, match="limit 1000"):
         rows_of(SMALL, "| stats count() by url")

@@ -165,6 +165,7 @@ async def test_reads_equal_those_of_a_log_with_only_the_requested_topics(journal
             assert with_topics(sorted(shown)) == with_topics(await journal.get(kept, topics))
 
 
+@pytest.mark.slow
 async def test_only_retention_in_its_own_topics_tells_a_reader_of_a_loss(journal):
     """Also when no message of the topic is left, and only once."""
     rng = random.Random(0)

@@ -96,6 +96,7 @@ async def test_a_replica_copies_the_messages_that_its_journal_lacks():
         assert sorted([*old, *many]) == sorted(second.journal.tables.entries.values())
 
 
+@pytest.mark.slow
 async def test_a_copied_message_keeps_its_topic():
     """Internal topics are compared, too."""
     async with on() as (first, second):
@@ -106,6 +107,7 @@ async def test_a_copied_message_keeps_its_topic():
         assert sorted(lost) == await messages_in(second.journal)
 
 
+@pytest.mark.slow
 async def test_each_of_two_replicas_copies_what_it_lacks():
     """Both replicas have messages of one hour that the other one lacks, and end with the same."""
     async with on() as (first, second):
@@ -149,6 +151,7 @@ async def test_more_hours_than_fit_into_one_message_are_compared(monkeypatch):
         assert 1 == (await verified(second)).repaired
 
 
+@pytest.mark.slow
 async def test_digests_are_by_hour_and_bounded():
     """Digests cover the hours between two bounds, and entries are listed in the order of their ids."""
     async with on() as (first, _second):
@@ -165,6 +168,7 @@ async def test_digests_are_by_hour_and_bounded():
         assert Page(entries=(), next=None, node=first.address) == done
 
 
+@pytest.mark.slow
 async def test_what_retention_removed_is_not_brought_back():
     """Retention removes the same messages at both replicas."""
     async with on() as (first, second):
@@ -176,12 +180,14 @@ async def test_what_retention_removed_is_not_brought_back():
         assert 0 == (await verified(first)).repaired
 
 
+@pytest.mark.slow
 async def test_empty_journals_are_equal():
     """Two empty journals have the same digest, and nothing is repaired."""
     async with on() as (first, _second):
         assert Verified(node=first.address, messages=0, digest=0, repaired=0) == await verified(first)
 
 
+@pytest.mark.slow
 async def test_internal_records_are_compared_but_not_counted():
     """The number is that of the status and of an export."""
     async with on() as (first, _second):
@@ -210,6 +216,7 @@ async def test_a_replica_that_does_not_answer_is_skipped():
             assert 1 == (await verified(first)).repaired
 
 
+@pytest.mark.slow
 async def test_a_changed_text_changes_the_digest_and_is_not_overwritten():
     """A text that changed on a disk makes the digests differ, and each replica keeps its own."""
     async with on() as (first, second):
@@ -264,6 +271,7 @@ async def test_messages_are_copied_from_a_replica_that_cannot_list_its_erasures(
         assert [REPEATED] == terms
 
 
+@pytest.mark.slow
 async def test_the_daily_comparison_reaches_every_hour_in_steps(monkeypatch):
     """Also the hours that only the peer has."""
     monkeypatch.setattr(anti_entropy, "COMPARE_S", 0.01)

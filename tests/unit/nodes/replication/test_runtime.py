@@ -50,6 +50,7 @@ async def all_have(replicas, texts):
         await one.has(texts)
 
 
+@pytest.mark.slow
 async def test_replicas_that_start_together_form_one_in_sync_set():
     """Three replicas that start at once list the same members in the same term, and serve."""
     async with three() as (first, second, third):
@@ -58,6 +59,7 @@ async def test_replicas_that_start_together_form_one_in_sync_set():
         assert sorted(one.address for one in (first, second, third)) == list(reports[0].in_sync)
 
 
+@pytest.mark.slow
 async def test_a_record_is_in_every_journal_when_it_is_acknowledged():
     """Any replica may accept it, also while the others accept records at the same time."""
     async with three() as replicas:
@@ -106,6 +108,7 @@ async def test_a_defect_ends_the_replica(where):
         storing.cancel()
 
 
+@pytest.mark.slow
 async def test_appends_continue_without_a_replica_that_stopped():
     """The stopped replica is fenced, and the others have every record that was acknowledged."""
     with serving_registry() as registry:
@@ -123,6 +126,7 @@ async def test_appends_continue_without_a_replica_that_stopped():
             assert addresses[:1] == await first.listed()
 
 
+@pytest.mark.slow
 async def test_a_restarted_replica_is_listed_once_it_has_everything():
     """It catches up before it is listed, with its old journal as well as with an empty one."""
     with serving_registry() as registry:
@@ -190,6 +194,7 @@ async def test_a_replica_with_a_full_disk_leaves_the_set_and_returns():
             assert {"of the others", "with space again"} <= set(await third.texts())
 
 
+@pytest.mark.slow
 async def test_a_leaving_replica_finishes_its_appends_and_leaves_the_set():
     """It acknowledges what it has accepted and refuses new appends, and the others do not wait for it."""
     async with three() as (first, second, third):
@@ -204,6 +209,7 @@ async def test_a_leaving_replica_finishes_its_appends_and_leaves_the_set():
         await all_have([first, second], ["accepted before", "afterwards"])
 
 
+@pytest.mark.slow
 async def test_an_idempotency_key_is_one_message_wherever_it_is_sent():
     """One replica decides about each key and the others forward to it, also when all are asked at once."""
     async with three() as replicas:
@@ -232,6 +238,7 @@ def test_a_new_replica_does_not_serve_without_a_registry():
     asyncio.run(run(free_addresses(1)[0]))
 
 
+@pytest.mark.slow
 async def test_the_last_replica_continues_without_any_registry():
     """The peer's host refuses connections, so its process has ended, and no other replica can be listed."""
     addresses = free_addresses(2)
@@ -270,6 +277,7 @@ def test_a_forwarded_append_ends_as_its_owner_says(outcome, answer):
         assert 9 == finish.upto
 
 
+@pytest.mark.slow
 async def test_a_keyed_batch_is_one_append_at_each_owner(logged):
     """Each message keeps its own outcome: new, replayed, in conflict, or without a key."""
     async with three() as replicas:

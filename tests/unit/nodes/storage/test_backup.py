@@ -391,6 +391,7 @@ async def test_a_snapshot_links_its_segments_into_a_private_folder_if_the_databa
     assert 0o700 == linked.parent.stat().st_mode & 0o777
 
 
+@pytest.mark.slow
 async def test_a_backup_is_one_file_that_is_restored_into_a_new_private_folder_unless_it_is_damaged(paths):
     path, folder = paths
     with opened(path) as journal:

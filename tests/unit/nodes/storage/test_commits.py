@@ -74,6 +74,7 @@ async def test_a_listed_replica_may_repeat_a_recent_id_and_an_old_one_if_it_says
     await check_settles_to(journal, [A, B])
 
 
+@pytest.mark.slow
 async def test_an_id_within_an_unreadable_file_is_committed_and_compared_when_the_file_is_back():
     journal, files = hide_files(await holding("files", sent(11, A, C)))
     await journal.commit([sent(12, A, B, C, D)], None)
@@ -125,6 +126,7 @@ async def test_a_key_joins_neither_another_text_nor_the_same_one_on_the_next_day
     assert sealed == (await journal.size()).sealed_messages
 
 
+@pytest.mark.slow
 async def test_a_twin_is_merged_with_a_sealed_message_whose_key_is_forgotten():
     """Its replica was away for days. The merge waits while the file cannot be read."""
     journal = await holding("files", sent(11, keyed(A)))

@@ -158,6 +158,7 @@ async def test_a_repeated_commit_changes_nothing(journal):
     assert range_of(entries_of(range(5)), origin=ONE) == await journal.load(ONE, 0, 5)
 
 
+@pytest.mark.slow
 def test_a_reopened_journal_has_what_was_committed(opening):
     """The version vector, the in-sync set and a new incarnation are available when a journal is opened."""
 
@@ -236,6 +237,7 @@ async def test_of_two_messages_with_one_key_the_higher_term_stays(journal, order
     assert ranges == [await journal.load(origin, 0, 1) for origin in (21, 22, 23)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [0, 1])
 async def test_a_key_may_be_used_again_after_a_day(journal, first):
     """The times of the messages decide, not the order in which a journal gets them: a daily report is never dropped."""
@@ -311,6 +313,7 @@ async def test_messages_that_one_journal_lacks_reach_every_joiner(journal):
     assert digests_of(5, entries) == await journal.hours(0, id_in_hour(9))
 
 
+@pytest.mark.slow
 async def test_the_oldest_messages_are_removed_until_the_journal_is_small_enough(journal_in_file):
     """No more of them than that takes, and none above the given id."""
     journal = journal_in_file
@@ -379,6 +382,7 @@ async def test_fields_of_a_broken_peer_do_no_harm(journal, fields):
     assert digest(entry) != digest(entry._replace(fields=f"{fields}x"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [1, -1])
 async def test_an_erased_message_stays_away_whichever_record_arrives_first(opening, order):
     """Peers get the erasure, and not the text. Neither a repair nor a later record brings it back."""

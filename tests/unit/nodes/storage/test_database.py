@@ -72,6 +72,7 @@ def reading(path):
         yield
 
 
+@pytest.mark.slow
 def test_a_journal_is_open_only_once(path):
     with opened(path), pytest.raises(FatalError, match=r"x\.sqlite as a journal: another logging node uses it"):
         SqliteJournal(path, "test", "a:1")
@@ -89,6 +90,7 @@ def test_an_open_journal_is_refused_to_another_process(path):
         assert "another logging node uses it" in other.stderr
 
 
+@pytest.mark.slow
 async def test_a_lock_of_another_program_fails_one_commit(path):
     """A backup that holds the file too long fails a commit, and the next one succeeds."""
     with opened(path) as journal:
@@ -228,6 +230,7 @@ async def test_a_long_log_is_truncated_although_few_pages_are_in_use(path):
         assert log.stat().st_size < 5_000_000  # 1,000 pages of 4 KiB
 
 
+@pytest.mark.slow
 async def test_a_journal_is_readable_by_its_owner_only(path):
     """Also one that an earlier version made for everybody."""
     with opened(path) as journal:
@@ -240,6 +243,7 @@ async def test_a_journal_is_readable_by_its_owner_only(path):
     assert {0o600} == modes
 
 
+@pytest.mark.slow
 async def test_the_torn_end_of_a_journal_is_cut(path, tmp_path):
     """Writes that a power failure cut short are not served; everything before them is."""
     copy, messages = tmp_path / "copy.sqlite", numbered_entries(3, "x" * 5_000)
@@ -257,6 +261,7 @@ async def test_the_torn_end_of_a_journal_is_cut(path, tmp_path):
         assert messages == await messages_in(journal)
 
 
+@pytest.mark.slow
 async def test_the_space_of_expired_messages_is_given_back(path):
     """The file becomes smaller."""
     with opened(path) as journal:

@@ -41,6 +41,7 @@ def time_of(message):
 # Screening
 
 
+@pytest.mark.slow
 async def test_only_sealed_ids_and_keys_of_messages_are_suspects():
     journal = await holding("files", sent(11, keyed(B, "b"), keyed(D, "d")))
     log = Log(journal.tables.connection, journal.engine.segments)

@@ -80,6 +80,7 @@ async def test_packing_changes_no_answer_and_nothing_returns(path):
         await check_journal(journal)
 
 
+@pytest.mark.slow
 async def test_an_old_record_that_becomes_an_erasure_is_sent_in_its_place(path):
     """Its page overlaps an earlier one."""
     twins = records(messages(2), keyed=True)

@@ -17,6 +17,7 @@ def records(entries, topic="", *, keyed=False):
     return [Record.of(entry._replace(key=key, topic=topic), 0) for entry, key in zip(entries, keys, strict=True)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True])
 @pytest.mark.parametrize("sealed", [False, True])
 async def test_a_forbidden_message_looks_like_a_missing_one_also_when_it_is_erased(keyed, sealed):
@@ -41,6 +42,7 @@ async def test_a_forbidden_message_looks_like_a_missing_one_also_when_it_is_eras
     assert expected == await planned(replica)
 
 
+@pytest.mark.slow
 async def test_one_batch_erases_messages_of_every_kind(tmp_path):
     """They may be sealed or not, and have a key, a second record or neither."""
     entries, path = messages(24), tmp_path / "journal"
@@ -59,6 +61,7 @@ async def test_one_batch_erases_messages_of_every_kind(tmp_path):
         assert kept == sealed_ids(path)
 
 
+@pytest.mark.slow
 async def test_a_segment_is_rewritten_once_for_all_batches(tmp_path):
     """Background rewrites wait while batches arrive."""
     entries, path = messages(80), tmp_path / "journal"

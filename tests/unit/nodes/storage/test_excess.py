@@ -113,6 +113,7 @@ async def test_a_lost_newest_file_does_not_stop_retention(topic):
     assert message_ids[100] < await journal.find_excess(topic, 150_000, seals=True) < message_ids[200]
 
 
+@pytest.mark.slow
 async def test_a_lost_file_at_the_limit_does_not_keep_older_ones():
     """It cannot be divided, so it stays whole."""
     journal, message_ids = await sealed([1_000] * 300, rows=100)
@@ -126,6 +127,7 @@ async def test_a_lost_file_at_the_limit_does_not_keep_older_ones():
     assert message_ids[100:] == [message.id for message in await messages_in(journal)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "is_spared"), [(100, True), (101, False)])
 async def test_default_spares_its_newest_minute_up_to_a_segment(count, is_spared):
     """A flood of it is bounded like any other, but never leaves it empty."""
@@ -175,6 +177,7 @@ async def test_the_runs_of_a_set_count_with_the_sizes_of_their_own_messages(size
     assert 90_000 < await bytes_left_of_a_set(contents, 100_000) <= 100_000
 
 
+@pytest.mark.slow
 async def test_the_keys_of_old_messages_in_a_run_do_not_count_against_newer_ones():
     chance = random.Random(1)
     keyed = [("ok", {}, chance.randbytes(120).hex()) for _ in range(300)]

@@ -141,6 +141,7 @@ async def test_a_reader_misses_nothing_between_journals_that_differ(replicas, se
     assert {*ids_of(everything)} == found | {*(await read_all(replicas[:1], position))[0]}
 
 
+@pytest.mark.slow
 async def test_a_message_that_was_sent_twice_comes_once(replicas):
     """Each journal has it under another record."""
     twice, later = numbered_entries(2)
@@ -152,6 +153,7 @@ async def test_a_message_that_was_sent_twice_comes_once(replicas):
         assert [twice.id, later.id] == (await read_all([replica]))[0]
 
 
+@pytest.mark.slow
 async def test_a_message_that_came_as_an_alias_does_not_come_again(replicas):
     """The reader got it from a journal that had only one of its records."""
     (twice,) = numbered_entries(1)
@@ -164,6 +166,7 @@ async def test_a_message_that_came_as_an_alias_does_not_come_again(replicas):
     assert [] == (await read_all(replicas[1:], positions[-1]))[0]
 
 
+@pytest.mark.slow
 async def test_an_alias_is_delivered_when_its_message_is_not_covered(replicas):
     """A message has yielded to a later one with its key. The reader gets it, at worst twice."""
     owner, yielding = (one._replace(msg="paid") for one in numbered_entries(2))
@@ -176,6 +179,7 @@ async def test_an_alias_is_delivered_when_its_message_is_not_covered(replicas):
     assert {owner.id} >= set((await read_all(replicas[1:], positions[-1]))[0])
 
 
+@pytest.mark.slow
 async def test_a_position_passes_what_has_expired_or_does_not_match(replicas):
     """The reader gets to the end all the same."""
     ranges, replica = starts(20), replicas[0]

@@ -120,6 +120,7 @@ async def test_the_check_of_a_running_node_finds_damage(tmp_path, intact, damage
         opened(path)
 
 
+@pytest.mark.slow
 async def test_the_check_is_repeated(path, logged, monkeypatch):
     """Damage that happens after the start is found, too."""
     monkeypatch.setattr(upkeep, "CHECK_REST", 0)
@@ -134,6 +135,7 @@ async def test_the_check_is_repeated(path, logged, monkeypatch):
     assert "damaged" in journal.health.why
 
 
+@pytest.mark.slow
 async def test_a_read_of_invalid_utf_8_breaks_the_journal(path):
     """Otherwise the node would stay listed, and fail every read and every joiner."""
     with opened(path) as journal:

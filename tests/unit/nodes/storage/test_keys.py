@@ -1,5 +1,7 @@
 """Idempotency keys and repeated ids in each place of a journal: rows, blocks and files."""
 
+import pytest
+
 from common.protocol.replication import Record
 from nodes.storage.values import KEY_S, Range
 from nodes.storage.write import commit
@@ -43,6 +45,7 @@ async def test_a_twin_that_arrives_later_is_merged_and_its_id_stays_known(tier):
     await check_journal(journal)
 
 
+@pytest.mark.slow
 async def test_erasing_a_twin_erases_both_ids_and_keeps_the_key_without_a_hash():
     journal = await with_three_keys("files")
     await journal.commit([keyed_range({TWIN: "a"}, origin=12)], None)

@@ -142,6 +142,7 @@ async def test_one_node_adopts_the_messages_of_the_embedded_engine(path):
     assert (path.parent / "messages.sqlite.adopted").exists()
 
 
+@pytest.mark.slow
 async def test_an_adoption_that_a_crash_interrupts_is_repeated(path):
     """Nothing is stored twice, whether the node died before its commit or after it."""
     left = path.parent / "messages.sqlite"
@@ -156,6 +157,7 @@ async def test_an_adoption_that_a_crash_interrupts_is_repeated(path):
         left.with_name("messages.sqlite.adopted").rename(left)
 
 
+@pytest.mark.slow
 async def test_a_journal_with_messages_adopts_what_it_lacks(path):
     """People who have upgraded before have new messages, and may have imported the old ones."""
     left = path.parent / "messages.sqlite"
@@ -233,6 +235,7 @@ def make_format_1(path, name, messages):
         connection.execute("INSERT INTO cursors VALUES ('other', 1, 1, 'b:2')")
 
 
+@pytest.mark.slow
 async def test_converted_journals_can_exchange_records(tmp_path):
     """Each has an incarnation of its own, and messages that both had become aliases."""
     messages = numbered_entries(5)
@@ -253,6 +256,7 @@ async def test_converted_journals_can_exchange_records(tmp_path):
         assert one.last_arrival() > 5
 
 
+@pytest.mark.slow
 def test_diverged_copies_are_converted_to_different_incarnations(tmp_path):
     """Different records never share an origin and a sequence; equal files get the same incarnation."""
     messages = numbered_entries(5)

@@ -68,6 +68,7 @@ async def test_every_read_applies_a_pending_cutoff(tier):
     await check_journal(journal)
 
 
+@pytest.mark.slow
 async def test_a_cutoff_reaches_a_file_that_begins_with_its_last_record():
     journal = await holding("files", sent(11, A, B), sent(11, C, D, after=2))
     await commit_own(journal, [cutoff(3, C)])
@@ -112,6 +113,7 @@ async def test_a_message_that_was_sent_again_after_a_decision_survives_it(tier, 
     await check_settles_to(journal, [])
 
 
+@pytest.mark.slow
 async def test_a_message_whose_alias_has_expired_first_expires_with_its_sealed_record():
     journal = await holding("files", sent(11, A, B), sent(12, A))
     await commit_own(journal, [cutoff(1, A, origin=12)])

@@ -65,6 +65,7 @@ async def test_a_cutoff_removes_only_records_that_existed_when_it_was_made():
         await check_journal(journal)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "length"), [(2_000, 1), (40, 60_000)])
 async def test_a_backlog_of_cutoffs_is_applied_in_small_transactions(count, length):
     """A replica that was away needs no room for one large transaction. Cut-offs do not pile up."""
@@ -106,6 +107,7 @@ async def test_a_reader_is_told_once_if_retention_has_removed_what_it_had_not_re
     assert (await since(journal, told.next)).truncated
 
 
+@pytest.mark.slow
 async def test_keys_do_not_count_for_the_size():
     """They outlive their messages, so that a retry still gets its first id."""
     records = [Record(0, last_id(number), "x", f"key {number:036}") for number in range(1, 2_001)]

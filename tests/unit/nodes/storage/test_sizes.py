@@ -86,6 +86,7 @@ async def test_loads_and_erasures_keep_to_the_topics_that_they_are_given():
     assert [] == await journal.plan_erasure(INTERNAL[0].id)
 
 
+@pytest.mark.slow
 async def test_the_newest_bound_lies_just_below_a_number_of_messages_of_some_topics():
     journal = await filled("files")
     assert ENTRIES[-3].id == await journal.newest_bound(2)

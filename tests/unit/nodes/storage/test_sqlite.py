@@ -64,6 +64,7 @@ def test_a_journal_of_another_cluster_or_format_is_refused(path):
         SqliteJournal(path, "test", "a:1")
 
 
+@pytest.mark.slow
 def test_a_journal_of_another_node_gets_a_new_name(path, logged):
     """It may be a copy, so it gets a new name, and the log names the node that made it."""
     with opened(path) as journal:
@@ -76,6 +77,7 @@ def test_a_journal_of_another_node_gets_a_new_name(path, logged):
     assert [("the journal was made by another node", "a:1")] == [(line["event"], line["node"]) for line in logged]
 
 
+@pytest.mark.slow
 async def test_each_opening_begins_a_new_incarnation(path):
     """An incarnation has 63 bits, is never 0, and differs from all origins in the file."""
     found = []
@@ -99,6 +101,7 @@ async def test_the_arrivals_of_its_own_incarnations_carry_its_address(path):
         assert ["a:1", "a:1"] == [entry.node for entry in (await journal.arrivals(0, 2))[0]]
 
 
+@pytest.mark.slow
 async def test_a_closed_journal_can_be_opened_again(path):
     """While it is open it reports its size and its last flush."""
     commits_s = []
@@ -126,6 +129,7 @@ async def test_a_journal_whose_file_was_removed_is_broken(path):
             await messages_in(journal)
 
 
+@pytest.mark.slow
 async def test_a_check_runs_beside_commits(path):
     """A node checks its whole journal when it starts, and stores records of its peers at the same time."""
     with opened(path) as journal:
@@ -139,6 +143,7 @@ async def test_a_check_runs_beside_commits(path):
         assert after > 5_000
 
 
+@pytest.mark.slow
 async def test_a_damaged_message_is_never_served(path):
     """A read finds it before any check does; the journal cannot be used any more, nor be opened again."""
     (entry,) = messages = numbered_entries(1)
@@ -156,6 +161,7 @@ async def test_a_damaged_message_is_never_served(path):
         SqliteJournal(path, "test", "a:1")
 
 
+@pytest.mark.slow
 async def test_the_opening_reads_the_newest_messages(path):
     """A crash has most likely damaged those; the node does not start."""
     with opened(path) as journal:
@@ -220,6 +226,7 @@ class GateObserver:
             assert self.may_go.wait(10.0)
 
 
+@pytest.mark.slow
 async def test_a_short_commit_is_done_within_the_call(tmp_path):
     """Once a commit was quick, `commit_now` commits; it leaves long ranges, and those that must wait, to the thread."""
     gate = GateObserver()
@@ -340,6 +347,7 @@ class OldConnection(sqlite3.Connection):
         return super().execute(statement, *values)
 
 
+@pytest.mark.slow
 async def test_a_journal_needs_no_new_sqlite(path, monkeypatch):
     """It can be made and opened again, and each commit is flushed to the disk itself, also on macOS."""
     monkeypatch.setattr(sqlite3, "connect", partial(sqlite3.connect, factory=OldConnection))
@@ -352,6 +360,7 @@ async def test_a_journal_needs_no_new_sqlite(path, monkeypatch):
         ]
 
 
+@pytest.mark.slow
 async def test_no_file_has_an_erased_text_or_its_hash_once_readers_have_ended(path):
     """A backup delays that. The key stays taken, also at a joiner, and earlier versions refuse the journal."""
     (message,) = numbered_entries(1, "a password")

@@ -93,6 +93,7 @@ def test_a_scan_tells_the_read_ahead_its_range_and_the_parts_whose_rows_it_needs
     assert [True, False, False] == [log.course.needs_rows(reader, *reader.indexes) for reader in readers]
 
 
+@pytest.mark.slow
 async def test_a_window_that_cuts_an_overlapping_file_is_longer_and_a_full_scan_cuts_none():
     journal = await holding("files", sent(11, *ALL[:16:2]), sent(12, *ALL[1:16:2]), sizes=SIZES)
     assert 4 == sizes_of(journal)[0]

@@ -113,6 +113,7 @@ def test_an_error_log_is_no_copy_of_the_full_log(machine, reason):
     assert [0, 0, 1] == stored_numbers(machine)
 
 
+@pytest.mark.slow
 def test_the_equal_output_of_a_daily_job_is_stored_each_day(machine):
     output = "".join(f"table {number} is saved{'.' * 90}\n" for number in range(10))
     for day in (24, 25, 26):
@@ -236,6 +237,7 @@ def test_of_an_older_unlisted_file_only_the_known_lines_are_read(machine, name):
     assert [True] == [name in text for text in machine.doubts()]
 
 
+@pytest.mark.slow
 def test_a_pattern_that_is_added_later_reads_the_old_rotated_files(machine):
     machine.write(lines(0), "app.log.1")
     machine.write(lines(1))
@@ -272,6 +274,7 @@ def test_a_rotated_file_from_before_the_first_start_is_not_stored_when_it_is_com
     assert [1] == stored_numbers(machine)
 
 
+@pytest.mark.slow
 def test_an_archive_to_which_each_log_is_appended_repeats_nothing(machine):
     machine.start()
     for number in range(3):

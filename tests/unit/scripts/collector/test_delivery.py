@@ -41,6 +41,7 @@ def attempted_body(machine):
     return bodies[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["lost answer", "outage"])
 @pytest.mark.parametrize("end", ["kill", "stop"])
 def test_the_next_run_repeats_an_unconfirmed_request_unchanged(machine, fault, end):
@@ -68,6 +69,7 @@ def test_an_unconfirmed_request_is_stored_although_its_file_is_gone_at_the_resta
     assert [FIRST] == machine.texts()
 
 
+@pytest.mark.slow
 def test_the_next_run_does_not_repeat_a_confirmed_request(machine):
     leave_unconfirmed(machine)
     machine.run()

@@ -35,6 +35,7 @@ def test_deleted_files_that_are_stored_or_unwanted_are_closed_in_an_outage(machi
     assert ["app.log"] == held_files(machine)
 
 
+@pytest.mark.slow
 def test_beyond_the_budget_the_oldest_deleted_file_is_given_up_and_reported(machine, capsys):
     machine.write("first\n")
     machine.start(tracking={"deleted_bytes": 250_000})
@@ -57,6 +58,7 @@ def test_beyond_the_budget_the_oldest_deleted_file_is_given_up_and_reported(mach
     assert [] == held_files(machine)
 
 
+@pytest.mark.slow
 def test_a_line_a_second_adds_a_few_hundred_bytes_to_the_state(machine):
     machine.write(
         "".join(f"2025-11-24T07:00:{number:02}.001Z INFO order {number} was shipped\n" for number in range(50))

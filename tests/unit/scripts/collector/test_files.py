@@ -85,6 +85,7 @@ def test_entries_stay_whole(machine, sample, encoding, newline):
     assert sorted(expected) == machine.texts()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compress", [bytes, gzip.compress])
 def test_requests_shrink_to_the_limit_of_the_facade(machine, compress):
     machine.http = machine.system.http(maker=MessageMaker(Limits(batch_bytes=4_000)))
@@ -198,6 +199,7 @@ def test_a_state_has_one_collector(machine):
         State(machine.state.folder, lock_s=0)
 
 
+@pytest.mark.slow
 def test_a_line_names_its_service_and_host_before_its_file_does(machine):
     machine.write('plain\n{"msg":"json","service":"billing"}\nNov 24 08:00:00 db-1 cron[1]: ran\n', "shop.log")
     machine.write(docker("hello\n"), "containers/ab12/ab12-json.log")
@@ -262,6 +264,7 @@ def test_the_history_in_a_backlog_ends_with_its_last_old_line_before_a_recent_on
     assert "rejected 3" in machine.losses()[0]
 
 
+@pytest.mark.slow
 def test_no_history_follows_a_recent_line_in_later_chunks_or_runs(machine):
     machine.http = machine.system.http(maker=MessageMaker(Limits(batch_bytes=4_000), retention_days=30))
     machine.write(f"{datetime.now(UTC).isoformat()} INFO up\n" + f"{OLD_ROW}\n" * 200)
@@ -274,6 +277,7 @@ def test_no_history_follows_a_recent_line_in_later_chunks_or_runs(machine):
     assert [] == machine.losses()
 
 
+@pytest.mark.slow
 def test_without_retention_only_history_and_the_lines_of_an_outage_keep_an_old_time(machine):
     """A limit on the size would remove the others first."""
     last_week = f"{datetime.now(UTC) - timedelta(days=7):%Y-%m-%dT%H:%M:%S}"
@@ -292,6 +296,7 @@ def days_ago(days):
     return datetime.now(UTC) - timedelta(days=days)
 
 
+@pytest.mark.slow
 def test_a_backlog_keeps_its_times_after_a_recent_line(machine):
     machine.http = machine.system.http(maker=MessageMaker(Limits(batch_bytes=4_000)))
     machine.write(f"{days_ago(1).isoformat()} INFO up\n" + f"{OLD_ROW}\n" * 100)
@@ -313,6 +318,7 @@ def test_a_time_without_a_year_does_not_end_the_history(machine):
     assert 1 == len(machine.losses())
 
 
+@pytest.mark.slow
 def test_what_0_4_0_has_left_unread_keeps_its_times_and_is_not_rejected(machine):
     machine.http = machine.system.http(maker=MessageMaker(retention_days=365))
     machine.write(f"{OLD_ROW}\n{days_ago(100).isoformat()} INFO kept\n")
@@ -442,6 +448,7 @@ def test_an_old_file_that_is_moved_into_a_pattern_is_history(machine, compress):
     assert 1 == len(machine.losses())
 
 
+@pytest.mark.slow
 def test_a_line_is_never_a_batch_a_request_or_a_late_header(machine):
     lines = [
         *(

@@ -166,6 +166,7 @@ def test_only_what_one_stream_has_printed_at_once_is_joined(machine, entries, te
     assert texts == machine.texts()
 
 
+@pytest.mark.slow
 def test_a_trace_that_is_larger_than_a_batch_is_split(machine, monkeypatch):
     monkeypatch.setattr(delivery, "REQUEST_BYTES", 2_000)
 

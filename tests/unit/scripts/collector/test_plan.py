@@ -68,6 +68,7 @@ def test_a_file_that_one_source_excludes_goes_to_the_next(machine, collect, seco
     assert ["first", "second"] == machine.texts()
 
 
+@pytest.mark.slow
 def test_a_move_to_a_file_and_another_order_store_nothing_again(machine, collect):
     machine.write("first\n", "web.log")
     collect(patterns=[str(machine.logs / "*.log")])

@@ -193,6 +193,7 @@ def test_a_file_from_before_another_is_not_its_copy(machine):
     assert 4 == len(machine.texts())
 
 
+@pytest.mark.slow
 def test_a_backup_is_not_stored(machine):
     """Its lines have no times, so its name decides."""
     texts = [f"step {number:03} is done" for number in range(100)]
@@ -206,6 +207,7 @@ def test_a_backup_is_not_stored(machine):
     assert texts == machine.texts()
 
 
+@pytest.mark.slow
 def test_a_quiet_file_with_a_rotated_name_is_followed_in_a_busy_folder(machine):
     machine.start()
     for text in "ab":
@@ -252,6 +254,7 @@ def test_lines_between_copy_and_truncation_are_not_repeated(machine):
     assert [] == machine.losses()
 
 
+@pytest.mark.slow
 def test_a_writer_without_append_leaves_holes(machine):
     machine.start()
     with (path := machine.logs / "app.log").open("wb", buffering=0) as file:
@@ -292,6 +295,7 @@ def test_a_file_that_is_replaced_by_a_longer_version_continues(machine):
     assert [] == machine.losses()
 
 
+@pytest.mark.slow
 def test_positions_outlast_other_patterns_and_unusual_names(machine):
     for pattern, text in (("*.log", "a\n"), ("other", "b\n"), ("app.*", "c\n")):
         machine.write(text)
@@ -347,6 +351,7 @@ def test_a_damaged_archive_is_read_as_far_as_possible(machine):
     assert "damaged" in machine.losses()[0]
 
 
+@pytest.mark.slow
 def test_links_are_read_once_and_odd_files_are_named(machine, capsys):
     target = machine.write("a\n", "pods/0.log")
     for name, to in (("one.log", target), ("two.log", target), ("loop.log", "loop.log"), ("dangling.log", "none")):

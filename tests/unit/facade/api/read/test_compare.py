@@ -156,6 +156,7 @@ def stretch(length, errors):
     return [{"level": "error", "host": "bad"}] * errors + [{"level": "info", "host": "good"}] * (length - errors)
 
 
+@pytest.mark.slow
 def test_the_time_before_is_three_times_as_long_as_the_range_or_else_ten_minutes(store, get):
     store(stretch(60, 0), every_ms=60_000)
 
@@ -189,6 +190,7 @@ def test_the_time_before_counts_only_with_twenty_messages(store, get, earlier, a
     assert get("compare", q="level>=error", against="others", **since)["before"] is None
 
 
+@pytest.mark.slow
 def test_a_finding_has_the_rate_at_which_its_messages_match(store, get):
     store((stretch(20, 2) + [{"level": "info", "host": "bad"}] * 3) * 30)
     [finding] = get("compare", q="level>=error")["findings"]
@@ -226,6 +228,7 @@ def test_findings_beyond_top_are_announced(store, get):
     assert get("compare", q="level>=error", top=2)["more_findings"] is False
 
 
+@pytest.mark.slow
 def test_the_others_get_extracted_fields_too_and_a_searched_field_is_no_finding(store, get):
     store([{"_msg": "for acme", "code": 500}, {"_msg": "for acme", "code": 200}] * 30)
     store([{"_msg": "for other", "code": 200}] * 120, begin_ms=BEGIN_MS + 1_000)

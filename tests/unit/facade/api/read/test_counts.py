@@ -99,6 +99,7 @@ def test_partial_answers_add_up_and_say_what_they_lack(system, store):
     assert listed.approximate is listed.fields[0].approximate is True
 
 
+@pytest.mark.slow
 def test_a_field_list_says_that_rare_names_are_left_out(store, get):
     """The frequent ones stay exact."""
     store({f"rare{number}": 1, "host": "a"} for number in range(500))
@@ -130,6 +131,7 @@ def test_steps_follow_the_clocks_of_a_time_zone(store, get, tz, step, begin, hou
     assert hours == [step["messages"] for step in steps]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["1s", "1h"])
 def test_many_steps_take_several_answers(system, store, step):
     """Both from a scan and from the precomputed hours."""

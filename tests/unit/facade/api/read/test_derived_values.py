@@ -41,6 +41,7 @@ def test_all_shippers_have_one_service_and_host(store, get, found):
     assert marked["fields"] == {"_SYSTEMD_UNIT": [[0, 12]]}
 
 
+@pytest.mark.slow
 def test_the_level_is_also_a_filter_by_the_name_of_its_dimension(store, get, found):
     """A stored field of that name keeps its meaning."""
     store([{"_msg": "a", "level": 50}, {"_msg": "b"}])

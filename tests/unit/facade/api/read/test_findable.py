@@ -166,6 +166,7 @@ def test_a_search_has_a_hint_if_it_misses_what_was_probably_meant(shared_get, q,
         assert hint in answer["hint"] if hint else "hint" not in answer
 
 
+@pytest.mark.slow
 def test_a_search_without_omissions_needs_no_second_one(system, get, store, monkeypatch):
     store([{"service": "api", "user": "ada"}, {"service": "billing"}])
     seal(system)

@@ -56,6 +56,7 @@ def test_each_documented_translation_has_the_result_of_its_logql(logql, get):
         assert [] != logql(theirs, is_instant=is_table) == expected, theirs
 
 
+@pytest.mark.slow
 def test_each_panel_of_the_example_dashboard_shows_what_its_title_says(logql):
     variables, shown = {"service": ".+", "search": "", "__range": "300s", "__auto": "1m"}, {}
     for panel in json.loads((DOCS / "examples/grafana/dashboard.json").read_text())["panels"]:

@@ -140,6 +140,7 @@ def test_a_pattern_is_the_message_without_its_values(store, get, text, pattern):
     assert {pattern: 1} == listed(get("patterns"))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_scans")
 def test_similar_texts_are_one_pattern_with_a_level_and_a_trend(store, get):
     """Also if nodes answer in many parts. Words for trouble keep patterns apart."""
@@ -194,6 +195,7 @@ def test_new_kinds_are_neither_merged_into_old_ones_nor_lost_among_them(store, g
     assert [] == get("patterns", new_since=LATER, q="payment -bank")["patterns"]
 
 
+@pytest.mark.slow
 def test_a_new_error_under_an_old_text_is_a_new_kind(store, get):
     """Structured loggers put the cause into a field."""
     old = [{"_msg": "Request failed", "err": f"order {number} not found"} for number in range(9)]
@@ -206,6 +208,7 @@ def test_a_new_error_under_an_old_text_is_a_new_kind(store, get):
     assert listed(get("patterns")) == counted["by"]
 
 
+@pytest.mark.slow
 def test_a_node_ends_a_reply_before_it_drops_a_form(system, store, monkeypatch):
     """Random text has as many forms as messages."""
     monkeypatch.setattr("nodes.query.reducers.patterns.MOST_BYTES", 240_000)
@@ -233,6 +236,7 @@ def test_an_answer_says_what_it_has_left_out(system, store):
     assert "may not be new" in answer.note
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_scans")
 def test_a_later_response_of_a_count_says_that_it_may_merge_other_forms(store, get, monkeypatch):
     """It has had no time to see the names of the earlier responses."""
@@ -245,6 +249,7 @@ def test_a_later_response_of_a_count_says_that_it_may_merge_other_forms(store, g
     assert step["approximate"] is True
 
 
+@pytest.mark.slow
 def test_a_search_that_fits_no_query_is_reported(store, get):
     """A query has at most 4,000 characters and 100 terms."""
     store(lines(["text"]))

@@ -134,6 +134,7 @@ def test_the_share_of_each_group(get, rows, store):
     assert 400 == get("messages", q="> | math total(took) as all")["status"]
 
 
+@pytest.mark.slow
 def test_the_values_of_each_group(rows, store):
     store([*REQUESTS, {"host": "c"}])
 
@@ -161,6 +162,7 @@ def test_quiet_steps_are_filled_for_each_group(rows, store):
     ] == filled
 
 
+@pytest.mark.slow
 def test_a_mean_per_minute_counts_the_quiet_minutes_or_says_that_it_does_not(get, rows, store):
     store([{}, {}], every_ms=600_000)
     span = {"step": "1m", "from": BEGIN_MS // 1_000 - 600, "to": BEGIN_MS // 1_000 + 5_400}
@@ -254,6 +256,7 @@ def test_lower_case_and_length(get, rows, store):
     assert "| math len(…) as x" in get("table", q="len(user)>3 | stats count()")["hint"]
 
 
+@pytest.mark.slow
 def test_a_field_in_a_list(get, rows, store):
     store(REQUESTS)
 

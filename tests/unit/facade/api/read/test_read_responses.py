@@ -73,6 +73,7 @@ def test_a_page_ignores_the_last_event_id(system, http, get):
     assert len(http.simulate_get("/v1/messages?position=", headers=headers).json["messages"]) == 1
 
 
+@pytest.mark.slow
 def test_every_kind_of_read_selects_by_a_declared_topic(system):
     system.store([Message(ids.new_id(), "text", '{"a":1}', topic=topic) for topic in ("web", "", "")])
     http = system.http(topics=["web"])
@@ -107,6 +108,7 @@ def test_statistics_are_told_that_a_field_has_no_number_only_if_no_step_has_one(
     assert "host=a" in get("counts", of="m", q="text OR host:a")["hint"]
 
 
+@pytest.mark.slow
 def test_only_the_first_and_the_last_page_look_for_missing_fields_and_omissions(store, get):
     store([{"level": "error"}] * 4 + [{"status": 500}])
 

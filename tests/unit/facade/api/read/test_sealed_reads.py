@@ -142,6 +142,7 @@ def test_a_pattern_has_the_highest_level_and_the_newest_example_of_its_messages(
     assert answer["more_patterns"] is True
 
 
+@pytest.mark.slow
 def test_among_new_patterns_a_rare_error_is_chosen_before_frequent_chatter(patterns):
     [chosen] = patterns(new_since=at(60), top=1)["patterns"]
     assert chosen["level"] == "error"

@@ -122,6 +122,7 @@ def test_a_hint_does_not_need_an_empty_result(shared_get, q, advice):
         assert advice in answer["hint"]
 
 
+@pytest.mark.slow
 def test_repeated_parameters_are_combined(http, get):
     """All of `q` and `contains`, any value of a field. `contains` and `field.NAME` stay literal."""
     assert "2" == numbers(get("messages", contains=["cron", "disk"])["messages"])
@@ -139,6 +140,7 @@ def test_invalid_parameters_are_refused(get, params):
     assert 400 == get("messages", **params)["status"]
 
 
+@pytest.mark.slow
 def test_level_and_matches_are_added_on_request(store, get):
     """Spans refer to the stored text, although folding changes its length."""
     store([{"_msg": "WARN 😀 Straße cafe\u0301 x12", "city": "İzmir", "n": 1.0}])
@@ -153,6 +155,7 @@ def test_level_and_matches_are_added_on_request(store, get):
     assert not plain.keys() & {"level", "matches"}
 
 
+@pytest.mark.slow
 def test_a_live_stream_is_filtered_by_a_query():
     """Both while it catches up and when it shares the facade's reader."""
     system = MemorySystem(lambda *arguments: MemoryNode(*arguments, tail_s=0.05), threaded=True)
@@ -181,6 +184,7 @@ def test_a_scan_stops_when_its_client_has_left(system, http, store, path):
     assert len(system.attempts()) > 2
 
 
+@pytest.mark.slow
 def test_a_field_that_was_seen_outside_of_a_range_or_its_topics_still_gets_its_hint(system):
     system.store(
         [

@@ -115,6 +115,7 @@ def test_further_filters_see_the_extracted_fields(shared_get, params):
     assert ["700"] == [message["fields"]["ms"] for message in get("messages", **params)["messages"]]
 
 
+@pytest.mark.slow
 def test_extracted_fields_are_dimensions(get, store):
     """Also by their skeletons, and beside patterns. Each group can be searched for."""
     store([{"_msg": f"GET /orders/{n} {200 + n % 2} rt={n}", "path": "/stored"} for n in range(10, 14)] + LINES[3:])
@@ -193,6 +194,7 @@ def test_a_misplaced_bar_or_star_gets_a_hint(shared_get, q, hint):
     assert hint in get("messages", q=q)["hint"]
 
 
+@pytest.mark.slow
 def test_stars_alone_are_literal_and_a_leading_star_gets_a_hint(get, store):
     """A query from before wildcards finds what it found, or says why it does not."""
     texts = ["*** stack smashing ***", "cert *.example.com", "GET www.example.com"]

@@ -67,6 +67,7 @@ def test_a_wrong_request_gets_advice(http, body, advice):
     assert advice in response.json["message"]
 
 
+@pytest.mark.slow
 def test_a_table_over_a_limit_is_refused_with_advice(get, store):
     store([{"_msg": "x" * 65_000}])
 

@@ -34,6 +34,7 @@ def counted(http, **parameters):
     return http.simulate_get("/v1/counts", params={"step": "all", **parameters}).json["counts"][0]
 
 
+@pytest.mark.slow
 def test_the_topic_selects_and_groups_and_no_field_can_pretend_to_be_it(system):
     """In every kind of read."""
     system.store([AUDITED])

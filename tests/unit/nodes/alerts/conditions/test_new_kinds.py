@@ -29,6 +29,7 @@ async def reported(rule, now_ms):
     return [dict(notification.values).get("pattern") for notification in rule.sent]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_kind_is_new_again_only_after_it_was_away_for_the_duration():
     rule = await watching()
@@ -155,6 +156,7 @@ async def test_the_last_day_of_an_import_is_not_new_but_a_live_message_beside_it
     assert ["disk full"] == await reported(rule, START)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_kind_that_keeps_coming_is_reported_two_seconds_after_its_first_message():
     rule = await watching()
@@ -219,6 +221,7 @@ async def test_a_reported_kind_is_known_from_its_last_message_and_leaves_only_it
     assert 32 == len(rule.sent[0].id)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_stored_kind_expires_a_day_after_the_duration():
     rule = await watching()
@@ -254,6 +257,7 @@ async def test_a_late_kind_is_new_if_no_import_of_its_group_has_come_within_a_mi
     assert ["connection lost"] == await reported(rule, START + MINUTE)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_third_rewording_of_what_was_just_reported_is_left_out():
     rule, texts = await watching(), ["backup job done", "backup: job done", "done (backup job)"]

@@ -84,6 +84,7 @@ async def test_with_for_a_threshold_waits_for_the_end_of_its_window_and_an_edit_
     assert START == rule.condition.firing_since_ms(rule.condition.groups[DB])
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_rule_for_too_few_matches_fires_for_an_idle_log_without_querying_it():
     rule = Evaluation("boom | stats count() as n | where n<1", window="1m")
@@ -175,6 +176,7 @@ async def test_a_burst_of_stragglers_waits_a_moment_and_stays_open_if_more_follo
     assert not rule.sent[0].is_over
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_late_record_repeats_a_burst_neither_after_a_takeover_nor_after_an_edit():
     rule = await firing("boom", **THRESHOLD)
@@ -254,6 +256,7 @@ async def test_after_an_upgrade_a_stored_group_gets_the_values_that_its_last_mat
     assert rule.condition.must_store
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_late_records_end_a_burst_whose_last_window_they_make_quiet():
     rule = await firing(f"{COUNT} | where n<4")
@@ -284,6 +287,7 @@ async def test_a_group_fires_on_until_its_retirement_is_applied_so_that_it_does_
     assert [] == await rule.at(after(2))
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_new_delay_applies_at_once_and_its_end_needs_no_further_window():
     rule = await firing("boom", **THRESHOLD)
@@ -293,6 +297,7 @@ async def test_a_new_delay_applies_at_once_and_its_end_needs_no_further_window()
     assert ["resolved"] == await rule.at(after(2) + 30 * SECOND)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_group_that_an_edit_keeps_fires_on_and_one_that_it_drops_is_unwatched():
     rule = Evaluation("boom", **THRESHOLD)
@@ -441,6 +446,7 @@ async def test_a_window_with_matches_is_evaluated_among_empty_ones_and_keeps_its
     assert Caveats() != rule.condition.caveats
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_incident_behind_a_late_shipper_ends_once_and_delays_no_other_end():
     rule = Evaluation("boom", **THRESHOLD)

@@ -35,6 +35,7 @@ async def following(memory_node, *ranges, **options):
     return second
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_merges")
 async def test_an_object_brings_back_no_message_that_is_erased_merged_or_expired_here(memory_node, tmp_path):
     """The erased text leaves the bucket when this node uploads. A merged one stays, because others may need it."""
@@ -98,6 +99,7 @@ async def test_an_object_takes_over_a_sealed_message_whose_repetition_is_not_res
     await check_settles_to(second.journal, [A, B])
 
 
+@pytest.mark.slow
 async def test_an_object_waits_until_the_node_has_had_all_of_its_records_for_a_while_and_seals(memory_node):
     await uploader(memory_node, [A, B])
     second = await following(memory_node, sent(11, A), settle_s=3)
@@ -236,6 +238,7 @@ async def test_an_object_inherits_the_arrival_the_erasures_and_the_indexed_keys_
     assert [A, C] == await everything(third.journal)
 
 
+@pytest.mark.slow
 async def test_a_message_that_two_nodes_have_stored_in_different_terms_is_taken_over(memory_node):
     await uploader(memory_node, [A])
     second = await following(memory_node, sent(12, A, term=2), sent(11, A))

@@ -344,6 +344,7 @@ async def test_archiving_resumes_after_a_kill_at_any_transaction_of_dropping_an_
             shutil.rmtree(folder)
 
 
+@pytest.mark.slow
 async def test_keys_of_archived_messages_need_no_bucket(memory_node):
     """Neither new keys nor retries. A retry is stored once, as soon as its message can be read again."""
     first = memory_node("first", leads=True)

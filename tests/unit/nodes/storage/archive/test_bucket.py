@@ -75,6 +75,7 @@ def test_objects_are_created_read_listed_and_deleted(any_bucket, s3):
     assert "" == any_bucket.failure
 
 
+@pytest.mark.slow
 def test_create_says_whether_the_object_has_our_bytes(any_bucket):
     """It can be repeated, and never overwrites. Of several writers exactly one wins."""
     assert [True, True, False] == [any_bucket.create("a", data) for data in (b"1", b"1", b"2")]
@@ -99,6 +100,7 @@ def test_the_counters_are_exact_with_many_threads(any_bucket):
     assert 9 * 160 == any_bucket.received_bytes
 
 
+@pytest.mark.slow
 def test_threads_do_not_wait_for_each_other(bucket, s3):
     """The store answers only when 16 requests are in flight."""
     bucket.create("a", b"1")

@@ -23,6 +23,7 @@ async def uploader(node, entries=ENTRIES, **options):
     return first
 
 
+@pytest.mark.slow
 async def test_only_the_leader_uploads_and_then_only_a_full_segment_until_the_interval_ends(memory_node, tmp_path):
     first = memory_node("first", local_bytes=ROOMY)
     entries = messages(21)

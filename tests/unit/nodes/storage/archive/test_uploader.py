@@ -299,6 +299,7 @@ async def test_an_upload_takes_the_oldest_confirmed_messages_that_no_object_has(
     assert {11: 1} == plan(limits=SIZES._replace(segment_bytes=1), only_full=True).vector
 
 
+@pytest.mark.slow
 async def test_uploaded_messages_keep_their_order_of_arrival_within_the_numbers_of_their_manifest(monkeypatch):
     monkeypatch.setattr(uploads, "UPLOAD_ARRIVALS", 2)
     journal = await holding("files", sent(11, A, B), sent(11, *in_topic("app", C, D), after=2))

@@ -71,6 +71,7 @@ async def test_an_upload_ends_before_the_first_record_that_is_unconfirmed_or_uns
     assert upload is None
 
 
+@pytest.mark.slow
 async def test_a_backlog_is_uploaded_in_limited_steps_the_oldest_first(monkeypatch):
     monkeypatch.setattr(uploads, "FAN_IN", 1)
     ranges = sent(12, A), sent(11, B, C), sent(12, D, after=1)
@@ -131,6 +132,7 @@ async def test_a_spooled_copy_that_this_node_lacks_stays_until_a_cutoff_explains
 # Times
 
 
+@pytest.mark.slow
 async def test_a_few_messages_are_uploaded_when_the_interval_ends_and_they_have_settled(memory_node, tmp_path):
     first = await uploader(memory_node, [A], local_bytes=ROOMY, settle_s=3)
     await first.journal.commit([sent(11, B, after=1)], None)
@@ -225,6 +227,7 @@ def lose_next_manifest(one, head):
     one.bucket.before_create = overtake
 
 
+@pytest.mark.slow
 async def test_the_object_of_an_upload_that_has_lost_its_manifest_is_deleted(memory_node, tmp_path):
     first = await uploader(memory_node, [A])
     await first.journal.commit([sent(11, B, after=1)], None)
@@ -235,6 +238,7 @@ async def test_the_object_of_an_upload_that_has_lost_its_manifest_is_deleted(mem
     assert ids_of(A, B) == archived_ids(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_sweep_creates_a_manifest_before_it_deletes_and_lists_the_bucket_page_by_page(
     memory_node, tmp_path, monkeypatch
 ):
@@ -254,6 +258,7 @@ async def test_a_sweep_creates_a_manifest_before_it_deletes_and_lists_the_bucket
     assert 3 == (await first.head()).number
 
 
+@pytest.mark.slow
 async def test_a_node_that_takes_over_again_lists_the_bucket_at_once(memory_node, tmp_path):
     first = await uploader(memory_node, [A])
     first.leads = False
@@ -350,6 +355,7 @@ async def test_an_erased_message_leaves_the_spool_and_the_others_get_an_object_w
     assert not (await first.head()).spool
 
 
+@pytest.mark.slow
 async def test_a_sweep_leaves_the_spool_and_a_lost_one_fails_restores_until_it_is_replaced(memory_node, tmp_path):
     first = await with_spool(memory_node, quiet := in_topic("quiet", A))
     head = await first.head()
@@ -369,6 +375,7 @@ async def test_a_sweep_leaves_the_spool_and_a_lost_one_fails_restores_until_it_i
     assert [*quiet, *ENTRIES[15:]] == await everything(await restored_journal(tmp_path))
 
 
+@pytest.mark.slow
 async def test_the_cutoff_of_a_compaction_reaches_the_bucket_together_with_its_copies(memory_node, tmp_path):
     """An erasure causes the manifest, long before the next upload."""
     original, copy = in_topic("_own", A, C)
@@ -413,6 +420,7 @@ async def test_a_restore_prefers_the_spool_to_an_object(memory_node, tmp_path):
     await check_shows(await restored_journal(tmp_path), [quiet, B, C, D, E])
 
 
+@pytest.mark.slow
 async def test_a_restore_knows_the_family_of_its_cluster_and_the_keys_that_have_not_expired(memory_node, tmp_path):
     """A bucket without a manifest is no empty log."""
     with pytest.raises(StoreError, match="has no manifest"):

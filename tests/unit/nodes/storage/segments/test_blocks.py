@@ -31,6 +31,7 @@ def rows_and_blocks(path):
         return connection.execute("SELECT (SELECT count(*) FROM messages), count(*) FROM blocks").fetchone()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [packed_range, range_of, with_keys])
 async def test_a_batch_is_one_block_until_it_is_sealed(path, make):
     """Packed or not, with keys or without. Earlier versions refuse the journal from then on."""
@@ -120,6 +121,7 @@ async def test_an_import_finds_a_twin_of_the_same_commit():
     assert [first, *ALL[2:10]] == await everything(journal)
 
 
+@pytest.mark.slow
 async def test_rows_and_blocks_are_sealed_in_the_order_of_their_arrival(path):
     """So neither waits for ever behind the other."""
     entries, bounds = messages(70), [0, 3, 13, 23, 26, 30, 34, 38, 42, 46, 56, 60, 70]
@@ -131,6 +133,7 @@ async def test_rows_and_blocks_are_sealed_in_the_order_of_their_arrival(path):
             assert [entry.id for entry in entries[:count]] == sealed_ids(path)
 
 
+@pytest.mark.slow
 async def test_blocks_with_erased_messages_are_rewritten_together(path):
     """Else each would become a file of its own."""
     with sealing(path, SIZES) as journal:
@@ -142,6 +145,7 @@ async def test_blocks_with_erased_messages_are_rewritten_together(path):
     assert [message.id for message in ALL if message not in ALL[::5]] == sealed_ids(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", ["rewrite", "seal"])
 async def test_an_erased_text_leaves_the_files(path, job):
     """The block is dropped, and the write-ahead log is emptied again after that."""
@@ -184,6 +188,7 @@ async def test_damage_is_found(path, tmp_path, damage):
         pass
 
 
+@pytest.mark.slow
 async def test_a_backup_has_the_blocks(path, tmp_path):
     """With their arrival numbers, which the restored journal continues."""
     with sealing(path, SIZES) as journal:
@@ -211,6 +216,7 @@ async def test_a_journal_from_before_blocks_gets_their_table(path):
         assert journal.cluster.inherited is False
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_batches_wait_while_sealing_is_far_behind():
     """For a limited time each, and no longer once it has caught up."""

@@ -166,6 +166,7 @@ async def test_the_damage_of_a_file_that_is_put_back_is_forgotten_without_a_chan
         assert [] == list(journal.repairs.damaged)
 
 
+@pytest.mark.slow
 async def test_compact_seals_and_leaves_no_erased_text_and_no_stray_file():
     journal, _ = await with_file(range_of(ENTRIES[:2]))
     await journal.commit([range_of(ENTRIES[2:3], after=2)], None)

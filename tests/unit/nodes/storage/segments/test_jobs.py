@@ -505,6 +505,7 @@ async def test_a_repaired_file_keeps_its_arrival_numbers_and_the_cutoffs_that_ar
     assert 1 == file.stale
 
 
+@pytest.mark.slow
 async def test_a_repair_does_not_bring_back_a_duplicate_that_was_merged_into_another_message():
     """Two owners have accepted one key, and the decision of the higher term counts."""
     duplicate = Record(2, IDS[1], "text", "k", term=1)
@@ -547,6 +548,7 @@ async def test_a_repair_drops_a_file_whose_messages_the_peer_has_removed():
     assert {} == journal.tables.folder.files
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("erased", [0, 2])
 async def test_a_repair_leaves_out_an_erased_message_at_either_end(erased):
     whole = range_of(ENTRIES[:3])

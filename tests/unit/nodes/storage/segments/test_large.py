@@ -123,6 +123,7 @@ async def test_short_reads_decode_one_part(path, monkeypatch):
         assert ALL[:80] == bare(await journal.get([one.id for one in ALL]))
 
 
+@pytest.mark.slow
 async def test_a_large_merge_parses_no_json(path, monkeypatch):
     """That was most of its time."""
     with sealing(path, LARGE) as journal:

@@ -103,6 +103,7 @@ async def test_thousands_of_sources_give_one_file(path):
     assert 2_200 == len(services_in(file))
 
 
+@pytest.mark.slow
 async def test_a_page_of_one_id_decodes_the_ids_of_one_run(path, monkeypatch):
     with sealing(path, SIZES) as journal:
         await compacted(journal, UNEVEN)
@@ -192,6 +193,7 @@ async def test_an_erasure_rewrites_one_run_which_stays_in_its_set(path):
         await assert_whole(journal, UNEVEN[:28] + UNEVEN[29:])
 
 
+@pytest.mark.slow
 async def test_a_large_segment_of_0_4_0_is_divided_in_the_background(path):
     """It is a file with more messages than a full segment, and without a set."""
     with sealing(path, SIZES._replace(segment_rows=128)) as journal:
@@ -224,6 +226,7 @@ async def test_damaged_runs_are_repaired(path, services, monkeypatch):
         await assert_whole(journal, UNEVEN)
 
 
+@pytest.mark.slow
 async def test_late_messages_join_a_set_without_a_detour_through_normal_segments(path):
     """Those would take more space, for which a size limit removes messages."""
     late = with_fields(192, uneven)[1::3]

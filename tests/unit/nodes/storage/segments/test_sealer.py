@@ -64,6 +64,7 @@ def with_keys(entries):
     return Range(ORIGIN, 0, len(entries), tuple(Record.of(entry, n, 1) for n, entry in enumerate(keyed, 1)))
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_rows_are_sealed_by_size_and_after_a_pause():
     """But only while sealing is on. A full disk is reported, and sealing resumes after it."""
@@ -93,6 +94,7 @@ async def test_a_quiet_log_has_few_files():
         assert messages(20) == await everything(journal)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_erased_texts_leave_the_files_within_a_minute():
     """90 of 150 and then a single one, with sealing turned off meanwhile. A few expired ones follow in an hour."""
@@ -213,6 +215,7 @@ async def test_sqlite_returns_its_space(path, auto_vacuum):
         await check_journal(journal)
 
 
+@pytest.mark.slow
 async def test_fields_of_a_broken_peer_come_back_unchanged(path):
     """Otherwise the checksums of replicas would differ."""
     odd = ["{}", "no JSON", '{"a": [1]}', '{"a":"\\ud800"}', "", '{"a":1}', '{"a":1,"a":2}']

@@ -75,6 +75,7 @@ async def test_segments_are_rebuilt_from_a_peer_with_other_files(path, tmp_path)
         assert last_arrival == journal.last_arrival()
 
 
+@pytest.mark.slow
 async def test_an_old_sqlite_file_does_not_delete_the_files_that_replaced_its_own(path):
     """They may be the only copy of its messages."""
     await fill(path)
@@ -89,6 +90,7 @@ async def test_an_old_sqlite_file_does_not_delete_the_files_that_replaced_its_ow
         assert merged.exists()
 
 
+@pytest.mark.slow
 async def test_a_missing_sqlite_file_does_not_delete_the_segments(path):
     """The node refuses to start, however often it is tried."""
     await fill(path)

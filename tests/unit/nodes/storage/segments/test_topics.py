@@ -133,6 +133,7 @@ async def test_a_range_of_several_topics_becomes_a_block_for_each_long_run(is_pa
         await journal.engine.compactor.compact()
 
 
+@pytest.mark.slow
 async def test_the_size_of_a_topic_does_not_depend_on_the_others(path):
     """In rows, blocks and files, and after an erasure."""
     small, flood = spread(20, ["", "audit"]), spread(320, ["debug"])[20:]
@@ -155,6 +156,7 @@ async def test_the_size_of_a_topic_does_not_depend_on_the_others(path):
         assert (9, ids.time_ms(small[3].id)) == (await journal.topic_sizes())["audit"][::2]
 
 
+@pytest.mark.slow
 async def test_a_journal_with_a_topic_keeps_format_7(path):
     """Also when its last message with a topic is gone, and its removals are settled."""
     entries = spread(2, ["", "audit"])

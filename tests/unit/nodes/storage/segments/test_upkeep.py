@@ -76,6 +76,7 @@ async def test_a_missing_file_holds_up_only_its_own_erasures():
     assert await journal.maintenance.has_unsettled()
 
 
+@pytest.mark.slow
 async def test_retention_cannot_divide_a_missing_file_but_passes_it():
     journal, (older, _) = await with_two_files()
     journal = lose(journal, older)
@@ -180,6 +181,7 @@ async def read_in_chunks(journal, got, size, *, is_exact):
     return await journal.long_read(read)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_exact", [False, True])
 async def test_chunks_have_each_unread_message_once_from_files_blocks_and_rows(is_exact):
     """Some were erased, and another origin has repeated one that was read and one that was not."""
