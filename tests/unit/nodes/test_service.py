@@ -589,7 +589,6 @@ async def test_a_long_poll_without_a_message_ends_after_its_timeout(monkeypatch)
         assert 0.05 < loop.time() - began_s
 
 
-@pytest.mark.slow
 async def test_a_follower_that_is_far_behind_gets_a_page_at_a_time():
     """Each page says that there is more, except the last one."""
     async with on() as one:

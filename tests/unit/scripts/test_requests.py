@@ -136,6 +136,17 @@ def test_the_history_of_a_follower_leaves_out_all_that_its_stream_will_bring():
         next(followed)
 
 
+def test_the_history_of_a_follower_remembers_an_arrival_that_belongs_to_a_later_page(monkeypatch):
+    monkeypatch.setattr("scripts.client.client.PAGE_MESSAGES", 1)
+    arrived, nothing_new = page_of(2, following="p1.1"), page_of(following="p1.1")
+    pages = page_of(following="p1.0"), page_of(3), page_of(1, 2, 3), arrived, nothing_new, nothing_new
+    client, _ = scripted_client(*pages)
+
+    followed = client.follow(after=message_of(0)["id"])
+
+    assert ["1", "3"] == [next(followed).text for _ in range(2)]
+
+
 def test_the_sum_of_two_parts_with_exactly_the_top_values_has_no_more():
     parts = [{"step": "all", "counts": [{"time": "", "messages": 1, "by": {value: 1}}]} for value in "ab"]
     client, _ = scripted_client(parts[0] | {"next": ID}, parts[1] | {"next": None})
