@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import itertools
 import os
+import re
 import sys
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, NoReturn
@@ -48,6 +49,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return command.run(parse(arguments))
     except light.UsageError as error:
         parser.error(str(error))
+    except UnicodeEncodeError:
+        # Python reads bytes that are not UTF-8 as surrogates. A path may have them, so they are not refused earlier.
+        if not re.search(r"[\udc80-\udcff]", "".join(arguments)):
+            raise
+        parser.error("an argument is not UTF-8")
     except Error as error:
         sys.stderr.write(f"threefold: {escaped(str(error), sys.stderr)}\n")
         return 1

@@ -130,7 +130,7 @@ def _checking_usage() -> Iterator[None]:
     """Blame the command line for a ValueError. Later, while a command runs, such an error is a fault of ours."""
     try:
         yield
-    except ValueError as error:
+    except (ValueError, OverflowError) as error:  # A time in the year 1 may overflow in another zone.
         raise UsageError(str(error)) from error
 
 

@@ -154,6 +154,9 @@ def test_both_programs_escape_the_same_characters(monkeypatch):
         ["read", "--field", "level"],
         ["read", "--topic", ""],
         ["read", "--url", "http://localhost:99999"],
+        ["read", "--from", "0001-01-01T00:00+14:00"],
+        ["read", "caf\udce9"],
+        ["send", "a", "--topic", "caf\udce9"],
         ["collect"],
     ],
 )
