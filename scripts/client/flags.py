@@ -4,6 +4,8 @@ from collections.abc import Iterable, Sequence
 
 from .search import Parameters
 
+CONTEXT_MESSAGES = 500  # limit on `-C`
+
 
 def field_values(options: Iterable[str]) -> dict[str, str]:
     """The fields of `--field NAME=VALUE` options, by name. Raises ValueError if an option has another form."""

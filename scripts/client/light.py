@@ -18,7 +18,7 @@ from .collector.plan import plan_of
 from .collector.run import collect as run_collector
 from .durations import typed_ns
 from .errors import Error
-from .flags import field_values, filter_parameters
+from .flags import CONTEXT_MESSAGES, field_values, filter_parameters
 from .printing import FORMATS, MessageFormatter, cut_note, escaped, has_colour
 from .search import Time, stored_context, time_parameters
 from .sending import LINE_BYTES, failure_text, store_lines
@@ -75,7 +75,7 @@ def add_read_options(parser: argparse.ArgumentParser) -> None:
     add("--limit", metavar="N", type=_count, default=100, help="Maximum number; by default 100.")
     add("--all", action="store_true", help="Print all, without a limit.")
     add("--order", choices=("asc", "desc"), default="asc", help="Sort order by time; by default asc.")
-    add("-C", "--context", metavar="N", type=_count, default=0, help="Also N messages around each match.")
+    add("-C", "--context", metavar="N", type=_context_count, default=0, help="Also N messages around each match.")
     add("--topic", metavar="NAME", action="append", default=[], help="Only messages of this topic.")
     add("-o", "--output", choices=FORMATS, default="table", help="Output format; by default table.")
 
@@ -189,6 +189,13 @@ def _count(text: str) -> int:
     if not text.isdecimal():
         raise argparse.ArgumentTypeError(f"{text!r} is not a number such as 10")
     return int(text)
+
+
+def _context_count(text: str) -> int:
+    count = _count(text)
+    if count > CONTEXT_MESSAGES:
+        raise argparse.ArgumentTypeError(f"{text} is too large; use at most {CONTEXT_MESSAGES}")
+    return count
 
 
 def _print(line: str) -> bool:

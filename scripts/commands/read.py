@@ -11,6 +11,7 @@ from click.core import ParameterSource
 
 from common.config import expanded
 from common.protocol.position import NOW
+from scripts.client.flags import CONTEXT_MESSAGES
 from scripts.client.printing import Format, cut_note, has_colour
 from scripts.client.search import Parameters, arriving_context, stored_context
 from scripts.commands import bookmark
@@ -22,7 +23,12 @@ FOLLOW_S = 10.0  # for which `tail -f` waits for a server: as long as a restart 
 
 
 context_option = click.option(
-    "-C", "--context", type=click.IntRange(0, 500), default=0, metavar="N", help="Also N messages around each match."
+    "-C",
+    "--context",
+    type=click.IntRange(0, CONTEXT_MESSAGES),
+    default=0,
+    metavar="N",
+    help="Also N messages around each match.",
 )
 position_option = click.option(
     "--position-file",

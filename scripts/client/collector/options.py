@@ -88,6 +88,8 @@ class Settings:
         texts = (*self.patterns, *map(str.strip, self.drop), *vars(self).values())
         if "" in texts:  # such as a variable that is not set
             raise ValueError("a pattern or the value of an option is empty")
+        if any(isinstance(text, str) and "\0" in text for text in texts):  # No path can have one.
+            raise ValueError("a pattern or the value of an option has a NUL character")
         if not self.has_input() and not self.sources:
             raise ValueError("name what to collect, such as '/var/log/nginx/*.log', --journal or --sources FILE")
         if self.once and self.syslog:

@@ -153,6 +153,7 @@ def test_both_programs_escape_the_same_characters(monkeypatch):
         ["send", "a", "--topic", ""],
         ["read", "--field", "level"],
         ["read", "--topic", ""],
+        ["read", "-C", "501"],
         ["read", "--url", "http://localhost:99999"],
         ["read", "--from", "0001-01-01T00:00+14:00"],
         ["read", "caf\udce9"],

@@ -203,6 +203,7 @@ def test_a_file_from_windows_is_read(tmp_path, encoding):
     ("text", "hint"),
     [
         ("", "no source"),
+        ('[[source]]\npatterns = ["a\\u0000"]', "NUL"),
         ('[source]\npatterns = ["a"]', "double brackets"),
         ('patterns = ["a"]', "belongs below"),
         (f'{WEB}heartbeat = "1m"', "source 1: heartbeat belongs above"),
