@@ -41,6 +41,7 @@ demo: $(INSTALLED)
 PROCESSES ?= 4
 QUICK_PROCESSES ?= 4
 PYTEST = $(BIN)/python -m pytest --quiet
+# Without a number, --jobs starts all targets at once.
 SIDE_BY_SIDE := --no-print-directory --jobs
 
 # Static checks, unit tests, some simulator seeds and the walk of docs/failover.md.

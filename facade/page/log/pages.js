@@ -58,11 +58,11 @@ export class Pages {
   /** Add messages, most of them new, wherever they belong; one that is known already changes nothing. */
   insert(messages) {
     // A forgotten page is read again only down to its last message, so older messages need a page of their own.
-    const last = this.list.at(-1)?.messages ? this.list.length - 1 : this.list.length;
+    const oldestPlace = this.list.at(-1)?.messages ? this.list.length - 1 : this.list.length;
     const places = new Map();
     for (const message of messages) {
       const found = this.list.findIndex((page) => message.id >= page.last.id);
-      const place = found < 0 ? last : found;
+      const place = found < 0 ? oldestPlace : found;
       if (!places.has(place)) places.set(place, []);
       places.get(place).push(message);
     }

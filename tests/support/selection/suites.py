@@ -23,8 +23,10 @@ class Part(NamedTuple):
     @classmethod
     def of(cls, text):
         """The part that is written as `2/4`."""
-        number, parts = text.split("/")
-        return cls(int(number), int(parts))
+        number, parts = map(int, text.split("/"))
+        if not 1 <= number <= parts:
+            raise ValueError(f"there is no part {number} of {parts}")
+        return cls(number, parts)
 
     def has(self, file, root):
         path = file.relative_to(root).as_posix()
