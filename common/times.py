@@ -117,7 +117,7 @@ def ns_of_typed(text: str, now_ns: int, zone: Zone | None = None) -> int:
         zone = UTC if offset.isalpha() else datetime.fromisoformat(f"2000-01-01T00{offset.replace(' ', '+')}").tzinfo
     day = typed["day"]
     if day in (None, "today", "yesterday"):
-        # Without a zone this day is a guess. `ns_of_text` then refuses the time, after it has checked that it is one.
+        # Without a zone, any day will do: `ns_of_text` validates the time of day, and then raises NoOffsetError.
         moment = datetime.fromtimestamp(now_ns // 10**9, None if zone == "local" else zone)
         if day == "yesterday":
             moment -= timedelta(days=1)

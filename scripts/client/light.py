@@ -127,7 +127,7 @@ def collect(options: argparse.Namespace) -> int:
 
 @contextlib.contextmanager
 def _checking_usage() -> Iterator[None]:
-    """Blame the command line for a ValueError. Later, while a command runs, such an error is a fault of ours."""
+    """Turn errors in the validation of arguments into UsageError. Outside this block, a ValueError is a bug."""
     try:
         yield
     except (ValueError, OverflowError) as error:  # A time in the year 1 may overflow in another zone.

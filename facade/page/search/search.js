@@ -55,7 +55,7 @@ export function isDimension(name) {
   return !/[,"]|^@(level$|pattern$|topic$|shape\()/.test(name);
 }
 
-/** Like `dimensionTerm`, for a group of a count or an alert. Its value may be only the start of the stored ones. */
+/** Like `dimensionTerm`, for a group of a count or an alert, whose value the server may have truncated. */
 export function groupTerm(dimension, value) {
   return dimensionTerm(dimension, { value, truncated: [...value].length === COUNTED_CHARACTERS });
 }

@@ -100,7 +100,7 @@ class Sender:
                 self.lost += 1
                 self._report("exit", "log records are dropped while the program exits")
             elif not all(self._store([line], retry_s)):
-                self.lost += 1  # only now, because the request itself may have logged records that are lost
+                self.lost += 1  # Counted after the request, because the request can change `lost` too.
         except UnavailableError as error:
             self.lost += 1
             self._has_given_up = True
