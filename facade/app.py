@@ -11,6 +11,7 @@ from falcon.routing import CompiledRouter
 from common.config import Config, TopicSettings
 from common.config.schema import LOKI_LABELS
 from common.errors import ThreefoldError
+from common.query.loki.origins import Origin
 from facade.api import middleware, openapi, responses
 from facade.api import topics as request_topics
 from facade.api.documents import REVALIDATE
@@ -43,6 +44,7 @@ def create_app(
     topics: Mapping[str, TopicSettings] | None = None,
     destinations: Mapping[str, str] | None = None,
     loki_labels: Sequence[str] = LOKI_LABELS,
+    loki_prefer_collector: bool = False,
 ) -> "falcon.App[falcon.Request, falcon.Response]":
     """The WSGI application of a facade. Reads no configuration and opens no sockets.
 
@@ -60,6 +62,7 @@ def create_app(
         topics: see `Config.all_topics`; None: only `default`.
         destinations: the kinds of the destinations that alert rules may name, by name.
         loki_labels: the fields that Loki's API shows as labels of records from other routes.
+        loki_prefer_collector: there, what the collector knows wins over a line's own field.
     """
     access = access or Access()
     maker = maker or MessageMaker()
@@ -81,6 +84,7 @@ def create_app(
         cluster_tokens=cluster_tokens,
         access=access,
         loki_labels=tuple(sorted(set(loki_labels))),
+        loki_origin=Origin.PREFERRED if loki_prefer_collector else Origin.FALLBACK,
     )
 
     checks = middleware.Middleware(ROUTES, metrics, access, origins or Origins(), cluster_tokens)

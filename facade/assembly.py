@@ -146,6 +146,7 @@ class Assembly:
             topics=settings.all_topics,
             destinations=DestinationKinds(LiveConfig(settings, path, os.environ)),
             loki_labels=settings.facade.loki_labels,
+            loki_prefer_collector=settings.facade.loki_prefer_collector,
         )
         metrics.add(partial(_open_streams, streams))
         metrics.add(partial(_dropped_records, filters))

@@ -148,6 +148,9 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             description="the fields that Loki's API shows as labels of records from other routes",
         ),
     ] = LOKI_LABELS
+    loki_prefer_collector: Annotated[
+        bool, Meta(description="in Loki's API, the collector's host, file and pod win over a line's own fields")
+    ] = False
     attempt_timeout_s: Annotated[
         Seconds, Meta(description="seconds after which a silent node is left for the next one; longer for a batch")
     ] = 1.0

@@ -63,7 +63,11 @@ class _Extractions(Expression, frozen=True, tag="stagedquery"):
     stages: Annotated[tuple[_Extraction, ...], Meta(max_length=SEARCH_STAGES)]
 
 
-_decode_tree = msgspec.json.Decoder(Condition | StagedQuery | _Extractions).decode
+class _LogqlQuery(StagedQuery, frozen=True, tag="logql"):
+    """The encoding of `Search.of_logql`."""
+
+
+_decode_tree = msgspec.json.Decoder(Condition | StagedQuery | _LogqlQuery | _Extractions).decode
 
 
 class Search(NamedTuple):
@@ -84,11 +88,10 @@ class Search(NamedTuple):
         return cls(tree=msgspec.json.encode(_as_extractions(query) or query).decode())
 
     @classmethod
-    def with_readings(cls, query: Condition | StagedQuery) -> "Search":
-        """A search whose labels may have readings. Nodes of 0.4.0 would misunderstand those, and refuse this form."""
-        return cls(
-            tree=msgspec.json.encode(query if isinstance(query, StagedQuery) else StagedQuery(query, ())).decode()
-        )
+    def of_logql(cls, query: Condition | StagedQuery) -> "Search":
+        """A search that nodes of 0.5.0 refuse. They would take a label with an origin for a missing field."""
+        staged = query if isinstance(query, StagedQuery) else StagedQuery(query, ())
+        return cls(tree=msgspec.json.encode(_LogqlQuery(staged.condition, staged.stages)).decode())
 
     def __bool__(self) -> bool:
         """False if there is no condition."""

@@ -9,17 +9,19 @@ import re
 from collections.abc import Collection, Container, Mapping
 from typing import NamedTuple
 
+from common.query.loki import origins
+from common.query.loki.origins import Origin
 from common.query.loki.parsers import sanitised
+from common.query.sources import SERVICE_LABELS, SERVICE_NAME, UNKNOWN_SERVICE
 from common.query.text import NOTES, SERVICE_NAME_NOTE, FieldValue, as_text, composed
 from common.query.tree import LABEL_MARK, Builtin, Subject
 
 LABEL_NAME = "[A-Za-z_][A-Za-z0-9_]{0,127}"
 NO_NAME = "no label"  # no field gives a label of this name
-SERVICE_NAME, DETECTED_LEVEL = "service_name", "detected_level"
-SERVICE_LABELS = (SERVICE_NAME, "service", "app", "container", "job")  # the first of them names the service
-DEFAULTS = {SERVICE_NAME: "unknown_service", DETECTED_LEVEL: "unknown"}
+DETECTED_LEVEL = "detected_level"
+DEFAULTS = {SERVICE_NAME: UNKNOWN_SERVICE, DETECTED_LEVEL: "unknown"}
 
-_SUBJECT = re.compile(rf"{LABEL_MARK}(|line|json|logfmt):(\w*):([^\0]*)\0?(.*)", re.DOTALL)
+_SUBJECT = re.compile(rf"{LABEL_MARK}({'|'.join(Origin)})(|line|json|logfmt):(\w*):([^\0]*)\0?(.*)", re.DOTALL)
 
 
 class Label(NamedTuple):
@@ -30,18 +32,24 @@ class Label(NamedTuple):
         or_text: the last fallback. "line" is the whole text. "json" is the message inside the text if that is a JSON
             object, and else the whole text. "logfmt" does the same for any wrapper.
         reading: what a record from Loki's push route has instead; see `common.query.loki.readings`.
-            Facades of 0.4.0 send none, and treat such a record as any other.
+        origin: how `name` and `or_label` use what is known about the origin of any other record.
     """
 
     name: str
     or_label: str = ""
     or_text: str = ""
     reading: str = ""
+    origin: Origin = Origin.IGNORED
+
+    @classmethod
+    def named(cls, name: str, origin: Origin) -> "Label":
+        """The label that a name means in a query."""
+        return cls(name, origin=origin if name in origins.DERIVED_LABELS else Origin.IGNORED)
 
     @property
     def subject(self) -> str:
         """What stands for the label wherever a term, a stage or a table takes the name of a field."""
-        subject = f"{LABEL_MARK}{self.or_text}:{self.or_label}:{self.name}"
+        subject = f"{LABEL_MARK}{self.origin}{self.or_text}:{self.or_label}:{self.name}"
         return f"{subject}\0{self.reading}" if self.reading else subject
 
     @property
@@ -66,13 +74,32 @@ class Label(NamedTuple):
             ordered.insert(0, SERVICE_NAME_NOTE)
         return [*ordered, Builtin.TEXT] if self.or_text else [*ordered]
 
+    def origin_inputs(self, fields: Collection[str]) -> list[Subject]:
+        """What the label reads besides its `sources`. If there is anything, only `derived` can tell its value."""
+        names = (self.name, self.or_label) if self.origin else ()
+        return [subject for name in names for subject in origins.inputs(name, self.origin, fields)]
+
+    def derived(self, values: Mapping[Subject, str]) -> str | None:
+        """The value of a label with an `origin`, given those of its `sources` and its `origin_inputs`."""
+        fields = tuple(subject for subject in values if isinstance(subject, str))
+        for name in filter(None, (self.name, self.or_label)):
+            own = next(filter(None, map(values.get, _own_sources(name, fields))), "")
+            if value := origins.value(name, self.origin, own, values):
+                return value
+        return self.default
+
+
+@functools.lru_cache(maxsize=256)
+def _own_sources(name: str, fields: tuple[str, ...]) -> list[Subject]:
+    return Label(name).sources(fields)
+
 
 @functools.lru_cache(maxsize=1_024)
 def label_of(subject: Subject) -> Label | None:
     """The label that a subject stands for; None for any other subject."""
     if isinstance(subject, str) and (parts := _SUBJECT.fullmatch(subject)):
-        or_text, or_label, name, reading = parts.groups()
-        return Label(name, or_label, or_text, reading)
+        origin, or_text, or_label, name, reading = parts.groups()
+        return Label(name, or_label, or_text, reading, Origin(origin))
     return None
 
 

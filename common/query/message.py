@@ -14,7 +14,8 @@ from common.formats.wrappers import unwrapped
 from common.query import sources, tree
 from common.query.labels import Label, is_in_line, label_of, labels_of
 from common.query.levels import level_of
-from common.query.loki import notes
+from common.query.loki import notes, origins
+from common.query.loki.origins import Origin
 from common.query.loki.readings import decode_reading
 from common.query.masking import error_of, form_of, with_error
 from common.query.text import LAYOUT, NOTES, FieldValue, as_text, composed, fields_of, folded
@@ -64,6 +65,19 @@ class DecodedMessage:
     def labels(self) -> dict[str, str]:
         """The stored fields, the service and the level, as Loki's API names them."""
         return labels_of(self.fields, self.level)
+
+    def label(self, name: str, origin: Origin) -> str:
+        """One of `labels`, or what is known about the origin of the message in its place; "" if it is absent."""
+        own = self.labels.get(name, "")
+        if not origin or not (inputs := origins.inputs(name, origin, self.fields)):
+            return own
+        values: dict[Subject, str] = {}
+        for subject in inputs:
+            if isinstance(subject, str):
+                values[subject] = as_text(self.fields[subject])
+            else:
+                values[subject] = next(iter(self.values_of(subject).values()), "")
+        return origins.value(name, origin, own, values)
 
     @cached_property
     def pushed(self) -> notes.PushedEntry:
@@ -250,7 +264,7 @@ class DecodedMessage:
     def _label_value(self, label: Label) -> str | None:
         if label.reading and LAYOUT in self.fields:  # The message was pushed through Loki's API.
             return decode_reading(label.reading).of_entry(self.pushed)
-        value = self.labels.get(label.name) or self.labels.get(label.or_label)
+        value = self.label(label.name, label.origin) or self.label(label.or_label, label.origin)
         if value or not label.or_text:
             return value
         if label.wrapper_start is not None and self._text.startswith(label.wrapper_start):

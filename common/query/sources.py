@@ -59,6 +59,17 @@ FIELDS: dict[Subject, tuple[str, ...]] = {
     ),
 }
 
+COLLECTOR_HOST = "collector.host"  # Each collected record has this field.
+
+# LogQL's label for the service. It is `@service`, except that these labels come first, as users of Loki expect.
+SERVICE_NAME, UNKNOWN_SERVICE = "service_name", DENIALS[SERVICE_NOTE]
+SERVICE_LABELS = (SERVICE_NAME, "service", "app", "container", JOB)
+# A pushed stream gets it only from the first of these labels, as by Loki's `discover_service_name`.
+LOKI_SERVICE_LABELS = (
+    *("service", "app", "application", "app_name", "name", "app_kubernetes_io_name"),
+    *("container", "container_name", "k8s_container_name", "component", "workload", "job", "k8s_job_name"),
+)
+
 _UNKNOWN = re.compile(r"\s*|-|unknown_service(?::.*)?")  # what syslog, OpenTelemetry and Loki send for no name
 _ID = re.compile(
     r"^[\W\d_]*+$|^0x|\d{4}"  # a number, or a name with a long one

@@ -15,6 +15,7 @@ SERVICE_NAME_NOTE = "threefold.service_name"  # the same for LogQL's `service_na
 # Notes are fields that say how a record was sent. Words are not searched in them, and lists of fields omit them.
 NOTES = frozenset((SPELLINGS, LAYOUT, REMAINDER, SERVICE_NOTE, HOST_NOTE, SERVICE_NAME_NOTE))
 HIDDEN = NOTES - {SPELLINGS}  # responses never have these
+EXTRACTED = "_extracted"  # the suffix of a name that a label or a field has already
 
 FieldValue = str | int | float | bool
 

@@ -98,6 +98,7 @@ _Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
 _EXTRA = f"({'|'.join(EXTRAS)})"
 _Extras = Annotated[str, Meta(pattern=f"^({_EXTRA}(,{_EXTRA})*)?$")]
 _PUSHED_TIME = {"time": (Literal["auto", "sender"], "`sender` keeps each pushed time, whatever time its line has")}
+_PUSHED_LABELS = {"labels": (Literal["stream", "fields"], "With `fields`, LogQL needs no parser for these lines")}
 _PARSE = {"parse": (Literal["auto", "none"], "`none` stores each line verbatim, without the fields that it holds")}
 _Name = Annotated[str, Meta(max_length=NAME_CHARACTERS)]
 _Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=Limits().batch_messages)]
@@ -647,7 +648,7 @@ ROUTES: Mapping[str, Route] = {
             {204: {}},
             _WRITE_FAILS,
             {JSON: loki.LokiPush, PROTOBUF: bytes},
-            query=_PARSE | _PUSHED_TIME | _INTO_TOPIC,
+            query=_PARSE | _PUSHED_TIME | _PUSHED_LABELS | _INTO_TOPIC,
             headers=_TENANT,
             response_headers=_WRITTEN,
         ),

@@ -7,6 +7,7 @@ from msgspec import UNSET, UnsetType
 
 from common.config import TopicSettings
 from common.config.schema import LOKI_LABELS
+from common.query.loki.origins import Origin
 from common.topics import DEFAULT, Topics
 from facade.api.responses import MakeDocument, StreamSemaphore
 from facade.auth.access import Access
@@ -25,6 +26,7 @@ class Services:
     Attributes:
         client, subscriptions, streams, documents, metrics, maker, access, loki_labels, cluster_tokens:
             see `facade.app.create_app`.
+        loki_origin: how LogQL ranks what the collector knows against the fields of a line.
         sink: stores what clients post.
         check_interval_s: how often an idle event stream checks whether it must end.
         topics: the settings of the declared topics by their stored names, beginning with "" for `default`.
@@ -45,6 +47,7 @@ class Services:
     destinations: Mapping[str, str] = field(default_factory=dict)
     access: Access = field(default_factory=Access)
     loki_labels: tuple[str, ...] = LOKI_LABELS
+    loki_origin: Origin = Origin.FALLBACK
     cluster_tokens: ClusterTokens | None = None
 
     @property

@@ -31,12 +31,13 @@ from msgspec.json import encode
 from common.config import Limits
 from common.formats.wrappers import as_unicode
 from common.protocol.content import FIELDS_BYTES, canonical, text_bytes
-from common.query.labels import DETECTED_LEVEL, SERVICE_NAME
+from common.query.labels import DETECTED_LEVEL
 from common.query.loki import clocks, notes
 from common.query.loki.clocks import Clock
-from common.query.loki.notes import EXTRACTED, Hole, SentLabel
+from common.query.loki.notes import Hole, SentLabel
 from common.query.loki.parsers import JsonMember, JsonType
-from common.query.text import LAYOUT, REMAINDER, fields_of
+from common.query.sources import LOKI_SERVICE_LABELS, SERVICE_NAME
+from common.query.text import EXTRACTED, LAYOUT, REMAINDER, fields_of
 from facade.ingest.columns import picked, rows_by_notation, rows_where, signature_of
 from facade.ingest.fields import GAP, SHORTEST_BYTES, FieldEncoder, exceeds, truncated
 from facade.ingest.jsontext import RARE_ESCAPE
@@ -511,7 +512,7 @@ def _fitting(all_labels: Mapping[str, str], all_metadata: Mapping[str, str]) -> 
 def _keep_order(label: tuple[str, str]) -> tuple[bool, int]:
     """Sorts the labels that can name the service first, and the others by size."""
     name, value = label
-    names_service = name in (SERVICE_NAME, *notes.LOKI_SERVICE_LABELS) and len(value) <= SHORT_CHARACTERS
+    names_service = name in (SERVICE_NAME, *LOKI_SERVICE_LABELS) and len(value) <= SHORT_CHARACTERS
     return not names_service, len(name) + len(value)
 
 

@@ -35,9 +35,8 @@ from common.formats.wrappers import (
 )
 from common.query import levels
 from common.query.level_fields import stated_by
-from common.query.loki.notes import EXTRACTED
 from common.query.sources import JOB
-from common.query.text import HIDDEN
+from common.query.text import EXTRACTED, HIDDEN
 from common.regex import lazy_regex
 from facade.ingest.fields import FEWEST_ROWS
 from facade.ingest.jsontext import json_in

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from common.protocol.search import NAME_CHARACTERS
-from common.query.loki.notes import EXTRACTED
+from common.query.text import EXTRACTED
 from facade.ingest.records import line_of
 
 Leaf = tuple[str, Any]  # a dotted name and its value

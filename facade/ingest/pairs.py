@@ -13,9 +13,9 @@ from common.formats.plain import pairs_at_end
 from common.formats.traces import from_logged_line
 from common.formats.values import unique
 from common.query import levels, sources
-from common.query.labels import DEFAULTS, SERVICE_LABELS, SERVICE_NAME, Label
+from common.query.labels import DEFAULTS, Label
 from common.query.level_fields import is_read, stated_by
-from common.query.sources import JOB
+from common.query.sources import JOB, SERVICE_LABELS, SERVICE_NAME
 from common.query.text import SERVICE_NAME_NOTE
 from common.query.tree import Subject
 from facade.ingest.members import Leaf, leaves_of, name_beside

@@ -26,9 +26,8 @@ from common.formats.timestamps import Timestamps, is_exact
 from common.formats.wrappers import BUSINESS_TIME_NAMES, DATA_NAMES, HOISTED_NAMES, TEXT_NAMES, TIME_NAMES, hoisted
 from common.query import levels
 from common.query.level_fields import may_state
-from common.query.loki.notes import EXTRACTED
 from common.query.sources import JOB
-from common.query.text import HIDDEN
+from common.query.text import EXTRACTED, HIDDEN
 from facade.ingest.columns import (
     MemberColumn,
     Members,

@@ -10,8 +10,8 @@ from typing import Literal, NamedTuple
 from common.query import quantities
 from common.query.loki import parsers
 from common.query.loki.line import ERROR_LABELS, LabelledLine
-from common.query.loki.notes import EXTRACTED
 from common.query.loki.stages import FieldParser
+from common.query.text import EXTRACTED
 from facade.logql.lines import LABEL_BYTES
 from facade.logql.pipeline import StoredLine
 from facade.logql.source import LogSource

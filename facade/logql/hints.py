@@ -13,7 +13,7 @@ from common.query.plan import StagedQuery
 from common.query.tree import And, Not
 from facade.logql.metrics.plans import LINE_COUNT
 from facade.logql.source import LogSource
-from facade.logql.translation import Translation
+from facade.logql.translation import IS_PUSHED, Translation
 
 NEEDS_PARSER = (
     "Some pushed lines have the wanted values, but not as labels. As in Loki, a selector tests only the labels of a "
@@ -32,7 +32,7 @@ def explain_empty(source: LogSource, query: LogQuery, after: str, before: str) -
     by_fields = (
         filters.label_condition(test, lambda name: Label(name).subject) for test in (*query.selector, *label_filters)
     )
-    search = Search.with_readings(And((*by_fields, Not(by_labels))))
+    search = Search.of_logql(And((IS_PUSHED, *by_fields, Not(by_labels))))
     if len(search.tree) <= TREE_CHARACTERS:
         [[lines]] = source.rows(search, after, before, LINE_COUNT)
         if lines:

@@ -10,6 +10,7 @@ from common.protocol.messages import Read
 from common.protocol.search import Search
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.labels import Label
+from common.query.loki.origins import COLLECTED, IS_COLLECTED
 from common.query.loki.readings import Asked, PushReading
 from common.query.loki.stages import LogQuery
 from common.query.message import DecodedMessage
@@ -19,7 +20,7 @@ from common.query.stages.stats import Stats
 from common.query.tree import Condition, Contains, Not, Or
 from facade.logql.lines import LABEL_BYTES
 from facade.logql.source import LogSource
-from facade.logql.translation import IS_PUSHED, NO_LABEL, Translation, either, selected_subject
+from facade.logql.translation import IS_PUSHED, NO_LABEL, either, selected_subject
 
 COMBINATIONS = 100_000
 _TOO_MANY = (
@@ -30,51 +31,64 @@ _TOO_MANY = (
 
 def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[str]:
     """The names of the labels of the selected streams, in ascending order."""
-    selected = Translation(query).query
+    selected = source.pipeline(query).translation.query
 
     # For pushed records, one table lists the different sets of names, each as JSON.
     names_of_stream = either(NO_LABEL, PushReading(Asked.STREAM_NAMES))
     rows = _distinct(source, [names_of_stream], [_search(selected, IS_PUSHED)], after, before)
     in_use = {name for (encoded,) in rows for name in json.loads(encoded)}
 
-    # Other records can have only the configured labels. Each search continues to the next record with a label that is
-    # still missing, so indexes skip most records.
-    while missing := sorted(set(source.labels) - in_use):
-        has_any = Or(tuple(Contains(Label(name).subject, "") for name in missing))
-        request = Read(after=after, before=before, search=_search(selected, Not(IS_PUSHED), has_any), limit=1)
-        with closing(source.pages(request, 1)) as pages:
-            message = next((message for page in pages for message in page.entries), None)
-        if not message:
-            break
-        after = message.id
-        in_use.update(DecodedMessage(message.msg, message.fields).labels.keys() & missing)
+    # Each search for other records continues to the next one with a label that is still missing, so indexes skip most.
+    for kind, labels in _kinds(source):
+        position = after
+        while missing := sorted(set(labels) - in_use):
+            has_any = Or(tuple(Contains(Label.named(name, source.origin).subject, "") for name in missing))
+            request = Read(
+                after=position, before=before, search=_search(selected, kind, Not(IS_PUSHED), has_any), limit=1
+            )
+            with closing(source.pages(request, 1)) as pages:
+                message = next((message for page in pages for message in page.entries), None)
+            if not message:
+                break
+            position = message.id
+            decoded = DecodedMessage(message.msg, message.fields)
+            in_use.update(name for name in missing if decoded.label(name, source.origin))
     return sorted(in_use)
 
 
 def values(source: LogSource, label: str, query: LogQuery, after: str, before: str) -> list[str]:
     """The values of a label in the selected streams, in ascending order."""
-    rows = _distinct(source, [selected_subject(label)], [Translation(query).search], after, before)
+    rows = _distinct(
+        source, [selected_subject(label, source.origin)], [source.pipeline(query).translation.search], after, before
+    )
     return [value for (value,) in rows if value]
 
 
 def streams(source: LogSource, queries: Iterable[LogQuery], after: str, before: str) -> list[dict[str, str]]:
     """The labels of each stream that any of the queries selects."""
-    # A row has a column for each configured label of other records, and a last one with a pushed stream as JSON.
-    subjects = [either(Label(name).subject, PushReading(Asked.NOTHING)) for name in source.labels]
-    subjects.append(either(NO_LABEL, PushReading(Asked.STREAM)))
-    searches = (Translation(query).search for query in queries)
+    selections = [source.pipeline(query).translation.query for query in source.paced(queries)]
     label_sets = set[tuple[tuple[str, str], ...]]()
-    for *of_others, of_pushed in source.paced(_distinct(source, subjects, searches, after, before)):
-        if of_pushed:
-            labels = json.loads(of_pushed)
-        else:
-            labels = {name: value for name, value in zip(source.labels, of_others, strict=True) if value}
-        label_sets.add(tuple(labels.items()))
+    for kind, listed in _kinds(source):
+        # A row has a column for each label of other records, and a last one with a pushed stream as JSON.
+        subjects = [either(Label.named(name, source.origin).subject, PushReading(Asked.NOTHING)) for name in listed]
+        subjects.append(either(NO_LABEL, PushReading(Asked.STREAM)))
+        searches = (_search(selected, kind) for selected in selections)
+        for *of_others, of_pushed in source.paced(_distinct(source, subjects, searches, after, before)):
+            if of_pushed:
+                labels = json.loads(of_pushed)
+            else:
+                labels = {name: value for name, value in zip(listed, of_others, strict=True) if value}
+            label_sets.add(tuple(labels.items()))
     return list(map(dict, sorted(label_sets)))
 
 
+def _kinds(source: LogSource) -> list[tuple[Condition, Sequence[str]]]:
+    """The collected records and all others, each with the labels that their streams can have unless they are pushed."""
+    return [(IS_COLLECTED, sorted({*source.labels, *COLLECTED})), (Not(IS_COLLECTED), source.labels)]
+
+
 def _search(*conditions: Condition | StagedQuery) -> Search:
-    return Search.with_readings(combined(conditions))
+    return Search.of_logql(combined(conditions))
 
 
 def _distinct(

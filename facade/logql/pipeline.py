@@ -8,6 +8,7 @@ from common.protocol.content import Message
 from common.query.labels import label_name
 from common.query.loki import extraction, filters
 from common.query.loki.line import ERROR_LABELS, LabelledLine
+from common.query.loki.origins import COLLECTED, DERIVED_LABELS, Origin
 from common.query.loki.stages import (
     SAME_LINE,
     FieldParser,
@@ -20,6 +21,7 @@ from common.query.loki.stages import (
     TextParser,
 )
 from common.query.message import DecodedMessage
+from common.query.sources import COLLECTOR_HOST
 from common.query.text import LAYOUT
 from common.query.tree import Builtin, Subject
 from facade.logql.syntax import UnsupportedError
@@ -33,11 +35,12 @@ class LogPipeline:
 
     Args:
         stream_labels: the setting `loki_labels`.
+        origin: what the setting `loki_prefer_collector` means.
     """
 
-    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = ()) -> None:
+    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = (), origin: Origin = Origin.FALLBACK) -> None:
         self._stream_labels = set(stream_labels)
-        self.translation = Translation(log, self._stream_labels)
+        self.translation = Translation(log, self._stream_labels, origin)
 
     def apply(self, stored: Message) -> LabelledLine | None:
         """The line of a message that the search has found; None if a filter rejects it.
@@ -53,7 +56,7 @@ class LogPipeline:
         elif self.translation.refusal:
             raise UnsupportedError(*self.translation.refusal)
         else:
-            line = StoredLine(stored.msg, message, self._stream_labels, self.translation.stream_labels)
+            line = StoredLine(stored.msg, message, self._stream_labels, self.translation)
             stages = self.translation.remaining
         deadline_s = time.thread_time() + LINE_S
 
@@ -74,17 +77,18 @@ class StoredLine(LabelledLine):
 
     Args:
         stream_labels: the names of those that count as its stream's.
-        unsearched: the labels that line filters skip.
+        translation: of the query.
     """
 
-    def __init__(
-        self, text: str, message: DecodedMessage, stream_labels: set[str], unsearched: tuple[str, ...]
-    ) -> None:
+    def __init__(self, text: str, message: DecodedMessage, stream_labels: set[str], translation: Translation) -> None:
         labels = {name: value for name, value in message.labels.items() if name not in ERROR_LABELS}
+        labels |= {name: value for name in sorted(DERIVED_LABELS) if (value := message.label(name, translation.origin))}
         super().__init__(text, {}, labels)
+        if COLLECTOR_HOST in message.fields:
+            stream_labels = stream_labels.union(COLLECTED)
         self.stream = stream_labels & labels.keys()
         self._message = message
-        self._unsearched = unsearched
+        self._unsearched = translation.stream_labels
         self._message_labels = set(MESSAGE_LABELS)  # those that no stage has changed
         self._parsers: set[str] = set()
         self._is_formatted = False
@@ -95,6 +99,12 @@ class StoredLine(LabelledLine):
         if label in self._message_labels:  # After a parser, the text stands in for a label such as `msg`.
             return self._stored(label) or None
         return None
+
+    def key(self, label: str, origin: Origin | None) -> str | None:
+        """The value of `Translation.key`."""
+        if origin is None or label not in self.labels:
+            return self.get(label)
+        return self._message.label(label, origin) or None
 
     def _has(self, line_filter: LineFilter) -> bool:
         return filters.holds(filters.line_condition(line_filter, Builtin.TEXT), self._searched_texts)

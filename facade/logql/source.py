@@ -12,11 +12,14 @@ from common.protocol.messages import Page, Read
 from common.protocol.search import TOO_LONG, Search
 from common.protocol.tables import PLAN_CHARACTERS, Tabulate, encoded_plan
 from common.query.caveats import Caveats
+from common.query.loki.origins import Origin
+from common.query.loki.stages import LogQuery
 from common.query.plan import Plan
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.client.scans import DividedScan
 from facade.client.tables import fetch_table
+from facade.logql.pipeline import LogPipeline
 from facade.memory import LogqlMemory
 from facade.scheduler import TimeSlices
 
@@ -33,23 +36,36 @@ class LogSource:
 
     Attributes:
         labels: the setting `loki_labels`.
+        origin: what the setting `loki_prefer_collector` means.
         memory: counts what the query keeps.
         caveats: of the answer, under the names that its user knows.
         hints: further warnings.
     """
 
     def __init__(
-        self, client: Client, timing: Timing, must_end: Callable[[], bool], labels: Sequence[str], held: ExitStack
+        self,
+        client: Client,
+        timing: Timing,
+        must_end: Callable[[], bool],
+        labels: Sequence[str],
+        held: ExitStack,
+        *,
+        origin: Origin = Origin.FALLBACK,
     ) -> None:
         self._client = client
         self._timing = timing
         self._must_end = must_end
         self.labels = labels
+        self.origin = origin
         self.scheduler = client.scheduler
         self.memory = LogqlMemory(client.answers, client.memory, held, must_end)
         self.caveats = Caveats()
         self.hints: list[str] = []
         self._slices = TimeSlices(client.scheduler)
+
+    def pipeline(self, query: LogQuery) -> LogPipeline:
+        """The work for a log query under the settings of this server; raises RequestError."""
+        return LogPipeline(query, self.labels, self.origin)
 
     def rows(
         self, search: Search, after: str, before: str, plan: Plan, on_caveats: Callable[[Caveats], None] | None = None

@@ -19,6 +19,7 @@ from common.protocol.search import TREE_CHARACTERS, Search
 from common.query.labels import NO_NAME, Label, extracted_name, label_name, label_of, may_read_text
 from common.query.loki import extraction, filters
 from common.query.loki.line import ERROR_LABELS
+from common.query.loki.origins import COLLECTED, Origin
 from common.query.loki.readings import Asked, PushReading
 from common.query.loki.stages import (
     SAME_LINE,
@@ -65,7 +66,7 @@ class Derived(enum.Enum):
 Source = Subject | Derived
 
 
-def stored_subject(label: str, parsers: set[str]) -> str:
+def stored_subject(label: str, parsers: set[str], origin: Origin = Origin.IGNORED) -> str:
     """The subject of a label that no stage has changed, given the parsers so far: `json`, `logfmt` or both.
 
     Ingestion does not store `msg` as a field: it becomes the text, or stays inside a line that is stored whole.
@@ -74,7 +75,7 @@ def stored_subject(label: str, parsers: set[str]) -> str:
         return Label(label, or_text="logfmt").subject
     if "json" in parsers and label in MESSAGE_LABELS:
         return Label(label, or_text="line" if label == "log" else "json").subject  # Docker's `log` is a whole line
-    return Label(label).subject
+    return Label.named(label, origin).subject
 
 
 def either(stored: str, pushed: PushReading) -> str:
@@ -82,9 +83,9 @@ def either(stored: str, pushed: PushReading) -> str:
     return (label_of(stored) or Label(stored))._replace(reading=pushed.encoded()).subject
 
 
-def selected_subject(label: str) -> str:
+def selected_subject(label: str, origin: Origin) -> str:
     """The subject of a label as a selector sees it."""
-    return either(Label(label).subject, PushReading(Asked.STREAM_LABEL, label))
+    return either(Label.named(label, origin).subject, PushReading(Asked.STREAM_LABEL, label))
 
 
 class Translation:
@@ -97,7 +98,8 @@ class Translation:
         refusal: the construct that cannot work on a record of another route, with advice. Pushed records allow it.
     """
 
-    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = ()) -> None:
+    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = (), origin: Origin = Origin.FALLBACK) -> None:
+        self.origin = origin
         self.stream_labels = tuple(sorted({*stream_labels, *(matcher.label for matcher in log.selector)}))
         self._line: Source = Builtin.TEXT
         self.remaining: list[PipelineStage] = []
@@ -124,7 +126,7 @@ class Translation:
         for stage_of_search, condition in zip(self._stages, later, strict=True):
             stages += stage_of_search, Where(condition)
         self.query = combined([StagedQuery(first, tuple(stages))])
-        self.search = Search.with_readings(self.query)
+        self.search = Search.of_logql(self.query)
         if len(self.search.tree) > TREE_CHARACTERS:
             raise RequestError('the filters are too long together; one like host=~"web-.*" can replace a long list')
 
@@ -149,10 +151,22 @@ class Translation:
         stored = self._line if isinstance(self._line, str) else WHOLE_LINE
         return either(stored, PushReading.after(self._all_stages, Asked.LINE))
 
-    def key(self, label: str, *, of_pushed: bool, of_others: bool) -> str | None:
-        """Like `subject`, but the label may count for only one kind of records."""
+    def key(self, label: str, *, of_pushed: bool, of_others: bool, origin: Origin | None = None) -> str | None:
+        """Like `subject`, but the label may count for only one kind of records, or with another origin."""
         reading = PushReading.after(self._all_stages, Asked.LABEL, label) if of_pushed else PushReading(Asked.NOTHING)
-        return self._with_reading(self.source(label) if of_others else Derived.ABSENT, reading)
+        source = self.source(label) if of_others else Derived.ABSENT
+        if origin is not None and source == self._subject(label):
+            source = Label.named(label, origin).subject
+        return self._with_reading(source, reading)
+
+    def origin_of_unnamed(self, label: str) -> Origin | None:
+        """How a label divides series if the query does not name it; None if it does so as usual.
+
+        What only the collector knows divides no series, so that a new pod or a rotated file starts no new one.
+        """
+        if label not in COLLECTED:
+            return None
+        return Origin.HIDING if self.origin is Origin.PREFERRED else Origin.IGNORED
 
     def key_of_all_labels(self, without: Iterable[str], *, keeps_empty: bool) -> str:
         """The subject for all labels of a pushed record, except for some."""
@@ -175,7 +189,7 @@ class Translation:
         return either(source if isinstance(source, str) else NO_LABEL, reading)
 
     def _subject(self, label: str) -> str:
-        return stored_subject(label, self._parsers)
+        return stored_subject(label, self._parsers, self.origin)
 
     def _is_unchanged(self, label: str) -> bool:
         return self.source(label) == self._subject(label)
@@ -195,7 +209,9 @@ class Translation:
 
     def _select(self, selector: Iterable[LabelMatcher]) -> None:
         for matcher in selector:
-            self._conditions[0].append(filters.label_condition(matcher, selected_subject))
+            self._conditions[0].append(
+                filters.label_condition(matcher, lambda name: selected_subject(name, self.origin))
+            )
 
     def _add_stages(self, stages: tuple[PipelineStage, ...]) -> None:
         """Translate the stages in order. A filter that differs between the two kinds of records is added for each."""
@@ -218,13 +234,13 @@ class Translation:
         label = matcher.label
         if PushReading.after(earlier, Asked.LABEL, label).stages:  # An earlier stage may change it in pushed records.
             return False
-        if self.source(label) != Label(label).subject:  # An earlier stage has changed it in the other records.
+        if self.source(label) != Label.named(label, self.origin).subject:  # One has changed it in the other records.
             return False
         return not filters.has_empty_expression(matcher)
 
     def _filter_both_kinds(self, matcher: LabelMatcher) -> None:
         """One condition serves all records, so cubes can count its matches."""
-        subject = either(Label(matcher.label).subject, PushReading(Asked.LABEL, matcher.label))
+        subject = either(Label.named(matcher.label, self.origin).subject, PushReading(Asked.LABEL, matcher.label))
         self._conditions[-1].append(filters.label_condition(matcher, lambda _: subject))
 
     def _filter(self, stage: LineFilter | LabelFilter) -> None:
@@ -290,7 +306,7 @@ class Translation:
             )
         self._parsers.add(parser.kind)
         for label, path in parser.paths:
-            subject = self._subject(label_name(".".join(path)))
+            subject = stored_subject(label_name(".".join(path)), self._parsers)
             self._sources[label] = Derived.FORMATTED if self._is_extracted(subject) else subject
             self._named.append(label)
 
@@ -346,9 +362,11 @@ class Translation:
         # A subject can fall back only once, and only to a plain stored label. Anything else is left to the facade.
         if not first or not second or first.or_label or second.or_label:
             return Derived.FORMATTED
-        if second.default or second.or_text or self._is_extracted(second.subject):
+        origin = first.origin or second.origin
+        shares_origin = all(label == Label.named(label.name, origin) for label in (first, second))
+        if second.default or not shares_origin or self._is_extracted(second.subject):
             return Derived.FORMATTED
-        return Label(first.name, or_label=second.name).subject
+        return Label(first.name, or_label=second.name, origin=origin).subject
 
     def _source_of_template(self, template: Template) -> Source:
         """The source of a template's result. The nodes have it only if the template is one label, or the line."""

@@ -23,9 +23,8 @@ from facade.logql.metrics.grid import Grid
 from facade.logql.metrics.plans import LINE_COUNT
 from facade.logql.metrics.ranges import SERIES_LABELS
 from facade.logql.metrics.vectors import Labels
-from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
-from facade.logql.translation import WHOLE_LINE, Translation, either, selected_subject
+from facade.logql.translation import WHOLE_LINE, either, selected_subject
 
 SAMPLED_LINES = 100  # The mean size of a line is estimated from this many lines at each end of the range.
 
@@ -104,7 +103,7 @@ def largest(
 
 def estimate(source: LogSource, query: LogQuery, after: str, before: str) -> Estimate:
     """Grafana asks for this while a query is being typed. So it reads the labels, but only a sample of the texts."""
-    pipeline = LogPipeline(query, source.labels)
+    pipeline = source.pipeline(query)
     [[lines]] = source.rows(pipeline.translation.search, after, before, LINE_COUNT)
     if not lines:
         return Estimate(0, 0, 0)
@@ -123,7 +122,9 @@ def _sizes(
     """The bytes for each time and each combination of values. Unlike a range function, a period includes its start."""
     if len(names) > SERIES_LABELS:
         raise RequestError(f"a volume has over {SERIES_LABELS} labels; {_FEWER}")
-    keys = tuple(Dimension(f"key{index}", Value(selected_subject(name))) for index, name in enumerate(names))
+    keys = tuple(
+        Dimension(f"key{index}", Value(selected_subject(name, source.origin))) for index, name in enumerate(names)
+    )
     total = (Aggregate("size", "sum", Value(either(WHOLE_LINE, PushReading(Asked.LINE)), "length")),)
     if periods.step_ms:
         Grid.covering(*periods)  # refuses too many steps
@@ -133,7 +134,7 @@ def _sizes(
         plan = Plan((Stats(total, keys),))
     try:
         # A row has the value of each label, then the start of its period if there are steps, and last the bytes.
-        for *values, size in source.rows(Translation(query, source.labels).search, *periods.bounds(), plan):
+        for *values, size in source.rows(source.pipeline(query).translation.search, *periods.bounds(), plan):
             time_ms = periods.time_ms(values.pop() if periods.step_ms else 0)
             source.memory.add(POINT_BYTES + sum(LABEL_BYTES + sys.getsizeof(value) for value in values))
             if size:

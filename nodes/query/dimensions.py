@@ -20,7 +20,7 @@ from common.query.dimensions import (
     skeleton_field,
 )
 from common.query.labels import may_read_text
-from nodes.query import grouping, masking, sources
+from nodes.query import grouping, masking, staged
 from nodes.query.reducers import aggregates
 from nodes.storage.batch import Batch, columns_named
 
@@ -66,7 +66,7 @@ def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     elif skeleton_source:
         columns = [batch.texts()] if skeleton_source == TEXT else columns_named(batch, skeleton_source)
     else:
-        columns = sources.columns_of(batch, dimension)
+        columns = staged.columns_of(batch, dimension)
     values = first_of(columns, mask)
     if skeleton_source:
         values = _encoded(values)

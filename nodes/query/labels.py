@@ -1,7 +1,8 @@
 """Computes the labels of LogQL (`common.query.labels`) for whole columns, and from indexes.
 
 The *sources* of a label are the fields that may give its value, and perhaps the level or the text. For each message,
-the first source with a non-empty value counts, and otherwise the label's default.
+the first source with a non-empty value counts, and otherwise the label's default. A label that also uses the origin of
+a record is derived once for each combination of the values that it reads.
 """
 
 from collections.abc import Iterable, Iterator
@@ -11,14 +12,40 @@ import pyarrow.compute as pc
 
 from common.query.arrow.unwrapping import inner_texts
 from common.query.labels import DETECTED_LEVEL, Label
+from common.query.loki.origins import Origin
+from common.query.sources import SERVICE_NAME, UNKNOWN_SERVICE
 from common.query.tree import Builtin, Subject
+from nodes.query import sources as services_and_hosts
 from nodes.storage.batch import Batch
 from nodes.storage.index import MOST_VALUES, Cube, PartIndex
 
 
 def column(batch: Batch, label: Label) -> pa.Array:
     """The label of each stored message, as plain or dictionary-encoded strings with null for none."""
+    if batch.index:
+        label = simplified(label, batch.index)
+    if label.origin:
+        fields = (_fields_in(batch.index) if batch.index else None) or batch.names()
+        if inputs := label.origin_inputs(fields):
+            return _derived_column(batch, label, [*label.sources(fields), *inputs])
     return first_values(len(batch), _source_columns(batch, label))
+
+
+def simplified(label: Label, part: PartIndex) -> Label:
+    """The label without its `origin`, if that changes no value in a part."""
+    if not label.origin or (fields := _fields_in(part)) is None:
+        return label
+    plain = label._replace(origin=Origin.IGNORED)
+    if not label.origin_inputs(fields):
+        return plain
+    if label.origin is not Origin.FALLBACK or label.or_label:
+        return label
+    for field in map(str, label.sources(fields)):
+        if label.name == SERVICE_NAME and _may_be_unknown(field, part):
+            break
+        if _is_always_set(field, part):
+            return plain
+    return label
 
 
 def first_values(length: int, columns: Iterable[pa.Array]) -> pa.Array:
@@ -33,10 +60,12 @@ def first_values(length: int, columns: Iterable[pa.Array]) -> pa.Array:
 
 def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
     """The sources that a label needs in a part; None if the part has more names of fields than its index lists."""
-    others = part.entry.overflow_names
-    if others is None and label.name != DETECTED_LEVEL:
+    fields = _fields_in(part)
+    if fields is None and label.name != DETECTED_LEVEL:
         return None
-    sources = label.sources([*part.entry.fields, *(others or ())])
+    sources = label.sources(fields or ())
+    if simplified(label, part).origin:
+        return list(dict.fromkeys([*sources, *label.origin_inputs(fields or ())]))
     for count, source in enumerate(sources[:-1], 1):
         if isinstance(source, str) and _is_always_set(source, part):  # then a smaller cube suffices
             return sources[:count]
@@ -72,6 +101,56 @@ def axis(label: Label, source_axes: list[int], cube: Cube) -> tuple[list[str], b
     if label.default:
         codes = codes.replace(bytes([absent]), bytes([code_of[label.default]]))
     return values, codes
+
+
+def derived_axis(label: Label, axes: dict[Subject, int], cube: Cube) -> tuple[list[str], bytes] | None:
+    """Like `axis`, for a label with an `origin`. `axes` has the number of the axis of each of its `sources_in`."""
+    combinations = list(zip(*(cube.codes[at] for at in axes.values()), strict=True))
+    choices = [[*cube.values[at], ""] for at in axes.values()]
+    results = {
+        codes: label.derived({subject: texts[code] for subject, texts, code in zip(axes, choices, codes, strict=True)})
+        for codes in dict.fromkeys(combinations)
+    }
+    values = list(dict.fromkeys(filter(None, results.values())))
+    if len(values) > MOST_VALUES:
+        return None
+    code_of = {value: code for code, value in enumerate([*values, None])}
+    return values, bytes(code_of[results[codes]] for codes in combinations)
+
+
+def _derived_column(batch: Batch, label: Label, subjects: list[Subject]) -> pa.Array:
+    """`Label.derived` for each message. It is called for one row of each combination of the subjects' values."""
+    columns: dict[Subject, pa.Array] = {}
+    combinations = pa.repeat(pa.scalar(0, pa.int32()), len(batch))
+    for subject in dict.fromkeys(subjects):
+        values = batch.field(subject) if isinstance(subject, str) else services_and_hosts.column(batch, subject)
+        if values is None:
+            continue
+        values = columns[subject] = values.dictionary_encode()
+        absent = len(values.dictionary)
+        if absent > 1 or values.null_count:
+            codes = values.indices.cast(pa.int64()).fill_null(absent)
+            pairs = pc.add(pc.multiply(combinations.cast(pa.int64()), absent + 1), codes)
+            combinations = pairs.dictionary_encode().indices
+    rows = pc.inverse_permutation(combinations).drop_null()
+    samples = {subject: values.take(rows).cast(pa.string()).to_pylist() for subject, values in columns.items()}
+    results = [
+        label.derived({subject: texts[row] or "" for subject, texts in samples.items()}) for row in range(len(rows))
+    ]
+    return pa.array(results, pa.string()).dictionary_encode().take(combinations)
+
+
+def _fields_in(part: PartIndex) -> list[str] | None:
+    """The names of all fields of a part; None if its index does not list them all."""
+    others = part.entry.overflow_names
+    return None if others is None else [*part.entry.fields, *others]
+
+
+def _may_be_unknown(field: str, part: PartIndex) -> bool:
+    if field not in part.entry.fields:
+        return True
+    known = part.values(field)
+    return not known.is_complete or UNKNOWN_SERVICE in known.values
 
 
 def _is_always_set(field: str, part: PartIndex) -> bool:

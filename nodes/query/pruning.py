@@ -202,6 +202,8 @@ def _may_pass_stored_label(term: tree.Term, label: Label, part: PartIndex) -> bo
         return True
     if (known := labels.sources_in(part, label)) is not None:
         return _may_pass_sources(term, label, known, part)
+    if label.origin:
+        return True
     in_columns = _may_pass_sources(term, label, label.sources(part.entry.fields), part)
     return in_columns or may_pass_column(term, OVERFLOW_COLUMN, part)
 

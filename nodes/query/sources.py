@@ -13,12 +13,9 @@ import pyarrow.compute as pc
 
 from common.formats.colours import ESCAPE
 from common.formats.prefixes import MAY_NAME_HOST, MAY_NAME_SERVICE
-from common.query.labels import label_of
 from common.query.sources import FIELDS, SUBJECTS, is_denial, name_in, name_in_text
 from common.query.tree import Builtin, Subject
-from nodes.query import labels
-from nodes.query.staged import StagedBatch
-from nodes.storage.batch import Batch, columns_named
+from nodes.storage.batch import Batch
 from nodes.storage.index import MOST_VALUES, Cube, PartIndex
 
 _MAY_NAME: dict[Subject, str] = {
@@ -29,16 +26,9 @@ _DENIED = "\ud800"  # stands for the name of a message whose note says that it h
 _ONLY_FIELDS = "only fields name {}"  # a claim about a part
 
 
-def columns_of(batch: Batch, name: str) -> list[pa.Array]:
-    """Like `columns_named`, but `@service`, `@host` and labels are derived. A label's reading is ignored."""
-    if label := label_of(name):
-        return [batch.field(name) if isinstance(batch, StagedBatch) else labels.column(batch, label)]
-    return [column(batch, SUBJECTS[name])] if name in SUBJECTS else columns_named(batch, name)
-
-
 def column(batch: Batch, subject: Subject) -> pa.Array:
     """The service or the host of each stored message, as a dictionary array with null for none."""
-    batch = batch.stored if isinstance(batch, StagedBatch) else batch
+    batch = batch.as_stored()
     if batch.index and not needs_texts(batch.index, subject):
         return _derived(batch, subject, reads_texts=False)
     return batch.cached(f"names of {subject}", lambda whole: _derived(whole, subject, reads_texts=True))

@@ -10,8 +10,9 @@ from common.protocol.content import Message
 from common.query.arrow import columns
 from common.query.labels import Label, label_of
 from common.query.schema import is_internal
+from common.query.sources import SUBJECTS
 from common.query.text import composed
-from nodes.query import labels
+from nodes.query import labels, sources
 from nodes.storage.batch import Batch, FieldArrays, columns_named, spellings_of
 
 
@@ -107,6 +108,9 @@ class StagedBatch(Batch):
     def __len__(self) -> int:
         return len(self.mask)
 
+    def as_stored(self) -> Batch:
+        return self.stored
+
     def ids(self) -> pa.Array:
         return self.stored.ids()
 
@@ -147,6 +151,13 @@ class StagedBatch(Batch):
         if label.name in self.extracted:
             yield columns.only(self.written[label.name].texts, self.extracted[label.name])
         yield labels.column(self.stored, label)
+
+
+def columns_of(batch: Batch, name: str) -> list[pa.Array]:
+    """Like `columns_named`, but `@service`, `@host` and labels are derived. A label's reading is ignored."""
+    if label := label_of(name):
+        return [batch.field(name) if isinstance(batch, StagedBatch) else labels.column(batch, label)]
+    return [sources.column(batch, SUBJECTS[name])] if name in SUBJECTS else columns_named(batch, name)
 
 
 def spread(cells: pa.Array, mask: pa.Array) -> pa.Array:

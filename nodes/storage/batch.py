@@ -80,6 +80,10 @@ class Batch(ABC):
         """Like `messages`, with only their ids, texts and fields. It also works in a thread that `allows_threads`."""
         return self.messages(rows)
 
+    def as_stored(self) -> "Batch":
+        """The same messages without what the stages of a query have changed."""
+        return self
+
     def times(self) -> pa.Array:
         """The times in the ids, in milliseconds since 1970."""
         return times_of(self.ids())

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from common.errors import RequestError
 from common.formats.colours import without_colours
 from common.query.loki import conversions, extraction, filters, parsers
-from common.query.loki.notes import EXTRACTED, PushedEntry
+from common.query.loki.notes import PushedEntry
 from common.query.loki.stages import (
     Decolorize,
     Drop,
@@ -25,6 +25,7 @@ from common.query.loki.stages import (
     TextParser,
     names_in,
 )
+from common.query.text import EXTRACTED
 from common.query.tree import compiled
 
 ERROR, ERROR_DETAILS = ERROR_LABELS = ("__error__", "__error_details__")

@@ -27,18 +27,13 @@ from typing import NamedTuple
 import msgspec
 
 from common import ids
-from common.query.labels import DEFAULTS, DETECTED_LEVEL, SERVICE_NAME
+from common.query.labels import DEFAULTS, DETECTED_LEVEL
 from common.query.loki import parsers
 from common.query.loki.clocks import Clock
 from common.query.loki.parsers import JsonMember, JsonType
-from common.query.text import LAYOUT, REMAINDER, FieldValue, as_text
+from common.query.sources import LOKI_SERVICE_LABELS, SERVICE_NAME
+from common.query.text import EXTRACTED, LAYOUT, REMAINDER, FieldValue, as_text
 
-EXTRACTED = "_extracted"  # the suffix of a name that a label or a field has already
-# The first of these labels of a stream gives it the label `service_name`, as by Loki's `discover_service_name`.
-LOKI_SERVICE_LABELS = (
-    *("service", "app", "application", "app_name", "name", "app_kubernetes_io_name"),
-    *("container", "container_name", "k8s_container_name", "component", "workload", "job", "k8s_job_name"),
-)
 # Loki's spellings of the levels that a shipper may send as `detected_level`. It leaves any other value as it is.
 LOKI_LEVELS = {level: level for level in ("trace", "debug", "info", "warn", "error", "critical", "fatal")}
 LOKI_LEVELS |= {"trc": "trace", "dbg": "debug", "inf": "info", "information": "info", "wrn": "warn", "warning": "warn"}

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 from common.errors import RequestError
 from common.query.loki import conversions, extraction, filters
 from common.query.loki.line import ERROR_LABELS, LabelledLine
-from common.query.loki.notes import EXTRACTED, PushedEntry, compact
+from common.query.loki.notes import PushedEntry, compact
 from common.query.loki.stages import (
     Drop,
     FieldParser,
@@ -29,6 +29,7 @@ from common.query.loki.stages import (
     changes_line,
     names_in,
 )
+from common.query.text import EXTRACTED
 
 STAGES = 200  # limit on the stages of a reading; LogQL's own is lower
 YES = "yes"

@@ -11,7 +11,6 @@ from common.query import words
 from common.query.labels import DEFAULTS, DETECTED_LEVEL, NO_NAME, Label
 from common.query.loki import clocks, filters
 from common.query.loki.line import ERROR_LABELS
-from common.query.loki.notes import EXTRACTED
 from common.query.loki.readings import Asked, PushReading, decode_reading
 from common.query.loki.stages import (
     LabelFormat,
@@ -20,6 +19,7 @@ from common.query.loki.stages import (
     PipelineStage,
     changes_line,
 )
+from common.query.text import EXTRACTED
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, OneOf, Or, Regex, Term, terms
 from common.query.words import Words
 

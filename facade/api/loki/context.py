@@ -52,7 +52,14 @@ def reading(services: Services, request: falcon.Request) -> Iterator[LogSource]:
     try:
         with closed.calling(abandoned.set), ExitStack() as held:
             held.enter_context(services.client.logql_queries.reserved(1, must_end))
-            yield LogSource(services.client, request.context.timing, must_end, services.loki_labels, held)
+            yield LogSource(
+                services.client,
+                request.context.timing,
+                must_end,
+                services.loki_labels,
+                held,
+                origin=services.loki_origin,
+            )
     except ServiceError as error:
         if not expired.is_set():
             raise

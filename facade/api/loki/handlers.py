@@ -41,7 +41,6 @@ from facade.logql import detection, hints, label_lists, parser, volumes
 from facade.logql.lines import LineScanner
 from facade.logql.metrics.evaluation import evaluate
 from facade.logql.metrics.grid import Grid
-from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
 from facade.logql.syntax import Scalar, UnsupportedError
 
@@ -186,7 +185,7 @@ def _field_limit(given: Parameters) -> int:
 
 def _sampled_fields(source: LogSource, given: Parameters) -> dict[str, detection.DetectedField]:
     """The fields of the newest lines of the query."""
-    pipeline = LogPipeline(parser.parse_log(given.query()), source.labels)
+    pipeline = source.pipeline(parser.parse_log(given.query()))
     span = given.time_range()
     entries = LineScanner(source, pipeline).first(span.after, span.before, given.limit("line_limit"), newest_first=True)
     return detection.fields(source, (entry.line for entry in entries))
@@ -204,7 +203,7 @@ def _streams(
     span = given.time_range()
     limit = given.limit()
     is_backward = given.is_backward()
-    scanner = LineScanner(source, LogPipeline(tree, source.labels))
+    scanner = LineScanner(source, source.pipeline(tree))
     entries = scanner.first(span.after, span.before, limit, newest_first=is_backward)
     if not entries:
         hints.explain_empty(source, tree, span.after, span.before)

@@ -38,7 +38,7 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
     Raises:
         ConnectionAbortedError: after the first message, if lines would be missing.
     """
-    pipeline = LogPipeline(parser.parse_log(given.query()), services.loki_labels)
+    pipeline = LogPipeline(parser.parse_log(given.query()), services.loki_labels, services.loki_origin)
     scheduler = services.client.scheduler
     after = ids.previous(ids.first_id_at(given.start_ns()))
     limit = given.limit()
@@ -54,7 +54,14 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
         timing=request.context.timing,
     )
     keeps_nothing = ExitStack()  # lines are sent as they arrive
-    live_source = LogSource(services.client, request.context.timing, feed.must_end, services.loki_labels, keeps_nothing)
+    live_source = LogSource(
+        services.client,
+        request.context.timing,
+        feed.must_end,
+        services.loki_labels,
+        keeps_nothing,
+        origin=services.loki_origin,
+    )
     live = LineScanner(live_source, pipeline)
 
     with closing(feed.batches(services.check_interval_s)) as batches:

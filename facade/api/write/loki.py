@@ -21,7 +21,12 @@ class LokiPush(Struct, frozen=True):
 def push(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store the lines. As in Loki, success is 204, and after a 400 for some lines the others are stored."""
     is_json = type_and_charset(request.content_type)[0] == JSON
-    options = table.FormatOptions(request.content_type, reads_lines(request), keeps_times=_keeps_times(request))
+    options = table.FormatOptions(
+        request.content_type,
+        reads_lines(request),
+        keeps_times=_keeps_times(request),
+        keeps_streams=_keeps_streams(request),
+    )
     batch = store_batch(services, request, response, table.LOKI_JSON if is_json else table.LOKI_PROTOBUF, options)
     if isinstance(error := batch.error, ServiceError):
         raise error
@@ -29,6 +34,12 @@ def push(services: Services, request: falcon.Request, response: falcon.Response)
         reason = next(iter(batch.refused.values()))
         raise RequestError(f"{batch.stored} lines are stored, {len(batch.refused)} are not: {reason}")
     response.status = falcon.HTTP_204
+
+
+def _keeps_streams(request: falcon.Request) -> bool:
+    if (value := request.params.get("labels", "stream")) not in ("stream", "fields"):
+        raise RequestError(f"labels must be stream, or fields to make each field a label, not {str(value)[:40]!r}")
+    return value == "stream"
 
 
 def _keeps_times(request: falcon.Request) -> bool:

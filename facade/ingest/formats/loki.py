@@ -149,6 +149,14 @@ def with_senders_times(items: Iterator[Item]) -> Iterator[Item]:
         yield item
 
 
+def without_streams(items: Iterator[Item]) -> Iterator[Item]:
+    """The same records, which get no notes from which LogQL would restore their lines and labels."""
+    for item in items:
+        if isinstance(item, RecordRun):
+            item.pushes = []
+        yield item
+
+
 def _slices(entries: Sequence[T], raw: jsontext.Raw) -> Iterator[Sequence[T]]:
     """The entries of some bytes in equal parts, of which each is converted in one step."""
     most_bytes = LONG_STEP_BYTES if has_long_turns() else jsontext.CHUNK_BYTES

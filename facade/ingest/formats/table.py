@@ -28,6 +28,7 @@ class FormatOptions(Struct, frozen=True):
         member_names: the members with the text, the time and the key, if the producer has named them.
         index, document_id: of Elasticsearch, for documents that name none.
         keeps_times: a time inside a line never replaces the one that Loki's shipper has pushed.
+        keeps_streams: LogQL sees a pushed line as Loki would, and not as the text and fields of any other record.
         counts: the format adds the lines that it could not read fully.
         drop: the records that meet one of these conditions are dropped, beside those that the topic drops.
         is_divided: the format divides long records, and has applied `Upload.filter` to them before.
@@ -42,6 +43,7 @@ class FormatOptions(Struct, frozen=True):
     document_id: str = ""
     counts: LineCounts | None = None
     keeps_times: bool = False
+    keeps_streams: bool = True
     drop: tuple[Condition, ...] = ()
     is_divided: bool = False
 
@@ -70,6 +72,8 @@ def _detect(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[It
 
 
 def _pushed(items: Iterator[Item], options: FormatOptions) -> Iterator[Item]:
+    if not options.keeps_streams:
+        items = loki.without_streams(items)
     return loki.with_senders_times(items) if options.keeps_times else items
 
 

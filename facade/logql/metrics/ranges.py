@@ -18,6 +18,7 @@ from common.query.functions.base import StateAggregate, is_huge
 from common.query.labels import DETECTED_LEVEL
 from common.query.loki import conversions, filters
 from common.query.loki.line import ERROR, LabelledLine
+from common.query.loki.origins import Origin
 from common.query.loki.readings import Asked, series_key
 from common.query.loki.stages import Drop, LabelFilter, LogQuery, names_in
 from common.query.plan import Plan
@@ -27,7 +28,7 @@ from facade.logql.metrics import plans, sliding
 from facade.logql.metrics.grid import Grid, millisecond_of
 from facade.logql.metrics.sliding import Sample
 from facade.logql.metrics.vectors import INNER_SERIES, Labels, Vector
-from facade.logql.pipeline import LogPipeline, StoredLine
+from facade.logql.pipeline import StoredLine
 from facade.logql.source import LogSource
 from facade.logql.syntax import LabelGrouping, RangeAggregation
 from facade.logql.translation import Derived
@@ -63,7 +64,7 @@ class RangeFunction:
         self._query = query
         self._source = source
         self._windows = grid.windows(query.range_ms, query.offset_ms)
-        self._pipeline = LogPipeline(query.log, source.labels)
+        self._pipeline = source.pipeline(query.log)
         self._translation = self._pipeline.translation
         has_numbers = query.unwrap or query.function in ("bytes_over_time", "bytes_rate")
         self._function = _FUNCTIONS[query.function] if has_numbers else "count"
@@ -98,15 +99,17 @@ class RangeFunction:
         # that is a raw field such as pino's "30", so only pushed records show it.
         only_pushed = {"level"} if DETECTED_LEVEL in wanted else set()
         if has_by:
-            return _Identity(sorted(wanted), only_pushed)
+            return _Identity(sorted(wanted), only_pushed, {})
 
         without = set(grouping.labels if grouping else ())
         usual = {*self._source.labels, *self._translation.created} - {self._label}  # The unwrapped label is the value.
         candidates = sorted((usual | named) - without)
         names = [name for name in candidates if self._translation.source(name) is not Derived.ABSENT]
+        unnamed = set(names).difference(named, self._translation.created)
+        origins = {name: self._translation.origin_of_unnamed(name) for name in unnamed}
         # As in Loki, `without` also removes the labels that are empty.
         return _Identity(
-            names, only_pushed, has_all_labels=True, without=(*without, self._label), keeps_empty=not grouping
+            names, only_pushed, origins, has_all_labels=True, without=(*without, self._label), keeps_empty=not grouping
         )
 
     def _leave_out_errors(self) -> None:
@@ -123,7 +126,7 @@ class RangeFunction:
         if not tested or handles_errors:
             return
         stages = (filters.strict(stage) if isinstance(stage, LabelFilter) else stage for stage in log.stages)
-        self._pipeline = LogPipeline(LogQuery(log.selector, tuple(stages)), self._source.labels)
+        self._pipeline = self._source.pipeline(LogQuery(log.selector, tuple(stages)))
         self._translation = self._pipeline.translation
 
     def _totals(self, series: "_SeriesLabels") -> Iterator[Vector]:
@@ -132,7 +135,12 @@ class RangeFunction:
         measured = self._measured()
         identity = series.identity
         subjects = [
-            translation.key(name, of_pushed=not identity.has_all_labels, of_others=name not in identity.only_pushed)
+            translation.key(
+                name,
+                of_pushed=not identity.has_all_labels,
+                of_others=name not in identity.only_pushed,
+                origin=identity.origins.get(name),
+            )
             for name in identity.names
         ]
         if identity.has_all_labels:
@@ -261,12 +269,14 @@ class _Identity(NamedTuple):
     Attributes:
         names: of the labels.
         only_pushed: those that records of other routes omit.
+        origins: `Translation.origin_of_unnamed` for those that the query does not name.
         has_all_labels: a pushed line has all its labels instead, as one further value from `series_key`.
         without, keeps_empty: which of all its labels do not count.
     """
 
     names: Sequence[str]
     only_pushed: set[str]
+    origins: dict[str, Origin | None]
     has_all_labels: bool = False
     without: tuple[str, ...] = ()
     keeps_empty: bool = True
@@ -279,7 +289,9 @@ class _Identity(NamedTuple):
     def values_of(self, line: LabelledLine) -> tuple[str | None, ...]:
         """The values that identify a line's series, exactly as a row of the nodes' table would have them."""
         if isinstance(line, StoredLine):
-            values = [None if name in self.only_pushed else line.get(name) for name in self.names]
+            values = [
+                None if name in self.only_pushed else line.key(name, self.origins.get(name)) for name in self.names
+            ]
             return (*values, None) if self.has_all_labels else tuple(values)
         if not self.has_all_labels:
             return tuple(map(line.get, self.names))

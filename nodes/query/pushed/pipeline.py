@@ -16,7 +16,7 @@ from common.query.cost import STEP_WORK
 from common.query.labels import DETECTED_LEVEL
 from common.query.loki import extraction, filters, required
 from common.query.loki.line import ERROR, ERROR_DETAILS, ERROR_LABELS, FILTER_ERROR, JSON_ERROR, JSON_STARTS
-from common.query.loki.notes import EXTRACTED, compact, escaped
+from common.query.loki.notes import compact, escaped
 from common.query.loki.readings import YES, Asked, PushReading, labels_key, may_change, series_key
 from common.query.loki.stages import (
     Decolorize,
@@ -35,6 +35,7 @@ from common.query.loki.stages import (
     changes_line,
     names_in,
 )
+from common.query.text import EXTRACTED
 from common.query.tree import compiled
 from nodes.query.pushed import numbers, parsing
 from nodes.query.pushed.records import PushedRecords, combined, first_present, mapped

@@ -13,11 +13,12 @@ import pyarrow.compute as pc
 
 from common.query.arrow import columns
 from common.query.cost import TimeBudget
-from common.query.labels import DEFAULTS, DETECTED_LEVEL, SERVICE_NAME, Label
+from common.query.labels import DEFAULTS, DETECTED_LEVEL, Label
 from common.query.loki import notes
 from common.query.loki.clocks import Clock
-from common.query.loki.notes import LOKI_SERVICE_LABELS, HoleSource
+from common.query.loki.notes import HoleSource
 from common.query.loki.readings import Asked, decode_reading
+from common.query.sources import LOKI_SERVICE_LABELS, SERVICE_NAME
 from common.query.text import LAYOUT
 from common.query.tree import Builtin, Subject
 from nodes.query import labels

@@ -24,7 +24,7 @@ from common.query.dimensions import LEVEL, PATTERN, VALUE_CHARACTERS, characters
 from common.query.reducers.summaries import Summary
 from common.query.sketch import EXACT_POINTS
 from common.query.steps import even_ms
-from nodes.query import dimensions, grouping, searching, sources
+from nodes.query import dimensions, grouping, searching, staged
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
 from nodes.query.reducers.base import ParallelReducer
@@ -398,5 +398,5 @@ def _groups(batch: Batch, request: Count, mask: pa.Array) -> pa.Array | None:
         return dimensions.keys(batch, request.group, mask)
     if request.by_level:
         return dimensions.first_of([batch.levels()], mask)
-    named = [column for name in request.by for column in sources.columns_of(batch, name)]
+    named = [column for name in request.by for column in staged.columns_of(batch, name)]
     return aggregates.groups(dimensions.first_of(named, mask)) if named else None

@@ -22,6 +22,7 @@ from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, skeleton_field
 from common.query.labels import Label, label_of, may_read_text
 from common.query.skeletons import skeleton_of
 from common.query.sources import SUBJECTS
+from common.query.text import LAYOUT
 from common.query.tree import Builtin
 from common.topics import shown_name
 from nodes.query import labels, pruning, sources
@@ -93,7 +94,6 @@ class CubeCounter:
         """
         # Choose a stored cube that has the fields themselves, and those from which sources and labels are derived.
         needed: list[tree.Subject] = [name for name in self._fields if not part.lacks(name)]
-        needed += [name for source in self._sources for name in sources.fields_in(part, source)]
         label_sources: dict[Label, list[tree.Subject]] = {}
         for label in self._labels:
             subjects = pushed_subjects.sources_in(part, label)
@@ -101,8 +101,10 @@ class CubeCounter:
                 return None
             label_sources[label] = subjects
             needed += subjects
+        source_subjects = self._sources.union(subject for subject in SUBJECTS.values() if subject in needed)
+        needed += [name for source in source_subjects for name in sources.fields_in(part, source)]
         named_cube = part.cube([name for name in needed if isinstance(name, str)])
-        if not named_cube or any(sources.needs_texts(part, source) for source in self._sources):
+        if not named_cube or any(sources.needs_texts(part, source) for source in source_subjects):
             return None
         needs_levels = Builtin.LEVEL in self._subjects or Builtin.LEVEL in needed
         if needs_levels and not part.has_current_levels():  # An earlier release may have derived other levels.
@@ -111,18 +113,21 @@ class CubeCounter:
         # Compute a further axis, as its values and its codes, for each subject that is not stored.
         field_names, stored = named_cube
         stored_axes: list[tree.Subject] = [Builtin.LEVEL, *field_names]
-        derived = {source: sources.axis(source, field_names, stored) for source in self._sources}
+        derived = {source: sources.axis(source, field_names, stored) for source in source_subjects}
         if Builtin.TOPIC in self._subjects:  # A part has one topic, so each combination has the code 0.
             derived[Builtin.TOPIC] = [shown_name(part.topic)], bytes(len(stored.counts))
-        for label, subjects in label_sources.items():
-            derived[label.subject] = labels.axis(label, list(map(stored_axes.index, subjects)), stored)
-        if None in derived.values():  # An axis has too many values for codes of one byte.
+        if not (with_sources := _extended(stored_axes, stored, derived)):
             return None
-        if not derived:
-            return stored_axes, stored
-        values, codes = zip(*filter(None, derived.values()), strict=True)
-        extended = replace(stored, values=[*stored.values, *values], codes=[*stored.codes, *codes])
-        return [*stored_axes, *derived], extended
+        axes, cube = with_sources
+        derived = {}
+        for label, subjects in label_sources.items():
+            numbers = {subject: axes.index(subject) for subject in subjects}
+            is_pushed = label.reading and not part.lacks(LAYOUT)
+            if not is_pushed and labels.simplified(label, part).origin:
+                derived[label.subject] = labels.derived_axis(label, numbers, cube)
+            else:
+                derived[label.subject] = labels.axis(label, list(numbers.values()), cube)
+        return _extended(axes, cube, derived)
 
     def _count(self, axes: list[tree.Subject], cube: Cube) -> CubeSteps | None:
         """The matches in a cube by step and group; None if its intervals are too coarse for the steps."""
@@ -218,6 +223,18 @@ class CubeCounter:
         numbers = defaultdict[Group, int](itertools.count().__next__)  # A new group gets the next number.
         groups = zip(*(map(values.__getitem__, codes) for codes, values in columns), strict=True)
         return list(map(numbers.__getitem__, groups)), list(numbers)
+
+
+def _extended(
+    axes: list[tree.Subject], cube: Cube, derived: dict[tree.Subject, tuple[list[str], bytes] | None]
+) -> tuple[list[tree.Subject], Cube] | None:
+    """A cube and the subjects of its axes, with further axes; None if one has too many values for codes of one byte."""
+    if None in derived.values():
+        return None
+    if not derived:
+        return axes, cube
+    values, codes = zip(*filter(None, derived.values()), strict=True)
+    return [*axes, *derived], replace(cube, values=[*cube.values, *values], codes=[*cube.codes, *codes])
 
 
 def _totals(codes: Iterable[int], counts: Iterable[int], groups: list[Group]) -> dict[Group, int]:

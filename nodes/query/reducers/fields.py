@@ -10,7 +10,7 @@ from common.protocol.summaries import SENT_VALUES, SentSummary
 from common.query.reducers.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
 from common.query.sources import SUBJECTS
 from common.query.text import composed
-from nodes.query import sources
+from nodes.query import staged
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
 from nodes.query.reducers.base import Reducer
@@ -68,7 +68,7 @@ class FieldReducer(Reducer[Survey], answers=Survey):
                 fields[name].values.add(counts, has_more=indexed.has_more)
                 return
         # A name in the request may also be `@service`, `@host` or a label. Any other name is that of a stored field.
-        columns = sources.columns_of(batch, name) if self.request.name else [batch.field(name)]
+        columns = staged.columns_of(batch, name) if self.request.name else [batch.field(name)]
         for column in columns:
             if column is None:
                 continue

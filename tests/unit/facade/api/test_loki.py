@@ -448,7 +448,7 @@ def test_the_fields_of_a_sample_count_as_memory_once_for_each_value(system, http
 
 
 def test_a_query_learns_that_its_client_has_left_and_then_restores_the_signal(system):
-    services = SimpleNamespace(client=system.client, loki_labels=())
+    services = SimpleNamespace(client=system.client, loki_labels=(), loki_origin="")
     request = SimpleNamespace(context=SimpleNamespace(timing=None, must_end=lambda: False))
     closed = system.scheduler.event()
     token = connection_closed.set(closed)

@@ -1,0 +1,83 @@
+"""The labels that say where a record comes from, although it has no field of their name.
+
+A shipper of Loki sends labels such as `pod` and `filename`. Our collector stores the same facts under other names, so
+these labels are derived in each query. That also serves the records of earlier releases.
+"""
+
+import enum
+from collections.abc import Collection, Mapping
+
+from common.query.sources import COLLECTOR_HOST, SERVICE_NAME, UNKNOWN_SERVICE
+from common.query.text import EXTRACTED
+from common.query.tree import Builtin, Contains, Subject
+
+HOST = "host"
+IS_COLLECTED = Contains(COLLECTOR_HOST, "")
+# The fields that hold what the collector knows, by label. The first one with a value counts.
+COLLECTED = {
+    HOST: ("_HOSTNAME", "prefix.host", "k8s.node.name", HOST, COLLECTOR_HOST),
+    "filename": ("log.file.path",),
+    "namespace": ("k8s.namespace.name",),
+    "pod": ("k8s.pod.name",),
+    "container": ("k8s.container.name", "CONTAINER_NAME", "container_name"),
+}
+DERIVED_LABELS = frozenset((SERVICE_NAME, *COLLECTED, *(name + EXTRACTED for name in COLLECTED)))
+
+_OTLP_HOST = "resource.host.name"
+_OF_SYSLOG = ("program", "syslog.facility")  # Beside one of these, the field `host` is the sender in a syslog prefix.
+
+
+class Origin(enum.StrEnum):
+    """How a label ranks what is known about the origin of a record against the record's own field."""
+
+    IGNORED = ""  # Facades of 0.5.0 know only this.
+    FALLBACK = "fallback"
+    PREFERRED = "preferred"  # As in Loki, the line's own value is then NAME_extracted.
+    HIDING = "hiding"  # The label is absent where PREFERRED would replace the own field.
+
+
+def inputs(name: str, origin: Origin, fields: Collection[str]) -> list[Subject]:
+    """What `value` reads, given the names of the stored fields. Without any, the label is the record's own field."""
+    if name == SERVICE_NAME:
+        return [Builtin.SERVICE]
+    if origin is Origin.PREFERRED:
+        name = name.removesuffix(EXTRACTED)
+    if name not in COLLECTED:
+        return []
+    if name == HOST and origin is Origin.FALLBACK:
+        marks = [field for field in (COLLECTOR_HOST, _OTLP_HOST) if field in fields]
+        return [*marks, Builtin.HOST] if marks else []
+    wanted = [COLLECTOR_HOST, name, *COLLECTED[name]] if COLLECTOR_HOST in fields else []
+    if name == HOST:
+        wanted += [_OTLP_HOST, *_OF_SYSLOG] if wanted else [_OTLP_HOST]
+    return [field for field in wanted if field in fields]
+
+
+def value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) -> str:
+    """A label of one record, given its own field and the values of its `inputs`. Absent values are ""."""
+    if name == SERVICE_NAME:
+        is_named = own not in ("", UNKNOWN_SERVICE) and origin is not Origin.PREFERRED
+        return own if is_named else values.get(Builtin.SERVICE) or own
+    if name not in COLLECTED:
+        displaced = name.removesuffix(EXTRACTED)
+        is_displaced = origin is Origin.PREFERRED and displaced in COLLECTED and _collected(displaced, values)
+        return own or (values.get(displaced, "") if is_displaced else "")
+    if origin is Origin.HIDING:
+        return "" if _collected(name, values) else own
+    if origin is Origin.PREFERRED:
+        return _collected(name, values) or own or (values.get(_OTLP_HOST, "") if name == HOST else "")
+    if name == HOST and (values.get(COLLECTOR_HOST) or values.get(_OTLP_HOST)):
+        return own or values.get(Builtin.HOST, "")
+    return own or _collected(name, values)
+
+
+def _collected(name: str, values: Mapping[Subject, str]) -> str:
+    """What the collector knows for a label; "" if it knows nothing, or if that is the record's own field."""
+    if not values.get(COLLECTOR_HOST):
+        return ""
+    for field in filter(values.get, COLLECTED[name]):
+        if field != HOST:
+            return values[field]
+        if any(map(values.get, _OF_SYSLOG)):
+            break
+    return ""
