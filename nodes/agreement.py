@@ -15,12 +15,12 @@ import structlog
 from common.cluster.settings import UNDECLARED, settings_in_force, spell_limit
 from common.config import TopicSettings
 from common.errors import PeerError, StoreError
-from common.protocol.admin import HOST_SETTINGS, TOPIC_SETTINGS, AbsentHost, ConfirmLimits
+from common.protocol.admin import HOST_SETTINGS, AbsentHost, ConfirmLimits
 from common.protocol.messages import Code, Failure, Lookup, LookupResult, failure
 from common.protocol.replication import Identity
 from common.rpc.client import Network
 from common.topics import shown_name
-from nodes import known_hosts, previous_release
+from nodes import known_hosts
 from nodes.known_hosts import Declared, KnownHost
 from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal
@@ -111,12 +111,10 @@ class Agreement:
 
     # Requests
 
-    def answer(self, name: str) -> LookupResult:
-        """The answer to a Lookup of TOPIC_SETTINGS or HOST_SETTINGS."""
-        content: object = self.topics
-        if name != TOPIC_SETTINGS:
-            content = {OWN: KnownHost(self.topics, self._journal.opened.incarnation), **self._known_peers()}
-        return LookupResult(name=name, values=(msgspec.json.encode(content).decode(),))
+    def answer(self) -> LookupResult:
+        """The answer to a Lookup of HOST_SETTINGS."""
+        hosts = {OWN: KnownHost(self.topics, self._journal.opened.incarnation), **self._known_peers()}
+        return LookupResult(name=HOST_SETTINGS, values=(msgspec.json.encode(hosts).decode(),))
 
     async def confirm(self, request: ConfirmLimits) -> Failure | None:
         """Let some limits count for a host that is down, until it answers again; returns a refusal, or None.
@@ -208,9 +206,6 @@ class Agreement:
         reply = await self._network.call(peer, Lookup(name=HOST_SETTINGS), timeout_s=TIMEOUT_S)
         if isinstance(reply, LookupResult):
             return known_hosts.decoded("".join(reply.values), dict[str, KnownHost])
-        if isinstance(reply, Failure) and reply.code is Code.INVALID:
-            topics = await previous_release.topic_settings_of(self._network, peer, TIMEOUT_S)
-            return None if topics is None else {OWN: KnownHost(topics)}
         return None
 
     def _merge(self, hosts: Mapping[str, KnownHost]) -> None:

@@ -58,8 +58,7 @@ class KnownHost(Struct, frozen=True):
 def to_stored(hosts: Mapping[str, KnownHost]) -> str:
     """The text for the journal: a JSON object with the topics of each address.
 
-    The other attributes are in a further key, "ADDRESS RUN VERSION CONFIRMED". Release 0.4.0 drops that key, so it is
-    never out of date after a rollback.
+    The other attributes are in a further key, "ADDRESS RUN VERSION CONFIRMED". Journals of 0.4.0 lack that key.
     """
     stored: dict[str, Declared] = {}
     for address, host in hosts.items():

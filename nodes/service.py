@@ -12,7 +12,6 @@ from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.admin import (
     HEALTH,
     HOST_SETTINGS,
-    TOPIC_SETTINGS,
     Compact,
     Compacted,
     ConfirmLimits,
@@ -266,8 +265,8 @@ class LoggingNode:
         return Status(service="logging-service", state=self.state(), members=members, uptime_s=uptime_s)
 
     async def _look_up(self, request: Lookup) -> LookupResult:
-        if request.name in (TOPIC_SETTINGS, HOST_SETTINGS):
-            return self._agreement.answer(request.name)
+        if request.name == HOST_SETTINGS:
+            return self._agreement.answer()
         if request.name != HEALTH:
             raise InvalidMessageError("a logging node does not answer Lookup")
         return (await self.health()).result()

@@ -1,8 +1,6 @@
-"""The stored form of an alert rule, which keeps release 0.4.0 from ignoring or dropping the options that it lacks.
+"""The stored form of an alert rule: `delay`, `for` and `new` are in an envelope around the tree of its search.
 
-0.4.0 skips unknown members of a rule, and leaves them out when it copies the rule for a mute or a compaction. But it
-copies the tree of the search as a text. So `delay`, `for` and `new` are stored in an envelope around that tree. 0.4.0
-keeps the envelope, cannot evaluate it, and shows its tag in the error of the rule.
+An evaluator that does not know the envelope cannot ignore these options. It shows the tag in the error of the rule.
 """
 
 from collections.abc import Iterable, Iterator
@@ -14,7 +12,7 @@ from msgspec.structs import replace
 from common.client.objects import ObjectKind
 from common.protocol.alert_rules import Rule, RuleEntry
 
-_TAG = "delay, for and new need a release after 0.4.0"
+_TAG = "delay, for and new need a release after 0.4.0"  # stored rules have this text
 _NO_TREE = "null"
 
 
@@ -34,7 +32,7 @@ class StoredRules(ObjectKind[RuleEntry]):
     """Adds and removes the envelope, so that nothing else sees it."""
 
     def encode(self, entry: RuleEntry) -> str:
-        if entry.rule and needs_this_release(entry.rule):
+        if entry.rule and _needs_envelope(entry.rule):
             entry = replace(entry, rule=_wrapped(entry.rule))
         return super().encode(entry)
 
@@ -46,8 +44,7 @@ class StoredRules(ObjectKind[RuleEntry]):
                 yield entry, text
 
 
-def needs_this_release(rule: Rule) -> bool:
-    """True if a rule has an option that 0.4.0 lacks."""
+def _needs_envelope(rule: Rule) -> bool:
     return bool(rule.delay_ms or rule.for_ms or rule.new_ms)
 
 

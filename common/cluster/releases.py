@@ -14,7 +14,7 @@ from typing import cast
 from common.errors import PeerError
 from common.protocol import codec
 from common.protocol.admin import Inspect, Report
-from common.protocol.alerts import FindErased, Forget, Match
+from common.protocol.alerts import FindErased, Forget, InspectAlerts, Match
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import (
     OLDEST_PEER,
@@ -36,8 +36,10 @@ VERSION_S = 0.3  # timeout for the version of a peer, which delays the first req
 OUTDATED_S = 1.0  # an outdated peer is asked again after this time, because it may have been upgraded
 SILENT_S = 10.0  # and a silent one after this time, so that a hung peer delays few requests
 
-# Registries and probes are not checked: any release answers them alike, and both sides need the same arbiter.
+# Registries and probes are not checked: both sides need the same arbiter, and the status names outdated peers.
 _ABOUT_THE_LOG = Append | Erase | ScanRequest | Tabulate | ReadSince | Tail | Match | Forget | FindErased
+# Messages nodes do ask outdated ones about alerts, or both would evaluate the rules.
+_ABOUT_THE_LOG_OR_ALERTS = _ABOUT_THE_LOG | InspectAlerts
 
 
 def is_outdated(version: str) -> bool:
@@ -75,14 +77,14 @@ class _PeerReleases:
 
 
 class ReleaseCheckingTransport:
-    """A Transport that sends no request about the log to an outdated node."""
+    """A Transport that sends no request about the log or about alerts to an outdated node."""
 
     def __init__(self, transport: Transport, clock: Callable[[], float] = time.monotonic) -> None:
         self._transport = transport
         self._peers = _PeerReleases(clock)
 
     def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
-        if isinstance(request, _ABOUT_THE_LOG):
+        if isinstance(request, _ABOUT_THE_LOG_OR_ALERTS):
             if self._peers.is_due(address):
                 self._peers.note(address, self._inspect(address))
             if address in self._peers.outdated:

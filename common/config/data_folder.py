@@ -15,7 +15,7 @@ CONFIG = "serve.toml"  # the effective configuration of the host, rewritten at e
 LOCK = "serve.lock"
 EARLIER_LIMITS = "earlier-limits.json"  # from `serve` for its logging node; see `host_files.keep_earlier_limits`
 LINKS = "data-folders"  # in the state folder: a symbolic link to each data folder, named after its configuration file
-STARTED_WITH = "# Digest of the path of that file: "  # a comment in CONFIG, which 0.4.0 reads, too
+STARTED_WITH = "# Digest of the path of that file: "  # a comment in CONFIG
 CONNECT_S = 1.0  # timeout of the test whether a registry listens
 
 

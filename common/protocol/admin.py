@@ -154,9 +154,10 @@ class TopicReport(Struct, frozen=True, kw_only=True):
         declared: False if the node only stores it.
         retention_days, retention_gb, erasable: the settings of this node.
         dissenters: host:port of the peers that had other settings when they last answered; some may be down.
-        disputed: the names of the settings that differed at any of them.
+        disputed: the names of the settings that differed at any of them. An outdated facade, which a node cannot
+            recognize, would otherwise refuse messages by a limit that is not in force.
         problem: why the node cannot apply the limits, or "".
-        in_force: the settings that the node applies, given those of all hosts; None from 0.4.0.
+        in_force: the settings that the node applies, given those of all hosts; None from an outdated node.
         absent: the peers that are not in sync.
         needs_clock: the limit of age waits, because no peer has confirmed the time since the node started.
     """
@@ -277,8 +278,7 @@ class Health(NamedTuple):
         return cls(now_ms, *more)
 
 
-TOPIC_SETTINGS = "topic-settings"  # a logging node answers a Lookup of this name with its topic settings as JSON
-HOST_SETTINGS = "host-settings"  # the same, with what it knows about the settings of other hosts
+HOST_SETTINGS = "host-settings"  # a logging node answers a Lookup of this name with each host's topic settings
 
 
 class LeaseInfo(NamedTuple):

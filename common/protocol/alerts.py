@@ -115,8 +115,7 @@ class InspectAlerts(WireMessage, frozen=True, kw_only=True):
     """Asks a messages node for the state of the rules; only a `name` gets its history. Answered by AlertReport.
 
     Attributes:
-        extended: ignored. Without it, a node of 0.4.0 leaves some kinds and occasions out of the history.
-        options: ignored. A node of 0.4.0 refuses it, and so shows that it lacks `delay`, `for` and `new`.
+        extended, options: ignored. Facades of 0.5.0 send them.
     """
 
     ADDED = ("extended", "options")

@@ -36,7 +36,7 @@ from common.topics import Topic, Topics
 
 OLDEST_WIRE = 4  # the lowest version of the protocol whose clients are answered; it stands in each frame
 WIRE = 7  # the version that the processes of a cluster speak with each other, since 0.3.0
-OLDEST_PEER = "0.4.0"  # the previous release; processes of older ones are refused
+OLDEST_PEER = "0.5.0"  # the previous release; processes of older ones are refused
 UPGRADE_ADVICE = (
     f"upgrade through {OLDEST_PEER}, or stop all processes of the cluster and start them all with the new release"
 )
@@ -491,7 +491,7 @@ class Erased(WireReply, frozen=True, kw_only=True):
     """Confirms that the messages are erased, now or earlier; `known` is false if none exists. See Appended.
 
     Attributes:
-        unknown: those of the request's `ids` that no message has. None from a node of 0.4.0.
+        unknown: those of the request's `ids` that no message has. None if it has named no message.
     """
 
     known: bool
@@ -610,7 +610,7 @@ class Counted(BaseScanReply, frozen=True, kw_only=True):
     Attributes:
         summaries: for each step, all that a scan has found; `steps` has only what version 5 understands.
         histograms: for each step, if the request has `bins`.
-        caveats: for each step, if the request has `of`. Nodes of 0.4.0 send none.
+        caveats: for each step, if the request has `of`.
     """
 
     ADDED = ("vector", "summaries", "cuts", "unmatched", "histograms", "is_readable", "caveats", "omits_nothing")

@@ -60,7 +60,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
         text_sources: for each of these columns that quotes a message, the id of that message.
         is_over: it fires for a burst or a silence that has already ended.
         new_kinds: the number of new kinds of messages that it reports. Its `kind` is then ANY, because it is an event
-            like a match, and because release 0.4.0 can read and send that.
+            like a match.
         made_ms: when it was made, by the clock. It is only shown, and orders nothing.
     """
 

@@ -16,7 +16,7 @@ class TakeSnapshot(WireMessage, frozen=True, kw_only=True):
     """Asks a logging node to keep a consistent copy of its journal while it is read. Answered by SnapshotTaken.
 
     Attributes:
-        packed_erasures: ignored. Without it, a node of 0.4.0 refuses to copy a journal with packed erasures.
+        packed_erasures: ignored. Nodes of 0.5.0 send it.
     """
 
     ADDED = ("packed_erasures",)

@@ -1,11 +1,8 @@
 """Lets `name=value` also find an element of an array, and an address in a network.
 
-Stored alert rules, and the searches of 0.4.0, spell these terms as the regular expressions that they stand for. Nodes
+Alert rules that were stored up to 0.5.0 spell these terms as the regular expressions that they stand for. Nodes
 restore them, because the terms are faster, and also decode the rare arrays that need it.
 """
-
-import contextlib
-from collections.abc import Callable
 
 from common.query import networks
 from common.query.tree import And, Builtin, Condition, Equals, HasElement, InNetwork, Not, Or, Regex, Wildcard
@@ -19,27 +16,23 @@ def widened(equality: Condition) -> Condition:
     return Or((*operands, *members)) if (members := _members(operands[0])) else equality
 
 
-def to_regexes(condition: Condition) -> Condition:
-    """The same condition with regular expressions for the terms that `widened` has added."""
-
-    def as_regex(operand: Condition, member: Member) -> Condition:
-        with contextlib.suppress(ValueError):  # the expression is too large, so the term stays
-            return Regex(member.subject, member.expression) if operand == member else operand
-        return operand
-
-    return _converted(condition, as_regex)
-
-
 def from_regexes(condition: Condition) -> Condition:
-    """The inverse of `to_regexes`."""
+    """The same condition with the terms of `widened` in place of their regular expressions."""
+    match condition:
+        case Not(operand):
+            return Not(from_regexes(operand))
+        case And(operands) | Or(operands) if operands:
+            for member in _members(operands[0]):
+                operands = tuple(member if _spells(operand, member) else operand for operand in operands)
+            return type(condition)(tuple(map(from_regexes, operands)))
+    return condition
 
-    def as_member(operand: Condition, member: Member) -> Condition:
-        match operand:
-            case Regex(member.subject, member.expression):
-                return member
-        return operand
 
-    return _converted(condition, as_member)
+def _spells(term: Condition, member: Member) -> bool:
+    match term:
+        case Regex(member.subject, member.expression):
+            return True
+    return False
 
 
 def _members(term: Condition) -> list[Member]:
@@ -53,14 +46,3 @@ def _members(term: Condition) -> list[Member]:
         case Equals(str() | Builtin.HOST as subject, text) if networks.parsed(text):
             members.append(InNetwork(subject, text))
     return members
-
-
-def _converted(condition: Condition, convert: Callable[[Condition, Member], Condition]) -> Condition:
-    match condition:
-        case Not(operand):
-            return Not(_converted(operand, convert))
-        case And(operands) | Or(operands) if operands:
-            for member in _members(operands[0]):
-                operands = tuple(convert(operand, member) for operand in operands)
-            return type(condition)(tuple(_converted(operand, convert) for operand in operands))
-    return condition

@@ -17,7 +17,7 @@ LONGEST_MS = 999_999 * 24 * HOUR_MS  # the protocol has 48 bits for a step
 SHORTEST_COUNTED_MS = 1_000  # nodes refuse a Count with shorter steps
 EXAMPLES = "5m, 1h30m, 1d, week or month"  # for help texts and errors
 
-# A step is a number of milliseconds, or a unit of the calendar. Nodes of 0.4.0 refuse a request with the latter.
+# A step is a number of milliseconds, or a unit of the calendar.
 CalendarUnit = Literal["week", "month"]
 StepLength = Annotated[int, Meta(ge=1, lt=2**48)] | CalendarUnit
 CountedStepLength = Annotated[int, Meta(ge=SHORTEST_COUNTED_MS)] | CalendarUnit

@@ -12,7 +12,6 @@ import hashlib
 import re
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Sequence
-from functools import partial
 
 import falcon
 import msgspec
@@ -41,7 +40,7 @@ from common.query import dimensions
 from common.query.steps import ALL_MS
 from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name, stored_name
-from facade import coding, previous_release, problem
+from facade import coding, problem
 from facade.api import erasure_records, json_body, matched_fields, middleware, query, responses, topics
 from facade.api.documents import NO_STORE
 from facade.api.read import hints
@@ -193,9 +192,8 @@ def erase_by_ids(services: Services, request: falcon.Request, response: falcon.R
     unknown = set[str]()
     if wanted:  # a request without ids means something else to a node
         client = services.client
-        timing = request.context.timing
-        erased = client.erase_all(wanted, timing)
-        unknown.update(previous_release.unknown_ids(erased, wanted, partial(client.erase, timing=timing)))
+        erased = client.erase_all(wanted, request.context.timing)
+        unknown.update(erased.unknown or ())
         _record_ids(client, request, [message_id for message_id in wanted if message_id not in unknown], erased.node)
     json_body.answer(response, ErasureOutcome(erased=len(wanted) - len(unknown), unknown=sorted(unknown)))
 

@@ -56,17 +56,17 @@ def hand_over(client: Client, valid: Sequence[Token], previous: str, name: str, 
 class OwnerBinder:
     """Adds the fingerprints to searches of 0.4.0, which have only the name of their token.
 
-    It runs after the start. It runs again when the tokens change, because a server of 0.4.0 may have saved more.
+    It runs once, at the first poll that reaches the log.
     """
 
     def __init__(self, client: Client, cluster: ClusterTokens) -> None:
         self._client = client
         self._cluster = cluster
-        self._tokens = cluster.tokens.current()  # at the last run, or at the start
+        self._tokens = cluster.tokens.current()  # at the start
         self._has_run = False
 
     def poll(self) -> None:
-        if self._has_run and self._cluster.tokens.current() == self._tokens:
+        if self._has_run:
             return
         with suppress(ServiceError, RequestError):  # the next poll tries again
             self._bind()
@@ -82,12 +82,11 @@ class OwnerBinder:
             self._cluster.refresh()  # or the search of a token that this facade does not know yet would lose its owner
         current = self._cluster.tokens.current()
         for entry, search, name in unbound:
-            # The earlier tokens come first, because the change may have been the reuse of this name.
+            # The earlier tokens come first, because the name may have been reused since the start.
             tokens = _fingerprints(self._tokens, name) or _fingerprints(current, name)
             _amend(self._client, entry, replace(search, owner_tokens=tokens), timing)
             if not tokens:
                 log.info("the token of a saved search is gone, so only admins may change it", search=entry.name)
-        self._tokens = current
         self._has_run = True
 
 

@@ -1,16 +1,12 @@
 """Asks the messages nodes about alert rules. Only one of them evaluates the rules, and any of them may be that one."""
 
 import contextlib
-from functools import partial
 from typing import NamedTuple
 
 from common.client.discovery import MESSAGES
-from common.client.stored_rules import needs_this_release
-from common.errors import PeerError, RequestError, UnavailableError
-from common.protocol.alert_rules import Rule
+from common.errors import PeerError, UnavailableError
 from common.protocol.alerts import AlertReport, Delivery, InspectAlerts, SendTest, SentTest
 from common.rpc.client import ask
-from facade import previous_release
 from facade.client.client import Client
 
 REPORT_S = 2.0  # This is the timeout of a report, which a node makes from memory.
@@ -37,7 +33,7 @@ def report(client: Client, name: str = "") -> AlertReport | None:
 def evaluator(client: Client, name: str = "") -> EvaluatorAnswer | None:
     """The address of the evaluating node, and its `report`. All nodes are asked at once, because some may hang."""
     addresses = client.connection.addresses(MESSAGES)
-    request = previous_release.with_whole_history(InspectAlerts(name=name))
+    request = InspectAlerts(name=name)
     answers: list[EvaluatorAnswer] = []
     waiting = set(addresses)
     is_decided = client.scheduler.event()  # set when the evaluating node has answered, or all nodes are done
@@ -56,26 +52,6 @@ def evaluator(client: Client, name: str = "") -> EvaluatorAnswer | None:
     if addresses:
         is_decided.wait(2 * REPORT_S)
     return answers[0] if answers else None
-
-
-def check_evaluators(client: Client, rule: Rule) -> None:
-    """Raise RequestError if a messages node, which may take over at any time, could not evaluate the rule."""
-    if not needs_this_release(rule):
-        return
-
-    def is_outdated(address: str) -> bool:
-        with contextlib.suppress(PeerError):  # if a silent node is outdated, it will show an error for the rule
-            return previous_release.lacks_rule_options(client.transport, address, REPORT_S)
-        return False
-
-    addresses = client.connection.addresses(MESSAGES)
-    probes = {address: client.scheduler.started(partial(is_outdated, address)) for address in addresses}
-    outdated = [address for address, probe in probes.items() if client.scheduler.wait(probe)]
-    if outdated:
-        raise RequestError(
-            f"delay, for and new need all hosts to be upgraded, but the messages node {outdated[0]} runs 0.4.0; "
-            "finish the upgrade, or leave the option out until then"
-        )
 
 
 def send_test(client: Client, name: str) -> tuple[Delivery, ...]:

@@ -15,7 +15,6 @@ from common.protocol.codec import Reply, Request
 from common.protocol.messages import Ping, State, Status, Tail
 from common.rpc.client import Transport, ask
 from common.telemetry import tracing
-from facade import previous_release
 from facade.scheduler import Event, Scheduler, SingleFlight, is_abandoned
 
 LATE_S = 0.1  # the logging nodes are looked up again when an answer takes longer, and at this interval
@@ -211,7 +210,7 @@ class ClusterConnection:
     # The transport and the sleep of `log`: both block the greenlet
 
     async def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
-        return previous_release.call(self.transport, address, request, timeout_s)
+        return self.transport.call(address, request, timeout_s=timeout_s)
 
     async def _sleep(self, seconds: float) -> None:
         self.scheduler.sleep(seconds)

@@ -4,19 +4,18 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from common.cluster.releases import is_outdated
-from common.cluster.settings import FILTERED, PROMISED, Difference, differences
+from common.cluster.settings import FILTERED, PROMISED, differences
 from common.cluster.token_digest import UNREADABLE
 from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import Report
 from common.protocol.identity import Profile
 from common.protocol.messages import OLDEST_PEER, UPGRADE_ADVICE
-from facade import previous_release
 from facade.status.judgement import MAY_DIE, describe_difference, words
 
 
 def disagreements(nodes: Mapping[str, Report]) -> Iterator[str]:
     """The reasons why logging nodes that are in sync are not safe, given their reports by address."""
-    for difference in _differences(nodes):
+    for difference in differences(_settings(nodes)):
         if difference.key in PROMISED:
             yield describe_difference(difference, PROMISED)
     archives = {address: report.archive for address, report in nodes.items() if report.archive}
@@ -50,7 +49,7 @@ def agreement_warnings(
     if outdated:
         yield f"a release before {OLDEST_PEER} runs at {words(sorted(outdated))}: {UPGRADE_ADVICE}"
 
-    for difference in _differences(nodes):
+    for difference in differences(_settings(nodes)):
         yield describe_difference(difference, PROMISED | FILTERED)
     for address in sorted(foreign.keys() - outdated):
         yield f"{address} is not used: {foreign[address].reason}"
@@ -64,20 +63,15 @@ def filter_warnings(nodes: Mapping[str, Report], own: Mapping[str, str]) -> Iter
 
     Facades apply filters, but only nodes report settings. So a facade with a file of its own compares itself.
     """
-    of_nodes = [previous_release.with_filters(report.profile.settings) for report in nodes.values() if report.profile]
     for key, effect in FILTERED.items():
-        if key in own and of_nodes and all(settings[key] != own[key] for settings in of_nodes):
+        of_nodes = {settings[key] for settings in _settings(nodes).values() if key in settings}
+        if key in own and of_nodes and own[key] not in of_nodes:
             yield f"{key} is {own[key]} at this server, unlike at every logging node: {effect}"
 
 
-def _differences(nodes: Mapping[str, Report]) -> Iterator[Difference]:
-    """The settings that differ, except for those of topics, which `facade.status.topics` compares."""
-    settings = {
-        address: previous_release.with_filters(report.profile.settings)
-        for address, report in nodes.items()
-        if report.profile
-    }
-    return filter(previous_release.is_compared, differences(settings))
+def _settings(nodes: Mapping[str, Report]) -> dict[str, Mapping[str, str]]:
+    """The shared settings of each node. `facade.status.topics` compares those of topics."""
+    return {address: report.profile.settings for address, report in nodes.items() if report.profile}
 
 
 def listed_elsewhere(profiles: Mapping[str, Profile], node_count: int) -> list[str]:

@@ -14,7 +14,6 @@ from common.config import Config, TopicSettings
 from common.protocol.admin import AbsentHost, ConfirmedLimit, Report, TopicReport
 from common.protocol.messages import State
 from common.topics import shown_name
-from facade import previous_release
 from facade.status.judgement import describe_difference, some_names, words
 from facade.status.schema import TopicStatus
 
@@ -137,7 +136,7 @@ def _settings_of_running_hosts(
 def _informed_reports(nodes: Mapping[str, Report], reports: Mapping[str, TopicReport]) -> list[TopicReport]:
     """The reports of the nodes whose knowledge counts. One that is joining may not have asked its peers yet."""
     ready = [report for address, report in reports.items() if nodes[address].state is State.READY]
-    return previous_release.with_settings_in_force(ready or list(reports.values()))
+    return ready or list(reports.values())
 
 
 def _differences(topic: str, reports: Mapping[str, TopicReport], in_force: TopicSettings) -> Iterator[str]:

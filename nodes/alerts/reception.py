@@ -43,8 +43,6 @@ class Reception:
             status = expected(address, await self._discovery.transport.call(address, Ping(), timeout_s=PING_S), Status)
         except PeerError:
             return None
-        if status.state is not State.READY:
+        if status.state is not State.READY or status.uptime_s is None:  # only an outdated node has no uptime
             return None
-        if status.uptime_s is None:  # release 0.4.0 does not tell, and a missed outage hides no incident
-            return -math.inf
         return loop_time() - status.uptime_s

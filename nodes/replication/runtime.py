@@ -24,7 +24,6 @@ from common.protocol.replication import Fence, InSyncSet, Record
 from common.rpc.client import Network, decoded
 from common.rpc.server import DirectHandler
 from common.telemetry import logs
-from nodes.previous_release import RegistryFallback
 from nodes.replication.core.claims import KeyedAppend
 from nodes.replication.core.effects import (
     AnswerPeer,
@@ -78,9 +77,7 @@ class Replicator:
     ) -> None:
         self.core = core
         self._journal = journal
-        self._registries = InSyncRegistries(
-            RegistryFallback(network), registries, core.replica.renewal, core.replica.settings.registry_s
-        )
+        self._registries = InSyncRegistries(network, registries, core.replica.renewal, core.replica.settings.registry_s)
         self._network = network
         self._loop = asyncio.get_running_loop()
         self._next_token = itertools.count(1).__next__

@@ -22,7 +22,6 @@ from common.protocol.codec import Reply, Request
 from common.protocol.messages import Code, Ping, State, Status, failure
 from common.protocol.transfer import CHUNK_BYTES, Chunk, ReadSnapshot, SnapshotTaken, TakeSnapshot
 from common.rpc.client import Network, expected
-from nodes import previous_release
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
@@ -189,7 +188,7 @@ class Download:
         connected = asyncio.Event()  # a request alone would wait only briefly for a new connection
         self._transport.watch(self._source, lambda _address, _up: connected.set())
         await asyncio.wait_for(connected.wait(), CHUNK_S)
-        snapshot = await self._take(previous_release.snapshot_request())
+        snapshot = await self._take(TakeSnapshot())
         with draft.open("wb") as file:
             async for chunk in self._chunks(snapshot, ""):
                 file.write(chunk)

@@ -88,7 +88,7 @@ def write_config(
     destination = msgspec.to_builtins(config.NotifySettings(kind="webhook")) | {"kind": ""}  # a kind is required
     defaults |= {f"notify.{name}": destination for name in settings.notify}
     for heading, keys in config.by_heading(msgspec.to_builtins(settings)).items():
-        # A table such as [topics.web] has no default. Its empty lists are left out, because 0.4.0 refuses those keys.
+        # A table such as [topics.web] has no default. Its empty lists count as unset.
         unset = defaults.get(heading) or {key: () if value == () else "" for key, value in keys.items()}
         changed = {key: value for key, value in keys.items() if value != unset[key]}
         if changed:

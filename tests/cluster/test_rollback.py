@@ -46,6 +46,8 @@ RULES = {
     "muted-group": {"query": "event=paged", "cooldown": "0s", "by": "host"},
     "above": {"query": "level>=error", "by": "@host", "above": 100_000, "window": "1h", "every": "1m"},
     "absent": {"query": "event=paged", "by": "host", "absent": "1d"},
+    "lasting": {"query": "client=10.0.0.0/8", "above": 100_000, "window": "1h", "for": "5m", "delay": "1m"},
+    "new": {"query": "event=crashed", "new": "30d"},
     "computed": {"query": "event=paged | stats count() as n by host", "window": "2s"},
 }
 READS = (

@@ -1,7 +1,6 @@
 """A messages node for tests of `/v1/alerts`, which reports what a test has set."""
 
 from common.protocol.alerts import AlertReport, Delivery, InspectAlerts, RuleReport, SendTest, SentTest
-from common.protocol.messages import Code, failure
 from tests.support.facade import MESSAGES
 
 DESTINATIONS = {"ops": "webhook", "mail": "email"}
@@ -13,20 +12,16 @@ class ScriptedEvaluator:
     Attributes:
         rules, deliveries: its reports, and the outcome of a test.
         tested: the names of the rules that it was asked to test.
-        is_previous_release: it refuses what a node of 0.4.0 refuses.
     """
 
     def __init__(self, system, *names):
         self.rules = [RuleReport(name=name) for name in names]
         self.deliveries, self.tested = (Delivery(destination="ops", state="delivered", attempts=1),), []
-        self.is_previous_release = False
         handlers = system.transport._handlers
         self._handle_others, handlers[MESSAGES] = handlers[MESSAGES], self._handle
 
     async def _handle(self, request):
         if isinstance(request, InspectAlerts):
-            if request.options and self.is_previous_release:
-                return failure(Code.INVALID, "InspectAlerts: Object contains unknown field `options`")
             return AlertReport(node=MESSAGES, is_evaluating=True, rules=tuple(self.rules))
         if isinstance(request, SendTest):
             self.tested.append(request.name)

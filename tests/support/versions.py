@@ -7,9 +7,10 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from common.query.tree import And, HasElement, InNetwork, Not, Or, Regex
 from scripts.launcher.processes import ROOT, start
 
-PREVIOUS = "02387516"  # 0.4.0: this release runs beside it, and rolls back to it
+PREVIOUS = "658bf219"  # 0.5.0: this release runs beside it, and rolls back to it
 COMPILED = ROOT / "build/releases"
 EARLIER = ROOT / "tests/unit/nodes/storage/earlier"  # journals that earlier versions have made
 
@@ -49,3 +50,15 @@ def unpack(version, path):
     """Write a file that a version has left to a path."""
     path.parent.mkdir(exist_ok=True)
     path.write_bytes(lzma.decompress((EARLIER / f"{version}.sqlite.xz").read_bytes()))
+
+
+def with_regexes(condition):
+    """A condition as rules stored it up to 0.5.0, with regular expressions for elements and networks."""
+    match condition:
+        case Not(operand):
+            return Not(with_regexes(operand))
+        case And(operands) | Or(operands):
+            return type(condition)(tuple(map(with_regexes, operands)))
+        case HasElement() | InNetwork():
+            return Regex(condition.subject, condition.expression)
+    return condition

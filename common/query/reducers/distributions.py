@@ -18,10 +18,7 @@ class Distribution:
 
     Attributes:
         total, lowest, points: their accumulators. The points always include the highest number.
-        has_close_points: a node of 0.4.0 has merged close numbers, in buckets of its own.
     """
-
-    has_close_points = False
 
     def __init__(self) -> None:
         self.total = ExactSum()
@@ -39,7 +36,6 @@ class Distribution:
         self.total.merge(other.total)
         self.lowest.merge(other.lowest)
         self.points.merge(other.points)
-        self.has_close_points |= other.has_close_points
 
     def thin(self, percents: Sequence[str]) -> None:
         """Keep only the points that some percentiles need. No numbers may be added afterwards."""
@@ -66,7 +62,7 @@ class Distribution:
 
     @property
     def is_sketched(self) -> bool:
-        return self.points.is_sketched or self.has_close_points
+        return self.points.is_sketched
 
     @property
     def is_rounded(self) -> bool:

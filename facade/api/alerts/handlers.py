@@ -48,7 +48,7 @@ log = structlog.get_logger()
 
 RULE_BYTES = MESSAGE_BYTES // 2  # A rule has at most this size. The rest of its message is for its positions.
 MOST_MUTES = 10_000  # A rule has at most this many muted groups.
-MINIMAL = "return=minimal"  # RFC 7240. A server of 0.4.0 ignores a header, but would refuse a parameter.
+MINIMAL = "return=minimal"  # RFC 7240
 _RULE_EXAMPLE = '{"query": "level>=error", "notify": ["ops"]}'
 
 
@@ -121,7 +121,6 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
     end_of_log = client.since(NOW, 1, NO_SEARCH, each=False, timing=timing).next
     entry = entries.with_rule(old, rule, new_version(old), end_of_log, ids.now_ms())
     if change != "unchanged":
-        alerts.check_evaluators(client, rule)
         entry = entries.with_author(entry, request.context.client, ids.now_ms())
         if not is_dry_run:
             objects.write(client, RULES, entry, timing)

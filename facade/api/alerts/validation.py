@@ -10,14 +10,15 @@ from common import durations
 from common.errors import CostlyQueryError, RequestError
 from common.protocol.alert_rules import LATE_MS, RULE_NAME, Group, Rule, Severity
 from common.protocol.content import MESSAGE_BYTES
-from common.protocol.search import NAME_CHARACTERS, search_cost
+from common.protocol.search import NAME_CHARACTERS, TOO_LONG, TREE_CHARACTERS, Search, search_cost, staged_of
 from common.query import dimensions
 from common.query.cost import STEP_WORK
 from common.query.outline import is_stored_table
-from common.query.plan import Plan
+from common.query.plan import Plan, StagedQuery
+from common.query.sources import SUBJECTS
 from common.query.stages.stats import Stats
+from common.query.tree import EVERYTHING, And, Builtin, Contains, Or
 from common.topics import Topics
-from facade import previous_release
 from facade.api import query
 from facade.api.alerts.schema import AlertRequest, Scalar
 from facade.api.read import table
@@ -59,7 +60,7 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
     return Rule(
         name=rule_name(name),
         query=body.query,
-        search=previous_release.rule_search(search, by, is_computed=is_computed),
+        search=_stored_search(search, by, is_computed=is_computed),
         notify=names(body.notify),
         topics=None if topics is None else tuple(sorted(topics)),
         by=by,
@@ -266,3 +267,18 @@ def _runbook(url: str) -> str:
 
 def _text(value: Scalar) -> str:
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()
+
+
+def _stored_search(search: Search, by: tuple[str, ...], *, is_computed: bool) -> Search:
+    """A search as rules store it: with a term that is always true, and mentions `@service` or `@host`.
+
+    The term changes no result. But stored rules have it, so without it a rule that is saved again would restart.
+    """
+    subjects = [Builtin.HOST] if is_computed else [SUBJECTS[name] for name in by if name in SUBJECTS]
+    if subjects:
+        staged = staged_of(Search(tree=search.tree))
+        always = Or((EVERYTHING, *(Contains(subject, "") for subject in subjects)))
+        search = search._replace(tree=Search.of(StagedQuery(And((staged.condition, always)), staged.stages)).tree)
+    if len(search.tree) > TREE_CHARACTERS:
+        raise RequestError(TOO_LONG)
+    return search

@@ -30,7 +30,6 @@ from common.query.sketch import PERCENT
 from common.query.steps import ALL_MS, SHORTEST_COUNTED_MS, step_at
 from common.telemetry.metrics import Timing
 from common.times import zone_of
-from facade import previous_release
 from facade.api import query
 from facade.api.read.groups import Listing, merge_similar, plain_step_of, step_of
 from facade.api.read.patterns import PatternSearch
@@ -356,9 +355,7 @@ def _add_step(reply: Counted, index: int, step: Summary) -> None:
         step.keep(KEPT_VALUES)  # a Tally would drop values, but not their numbers
     if reply.caveats:
         reply.caveats[index].add_to(step)
-        sent.add_to(step)
-    else:
-        previous_release.add_summary(sent, step)
+    sent.add_to(step)
     if step.histogram:
         step.histogram.add(*reply.histograms[index])
 

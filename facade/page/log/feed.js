@@ -21,17 +21,9 @@ function successor(id) {
   return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
 }
 
-/**
- * Call `request` with a URL that asks for annotated messages. During an upgrade, the next server behind a load balancer
- * may be one of 0.4.0, which refuses `service`. It is asked again without, and its rows then show no service.
- */
-async function annotated(url, request) {
-  try {
-    return await request(`${url}&with=level,matches,service,text`);
-  } catch (error) {
-    if (!error.message.startsWith("with takes")) throw error;
-    return request(`${url}&with=level,matches,text`);
-  }
+/** A URL that asks for annotated messages. */
+function annotated(url) {
+  return `${url}&with=level,matches,service,text`;
 }
 
 /** The feed of a view, which is replaced when the view changes. */
@@ -111,7 +103,7 @@ class Feed {
   }
 
   read(url) {
-    return annotated(url, (full) => jsonOf(full, { signal: this.stopped.signal }, decoded));
+    return jsonOf(annotated(url), { signal: this.stopped.signal }, decoded);
   }
 
   stop() {
@@ -239,7 +231,7 @@ class Feed {
         this.flush();
       }
       for (let isWanted = Boolean(this.position); isWanted; )
-        isWanted = await annotated(this.urlAt(this.position), (url) => follow(url, signal, { onOpen, onPage }));
+        isWanted = await follow(annotated(this.urlAt(this.position)), signal, { onOpen, onPage });
     } catch (error) {
       if (isFinal(error)) {
         this.connected = false;

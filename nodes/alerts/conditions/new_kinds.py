@@ -56,7 +56,7 @@ class NewKinds(Condition):
     def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
         super().__init__(entry, rule, state, start_ms)
         stored = state.kinds or StoredKinds()
-        # Release 0.4.0 cannot read a state of another kind.
+        # The stored format has no kind of its own for these rules.
         self.state = replace(self.state, kind=RuleKind.ANY, kinds=StoredKinds(), is_edited=False, release=VERSION)
         has_all_digests = stored.is_complete and state.release == VERSION  # another release may mask otherwise
         self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests)

@@ -60,7 +60,7 @@ class GroupState(Struct, array_like=True):
             With windows, they are the StoredFront for which its burst waits.
         bursts: the steps whose windows have fired.
         unfinished: the announced steps that no `ending` has counted.
-        held_until_ms: only release 0.4.0 uses it.
+        held_until_ms: unused. It keeps the later items of stored states in their places.
         text_sources: the messages that `values` quote.
         sighting: for an absence, its old matches that are no sign of life yet.
         told_as: the values under which it began to fire, if an upgrade has changed them since.

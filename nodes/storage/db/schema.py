@@ -26,7 +26,6 @@ HAS_TOPICS = "has_topics"  # in `meta` from the first record with a topic on, wh
 INDEX_VERSION = 2  # of search indexes, in the column `has_index`. Those of 0.3.0 have 1.
 LACKS_INDEX = f"has_index < {INDEX_VERSION}"
 LACKS_STATES = "lacks_states"  # in `meta` if an earlier version has listed a segment without a row in `segment_states`
-NO_ROLLBACK = "no_rollback"  # always in `meta`; without it, 0.4.0 would lower format 7 to 6 after a rollback
 ERASURE_PAGES = "erasure_pages"  # in `meta`: the number of pages of erasures
 ROW_BYTES = 120  # what a row takes in the file besides its text, fields and key
 INDEXES_DEFAULT = "indexes_default"  # in `meta` if the journal has the DEFAULT_ROW_INDEXES

@@ -102,7 +102,6 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
     if not is_current:
         schema.upgrade(connection)
         checksums.compute_checksums(connection)
-    set_meta(connection, {schema.NO_ROLLBACK: "1"})
     if not is_new and not has_checksums:  # An earlier version has written it.
         set_meta(connection, {INHERITED: "1"})
     checksums.maintain(connection)

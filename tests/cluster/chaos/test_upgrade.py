@@ -14,7 +14,6 @@ from common.security.tokens import digest_of
 from tests.support.clusters import another_facade, compact_all, up_until_killed
 from tests.support.history import HistoryCluster, history_cluster, repeating, wait_until
 from tests.support.http_client import client
-from tests.support.nodes.runs import divided_sets
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
 from tests.support.shipper import DAY_S, Consumer, Shipper, between
@@ -22,7 +21,7 @@ from tests.support.versions import PREVIOUS, checkout_of, start_unready
 
 pytestmark = pytest.mark.needs("git")
 
-OUTDATED = "7f07e3c2"  # 0.3.0, whose frames are the same as ours
+OUTDATED = "02387516"  # 0.4.0, whose frames are the same as ours
 SWITCHES = (  # the processes that change their release before each comparison; the second time, they go back
     (),
     ("messages-1", "logging-1", "logging-2"),
@@ -123,8 +122,6 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
             with repeating(partial(write, batches), pause_s=1.0):
                 for name in names:
                     change_release(cluster, name, checkout)
-            if names == SWITCHES[1]:  # the new uploader divides the history, and old nodes adopt the runs
-                wait_until(lambda: divided_sets(list(s3.objects)))
             wait_until(lambda: all(reported(receiver, rule) >= len(audited) for rule in facades))
             for facade in facades.values():
                 assert expected == scan(facade)
@@ -156,7 +153,7 @@ def change_release(cluster, name, checkout):
 
 
 def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path):
-    """An operator skips 0.4.0, and later forgets a node. After a full stop, nothing is missing."""
+    """An operator skips a release, and later forgets a node. After a full stop, nothing is missing."""
     checkout = checkout_of(OUTDATED, tmp_path)
     with history_cluster(tmp_path, nodes=2, checkout=checkout, assemble_s=1) as cluster:
         shipper, (first, second) = Shipper(cluster), cluster.logging_nodes()

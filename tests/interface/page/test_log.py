@@ -232,17 +232,6 @@ def test_messages_stay_in_their_place_when_the_bars_come(strict_page, host, widt
     assert before == line.bounding_box()
 
 
-def test_the_list_is_read_and_followed_through_a_server_of_0_4_0(page, host):
-    refusal = {"message": "with takes level, matches and text, such as level,text, not 'level,matches,service,text'"}
-    page.route(re.compile(r"with=[^&]*service"), lambda route: route.fulfill(status=400, json=refusal))
-    post(host, {"msg": "upgrading first"})
-    page.goto(url(host, q="upgrading"))
-    expect(live(page)).to_have_text("Live")
-    post(host, {"msg": "upgrading second"})
-
-    expect(texts(page)).to_have_text(["upgrading second", "upgrading first"])
-
-
 def test_what_is_found_can_be_downloaded(strict_page, host):
     """As lines that the facade takes again, and as a table in which no spreadsheet runs a formula."""
     odd = ["=1+1", "+1+1", "-1+1", "@SUM(A1)", "\t=1", "\r=1", 'a "b", c\nd']

@@ -18,8 +18,6 @@ from common.config.data_folder import CONFIG, EARLIER_LIMITS
 from common.errors import StoreError, TimedOutError
 from common.protocol.admin import (
     HEALTH,
-    HOST_SETTINGS,
-    TOPIC_SETTINGS,
     AbsentHost,
     ConfirmedLimit,
     ConfirmLimits,
@@ -50,7 +48,6 @@ class Cluster:
     """The node `a:1` and what it sees of its peer `b:1`; it stands in for the replicator, network and sealing gate."""
 
     sealing_peers = frozenset()
-    is_previous_release = False  # of the peer
 
     def __init__(self, own, peer):
         self.peers, self.calls, self.journal = ["b:1"], 0, new_journal()
@@ -95,9 +92,7 @@ class Cluster:
             raise TimedOutError(address, "no answer")
         if not isinstance(self._answer, dict):
             return self._answer
-        if self.is_previous_release and request.name != TOPIC_SETTINGS:
-            return failure(Code.INVALID, "a logging node does not answer Lookup")
-        return Agreement(self._answer, self, self, [], self.journal).answer(request.name)
+        return Agreement(self._answer, self, self, [], self.journal).answer()
 
     async def until(self, condition):
         while not condition():
@@ -154,11 +149,9 @@ class Cluster:
         (failure(Code.OVERLOADED, "busy"), KEEP, UNDECLARED),
     ],
 )
-@pytest.mark.parametrize("is_previous_release", [False, True])
-async def test_the_most_generous_limit_applies(peer, default, audit, is_previous_release):
+async def test_the_most_generous_limit_applies(peer, default, audit):
     """No limit is the most generous one. A peer that lacks the topic or does not answer allows nothing."""
     cluster = Cluster(OWN, peer)
-    cluster.is_previous_release = is_previous_release
 
     assert {"": default, "audit": audit} == await cluster.agreement.settings()
 
@@ -321,15 +314,6 @@ def test_the_configuration_of_a_later_release_says_nothing_about_other_hosts(tmp
     host_files.keep_earlier_limits(tmp_path, Roster("a:5000", (HostEntry("a:5000", 0), HostEntry("b:5000", 0))))
 
     assert not (tmp_path / EARLIER_LIMITS).exists()
-
-
-async def test_the_previous_release_reads_a_confirmation_as_the_settings_of_that_host():
-    """It expects an object with the topics of each address."""
-    cluster = await beside_a_dead_peer(LOWER, OWN)
-    await cluster.confirm(("", "retention_days", 2))
-    stored = msgspec.json.decode(cluster.journal.cluster.peer_topics, type=dict[str, dict[str, TopicSettings]])
-
-    assert OWN | {"": LOWER[""]} == stored["b:1"]
 
 
 @in_virtual_time
@@ -623,7 +607,7 @@ async def test_a_silent_peer_is_asked_again_until_it_answers(is_member, monkeypa
         cluster.stop_peer()
     asking = asyncio.create_task(cluster.agreement.run())
     await asyncio.sleep(0.005)
-    cluster.call = AsyncMock(return_value=cluster.agreement.answer(HOST_SETTINGS))
+    cluster.call = AsyncMock(return_value=cluster.agreement.answer())
     await asyncio.sleep(0.01)
     asking.cancel()
 
@@ -641,7 +625,7 @@ async def test_a_host_that_was_added_and_removed_again_neither_counts_nor_is_pas
     cluster.peers.clear()
 
     assert OWN == await cluster.agreement.settings()
-    (answer,) = cluster.agreement.answer(HOST_SETTINGS).values
+    (answer,) = cluster.agreement.answer().values
     assert [agreement.OWN] == list(known_hosts.decoded(answer, dict[str, KnownHost]))
 
 

@@ -78,14 +78,6 @@ def test_a_huge_number_at_either_end_makes_all_but_the_count_approximate(huge):
     assert distribution(1, huge).approximate(["50"]) == ["sum", "mean", "min", "max", "p50"]
 
 
-def test_points_that_an_earlier_release_has_merged_make_only_percentiles_approximate():
-    earlier = distribution(2)
-    earlier.has_close_points = True
-    merged = distribution(1)
-    merged.merge(earlier)
-    assert merged.approximate(["50"]) == ["p50"]
-
-
 def test_the_most_common_fields_are_kept_and_ties_are_ordered_by_name():
     assert list(most_common({"c": Summary(2), "rare": Summary(1), "b": Summary(2), "a": Summary(3)}, 3)) == list("abc")
 

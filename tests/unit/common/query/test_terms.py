@@ -9,6 +9,7 @@ from common.query.message import DecodedMessage
 from common.query.parser import parse
 from common.query.text import fields_of
 from common.query.tree import Builtin, Contains, HasElement, InNetwork, IsNumber, Pattern, Unreadable
+from tests.support.versions import with_regexes
 
 
 def message(**fields):
@@ -97,16 +98,11 @@ def test_a_term_refuses_a_subject_that_it_cannot_test():
         Pattern("a", "took 0")
 
 
-def test_elements_and_networks_are_stored_as_regular_expressions_and_restored():
+def test_elements_and_networks_that_were_stored_as_regular_expressions_are_restored():
     condition = parse("a=x -(b=y* OR c=10.0.0.0/8) d~z")
-    stored = membership.to_regexes(condition)
+    stored = with_regexes(condition)
     assert not [term for term, _ in tree.terms(stored) if isinstance(term, HasElement | InNetwork)]
     assert membership.from_regexes(stored) == condition
-
-
-def test_an_element_that_is_too_long_for_a_regular_expression_is_stored_as_it_is():
-    condition = parse("a=" + "x" * 3_500)
-    assert membership.to_regexes(condition) == condition
 
 
 def test_each_term_is_listed_with_whether_it_is_negated():

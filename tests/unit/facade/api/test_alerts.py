@@ -195,16 +195,8 @@ def test_an_invalid_rule_is_refused_with_the_reason(api):
 NEW_OPTIONS = [{"new": "30d"}, {"absent": "1h", "delay": "5m", "query": ""}, COMPUTED | {"for": "5m"}]
 
 
-def test_new_options_are_refused_while_a_node_of_the_previous_release_could_evaluate_them(api):
-    api.evaluator.is_previous_release = True
-
-    for members in NEW_OPTIONS:
-        assert "runs 0.4.0" in api("PUT", "/a", RULE | members).json["detail"]
-    assert 201 == api("PUT", "/a", RULE).status_code
-
-
 @pytest.mark.parametrize("members", NEW_OPTIONS)
-def test_the_previous_release_can_neither_ignore_nor_drop_new_options(api, members):
+def test_an_outdated_evaluator_can_neither_ignore_nor_drop_new_options(api, members):
     """It copies only the members that it knows, and fails on a search that it cannot decode."""
     api("PUT", "/a", RULE | members)
     api("POST", "/a/mute", {"for": "1h"})

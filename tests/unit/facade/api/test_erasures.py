@@ -326,16 +326,8 @@ def erase_ids(log, numbers, token="root", **more):  # noqa: S107
     return log.http.simulate_post("/v1/erasures/ids", headers={"Authorization": f"Bearer {token}"}, json=body)
 
 
-@pytest.mark.parametrize("names_unknown_ids", [True, False], ids=["today's nodes", "nodes of 0.4.0"])
-def test_a_list_of_ids_is_erased_and_recorded_within_the_topics_of_the_token(log, names_unknown_ids, monkeypatch):
+def test_a_list_of_ids_is_erased_and_recorded_within_the_topics_of_the_token(log):
     """An id of another topic is unknown, also once it is erased. A repeated request gets the same answer."""
-    if not names_unknown_ids:
-        erase = MemoryNode.erase
-
-        async def without_unknown(node, request):
-            return replace(await erase(node, request), unknown=None)
-
-        monkeypatch.setattr(MemoryNode, "erase", without_unknown)
     assert erase_ids(log, [1, 2, 2, 99]).json == {"erased": 2, "unknown": [ids.first_id(BEGIN_MS + 99)]}
     for _ in range(2):
         response = erase_ids(log, [1, 3, 5], "webmaster")

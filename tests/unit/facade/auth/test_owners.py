@@ -84,12 +84,11 @@ def test_searches_of_0_4_0_stay_with_the_tokens_that_have_their_names_at_the_upg
     assert 200 == server.save("first")
     server.binder.poll()
     assert 200 == server.save("first")
-    server.save_as_0_4_0("late", "token ci")
 
     server.write_tokens(ci="second", gone="third")
     server.binder.poll()
 
-    assert [403, 403, 403] == [server.save("second"), server.save("second", "late"), server.save("third", "orphan")]
+    assert [403, 403] == [server.save("second"), server.save("third", "orphan")]
 
 
 def test_a_search_of_0_4_0_keeps_a_token_of_the_cluster_that_the_facade_learns_of_late(system, server):
@@ -119,8 +118,7 @@ def test_the_search_of_a_user_is_not_bound_to_a_token(system, server):
     assert not any(isinstance(request, Append) for _, request in system.transport.called)
 
 
-def test_searches_are_read_again_only_after_a_change_of_the_tokens(system, server):
-    server.write_tokens(ci="second")
+def test_searches_are_read_only_once(system, server):
     server.binder.poll()
     system.transport.called.clear()
     server.binder.poll()

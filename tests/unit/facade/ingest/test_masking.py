@@ -234,10 +234,10 @@ def test_a_wrong_mask_is_refused(key, value):
         config.check({"storage": {key: [value]}})
 
 
-def test_a_host_without_the_masks_differs_also_if_it_runs_the_previous_release():
+def test_a_host_without_the_masks_differs():
     masked = shared_settings(config.check({"topics": {"web": {"mask_fields": ["password"]}}}))
     plain = shared_settings(config.check({"topics": {"web": {}}}))
-    hosts = {"a:1": masked, "b:1": plain, "c:1": {}}
+    hosts = {"a:1": masked, "b:1": plain, "c:1": plain}
     nodes = {address: SimpleNamespace(profile=Profile(name="x", settings=hosts[address])) for address in hosts}
     (warning,) = agreement_warnings(nodes, [], {})
     assert "not set at b:1 and c:1: some hosts store values that others mask" in warning

@@ -160,14 +160,6 @@ test("a feed polls from its position while the server refuses a stream", async (
   assert.equal(feed.truncated, true);
 });
 
-test("a server of release 0.4.0 is asked again without the service", async () => {
-  serve((request) =>
-    request.with.includes("service") ? refusal(400, "with takes level") : pageOf([messageAt(1)], request),
-  );
-
-  assert.deepEqual(listed((await started({ oldestFirst: true })).pages), [1]);
-});
-
 test("a search that finds nothing for 30 seconds continues only when the user asks", async () => {
   const requests = serve(() => ({ messages: [], next: "cursor" }));
   const feed = await started({ oldestFirst: true });

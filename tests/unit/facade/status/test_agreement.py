@@ -73,7 +73,7 @@ def test_a_server_warns_only_if_no_node_has_its_filters():
     def node(settings):
         return Report(service="x", state=State.READY, profile=Profile(name="logs", settings=settings))
 
-    nodes = {"new": node({DROP: "version 1"}), "previous release": node({})}
+    nodes = {"a:1": node({DROP: "version 1"}), "b:1": node({DROP: NOT_SET})}
     assert not list(filter_warnings(nodes, {DROP: "version 1"}))
     assert not list(filter_warnings(nodes, {DROP: NOT_SET}))
     assert not list(filter_warnings({}, {DROP: "version 2"}))

@@ -11,6 +11,7 @@ from structlog.testing import capture_logs
 from common import VERSION, ids
 from common.client.log import RetryPolicy
 from common.cluster.settings import DROP
+from common.config import TopicSettings
 from common.errors import ForeignError, InvalidMessageError
 from common.protocol.admin import (
     ArchiveReport,
@@ -560,7 +561,10 @@ def test_a_safe_cluster_is_watched_closely_at_the_first_sign_of_trouble(cluster,
 
 
 def test_each_topic_has_its_own_limit_of_age(cluster):
-    topics = (TopicReport(topic="", retention_days=7.0), TopicReport(topic="audit", retention_days=400.0))
+    topics = tuple(
+        TopicReport(topic=topic, retention_days=days, in_force=TopicSettings(retention_days=days))
+        for topic, days in (("", 7.0), ("audit", 400.0))
+    )
     cluster.reports |= dict.fromkeys(NODES, replica_report(topics=topics))
 
     assert [cluster.collector.retention_days(topic) for topic in ("", "audit", "none")] == [7, 400, 0]
@@ -654,7 +658,7 @@ def test_the_status_has_the_warnings_of_this_server_first_and_then_those_of_ever
     sizes = dict.fromkeys(("messages", "size_bytes", "copied_bytes", "waiting", "requests", "received_bytes"), 0)
     cluster.healths[NODES[0]] = Health(0, free_bytes=0)
     cluster.reports[NODES[0]] = replica_report(
-        profile=Profile(name="logs"),
+        profile=Profile(name="logs", settings={DROP: "version 2"}),
         archive=ArchiveReport(**sizes, lag_s=0.0, problem="denied"),
         sealing=Sealing.ON,
         sealing_reason="no room",

@@ -35,7 +35,7 @@ def absent(address="gone:1", *, is_known=True, is_confirmed=False, **settings):
     return AbsentHost(address=address, settings=TopicSettings(**settings), is_known=is_known, is_confirmed=is_confirmed)
 
 
-def collected(*topics, is_upgraded=True):
+def collected(*topics):
     """The collector of three nodes that report these topics and have asked each other, and its status as JSON."""
     cluster = MemoryCluster()
 
@@ -43,7 +43,7 @@ def collected(*topics, is_upgraded=True):
         found = [next((other for other in own if other.topic == report.topic), None) for own in topics]
         hosts = [settings_of(other) if other and other.declared else UNDECLARED for other in found]
         hosts += [host.settings for host in report.absent]
-        return changed(report, in_force=settings_in_force(report.topic, hosts)) if is_upgraded else report
+        return changed(report, in_force=settings_in_force(report.topic, hosts))
 
     for address, own in zip(NODES, topics, strict=True):
         cluster.reports[address] = changed(cluster.reports[address], topics=(*map(with_in_force, own),), messages=7)
@@ -57,7 +57,8 @@ def settings_of(report):
 def test_a_node_that_copies_files_does_not_switch_limits_off():
     """It reports no topics."""
     cluster = MemoryCluster()
-    cluster.reports |= {address: changed(cluster.reports[address], topics=(DEFAULT, AUDIT)) for address in NODES}
+    topics = (DEFAULT, changed(AUDIT, in_force=settings_of(AUDIT)))
+    cluster.reports |= {address: changed(cluster.reports[address], topics=topics) for address in NODES}
     cluster.reports[NODES[2]] = Report(service="logging-service", state=State.JOINING, reason="it is copying")
     status = cluster.collector.status()
 
@@ -153,17 +154,6 @@ def test_a_dead_host_with_the_same_limit_matters_only_while_the_time_is_unconfir
     _, status = collected(*3 * [(changed(DEFAULT, retention_days=30.0, absent=(dead,), needs_clock=needs_clock),)])
 
     assert commands == [warning.split("`")[1] for warning in status["warnings"]]
-
-
-def test_nodes_of_the_previous_release_apply_no_disputed_limit():
-    """Once one node is upgraded, it applies the most generous one to the whole cluster."""
-    usual = changed(AUDIT, dissenters=(NODES[2],), disputed=("retention_days",))
-    lower = changed(usual, retention_days=3.0, dissenters=NODES[:2])
-    upgraded = changed(lower, in_force=TopicSettings(retention_days=400))
-
-    for last, days in ((lower, 0), (upgraded, 400)):
-        collector, _ = collected((DEFAULT, usual), (DEFAULT, usual), (DEFAULT, last), is_upgraded=False)
-        assert days == collector.retention_days("audit")
 
 
 @pytest.mark.parametrize("has_archive", [False, True])

@@ -99,7 +99,9 @@ def status(uptime_s, state=State.READY):
 
 @in_virtual_time
 async def test_the_log_has_served_since_the_earliest_start_of_a_ready_node():
-    peers = ScriptedPeers({"a": status(10), "b": status(50), "c": status(90, State.JOINING), "d": None})
+    peers = ScriptedPeers(
+        {"a": status(10), "b": status(50), "c": status(90, State.JOINING), "d": None, "e": status(None)}
+    )
     reception = Reception(peers)
     await reception.update()
     assert -50 == reception.since_s
@@ -110,14 +112,6 @@ async def test_the_log_has_served_since_the_earliest_start_of_a_ready_node():
     await sleep(UNWATCHED_S + 1)
     with pytest.raises(UnavailableError):
         await reception.update()
-
-
-@in_virtual_time
-async def test_a_node_that_does_not_tell_its_uptime_has_had_no_outage():
-    reception = Reception(ScriptedPeers({"a": status(10), "b": status(None)}))
-    await reception.update()
-
-    assert reception.since_s < -86_400
 
 
 @in_virtual_time

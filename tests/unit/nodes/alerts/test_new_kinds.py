@@ -302,19 +302,6 @@ async def test_a_rule_learns_only_from_its_topics():
         assert ["boom"] == told(world)
 
 
-@pytest.mark.usefixtures("one_host")
-@in_virtual_time
-async def test_release_0_4_0_can_read_all_that_is_stored():
-    async with AlertWorld() as world:
-        world.define("r", "boom", new="1d")
-        world.post("boom")
-        await sleep(6)
-
-        stored = "".join(message.msg for message in world.logs["c"].between(internal=True)).replace("\\", "")
-        assert '"new_kinds":1' in stored
-        assert '"kind":"new"' not in stored
-
-
 @pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time

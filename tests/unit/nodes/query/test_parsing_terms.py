@@ -12,7 +12,7 @@ import pytest
 from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.search import Matcher, Search, condition_of, search_cost, upgraded_search
-from common.query import membership, tree
+from common.query import tree
 from common.query.cost import TimeBudget
 from common.query.message import DecodedMessage
 from common.query.parser import parse
@@ -22,6 +22,7 @@ from nodes.storage.batch import MessageBatch
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import range_of, search_page
+from tests.support.versions import with_regexes
 from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
 
 ADMINS = ["admin", '["dev", "Admin"]', '[{"a":["x"]},"]","admin",null]']
@@ -82,7 +83,7 @@ async def test_an_index_skips_no_match(tmp_path, others):
 
 @pytest.mark.parametrize("query", [query for query in FINDS if query.startswith("v=")])
 def test_an_equality_means_the_same_as_a_stored_rule_spells_it(query):
-    search = Search.of(membership.to_regexes(parse(query)))
+    search = Search.of(with_regexes(parse(query)))
     sent = msgspec.json.decode(search.tree, type=tree.Condition)
 
     assert {type(term) for term, _ in tree.terms(sent)} <= {tree.Equals, tree.Wildcard, tree.Regex}

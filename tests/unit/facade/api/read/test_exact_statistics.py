@@ -5,11 +5,9 @@ import json
 import random
 
 import pytest
-from msgspec.structs import replace
 
 from common import ids
 from common.protocol.content import Message
-from common.protocol.messages import Code, Count, failure
 from common.query import sketch
 
 BEGIN_MS = 1_767_225_600_000
@@ -102,24 +100,3 @@ def test_percentiles_are_marked_only_beyond_the_limit(system, http, get, monkeyp
     assert is_marked == step.get("approximate_percentiles", False) == bool(warnings)
     assert (1_031.875 if is_marked else 1_031.125) == step["stats"]["p50"]
     assert (1_031.875 if is_marked else 1_031.1875) == float(series["values"][0][1])
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("count", "marks"), [(1_000, []), (1_001, ["sum", "p50"])])
-def test_a_node_of_the_previous_release_is_asked_what_it_knows(system, get, monkeypatch, count, marks):
-    store_values(system, decimals(count))
-    transport = system.client.transport
-    call = transport.call
-
-    def as_previous(address, request, *, timeout_s):
-        if not isinstance(request, Count):
-            return call(address, request, timeout_s=timeout_s)
-        if request.final:
-            return failure(Code.INVALID, "Count: Object contains unknown field `final`")
-        return replace(call(address, request, timeout_s=timeout_s), caveats=())
-
-    monkeypatch.setattr(transport, "call", as_previous)
-    [step] = get("counts", of="took", percentiles="50")["counts"]
-
-    assert marks == step.get("approximate_stats", [])
-    assert get("table", q="| stats sum(took)")["rows"] == [[step["stats"]["sum"]]]
