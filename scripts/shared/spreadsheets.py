@@ -1,6 +1,6 @@
 """Writes CSV in which no spreadsheet finds a formula. Log text comes from strangers, and a formula can run commands.
 
-The page has a copy of `guarded` in facade/page/log/spreadsheets.js; a test compares both.
+The page has a copy of these rules in facade/page/log/spreadsheets.js; a test compares both.
 """
 
 import csv
@@ -15,6 +15,7 @@ _SIGN = re.compile("[-=+@\uff1d\uff0b\uff0d\uff20\ufe66\ufe62\ufe63\ufe6b]")  # 
 _BREAKS = frozenset(",;\t\n\v\f\r\x1c\x1d\x1e\x85\u2028\u2029")  # each ends a cell or a row in some spreadsheet
 _INVISIBLE = frozenset(("Cc", "Cf", "Zs", "Zl", "Zp"))  # the Unicode categories of controls and spaces
 _NUMBER = re.compile(r"[-+]?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?")
+_OWN_COLUMN = re.compile(r"@(time|service|host|level|topic|pattern|shape\([\w.@/:-]+\))")
 
 
 def write_csv(stream: TextIO, header: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
@@ -24,8 +25,13 @@ def write_csv(stream: TextIO, header: Sequence[str], rows: Iterable[Sequence[obj
         return "" if value is None else printable(guarded(str(value)), stream)
 
     writer = csv.writer(stream)
-    writer.writerow(map(cell, header))
+    writer.writerow(name if is_own_column(name) else cell(name) for name in header)
     writer.writerows(map(cell, row) for row in rows)
+
+
+def is_own_column(name: str) -> bool:
+    """True for a name that the query language gives, such as `@time`. Programs look for it, and it runs nothing."""
+    return bool(_OWN_COLUMN.fullmatch(name))
 
 
 def guarded(text: str) -> str:

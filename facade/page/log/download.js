@@ -5,7 +5,7 @@ import { html } from "./elements.js";
 import { number } from "./format.js";
 import { rowsUrl } from "./rows.js";
 import { urlOf } from "./search.js";
-import { guarded } from "./spreadsheets.js";
+import { guarded, isOwnColumn } from "./spreadsheets.js";
 
 const PART_BYTES = 4e6; // that are kept in memory; the browser keeps the rest where it wants
 const COLUMNS = 1000; // fields with a column of their own; some spreadsheets open only 1,024 columns
@@ -109,9 +109,10 @@ async function downloadMessages({ view }, kind, signal, onProgress) {
 /** The same for all rows of a table. */
 async function downloadRows(counts, kind, signal, onProgress) {
   const { columns, rows } = await jsonOf(rowsUrl(counts), { signal });
+  const header = `${columns.map((name) => (isOwnColumn(name) ? name : cell(name))).join()}\r\n`;
   const asCsv = (row) => `${row.map(cell).join()}\r\n`;
   const asJson = (row) => `${JSON.stringify(Object.fromEntries(columns.map((name, at) => [name, row[at]])))}\n`;
-  const lines = kind === "csv" ? ["\ufeff", asCsv(columns), ...rows.map(asCsv)] : rows.map(asJson);
+  const lines = kind === "csv" ? ["\ufeff", header, ...rows.map(asCsv)] : rows.map(asJson);
   saveFile("table", kind, new Blob([lines.join("")]));
   onProgress(`${number(rows.length)} ${rows.length === 1 ? "row" : "rows"} saved`);
 }

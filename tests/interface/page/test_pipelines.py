@@ -60,6 +60,7 @@ def test_the_slowest_requests_are_a_table_that_is_sorted_downloaded_and_clicked(
 
     search(page, "served | sort took desc | limit 1 by host")
     expect(page.locator(".grid th")).to_have_text(["@time", "took", "host", "msg"])
+    assert "@time,took,host,msg" == downloaded(page, "CSV").splitlines()[0].removeprefix("\ufeff")
     page.get_by_role("columnheader").get_by_role("button", name="msg").click()
     expect(column(page, 4)).to_have_text(["served 10", "served 11", "served 9"])
 

@@ -7,6 +7,9 @@ import re
 
 import pytest
 
+from common.query.dimensions import PATTERN
+from common.query.schema import TIME
+from common.query.sources import DERIVED
 from scripts.shared.spreadsheets import guarded, write_csv
 from tests.support.javascript import results_in_page
 
@@ -23,6 +26,8 @@ EXAMPLES = {
     "a-b; c=d, e@f": "a-b; c=d, e@f",
     "": "",
 }
+OWN_COLUMNS = [TIME, PATTERN, *DERIVED, "@shape(path)", "@shape(http.größe-1)"]
+OTHER_COLUMNS = ["@SUM(1)", "@time+1", "@time\n", "@shape(a)+SUM(1)", "@shape(a|b!A0)", "=@host"]
 SIGNS = "=+-@\uff1d\ufe6b"
 CHARACTERS = f"{SIGNS}a1.'\",; \t\r\n\0\x1c\x85\xa0\u2028\u200b\ufeff\U000e0001"
 TEXTS = ["".join(characters) for characters in itertools.product(CHARACTERS, repeat=3)]
@@ -50,8 +55,18 @@ def test_numbers_stay_numbers_and_no_value_is_an_empty_cell():
     assert "a,b,c\r\n-5,-1e-07,\r\n" == stream.getvalue()
 
 
+def test_our_own_names_stay_as_they_are_in_the_header_and_nowhere_else():
+    write_csv(stream := io.StringIO(), OWN_COLUMNS + OTHER_COLUMNS, [["@time"]])
+
+    header, row = csv.reader(io.StringIO(stream.getvalue(), newline=""))
+    assert [*OWN_COLUMNS, *(f"'{name}" for name in OTHER_COLUMNS)] == header
+    assert ["'@time"] == row
+
+
 @pytest.mark.needs("node")
 def test_the_page_has_the_same_rule():
     texts = [*EXAMPLES, *TEXTS, *(f"a{text}=" for text in TEXTS)]
 
     assert [guarded(text) for text in texts] == results_in_page("log/spreadsheets.js", "guarded", texts)
+    names = OWN_COLUMNS + OTHER_COLUMNS
+    assert [name in OWN_COLUMNS for name in names] == results_in_page("log/spreadsheets.js", "isOwnColumn", names)
