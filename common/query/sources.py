@@ -19,7 +19,7 @@ DERIVED = {LEVEL: Builtin.LEVEL, TOPIC: Builtin.TOPIC, **SUBJECTS}  # the term's
 NOTE_OF: dict[Subject, str] = {Builtin.SERVICE: SERVICE_NOTE, Builtin.HOST: HOST_NOTE}
 # The values by which a note says that there is no name, whatever the other fields say. The first one is Loki's.
 DENIALS = {SERVICE_NOTE: "unknown_service", HOST_NOTE: "-"}
-JOB = "job"  # names a service only as a shipper's label
+JOB = "job"  # inside a line, it names a service only if it is no id and nothing else names one
 
 # The first usable field counts. The application knows best, then what runs it, then what has shipped its log.
 FIELDS: dict[Subject, tuple[str, ...]] = {
@@ -80,7 +80,7 @@ _ID = re.compile(
 
 def may_be_label(job: object) -> bool:
     """True for a name such as `shop/api`, false for the id of one job."""
-    return type(job) is str and not _ID.search(job)
+    return type(job) is str and not _ID.search(without_colours(job))
 
 
 def source_of(subject: Subject, text: str, fields: Mapping[str, FieldValue]) -> dict[Subject, str]:

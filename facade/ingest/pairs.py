@@ -17,7 +17,7 @@ from common.query.labels import DEFAULTS, Label
 from common.query.level_fields import is_read, stated_by
 from common.query.sources import JOB, SERVICE_LABELS, SERVICE_NAME
 from common.query.text import SERVICE_NAME_NOTE
-from common.query.tree import Subject
+from common.query.tree import Builtin, Subject
 from facade.ingest.members import Leaf, leaves_of, name_beside
 from facade.ingest.records import LogRecord, line_of
 from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
@@ -81,6 +81,10 @@ class PairReader:
         trusted = _flat(self._defaults, record.shared, other_fields)
         # A pair that is called just `service` or `host` is believed, but only if no trusted field gives that name.
         plain = {name: record.fields[name] for name in _PLAIN_SOURCES if name in misleading}
+        # So is a `job` that is no id. As the last resort, it also yields to names that LogQL does not know.
+        is_named_job = JOB in misleading and sources.may_be_label(record.fields[JOB])
+        if is_named_job and not _source(Builtin.SERVICE, record.text, trusted):
+            plain[JOB] = record.fields[JOB]
         for subject, note in sources.NOTE_OF.items():
             if any(name in sources.FIELDS[subject] for name in misleading):
                 name = _source(subject, record.text, trusted) or _source(subject, "", plain)

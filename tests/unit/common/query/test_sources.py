@@ -42,7 +42,7 @@ def test_a_field_names_the_host_before_the_text_does(fields, names):
     assert list(source_of(Builtin.HOST, text, fields).values()) == names
 
 
-@pytest.mark.parametrize("job", [7, "12", "0xff", "import-2024", "run-a1b2c3"])
+@pytest.mark.parametrize("job", [7, "12", "0xff", "import-2024", "run-a1b2c3", "\x1b[1m12\x1b[0m"])
 def test_the_id_of_a_job_is_no_label(job):
     assert not may_be_label(job)
     assert may_be_label("shop/api-2")

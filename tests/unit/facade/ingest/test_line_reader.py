@@ -373,7 +373,7 @@ def test_the_labels_come_first_only_if_the_members_of_a_line_would_displace_them
     assert ["app", "a", "b"] == names(2)
 
 
-def test_the_job_in_a_line_names_no_service_but_that_of_a_shipper_does():
+def test_the_job_in_a_line_is_told_from_that_of_a_shipper():
     assert SERVICE_NOTE in read('{"msg":"a","job":"backup"}').fields
     assert SERVICE_NOTE not in read('{"msg":"a"}', {"job": "backup"}).fields
 

@@ -26,6 +26,9 @@ def with_pairs(pairs, fields=None, shared=None, defaults=None, *, most_fields=32
         ({"service": "db"}, {"app": ""}, {SERVICE_NOTE: "db", SERVICE_NAME_NOTE: "db"}),
         ({"app": "db"}, {}, {SERVICE_NOTE: UNKNOWN, SERVICE_NAME_NOTE: UNKNOWN}),
         ({"service": "db"}, {"app": "", "container": "web"}, {SERVICE_NOTE: "web", SERVICE_NAME_NOTE: "web"}),
+        ({"job": "backup"}, {}, {SERVICE_NOTE: "backup", SERVICE_NAME_NOTE: "backup"}),
+        ({"job": "backup", "service": "db"}, {}, {SERVICE_NOTE: "db", SERVICE_NAME_NOTE: "db"}),
+        ({"job": "backup"}, {"program": "cron"}, {SERVICE_NOTE: "cron", SERVICE_NAME_NOTE: UNKNOWN}),
         ({"program": "db"}, {}, {SERVICE_NOTE: UNKNOWN}),
         ({"host": "db-1"}, {}, {HOST_NOTE: "db-1"}),
         ({"host": "db-1"}, {"hostname": "web-1"}, {HOST_NOTE: "web-1"}),
@@ -45,9 +48,9 @@ def test_the_true_service_is_that_of_the_record_then_of_its_labels_then_of_the_d
     assert "default" == with_pairs(pairs, {}, {}, defaults)[SERVICE_NOTE]
 
 
-def test_a_job_names_the_service_only_if_it_comes_from_the_shipper():
+def test_the_job_of_a_line_gets_a_note_and_that_of_a_shipper_none():
     assert {"job": "backup"} == with_pairs({}, {"job": "backup"})
-    assert UNKNOWN == with_pairs({}, {"job": "backup"}, has_job_of_line=True)[SERVICE_NOTE]
+    assert UNKNOWN == with_pairs({}, {"job": "4711"}, has_job_of_line=True)[SERVICE_NOTE]
     assert HOST_NOTE in with_pairs({"host": "db-1"}, {"job": "backup"}, has_job_of_line=True)
 
 

@@ -77,20 +77,20 @@ def test_pairs_change_nothing_that_the_line_or_its_sender_says(http, get):
     assert not any(name.startswith("threefold.") for name in message["fields"])
 
 
-def test_a_job_names_a_service_only_as_a_label(system, http, get, store):
+def test_the_job_of_a_line_names_a_service_if_it_is_no_id_and_no_label_does(system, http, get, store):
     lines = ["level=info job=4711", "done job=backup", '{"msg":"done","job":"mail"}', f"{ACCESS} job=7"]
     ingest(http, *lines)
     ingest(http, *lines, job="worker")
     http.simulate_post("/v1/ingest", json={"date": 1_764_057_600, "log": "done", "job": "shipped"})
     store([{"job": "stored earlier"}])
-    expected = {None: 4, "worker": 4, "shipped": 1, "stored earlier": 1}
+    expected = {None: 2, "backup": 1, "mail": 1, "worker": 4, "shipped": 1, "stored earlier": 1}
 
     assert expected == names(get)
     seal(system)
     assert expected == names(get)
     assert 2 == len(get("messages", q="job=4711")["messages"])
     labels = http.simulate_get("/loki/api/v1/label/service_name/values?start=2025-11-01T00:00:00Z").json["data"]
-    assert {"unknown_service", "worker", "shipped", "stored earlier"} == set(labels)
+    assert {"unknown_service", "backup", "mail", "worker", "shipped", "stored earlier"} == set(labels)
 
 
 def test_the_job_of_a_posted_object_names_a_service_unless_it_is_an_id(http, get):
@@ -103,11 +103,18 @@ def test_the_job_of_a_posted_object_names_a_service_unless_it_is_an_id(http, get
     assert {None: 12, **dict.fromkeys(labels, 2)} == names(get)
 
 
-def test_the_job_of_a_table_or_of_a_line_in_a_batch_names_no_service(http, get):
-    ingest(http, "timestamp,message,job", "2025-11-24T08:00:00Z,done,mail")
-    http.simulate_post("/v1/ingest", json={"lines": ['{"msg":"done","job":"mail"}']})
+@pytest.mark.parametrize("count", [1, 60])
+@pytest.mark.parametrize(("query", "service"), [("", "mail"), ("field.collector.service=worker", "worker")])
+def test_the_job_of_a_line_in_any_format_yields_to_the_path_of_its_file(http, get, count, query, service):
+    for header, line in (
+        ("timestamp,message,job\n", "2025-11-24T08:00:00Z,done,mail\n"),
+        ("", "time=2025-11-24T08:00:00Z msg=done job=mail\n"),
+        ("", '{"msg":"done","job":"mail"}\n'),
+    ):
+        http.simulate_post(f"/v1/ingest?{query}", body=header + line * 2 * count, content_type="text/plain")
+    http.simulate_post(f"/v1/ingest?{query}", json={"lines": ['{"msg":"done","job":"mail"}'] * count})
 
-    assert {None: 2} == names(get)
+    assert {service: 7 * count} == names(get)
 
 
 def test_coloured_values_are_computed_and_name_the_same_service(system, get, store):
