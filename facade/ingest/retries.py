@@ -11,7 +11,6 @@ the values that were shortened, DROPPED counts the fields that were left out, an
 import json
 import re
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any
 
 from common.config import Limits
@@ -19,9 +18,8 @@ from common.formats.colours import ESCAPE
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.prefixes import WITHOUT_COLON
 from common.formats.timestamps import CLOCK_NAMES
-from common.formats.wrappers import TEXT_NAMES, TIME_NAMES, unwrapped
+from common.formats.wrappers import TIME_NAMES, unwrapped
 from common.protocol.content import MESSAGE_BYTES, Message, text_bytes
-from common.query.levels import level_fields
 from common.query.text import NOTES, SPELLINGS
 from common.times import SINCE_S
 from facade.ingest.fields import CUT, DROPPED, GAP, NAMES, REST, FieldEncoder
@@ -29,10 +27,6 @@ from facade.ingest.lines import SERILOG_TIME, LineReader
 from facade.ingest.records import LogRecord, Reading, line_of
 
 OLD_DEFAULTS = Limits(fields=32, fields_bytes=4_096)
-_NUMBERED = re.compile(r"_\d++(?=\.|\Z)")
-_NUMERAL = re.compile(r"-?\d++(?:\.\d++)?(?:[eE][-+]?\d++)?")
-_KEPT_SINCE_0_3 = re.compile(r'_\d++\\?[".]|(?:\A|[":,\[])-?\d++[.eE]|-0|"extra\.|"threefold\.|[^\0-\x7f]')
-_FOREIGN = re.compile(r"[^\0-\x7f]+")
 _SUFFIX = re.compile(r"(?:_extracted)++(?=\.|\Z)")
 
 # Takes a retry and the message that owns its key, None if that cannot be read. If both stem from the same record,
@@ -43,19 +37,19 @@ Reconcile = Callable[[Message, Message | None], Message | None]
 def may_be_stored_differently(message: Message) -> bool:
     """False for a message that earlier releases stored in the same way by default."""
     fields = message.fields
-    if _KEPT_SINCE_0_3.search(fields) or _KEPT_SINCE_0_3.search(message.msg):
+    if '"threefold.' in fields:  # it has notes, or was truncated
         return True
     return text_bytes(fields) > OLD_DEFAULTS.fields_bytes or fields.count('":') > OLD_DEFAULTS.fields
 
 
 def same_record(retry: Message, stored: Message | None) -> Message | None:
-    """The retry with the stored content, if that is a truncated version of it or what 0.3.0 kept of it; else None."""
+    """The retry with the stored content, if that is a truncated version of it or has other notes; else None."""
     if stored is None or _have_other_digits(retry, stored):
         return None
     as_stored = retry._replace(msg=stored.msg, fields=stored.fields)
     stored_fields = _without_notes(stored.fields)
     retry_fields = _without_notes(retry.fields)
-    if _is_lossy_version(retry.msg, retry_fields, stored.msg, stored_fields):
+    if retry.msg == stored.msg and _typed(retry_fields) == _typed(stored_fields):
         return as_stored
 
     # Otherwise the stored message must have been truncated, and all that is left of it must agree with the retry.
@@ -71,7 +65,7 @@ def same_record(retry: Message, stored: Message | None) -> Message | None:
     def agrees(name: str, stored_value: object) -> bool:
         if name not in retry_fields:  # the retry may have been truncated, too
             return DROPPED in retry_fields
-        if _was_stored_as(retry_fields[name], stored_value):
+        if type(retry_fields[name]) is type(stored_value) and retry_fields[name] == stored_value:
             return True
         return bool(cut_names) and _same_start(stored_value, retry_fields[name])
 
@@ -133,69 +127,9 @@ def _have_other_digits(*messages: Message) -> bool:
     return bool(first - second and second - first)
 
 
-def _is_lossy_version(text: str, fields: dict[str, object], kept_text: str, kept: dict[str, object]) -> bool:
-    """True if 0.3.0 would store a record as `kept`: with respelled numbers, and one value of a repeated name."""
-    last: dict[str, object] = {}  # the fields that 0.3.0 would have kept
-    for name, value in fields.items():
-        plain = _NUMBERED.sub("", name)  # NAME for NAME_2
-        if name not in kept and name.startswith("extra.") and name.removeprefix("extra.") in kept:
-            continue  # a member of a message that its `fields` contradict
-        if name in kept or not _is_repeat(name, fields):
-            last[name] = value
-        elif _may_be_displaced(plain) and _was_stored_as(value, kept.get(plain)):
-            last[plain] = value
-    return (
-        last.keys() == kept.keys()
-        and _was_stored_as(text, kept_text, is_text=True)
-        and all(_was_stored_as(value, kept[name]) for name, value in last.items())
-    )
-
-
-def _is_repeat(name: str, fields: dict[str, object]) -> bool:
-    """True for NAME_2 or a member of it, if NAME is a field, an object, the text or the time."""
-    stems = [name[: number.start()] for number in _NUMBERED.finditer(name)]
-    return any(f"{other}.".startswith(f"{stem}.") for stem in stems for other in (*fields, *TEXT_NAMES, *TIME_NAMES))
-
-
-def _was_stored_as(value: object, kept: object, *, is_text: bool = False) -> bool:
-    """True if an earlier release would have stored a value as `kept`.
-
-    It replaced bytes that are not UTF-8, respelled numbers, and kept only one value of a repeated name in JSON.
-    """
-    if not isinstance(value, str) or value == kept:
-        return type(value) is type(kept) and value == kept
-    if isinstance(kept, str) and "\N{REPLACEMENT CHARACTER}" in kept:
-        return _FOREIGN.sub("?", value) == _FOREIGN.sub("?", kept)
-    with suppress(ValueError, RecursionError):
-        if value.startswith(("[", "{")):
-            return kept in (
-                _one_value_each(value),
-                _one_value_each(value, _may_be_displaced),
-                line_of(json.loads(value)),
-            )
-        may_be_number = is_text or kept in ("Infinity", "-Infinity")  # in a field, "1.10" is not "1.1"
-        return may_be_number and bool(_NUMERAL.fullmatch(value)) and kept == line_of(json.loads(value))
-    return False
-
-
-def _may_be_displaced(name: str) -> bool:
-    """True for the names of levels and times, which 0.3.0 gave to their last value even if it was invalid."""
-    return name in TIME_NAMES or bool(level_fields((name,)))
-
-
-def _one_value_each(text: str, is_displaced: Callable[[str], bool] = lambda _name: False) -> str:
-    """JSON as a plain decoder reads it, if NAME_2 stands for another NAME."""
-
-    def without_repeats(pairs: list[tuple[str, object]]) -> dict[str, object]:
-        members: dict[str, object] = {}
-        for name, value in pairs:
-            if (plain := _NUMBERED.sub("", name)) not in members:
-                members[name] = value
-            elif is_displaced(plain):
-                members[plain] = value
-        return members
-
-    return line_of(json.loads(text, object_pairs_hook=without_repeats))
+def _typed(fields: dict[str, object]) -> dict[str, tuple[type, object]]:
+    """Fields in a form in which 1, 1.0 and true differ."""
+    return {name: (type(value), value) for name, value in fields.items()}
 
 
 def _lacks_prefix(message: Message, other: Message, encoder: FieldEncoder) -> bool:
@@ -225,7 +159,7 @@ def _lacks_prefix(message: Message, other: Message, encoder: FieldEncoder) -> bo
 
 
 def _is_misread(retry: Message, stored: Message, encoder: FieldEncoder) -> bool:
-    """True if two messages differ only in fields that their text gives, which 0.3.0 may have read wrongly."""
+    """True if two messages differ only in fields that their text gives, which another release may read otherwise."""
     text = retry.msg
     retry_fields = _undated(retry.fields)
     stored_fields = _undated(stored.fields)

@@ -111,10 +111,10 @@ def test_the_first_interface_compares_only_the_text_of_a_retry():
         ({f"f{number}": 1 for number in range(33)}, True),
         ({"a": "x" * 4_088}, False),
         ({"a": "x" * 4_089}, True),
-        ({"a": 1.5}, True),
+        ({"a": 1.5, "threefold.numbers": "1.50"}, True),
     ],
 )
-def test_a_conflict_is_examined_if_an_earlier_release_had_lower_limits_or_other_spellings(fields, may_differ):
+def test_a_conflict_is_examined_if_an_earlier_release_had_lower_limits_or_other_notes(fields, may_differ):
     assert may_differ == may_be_stored_differently(Message("id", "a", canonical(fields)))
 
 
@@ -124,27 +124,11 @@ def test_a_conflict_is_examined_if_an_earlier_release_had_lower_limits_or_other_
         ({"n": 1}, {"n": True}, False),
         ({"n": 1}, {"n": 1.0}, False),
         ({"version": "1.10"}, {"version": "1.1"}, False),
-        ({"n": "1e999"}, {"n": "Infinity"}, True),
-        ({"n": "1.5"}, {"n": "Infinity"}, False),
-        ({"n": 1, "extra.n": 2}, {"n": 1}, True),
-        ({"n": 1, "extra.m": 2}, {"n": 1}, False),
-        ({"level": "info", "level_2": "x"}, {"level": "x"}, True),
-        ({"time": "a", "time_2": "b"}, {"time": "b"}, True),
-        ({"user": "ada", "user_2": "bob"}, {"user": "bob"}, False),
-        ({"level": "info", "level_2": "x"}, {"level": "y"}, False),
         ({"n": 12}, {"n": 1, CUT: "n"}, False),
         ({"sql": f"sel{GAP}t", CUT: "sql"}, {"sql": f"select{GAP}", CUT: "sql"}, True),
         ({"a": 1, DROPPED: 1}, {"a": 1, "b": 2, DROPPED: 1, REST: "{}"}, True),
         ({"a": 1, "b": 2}, {"a": 1, DROPPED: 1, REST: '{"b":2}'}, True),
         ({"a": "12"}, {"a": 1, CUT: "a"}, False),
-        ({"n": 1, "extra.n": 2}, {"n": 1, "extra.n": 2}, True),
-        ({"n": 1, "extra.n": 2}, {"n": 1, "extra.n": 3}, False),
-        ({"n": 1, "n_2": 2}, {"n": 1, "n_2": 2}, True),
-        ({"level": "info", "level_2": "x"}, {"level": "info"}, True),
-        ({"k": '{"user":1,"user_2":2}'}, {"k": '{"user":1}'}, True),
-        ({"k": '{"user":1,"user_2":2}'}, {"k": '{"user":2}'}, False),
-        ({"k": '{"level":1,"level_2":2}'}, {"k": '{"level":2}'}, True),
-        ({"k": "[broken"}, {"k": "other"}, False),
         ({"n": 1.5, "threefold.numbers": "1.50"}, {"n": 1.5}, True),
         ({"n": 1.5}, {"n": 1.5, "threefold.numbers": "1.50"}, True),
         ({"n": 1, "other.n": 2}, {"n": 1}, False),
@@ -152,11 +136,6 @@ def test_a_conflict_is_examined_if_an_earlier_release_had_lower_limits_or_other_
 )
 def test_a_value_may_differ_only_in_the_way_that_a_limit_or_an_earlier_release_changed_it(fields, kept, is_same):
     assert is_same == bool(same_record(message_of("a", fields), message_of("a", kept)))
-
-
-def test_a_text_that_is_a_number_may_only_be_respelled():
-    assert same_record(message_of("1.50", {}), message_of("1.5", {}))
-    assert not same_record(message_of("1.50", {}), message_of("2.5", {}))
 
 
 @pytest.mark.parametrize(
@@ -202,10 +181,6 @@ def test_a_neighbour_explains_only_the_fields_of_the_prefix():
     beside = message_of(line, {"host": "pluto", "program": "billing", "n": 1})
 
     assert not same_document(message_of(line, {}), beside, Limits())
-
-
-def test_a_text_that_is_other_json_than_a_number_is_not_respelled():
-    assert not same_record(message_of(" true", {}), message_of("true", {}))
 
 
 def test_a_text_at_the_limit_cannot_have_been_stored_with_a_newline():

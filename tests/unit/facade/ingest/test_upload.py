@@ -274,9 +274,9 @@ def test_the_outcomes_of_concurrent_chunks_keep_the_order_of_their_records(clien
 
 def test_the_retry_of_a_single_message_is_sent_again_with_the_stored_content(client, uploads):
     client.find = lambda *_: (Message("id", "long", '{"threefold.cut":"msg"}'), "node")
-    uploads.errors = {"long é": KeyTakenError("id")}
+    uploads.errors = {"longer": KeyTakenError("id")}
 
     with uploads.open() as (upload, _):
-        upload.store_one(ExactRecord("long é", '{"n":"é"}', "k"))
+        upload.store_one(ExactRecord("longer", '{"threefold.cut":"msg"}', "k"))
 
-    assert ["long é", "long"] == [message.msg for message in uploads.sent]
+    assert ["longer", "long"] == [message.msg for message in uploads.sent]

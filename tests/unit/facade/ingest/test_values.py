@@ -221,23 +221,15 @@ def test_lines_may_be_appended_in_another_encoding(encoding):
 @pytest.mark.parametrize(
     ("members", "text", "fields", "is_replayed"),
     [
-        (b'"msg":"a","n":19.90,"l":[1e3],"z":-0', "a", '{"n":19.9,"l":"[1000.0]","z":0}', True),
+        (b'"msg":"a","n":19.90', "a", '{"n":19.9}', True),
         (b'"msg":"a","n":19.80', "a", '{"n":19.9}', False),
         (b'"msg":"a","n":"19.9"', "a", '{"n":19.9}', False),
-        (b'"msg":"a","msg":"b","u":1,"u":2', "b", '{"u":2}', True),
-        (b'"msg":"a","u":1,"v_2":2', "a", '{"u":1}', False),
-        (b'"msg":"a","u":1,"u":2', "a", '{"u":1}', False),
-        (b'"msg":"a","level":"error","level":12', "a", '{"level":12}', True),
         (b'"msg":"a","n":1.00000000000000002', "a", '{"n":1.0,"threefold.numbers":"1.00000000000000001"}', False),
-        (b'"msg":"a","u":"x","u":""', "a", '{"u":""}', True),
-        (b'"msg":"a","v":"1.10"', "a", '{"v":"1.1"}', False),
-        (b'"msg":19.90', "19.9", "", True),
-        (b'"level":"error","level":12', '{"key":"k","level":12}', '{"level":12}', True),
-        (b'"n":1.50', '{"key":"k","n":1.5}', '{"n":1.5}', True),
-        (b'"msg":"caf\xe9"', "caf\N{REPLACEMENT CHARACTER}", "", True),
     ],
 )
-def test_a_retry_of_what_0_3_0_has_changed_is_replayed(system, members, text, fields, is_replayed):
+def test_a_retry_of_a_number_that_was_stored_without_its_spelling_is_replayed(
+    system, members, text, fields, is_replayed
+):
     """Another record with the same key remains a conflict."""
     system.client.append(Message(ids.new_id(), text, fields, key="k"))
     path, body = "/v1/messages?msg_field=msg&key_field=key", b'[{"key":"k",%b}]' % members
