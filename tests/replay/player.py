@@ -192,8 +192,9 @@ class Player:
         headers = ADMIN | {"Accept": "application/x-ndjson"}
         response = self._pool.request("GET", f"{self._url}/v1/messages", headers=headers)
         assert response.status == 200, response.data
+        lines = response.data.replace(bytes(self._folder), b"<folder>").splitlines()  # in the paths of collected files
         before, self._messages = self._messages, {}
-        for message in map(json.loads, filter(None, response.data.splitlines())):
+        for message in map(json.loads, filter(None, lines)):
             self._messages[message["id"]] = {name: message[name] for name in message if name not in ("id", "node")}
         return {
             "stored": [message for key, message in self._messages.items() if key not in before],

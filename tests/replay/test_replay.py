@@ -11,8 +11,9 @@ from tests.replay.corrections import CORRECTIONS, required_versions
 from tests.replay.player import play, release_checkout
 from tests.replay.scenario import CURRENT, RELEASES, SCENARIOS, VERSIONS, read_answers, read_cases
 
+UPGRADES = {"rules": ["0.3.0", "0.4.0", "0.5.0"], "collected": ["0.4.0", "0.5.0"], "logql": ["0.5.0"]}
 CHANGELOG = {
-    section.split()[0]: " ".join(section.split())
+    section.split()[0].replace("Unreleased", CURRENT): " ".join(section.split())
     for section in re.split(r"(?m)^## ", (ROOT / "CHANGELOG.md").read_text("utf-8"))[1:]
 }
 
@@ -46,14 +47,14 @@ def test_programs_of_every_release_get_their_answers(scenario, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
-def test_rules_and_records_that_a_release_has_stored_keep_their_meaning(release, tmp_path):
+@pytest.mark.parametrize(("scenario", "release"), [(name, release) for name in UPGRADES for release in UPGRADES[name]])
+def test_rules_and_records_that_a_release_has_stored_keep_their_meaning(scenario, release, tmp_path):
     """The release runs until the restart. Today's code then gives the recorded answers and notifications."""
-    answers = play("rules", tmp_path / "rules", release, release_checkout(release, tmp_path), upgrades=True)
+    answers = play(scenario, tmp_path / scenario, release, release_checkout(release, tmp_path), upgrades=True)
     upgraded = dict(itertools.dropwhile(lambda item: item[0] != "restart", answers.items()))
 
-    problems, _ = compare("rules", upgraded)
-    assert any("notifications" in answer for answer in upgraded.values())
+    problems, _ = compare(scenario, upgraded)
+    assert len(upgraded) > 1
     assert not problems, "\n".join(["see tests/replay/DESIGN.md", *problems])
 
 
