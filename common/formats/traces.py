@@ -1,28 +1,29 @@
-"""Groups the lines of a log into entries, so that a stack trace or an SQL statement is one message.
+"""The one rule for where a record begins: in files, in containers, in the journal, and among a shipper's lines.
 
-A line is *dated* if it starts with a timestamp. A *record* is a line that is complete in itself: JSON, logfmt or an
-access line. A line is *flat* if it is not indented. Lines are *held* until a later line shows where they belong.
+An *entry* is the lines of one record. A *header* is a line that begins an entry whatever precedes it: it is *dated*
+(starts with a timestamp), starts with a level, or is JSON, logfmt or an access line. The lines from one header to the
+next are divided into *blocks* (see `blocks`), and `_OpenEntry` decides whether each continues the entry above it:
 
-In a dated log, the undated lines continue the entry before them, whatever their language. A crash among them becomes
-an entry of its own, with the same time. Records are never joined.
+- A crash is an entry of its own.
+- A stack trace belongs to the line that has logged it.
+- Any other text continues a dated line, unless it reports something more severe.
 
-Without times, nothing marks the end of an entry, so a line continues it only if `_NEXT` has a transition for it. Blank
-lines, and lines that may be part of a multi-line exception message, are held until a later line decides.
+The last two are guesses, so a drop query is tested on each of an entry's `doubtful_parts`.
 """
 
 import enum
-import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from common.formats.blocks import HELD_LINES, Author, Block, BlockState, is_unfinished, starts_trace
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.plain import SQL
 from common.formats.prefixes import split_prefix
 from common.formats.timestamps import Timestamps, starts_with_timestamp
 from common.regex import lazy_regex
 
-HELD_LINES = 50  # limit on the lines that are held back in a log without times
 FLAT_LINES = 200  # so many undated lines in a row without indentation are a log of their own, not one entry
+MESSAGE_BLOCKS = 5  # limit on the blocks of an undated error above its stack trace
 ENTRY_BYTES = 60_000  # a longer entry is split between lines, so that no message is truncated
 DOTNET_INDENT = " " * 6  # of the text that .NET's console logger prints below the level and the category
 
@@ -36,92 +37,67 @@ class LogEntry(NamedTuple):
     time_ns: int | None = None
 
 
-class _After(enum.IntEnum):
-    """What the last line of the current entry is."""
+class _FirstLine(enum.Enum):
+    """What the first of the waiting lines is."""
 
-    JSON = enum.auto()  # or there is no entry: nothing continues it
-    TEXT = enum.auto()
-    LOGGED = enum.auto()  # a line with a time or an error level
-    PYTHON_FRAME = enum.auto()
-    PYTHON_ERROR = enum.auto()
-    JAVA_ERROR = enum.auto()
-    JAVA_FRAME = enum.auto()
-    DOTNET = enum.auto()  # the level and the category that .NET's console logger prints above a text, or that text
+    DATED = enum.auto()
+    LEVELLED = enum.auto()
+    RECORD = enum.auto()  # it has its own fields, and perhaps its own time among them
+    PLAIN = enum.auto()  # it is no header
 
 
-_TRACEBACK = lazy_regex(r"(?:\s*\+ Exception Group )?(?:Traceback|Stack) \(most recent call last\):")
-_CHAINED = lazy_regex("During handling of the above exception|The above exception was the direct cause")
-_RAISED = lazy_regex(r"(?!(?:DEBUG|INFO|WARNING|ERROR|CRITICAL):)[^\W\d][\w.<>]*(?::|\s*$)")
-_DETAIL = lazy_regex(r"\s|\[SQL: |\[parameters: |\(Background on this error|DETAIL: |HINT: ")
-_GROUP_END = lazy_regex(r"    \+-{36}")
-_THROWN = lazy_regex(r"(?>(?:[\w$]++\.)+)[\w$]*(?:Exception|Error|Throwable|Failure)[\w$]*(?::|\s*$)")
-_UNCAUGHT = lazy_regex('Exception in thread "')
-_FRAME = lazy_regex(r"\s+at (?:\S+\(|.*(?:\)|:\d+)\s*$)|at [\w$./<>]+\(|\s*\.\.\. \d+ (?:more|common frames)")
-_CAUSE = lazy_regex(r"\s*(?:Caused by|Suppressed|Wrapped by): ")
-_INDENTED = lazy_regex(r"\s")
-_DOTNET = lazy_regex(r"(?:trce|dbug|info|warn|fail|crit): (?:\S+\[-?\d++\](?: |$)|\S.*\S\[-?\d++\]$)")
-_SEVERE = lazy_regex(r"(?:WARN|WARNING|ERROR|SEVERE|CRITICAL|FATAL)\b")
-_OWN_ENTRY = lazy_regex(r"\[?\d+[-/.:]\d|.{0,40}\b(?:DEBUG|INFO)\b")
+class _Severity(enum.IntEnum):
+    NONE = enum.auto()
+    LOW = enum.auto()
+    WARNING = enum.auto()
+    ERROR = enum.auto()
 
-_NEXT: dict[_After, dict[re.Pattern[str], _After]] = {
-    _After.JSON: {},
-    _After.DOTNET: {_INDENTED: _After.DOTNET},
-    _After.TEXT: {_FRAME: _After.JAVA_FRAME},
-    _After.LOGGED: {_TRACEBACK: _After.PYTHON_FRAME, _THROWN: _After.JAVA_ERROR, _FRAME: _After.JAVA_FRAME},
-    _After.PYTHON_FRAME: {
-        _GROUP_END: _After.PYTHON_ERROR,
-        _INDENTED: _After.PYTHON_FRAME,
-        _RAISED: _After.PYTHON_ERROR,
-    },
-    _After.PYTHON_ERROR: {_CHAINED: _After.LOGGED, _DETAIL: _After.PYTHON_ERROR},
-    _After.JAVA_ERROR: {_FRAME: _After.JAVA_FRAME, _CAUSE: _After.JAVA_ERROR, _CHAINED: _After.LOGGED},
-    _After.JAVA_FRAME: {_CAUSE: _After.JAVA_ERROR, _INDENTED: _After.JAVA_FRAME, _FRAME: _After.JAVA_FRAME},
-}
-_IN_ERROR = (_After.PYTHON_ERROR, _After.JAVA_ERROR)
+
+_SEVERITIES = {"": _Severity.NONE, "warn": _Severity.WARNING, "error": _Severity.ERROR, "fatal": _Severity.ERROR}
 _START_CHARACTERS = 300  # of a line are matched, which bounds the time that a pattern takes
+_END_CHARACTERS = 40  # of a longer line are matched too, because they show whether it is finished
 
-_RECORD = lazy_regex(  # JSON, logfmt, or an access line
-    r'(?:[\w.-]++ ++\| )?(?:\{\s*"|[a-z_@][\w.-]*+=(?:"(?:[^"\\]|\\.)*+"|\S*+(?<!,)) ++[\w.@-]++=)|\[\s*\{\s*"'
-    r'|\S[^"]*+"[A-Z]{3,7} \S++ HTTP/[\d.]++" \d|\S++ (?:\S++ ){2,3}\[\d\d/\w{3}/\d{4}:'
+_DOTNET = lazy_regex(r"(?:trce|dbug|info|warn|fail|crit): (?:\S+\[-?\d++\](?: |$)|\S.*\S\[-?\d++\]$)")
+_SERVICE = lazy_regex(r"(?![A-Z]++ )([\w.-]++) ++\|(?: |$)")  # as Docker Compose puts it before each line
+_LOGFMT = lazy_regex(r'[a-z_@][\w.-]*+=(?:"(?:[^"\\]|\\.)*+"|\S*+(?<!,)) ++[\w.@-]++=')
+_JSON_OR_ACCESS = lazy_regex(
+    r'(?:\[\s*)?\{\s*"|\S[^"]*+"[A-Z]{3,7} \S++ HTTP/[\d.]++" \d|\S++ (?:\S++ ){2,3}\[\d\d/\w{3}/\d{4}:'
+    r"|(?:GET|HEAD|POST|PUT|PATCH|DELETE) /\S*+ \d{3}\b"
 )
+_RECORD = lazy_regex(f"(?:{_SERVICE.pattern})?(?:{_LOGFMT.pattern}|{_JSON_OR_ACCESS.pattern})")
 _UNREAD_TIME = lazy_regex(  # a timestamp that is ambiguous, incomplete, or after an unknown word
     r"[\[(]?(?:[\d/.-]{5,10}[ T,_]++)?\d\d?:\d\d[:\] ]|\d{6} \d{6} |\[ *\d+\.\d{6}\] "
     r"|\S++ ++\[?\d{4}-\d\d-\d\d[T ]\d\d:|[A-Z][a-z]{2} (?:[A-Z][a-z]{2} )? ?\d\d? \d\d:\d\d"
 )
-_SERVICE = lazy_regex(r"[\w.-]++(?= ++\| )")  # as Docker Compose puts it before each line
 _LEVELLED = lazy_regex(
     rf"\[?(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|CRITICAL)[\]:\s]|<\d{{1,3}}>|{_DOTNET.pattern}"
 )
-_CRASH = lazy_regex(  # the first line that a runtime prints when nothing has caught an error
-    r"panic: |fatal error: |SIG[A-Z]{3,4}: |thread '.*' .*(?:panicked at|overflowed)|Exception in thread "
-    r"|Unhandled [Ee]xception|(?:PHP )?Fatal (?:Python )?error: |terminate called |Segmentation fault"
-    r"|(?:/|[A-Z]:\\|file:|node:)\S*:\d+$|[^\s:]++:\d+:in .*: .*\([A-Z][\w:]*\)$"
+_ERROR_WORD = lazy_regex(r"(?:ERROR|SEVERE|CRITICAL|FATAL)\b")
+# The commonest headers, which are recognised without parsing a time.
+_USUAL_HEADER = lazy_regex(
+    rf'\{{"|\[?\d{{4}}[-/]\d\d[-/]\d\d[T ]\d\d:\d\d:|{_LEVELLED.pattern}|{_LOGFMT.pattern}'
+    r"|[\d.]++ - - \[\d\d/\w{3}/\d{4}:"
 )
-_LOGGED_STACK = lazy_regex(rf"{_TRACEBACK.pattern}|{_THROWN.pattern}|goroutine \d|Stack trace:|#0 ")
-# Any other line neither continues a line of a container, nor starts a crash.
-MAY_JOIN = lazy_regex(rf"[\s\x1b]|$|at |\.\.\. |{_TRACEBACK.pattern}|{_THROWN.pattern}|{_CRASH.pattern}")
 
 
 class EntryJoiner:
     """Takes lines one at a time, and returns the entries that are complete. Blank lines between entries are dropped.
 
     Args:
-        timestamps: reads the times of lines. None if each line was dated by whoever collected it: then only stack
-            traces and crashes are joined.
+        timestamps: reads the times of entries. None if their times are not needed; the entries are the same.
         time_of_record: the time of a line of JSON or logfmt, in nanoseconds since 1970, if it has one.
-        level_of: derives levels, which tell the crash of an unknown runtime from the rest of an entry.
+        level_of: derives the level of a line.
         entry_bytes: a longer entry is split between lines.
 
     Attributes:
         time_ns: the time of the latest dated line, which undated ones get.
-        is_joining: undated lines continue the current entry, whatever they look like.
     """
 
     def __init__(
         self,
         timestamps: Timestamps | None,
         time_of_record: Callable[[str], int | None] = lambda _: None,
-        level_of: LevelOf = lambda *_: "",
+        level_of: LevelOf = lambda text, _: "error" if _ERROR_WORD.search(text) else "",
         entry_bytes: int = ENTRY_BYTES,
     ) -> None:
         self._entry_bytes = entry_bytes
@@ -129,13 +105,20 @@ class EntryJoiner:
         self._time_of_record = time_of_record
         self._level_of = level_of
         self.time_ns: int | None = None
-        self.is_joining = False
         self._record = ""  # the latest record, whose time is read only if an undated line follows
-        self._after = _After.JSON
-        self._lines: list[str] = []  # the lines that certainly belong to the current entry
-        self._held: list[str] = []  # the lines after them, which may yet become entries of their own
-        self._bytes = 0  # of the held lines and those of the entry
-        self._flat = 0  # held lines since the last indented one
+
+        self._lines: list[str] = []  # the waiting lines, whose entries a further line may change
+        self._bytes = 0  # of these
+        self._head = _FirstLine.PLAIN
+        self._blocks: list[Block] = []  # made only when a line that is no header follows the first
+        self._service = ""  # in the prefix of Docker Compose that they all have
+        self._flat = 0  # the number of single lines at the end of the blocks, below the first
+        self._cut: BlockState | None = None  # the state of a block that was cut, and that the next line may continue
+
+    @property
+    def waiting_lines(self) -> int:
+        """How many of the last lines have not been returned. A new joiner that starts there makes the same entries."""
+        return len(self._lines)
 
     def look_ahead(self, lines: Iterable[str]) -> None:
         """Peek at the first lines of a log, so that lines before its first timestamp get that time."""
@@ -146,155 +129,212 @@ class EntryJoiner:
             time_ns = self._timestamps.leading(start) if self._timestamps else None
             if time_ns or _RECORD.match(start) or shows_time(start):
                 self.time_ns = time_ns or self._time_of_record(line)
-                self.is_joining = self.time_ns is not None
+                if self.time_ns:  # a rotation may have cut the first entry
+                    self.continue_entry()
                 return
+
+    def continue_entry(self) -> None:
+        """Take the indented lines that come next for the rest of one entry, which was cut."""
+        self._cut = BlockState.BODY
 
     def add(self, line: str) -> list[LogEntry]:
         """Take a line without its line end, and return the entries that it completes."""
         size = len(line) if line.isascii() else len(line.encode(errors="replace"))
         size += 1  # for the line break
         if self._bytes and self._bytes + size > self._entry_bytes:
-            # The entry is full. The state outlives the flush, so that the rest of a stack trace is joined as well.
-            after = self._after
+            cut = self._last_block().state
             entries = self.flush()
-            self._after = after
+            self._cut = cut
             return entries + self.add(line)
         if not line or line.isspace():
-            # A blank line is kept only inside an entry, and only the next line tells whether the entry goes on.
-            if self._bytes and (self.is_joining or len(self._held) < HELD_LINES):
-                self._held.append(line)
-                self._bytes += size
+            if self._lines:  # only the next line tells whether it is inside an entry
+                self._append(line, size)
             return []
-        if DOTNET_INDENT in line and self._lines and not self._held and _continues_dotnet(self._lines[0], line):
-            self._lines.append(line)
-            self._bytes += size
+
+        start = _start(line)
+        if self._lines and DOTNET_INDENT in line and self._is_text_of_dotnet(line):
+            self._last_block().keep(len(self._lines))
+            self._append(line, size)
             return []
-        return self._add_text(line, size)
+        if self._lines and start.startswith(("  ", "\t")) and self._takes_indented():
+            return self._add_undated(line, start, size)  # a time in it is only a value
+        return self._add_text(line, start, size)
+
+    def add_record(self, line: str) -> list[LogEntry]:
+        """As `add` for a line of JSON that the caller decodes itself, and that is therefore not returned."""
+        entries = self.flush()
+        self._record = line
+        return entries
 
     def flush(self) -> list[LogEntry]:
-        """End the current entry, and return it with the entries that the held lines make."""
-        if not self._bytes:
-            return []
-        if self._lines and not self._held:
-            entries = [LogEntry("\n".join(self._lines), self.time_ns)]
+        """Return the entries of all waiting lines."""
+        entries = []
+        while self._blocks and self._blocks[-1].held:
+            entries += self._end_block()
+        lines = self._lines
+        if self._blocks:
+            groups = _grouped(self._blocks, self._level_of, is_dated=self._head is _FirstLine.DATED)
+            texts = ["\n".join(lines[group[0].start : group[-1].stop]) for group in groups]
         else:
-            if self.is_joining:
-                groups = _split(self._lines, self._held, self._level_of)
-            else:  # no transition has claimed the held lines, so each is an entry
-                groups = [self._lines, *([line] for line in self._held)]
-            texts = ("\n".join(_without_blank_ends(group)) for group in groups)
-            entries = [LogEntry(text, self.time_ns) for text in texts if text]
+            texts = lines[:1]
+        if texts and self._head is _FirstLine.RECORD:
+            entries.append(LogEntry(texts.pop(0)))
+        entries += [LogEntry(text, self.time_ns) for text in texts]
         self._lines = []
-        self._held = []
         self._bytes = 0
+        self._blocks = []
         self._flat = 0
-        self._after = _After.JSON
+        self._cut = None
         return entries
 
     def forget_time(self) -> None:
         """Give undated lines no time until the next dated line."""
         self.time_ns, self._record = None, ""
 
-    def _add_text(self, line: str, size: int) -> list[LogEntry]:
-        """Take a line that is not blank: as a record, as the dated start of a new entry, or as an undated line."""
-        # For ASCII without colours, the slice gives the result of `_start` without its calls.
-        start = line[:_START_CHARACTERS] if line.isascii() and ESCAPE not in line else _start(line)
-        takes_indented = self.is_joining or self._after is _After.DOTNET
-        if takes_indented and start.startswith(("  ", "\t")) and self._lines and not self._lines[0][0].isspace():
-            # The line is indented below the entry's first line, so a time in it is only a value.
-            return self._add_undated(line, start, size)
-
+    def _add_text(self, line: str, start: str, size: int) -> list[LogEntry]:
+        """Take a line that may be a header. `start` is its `_start`, and `size` its bytes."""
         time_ns = None
         if self._timestamps and start[:1] != "{":
             time_ns = self._timestamps.leading(start)
         if time_ns is None:
-            # The tests for single characters spare most lines the regular expressions.
-            may_be_record = '"' in start or "=" in start or "[" in start
-            if may_be_record and _RECORD.match(start):
-                self._record = line
-                entries = self.flush()
-                self.is_joining = False
-                return [*entries, LogEntry(line)]
-            may_show_time = ":" in start or start[:1] in "[0123456789"
-            if not (may_show_time and shows_time(start)):
+            if _RECORD.match(start):
+                entries = self.add_record(line)
+                if _is_complete(start):
+                    return [*entries, LogEntry(line)]
+                self._begin(line, size, _FirstLine.RECORD)
+                return entries
+            may_show_time = ":" in start or start[:1] in "[0123456789"  # spares most lines the regular expressions
+            if not (may_show_time and (_UNREAD_TIME.match(start) or starts_with_timestamp(start))):
                 return self._add_undated(line, start, size)
 
         # A timestamp starts a new entry even if it is unreadable. That entry then has no time.
         entries = self.flush()
-        self._lines = [line]
-        self._bytes = size
-        self._after = _After.LOGGED
         self.time_ns = time_ns
         self._record = ""
-        self.is_joining = self._timestamps is not None
+        self._begin(line, size, _FirstLine.DATED)
         return entries
 
     def _add_undated(self, line: str, start: str, size: int) -> list[LogEntry]:
-        """Take a line that has no timestamp and is no record. `start` is its `_start`, and `size` its bytes."""
+        """Take a line that has no timestamp and is no record."""
         if self._record and self._timestamps:
-            # The line follows a record, whose time it inherits.
             self.time_ns = self._time_of_record(self._record) or self.time_ns
             self._record = ""
-            self.is_joining = self.time_ns is not None
 
-        entries = []
-        if not self.is_joining:
-            if self._timestamps or not _CRASH.match(start):
-                return self._add_by_transition(line, start, size)
-            # Among lines that were dated by their collector, a crash starts an entry that takes what follows.
+        service, text = _split_service(start)
+        is_levelled = bool(_LEVELLED.match(text))
+        if self._lines and not is_levelled:
+            block = self._last_block()
+            if self._head is _FirstLine.DATED and not self._service:  # this is rather the row of a table
+                service, text = "", start
+            if service in ("", self._service) and not (len(self._blocks) == 1 and _is_complete(block.first_line)):
+                if not text.strip():  # it has only a prefix or colours, and must not be dropped like a blank line
+                    block.keep(len(self._lines))
+                elif block.offer(len(self._lines), text):
+                    self._flat = self._flat if block.held else 0
+                elif block.held:
+                    return self._end_block() + self.add(line)
+                else:
+                    return self._add_block(line, text, size)
+                self._append(line, size)
+                return []
+
+        cut = self._cut
+        entries = self.flush()
+        self._begin(line, size, _FirstLine.LEVELLED if is_levelled else _FirstLine.PLAIN)
+        if cut and text[:1].isspace() and (block := self._last_block()).state is BlockState.TEXT:
+            block.state = cut
+        return entries
+
+    def _add_block(self, line: str, text: str, size: int) -> list[LogEntry]:
+        """Take a line that begins a block. It waits with the earlier blocks if it may belong to their entry."""
+        is_dated = self._head is _FirstLine.DATED
+        if not is_dated and not self._may_lead_to_trace(text):
             entries = self.flush()
-            self.is_joining = True
+            self._begin(line, size, _FirstLine.PLAIN)
+            return entries
 
-        if _LEVELLED.match(start):  # a line that starts with a level is a new entry, although it has no time
-            entries += self.flush()
-            self._lines = [line]
-            self._after = _After.LOGGED
-            self.is_joining = self._timestamps is not None
-        else:
-            self._held.append(line)
-            if start.startswith((" ", "\t", "#")):  # PHP starts the frames of a stack with "#"
-                self._flat = 0
-            else:
-                self._flat += 1
-        self._bytes += size
-
+        self._blocks.append(Block(len(self._lines), text, takes_indented=is_dated))
+        self._append(line, size)
+        self._flat += 1
         # So many flat lines in a row are an undated log of their own. This must be decided before the entry is full.
         if self._flat >= FLAT_LINES or (self._flat > HELD_LINES and self._bytes + 2 * size > ENTRY_BYTES):
-            entries += self._flush_flat_lines_singly()
-        return entries
+            flat_lines = self._pop_lines(self._blocks[-self._flat].start)
+            del self._blocks[-self._flat :]
+            return self.flush() + [entry for flat in flat_lines for entry in self.add(flat)]
+        return []
 
-    def _flush_flat_lines_singly(self) -> list[LogEntry]:
-        """End the entry before the flat lines at the end of the held ones, make an entry of each, and stop joining."""
-        not_blank = [index for index, held in enumerate(self._held) if held.strip()]
-        first_flat = not_blank[-self._flat]
-        flat_lines = self._held[first_flat:]
-        self._held = self._held[:first_flat]
-        entries = self.flush()
-        entries += [LogEntry(text, self.time_ns) for text in flat_lines if text.strip()]
-        self.is_joining = False
-        return entries
+    def _may_lead_to_trace(self, text: str) -> bool:
+        """True if a line below an undated one begins its stack trace, or may stand between it and that trace."""
+        if len(self._blocks) > MESSAGE_BLOCKS or self._blocks[-1].has_stack:
+            return False
+        if starts_trace(text):
+            return _severity(self._blocks[0], self._level_of) > _Severity.NONE
+        is_below_error = _ERROR_WORD.search(self._blocks[0].first_line) and not _ERROR_WORD.search(text)
+        return bool(is_below_error) and len(self._blocks) < MESSAGE_BLOCKS
 
-    def _add_by_transition(self, line: str, start: str, size: int) -> list[LogEntry]:
-        """Take a line of a log without times. It continues the entry only if `_NEXT` allows it in this state."""
-        for pattern, after in _NEXT[self._after].items():
-            if pattern.match(start):
-                self._lines += (*self._held, line)  # the entry goes on, so the held lines were a part of it
-                self._held = []
-                self._bytes += size
-                self._after = after
-                return []
-        after = _first_line(start)
-        is_in_error = self._after in _IN_ERROR
-        if is_in_error and after is _After.TEXT and len(self._held) < HELD_LINES and not _OWN_ENTRY.match(start):
-            # Plain text after an exception may be a further line of its message.
-            self._held.append(line)
-            self._bytes += size
-            return []
-        entries = self.flush()
+    def _end_block(self) -> list[LogEntry]:
+        """End the last block, and take the lines that it has held again."""
+        block = self._blocks[-1]
+        block.end()
+        return [entry for held in self._pop_lines(block.stop) for entry in self.add(held)]
+
+    def _last_block(self) -> Block:
+        if not self._blocks:
+            self._service, text = _split_service(_start(self._lines[0]))
+            if self._head is _FirstLine.DATED and _LOGFMT.match(
+                text
+            ):  # its message has an end, so no text continues it
+                self._head = _FirstLine.LEVELLED
+            is_logged = self._head in (_FirstLine.DATED, _FirstLine.LEVELLED)
+            self._blocks.append(Block(0, text, takes_indented=is_logged))
+        return self._blocks[-1]
+
+    def _takes_indented(self) -> bool:
+        """False also if the first line is indented too, because some logs indent every line."""
+        block = self._last_block()
+        return block.has_stack or (block.takes_indented and not self._lines[0][0].isspace())
+
+    def _is_text_of_dotnet(self, line: str) -> bool:
+        return len(self._blocks) <= 1 and _continues_dotnet(self._lines[0], line)
+
+    def _begin(self, line: str, size: int, head: _FirstLine) -> None:
         self._lines = [line]
         self._bytes = size
-        self._after = after
-        return entries
+        self._head = head
+
+    def _append(self, line: str, size: int) -> None:
+        self._lines.append(line)
+        self._bytes += size
+
+    def _pop_lines(self, index: int) -> list[str]:
+        lines = self._lines[index:]
+        del self._lines[index:]
+        self._bytes -= sum(len(line.encode(errors="replace")) + 1 for line in lines)
+        return lines
+
+
+def are_headers(lines: Iterable[str]) -> bool:
+    """True if each line certainly begins an entry. False proves nothing."""
+    return all(map(_USUAL_HEADER.match, lines))
+
+
+def doubtful_parts(text: str, level_of: LevelOf) -> list[str]:
+    """The parts of an entry that different code may have printed; only the text itself if it is certainly one.
+
+    A line of a log is joined with what follows it by a guess, here or in a shipper. A text that does not begin like
+    such a line has been logged as one message.
+    """
+    lines = text.split("\n")
+    blocks = list(_blocks_in(lines))
+    if len(blocks) <= 1:
+        return [text]
+    severity = _severity(blocks[0], level_of)
+    has_stack = any(block.has_stack for block in blocks)
+    if not shows_time(lines[0]) and not (has_stack and severity > _Severity.NONE):
+        return [text]
+    if severity >= _Severity.WARNING and blocks[1].author in (Author.LOGGER, Author.PRINT):
+        blocks[0].stop = blocks.pop(1).stop  # the first line has announced this trace
+    return ["\n".join(lines[block.start : block.stop]) for block in blocks]
 
 
 def shows_time(line: str) -> bool:
@@ -329,80 +369,109 @@ def _continues_dotnet(first: str, line: str) -> bool:
     return header_prefix | {"time": ""} == text_prefix | {"time": ""}
 
 
-def _split(first: list[str], undated: list[str], level_of: LevelOf) -> list[list[str]]:
-    """Divide a dated line and the undated lines after it into entries, each a list of lines.
-
-    Only a flat line can start a new entry: one of another Compose service, an unrelated Python traceback, or a crash.
-
-    Args:
-        first: the lines that begin the first entry; empty if there is no dated line. This list is extended.
-        undated: the lines after them.
-        level_of: derives the level of a text.
-    """
-    head = _start(first[0]) if first else ""
-    entries = [first]
-    if _RECORD.match(head) or ('{"' in head and first[0].endswith("}")):
-        entries.append([])  # nothing continues a record
-    service = _SERVICE.match(head)
-    is_first_flat = True
-    has_split = False  # after a split, further signs of a crash are taken as a part of the same crash
-    previous = ""  # the start of the last line that was not blank
-    for index, line in enumerate(undated):
-        start = _start(line).rstrip()
-        if start and not start[0].isspace():
-            line_service = _SERVICE.match(start)
-            if line_service and (service or not first):
-                starts_entry = not service or line_service[0] != service[0]
-                service = line_service
-            elif _TRACEBACK.match(start) and previous:
-                # A traceback stays in the entry if the line before it has announced it.
-                starts_entry = not _CHAINED.match(previous) and not previous.startswith("Exception in thread")
-            elif has_split:
-                starts_entry = False
-            elif _CRASH.match(start):
-                starts_entry = True
-            else:
-                starts_entry = is_first_flat and _is_unlogged_error(entries[-1], undated[index:], level_of)
-            if starts_entry:
-                entries.append([])
-                has_split = True
-            is_first_flat = False
-        entries[-1].append(line)
-        if start:
-            previous = start
-    return entries
+def _blocks_in(lines: list[str]) -> Iterator[Block]:
+    texts = [_split_service(_start(line))[1] for line in lines]
+    stop = 0
+    for start, text in enumerate(texts):
+        if start >= stop and text.strip():
+            block = Block(start, text, takes_indented=True)
+            for index in range(start + 1, len(texts)):
+                if texts[index].strip() and not block.offer(index, texts[index]):
+                    break
+            stop = block.stop
+            yield block
 
 
-def _is_unlogged_error(entry: list[str], lines: list[str], level_of: LevelOf) -> bool:
-    """True if the lines report an error that the entry before them has not announced."""
-    if not entry or level_of(entry[0], {}) in ("warn", "error", "fatal"):
+def _grouped(blocks: list[Block], level_of: LevelOf, *, is_dated: bool) -> list[list[Block]]:
+    """The blocks of each entry. `is_dated` says that the first block begins with a timestamp."""
+    if len(blocks) == 1:
+        return [blocks]
+    if not is_dated and _is_error_with_trace(blocks, level_of):
+        return [blocks]
+    entries = [_OpenEntry(blocks[0], _severity(blocks[0], level_of), is_dated=is_dated)]
+    for block in blocks[1:]:
+        severity = _severity(block, level_of)
+        # Text continues the dated line, or the error right below it. Further down, the log is evidently undated.
+        is_in_dated_log = is_dated and entries[-1] in entries[:2]
+        if entries[-1].is_continued_by(block, severity, is_in_dated_log=is_in_dated_log):
+            entries[-1].add(block)
+        else:
+            entries.append(_OpenEntry(block, severity, is_dated=False))
+    return [entry.blocks for entry in entries]
+
+
+def _is_error_with_trace(blocks: list[Block], level_of: LevelOf) -> bool:
+    """True for an error, further lines of its message, and the stack trace that it has logged."""
+    first, *between, last = blocks
+    if last.author is not Author.LOGGER or first.author is not Author.ANYBODY:
         return False
-    if _LOGGED_STACK.match(_start(lines[0])):
-        return any(line.endswith(", in <module>") for line in lines[1:2])  # it has reached the top of the program
-    # The lines may continue an SQL statement. `level_of` must know that, because there only a stack gives a level.
-    statement = "SELECT " if SQL.search(_start(entry[0])) else ""
-    return level_of(statement + "\n".join(lines), {}) in ("error", "fatal")
+    is_message = all(_severity(block, level_of) is _Severity.NONE for block in between)
+    return is_message and _severity(first, level_of) is _Severity.ERROR
 
 
-def _without_blank_ends(lines: list[str]) -> list[str]:
-    filled = [index for index, line in enumerate(lines) if line.strip()]
-    return lines[filled[0] : filled[-1] + 1] if filled else []
+class _OpenEntry:
+    """The blocks of an entry so far. Its severity is that of the first."""
+
+    def __init__(self, first: Block, severity: _Severity, *, is_dated: bool) -> None:
+        self.blocks = [first]
+        self._severity = severity
+        self._is_dated = is_dated
+        self._has_stack = first.author is not Author.ANYBODY
+
+    def add(self, block: Block) -> None:
+        self.blocks.append(block)
+        self._has_stack |= block.has_stack
+
+    def is_continued_by(self, block: Block, severity: _Severity, *, is_in_dated_log: bool) -> bool:
+        author = block.author
+        if author is Author.CRASH:
+            return False
+        if author is Author.ANYBODY:
+            return is_in_dated_log and self._takes_text(severity)
+        if block.has_own_text and (self._has_stack or author is Author.PRINT):
+            return False
+        if self._has_stack:  # an entry has one trace, but frameworks put remarks between its frames
+            return is_in_dated_log and not starts_trace(block.first_line)
+        return self._has_logged(author)
+
+    def _takes_text(self, severity: _Severity) -> bool:
+        first = self.blocks[0]
+        if severity > max(self._severity, _Severity.LOW) and not SQL.search(first.first_line):
+            return False
+        # A printed trace ends with its frames, except in Python, where the lines of the message follow them.
+        return self._is_dated or first.state in (BlockState.BODY, BlockState.MESSAGE, BlockState.PYTHON_ERROR)
+
+    def _has_logged(self, author: Author) -> bool:
+        """True if the first line has logged a stack trace that comes next."""
+        is_adjacent = len(self.blocks) == 1
+        if author is Author.TOP_LEVEL:  # in doubt it is a crash, which must not hide below a lower level
+            return is_adjacent and self._severity is _Severity.ERROR
+        if self._severity >= _Severity.WARNING:
+            return True
+        is_logged = self._is_dated or self._severity is _Severity.LOW
+        return is_logged and is_adjacent and author is Author.LOGGER
+
+
+def _severity(block: Block, level_of: LevelOf) -> _Severity:
+    return _SEVERITIES.get(level_of(block.first_line, {}), _Severity.LOW)
+
+
+def _is_complete(start: str) -> bool:
+    """True for JSON or an access line, perhaps behind a prefix. Nothing continues these."""
+    is_json = '{"' in start and split_prefix(start)[0].startswith('{"')
+    return bool(is_json or _JSON_OR_ACCESS.match(start)) and not is_unfinished(start)
+
+
+def _split_service(start: str) -> tuple[str, str]:
+    """The service in the prefix of Docker Compose, or "", and the rest of the line."""
+    prefix = _SERVICE.match(start) if "|" in start else None
+    return (prefix[1], start[prefix.end() :]) if prefix else ("", start)
 
 
 def _start(line: str) -> str:
-    """The part of a line that patterns are matched against."""
-    return without_colours(line)[:_START_CHARACTERS].replace("\N{NO-BREAK SPACE}", " ")
-
-
-def _first_line(start: str) -> _After:
-    """The state after the first line of an entry without a time."""
-    if start.rstrip().endswith("Traceback (most recent call last):"):
-        return _After.PYTHON_FRAME
-    if start.lstrip().startswith("{"):
-        return _After.JSON
-    if _DOTNET.match(start):
-        return _After.DOTNET
-    if _THROWN.match(start) or _UNCAUGHT.match(start):
-        return _After.JAVA_ERROR
-    is_logged = _SEVERE.search(start) or start.startswith(("Exception in ", "Exception ignored "))
-    return _After.LOGGED if is_logged else _After.TEXT
+    """The part of a line that patterns are matched against: it has no colours, and a long line loses its middle."""
+    if ESCAPE in line or not line.isascii():
+        line = without_colours(line).replace("\N{NO-BREAK SPACE}", " ")
+    if len(line) > _START_CHARACTERS + _END_CHARACTERS:
+        return line[:_START_CHARACTERS] + line[-_END_CHARACTERS:]
+    return line

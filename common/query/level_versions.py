@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from common.query.level_fields import is_level_or_severity, may_state
 
-RULES = 3  # the present version; 0.3.0 wrote 0, 0.4.0 wrote 1, and no release wrote 2
+RULES = 4  # the present version; 0.3.0 wrote 0, 0.4.0 wrote 1, no release wrote 2, and 0.5.0 wrote 3
 
 
 class LevelChanges(NamedTuple):
@@ -41,10 +41,15 @@ _NEW_WORDS = (
     rf"|(?:Critical|Error|Warning|Information|Verbose){_GAP}(?:\t|: \d+ :)"
     rf"|(?:trce|dbug|fail|crit){_GAP}:|(?s:.)(?:info|warn){_GAP}: \S+[.\[]"
 )
+_CRASHES = (
+    r"(?i)killed(?:\W|\\[nr])*(?:$|\")|core dumped|: line \d+: |most recent call last|exception in thread"
+    r"|(?:\.[cm]?[jt]s|node:[\w/]+|\[eval\]|\[stdin\]):\d|\", line \d"
+)
 
 # A version without an entry, such as that of a later release, may differ on any message.
 CHANGES_SINCE = {
-    0: LevelChanges(may_state, f"{_WRAPPERS_AND_NUMBERS}|{_ACCESS_LINES}|{_NEW_WORDS}|{_COLOURS}"),
-    1: LevelChanges(is_level_or_severity, f"{_WRAPPERS_AND_NUMBERS}|{_COLOURS}"),
-    2: LevelChanges(lambda _name: False, _COLOURS),
+    0: LevelChanges(may_state, f"{_WRAPPERS_AND_NUMBERS}|{_ACCESS_LINES}|{_NEW_WORDS}|{_COLOURS}|{_CRASHES}"),
+    1: LevelChanges(is_level_or_severity, f"{_WRAPPERS_AND_NUMBERS}|{_COLOURS}|{_CRASHES}"),
+    2: LevelChanges(lambda _name: False, f"{_COLOURS}|{_CRASHES}"),
+    3: LevelChanges(lambda _name: False, f"{_COLOURS}|{_CRASHES}"),
 }

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from common.formats.colours import ESCAPE, without_colours
+from common.formats.crashes import FATAL_CRASH, NODE_PLACE, TRACEBACK, UNCAUGHT_ERROR
 from common.formats.plain import SQL, access_line, logfmt_line
 from common.formats.prefixes import split_prefix
 from common.formats.wrappers import MAY_WRAP, unwrapped
@@ -81,16 +82,9 @@ _ACCESS = r"""
 """
 _IN_TEXT = lazy_regex(f"{_AT_START} | (?!{_ACCESS}) (?>{SQL.pattern}(?s:.*) | {_STEP})*? (?:{_LEVEL})", re.VERBOSE)
 _OF_PROGRAMS = {"LOG": INFO, "Parse": FATAL, "Deprecated": WARN}  # words that are no level elsewhere
-# How runtimes start the report of a crash, which has no level of its own.
-_FATAL_START = (
-    r"thread '.*' (?:\(\d+\) )?(?:panicked at|has overflowed)|terminate called |Segmentation fault|SIG[A-Z]{3,4}: "
-    r"|Fatal Python error"
-)
-_ERROR_START = (
-    r"Exception in thread |Unhandled [Ee]xception|Uncaught |\*\* \(\w|[^\s:]+:\d+:in .*\([A-Z][\w:]*\)(?:\n|$)"
-    r"|Traceback \(most recent call last\)"
-)
-_CRASH = lazy_regex(f"({_FATAL_START})|{_ERROR_START}")
+_CRASH = lazy_regex(f"({FATAL_CRASH})|{UNCAUGHT_ERROR}|{TRACEBACK}")
+_AFTER_PREFIX = rf"(?:\]:| \|) (?:{TRACEBACK}|Exception in thread |{NODE_PLACE})"  # of syslog or Docker Compose
+_CRASH_AFTER_PREFIX = lazy_regex(_AFTER_PREFIX)
 _HAS_STACK = lazy_regex(
     r"\n(?:[ \t]+(?:at|from) \S.*(?::\d+|\(.*\))|  File \".*\", line \d|#0 +\S|goroutine \d+ \[|stack traceback:)"
 )
@@ -98,7 +92,8 @@ CRASH_CHARACTERS = 2_000  # of a text are searched for a stack frame
 
 # An RE2 pattern that finds at least the same texts, so that scans can rule out most others without Python.
 _MAY_NAME_LEVEL_IN_LINE = (
-    rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|\x1b|DBG|INF|WRN|FTL|LOG:|PHP |trce|dbug|fail: "
+    rf"^(?:[IWEF<]\d|\d\d-\d\d |{FATAL_CRASH}|{UNCAUGHT_ERROR})|{_AFTER_PREFIX}|\x1b"
+    r"|DBG|INF|WRN|FTL|LOG:|PHP |trce|dbug|fail: "
     rf"|VRB|(?i:{_WORDS}|err|crit|alert|emerg|verbose|level|lvl|severity)|{MAY_WRAP}"
 )
 MAY_NAME_LEVEL = rf"{_MAY_NAME_LEVEL_IN_LINE}|\n"
@@ -220,7 +215,7 @@ def _level_of_text(text: str) -> str:
         if match.start(word_group) < START_CHARACTERS + 10:
             return _level_of_word(match[word_group])
     has_stack_trace = "\n" in text and _HAS_STACK.search(text, 0, CRASH_CHARACTERS)
-    return ERROR if has_stack_trace else ""
+    return ERROR if has_stack_trace or _CRASH_AFTER_PREFIX.search(start) else ""
 
 
 @functools.lru_cache(maxsize=256)

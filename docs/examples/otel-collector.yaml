@@ -8,6 +8,7 @@ extensions:
 receivers:
   file_log:
     include: [/var/log/app/*.log]
+    preserve_leading_whitespaces: true # the indentation shows which lines belong to a stack trace
     start_at: beginning
     storage: file_storage
     retry_on_failure: {enabled: true, max_elapsed_time: 0} # waits while the queue is full

@@ -97,6 +97,7 @@ _Position = Annotated[str, Meta(pattern=r"^\s*(now|p1\.[A-Za-z0-9_-]+)?\s*$")]
 _Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
 _EXTRA = f"({'|'.join(EXTRAS)})"
 _Extras = Annotated[str, Meta(pattern=f"^({_EXTRA}(,{_EXTRA})*)?$")]
+_MULTILINE = {"multiline": (bool, "Join the lines of a stack trace, which a shipper sends one by one")}
 _PUSHED_TIME = {"time": (Literal["auto", "sender"], "`sender` keeps each pushed time, whatever time its line has")}
 _PUSHED_LABELS = {"labels": (Literal["stream", "fields"], "With `fields`, LogQL needs no parser for these lines")}
 _PARSE = {"parse": (Literal["auto", "none"], "`none` stores each line verbatim, without the fields that it holds")}
@@ -583,7 +584,7 @@ ROUTES: Mapping[str, Route] = {
             {200: {JSON: OtlpResponse, PROTOBUF: bytes}},
             _WRITE_FAILS,
             {JSON: OtlpRequest, PROTOBUF: bytes},
-            query=_PARSE | _INTO_TOPIC,
+            query=_PARSE | _MULTILINE | _INTO_TOPIC,
             headers=_TENANT,
             response_headers=_WRITTEN,
         ),
@@ -648,7 +649,7 @@ ROUTES: Mapping[str, Route] = {
             {204: {}},
             _WRITE_FAILS,
             {JSON: loki.LokiPush, PROTOBUF: bytes},
-            query=_PARSE | _PUSHED_TIME | _PUSHED_LABELS | _INTO_TOPIC,
+            query=_PARSE | _PUSHED_TIME | _PUSHED_LABELS | _MULTILINE | _INTO_TOPIC,
             headers=_TENANT,
             response_headers=_WRITTEN,
         ),

@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 
 from common.errors import RequestError, ServiceError
 from facade.api.services import Services
-from facade.api.write.upload import reads_lines, store_batch
+from facade.api.write.upload import joins_lines, reads_lines, store_batch
 from facade.coding import JSON, type_and_charset
 from facade.ingest.formats import table
 
@@ -26,6 +26,7 @@ def push(services: Services, request: falcon.Request, response: falcon.Response)
         reads_lines(request),
         keeps_times=_keeps_times(request),
         keeps_streams=_keeps_streams(request),
+        joins_lines=joins_lines(request),
     )
     batch = store_batch(services, request, response, table.LOKI_JSON if is_json else table.LOKI_PROTOBUF, options)
     if isinstance(error := batch.error, ServiceError):

@@ -9,14 +9,15 @@ from opentelemetry.proto.collector.logs.v1 import logs_service_pb2
 
 from common.errors import ServiceError
 from facade.api.services import Services
-from facade.api.write.upload import store_batch
+from facade.api.write.upload import joins_lines, reads_lines, store_batch
 from facade.coding import JSON, PROTOBUF, type_and_charset
 from facade.ingest.formats import table
 
 
 def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store the records; the response counts those that are not valid."""
-    batch = store_batch(services, request, response, table.OTLP)
+    options = table.FormatOptions(request.content_type, reads_lines(request), joins_lines=joins_lines(request))
+    batch = store_batch(services, request, response, table.OTLP, options)
     if isinstance(error := batch.error, ServiceError):
         raise error
     response.content_type, response.data = _success(request.content_type, batch.refused)

@@ -98,6 +98,13 @@ def reads_lines(request: falcon.Request) -> bool:
     return value == "auto"
 
 
+def joins_lines(request: falcon.Request) -> bool | None:
+    """The parameter `multiline`; None if it is not given. Raises RequestError."""
+    if (value := request.params.get("multiline")) not in (None, "true", "false"):
+        raise RequestError(f"multiline must be true, to join stack traces, or false, not {str(value)[:40]!r}")
+    return None if value is None else value == "true"
+
+
 def other_parameters(declared: Collection[str], request: falcon.Request, *, repeatable: str = "") -> dict[str, str]:
     """The parameters besides `topic` and a `repeatable` one, for a route that refuses unknown ones.
 

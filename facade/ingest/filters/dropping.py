@@ -7,11 +7,17 @@ from itertools import groupby
 from msgspec import Struct
 
 from common.errors import CostlyQueryError, OverrunError
+from common.formats.traces import doubtful_parts
 from common.query.cost import INLINE_WORK, TimeBudget, cost_of
+from common.query.levels import level_of
 from common.query.message import DecodedMessage
+from common.query.text import fields_of
 from common.query.tree import Condition, Or
+from facade.ingest.fields import json_of
+from facade.ingest.lines import LineReader
 from facade.ingest.maker import MessageRun
 from facade.ingest.parts import PART
+from facade.ingest.records import LogRecord
 from facade.ingest.turns import checkpoint
 
 BUDGET_S = 30.0  # of processor time for one upload; usual queries take under 5 s for the largest one
@@ -43,17 +49,19 @@ class Dropper:
         self.count = 0
 
     def drops(self, text: str, fields: str) -> bool:
-        """True if a message is to be dropped; it is then added to `count`. Raises CostlyQueryError."""
-        message = DecodedMessage(text, fields, self._topic)
-        work = self._cost * message.characters
-        if work < SMALL_WORK:
-            is_found = message.satisfies(self._condition)
-        else:
-            is_found = self._offload(work, partial(self._satisfies_in_time, message))
-            checkpoint()
-        if is_found:
-            self.count += 1
-        return is_found
+        """True if a message is to be dropped; it is then added to `count`. Raises CostlyQueryError.
+
+        Lines that were joined by a guess may be of different records. They are dropped only if each of these would be.
+        """
+        if not self._finds(text, fields):
+            return False
+        first, *others = doubtful_parts(text, level_of) if "\n" in text else [text]
+        if others:
+            fields_of_source = _without_those_of(first, fields)
+            if not self._finds(first, fields) or not all(self._finds(part, fields_of_source) for part in others):
+                return False
+        self.count += 1
+        return True
 
     def sifted(self, run: MessageRun, *, keeps_parts: bool = False) -> Iterator[MessageRun | Dropped]:
         """The same messages in order, with Dropped in place of those that a query finds.
@@ -74,9 +82,27 @@ class Dropper:
             else:
                 yield type(run)(run.ids[rows], run.texts[rows], run.fields[rows], run.keys[rows], run.topic)
 
+    def _finds(self, text: str, fields: str) -> bool:
+        message = DecodedMessage(text, fields, self._topic)
+        work = self._cost * message.characters
+        if work < SMALL_WORK:
+            return message.satisfies(self._condition)
+        is_found = self._offload(work, partial(self._satisfies_in_time, message))
+        checkpoint()
+        return is_found
+
     def _satisfies_in_time(self, message: DecodedMessage) -> bool:
         try:
             with self._budget:
                 return message.satisfies(self._condition)
         except OverrunError as error:
             raise CostlyQueryError("the drop queries take too long") from error
+
+
+def _without_those_of(line: str, fields: str) -> str:
+    """The encoded fields of a message, without those that its first line has given it."""
+    decoded = fields_of(fields)
+    of_line = set(LineReader().read(LogRecord(line, {})).fields)
+    if "PRIORITY" in decoded:  # an entry of the journal gets the level in its text as a field
+        of_line.add("level")
+    return json_of({name: value for name, value in decoded.items() if name not in of_line})

@@ -29,7 +29,7 @@ from common.errors import RequestError, TooLargeError
 from common.formats.decoding import lines_within, text_lines
 from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
-from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, MAY_JOIN, LogEntry
+from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, LogEntry
 from common.security.tokens import mask_printed
 from facade.ingest.arrivals import ChunkDater
 from facade.ingest.filters.masking import Masker
@@ -50,7 +50,6 @@ from facade.ingest.turns import checkpoint
 BODY_BYTES = 2_097_152  # a request is decoded in one step
 STEP_LINES = 250  # So many lines are parsed between two checkpoints.
 LAST_LINES = 8  # the last entry usually starts among these
-CUTS = 8  # limit on the places that are tried as the start of the last entry
 LOOKAHEAD_BYTES = 16_384  # So much is left after the cut of a line, so that a pattern can match all of a masked value.
 KEY_TIME = 12  # A request's key begins with so many characters of a time, which make the keys ascend.
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
@@ -63,7 +62,6 @@ _SYSLOG_NAME = re.compile(
     r"|/var/log/(?:auth|cron|daemon|debug|kern|local\d|mail|maillog|secure|user)(?:\.(?:log|info|warn|err))?)"
     r"(?:[.-]\d[\d-]*+)?(?:\.(?:gz|bz2|xz|zst))?$"  # a rotated copy
 )
-_DATED_LINE = "2026-01-01T00:00:00Z INFO"  # only after such a line is the crash of any runtime joined
 _CONTAINER = (b'{"log":"', b'"logtag":"', b'"_p":"', b" stdout ", b" stderr ")
 # A piece of a container's long line, or an indented line.
 _CONTINUED = re.compile(rb'"(?:log":"[ \\]|(?<!\\n"),"stream":|P")| std(?:out|err) (?:P|F \s)')
@@ -347,12 +345,11 @@ class _GrowingFile:
         if end == "pause":
             return offsets[-1]
 
-        # Find the start of the last entry: first among the last few lines, then among all.
         line_count = len(offsets) - 1
         start = self._context_start(offsets)
-        cut = self._last_entry(offsets, start, max(start, line_count - LAST_LINES))
-        if not cut and line_count > LAST_LINES:
-            cut = self._last_entry(offsets, 0, 0)
+        cut = self._last_entry(offsets, start)
+        if start and cut == offsets[start]:  # the entry may begin above the lines that were parsed
+            cut = self._last_entry(offsets, 0)
         if cut or end == "open":
             return cut
 
@@ -363,13 +360,13 @@ class _GrowingFile:
         last_lines = offsets[-3:]  # the unfinished one, and the two before it
         if any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines):
             # This looks like a stack trace. It goes on in the next chunk, unless the unfinished line starts an entry.
-            starts_entry = self._last_entry([*offsets, len(data)], 0, line_count)
+            starts_entry = self._last_entry([*offsets, len(data)], 0)
             self._is_cut = not starts_entry
         return offsets[-1]
 
     def records(self, data: bytes, backlog_end: int = 0) -> Iterator[Item]:
         """The records of some bytes. No line after `backlog_end` joins an earlier one, which may be rejected."""
-        file = self._new_file(data)
+        file = self._new_file()
         if 0 < backlog_end < len(data) and not self._is_table:
             yield from self._add(file, data[:backlog_end])
             yield from file.forget_time()
@@ -487,43 +484,17 @@ class _GrowingFile:
     def _is_dated(self, line: str) -> bool:
         return bool(line[:1].strip() and LineReader(self._inference.timestamps).read(LogRecord(line, {})).time)
 
-    def _is_undated_trace(self, data: bytes) -> bool:
-        """True if some bytes start with a crash or a stack trace, and no dated line follows."""
-        lines = [*filter(str.strip, self._lines(data[:ENTRY_BYTES])[:FLAT_LINES])]
-        return bool(lines and MAY_JOIN.match(lines[0])) and not any(map(self._is_dated, lines))
-
-    def _last_entry(self, offsets: list[int], start: int, first: int) -> int:
+    def _last_entry(self, offsets: list[int], start: int) -> int:
         """The offset at which the entries begin that still wait for further lines; the end of the lines if none does.
 
-        The lines from index `start` on are parsed, and those from index `first` on are tried as that beginning. The
-        result is 0 if none of them is.
+        The lines from index `start` on are parsed.
         """
-        data = self._chunk.data
-        end = offsets[-1]
-        file = self._new_file(data[offsets[start] : end])
-        _texts(self._add(file, data[offsets[start] : offsets[first]]))  # only brings the parser into its state
+        file = self._new_file()
+        _consume(self._add(file, self._chunk.data[offsets[start] : offsets[-1]]))
+        return offsets[max(start, len(offsets) - 1 - file.waiting_lines)]
 
-        # A line that completes a record is likely to start the next one. In a table, it is the end of its own row.
-        candidates = []
-        for index in range(first, len(offsets) - 1):
-            completed = _texts(self._add(file, data[offsets[index] : offsets[index + 1]]))
-            if completed:
-                candidates.append(offsets[index + 1] if self._table_head else offsets[index])
-        waiting = _texts(file.end())
-        if not waiting:
-            return end
-
-        # A candidate is right if parsing from there, as the next request will, gives all the waiting entries again.
-        for cut in reversed(candidates[-CUTS:]):
-            if waiting <= self._texts_from(cut, end):
-                return cut
-        return 0
-
-    def _texts_from(self, start: int, end: int) -> set[str]:
-        return _texts(self.records(self._chunk.data[start:end]))
-
-    def _new_file(self, data: bytes) -> LogFile:
-        """A parser for these bytes, in the state that the head of the file leaves."""
+    def _new_file(self) -> LogFile:
+        """A parser in the state that the head of the file and the previous chunk leave."""
         file = LogFile(
             self._inference,
             LineCounts(),
@@ -531,11 +502,10 @@ class _GrowingFile:
             may_be_table=self._is_table,
             entry_bytes=BODY_BYTES,
         )
-        # The parser is given lines only for their effect on its state. `_texts` consumes the records that they yield.
         if self._table_head:
-            _texts(chain(file.add(self._table_head), file.end(), file.forget_time()))
-        elif self._is_undated_trace(data) and any(map(self._is_dated, self._head[:FLAT_LINES])):
-            _texts(chain(file.add([_DATED_LINE]), file.forget_time()))
+            _consume(chain(file.add(self._table_head), file.end(), file.forget_time()))
+        elif self._earlier:
+            file.continue_entry()
         return file
 
     def _add(self, file: LogFile, data: bytes) -> Iterator[Item]:
@@ -563,15 +533,10 @@ def _ends_with_json(data: bytes) -> bool:
     return not has_long_line and not _PIECE.search(data)
 
 
-def _texts(items: Iterable[Item]) -> set[str]:
-    """Consume some items, and return the texts of their records. An item of any other kind counts as an empty text."""
-    texts = set[str]()
-    for item in items:
-        if isinstance(item, RecordRun) and not item.is_read:
-            texts.update(item.texts)
-        else:
-            texts.add(item.text if isinstance(item, LogRecord) else "")
-    return texts
+def _consume(items: Iterable[Item]) -> None:
+    """Run a parser only for the effect on its state."""
+    for _ in items:
+        pass
 
 
 def _without_admin_token(chunk: FileChunk) -> FileChunk:

@@ -89,6 +89,11 @@ class Table:
                     return index, table
         return None
 
+    @property
+    def waiting_lines(self) -> int:
+        """The number of lines of the row whose quoted cell is still open."""
+        return len(self._open)
+
     def add(self, line: str) -> Iterator[dict[str, object]]:
         """Take a line without its line end, and yield the rows that it completes.
 

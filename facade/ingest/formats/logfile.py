@@ -14,6 +14,7 @@ from operator import itemgetter, not_
 from typing import Any
 
 from common import times
+from common.formats.blocks import is_unfinished
 from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
 from common.query.levels import level_of
 from facade.ingest.columns import rows_where
@@ -82,12 +83,28 @@ class LogFile:
         self._may_be_table = may_be_table
         self._table: Table | None = None
         self._has_started = False
+        self._line_count = 0
         self._is_in_container = False  # the previous line was that of a container
         self.latest_time: object = None
         self._text_time: object = None  # `latest_time` if that record is plain text; undated lines inherit it
 
+    @property
+    def waiting_lines(self) -> int:
+        """How many of the last lines a new reader needs to make the records that have not been yielded."""
+        if self._table:
+            return self._table.waiting_lines
+        if self._is_in_container:
+            return self._containers.waiting_lines
+        # The piece of a container's line may wait above any number of other lines.
+        return self._line_count if self._containers.waiting_lines else self._joiner.waiting_lines
+
+    def continue_entry(self) -> None:
+        """Take the indented lines that come next for the rest of one entry, which was cut."""
+        self._joiner.continue_entry()
+
     def add(self, lines: list[str]) -> Iterator[Item]:
         """Take the next lines. The first ones decide whether the file is a table."""
+        self._line_count += len(lines)
         return self._counted(self._of_lines(lines))
 
     def pause(self) -> Iterator[Item]:
@@ -162,13 +179,12 @@ class LogFile:
         return formats
 
     def _of_json(self, lines: list[str]) -> Iterator[Item]:
-        """The records of lines that start like an object. The joiner needs to see only the first and the last."""
+        """The records of lines that start like an object. The joiner needs to see only the last."""
         if self._is_in_container:
             yield from self._of_log(lines[:1])
             lines = lines[1:]
-        # The first line ends the waiting entry. The joiner returns that line itself last, but it is decoded below.
-        yield from self._inference.of_entries(self._joiner.add(lines[0])[:-1])
-        self._joiner.add(lines[-1])  # undated lines that follow inherit its time
+        unfinished = [lines.pop()] if is_unfinished(lines[-1]) else []
+        yield from self._inference.of_entries(self._joiner.add_record(lines[-1]))
         decoded = DecodedLines(lines)
         start = 0
         for row in decoded.invalid:
@@ -176,6 +192,7 @@ class LogFile:
             yield from self._inference.of_entries([LogEntry(lines[row])])
             start = row + 1
         yield from self._inference.of_values(decoded.objects[start:])
+        yield from self._of_log(unfinished)
 
     def _of_container(self, lines: list[str]) -> Iterator[Item]:
         values = DecodedLines(lines).objects if lines[0].startswith("{") else cri_lines(lines)

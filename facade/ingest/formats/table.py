@@ -9,7 +9,7 @@ from msgspec import Struct, field
 from common.config import Limits
 from common.formats.timestamps import Timestamps
 from common.query.tree import Condition
-from facade.ingest.formats import auto, elastic, loki, native, otlp
+from facade.ingest.formats import auto, elastic, loki, native, otlp, tailed
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts
 from facade.ingest.records import NO_FIELDS, Item, MemberNames
@@ -29,6 +29,7 @@ class FormatOptions(Struct, frozen=True):
         index, document_id: of Elasticsearch, for documents that name none.
         keeps_times: a time inside a line never replaces the one that Loki's shipper has pushed.
         keeps_streams: LogQL sees a pushed line as Loki would, and not as the text and fields of any other record.
+        joins_lines: the lines of an entry, which a shipper sends one by one, are joined. None: the format decides.
         counts: the format adds the lines that it could not read fully.
         drop: the records that meet one of these conditions are dropped, beside those that the topic drops.
         is_divided: the format divides long records, and has applied `Upload.filter` to them before.
@@ -46,6 +47,7 @@ class FormatOptions(Struct, frozen=True):
     keeps_streams: bool = True
     drop: tuple[Condition, ...] = ()
     is_divided: bool = False
+    joins_lines: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,11 +76,20 @@ def _detect(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[It
 def _pushed(items: Iterator[Item], options: FormatOptions) -> Iterator[Item]:
     if not options.keeps_streams:
         items = loki.without_streams(items)
-    return loki.with_senders_times(items) if options.keeps_times else items
+    if options.keeps_times:
+        items = loki.with_senders_times(items)
+    return tailed.joined(items) if options.joins_lines else items  # Loki itself joins nothing
+
+
+def _otlp(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[Item]:
+    items = otlp.parse(options.content_type, body)
+    if options.joins_lines is None and options.reads_lines:
+        return tailed.joined(items, tailed.is_line_of_file)
+    return tailed.joined(items) if options.joins_lines else items
 
 
 DETECTED = Format(_detect)  # a log file, CSV, JSON of any structure, or a form
-OTLP = Format(lambda body, options, _: otlp.parse(options.content_type, body))
+OTLP = Format(_otlp)
 LOKI_JSON = Format(lambda body, options, _: _pushed(loki.parse_json(body), options))
 LOKI_PROTOBUF = Format(lambda body, options, _: _pushed(loki.parse_protobuf(body), options), is_snappy=True)
 # Our own API: one record for `Upload.store_one`. MESSAGES may also be a batch.

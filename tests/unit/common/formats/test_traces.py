@@ -79,8 +79,8 @@ def test_a_crash_has_the_time_of_the_line_before_it():
 
 
 def test_other_lines_stay_apart():
-    """Without times, indentation alone joins nothing."""
-    lines = ["ERROR failed", "  indented", "  at noon", "plain"]
+    """Below a line without a time or a level, indentation alone joins nothing."""
+    lines = ["started", "  indented", "  at noon", "plain"]
 
     assert lines == [entry.text for entry in entries("", *lines, " ")]
 
@@ -119,9 +119,8 @@ def test_a_line_with_a_level_is_a_new_entry_but_an_unreadable_time_inherits_none
     assert unreadable.time_ns is None
 
 
-def test_a_crash_is_split_off_once():
-    crash = "panic: first\nfatal error: second"
-    assert [NEXT, crash] == texts_of(NEXT, crash)
+def test_each_crash_of_a_loop_is_an_entry():
+    assert [NEXT, "panic: first", "panic: second"] == texts_of(NEXT, "panic: first", "panic: second")
 
 
 def test_the_lines_of_another_compose_service_do_not_continue_an_entry():
@@ -235,7 +234,6 @@ def test_the_first_line_that_starts_an_entry_decides_the_time_of_those_above_it(
     joiner.look_ahead(["a banner", first, NEXT])
 
     assert time_ns == joiner.time_ns
-    assert bool(time_ns) == joiner.is_joining
 
 
 @pytest.mark.parametrize(
@@ -273,11 +271,10 @@ def test_nothing_continues_an_entry_that_was_flushed():
     assert ["  a", "  b"] == joined_by(joiner, "  a", "  b")
 
 
-def test_only_a_dated_entry_keeps_any_number_of_blank_lines():
+def test_an_entry_keeps_its_blank_lines():
     gap = "\n" * (HELD_LINES + 5)
 
     assert [f"{LOGGED}{gap}end"] == texts_of(f"{LOGGED}{gap}end")
-    assert HELD_LINES + 1 == texts_of(f"failed{gap}\tat A.b(A.java:1)")[0].count("\n")
 
 
 @pytest.mark.parametrize(
@@ -286,16 +283,9 @@ def test_only_a_dated_entry_keeps_any_number_of_blank_lines():
 def test_a_trace_of_a_container_continues_a_line_that_was_logged(logged):
     trace = "java.io.IOException: no\n\tat A.b(A.java:1)"
 
-    *_, last = joined_by(EntryJoiner(None), logged, trace)
+    *_, last = joined_by(EntryJoiner(None, level_of=level_of), logged, trace)
 
     assert f"{logged.splitlines()[-1]}\n{trace}" == last
-
-
-def test_a_crash_takes_the_lines_after_it_only_in_a_container_and_only_up_to_a_level():
-    assert ["panic: no\nmain.main()", "INFO up", "a"] == joined_by(
-        EntryJoiner(None), "panic: no\nmain.main()\nINFO up\na"
-    )
-    assert ["panic: no", "main.main()"] == texts_of("panic: no", "main.main()")
 
 
 def test_a_record_ends_a_crash_and_gives_the_lines_of_a_container_no_time():
@@ -306,8 +296,8 @@ def test_a_record_ends_a_crash_and_gives_the_lines_of_a_container_no_time():
     assert joiner.time_ns is None
 
 
-def test_the_lines_after_a_level_continue_it_in_a_dated_log():
-    assert [NEXT, "WARN: slow\nquery"] == texts_of(NEXT, "WARN: slow", "query")
+def test_only_indented_lines_continue_a_line_that_has_a_level_but_no_time():
+    assert [NEXT, "WARN: slow\n  query", "plain"] == texts_of(NEXT, "WARN: slow", "  query", "plain")
 
 
 @pytest.mark.parametrize(
@@ -335,8 +325,8 @@ def test_a_line_with_a_level_is_no_part_of_the_message_of_an_exception():
     assert "java.io.IOException: no" == texts_of("java.io.IOException: no", "main INFO up", "\tat A.b(A.java:1)")[0]
 
 
-def test_a_frame_does_not_continue_what_starts_like_json():
-    assert ["{broken", "\tat A.b(A.java:1)"] == texts_of("{broken", "\tat A.b(A.java:1)")
+def test_a_frame_does_not_continue_json():
+    assert 2 == len(entries('{"msg":"a"}', "\tat A.b(A.java:1)"))
 
 
 @pytest.mark.parametrize(
@@ -348,7 +338,7 @@ def test_nothing_continues_a_dated_line_that_is_a_record(rest, count):
 
 def test_only_a_service_is_continued_by_its_own_lines_and_ended_by_others():
     assert [f"{NEXT}\nname | size\nid | 7"] == texts_of(NEXT, "name | size", "id | 7")
-    assert ["web-1  | a\nweb-1  | b", "db-1  | c"] == texts_of(NEXT, '{"a":1}', "web-1  | a\nweb-1  | b\ndb-1  | c")[2:]
+    assert [f"web-1  | {NEXT}\nweb-1  | b", "db-1  | c"] == texts_of(f"web-1  | {NEXT}", "web-1  | b", "db-1  | c")
 
 
 @pytest.mark.parametrize(
@@ -376,18 +366,18 @@ def test_an_error_that_no_line_has_logged_is_an_entry_of_its_own(texts, count):
     assert count == len(joined_by(EntryJoiner(Timestamps(), level_of=level_of), *texts))
 
 
-def test_only_the_first_flat_line_may_start_an_error_that_was_not_logged():
+def test_any_flat_line_may_start_an_error_that_was_not_logged():
     joiner = EntryJoiner(Timestamps(), level_of=lambda text, _fields: "error" if text.startswith("boom") else "")
 
     assert [NEXT, "boom"] == joined_by(joiner, NEXT, "boom")
-    assert [f"{NEXT}\ndetail\nboom"] == joined_by(joiner, NEXT, "detail", "boom")
+    assert [f"{NEXT}\ndetail", "boom"] == joined_by(joiner, NEXT, "detail", "boom")
 
 
 def test_long_flat_lines_are_a_log_of_their_own_before_they_fill_an_entry():
     few = ["x" * (ENTRY_BYTES // 10)] * 12
     many = ["x" * (ENTRY_BYTES // (HELD_LINES + 10))] * (HELD_LINES + 12)
 
-    assert 2 == len(entries(NEXT, *few))
+    assert texts_of(NEXT, *few)[0].startswith(f"{NEXT}\nx")
     assert [NEXT, *many] == texts_of(NEXT, *many)
 
 

@@ -493,12 +493,6 @@ def test_a_dropped_trace_that_goes_on_in_a_long_line_is_dropped_to_the_end_of_th
     assert [FIRST] == texts(taken(FileChunk(lines("three", FIRST), is_first=False, cut=middle.cut))[1])
 
 
-@pytest.mark.parametrize(("head", "count"), [(lines("a banner"), 2), (lines("a banner", FIRST), 1)])
-def test_lines_that_start_a_later_chunk_are_joined_only_as_a_crash_of_a_dated_log(head, count):
-    assert count == len(taken(FileChunk(lines("panic: no", "main.main()"), head, is_first=False))[1])
-    assert 2 == len(taken(FileChunk(lines("first", "second"), head, is_first=False))[1])
-
-
 def test_a_long_trace_becomes_the_parts_of_one_record():
     frame = f"\tat {'a' * 20_000}(A.java:1)"
     printed = [

@@ -7,13 +7,12 @@ import pytest
 from facade.ingest.formats.containers import (
     DOCKER_PIECE,
     INTERLEAVED_LINES,
-    STREAMS,
-    WORD_CHARACTERS,
     ContainerLines,
     cri_line,
     cri_lines,
     joined,
 )
+from facade.ingest.formats.streams import WORD_CHARACTERS
 
 HEAD, FRAME = "Traceback (most recent call last):", '  File "app.py", line 1, in <module>'
 
@@ -45,11 +44,12 @@ def test_a_line_of_the_size_of_a_piece_is_whole_if_it_has_its_end():
     assert 2 == len(texts([line("a" * (DOCKER_PIECE - 1) + "\n"), line("next\n")]))
 
 
-def test_with_too_many_unfinished_lines_the_oldest_is_given_up():
+def test_an_unfinished_line_holds_back_only_a_limited_amount_of_others(monkeypatch):
+    monkeypatch.setattr("facade.ingest.formats.streams.WAITING_CHARACTERS", 1_000)
     lines = ContainerLines()
-    lines.add_all([line(f"{pod}", pod=pod, logtag="P") for pod in range(STREAMS + 1)])
-    complete = [*lines.add_all([line("+", pod=pod, logtag="F") for pod in (1, STREAMS)]), *lines.end()]
-    assert ["0", "1+", f"{STREAMS}+"] == [value["log"] for value in complete[:3]]
+
+    assert [] == lines.add_all([line("a", logtag="P"), line("request", "stdout")])
+    assert "a" == lines.add_all([line("request", "stdout") for _ in range(10)])[0]["log"]
 
 
 def test_a_line_that_is_too_long_is_split_between_words_unless_it_is_json():
@@ -169,7 +169,7 @@ def test_a_list_that_ends_with_json_repeats_no_line():
 
 
 def test_a_crash_report_goes_on_in_a_list_of_ordinary_lines():
-    assert ["panic: no\nmain.main()"] == texts([line("panic: no")], [line("main.main()")])
+    assert 1 == len(texts([line("panic: no"), line("goroutine 1 [running]:")], [line("main.main()")]))
 
 
 @pytest.mark.parametrize("other", [{"log": 7}, {"log": None}, {"n": 1}, "text", 7])
@@ -209,21 +209,10 @@ def test_a_trace_on_stderr_goes_on_after_a_list_of_stdout(between):
     assert [f"failed\n{frame}", between] == texts([line("failed")], [line(between, "stdout")], [line(frame)])
 
 
-def test_a_trace_on_stdout_is_ended_by_any_other_line_of_stdout():
-    given = [HEAD, "request", FRAME]
+def test_a_trace_on_stdout_goes_on_after_a_line_of_another_pod():
+    given = [line(HEAD, "stdout"), line("request", "stdout", pod="2"), line(FRAME, "stdout")]
 
-    assert given == texts([line(HEAD, "stdout"), line("request", "stdout", pod="2"), line(FRAME, "stdout")])
-    assert [f"{HEAD}\n{FRAME}"] == texts([line(HEAD, "stdout"), line(FRAME, "stdout")])
-
-
-def test_each_trace_holds_back_a_limited_amount_of_stdout(monkeypatch):
-    monkeypatch.setattr("facade.ingest.formats.containers.INTERLEAVED_CHARACTERS", 200)
-
-    def trace(count):
-        return [line(HEAD), *(line("request", "stdout") for _ in range(count)), line(FRAME), line('{"n":1}')]
-
-    assert 2 == texts([*trace(2), *trace(2)]).count(f"{HEAD}\n{FRAME}")
-    assert HEAD == texts(trace(3))[0]
+    assert [f"{HEAD}\n{FRAME}", "request"] == texts(given)
 
 
 @pytest.mark.parametrize("following", [HEAD, "panic: no", '{"n":1}', "plain"])
@@ -236,7 +225,7 @@ def test_the_next_entry_of_stderr_follows_the_lines_that_were_held_back(followin
 def test_a_record_of_logfmt_on_stderr_releases_the_lines_that_were_held_back():
     complete = ContainerLines().add_all([line(HEAD), line("one", "stdout"), line("two", "stdout"), line("a=1 b=2")])
 
-    assert [HEAD, "a=1 b=2", "one"] == sorted(value["log"] for value in complete)
+    assert [HEAD, "one"] == [value["log"] for value in complete]
 
 
 def test_a_line_of_json_does_not_overtake_a_trace():

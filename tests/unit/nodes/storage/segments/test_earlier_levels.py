@@ -40,6 +40,13 @@ CHANGED_SINCE_0_4 = [
     ('{"severity":3,"msg":"unsplit"}', {}, None, "error"),
     ("level=3 order=7", {}, None, "error"),
 ]
+CHANGED_SINCE_0_5 = [
+    ("Killed", {}, None, "fatal"),
+    ("./start.sh: line 4:  4711 Killed     ./shop", {}, None, "fatal"),
+    ("/app/server.js:12", {}, None, "error"),
+    ('  File "shop.py", line 1', {}, None, "error"),
+    ("web-1  | Traceback (most recent call last):", {}, None, "error"),
+]
 
 
 async def sealed_earlier(rows, indexed_rows=0, rules=0):
@@ -72,6 +79,7 @@ async def by_level(journal):
     [
         *(([row], 0, 0) for row in CHANGED),
         *(([row], 0, 1) for row in CHANGED_SINCE_0_4),
+        *(([row], 0, 3) for row in CHANGED_SINCE_0_5),
         (CHANGED, 1_000, 0),
         (CHANGED_SINCE_0_4, 1_000, 1),
         ([("ERROR after a rollback", {}, "info", "error")], 0, 99),
@@ -89,7 +97,7 @@ async def test_stored_levels_are_corrected(changed, indexed_rows, rules):
         assert [message.msg for message in page.entries] == [row[0] for row in rows if row[3] == level]
 
 
-@pytest.mark.parametrize("rules", [0, 1])
+@pytest.mark.parametrize("rules", [0, 1, 3])
 @pytest.mark.parametrize("doubtful", [[], [("battery level=3", {}, None, None)]])
 async def test_unchanged_levels_are_still_counted_without_rows(doubtful, rules, monkeypatch):
     """At once if the index shows that they are unchanged, and otherwise from the second time on."""

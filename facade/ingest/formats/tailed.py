@@ -1,0 +1,68 @@
+"""Joins the lines that a shipper has read from a file or a container, and sends one by one through OTLP or Loki's API.
+
+A *stream* is the lines of one request that have the same labels and attributes. `streams` joins each.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any
+
+from facade.ingest.formats.streams import StreamJoiner
+from facade.ingest.record_times import ns_of
+from facade.ingest.records import Item, LogRecord, Push, Reading, RecordRun, gathered
+from facade.ingest.turns import checkpoint
+
+INTERLEAVED_LINES = 200  # limit on the lines of other streams between two lines of an entry
+
+_FILE_ATTRIBUTES = ("log.file.path", "log.file.name", "log.iostream")  # by OpenTelemetry's conventions
+_OF_LINE = ("log.file.record_number", "log.file.record_offset", "logtag", "time")  # these differ within a stream
+
+IsLine = Callable[[Mapping[str, Any]], bool]  # takes the fields of a record
+
+
+def is_line_of_file(fields: Mapping[str, Any]) -> bool:
+    """True for a record of OTLP that names its file or its container's stream, and that no parser has given a level."""
+    return not fields.keys().isdisjoint(_FILE_ATTRIBUTES) and not fields.get("severity")
+
+
+def joined(items: Iterable[Item], is_line: IsLine = lambda _: True) -> Iterator[Item]:
+    """The same items, in which the lines of each entry are one record."""
+    joiner = StreamJoiner[Any](lambda record: max(ns_of(record.time), 0), interleaved_lines=INTERLEAVED_LINES)
+    shared: Mapping[str, Any] | None = None
+    labels = ""  # `shared` as a key
+    for item in items:
+        records = _records_with_lines(item, is_line)
+        if not records:
+            if item is not None:  # a blank line ends nothing
+                joiner.pause()
+            joiner.add_other(item)
+        for record in records:
+            checkpoint()
+            if record.shared is not shared:
+                shared = record.shared
+                labels = repr(shared)
+            if is_line(record.fields) and (record.push or record.reading is not Reading.VERBATIM):
+                attributes = repr([pair for pair in record.fields.items() if pair[0] not in _OF_LINE])
+                joiner.add(record, (labels, attributes), record.push.line if record.push else record.text)
+            else:
+                joiner.pause()
+                joiner.add_other(record)
+        yield from gathered(_complete(joiner)) if len(records) > 1 else _complete(joiner)
+    joiner.end()
+    yield from _complete(joiner)
+
+
+def _records_with_lines(item: Item, is_line: IsLine) -> list[LogRecord]:
+    """The records of an item; none unless there is a line among them."""
+    if isinstance(item, RecordRun):
+        return list(item.records()) if any(map(is_line, item.fields)) else []
+    return [item] if isinstance(item, LogRecord) and is_line(item.fields) else []
+
+
+def _complete(joiner: StreamJoiner[Any]) -> Iterator[Item]:
+    for entry in joiner.take():
+        first = entry.sources[0]
+        if entry.text is not None:
+            first.text = entry.text
+            if first.push:
+                first.push = Push(entry.text, first.push.labels, first.push.metadata)
+        yield first
