@@ -16,6 +16,7 @@ GROUPS = (
     ("tests/cluster/containers/test_running.py", "splits"),
     ("tests/cluster/chaos/test_torture.py", "exclusive"),
     ("tests/interface/page/", "exclusive"),
+    ("tests/stack/", "exclusive"),
     ("tests/interface/http/test_https.py", "exclusive"),
     *((f"tests/cluster/test_{name}.py", "serve") for name in ("demo", "serve", "rollback", "small_host")),
     ("tests/cluster/chaos/", "chaos"),

@@ -1,0 +1,47 @@
+"""The manual's examples of rules, drops and masks, read from its pages."""
+
+import re
+import shlex
+
+from scripts.launcher.processes import ROOT
+from tests.support.manual import blocks
+
+# The name of a rule in the tests: its page, and its name there.
+RULES = {
+    "payments": ("README.md", "payments"),
+    "many-5xx": ("README.md", "many-5xx"),
+    "backup": ("README.md", "backup"),
+    "slow": ("README.md", "slow"),
+    "sliding-5xx": ("docs/alerts.md", "many-5xx"),
+    "error-rate": ("docs/alerts.md", "error-rate"),
+    "jobs": ("docs/alerts.md", "jobs"),
+    "new-errors": ("docs/alerts.md", "new-errors"),
+}
+# Options that shorten the wait for a rule with such an option. A sliding window also cannot cut a burst in two.
+FASTER = {"--cooldown": ["--cooldown", "1s"], "--absent": ["--absent", "15s"], "--window": ["--every", "5s"]}
+
+
+def rule(name):
+    """The query and the options of a rule in RULES."""
+    page, name_in_page = RULES[name]
+    match = re.search(rf"threefold alerts add {name_in_page} ((?:'[^']*'|.)+)", (ROOT / page).read_text())
+    assert match, f"{page} has no rule {name_in_page}"
+    query, *options = shlex.split(match[1], comments=True)
+    return query, options + [word for option in options for word in FASTER.get(option, [])]
+
+
+def destination(url):
+    """The TOML of the webhook `ops`, with another URL."""
+    return re.sub(r'http://[^"]+', url, blocks("README.md", "## Get alerts", "toml")[0])
+
+
+def topic_filters():
+    """The TOML keys of a topic that drops and masks."""
+    tables = [blocks("docs/topics.md", heading, "toml")[0] for heading in ("## Drop noise", "## Mask secrets")]
+    return "".join(table.partition("\n")[2] for table in tables)
+
+
+def collector_drops():
+    """The options `--drop` of `threefold collect`."""
+    words = shlex.split(blocks("docs/collect.md", "## Leaving out noise and history", "sh")[0])
+    return [f"--drop={words[index + 1]}" for index, word in enumerate(words) if word == "--drop"]
