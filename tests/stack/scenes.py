@@ -174,7 +174,7 @@ def backup_succeeds(machine):
     machine.run("backup", "sh", "backup.sh", merged=True)
 
 
-@scene()
+@scene(Incident("backup", "Killed", "Killed", "Killed"))
 def backup_is_killed(machine):
     machine.run("backup", "sh", "backup.sh", "killed", exit_code=137, merged=True)
 

@@ -74,7 +74,7 @@ class Stack:
 
     def texts(self, query):
         """The texts of all matches, the oldest first."""
-        with warnings.catch_warnings(action="ignore", category=HintWarning):  # An empty answer may be right.
+        with warnings.catch_warnings(action="ignore", category=HintWarning):  # pytest would raise it
             return [message.text for message in self.client.read(query)]
 
     def notifications(self, rule, **group):

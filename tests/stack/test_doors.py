@@ -32,7 +32,7 @@ def errors(way):
 
 def assert_are_the_errors(found):
     """Each text is one of the staged errors, and each of those is there once."""
-    incidents = [[incident.text for incident in ERRORS if incident.text in text] for text in found]
+    incidents = [[incident.text for incident in ERRORS if incident.text in text] or [text] for text in found]
     assert sorted([incident.text] for incident in ERRORS) == sorted(incidents)
 
 
@@ -78,7 +78,7 @@ def test_command_line(stack, way):
 
 @each_way
 def test_python_client(stack, way):
-    assert_are_the_errors(message.text for message in stack.client.read(errors(way)))
+    assert_are_the_errors(stack.texts(errors(way)))
     [step] = stack.client.count(errors(way), by="@service", step="all").steps
     assert BY_SERVICE == step.by
     assert ROWS == stack.client.table(f"{errors(way)} {TABLE}").rows

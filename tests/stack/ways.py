@@ -111,7 +111,7 @@ class Shipped(Way):
 
 
 class LokiLines(Shipped):
-    """Loki push as the manual recommends it, where each line stays a record."""
+    """Loki push, where each line stays a record."""
 
     path = "/loki/api/v1/push?time=sender"
 
@@ -124,7 +124,7 @@ class LokiLines(Shipped):
 
 
 class Loki(LokiLines):
-    """Loki push, where the server joins the lines."""
+    """Loki push as the manual recommends it, where the server joins the lines."""
 
     path = f"{LokiLines.path}&multiline=true"
 
