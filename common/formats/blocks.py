@@ -274,6 +274,11 @@ def starts_trace(line: str) -> bool:
     return bool(_STARTS_TRACE.match(line))
 
 
+def may_join(line: str) -> bool:
+    """False for a line that neither starts a trace nor continues a plain text."""
+    return not line[:1].isalnum() or bool(_MAY_BE_TRACE.match(line) or _SQL_CLAUSE.match(line))
+
+
 def is_unfinished(line: str) -> bool:
     """True for a line that ends within an object or a list, or before a value."""
     return line.rstrip().endswith(("{", "[", "(", ",", ":", ">", "="))

@@ -13,9 +13,10 @@ The last two are guesses, so a drop query is tested on each of an entry's `doubt
 
 import enum
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import repeat
 from typing import NamedTuple
 
-from common.formats.blocks import HELD_LINES, Author, Block, BlockState, is_unfinished, starts_trace
+from common.formats.blocks import HELD_LINES, Author, Block, BlockState, is_unfinished, may_join, starts_trace
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.plain import SQL
 from common.formats.prefixes import split_prefix
@@ -73,10 +74,13 @@ _LEVELLED = lazy_regex(
     rf"\[?(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|CRITICAL)[\]:\s]|<\d{{1,3}}>|{_DOTNET.pattern}"
 )
 _ERROR_WORD = lazy_regex(r"(?:ERROR|SEVERE|CRITICAL|FATAL)\b")
+_HAS_SIGNS = lazy_regex(
+    rf"{_ERROR_WORD.pattern}|Error|Exception|Traceback|\| |\x1b"
+)  # of an error, a prefix or colours
+_MAY_SHOW_TIME = lazy_regex(r"\d(?::\d|T\d|\d{5})")  # spares most other lines the costly expressions
 # The commonest headers, which are recognised without parsing a time.
 _USUAL_HEADER = lazy_regex(
-    rf'\{{"|\[?\d{{4}}[-/]\d\d[-/]\d\d[T ]\d\d:\d\d:|{_LEVELLED.pattern}|{_LOGFMT.pattern}'
-    r"|[\d.]++ - - \[\d\d/\w{3}/\d{4}:"
+    rf'\{{"|{_UNREAD_TIME.pattern}|{_LEVELLED.pattern}|[IWEF]\d{{4}} \d\d:\d\d|{_RECORD.pattern}'
 )
 
 
@@ -203,8 +207,7 @@ class EntryJoiner:
                     return [*entries, LogEntry(line)]
                 self._begin(line, size, _FirstLine.RECORD)
                 return entries
-            may_show_time = ":" in start or start[:1] in "[0123456789"  # spares most lines the regular expressions
-            if not (may_show_time and (_UNREAD_TIME.match(start) or starts_with_timestamp(start))):
+            if not (_MAY_SHOW_TIME.search(start) and (_UNREAD_TIME.match(start) or starts_with_timestamp(start))):
                 return self._add_undated(line, start, size)
 
         # A timestamp starts a new entry even if it is unreadable. That entry then has no time.
@@ -315,7 +318,15 @@ class EntryJoiner:
 
 def are_headers(lines: Iterable[str]) -> bool:
     """True if each line certainly begins an entry. False proves nothing."""
-    return all(map(_USUAL_HEADER.match, lines))
+    return all(map(_USUAL_HEADER.match, lines, repeat(0), repeat(_START_CHARACTERS)))
+
+
+def are_undated_texts(lines: list[str]) -> bool:
+    """True if the lines have no times, and none has anything to do with another. False proves nothing."""
+    starts = [line[:_START_CHARACTERS] for line in lines]
+    if any(map(may_join, starts)) or _HAS_SIGNS.search("\n".join(starts)):
+        return False
+    return not any(map(shows_time, filter(_MAY_SHOW_TIME.search, starts)))
 
 
 def doubtful_parts(text: str, level_of: LevelOf) -> list[str]:

@@ -360,7 +360,7 @@ class _GrowingFile:
         last_lines = offsets[-3:]  # the unfinished one, and the two before it
         if any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines):
             # This looks like a stack trace. It goes on in the next chunk, unless the unfinished line starts an entry.
-            starts_entry = self._last_entry([*offsets, len(data)], 0)
+            starts_entry = offsets[-1] < len(data) and self._last_entry([*offsets, len(data)], 0)
             self._is_cut = not starts_entry
         return offsets[-1]
 
@@ -466,8 +466,8 @@ class _GrowingFile:
         if self._table_head or self._utf_16:
             return 0
         data = self._chunk.data
-        near_end = max(0, bisect(offsets, offsets[-1] - 2 * ENTRY_BYTES) - 1)  # the line two full entries from the end
-        if any(mark in data for mark in _CONTAINER):  # its wrappers make an entry longer than its text
+        near_end = max(0, len(offsets) - 2 * FLAT_LINES)  # a longer entry has indented lines
+        if any(mark in data for mark in _CONTAINER):
             return 0 if _CONTINUED.search(data) else near_end
 
         # A line of JSON or a dated line starts an entry whatever precedes it. Look for one just before the last lines.

@@ -10,7 +10,7 @@ from itertools import repeat
 from typing import Any
 
 from common import times
-from common.formats.traces import ENTRY_BYTES, are_headers
+from common.formats.traces import ENTRY_BYTES, are_headers, are_undated_texts
 from facade.ingest.columns import samples_of
 from facade.ingest.formats.streams import StreamJoiner, is_json_line
 from facade.ingest.records import line_of
@@ -104,18 +104,23 @@ class ContainerLines:
         if names.isdisjoint(("log", "logtag")):  # these are no lines of containers
             return len(values)
         texts: list[Any] = list(map(dict.get, values, repeat("log")))
-        if not names.isdisjoint(("message", "msg")) or set(map(type, texts)) != {str} or not are_headers(texts):
+        if not names.isdisjoint(("message", "msg")) or set(map(type, texts)) != {str}:
             return 0
         may_have_pieces = not names.isdisjoint(("logtag", "_p", _PIECE)) or max(map(len, texts)) >= DOCKER_PIECE // 4
-        if may_have_pieces and any(map(_is_piece, values, texts)):
-            return 0
-        if len(values) <= INTERLEAVED_LINES and self.waiting_lines:
+        if (may_have_pieces and any(map(_is_piece, values, texts))) or not self._begin_entries(texts):
             return 0
 
         # A later value may continue the last line of each stream, unless too many lines follow that.
         near_end = range(len(values))[-INTERLEAVED_LINES - 1 :]
         last_rows = {_stream(values[row]): row for row in near_end}.values()
         return min((row for row in last_rows if not is_json_line(line_of(texts[row]))), default=len(values))
+
+    def _begin_entries(self, texts: list[str]) -> bool:
+        """True if each of the next lines begins an entry, and no waiting entry can go on after them."""
+        waiting = [line[_text_name(line)] for lines in self._joiner.waiting() for line in lines]
+        if waiting and len(texts) <= INTERLEAVED_LINES:
+            return False
+        return are_headers(texts) or are_undated_texts(waiting + texts)
 
     def _complete(self) -> list[Any]:
         """The first value of each complete entry, with the text of all."""

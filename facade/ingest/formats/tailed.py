@@ -40,9 +40,10 @@ def joined(items: Iterable[Item], is_line: IsLine = lambda _: True) -> Iterator[
             if record.shared is not shared:
                 shared = record.shared
                 labels = repr(shared)
-            if is_line(record.fields) and (record.push or record.reading is not Reading.VERBATIM):
+            if is_line(record.fields):
                 attributes = repr([pair for pair in record.fields.items() if pair[0] not in _OF_LINE])
-                joiner.add(record, (labels, attributes), record.push.line if record.push else record.text)
+                is_blank = record.reading is Reading.VERBATIM  # its text only stands in for an empty one
+                joiner.add(record, (labels, attributes), "" if is_blank else record.text)
             else:
                 joiner.pause()
                 joiner.add_other(record)

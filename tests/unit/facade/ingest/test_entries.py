@@ -205,6 +205,12 @@ def test_lines_that_are_not_joined_still_report_a_crash(http, send):
     assert 2 == [level for _, level in records].count("error")
 
 
+def test_a_blank_line_with_attributes_stays_within_its_trace(http):
+    assert [(f"panic: no\n\n{GO}", "fatal")] == stored(
+        http, otlp(lines_of(["panic: no", "", GO]), "multiline=true", "n")
+    )
+
+
 def test_logql_returns_a_joined_entry(http):
     stored(http, loki(lines_of([ERROR, JAVA])))
 

@@ -25,7 +25,7 @@ TIME = "2025-11-24T08:00:00Z"
 PYTHON = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\n    g()\nValueError: Grüße'
 JAVA = "java.lang.IllegalStateException: no\nsecond line" + "\n\tat a.B.c(B.java:1)" * 12
 DATED = [f"{TIME} INFO up", f"{TIME} ERROR failed\n{PYTHON}", f"{TIME} INFO query\nSELECT 1\n\nFROM t", f"{TIME} end"]
-UNDATED = ["up", PYTHON, "INFO next", JAVA, "INFO end"]
+UNDATED = ["up", PYTHON, "INFO next", "up again", JAVA, "INFO end"]
 DOTNET = [
     "info: Shop Cart[14]\n      up",
     "fail: Shop.Cart[13]\n      no\n      System.Exception: no\n         at A.B()",

@@ -138,7 +138,7 @@ def test_since_holds_only_for_what_the_first_start_finds(machine):
 @pytest.mark.parametrize("seed", range(3))
 def test_interleaved_traces_stay_whole_through_small_batches_and_kills(machine, monkeypatch, seed):
     monkeypatch.setattr(delivery, "REQUEST_BYTES", 4_000)
-    chance, texts = random.Random(seed), [PYTHON, "INFO next", JAVA, "INFO last"] * 2
+    chance, texts = random.Random(seed), [PYTHON, "the next", JAVA, "the last"] * 2
     streams = {pid: "\n".join(texts).split("\n") for pid in "123"}
     turns = [pid for pid, lines in streams.items() for _ in lines]
     entries = [printed(streams[pid].pop(0), _PID=pid) for pid in chance.sample(turns, len(turns))]
