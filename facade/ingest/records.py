@@ -34,12 +34,20 @@ SHIPPERS_TIME_NAMES = ("@timestamp", "timestamp", "date")
 LEVEL_NAMES = ("level", "log.level", "levelname", "severity")
 _shared = attrgetter("shared")
 
-# The fields that shippers add to every line: where and when it was read.
+# The fields that say when a line was written, and to which stream of a container. They are no data by themselves.
+_FRAME = re.compile(r"[@_]?(time(stamp)?|date|ts)|_p", re.IGNORECASE)
+_STREAMS = ("stdout", "stderr")
+# The fields that only a shipper adds.
+_SHIPPERS_MARK = re.compile(
+    r"source_type|tailed_path|input\.type|agent\.(type|ephemeral_id)|log\.(offset|iostream)|@version"
+    r"|(log\.file|@metadata|docker|kubernetes|k8s)\..*"
+)
+# The fields in which shippers say where they have read a line. Programs use many of these names, too.
 _ORIGIN = re.compile(
     r"[@_]?((file|log|host|container|service|source|app|input|agent)[._]?(name|path|file|type|tag)"
     r"|(host|container|agent)[._](id|ephemeral_id|hostname|version|ip|mac|architecture|containerized|runtime)"
     r"|(log\.file|host\.os|container\.(image|labels)|ecs)\..*|(docker|kubernetes|k8s)([._].*)?|(?<=@)metadata\..*"
-    r"|log\.(offset|iostream|flags)|file|host|container|service|(tailed_)?path"
+    r"|log\.(offset|iostream|flags)|file|host|container|service|tailed_path"
     r"|offset|source|stream|tags?|p|(?<=@)version|app|job|env(ironment)?|time(stamp)?|date|ts)",
     re.IGNORECASE,
 )
@@ -344,7 +352,9 @@ def _keys_in(objects: list[dict[str, Any]], member_names: MemberNames, key_chara
     return keys if are_keys(keys, key_characters) else None
 
 
-def record_of(value: object, member_names: MemberNames, key_characters: int = 255) -> LogRecord | RequestError | None:
+def record_of(
+    value: object, member_names: MemberNames, key_characters: int = 255, *, may_be_shipped: bool = True
+) -> LogRecord | RequestError | None:
     """The record of a decoded JSON object. One without a text has its whole JSON as its text.
 
     Returns None for a blank line, and an error for a value that is no object. An error as the value is passed on.
@@ -365,24 +375,35 @@ def record_of(value: object, member_names: MemberNames, key_characters: int = 25
             if len(given) <= key_characters and KEY.fullmatch(given):
                 key = given
                 fields = without_key
-    if is_blank(text, fields):
+    if is_blank(text, fields, member_names.msg_field, may_be_shipped=may_be_shipped):
         return None
     line = "" if text is None else line_of(text)
     return LogRecord(line or json_of(value), fields, time, member_names.time_field, key)
 
 
-def is_blank(text: object, fields: Mapping[str, object]) -> bool:
-    """True for a blank line of a log. An event without a text is not blank if it has data of its own."""
+def is_blank(text: object, fields: Mapping[str, object], text_name: str = "", *, may_be_shipped: bool = True) -> bool:
+    """True for a blank line of a log. An event without a text is not blank if it has data of its own.
+
+    Fields such as `host` are the line's own, unless the record shows that a shipper has made it. Docker and Fluent Bit
+    call the text `log`, and other shippers add a field of their own. None calls the text `msg`.
+    """
     if not isinstance(text, str) or (text and not text.isspace()):
         return False
+    names = []
     objects = [("", fields)]  # each with the prefix of its dotted names; the loop appends the nested ones
     for prefix, members in objects:
         for name, value in members.items():
             if type(value) is dict and len(prefix) < NAME_CHARACTERS:
                 objects.append((f"{prefix}{name[:NAME_CHARACTERS]}.", value))
-            elif value not in (None, "") and not _ORIGIN.fullmatch(prefix + name):
-                return False
-    return True
+            elif value not in (None, "") and not (name == "stream" and value in _STREAMS):
+                if not _ORIGIN.fullmatch(prefix + name):
+                    return False
+                names.append(prefix + name)
+    if all(map(_FRAME.fullmatch, names)):
+        return True
+    if not may_be_shipped or text_name == "msg":
+        return False
+    return text_name == "log" or any(map(_SHIPPERS_MARK.fullmatch, names))
 
 
 def line_of(text: object) -> str:

@@ -58,7 +58,7 @@ class Inference:
         timestamps: reads times without an offset or a year.
         msg_field, time_field: the members with the text and the time, if the user has named them; as in MemberNames.
         has_batches: a line may be a batch or a request. If not, each entry is one record, and none is an error.
-        may_be_shipped: a shipper may have written the objects, so that `job` may be its label.
+        may_be_shipped: a shipper may have written the objects, so that `job` or `host` may be its label.
     """
 
     timestamps: Timestamps = field(default_factory=Timestamps)
@@ -212,7 +212,7 @@ class Inference:
             if record is not None:
                 are_blank = False
             yield record
-        if are_blank and not is_blank("", shared):
+        if are_blank and not is_blank("", shared, "log"):  # an envelope is a shipper's
             yield self.of_object(dict(shared))
 
     def of_object(self, value: object) -> Inferred:
@@ -233,7 +233,7 @@ class Inference:
                 fields.pop(time_name, None)
             record = LogRecord(text.removesuffix("\n").removesuffix("\r"), fields, None, time_name)
         else:
-            record = record_of(value, _member_names(text_name, time_name))
+            record = record_of(value, _member_names(text_name, time_name), may_be_shipped=self.may_be_shipped)
         if not isinstance(record, LogRecord):
             return record
 

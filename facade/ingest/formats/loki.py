@@ -173,7 +173,8 @@ def _run(times: list[Any], lines: list[str], metadata: list[Any], labels: dict[s
     run.readings = [Reading.SPLIT] * count
     run.pushes = list(map(Push, lines, repeat(labels), metadata))
     for row in rows_where(map(not_, map(str.strip, lines))):  # Loki stores a blank line, but our texts are never empty
-        run.texts[row] = (run.texts[row] or " ") if is_blank(lines[row], metadata[row]) else line_of(metadata[row])
+        has_no_data = is_blank(lines[row], metadata[row], "log")  # the metadata is always a shipper's
+        run.texts[row] = (run.texts[row] or " ") if has_no_data else line_of(metadata[row])
         run.readings[row] = Reading.VERBATIM
     return run
 

@@ -154,6 +154,21 @@ def test_an_event_without_a_text_is_not_a_blank_line(http, data):
     assert {"stored": 1} == post(http, json.dumps({"message": "", **origin, **data})).json
 
 
+@pytest.mark.parametrize("count", [1, 10])
+@pytest.mark.parametrize(
+    "event",
+    [
+        {"msg": "", "path": "/admin/x", "host": "web-1"},
+        {"msg": "", "file": "plan.pdf", "source_type": "file"},
+        {"message": " ", "service": "shop", "job": "backup"},
+        {"message": "", "stream": "orders"},
+        {"log": "", "path": "/admin/x"},
+    ],
+)
+def test_the_fields_of_a_program_are_not_taken_for_those_of_a_shipper(http, event, count):
+    assert count == post(http, f"{json.dumps(event)}\n" * count).json["stored"]
+
+
 def test_a_form_keeps_every_value_of_a_repeated_name(http):
     """Each is a line of the field."""
     post(http, "msg=a&tag=1&tag=2")

@@ -377,7 +377,7 @@ def test_a_key_of_a_shipper_that_is_not_valid_stays_a_field(given, key):
     ],
 )
 def test_an_empty_text_is_a_blank_line_only_if_its_fields_say_just_where_it_was_read(fields, is_skipped):
-    assert is_skipped == is_blank("\n", fields)
+    assert is_skipped == is_blank("\n", fields, "log")
 
 
 def test_many_objects_that_follow_each_other_are_a_batch():

@@ -244,6 +244,13 @@ def test_a_request_may_be_empty(body):
     assert [] == read(body)
 
 
+@pytest.mark.parametrize("name", ["path", "file"])
+def test_an_event_without_a_body_keeps_its_own_attributes(name):
+    attributes = [{"key": name, "value": {"stringValue": "/admin/x"}}]
+
+    assert "/admin/x" in str(read(request({"body": {"stringValue": ""}, "attributes": attributes})))
+
+
 def test_a_blank_line_of_a_file_is_skipped():
     """The collector adds the name of the file to every line."""
     attributes = [{"key": "log.file.name", "value": {"stringValue": "app.log"}}]
