@@ -100,7 +100,7 @@ class Assignments:
         if stream.is_copied and self.clock() - written_s >= COPYING_S:
             stream.is_frozen = True
         file.refresh(self.clock())
-        if file.version != stream.version and not stream.grow_with(file):
+        if file.version != stream.version and (stream.is_rewritten_in(file) or not stream.grow_with(file)):
             self.lose_to_truncation(file, written_s)
             return False
         # A frozen stream grows only if a pattern matches its file. That copy is then a log in its own right.
@@ -186,6 +186,7 @@ class Assignments:
         if file.name.label == stream.label or not stream.pattern:
             stream.pattern = file.name.pattern
         stream.path, stream.identity, stream.version = file.name.path, file.identity, file.version
+        stream.created_ns = file.birth_ns
         stream.is_compressed = bool(file.compression)
         file.forget_head()
         self.streams.save(stream)

@@ -20,15 +20,17 @@ _MEMBERS_OF_0_4_0 = frozenset(
 
 
 class Catalog:
-    """The streams by id and by content."""
+    """The streams by id and by content. `labels` has the paths under which they began."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         self._by_id: dict[str, Stream] = {}
         self._by_prefix: list[tuple[str, str]] = []  # the prefix and the id of each, sorted
         self._indexed_prefixes: dict[Stream, str] = {}
+        self.labels: set[str] = set()
         contexts = {context["id"]: context for context in state.load_all("context ")}
         for saved in state.load_all("stream "):
+            saved.pop("created_ns", None)  # that of 0.4.0 has another meaning than the one in the context
             self._index(_loaded(saved | contexts.get(saved["id"], {})))
 
     def __iter__(self) -> Iterator[Stream]:
@@ -61,6 +63,7 @@ class Catalog:
             del self._by_id[stream.id]
             self._state.set(f"stream {stream.id}", None)
             self._state.set(f"context {stream.id}", None)
+        self.labels = {stream.label for stream in self}
 
     def _ids_with_longer_prefix(self, prefix: str) -> list[str]:
         """The streams whose prefix starts with this one. No character of Latin-1 is as high as U+0100."""
@@ -80,6 +83,7 @@ class Catalog:
                 end = bisect_left(self._by_prefix, (f"{shared}\0",))
 
     def _index(self, stream: Stream) -> None:
+        self.labels.add(stream.label)
         if self._indexed_prefixes.get(stream) != stream.prefix:
             self._unindex(stream)
             self._by_id[stream.id], self._indexed_prefixes[stream] = stream, stream.prefix
@@ -91,9 +95,7 @@ class Catalog:
 
 
 def _loaded(saved: dict[str, Any]) -> Stream:
-    # Only 0.4.0 uses `created_ns` and `family`.
-    saved.pop("created_ns", None)
-    family = saved.pop("family")
+    family = saved.pop("family")  # only 0.4.0 uses it
     saved.setdefault("is_moved", saved["path"] != family)
     stream = Stream(**saved)
     stream.marks = [Mark(*mark) for mark in stream.marks]

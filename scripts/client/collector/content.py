@@ -68,6 +68,7 @@ class OpenFile:
             generation = fcntl.ioctl(descriptor, _GET_GENERATION, bytes(8))
         self.identity = [status.st_ino, int.from_bytes(generation)]
         self.size, self.mtime_ns = status.st_size, status.st_mtime_ns
+        self._has_times_of_write = _has_times_of_write(status)
         self.old_bytes = status.st_size
         self.birth_ns = _birth_ns(descriptor)
         self.earliest_ns = min(self.birth_ns, status.st_mtime_ns)
@@ -99,10 +100,25 @@ class OpenFile:
         if status.st_size < self.size:
             self.empty_s = 0.0
         self.size, self.mtime_ns = status.st_size, status.st_mtime_ns
+        self._has_times_of_write = _has_times_of_write(status)
         self.written_s = self.inode_changed_s = now_s
         self.old_bytes = min(self.old_bytes, status.st_size)
         self._reset()
         return True
+
+    def was_written(self) -> bool:
+        """True if a completed write gave it its `version`, and not `touch`. False if that cannot be told."""
+        capacity, free = self.file_system_bytes()
+        if not self._has_times_of_write or (capacity and not free):  # a write to a full disk sets only the time
+            return False
+        # An append sets the time before the size, and holds the inode's lock meanwhile. Depending on the file system,
+        # this seek or a read waits for that lock.
+        self.free_decompressor()  # it depends on the descriptor's position
+        with suppress(OSError):
+            os.lseek(self._descriptor, 0, os.SEEK_DATA)
+        os.pread(self._descriptor, 1, 0)
+        status = os.fstat(self._descriptor)
+        return [status.st_size, status.st_mtime_ns] == self.version
 
     def is_deleted(self) -> bool:
         with suppress(OSError):
@@ -264,6 +280,11 @@ class OpenFile:
             yield from iter(partial(process.stdout.read, BLOCK_BYTES), b"")
         if process.returncode:
             self.damage = "zstd cannot decompress all of it"
+
+
+def _has_times_of_write(status: os.stat_result) -> bool:
+    """A write leaves the access time behind, whereas `touch` sets it, too. A later read may hide the difference."""
+    return status.st_atime_ns < status.st_mtime_ns == status.st_ctime_ns
 
 
 def _checksums_of_pieces(prefix: bytes) -> str:

@@ -1,15 +1,21 @@
 """Says whether a file that has the bytes of a stream is a copy of it.
 
-Equal bytes prove that if they are unique. If they are not, as in a log without times, it takes more: the file's name
-says that it is a copy of this log, or it takes over from a file that has just lost those bytes, as in a rotation.
+Equal bytes are the same lines only if the file was copied. A job may print the same in each run, and so may another
+job. `originals_of` rules these files out, and the other functions judge the pairs that remain.
+
+Unique bytes prove a copy. In a log without times, it takes more: the file's name says that it is a copy of this log, or
+it takes over from a file that has just lost those bytes, as in a rotation.
 Where a doubt remains, the file is no copy: a line that is stored twice does less harm than a lost one.
 """
 
 import os
+from collections.abc import Container
+from contextlib import suppress
 from typing import NamedTuple
 
+from .catalog import Catalog
 from .content import PIECE_BYTES, PREFIX_BYTES, SAMPLE_BYTES, OpenFile
-from .names import has_rotated_name, has_stem_of, is_rotated_name_of
+from .names import has_date, has_rotated_name, has_stem_of, is_named_after, is_rotated_name_of, uncompressed, unrotated
 from .streams import Stream
 from .uniqueness import has_distinctive_content, is_unique, repeats_itself
 
@@ -33,6 +39,11 @@ class Rank(NamedTuple):
     shared_path_length: int
 
 
+def originals_of(file: OpenFile, streams: Catalog) -> list[Stream]:
+    """The streams of which a file may be a copy. Without any, its lines are new, whatever other files have."""
+    return [stream for stream in streams.starting_like(file) if _may_be_copy(file, stream, streams.labels)]
+
+
 def is_proven(file: OpenFile, stream: Stream, *, is_compared: bool = False) -> bool:
     """True if a file that agrees with a stream is its copy, whatever has become of the original.
 
@@ -41,16 +52,17 @@ def is_proven(file: OpenFile, stream: Stream, *, is_compared: bool = False) -> b
     common_length = min(file.length(), stream.length) if is_compared else stream.sampled_length(file)
     if is_unique(file, common_length):
         return True
-    if not _has_rotated_name_of(file, stream) or not has_distinctive_content(file):
+    may_be_later_run = _is_newer_rotated_file(file, stream)
+    if may_be_later_run or not _has_rotated_name_of(file, stream) or not has_distinctive_content(file):
         return False
 
     # Only its name says that it is a copy. But the next generation of a log may begin with the same banner, and a job
     # may print the same each day. So its length and its time must fit, too.
     if file.length() >= stream.length:
-        return is_compared and file.length() == stream.length and file.mtime_ns >= _whole_seconds(stream.mtime_ns)
+        return is_compared and file.length() == stream.length and not _is_older(file, stream.mtime_ns)
     # It is shorter, so it may be a copy that was made before the last lines were written.
-    if file.mtime_ns < _whole_seconds(stream.first_mtime_ns):
-        return False  # it is older than the stream
+    if _is_older(file, stream.first_mtime_ns):
+        return False
     if is_compared:
         return True
     is_from_rotation = file.mtime_ns <= stream.mtime_ns + SLOW_ROTATION_S * SECOND_NS
@@ -61,8 +73,6 @@ def continues(file: OpenFile, stream: Stream) -> bool:
     """True if a file is the whole copy of a stream whose own file is truncated, deleted or missing."""
     if file.length() < stream.length:
         return False
-    if stream.gone_at and stream.was_truncated and file.name.path == stream.path:
-        return False  # the log was emptied a while ago, so a job has printed the same again
     has_unique_bytes = is_unique(file, stream.length)
     if not (is_trusted(file, stream) or has_unique_bytes or stream.unsent_bytes):
         return False
@@ -121,13 +131,64 @@ def was_empty_for_long(file: OpenFile) -> bool:
     return not file.compression and file.empty_s >= ROTATION_S
 
 
+def _may_be_copy(file: OpenFile, stream: Stream, labels: Container[str]) -> bool:
+    """False if a file that starts like a stream is the next run of its program, or the log of another program."""
+    if not file.name.pattern:
+        return True  # it would never be stored as a log of its own
+    is_backdated = not file.birth_ns or file.mtime_ns < file.birth_ns
+    if (file.compression or is_backdated) and _has_same_time(file, stream):
+        return True
+
+    is_live = file.name.is_matched and not file.compression
+    has_name_of_log = is_live and file.name.label == stream.label
+    if has_name_of_log or file.name.path == stream.path:
+        # The file was rewritten. Only a longer version of a unique log continues it, as rsync makes one.
+        if stream.gone_at and stream.was_truncated:
+            return False
+        return file.length() > stream.length and is_unique(file, stream.length)
+
+    may_be_its_archive = file.compression and not stream.is_compressed
+    is_later_run = _is_newer_rotated_file(file, stream) and not may_be_its_archive
+    if is_later_run or _is_other_log(file, stream, labels):
+        return is_unique(file, stream.length)
+    return True
+
+
+def _is_newer_rotated_file(file: OpenFile, stream: Stream) -> bool:
+    """True for a newer `app.log.1` if the stream is already in `app.log.2`."""
+    path = file.name.path
+    if file.mtime_ns <= stream.mtime_ns or path.endswith(".bak") or uncompressed(path) == stream.path:
+        return False
+    return has_rotated_name(stream.path) and unrotated(path) == unrotated(stream.path)
+
+
+def _is_other_log(file: OpenFile, stream: Stream, labels: Container[str]) -> bool:
+    """True if the name of a file says that it does not come from the log of a stream."""
+    label = file.name.label
+    if label.startswith((stream.label, stream.path)) or is_rotated_name_of(label, stream.label):
+        return False
+    if file.compression and unrotated(label) == unrotated(stream.label):
+        return has_date(os.path.basename(stream.label))  # a rotation changes the number of a file, but not its date
+    if label in labels or unrotated(label) in labels:
+        return True
+    if file.compression or file.length() < stream.length:
+        return False  # a copy that is being made may not have reached its unique bytes yet
+    if is_named_after(label, stream.label):
+        return False
+    return not (_was_just_emptied(stream) and has_distinctive_content(file))
+
+
+def _was_just_emptied(stream: Stream) -> bool:
+    """True if the file of a stream has just lost its bytes, as in `copytruncate`, and no next run has refilled it."""
+    with suppress(OSError):
+        return stream.was_truncated and not stream.gone_at and os.path.getsize(stream.path) < stream.length
+    return False
+
+
 def _takes_over(file: OpenFile, stream: Stream) -> bool:
-    """True if a rotation, or a program like rsync, may just have put a stream into this file."""
+    """True if a rotation may just have put a stream into this file."""
     if stream.gone_at or file.mtime_ns < stream.mtime_ns - ROTATION_S * SECOND_NS:
         return False
-    if file.name.path == stream.path:
-        is_new_version = file.length() > stream.length or file.length() >= SAMPLE_BYTES
-        return is_new_version and not stream.was_truncated and not repeats_itself(file)
     if file.compression or not file.name.is_matched or _has_rotated_name_of(file, stream):
         return True
     # Any other file that appears while one is deleted is more likely the next run of a daily job.
@@ -137,6 +198,10 @@ def _takes_over(file: OpenFile, stream: Stream) -> bool:
 def _has_same_time(file: OpenFile, stream: Stream) -> bool:
     """True if a file has the length and the modification time of a stream. Compressors and `cp -p` keep both."""
     return file.mtime_ns in (stream.mtime_ns, _whole_seconds(stream.mtime_ns)) and file.length() == stream.length
+
+
+def _is_older(file: OpenFile, time_ns: int) -> bool:
+    return file.mtime_ns < time_ns and file.mtime_ns != _whole_seconds(time_ns)
 
 
 def _is_well_sampled(file: OpenFile, stream: Stream) -> bool:

@@ -101,7 +101,7 @@ class MissingStreams:
             if not stream:
                 return
             has_content = stream.is_archived_in(file) or stream.agrees_with(file)
-            is_resumed = has_content and assignments.assign(file, stream)
+            is_resumed = has_content and not stream.is_rewritten_in(file) and assignments.assign(file, stream)
             if not is_resumed:  # it is the same inode with other content
                 stream.note_truncation()
 
@@ -134,7 +134,9 @@ class MissingStreams:
         pairs: list[_PossibleCopy] = []
 
         def add_pairs(file: OpenFile) -> None:
-            streams = [stream for stream in assignments.streams.starting_like(file) if assignments.needs_file(stream)]
+            streams = [
+                stream for stream in copies.originals_of(file, assignments.streams) if assignments.needs_file(stream)
+            ]
             if not streams or file.is_being_compressed(assignments.clock()):
                 return
             continued = (stream for stream in streams if copies.continues(file, stream))
@@ -238,6 +240,8 @@ class MissingStreams:
     def _is_useful_short_copy(self, stream: Stream, file: OpenFile) -> bool:
         """True for a short copy, unless it is proven and already stored: that is skipped, and a whole one may come."""
         if not stream.starts_like(file) or not copies.is_short_copy(file, stream):
+            return False
+        if stream not in copies.originals_of(file, self._assignments.streams):
             return False
         return file.length() > stream.offset or not copies.is_proven(file, stream)
 

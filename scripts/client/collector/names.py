@@ -42,6 +42,14 @@ def has_stem_of(path: str, log: str) -> bool:
     return name.startswith(stem) and not name[len(stem) :][:1].isalnum()
 
 
+def is_named_after(path: str, log: str) -> bool:
+    """True for `app-1.log`, `last-app.log` and `old/app.log` if the log is `app.log`, but not for `../web/app.log`."""
+    folder, name = os.path.split(path)
+    if name == os.path.basename(log):
+        return os.path.dirname(folder) == os.path.dirname(log)
+    return has_stem_of(path, log) or _stem(log) in re.split(r"[-_.]", name)
+
+
 def series_of(path: str, log: str) -> str:
     """A path with 0 for the numbers that a rotation changes: `0/app-0.log` for `2026-11/app-12.log.gz`.
 

@@ -5,7 +5,7 @@ Such a file is, in this order:
 1. not read, if it is empty, if no pattern asks for it, or if it is an old rotated file that no pattern matches;
 2. skipped, if it provably repeats a stream;
 3. undecided for a while, if it repeats a stream without proof, because a rotation may be under way;
-4. a new stream.
+4. a new stream. A rewritten file and the log of another program become one at once: see `copies.originals_of`.
 
 A skipped file is looked at again when it changes, so one that only began like another is stored from its start then.
 """
@@ -54,7 +54,7 @@ class Newcomers:
                 assignments.reports.unreadable(file.name.path, file.damage)
             assignments.skip(file)
             return
-        similar = assignments.streams.starting_like(file)
+        similar = copies.originals_of(file, assignments.streams)
         if any(self._may_move_here(stream, file) for stream in similar):
             return  # a stream that has lost its file may still continue in this one
         if not is_wanted:

@@ -5,10 +5,15 @@ import zlib
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from .content import COMPARED_BYTES, PREFIX_BYTES, SAMPLE_BYTES, OpenFile, prefix_bytes
+from .content import BLOCK_BYTES, COMPARED_BYTES, PREFIX_BYTES, SAMPLE_BYTES, OpenFile, prefix_bytes
 from .labels import fields_of
+from .uniqueness import is_unique
 
 RECENT_MARKS = 4  # the latest marks are kept, besides those at powers of two
+DIGEST_BYTES = 16 * 2**20  # The digest covers all of a plain file up to this size.
+# A growing file is compared with its digest only after a pause of a second for so many bytes. A busy log thus costs
+# little, and the runs of a job are further apart.
+CHECKED_BYTES_PER_S = 2**20
 
 
 class Mark(NamedTuple):
@@ -47,13 +52,14 @@ class Stream:
         label: the path that its records get.
         start, head: the offset of its first text, and a sample of that in Latin-1.
         pieces: the rest of `OpenFile.prefix`.
-        digest: a mark of all its bytes up to COMPARED_BYTES.
+        digest: a mark of all its bytes; of an archive or a file over DIGEST_BYTES, at least COMPARED_BYTES.
         offset: all bytes before it are stored.
         length: the bytes that it had when it was last seen.
         marks: samples of the bytes that were seen: at each power of two, and the latest ones.
         pattern: decides its topic and its further fields.
         path, is_compressed: of its file when that was last seen.
         identity: the inode and generation of that file. A truncation clears it.
+        created_ns: the `birth_ns` of that file, or 0. Release 0.5.0 ignores this name, and refuses any other new one.
         version: the size and `mtime_ns` of that file.
         is_moved: it has left the file or the name at which it was written.
         is_copied: its file is a copy.
@@ -83,6 +89,7 @@ class Stream:
     pattern: str = ""
     path: str = ""
     identity: list[int] = field(default_factory=list)
+    created_ns: int = 0
     version: list[int] = field(default_factory=list)
     is_compressed: bool = False
     is_moved: bool = False
@@ -193,12 +200,35 @@ class Stream:
         head = self.head.encode("latin-1")
         return file.read(self.start, len(head)) == head and _has_marks(file, self.marks[-RECENT_MARKS:])
 
+    def is_rewritten_in(self, file: OpenFile) -> bool:
+        """True if the inode of its file was written anew, as by `job > log`, although the samples may still agree."""
+        if file.version == self.version:
+            return False
+        _inode, generation = file.identity
+        if not generation and self.created_ns and file.birth_ns > self.created_ns:
+            return True  # a new file has reused the inode
+        size, _mtime_ns = self.version
+        if file.size == size:
+            # `touch -m` looks like a write, and must not repeat a log whose times show that its lines are the old ones.
+            is_repeated = file.was_written() and not is_unique(file, self.length)
+            return is_repeated or not _has_marks(file, [self.digest])
+        pause_s = abs(file.mtime_ns - self.mtime_ns) / 10**9
+        is_due = self.digest.end <= BLOCK_BYTES + pause_s * CHECKED_BYTES_PER_S
+        return is_due and size <= DIGEST_BYTES and not _has_marks(file, [self.digest])
+
     def _set_prefix(self, prefix: str) -> None:
         self.head, self.pieces = prefix[:SAMPLE_BYTES], prefix[SAMPLE_BYTES:]
 
     def _digest_of(self, file: OpenFile, length: int) -> Mark:
-        added = file.read(self.digest.end, max(0, min(length, COMPARED_BYTES) - self.digest.end))
-        return Mark(0, self.digest.end + len(added), zlib.crc32(added, self.digest.checksum))
+        covers_all = not file.compression and length <= DIGEST_BYTES
+        return _extended(self.digest, file, length if covers_all else min(length, COMPARED_BYTES))
+
+
+def _extended(mark: Mark, file: OpenFile, end: int) -> Mark:
+    """A mark that also covers the bytes up to `end`, as far as the file has them."""
+    while mark.end < end and (block := file.read(mark.end, min(BLOCK_BYTES, end - mark.end))):
+        mark = Mark(mark.start, mark.end + len(block), zlib.crc32(block, mark.checksum))
+    return mark
 
 
 def _marks_of(file: OpenFile, ends: list[int]) -> list[Mark]:
@@ -215,6 +245,6 @@ def _marks_of(file: OpenFile, ends: list[int]) -> list[Mark]:
 
 def _has_marks(file: OpenFile, marks: list[Mark]) -> bool:
     try:
-        return all(zlib.crc32(file.read(mark.start, mark.end - mark.start)) == mark.checksum for mark in marks)
+        return all(_extended(Mark(mark.start, mark.start, 0), file, mark.end) == mark for mark in marks)
     finally:
         file.free_decompressor()

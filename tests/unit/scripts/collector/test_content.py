@@ -1,6 +1,7 @@
-"""A file is known by its content, whatever its name is. An error means a loss, and a warning a doubt."""
+"""A copy is known by its content, whatever its name is. An error means a loss, and a warning a doubt."""
 
 import gzip
+import json
 import os
 import random
 import time
@@ -159,6 +160,24 @@ def test_only_the_bytes_that_no_request_and_no_copy_has_are_reported_as_lost(mac
     (loss,) = machine.losses()
     assert stored == stored_numbers(machine)
     assert f" {len(lines(0)) * (4 - len(stored))} bytes" in loss
+
+
+@pytest.mark.parametrize(
+    "wrapped",
+    [
+        str,
+        lambda line: json.dumps({"log": f"{line}\n", "stream": "stdout", "time": f"{TODAY}T00:00:00Z"}),
+        f"{TODAY}T00:00:00Z stdout F {{}}".format,
+    ],
+    ids=["plain", "Docker", "CRI"],
+)
+def test_an_event_without_a_text_is_stored_and_a_blank_line_is_not(machine, wrapped):
+    events = ['{"msg":"","path":"/admin/x","host":"web-1"}', "", '{"message":"","@version":"1","host":"web-1"}']
+    machine.write("".join(f"{wrapped(line)}\n" for line in events))
+    machine.start()
+    machine.run(3)
+
+    assert ["web-1", "web-1"] == [message["fields"]["host"] for message in machine.messages()]
 
 
 def test_an_unreadable_file_is_stored_once_as_a_warning(machine):

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from scripts.client.collector import copies
+from scripts.client.collector.catalog import Catalog
 from scripts.client.collector.content import COMPARED_BYTES, prefix_bytes
 from scripts.client.collector.first_use import FirstUse
 from scripts.client.collector.streams import Stream
@@ -25,6 +26,11 @@ def stream_in(file):
     stream.first_mtime_ns = BEGAN_S * SECOND_NS
     assert stream.grow_with(file)
     return stream
+
+
+def is_continued(file, stream):
+    (catalog := Catalog(MemoryState())).save(stream)
+    return stream in copies.originals_of(file, catalog) and copies.continues(file, stream)
 
 
 def overwrite(file, data):
@@ -67,10 +73,10 @@ def test_a_copy_without_times_needs_a_fitting_name_length_and_age(
         ("next.log", STEPS, 1, "deleted", False),
         ("next.log", STEPS, 0, "deleted long ago", True),
         ("next.log", MORE_STEPS, 0, "deleted", False),
-        ("next.log", STEPS, 1, "truncated", True),
-        ("app.log", STEPS, 1, "deleted", True),
+        ("app-1.log", STEPS, 1, "truncated", True),
+        ("app.log", STEPS, 1, "deleted", False),
         ("app.log", MORE_STEPS, 1, "truncated", False),
-        ("app.log", STEPS, 0, "truncated long ago", False),
+        ("app.log", STEPS, 1, "truncated long ago", False),
     ],
     ids=lambda value: f"{len(value)} bytes" if isinstance(value, bytes) else None,
 )
@@ -83,13 +89,13 @@ def test_a_log_without_times_continues_only_where_a_rotation_may_have_put_it(
         stream.note_truncation()
     if "long ago" in fate:
         stream.gone_at = WRITTEN_S
-    assert continues == copies.continues(opened(name, data, WRITTEN_S + later_s), stream)
+    assert continues == is_continued(opened(name, data, WRITTEN_S + later_s), stream)
 
 
 @pytest.mark.parametrize(("data", "more"), [(b"done\n", b""), (b"ok\n" * 400, b"ok\n")], ids=["short", "repetitive"])
 def test_a_new_file_with_the_same_trivial_lines_is_a_new_log(opened, data, more):
     stream = stream_in(opened("app.log", data))
-    assert not copies.continues(opened("app.log", data + more, WRITTEN_S + 1), stream)
+    assert not is_continued(opened("app.log", data + more, WRITTEN_S + 1), stream)
 
 
 def test_a_file_that_was_empty_for_long_is_a_log_of_its_own_until_it_is_truncated(opened):
@@ -292,7 +298,7 @@ def test_unique_bytes_continue_a_log_except_in_its_own_file_long_after_a_truncat
     if is_truncated:
         stream.note_truncation()
     stream.gone_at = WRITTEN_S if is_gone else 0
-    assert continues == copies.continues(opened(name, timed(0, 1), WRITTEN_S + 100), stream)
+    assert continues == is_continued(opened(name, timed(0, 1, 2), WRITTEN_S + 100), stream)
 
 
 @pytest.mark.parametrize(

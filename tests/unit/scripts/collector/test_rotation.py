@@ -10,6 +10,8 @@ import time
 
 import pytest
 
+from tests.unit.scripts.collector.tracked import timed
+
 BANNER = "banner " * 200
 
 
@@ -284,14 +286,14 @@ def test_files_that_are_deleted_in_an_outage_are_stored(machine):
 
 
 def test_a_file_that_is_replaced_by_a_longer_version_continues(machine):
-    """As rsync does it."""
+    """As rsync does it. The times show that these are not the runs of a job."""
     machine.start()
-    for text in ("a\n", "a\nb\n", "a\nb\nc\n"):
-        machine.write(text, "next").rename(machine.logs / "app.log")
+    for count in (2, 3, 4):
+        machine.write(timed(*range(count)), "next").rename(machine.logs / "app.log")
         machine.run(1, 1.5)
     machine.run()
 
-    assert list("abc") == machine.texts()
+    assert timed(*range(4)).decode().splitlines() == machine.texts()
     assert [] == machine.losses()
 
 

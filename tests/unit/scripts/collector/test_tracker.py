@@ -386,12 +386,12 @@ def test_a_second_unseen_rotation_is_read_or_suspected_by_its_name(logs, name, d
 )
 def test_a_repeat_without_proof_is_stored_after_a_wait_and_is_a_doubt_if_it_is_long(logs, data, waits_s, doubts):
     stored_log(logs, data)
-    logs.write(data, "other.log")
+    logs.write(data, "app-b.log")
     logs.poll(0)
     assert {} == logs.store()
     assert not logs.tracker.is_settled()
     logs.poll(waits_s)
-    assert {"other.log": data} == logs.store()
+    assert {"app-b.log": data} == logs.store()
     assert doubts == len(logs.doubts())
 
 
