@@ -14,6 +14,7 @@ import zlib
 from collections.abc import Callable, Generator
 from contextlib import suppress
 from functools import partial
+from time import sleep
 from typing import Any, NamedTuple
 
 from .listing import Name
@@ -26,6 +27,7 @@ PIECE_BYTES = 32  # after the first sample, the prefix has a checksum for each p
 PIECE_DIGITS = 3  # hexadecimal digits of such a checksum
 COMPRESSING_S = 1.0  # idle time before an archive is read; each attempt decompresses all of it
 SETTLED_S = 60.0  # idle time after which a copy counts as complete, and an archive that ends early as damaged
+APPEND_S = 0.05  # an append has set the size of its file this long after the time
 HOLE = bytes(4)  # no text has so many NULs in a row, not even in UTF-16
 _GET_GENERATION = 0x80087601  # Linux's FS_IOC_GETVERSION, which tells a reused inode from its predecessor
 _AT_EMPTY_PATH, _STATX_BTIME = 0x1000, 0x800
@@ -112,11 +114,13 @@ class OpenFile:
         if not self._has_times_of_write or (capacity and not free):  # a write to a full disk sets only the time
             return False
         # An append sets the time before the size, and holds the inode's lock meanwhile. Depending on the file system,
-        # this seek or a read waits for that lock.
+        # this seek or a read waits for that lock. The pause is for a writer on the other side of a shared folder.
         self.free_decompressor()  # it depends on the descriptor's position
         with suppress(OSError):
             os.lseek(self._descriptor, 0, os.SEEK_DATA)
         os.pread(self._descriptor, 1, 0)
+        if os.fstat(self._descriptor).st_size == self.size and abs(time.time() - self.mtime_ns / 10**9) < APPEND_S:
+            sleep(APPEND_S)
         status = os.fstat(self._descriptor)
         return [status.st_size, status.st_mtime_ns] == self.version
 

@@ -170,6 +170,20 @@ def test_a_reused_inode_without_a_generation_is_told_by_its_birth(tmp_path, monk
             assert {"app.log": expected} == logs.store()
 
 
+@pytest.mark.parametrize("reason", ["append under way", "full disk"])
+def test_a_write_that_has_set_only_the_time_is_no_rewrite(opened, tmp_path, reason):
+    file = opened("job.log", DONE)
+    next_tick(tmp_path / "tick")
+    overwrite(tmp_path / "job.log", DONE)
+    file.refresh(0.0)
+    assert file.was_written()
+    if reason == "full disk":
+        file.file_system_bytes = lambda: (1_000, 0)
+    else:
+        overwrite(tmp_path / "job.log", DONE * 2)
+    assert not file.was_written()
+
+
 MOVES = {
     "touch": os.utime,
     "chmod": lambda path: path.chmod(0o600),
