@@ -85,3 +85,16 @@ def test_their_commands_show_the_cluster(run, host):
     for command in (("status",), ("top", "--seconds", "0.1")):
         table = run("threefold", *command, codes=(3,))
         assert all(node in table for node in host.settings.service_ips.logging_service)
+
+
+@pytest.mark.parametrize("checkout", ["02387516", "658bf219"], indirect=True)
+def test_their_collectors_store_each_line_once(run, tmp_path):
+    """Unlike a node, a collector may be older than the previous release."""
+    word, file = uuid.uuid4().hex, tmp_path / "shop.log"
+    for text in ("paid", "shipped"):
+        with file.open("a") as log:
+            log.write(f"INFO {text} {word}\n")
+        run("threefold", "collect", "--once", "--state", tmp_path / "state", file)
+
+    table = run("threefold", "-o", "ndjson", "query", f"{word} | stats count() as n by @service")
+    assert {"@service": "shop", "n": 2} == json.loads(table)

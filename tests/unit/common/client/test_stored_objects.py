@@ -55,7 +55,7 @@ def test_a_change_wins_over_an_entry_from_a_clock_that_is_ahead():
 
 
 @pytest.mark.parametrize("option", ["delay_ms", "for_ms", "new_ms"])
-def test_an_option_that_the_previous_release_lacks_is_stored_in_the_search(option):
+def test_a_later_option_is_stored_in_the_search(option):
     entry = entry_at(1, replace(RULE, **{option: 5}))
     text = RULES.encode(entry)
     assert option not in text
@@ -240,7 +240,7 @@ def test_a_mute_by_release_0_3_is_not_attributed_to_the_author_of_an_earlier_one
     assert "" == table.entries["errors"].muted_by
 
 
-def test_a_rule_without_later_options_is_stored_as_the_previous_release_reads_it():
+def test_a_rule_without_later_options_has_no_envelope():
     assert entry_at(1) == msgspec.json.decode(RULES.encode(entry_at(1)), type=RuleEntry)
 
 
