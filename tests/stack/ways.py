@@ -118,7 +118,9 @@ class LokiLines(Shipped):
     def body(self, streams):
         pushed = []
         for (service, stream), lines in streams.items():
-            labels = {"app": service, "host": HOST, "stream": stream, "way": self.name, "scene": lines[0].scene}
+            labels = {"app": service, "host": HOST, "stream": stream, "way": self.name}
+            if self.name in LINE_WAYS:
+                labels["scene"] = lines[0].scene  # The text of a single line does not tell which crash it is from.
             pushed.append({"stream": labels, "values": [[str(line.time_ns), line.text] for line in lines]})
         return {"streams": pushed}
 
