@@ -21,6 +21,7 @@ NO_NAME = "no label"  # no field gives a label of this name
 DETECTED_LEVEL = "detected_level"
 DEFAULTS = {SERVICE_NAME: UNKNOWN_SERVICE, DETECTED_LEVEL: "unknown"}
 
+_OF_TEXT = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.JSON_LINE)
 _SUBJECT = re.compile(rf"{LABEL_MARK}({'|'.join(Origin)})(|line|json|logfmt):(\w*):([^\0]*)\0?(.*)", re.DOTALL)
 
 
@@ -110,7 +111,7 @@ def extracted_name(subject: str) -> str:
 
 def may_read_text(subject: Subject) -> bool:
     """True if the value of a subject may be the text of a message."""
-    return bool(label.or_text) if (label := label_of(subject)) else subject in (Builtin.TEXT, Builtin.ANY_TEXT)
+    return bool(label.or_text) if (label := label_of(subject)) else subject in _OF_TEXT
 
 
 def is_in_line(field: str, stream_labels: Container[str]) -> bool:

@@ -11,10 +11,11 @@ from functools import cached_property
 
 from common.formats import colours
 from common.formats.wrappers import unwrapped
+from common.protocol.spellings import as_sent
 from common.query import sources, tree
 from common.query.labels import Label, is_in_line, label_of, labels_of
 from common.query.levels import level_of
-from common.query.loki import notes, origins
+from common.query.loki import json_lines, notes, origins
 from common.query.loki.origins import Origin
 from common.query.loki.readings import decode_reading
 from common.query.masking import error_of, form_of, with_error
@@ -88,6 +89,15 @@ class DecodedMessage:
         """The values of the fields that a line filter of LogQL searches."""
         return [text for name, text in self._texts.items() if isinstance(name, str) and is_in_line(name, stream_labels)]
 
+    def json_lines(self, pattern: str) -> list[str]:
+        """If the message was collected as a line of JSON, the spellings of that line in which a pattern is searched."""
+        if sources.COLLECTOR_HOST not in self.fields:
+            return []
+        return json_lines.spellings(self._text, as_sent(self._encoded_fields), pattern)
+
+    def with_text(self, text: str) -> "DecodedMessage":
+        return self if text == self._text else DecodedMessage(text, self._encoded_fields, self._topic, self.id)
+
     def has_object(self, path: str) -> bool:
         """True if some fields are the members of an object, as `user.id` is of `user`."""
         return any(name.startswith(f"{path}.") for name in self.fields)
@@ -101,7 +111,7 @@ class DecodedMessage:
     def satisfies(self, condition: Condition) -> bool:
         return tree.holds(condition, self.passes)
 
-    def passes(self, term: Term) -> bool:
+    def passes(self, term: Term) -> bool:  # noqa: PLR0911 (one for each kind)
         """True if any of the values that a term tests passes it."""
         match term:
             # One search in all texts together rules out most words.
@@ -113,6 +123,8 @@ class DecodedMessage:
                 return bool(self._with_number(term))
             case LineRegex(Builtin.ANY_TEXT):
                 return any(map(term.passes, (self._text, *self.strings_in_line(term.stream_labels))))
+            case Regex(Builtin.JSON_LINE, pattern):
+                return any(map(term.accepts, self.json_lines(pattern)))
             case Pattern():
                 return term.accepts(self._text, error_of(self.fields))
             case _:
@@ -241,7 +253,7 @@ class DecodedMessage:
     def values_of(self, subject: Subject) -> dict[Subject, str]:
         """The values that a term with this subject tests, by where they are stored."""
         match subject:
-            case Builtin.TEXT:
+            case Builtin.TEXT | Builtin.JSON_LINE:
                 return {subject: self._text}
             case Builtin.LEVEL:
                 return {subject: self.level} if self.level else {}

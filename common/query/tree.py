@@ -38,6 +38,7 @@ class Builtin(enum.IntEnum):
     SERVICE = 4  # this and the next are derived by `common.query.sources`
     HOST = 5
     ANY_VALUE = 6  # the text and every field, with numbers and notes; see `common.query.loki.required`
+    JSON_LINE = 7  # only for a Regex: a collected line as its program wrote it; see `common.query.loki.json_lines`
 
 
 Subject = Builtin | str  # a string is the composed name of a field, or stands for one of `common.query.labels`
@@ -349,7 +350,7 @@ def ignores_colours(term: Term) -> bool:
 def is_read_without_colours(subject: Subject, wanted: str) -> bool:
     """False for a label, which Loki compares as it was sent, and if a phrase or an expression asks for colours."""
     is_label = isinstance(subject, str) and subject.startswith(LABEL_MARK)
-    return not is_label and subject is not Builtin.ANY_VALUE and not mentions_colours(wanted)
+    return not is_label and subject not in (Builtin.ANY_VALUE, Builtin.JSON_LINE) and not mentions_colours(wanted)
 
 
 def terms(condition: Condition, *, is_positive: bool = True) -> Iterator[tuple[Term, bool]]:

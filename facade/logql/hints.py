@@ -1,39 +1,156 @@
-"""Explains an empty answer to a query that tests a property of pushed lines without a parser.
+"""Warns where a query silently means less than its author expects, because of how its lines have arrived.
 
-In records of other routes that works, so the mistake is easy to make, and it would silence an alert rule.
+A property of a pushed line needs a parser, whereas that of any other record does not. So the mistake is easy to make,
+and it would silence an alert rule. Conversely, only a pushed JSON line is still there as it was written.
 """
 
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import closing
 from itertools import takewhile
 
+from common.protocol.messages import Read
 from common.protocol.search import TREE_CHARACTERS, Search
-from common.query.labels import Label
+from common.query.labels import DEFAULTS, DETECTED_LEVEL, Label
 from common.query.loki import filters
-from common.query.loki.stages import LabelFilter, LineFilter, LogQuery
-from common.query.plan import StagedQuery
-from common.query.tree import And, Not
+from common.query.loki.line import ERROR, ERROR_LABELS
+from common.query.loki.origins import IS_COLLECTED
+from common.query.loki.readings import Asked, PushReading, may_change
+from common.query.loki.stages import (
+    FieldParser,
+    Keep,
+    LabelFilter,
+    LabelFormat,
+    LabelMatcher,
+    LineFormat,
+    LogQuery,
+    PipelineStage,
+    Placeholder,
+    TextParser,
+    names_in,
+)
+from common.query.message import DecodedMessage
+from common.query.tree import And, Condition, Contains, Not, Or
 from facade.logql.metrics.plans import LINE_COUNT
 from facade.logql.source import LogSource
-from facade.logql.translation import IS_PUSHED, Translation
+from facade.logql.translation import IS_PUSHED, either, selected_subject
 
+SAMPLED_LINES = 20
 NEEDS_PARSER = (
-    "Some pushed lines have the wanted values, but not as labels. As in Loki, a selector tests only the labels of a "
-    'stream, and a property of the line needs a parser, as in {app="web"} | json | status="500".'
+    "Some pushed lines have `{}` only inside the line. As in Loki, a selector tests only the labels of a stream, "
+    'and a property of the line needs a parser for its format, as in {{app="web"}} | json | status="500". '
+    "Lines that are pushed with ?labels=fields need none."
 )
+ONLY_MESSAGE = (
+    "Some collected lines were JSON. Sizes, `pattern` and `regexp` read only their message; "
+    'their other properties are labels, as in | json | status="500".'
+)
+NO_ERRORS = "Collected lines were parsed when they were stored, so none of them has an `__error__`."
 
 
-def explain_empty(source: LogSource, query: LogQuery, after: str, before: str) -> None:
-    """Give `source` a warning if the tests before the first parser would find pushed lines by their fields."""
-    leading = takewhile(lambda stage: isinstance(stage, LineFilter | LabelFilter), query.stages)
-    label_filters = tuple(stage for stage in leading if isinstance(stage, LabelFilter))
-    by_labels = Translation(LogQuery(query.selector, label_filters)).query
-    if isinstance(by_labels, StagedQuery) or NEEDS_PARSER in source.hints:
-        return
-    # Count the lines that pass the same tests on their fields, but not on their labels.
-    by_fields = (
-        filters.label_condition(test, lambda name: Label(name).subject) for test in (*query.selector, *label_filters)
-    )
-    search = Search.of_logql(And((IS_PUSHED, *by_fields, Not(by_labels))))
-    if len(search.tree) <= TREE_CHARACTERS:
-        [[lines]] = source.rows(search, after, before, LINE_COUNT)
-        if lines:
-            source.hints.append(NEEDS_PARSER)
+class HintFinder:
+    """Gives a source the warnings about one log query between two ids."""
+
+    def __init__(self, source: LogSource, query: LogQuery, after: str, before: str) -> None:
+        self._source = source
+        self._query = query
+        self._after = after
+        self._before = before
+
+    def check(self, named: Collection[str] = (), *, counts_bytes: bool = False) -> None:
+        """Add the warnings. `named` has the labels that are read after the last stage, as by `by` or `unwrap`."""
+        readings = [reading for reading in dict.fromkeys(self._readings(named)) if _may_be_inside(reading)]
+        self._check_pushed([reading for reading in readings if not reading.stages])
+        self._check_pushed([reading for reading in readings if reading.stages])
+        self._check_collected(counts_bytes=counts_bytes)
+
+    def _readings(self, named: Collection[str]) -> Iterator[PushReading]:
+        """Each label that the query names, at the place where it does so."""
+        stages = self._query.stages
+        yield from (PushReading(Asked.STREAM_LABEL, matcher.label) for matcher in self._query.selector)
+        for index, stage in enumerate(stages):
+            yield from (PushReading.after(stages[:index], Asked.LABEL, name) for name in _read_by(stage))
+        for name in sorted(named):
+            if name != "level" or DETECTED_LEVEL not in named:  # Explore asks for both, and needs only one.
+                yield PushReading.after(stages, Asked.LABEL, name)
+
+    def _check_pushed(self, readings: list[PushReading]) -> None:
+        """Find lines that have one of these labels only as a field, and warn unless the query's parser finds it."""
+        if not readings:
+            return
+        selected = []
+        for matcher in self._query.selector:
+            is_inside = _is_inside(PushReading(Asked.STREAM_LABEL, matcher.label))
+            by_field = filters.label_condition(matcher, lambda name: Label(name).subject)
+            selected.append(Or((self._selected(matcher), And((is_inside, by_field)))))
+        condition = And((IS_PUSHED, Or(tuple(map(_is_inside, readings))), *selected))
+        sample = self._sample(condition, is_likely=bool(readings[0].stages))
+        for reading in readings:
+            having = [message for message in sample if message.satisfies(_is_inside(reading))]
+            # Only the parsers run here, because their time is linear and other stages do not make this label.
+            parsers = tuple(stage for stage in reading.stages if isinstance(stage, FieldParser))
+            parsed = PushReading(reading.asked, reading.label, tuple(dict.fromkeys(parsers)))
+            if having and not any(parsed.of_entry(message.pushed) for message in self._source.paced(having)):
+                self._warn(NEEDS_PARSER.format(reading.label))
+
+    def _check_collected(self, *, counts_bytes: bool) -> None:
+        stages = self._query.stages
+        unformatted = tuple(takewhile(lambda stage: not isinstance(stage, LineFormat), stages))
+        reads_line = TextParser in map(type, unformatted) or (counts_bytes and unformatted == stages)
+        tests = (test for stage in stages if isinstance(stage, LabelFilter) for test in filters.tests_in(stage))
+        matchers = (test for test in tests if isinstance(test, LabelMatcher) and test.label == ERROR)
+        wants_errors = not all(filters.matches(matcher, "") for matcher in matchers)
+        if not reads_line and not wants_errors:
+            return
+        sample = self._sample(And((IS_COLLECTED, *map(self._selected, self._query.selector))), is_likely=True)
+        if reads_line and any(message.json_lines("") for message in self._source.paced(sample)):
+            self._warn(ONLY_MESSAGE)
+        if wants_errors and sample:
+            self._warn(NO_ERRORS)
+
+    def _selected(self, matcher: LabelMatcher) -> Condition:
+        return filters.label_condition(matcher, lambda name: selected_subject(name, self._source.origin))
+
+    def _sample(self, condition: Condition, *, is_likely: bool) -> list[DecodedMessage]:
+        """The first records that meet a condition. If there are likely none, a count shows that from the indexes."""
+        search = Search.of_logql(condition)
+        if len(search.tree) > TREE_CHARACTERS:
+            return []
+        if not is_likely:
+            [[matches]] = self._source.rows(search, self._after, self._before, LINE_COUNT)
+            if not matches:
+                return []
+        request = Read(after=self._after, before=self._before, search=search, limit=SAMPLED_LINES)
+        with closing(self._source.pages(request, SAMPLED_LINES)) as pages:
+            messages = next((page.entries for page in pages if page.entries), ())
+        return [DecodedMessage(message.msg, message.fields, message_id=message.id) for message in messages]
+
+    def _warn(self, hint: str) -> None:
+        if hint not in self._source.hints:
+            self._source.hints.append(hint)
+
+
+def _may_be_inside(reading: PushReading) -> bool:
+    """False for a label that every line has, that a stage makes or removes by name, or that a formatted line gives."""
+    if reading.label in (*DEFAULTS, *ERROR_LABELS) or LineFormat in map(type, reading.stages):
+        return False
+    changing = (stage for stage in reading.stages if may_change(stage, reading.label))
+    return all(isinstance(stage, FieldParser) and not stage.paths for stage in changing)
+
+
+def _is_inside(reading: PushReading) -> Condition:
+    """A pushed record has a field for the label of a reading, but was sent without that label."""
+    field = Label(reading.label).subject
+    return And((Contains(field, ""), Not(Contains(either(field, PushReading(reading.asked, reading.label)), ""))))
+
+
+def _read_by(stage: PipelineStage) -> Iterable[str]:
+    """The labels that a stage reads."""
+    match stage:
+        case LineFormat(template):
+            return [part.label for part in template if isinstance(part, Placeholder) and part.label]
+        case LabelFormat(assignments):
+            templates = ((Placeholder(value),) if isinstance(value, str) else value for _, value in assignments)
+            return [name for template in templates for name in _read_by(LineFormat(template))]
+        case Keep(choices):
+            return names_in(choices)
+    return [test.label for test in filters.tests_in(stage)] if isinstance(stage, LabelFilter) else ()

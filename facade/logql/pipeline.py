@@ -1,7 +1,7 @@
 """Applies the stages of a log query to the lines that its search has found."""
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 
 from common.errors import CostlyQueryError
 from common.protocol.content import Message
@@ -23,7 +23,7 @@ from common.query.loki.stages import (
 from common.query.message import DecodedMessage
 from common.query.sources import COLLECTOR_HOST
 from common.query.text import LAYOUT
-from common.query.tree import Builtin, Subject
+from common.query.tree import Builtin
 from facade.logql.syntax import UnsupportedError
 from facade.logql.translation import MESSAGE_LABELS, WHOLE_LINE, Translation, stored_subject
 
@@ -107,13 +107,11 @@ class StoredLine(LabelledLine):
         return self._message.label(label, origin) or None
 
     def _has(self, line_filter: LineFilter) -> bool:
-        return filters.holds(filters.line_condition(line_filter, Builtin.TEXT), self._searched_texts)
-
-    def _searched_texts(self, _subject: Subject) -> Iterator[str]:
         """Until a line is formatted, line filters also search its fields, as they do on the nodes."""
-        yield self.text
-        if not self._is_formatted:
-            yield from self._message.strings_in_line(self._unsearched)
+        if self._is_formatted:
+            return filters.holds(filters.line_condition(line_filter, Builtin.TEXT), lambda _: (self.text,))
+        message = self._message.with_text(self.text)
+        return message.satisfies(filters.line_condition(line_filter, Builtin.ANY_TEXT, self._unsearched))
 
     def _matches(self, matcher: LabelMatcher, value: str) -> bool:
         return filters.matches(matcher, value)

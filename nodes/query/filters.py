@@ -27,7 +27,7 @@ from common.query.loki import required
 from common.query.loki.readings import Asked, decode_reading
 from common.query.text import LAYOUT, NOTES, composed
 from common.query.tree import Builtin
-from nodes.query import colours, masking, parsing_terms, pruning, sources, substrings
+from nodes.query import colours, json_lines, masking, parsing_terms, pruning, sources, substrings
 from nodes.query.pushed import subjects as pushed_subjects
 from nodes.storage.batch import Batch, spellings_of
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
@@ -98,6 +98,8 @@ class Evaluator:
     def _evaluate_term(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
         if isinstance(term, tree.IsNumber):
             return self._test_numbers(term, wanted)
+        if isinstance(term, tree.Regex) and term.subject is Builtin.JSON_LINE:
+            return self._test_json_lines(term, wanted)
         if self._index:
             if self._fields is self._batch and pruning.all_pass(term, self._index):
                 return wanted
@@ -162,6 +164,16 @@ class Evaluator:
             if not wanted.true_count:
                 return wanted
         return self._test_column(term, pushed_subjects.column(self._fields, label, wanted, self._budget, self.evaluate))
+
+    def _test_json_lines(self, term: tree.Regex, wanted: pa.Array) -> pa.Array:
+        """Spelling a line takes many times as long as looking for words in its stored values, so that comes first."""
+        batch = self._batch.as_stored()
+        wanted = pc.and_(wanted, self.evaluate(required.for_json_line(term, tuple(batch.names())), wanted))
+        if not wanted.true_count:
+            return wanted
+        spelled = json_lines.spellings(batch, wanted, term.pattern, self._budget)
+        matches = pa.chunked_array([rows.filter(self._test_column(term, lines)) for rows, lines in spelled], pa.int64())
+        return pc.inverse_permutation(matches.combine_chunks(), max_index=len(batch) - 1).is_valid()
 
     def _test_numbers(self, term: tree.IsNumber, wanted: pa.Array) -> pa.Array:
         """Whether each message has a field whose value is a JSON number, not a string, in one of a term's spellings."""
@@ -366,7 +378,7 @@ class _TermEffort(enum.IntEnum):
 
 
 def _effort_of(term: tree.Term) -> _TermEffort:
-    if _runs_stages(term):
+    if _runs_stages(term) or term.subject is Builtin.JSON_LINE:
         return _TermEffort.LOGQL_STAGES
     if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
         is_word = isinstance(term, tree.Contains) and not _is_verbatim(term)  # Shapes cannot decide a number.

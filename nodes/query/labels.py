@@ -25,7 +25,7 @@ def column(batch: Batch, label: Label) -> pa.Array:
     if batch.index:
         label = simplified(label, batch.index)
     if label.origin:
-        fields = (_fields_in(batch.index) if batch.index else None) or batch.names()
+        fields = (fields_in(batch.index) if batch.index else None) or batch.names()
         if inputs := label.origin_inputs(fields):
             return _derived_column(batch, label, [*label.sources(fields), *inputs])
     return first_values(len(batch), _source_columns(batch, label))
@@ -33,7 +33,7 @@ def column(batch: Batch, label: Label) -> pa.Array:
 
 def simplified(label: Label, part: PartIndex) -> Label:
     """The label without its `origin`, if that changes no value in a part."""
-    if not label.origin or (fields := _fields_in(part)) is None:
+    if not label.origin or (fields := fields_in(part)) is None:
         return label
     plain = label._replace(origin=Origin.IGNORED)
     if not label.origin_inputs(fields):
@@ -60,7 +60,7 @@ def first_values(length: int, columns: Iterable[pa.Array]) -> pa.Array:
 
 def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
     """The sources that a label needs in a part; None if the part has more names of fields than its index lists."""
-    fields = _fields_in(part)
+    fields = fields_in(part)
     if fields is None and label.name != DETECTED_LEVEL:
         return None
     sources = label.sources(fields or ())
@@ -140,7 +140,7 @@ def _derived_column(batch: Batch, label: Label, subjects: list[Subject]) -> pa.A
     return pa.array(results, pa.string()).dictionary_encode().take(combinations)
 
 
-def _fields_in(part: PartIndex) -> list[str] | None:
+def fields_in(part: PartIndex) -> list[str] | None:
     """The names of all fields of a part; None if its index does not list them all."""
     others = part.entry.overflow_names
     return None if others is None else [*part.entry.fields, *others]

@@ -146,11 +146,14 @@ def _values_everywhere(field: str, part: PartIndex) -> list[str]:
 
 
 @_once_per_part
-def may_pass(term: tree.Term, part: PartIndex) -> bool:
+def may_pass(term: tree.Term, part: PartIndex) -> bool:  # noqa: PLR0911 (one for each kind of subject)
     """False if no message of a part passes a term."""
     subject = term.subject
     if isinstance(term, tree.IsNumber):
         return bool(columns_for(term, part))
+    if subject is Builtin.JSON_LINE:
+        fields = labels.fields_in(part)
+        return fields is None or may_match(loki_required.for_json_line(term, tuple(fields)), part)
     if label := label_of(subject):
         return _may_pass_label(term, label, part)
     if isinstance(subject, str):

@@ -10,7 +10,7 @@ This module imports pyarrow.
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -21,7 +21,7 @@ from common.query.text import composed
 from common.topics import shown_name
 from nodes.storage.index import PartIndex
 from nodes.storage.segments.arrow import levels
-from nodes.storage.segments.arrow.fields import FieldArrays, split
+from nodes.storage.segments.arrow.fields import FieldArrays, escape, offsets, split
 from nodes.storage.segments.index.cubes import lack_fraction
 
 __all__ = [
@@ -31,7 +31,9 @@ __all__ = [
     "RecordChunk",
     "ScanWindow",
     "columns_named",
+    "escape",
     "lack_fraction",
+    "rows_by_code",
     "spellings_of",
 ]
 
@@ -115,6 +117,13 @@ class Batch(ABC):
         used = members.values.indices.filter(is_named).dictionary_encode()
         indices = pc.scatter(used.indices, members.rows.filter(is_named), max_index=len(self) - 1)
         return pa.DictionaryArray.from_arrays(indices, members.values.dictionary.take(used.dictionary))
+
+    def layouts(self, mask: pa.Array) -> Iterator[tuple[pa.Array, dict[str, bool] | None]]:
+        """Group the messages that a mask selects by the names, the order and the types of their fields.
+
+        Yields the indices of each group, and whether each of its fields is a JSON string; None if that is not at hand.
+        """
+        yield pc.indices_nonzero(mask).cast(pa.int64()), None
 
     def shapes(self) -> pa.Array | None:
         """The shapes of the texts, as a dictionary array; None if they are unknown."""
@@ -217,6 +226,15 @@ class JsonBatch(Batch):
         """All fields."""
         return self._members()
 
+    def layouts(self, mask: pa.Array) -> Iterator[tuple[pa.Array, dict[str, bool] | None]]:
+        members = self._members()
+        members = members.filter(mask.take(members.rows))
+        names = members.names.dictionary.to_pylist()
+        codes = pc.add(pc.multiply(members.names.indices, 2), members.is_text.cast(pa.int8())).cast(pa.string())
+        lists = pa.ListArray.from_arrays(offsets(members.rows, len(self)), codes)
+        for rows, layout in rows_by_code(pc.binary_join(lists, " ").dictionary_encode(), mask):
+            yield rows, {names[code // 2]: bool(code % 2) for code in map(int, layout.split())}
+
     def field(self, name: str) -> pa.Array | None:
         """The values of a field; they are kept for the next term."""
         if name not in self._fields:
@@ -242,6 +260,18 @@ class MessageBatch(JsonBatch):
             lambda name: pa.array([getattr(message, name) for message in messages], pa.string()),
             lambda rows: [messages[row] for row in rows],
         )
+
+
+def rows_by_code(column: pa.Array, mask: pa.Array) -> Iterator[tuple[pa.Array, Any]]:
+    """For each value of a dictionary array without nulls: the ascending indices that a mask selects, and the value."""
+    codes = column.indices.filter(mask)
+    order = pc.array_sort_indices(codes)
+    rows = pc.indices_nonzero(mask).cast(pa.int64()).take(order)
+    groups = pc.run_end_encode(codes.take(order))
+    start = 0
+    for end, code in zip(groups.run_ends.to_pylist(), groups.values.to_pylist(), strict=True):
+        yield rows[start:end], column.dictionary[code].as_py()
+        start = end
 
 
 def times_of(message_ids: pa.Array) -> pa.Array:

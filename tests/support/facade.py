@@ -135,6 +135,7 @@ class MemorySystem:
         subscriptions=None,
         destinations=None,
         filters=None,
+        loki_prefer_collector=False,
     ):
         """An HTTP client of a new facade in front of the nodes; for the arguments see `facade.app.create_app`.
 
@@ -156,6 +157,7 @@ class MemorySystem:
                 sink=Sink(self.client, maker or MessageMaker(), filters),
                 topics=config.Config(topics=declared).all_topics,
                 destinations=destinations,
+                loki_prefer_collector=loki_prefer_collector,
             )
         )
 

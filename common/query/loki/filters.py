@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from common.errors import RequestError
 from common.query import quantities, tree
+from common.query.loki.origins import IS_COLLECTED
 from common.query.loki.stages import FilterGroup, LabelFilter, LabelMatcher, LineFilter, NumberFilter
 from common.query.text import composed, folded
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Not, Or, Regex, Subject
@@ -57,6 +58,11 @@ def line_condition(line_filter: LineFilter, subject: Subject, stream_labels: tup
         return EVERYTHING
     search = _regex_search if line_filter.is_regex else _text_search
     condition = _any_of([search(subject, value, stream_labels) for value in line_filter.values])
+    if subject is Builtin.ANY_TEXT and condition != EVERYTHING:
+        # Of a collected record it is known which fields were in its line.
+        in_text = [search(Builtin.TEXT, value, ()) for value in line_filter.values]
+        in_json = [_regex(Builtin.JSON_LINE, expression) for expression in line_expressions(line_filter)]
+        condition = Or((And((Not(IS_COLLECTED), condition)), And((IS_COLLECTED, Or((*in_text, *in_json))))))
     return _negated(condition) if line_filter.is_negated else condition
 
 

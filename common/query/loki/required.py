@@ -10,6 +10,7 @@ import re
 from common.query import words
 from common.query.labels import DEFAULTS, DETECTED_LEVEL, NO_NAME, Label
 from common.query.loki import clocks, filters
+from common.query.loki.json_lines import MESSAGE_NAMES
 from common.query.loki.line import ERROR_LABELS
 from common.query.loki.readings import Asked, PushReading, decode_reading
 from common.query.loki.stages import (
@@ -50,6 +51,22 @@ def for_term(term: Term, label: Label) -> Condition:
 def for_line_filter(line_filter: LineFilter) -> Condition:
     """The same for a record whose line has one of the values of a filter."""
     return _limited(_of_line_filter(line_filter))
+
+
+@functools.lru_cache(maxsize=256)
+def for_json_line(term: Term, fields: tuple[str, ...]) -> Condition:
+    """The same for a collected record whose Builtin.JSON_LINE passes a term, given the fields that it may have."""
+    keys = " ".join((*fields, *MESSAGE_NAMES)).lower()
+
+    def of_words(required: Words | str) -> Condition:
+        if not isinstance(required, str):
+            operands = [of_words(item) for item in required.items]
+            return And(tuple(operands)) if required.needs_all else _any_of(operands)
+        pieces = (_without_escape(required, piece) for piece in _NEVER_ESCAPED.finditer(required))
+        in_values = sorted((word for word in pieces if word not in keys and "u00" not in word), key=len, reverse=True)
+        return And(tuple(Contains(Builtin.ANY_VALUE, word) for word in in_values[:WORDS_OF_TEXT]))
+
+    return _limited(of_words(words.required_by(term)))
 
 
 def _limited(condition: Condition) -> Condition:

@@ -7,7 +7,7 @@ import falcon
 from msgspec import UNSET, Struct
 from msgspec.json import encode
 
-from common import VERSION, durations
+from common import VERSION, durations, ids
 from common.durations import NS_PER_MS
 from common.errors import RequestError
 from common.query.loki.stages import LogQuery
@@ -205,8 +205,13 @@ def _streams(
     is_backward = given.is_backward()
     scanner = LineScanner(source, source.pipeline(tree))
     entries = scanner.first(span.after, span.before, limit, newest_first=is_backward)
-    if not entries:
-        hints.explain_empty(source, tree, span.after, span.before)
+    # A full answer says nothing about the lines beyond its last one, so those are not searched for hints either.
+    after, before = span.after, span.before
+    if len(entries) == limit and is_backward:
+        after = ids.previous(entries[-1].id)
+    elif len(entries) == limit:
+        before = ids.first_id(ids.time_ms(entries[-1].id) + 1)
+    hints.HintFinder(source, tree, after, before).check()
     is_categorized = wants_categories(request)
     data = LokiData(result_type="streams", encoding_flags=[CATEGORIZE] if is_categorized else UNSET, result=[])
     return data, encoding.streams(source.scheduler.paced(entries), is_categorized=is_categorized)

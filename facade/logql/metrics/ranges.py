@@ -53,6 +53,7 @@ _FUNCTIONS: dict[str, str] = {
     "rate": "sum",
     "absent_over_time": "max",  # any result shows that a window has a number
 }
+_OF_BYTES = ("bytes_over_time", "bytes_rate")
 _KINDS = {"": Asked.NUMBER, "seconds": Asked.DURATION, "bytes": Asked.SIZE}  # by the unit of an `unwrap`
 
 
@@ -66,7 +67,7 @@ class RangeFunction:
         self._windows = grid.windows(query.range_ms, query.offset_ms)
         self._pipeline = source.pipeline(query.log)
         self._translation = self._pipeline.translation
-        has_numbers = query.unwrap or query.function in ("bytes_over_time", "bytes_rate")
+        has_numbers = query.unwrap or query.function in _OF_BYTES
         self._function = _FUNCTIONS[query.function] if has_numbers else "count"
         self._parameter = "" if query.quantile is None else repr(query.quantile)
         self._aggregate = functions.aggregates()[self._function](self._parameter)
@@ -85,6 +86,9 @@ class RangeFunction:
             raise RequestError(f"a series has over {SERIES_LABELS} labels; name fewer, such as sum by (host) (…)")
         if ERROR not in series.identity.names:
             self._leave_out_errors()
+        read = {*named, *(grouping.labels if grouping else ()), self._label} - {""}
+        finder = hints.HintFinder(self._source, self._query.log, *self._windows.bounds())
+        finder.check(read, counts_bytes=self._query.function in _OF_BYTES)
         vectors = self._totals(series)
         if self._query.function not in ("rate", "bytes_rate"):
             return vectors
@@ -218,10 +222,8 @@ class RangeFunction:
         starts_ms, length_ms, _ = self._windows
         # A row is: the start of its bucket, the values of the labels, the number, and its weight.
         labels = slice(1, 1 + series.identity.width)
-        is_empty = True
         try:
             for row in self._source.rows(self._translation.search, *self._windows.bounds(), plan, self._pass_on):
-                is_empty = False
                 bucket_ms = row[0]
                 is_in_window = (bucket_ms - starts_ms.start) % starts_ms.step < length_ms
                 if is_in_window:
@@ -230,16 +232,12 @@ class RangeFunction:
         except TableLimitError as error:  # its advice is in the language of tables
             advice = "choose a longer step, a shorter range, or fewer labels, such as sum by (host) (…)"
             raise QuerySizeError(f"the series of {self._query.function} have too many points; {advice}") from error
-        if is_empty:
-            hints.explain_empty(self._source, self._query.log, *self._windows.bounds())
 
     def _samples_of_lines(self, series: "_SeriesLabels") -> Iterator[Sample]:
         """A sample for each line. The lines are counted first, so that too many are refused at once."""
         after, before = self._windows.bounds()
         [[matches]] = self._source.rows(self._translation.search, after, before, plans.LINE_COUNT)
         check_formatted(matches)
-        if not matches:
-            hints.explain_empty(self._source, self._query.log, after, before)
         for message_id, line in LineScanner(self._source, self._pipeline).scan(after, before):
             number = self._number_of(line)
             if number is not None:

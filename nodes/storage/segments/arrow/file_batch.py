@@ -16,7 +16,7 @@ from common.protocol.content import Message
 from common.query.level_fields import is_read
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
-from nodes.storage.batch import Batch
+from nodes.storage.batch import Batch, rows_by_code
 from nodes.storage.index import TEXT_COLUMN, PartIndex
 from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.fields import FieldArrays
@@ -173,6 +173,13 @@ class FileBatch(Batch):
         code = 2 * self._reader.footer.fields.index(name) + 1
         is_text = pc.match_substring(layout.dictionary, bytes([code]))
         return is_text.take(layout.indices) if is_text.false_count else layout.is_valid()
+
+    def layouts(self, mask: pa.Array) -> Iterator[tuple[pa.Array, dict[str, bool] | None]]:
+        """The groups of the column `layout`, which does not name the fields in the overflow."""
+        names = self._reader.footer.fields
+        for rows, layout in rows_by_code(self._stored_column("layout"), mask):
+            has_overflow = any(code // 2 == columns.OVERFLOW for code in layout)
+            yield rows, None if has_overflow else {names[code // 2]: bool(code % 2) for code in layout}
 
     def overflow(self) -> FieldArrays:
         """The fields that have no column in this file."""

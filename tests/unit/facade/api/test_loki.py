@@ -250,12 +250,12 @@ def test_a_pushed_stream_is_one_series_whatever_its_lines_say(http):
         (f"sum(rate({WEB} | status >= 500 [1m]))", True),
         (f'{WEB} |= "failed" | status="500"', True),
         (f'sum(bytes_rate({WEB} | status="500" | decolorize [1m]))', True),
-        (f'{WEB} | status="404"', False),
+        (f'{WEB} | status="404"', True),
         (f'{WEB} |= "other"', False),
         (f'{WEB} | json | status="500"', False),
     ],
 )
-def test_an_answer_that_is_empty_for_lack_of_a_parser_says_so(http, query, has_warning):
+def test_a_query_that_lacks_a_parser_says_so(http, query, has_warning):
     push(http, [(10**9, '{"msg":"failed","status":500}')])
 
     assert has_warning == ("needs a parser" in get(http, "query_range", query=query).text)

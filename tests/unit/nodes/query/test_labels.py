@@ -13,6 +13,7 @@ from common.protocol.messages import Count
 from common.protocol.search import Matcher, Search
 from common.query import dimensions, tree
 from common.query.labels import Label, is_in_line, labels_of
+from common.query.loki.origins import Origin
 from common.query.message import DecodedMessage
 from common.query.plan import StagedQuery, combined
 from common.query.stages.regexp import from_regexp
@@ -27,9 +28,12 @@ from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 START_MS = 497_000 * HOUR_MS
 FIELDS = ["a_b", "a.b", "resource.a-b", "ae\u0301b", "resource.service.name", "service", "app", "job", "level", "log"]
-VALUES = ["web", "Web", "", "error", 200, True]
+FIELDS += ["collector.host", "host", "program", "pod", "k8s.pod.name"]
+VALUES = ["web", "Web", "", "error", 200, True, "unknown_service"]
 LINE, MESSAGE = Label("log", or_text="line"), Label("log", or_text="logfmt")
 LABELS = [*map(Label, ["a_b", "service_name", "detected_level", "app", "never"]), LINE, MESSAGE]
+LABELS += [Label(name, origin=Origin.FALLBACK) for name in ("service_name", "host")]
+LABELS += [Label("host", origin=Origin.PREFERRED), Label("app", "pod", origin=Origin.FALLBACK)]
 
 
 @pytest.mark.parametrize(
@@ -56,6 +60,7 @@ def test_a_line_filter_skips_the_fields_that_describe_the_source(field, expected
 def random_messages(rng, start_ms):
     """Of one shipper: some fields are always set, some often, and the others are too rare for a column."""
     shares = {name: rng.choice([0, 0, 0, 0.2, 0.6, 1]) for name in FIELDS}
+    shares["collector.host"] = rng.choice([0, 0.6, 1, 1])
     values = {name: rng.sample(VALUES, 2) for name in FIELDS}
     for time_ms in range(start_ms, start_ms + 100):
         fields = {name: rng.choice(values[name]) for name in FIELDS if rng.random() < shares[name]}

@@ -1,0 +1,146 @@
+"""Spells a collected JSON line again, so that a line filter sees what the program wrote.
+
+Ingestion stores the message of such a line as the text, and its other members as fields. Those keep their order, after
+the fields of the container runtime and before those of the collector. Any other line is stored whole.
+
+The blanks of a line, and the name and the place of its message, are not stored. So a filter that could tell the usual
+spellings apart is tested on each. `nodes.query.json_lines` fills the same templates for whole columns.
+"""
+
+import functools
+import itertools
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+import re2
+
+from common.formats.colours import without_colours
+from common.query.loki.notes import compact
+from common.query.sources import COLLECTOR_HOST
+from common.query.text import EXTRACTED
+from common.query.tree import compiled
+
+MESSAGE_NAMES = ("msg", "message")
+ARRAY = r'^\[(?:["{\[].*|[-\d.,]*)\]$'  # Ingestion stores an array as a string with its JSON.
+BLANKS = (('":', '": '), (',"', ', "'))  # as Python and most formats of nginx have them
+CHECKED_NAMES = 4  # A text that names so many of the first fields is taken to have given them all.
+
+_ADDED = ("threefold.", "collector.", "log.file.path")  # the starts of names that no program has written
+_OF_JOURNAL = frozenset(("_BOOT_ID", "_HOSTNAME", "_TRANSPORT", "__CURSOR"))
+_OF_SYSLOG = frozenset(("program", "syslog.facility"))
+_OF_ACCESS_LINE = frozenset(("method", "status", "bytes"))
+_PREFIX_ENDS = {"container": r" \| ", "process": r"\]: "}  # Compose and Heroku give these fields without naming them.
+_SYSLOG_START = r"^(?:<\d+>|[A-Z][a-z][a-z] [ \d]?\d |\d{4}-\d\d-\d\d[T ])"
+
+
+class Slot(NamedTuple):
+    """The place of a JSON value in a template: that of a field, or with None that of the text."""
+
+    field: str | None
+
+
+class JsonLayout(NamedTuple):
+    """What the names of a record's fields tell about its line.
+
+    Attributes:
+        members: the fields that may have been members of a JSON line.
+        signs_of_whole: RE2 expressions. A text that matches them all is the whole line, and has given these fields.
+    """
+
+    members: tuple[str, ...] = ()
+    signs_of_whole: tuple[str, ...] = ()
+
+
+class _Number(str):
+    """A number as it was spelled."""
+
+    __slots__ = ()
+
+
+_decode = json.JSONDecoder(parse_float=_Number, parse_int=_Number).decode
+
+
+def spellings(text: str, fields: str, pattern: str) -> list[str]:
+    """The lines besides the text in which a pattern is searched, given the fields as they were sent, as JSON."""
+    values = _decode(fields)
+    layout = layout_of(tuple(values))
+    lines = []
+    plain = without_colours(text)
+    if not all(compiled(sign).search(plain) for sign in layout.signs_of_whole):
+        lines = [
+            "".join(part if isinstance(part, str) else _token(part, text, values) for part in template)
+            for template in templates(layout.members, pattern)
+        ]
+    if not sees_blanks(pattern):
+        return lines
+    objects = [*lines, text] if text.startswith("{") else lines  # An object without a message is stored compactly.
+    for compacted, spaced in BLANKS:
+        objects = [line.replace(compacted, spaced) for line in objects]
+    return lines + objects
+
+
+@functools.lru_cache(maxsize=1_024)
+def layout_of(names: tuple[str, ...]) -> JsonLayout:
+    """The layout of the records with these fields in this order."""
+    if COLLECTOR_HOST not in names or not _OF_JOURNAL.isdisjoint(names):
+        return JsonLayout()
+    names = names[: names.index(COLLECTOR_HOST)]
+    if names[:1] == ("stream",):  # from Docker or CRI
+        names = tuple(itertools.dropwhile(lambda name: name.startswith("attrs."), names[1:]))
+    members = tuple(name for name in names if not name.startswith(_ADDED))
+    if not _OF_SYSLOG.isdisjoint(members):
+        return JsonLayout(members, (_SYSLOG_START,))
+    signs = []
+    for name in [name for name in members if name != "time"][:CHECKED_NAMES]:  # Any line may leave its time as a field.
+        key = re.sub(rf"(?:{EXTRACTED}|_\d)+$", "", name.rpartition(".")[2])
+        alternatives = [rf'{re2.escape(key)}(?:_\w+)?(?:=|"\s*:)']
+        if name in _PREFIX_ENDS:
+            alternatives.append(_PREFIX_ENDS[name])
+        if not _OF_ACCESS_LINE.isdisjoint(members):
+            alternatives.append(r'\] "')
+        signs.append("|".join(alternatives))
+    return JsonLayout(members, tuple(signs))
+
+
+@functools.lru_cache(maxsize=1_024)
+def templates(members: tuple[str, ...], pattern: str) -> list[list[str | Slot]]:
+    """The compact spellings of a line that a pattern may tell apart."""
+    literal = pattern.replace("\\", "")
+    paths: list[tuple[list[str], Slot]] = []
+    for field in members:
+        name = field.removesuffix(EXTRACTED)
+        paths.append(([name] if name in literal else name.split("."), Slot(field)))
+    # The message has a name only for a pattern that quotes one. Otherwise the word "message" would find every line.
+    message = next((name for name in MESSAGE_NAMES if f'{name}"' in literal and name not in members), "")
+    may_span_members = re.search(r"[*+{},]", pattern)
+    places = sorted({0, 1, len(paths)}) if may_span_members else [0]
+    return [list(_object([*paths[:place], ([message], Slot(None)), *paths[place:]])) for place in places]
+
+
+def sees_blanks(pattern: str) -> bool:
+    """True if a pattern may ask for the blanks between the parts of JSON."""
+    return bool(re.search(r"[:,](?:\\? |\\s)", pattern))
+
+
+def _object(members: Sequence[tuple[list[str], Slot]]) -> Iterator[str | Slot]:
+    """The template of an object, given the path of each value."""
+    separator = "{"
+    for (key, is_nested), group in itertools.groupby(members, lambda member: (member[0][0], len(member[0]) > 1)):
+        if is_nested:
+            yield f"{separator}{compact(key)}:"
+            yield from _object([(path[1:], slot) for path, slot in group])
+        else:
+            for _, slot in group:
+                yield from (f"{separator}{compact(key)}:", slot)
+                separator = ","
+        separator = ","
+    yield "}"
+
+
+def _token(slot: Slot, text: str, values: Mapping[str, object]) -> str:
+    value = text if slot.field is None else values[slot.field]
+    if isinstance(value, str) and (isinstance(value, _Number) or (value[:1] == "[" and compiled(ARRAY).search(value))):
+        return value
+    return compact(value)
