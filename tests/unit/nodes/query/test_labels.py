@@ -103,3 +103,28 @@ async def test_nodes_filter_and_group_by_the_labels_that_a_facade_shows(seed, mo
         shown = (DecodedMessage(message.msg, message.fields).values_of(grouped) for message in expected)
         groups = Counter(dimensions.key_of([values.get(grouped)]) for values in shown)
         assert groups == {key: count for summary in reply.summaries for key, count in summary.values}, (search, grouped)
+
+
+@pytest.mark.parametrize("origin", [Origin.FALLBACK, Origin.PREFERRED])
+async def test_an_indexed_segment_knows_the_origin_and_the_line_of_a_collected_record(origin, monkeypatch):
+    monkeypatch.setattr(writer, "RARE", 10)
+    messages = []
+    for number in range(90):
+        own = [{"order.id": 4_700 + number, "host": "vhost"}, {"is_late": True}, {}][number % 3]
+        if number < 3:
+            own["rare"] = 12_345  # It gets no column.
+        fields = own | {"collector.host": "node", "collector.service": "shop"}
+        messages.append(Message(ids.id_at((START_MS + number) * 10**6, 0), "paid", canonical(fields)))
+    sizes = SegmentLimits(segment_rows=100, group_rows=40, indexed_rows=0)
+    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes, clock=lambda: START_MS / 1_000)
+    journal.maintenance.sealing, journal.scan_s = True, math.inf
+    await journal.commit([range_of(messages, after=0)], None)
+    await journal.engine.sealer.seal_all()
+
+    for pattern, count in {'"id": 4703': 1, "late.:true": 30, "2345": 3, "rare": 3, "shop": 0}.items():
+        search = Search.of_logql(tree.Regex(tree.Builtin.JSON_LINE, pattern))
+        assert len((await search_page(journal, "", 100, search=search)).entries) == count, pattern
+    hosts = {"node": 90} if origin is Origin.PREFERRED else {"node": 60, "vhost": 30}
+    for name, counts in {"service_name": {"shop": 90}, "host": hosts}.items():
+        reply = await Scanner(journal).scan(Count(step_ms=ALL_MS, group=(Label.named(name, origin).subject,)))
+        assert dict(reply.summaries[0].values) == {dimensions.key_of([value]): n for value, n in counts.items()}
