@@ -11,7 +11,6 @@ from functools import cached_property
 
 from common.formats import colours
 from common.formats.wrappers import unwrapped
-from common.protocol.spellings import as_sent
 from common.query import sources, tree
 from common.query.labels import Label, is_in_line, label_of, labels_of
 from common.query.levels import level_of
@@ -19,6 +18,7 @@ from common.query.loki import json_lines, notes, origins
 from common.query.loki.origins import Origin
 from common.query.loki.readings import decode_reading
 from common.query.masking import error_of, form_of, with_error
+from common.query.spellings import as_sent
 from common.query.text import LAYOUT, NOTES, FieldValue, as_text, composed, fields_of, folded
 from common.query.tree import (
     Builtin,

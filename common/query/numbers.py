@@ -1,6 +1,6 @@
 """The conditions for words and values that spell a number.
 
-A stored number has one spelling, that of Python. So `19.90` is stored as 19.9; see `common.protocol.spellings`.
+A stored number has one spelling, that of Python. So `19.90` is stored as 19.9; see `common.query.spellings`.
 Strings are never compared by value, because the version "1.10" is not "1.1".
 """
 

@@ -8,7 +8,7 @@ import json
 import re
 import unicodedata
 
-SPELLINGS = "threefold.numbers"  # the field of `common.protocol.spellings`
+SPELLINGS = "threefold.numbers"  # the field of `common.query.spellings`
 LAYOUT, REMAINDER = "threefold.layout", "threefold.remainder"  # the fields of `common.query.loki.notes`
 SERVICE_NOTE, HOST_NOTE = "threefold.service", "threefold.host"  # the fields of `common.query.sources.NOTE_OF`
 SERVICE_NAME_NOTE = "threefold.service_name"  # the same for LogQL's `service_name`, which has another rule

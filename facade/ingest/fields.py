@@ -1,7 +1,7 @@
 """Flattens the fields of records, and encodes them within the limits.
 
 Nested members get names like `kubernetes.pod`, lists become JSON text, and null is left out. A number that a float
-would spell differently stays a number; `common.protocol.spellings` keeps what was sent.
+would spell differently stays a number; `common.query.spellings` keeps what was sent.
 
 Ordinary records are flattened and encoded together, and any step raises ValueError if one of them is not ordinary: if
 it exceeds a limit, or has an invalid name or a value that the fast encoder would spell differently. Such a record is
@@ -25,10 +25,10 @@ import msgspec
 from common.config import Limits
 from common.formats.values import Numeral, merged
 from common.formats.wrappers import as_unicode
-from common.protocol import spellings
 from common.protocol.content import canonical, is_plain_float
 from common.protocol.search import NAME_CHARACTERS
-from common.protocol.spellings import MARK
+from common.query import spellings
+from common.query.spellings import MARK
 from common.query.text import SPELLINGS
 from facade.ingest.turns import SLICE_ITEMS, checkpoint
 

@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 from common.query.arrow import columns, strings
 from common.query.cost import TimeBudget
 from common.query.loki import json_lines
-from common.query.loki.json_lines import JsonLayout, Slot
+from common.query.loki.json_lines import JsonLayout, ValueSlot
 from common.query.message import DecodedMessage
 from common.query.text import SPELLINGS
 from nodes.storage.batch import Batch, escape
@@ -63,11 +63,11 @@ def _of_layout(
     if not is_whole.false_count:
         return
     rows = rows.filter(pc.invert(is_whole))
-    tokens = {Slot(None): _quoted(batch.texts().take(rows))}
+    tokens = {ValueSlot(None): _quoted(batch.texts().take(rows))}
     for name in layout.members:
         if (stored := batch.field(name)) is not None:
             values = stored.take(rows)
-            tokens[Slot(name)] = _quoted(values) if is_text[name] else columns.plain(values)
+            tokens[ValueSlot(name)] = _quoted(values) if is_text[name] else columns.plain(values)
     for template in json_lines.templates(layout.members, pattern):
         parts = (pa.scalar(part, pa.string()) if isinstance(part, str) else tokens[part] for part in template)
         yield rows, pc.binary_join_element_wise(*parts, "")

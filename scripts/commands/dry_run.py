@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from common import config, ids
 from common.errors import RequestError
 from common.formats.values import number
-from common.protocol.spellings import as_sent
 from common.query.dropping import parse_drop
+from common.query.spellings import as_sent
 from common.topics import shown_name, stored_name
 from facade.coding import JSON
 from facade.ingest.filters.topic import Filters

@@ -35,7 +35,7 @@ _PREFIX_ENDS = {"container": r" \| ", "process": r"\]: "}  # Compose and Heroku 
 _SYSLOG_START = r"^(?:<\d+>|[A-Z][a-z][a-z] [ \d]?\d |\d{4}-\d\d-\d\d[T ])"
 
 
-class Slot(NamedTuple):
+class ValueSlot(NamedTuple):
     """The place of a JSON value in a template: that of a field, or with None that of the text."""
 
     field: str | None
@@ -105,18 +105,18 @@ def layout_of(names: tuple[str, ...]) -> JsonLayout:
 
 
 @functools.lru_cache(maxsize=1_024)
-def templates(members: tuple[str, ...], pattern: str) -> list[list[str | Slot]]:
+def templates(members: tuple[str, ...], pattern: str) -> list[list[str | ValueSlot]]:
     """The compact spellings of a line that a pattern may tell apart."""
     literal = pattern.replace("\\", "")
-    paths: list[tuple[list[str], Slot]] = []
+    paths: list[tuple[list[str], ValueSlot]] = []
     for field in members:
         name = field.removesuffix(EXTRACTED)
-        paths.append(([name] if name in literal else name.split("."), Slot(field)))
+        paths.append(([name] if name in literal else name.split("."), ValueSlot(field)))
     # The message has a name only for a pattern that quotes one. Otherwise the word "message" would find every line.
     message = next((name for name in MESSAGE_NAMES if f'{name}"' in literal and name not in members), "")
     may_span_members = re.search(r"[*+{},]", pattern)
     places = sorted({0, 1, len(paths)}) if may_span_members else [0]
-    return [list(_object([*paths[:place], ([message], Slot(None)), *paths[place:]])) for place in places]
+    return [list(_object([*paths[:place], ([message], ValueSlot(None)), *paths[place:]])) for place in places]
 
 
 def sees_blanks(pattern: str) -> bool:
@@ -124,7 +124,7 @@ def sees_blanks(pattern: str) -> bool:
     return bool(re.search(r"[:,](?:\\? |\\s)", pattern))
 
 
-def _object(members: Sequence[tuple[list[str], Slot]]) -> Iterator[str | Slot]:
+def _object(members: Sequence[tuple[list[str], ValueSlot]]) -> Iterator[str | ValueSlot]:
     """The template of an object, given the path of each value."""
     separator = "{"
     for (key, is_nested), group in itertools.groupby(members, lambda member: (member[0][0], len(member[0]) > 1)):
@@ -139,7 +139,7 @@ def _object(members: Sequence[tuple[list[str], Slot]]) -> Iterator[str | Slot]:
     yield "}"
 
 
-def _token(slot: Slot, text: str, values: Mapping[str, object]) -> str:
+def _token(slot: ValueSlot, text: str, values: Mapping[str, object]) -> str:
     value = text if slot.field is None else values[slot.field]
     if isinstance(value, str) and (isinstance(value, _Number) or (value[:1] == "[" and compiled(ARRAY).search(value))):
         return value

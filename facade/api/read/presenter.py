@@ -26,11 +26,11 @@ from common.errors import OverrunError
 from common.formats.wrappers import unwrapped
 from common.protocol.content import Message, canonical
 from common.protocol.search import Search, search_cost, staged_of, stages_of
-from common.protocol.spellings import as_sent
 from common.query.cost import INLINE_WORK, TimeBudget
 from common.query.message import DecodedMessage, Span, merged
 from common.query.message_row import MessageRow
 from common.query.sources import source_of
+from common.query.spellings import as_sent
 from common.query.text import HIDDEN, NOTES, SPELLINGS, fields_of
 from common.query.tree import Builtin, Subject, terms
 from facade.api.schema import Highlights, MessageBody

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.values import unique
 from common.protocol.search import NAME_CHARACTERS
-from common.protocol.spellings import as_sent
+from common.query.spellings import as_sent
 from common.query.text import SPELLINGS
 from facade.ingest.fields import json_of
 from facade.ingest.filters.copies import Copies, places

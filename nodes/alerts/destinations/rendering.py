@@ -17,8 +17,8 @@ from common.formats.colours import without_colours
 from common.protocol.alert_rules import RuleKind
 from common.protocol.content import Message
 from common.protocol.notifications import CAUSE, LINES, PATTERN, Notification, Occasion
-from common.protocol.spellings import as_sent
 from common.query import sources
+from common.query.spellings import as_sent
 from common.topics import shown_name
 from nodes.alerts.destinations import new_kinds
 from nodes.alerts.destinations.content import Contents, NotificationContent, combined

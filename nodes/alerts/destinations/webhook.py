@@ -5,7 +5,7 @@ import msgspec
 from common import ids
 from common.protocol.content import Message
 from common.protocol.notifications import LINES, TEMPLATE
-from common.protocol.spellings import as_sent
+from common.query.spellings import as_sent
 from common.topics import shown_name
 from nodes.alerts.destinations import rendering
 from nodes.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined

@@ -12,7 +12,7 @@ import psutil
 from common import ids
 from common.errors import PeerError
 from common.protocol.admin import Inspect, Report
-from common.protocol.spellings import as_sent
+from common.query.spellings import as_sent
 from common.rpc.client import ask
 from common.topics import shown_name
 from scripts.launcher import processes

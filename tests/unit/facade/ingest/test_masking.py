@@ -12,8 +12,8 @@ from common import config
 from common.cluster.settings import shared_settings
 from common.errors import ConfigError, RequestError
 from common.protocol.identity import Profile
-from common.protocol.spellings import MARK
-from common.protocol.spellings import stored as with_spellings
+from common.query.spellings import MARK
+from common.query.spellings import stored as with_spellings
 from common.topics import FilterSettings
 from facade.ingest.filters.copies import Copies
 from facade.ingest.filters.masking import Masker

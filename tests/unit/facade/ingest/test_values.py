@@ -11,7 +11,7 @@ from common.errors import RequestError
 from common.formats.decoding import text_lines
 from common.formats.values import number
 from common.protocol.content import Message, check_fields
-from common.protocol.spellings import as_sent
+from common.query.spellings import as_sent
 from common.query.text import SPELLINGS
 from facade.ingest.fields import DROPPED, NAMES, REST, json_of
 from facade.ingest.formats import table

@@ -15,11 +15,11 @@ from common.config import Limits
 from common.errors import RequestError
 from common.protocol.content import FIELDS_BYTES, check_fields
 from common.protocol.search import Matcher, condition_of
-from common.protocol.spellings import as_sent
 from common.query.arrow.columns import constant
 from common.query.cost import TimeBudget
 from common.query.loki.readings import Asked, PushReading
 from common.query.message import DecodedMessage
+from common.query.spellings import as_sent
 from facade.ingest.formats import loki
 from facade.ingest.runs import RunReader
 from facade.logql.parser import parse_log
