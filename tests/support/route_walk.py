@@ -56,6 +56,8 @@ _PARAMETERS = {  # what follows the `=`
     "topic": ["audit", "payroll", "default", "undeclared", "audit,payroll", "audit&topic=default", "_erasures", ""],
     "q": [*_QUERIES, 'login | extract "raise <n>"', "login&position=", "salary=*&position=", "salary=*&position=now"],
     "contains": ["raise", "login"],
+    "multiline": ["true"],
+    "labels": ["fields"],
     "field.NAME": ["x"],
     "from": _TIMES,
     "to": _TIMES,
