@@ -12,7 +12,7 @@ from typing import Any
 import click
 from rich.table import Table
 
-from common import config, process
+from common import config, process, set_aside
 from common.cluster.roster import RosterFile
 from common.config import config_option
 from common.errors import FatalError
@@ -141,8 +141,10 @@ def wipe(cluster: Cluster, numbers: tuple[int, ...], yes: bool) -> None:
     whose = f"of logging node {', '.join(map(str, numbers))}" if numbers else "of this cluster"
     if not yes:
         click.confirm(f"Remove every message {whose} in {cluster.folder}?", abort=True)
-    removed = cluster.wipe(numbers)
+    removed = cluster.wipe(numbers, lambda text: output.warnings([text]))
     click.echo(f"removed {len(removed)} file{'' if len(removed) == 1 else 's'}")
+    for folder in set_aside.folders(cluster.folder):
+        click.echo(f"note: the wipe leaves the messages that were set aside in {folder}", err=True)
 
 
 @main.command()

@@ -168,8 +168,10 @@ class Cluster:
         processes.end(victims, psutil.Process.kill)
         return [victim.pid for victim in victims]
 
-    def wipe(self, numbers: Iterable[int]) -> list[Path]:
+    def wipe(self, numbers: Iterable[int], warn: Progress = lambda _text: None) -> list[Path]:
         """Remove the journals of logging nodes, of all nodes if `numbers` is empty; returns the removed files.
+
+        Their erasures are kept for a later restore. `warn` is told if that fails.
 
         Raises:
             FatalError: a node runs, whoever started it, or does not exist; then nothing is removed.
@@ -180,6 +182,9 @@ class Cluster:
             how = f", with SIGTERM to the `threefold serve` of {self.folder}" if self.settings.serve.host else ""
             raise FatalError(f"{', '.join(running)} is running: stop it first{how}")
         names = sorted(journal_name(spec.address) for spec in specs)
+        for name in names:
+            if not backup.keep_erasures(self.folder / name):
+                warn(f"not all erasures of {name} could be kept, so a restore may bring erased messages back")
         if len(specs) == len(self._nodes):
             names += backup.EMBEDDED_FILES  # else the next start would adopt an earlier version's messages
         return [path for name in names for path in backup.remove(self.folder / name)]

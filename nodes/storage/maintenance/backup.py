@@ -8,29 +8,36 @@ All functions block. They raise OSError, sqlite3.Error or StoreError, and FatalE
 """
 
 import contextlib
+import errno
 import os
 import shutil
 import sqlite3
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import NamedTuple
+from typing import Protocol
 
-from common.cluster.ids import NO_ID, ClusterId, are_of_different_families
-from common.errors import StoreError
+import msgspec
+
+from common.cluster.ids import ClusterId, are_of_different_families
+from common.errors import DamagedError, StoreError
 from common.files import flush_folder
 from common.protocol.identity import Certainty
-from nodes.storage.db import checksums, erasure_pages, schema, tables
-from nodes.storage.db.connections import UnusableError, connect_without_room, exclusive, is_full, snapshot
+from nodes.storage.db import schema, tables
+from nodes.storage.db.connections import exclusive, snapshot
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import reserve_of
-from nodes.storage.log import totals
-from nodes.storage.log.verification import MessageCheck
+from nodes.storage.maintenance import contents, kept_erasures
+from nodes.storage.maintenance.contents import LABEL, Gap, Label, check, connected, read_manifest
+from nodes.storage.maintenance.contents import Manifest as Manifest  # noqa: PLC0414 (part of the interface)
+from nodes.storage.maintenance.contents import manifest_of as manifest_of  # noqa: PLC0414
 from nodes.storage.maintenance.migrations import ADOPTED, EMBEDDED
 from nodes.storage.segments import catalog
-from nodes.storage.values import covers
 
 DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot
+PARTIAL = "partial.sqlite"  # the database of a partial backup beside an earlier backup, whose segments it shares
+STAGING = ".restore"  # the suffix of the folder in which a restore prepares a journal
+NO_LABEL = Label()
 EMBEDDED_FILES = (EMBEDDED, EMBEDDED + ADOPTED)  # the names of the database of 0.0.1, which a node adopts at its start
 LATE_SEGMENTS = 8  # This many may be copied inside the read transaction, during which the write-ahead log grows.
 ATTEMPTS = 50  # A copy tries this often to get all listed segments before the node merges or rewrites one of them.
@@ -39,41 +46,36 @@ VERIFIED = "verified"  # In a larger backup, this file has the name of the last 
 SUFFIXES = ("", "-wal", "-shm", ".lock", ".outdated", ".draft", ".segments", ".snapshots")  # of a journal's files
 
 
-class Manifest(NamedTuple):
-    """What a database holds: the name of its cluster, its version vector, its messages, and its local segments by name.
+class PartialError(StoreError):
+    """A backup was saved, but without the files in `gaps`. `manifest` still counts their messages."""
 
-    Archived segments are not part of a snapshot: `archived` is the number of messages that need the bucket.
-    Internal records are in neither number, but `needs_archive` also covers them.
-    """
-
-    cluster: str
-    vector: dict[int, int]
-    messages: int
-    segments: list[str]
-    archived: int = 0
-    cluster_id: ClusterId = NO_ID
-    needs_archive: bool = False
-
-    def includes(self, other: "Manifest") -> bool:
-        """True if this is a later state of the same log."""
-        return covers(self.vector, other.vector) and self.cluster == other.cluster
+    def __init__(self, manifest: Manifest, gaps: list[Gap]) -> None:
+        super().__init__(gaps[0].reason)
+        self.manifest = manifest
+        self.gaps = gaps
 
 
-def manifest_of(database: Path) -> Manifest:
-    """Describe a journal or a snapshot."""
-    with _connected(database) as connection, snapshot(connection):
-        return _manifest(connection)
+class OccupiedError(StoreError):
+    """A folder has a backup that this journal must not replace."""
+
+
+class ArchivedObjects(Protocol):
+    """What a backup needs of the bucket."""
+
+    def lacks(self, name: str) -> bool: ...
+
+    def get(self, name: str) -> bytes | None: ...
 
 
 def cluster_id_of(database: Path) -> ClusterId:
     """The cluster id in a journal or a snapshot of any format."""
-    with _connected(database) as connection:
+    with connected(database) as connection:
         return tables.cluster_id(schema.format_of(connection)[1])
 
 
 def nodes_of(database: Path) -> set[str]:
     """The host:port of the node that held the cluster id of a journal, and of those in its last in-sync set."""
-    with _connected(database) as connection:
+    with connected(database) as connection:
         in_sync = tables.in_sync_set(connection)
         holder = tables.meta(connection).get(tables.HOLDER)
     addresses = {member.address for member in in_sync.members} if in_sync else set()
@@ -96,31 +98,64 @@ def make_cluster_id_provisional(journal: Path) -> None:
 
     It also forgets its in-sync set, by which it could serve alone before it has that cluster's messages.
     """
-    with exclusive(journal), _connected(journal, "rw") as connection:
+    with exclusive(journal), connected(journal, "rw") as connection:
         connection.execute("DELETE FROM meta WHERE name = 'in_sync'")
         tables.set_meta(connection, {tables.CERTAINTY: str(Certainty.PROVISIONAL.value)})
 
 
-def back_up(journal: Path, folder: Path) -> tuple[Manifest, int]:
+def back_up(
+    journal: Path,
+    folder: Path,
+    label: Label = NO_LABEL,
+    *,
+    objects: ArchivedObjects | None = None,
+    finish: Callable[[Path], object] = lambda _draft: None,
+) -> tuple[Manifest, int]:
     """Create or update the backup in a folder, while the journal may be in use.
 
+    `objects` is the bucket, if there is one. `finish` may change the copied database before it is put in place.
+
     Returns: what the backup holds, and the number of segments that were copied.
+
+    Raises:
+        PartialError: all else is saved, and the previous backup is still there.
     """
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     target = folder / DATABASE
+    source, saved = segments_of(journal), Folder(segments_of(target))
     copied: list[str] = []
+    lost: dict[str, str] = {}
 
     def copy_segment(name: str) -> None:
-        if name not in trusted and _copy_segment(journal, target, name):
-            copied.append(name)
+        is_archived = name.startswith(catalog.HISTORY)
+        if is_archived and not label.is_full:
+            if objects and objects.lacks(name):
+                if has_segment(source, name) and not has_segment(saved.path, name):  # It may be the last copy.
+                    saved.write(name, read_segment(source, name))
+                raise DamagedError(f"the object {label.archive_url}/{name} is missing")
+            return
+        saved_name = contents.local_name(name)
+        if saved_name in trusted or has_segment(saved.path, saved_name):
+            return
+        saved.write(saved_name, _content(source, name, objects if is_archived else None))
+        copied.append(name)
 
-    with drafted(target) as draft:
+    with _updating(folder) as draft:
         if target.exists():
-            _check_replaces(manifest_of(journal), manifest_of(target), folder)
+            _check_replaces(manifest_of(journal), folder)
+        require_room(folder, _needed_bytes(journal, saved, is_full=label.is_full))
         trusted, last_verified = _trusted(target)
-        manifest = _copy(journal, draft, copy_segment)
-        _check(draft)
-        _put_in_place(draft, target)
+        _copy(journal, draft, copy_segment, lost)
+        check(draft)
+        gaps = contents.gaps_in(draft, lost)
+        finish(draft)
+        with connected(draft, "rw") as connection:
+            marked = msgspec.structs.replace(label, is_partial=bool(gaps))
+            tables.set_meta(connection, {LABEL: msgspec.json.encode(marked).decode()})
+        manifest = manifest_of(draft)
+        _put_in_place(draft, folder / PARTIAL if gaps and target.exists() else target)
+        if gaps:
+            raise PartialError(manifest, gaps)
+        (folder / PARTIAL).unlink(missing_ok=True)
         _remove_unlisted(target, manifest)
         if last_verified:
             (folder / VERIFIED).touch(mode=0o600)
@@ -129,12 +164,14 @@ def back_up(journal: Path, folder: Path) -> tuple[Manifest, int]:
 
 
 def restore(folder: Path, journal: Path) -> Manifest:
-    """Make a journal from the backup in a folder. The backup is only read."""
+    """Make a journal from the files in a folder as they are. `backups.restore` also sees to the bucket and erasures."""
     journal.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     source = folder / DATABASE
     with drafted(journal) as draft:
-        manifest = _copy(source, draft, lambda name: _copy_segment(source, journal, name))
-        _check(draft)
+        manifest = _copy(
+            source, draft, lambda name: write_segment(journal, name, read_segment(segments_of(source), name))
+        )
+        check(draft)
         install(draft, journal)
     return manifest
 
@@ -153,7 +190,8 @@ def drafted(target: Path) -> Iterator[Path]:
     """Lock a database, and yield an empty private file for its next version. That is removed unless it was renamed."""
     with exclusive(target):
         draft = Path(f"{target}.draft")
-        draft.unlink(missing_ok=True)
+        for suffix in ("", "-wal", "-shm", "-journal"):  # A killed command may have left them.
+            Path(f"{draft}{suffix}").unlink(missing_ok=True)
         draft.touch(mode=0o600)
         try:
             yield draft
@@ -169,7 +207,7 @@ def segment_path(database: Path, name: str) -> Path:
 def write_segment(database: Path, name: str, data: bytes) -> None:
     """Verify a segment, and store it durably beside a database."""
     if Path(name).name != name or not catalog.is_intact(name, data):
-        raise StoreError(f"the segment {name} is damaged")
+        raise DamagedError(f"the segment {name} is damaged")
     Folder(segments_of(database)).write(name, data)
 
 
@@ -183,11 +221,11 @@ def install(draft: Path, journal: Path) -> None:
     if journal.exists():
         if not manifest_of(draft).includes(manifest_of(journal)):
             raise StoreError("the copy lacks records that this journal has")
-        with _connected(journal, "rw") as connection:
+        with connected(journal, "rw") as connection:
             connection.execute("PRAGMA journal_mode = DELETE").fetchone()  # This empties and removes the log.
             old_meta = tables.meta(connection)
-    with _connected(draft, "rw") as connection:
-        connection.execute("DELETE FROM meta WHERE name IN ('journal', 'address', 'in_sync')")
+    with connected(draft, "rw") as connection:
+        connection.execute("DELETE FROM meta WHERE name IN ('journal', 'address', 'in_sync', ?)", (LABEL,))
         if "in_sync" in old_meta:
             tables.set_meta(connection, {"in_sync": old_meta["in_sync"]})
         if tables.HOLDER in old_meta:
@@ -199,10 +237,49 @@ def install(draft: Path, journal: Path) -> None:
     _put_in_place(draft, journal)
 
 
+def keep_erasures(journal: Path) -> bool:
+    """Save the erasures of a closed journal that is about to be removed; False if some may be missing."""
+    reserve_of(journal).unlink(missing_ok=True)  # This makes room on a full disk.
+    try:
+        return kept_erasures.save(journal)
+    except OSError:
+        return False
+
+
+def require_room(folder: Path, needed_bytes: int) -> None:
+    """Raise OSError unless the disk of a folder has some free space. Some network file systems report no size."""
+    usage = shutil.disk_usage(folder)
+    if usage.total and usage.free < needed_bytes:
+        sizes = f"it needs {needed_bytes / 1e6:,.1f} MB, but only {usage.free / 1e6:,.1f} MB are free"
+        raise OSError(errno.ENOSPC, sizes)
+
+
+def read_segment(folder: Path, name: str) -> bytes:
+    """The verified content of a file in a folder of segments. Raises FileNotFoundError or DamagedError."""
+    try:
+        data = (folder / name).read_bytes()
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+        raise DamagedError(f"the segment {folder / name} is damaged: {error.strerror}") from error
+    if not catalog.is_intact(name, data):
+        raise DamagedError(f"the segment {folder / name} is damaged")
+    return data
+
+
+def has_segment(folder: Path, name: str) -> bool:
+    """True if a folder of segments has an intact file of this name."""
+    try:
+        read_segment(folder, name)
+    except (FileNotFoundError, DamagedError):
+        return False
+    return True
+
+
 def remove(journal: Path) -> list[Path]:
     """Remove the files and folders of a closed journal, the database first; return those that existed."""
     databases = dict.fromkeys((journal.resolve(), journal))  # most files lie beside the target of a symbolic link
-    paths = [Path(f"{database}{suffix}") for database in databases for suffix in SUFFIXES]
+    paths = [Path(f"{database}{suffix}") for database in databases for suffix in (*SUFFIXES, STAGING)]
     reserve_of(journal).unlink(missing_ok=True)
     removed = []
     for path in filter(os.path.lexists, paths):
@@ -214,14 +291,63 @@ def remove(journal: Path) -> list[Path]:
     return removed
 
 
-def _check_replaces(new: Manifest, old: Manifest, folder: Path) -> None:
-    """Raise StoreError unless a journal may replace the backup in a folder."""
-    if not new.includes(old):
-        raise StoreError(f"the backup in {folder} has records that this journal lacks, so use another folder")
-    if are_of_different_families(new.cluster_id.family, old.cluster_id.family):
-        raise StoreError(
-            f"the backup in {folder} is of another cluster (id {old.cluster_id.text}), so use another folder"
-        )
+@contextlib.contextmanager
+def _updating(folder: Path) -> Iterator[Path]:
+    """Yield the draft of a backup's next database. A failure before it is put in place removes all new files."""
+    is_new = not folder.exists()
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    target = folder / DATABASE
+    segments = Folder(segments_of(target))
+    with drafted(target) as draft:
+        earlier = set(segments.names())
+        try:
+            yield draft
+        except (StoreError, OSError, sqlite3.Error):
+            if draft.exists():
+                draft.unlink()
+                for name in set(segments.names()) - earlier:
+                    segments.remove(name)
+                if not earlier and not target.exists():
+                    remove(target)
+                if is_new and not any(folder.iterdir()):
+                    folder.rmdir()
+            raise
+
+
+def _content(source: Path, name: str, objects: ArchivedObjects | None) -> bytes:
+    """A verified segment from a node's folder, or else from the bucket."""
+    if not objects or has_segment(source, name):
+        return read_segment(source, name)
+    data = objects.get(name) or b""
+    if not catalog.is_intact(name, data):
+        raise DamagedError(f"the object {name} is {'damaged' if data else 'missing'}")
+    return data
+
+
+def _needed_bytes(journal: Path, saved: Folder, *, is_full: bool) -> int:
+    """The size of a journal's database, and of the segments that its backup does not have yet."""
+    with connected(journal) as connection:
+        query = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
+        database_bytes = int(connection.execute(query).fetchone()[0])
+        sizes = catalog.file_sizes(connection)
+        if is_full:
+            sizes |= catalog.object_sizes(connection)
+    return database_bytes + sum(size for name, size in sizes.items() if not saved.has(contents.local_name(name)))
+
+
+def _check_replaces(new: Manifest, folder: Path) -> None:
+    """Raise OccupiedError unless a journal may replace the backups in a folder."""
+    for database in filter(Path.exists, (folder / DATABASE, folder / PARTIAL)):
+        try:
+            old = manifest_of(database)
+        except (StoreError, sqlite3.Error) as error:
+            raise OccupiedError(f"{database} cannot be read ({error}), so use another folder") from error
+        if not new.includes(old):
+            raise OccupiedError(f"the backup in {folder} has records that this journal lacks, so use another folder")
+        if are_of_different_families(new.cluster_id.family, old.cluster_id.family):
+            raise OccupiedError(
+                f"the backup in {folder} is of another cluster (id {old.cluster_id.text}), so use another folder"
+            )
 
 
 def _trusted(backup: Path) -> tuple[set[str], str]:
@@ -234,7 +360,7 @@ def _trusted(backup: Path) -> tuple[set[str], str]:
     """
     if not backup.exists():
         return set(), ""
-    with _connected(backup) as connection:
+    with connected(backup) as connection:
         sizes = catalog.file_sizes(connection)
     folder = segments_of(backup)
     backed_up_ns = backup.stat().st_mtime_ns
@@ -258,32 +384,41 @@ def _trusted(backup: Path) -> tuple[set[str], str]:
     return trusted, last_verified if trusted else ""
 
 
-def _copy(source: Path, draft: Path, copy_segment: Callable[[str], object]) -> Manifest:
+def _copy(
+    source: Path, draft: Path, copy_segment: Callable[[str], object], lost: dict[str, str] | None = None
+) -> Manifest:
     """Copy one state of a database to `draft`, after `copy_segment` has been called for each segment of that state.
 
     The node may merge segments meanwhile, so this repeats until a snapshot lists only a few that are not copied yet.
+    A backup passes `lost`. Then objects count as segments, and the reason for each unreadable one is noted there.
     """
     copied: set[str] = set()
-    vanished: set[str] = set()
+    suspects: set[str] = set()
 
     def copy_all(names: list[str]) -> bool:
         for name in names:
-            if name in vanished:  # It is still listed, although a node deletes only files that it no longer lists.
-                raise StoreError(f"the segment {segments_of(source) / name} is missing")
             try:
                 copy_segment(name)
-                copied.add(name)
-            except FileNotFoundError:
-                vanished.add(name)
+            except (FileNotFoundError, DamagedError) as error:
+                if name not in suspects:  # The node may just have replaced it. Then the next snapshot does not list it.
+                    suspects.add(name)
+                    continue
+                is_missing = isinstance(error, FileNotFoundError)
+                reason = f"the segment {segments_of(source) / name} is missing" if is_missing else str(error)
+                if lost is None:
+                    raise DamagedError(reason) from error
+                lost[name] = reason
+            copied.add(name)
         return copied.issuperset(names)
 
-    with _connected(source) as connection:
+    with connected(source) as connection:
         for _ in range(ATTEMPTS):
             with snapshot(connection):
-                manifest = _manifest(connection)
-                missing = [name for name in manifest.segments if name not in copied]
+                manifest = read_manifest(connection)
+                listed = manifest.segments if lost is None else [*manifest.segments, *manifest.objects]
+                missing = [name for name in listed if name not in copied]
                 if len(missing) <= LATE_SEGMENTS and copy_all(missing):
-                    with _connected(draft, "rwc") as copy:
+                    with connected(draft, "rwc") as copy:
                         connection.backup(copy)
                         copy.execute("PRAGMA journal_mode = DELETE").fetchone()  # one file, readable on any medium
                     return manifest
@@ -292,65 +427,11 @@ def _copy(source: Path, draft: Path, copy_segment: Callable[[str], object]) -> M
     raise StoreError("the segments change faster than they can be copied")
 
 
-def _copy_segment(source: Path, target: Path, name: str) -> bool:
-    """Copy a segment from one database's folder to another's; False if it was there already."""
-    file = segments_of(target) / name
-    if file.exists() and catalog.is_intact(name, file.read_bytes()):
-        return False
-    write_segment(target, name, (segments_of(source) / name).read_bytes())
-    return True
-
-
 def _remove_unlisted(database: Path, manifest: Manifest) -> None:
     """Remove the segments that were merged, have expired, or were rewritten without their erased messages."""
     folder = Folder(segments_of(database))
-    for name in set(folder.names()).difference(manifest.segments):
+    for name in {*folder.names(), *folder.names(f"{catalog.HISTORY}/")}.difference(manifest.segments):
         folder.remove(name)
-
-
-def _manifest(connection: sqlite3.Connection) -> Manifest:
-    meta = tables.meta(connection)
-    if "damage" in meta:
-        raise StoreError(meta["damage"])
-    vector = tables.vector(connection)
-    segments, archived = list(catalog.file_sizes(connection)), catalog.archived_messages(connection)
-    return Manifest(
-        cluster=meta.get("cluster", ""),
-        vector=vector,
-        messages=totals.message_count(connection),
-        segments=segments,
-        archived=archived - totals.internal_counts(connection)[catalog.Tier.OBJECT],
-        cluster_id=tables.cluster_id(meta),
-        needs_archive=archived > 0,
-    )
-
-
-def _check(database: Path) -> None:
-    """Verify the pages of a database and the checksums of its messages."""
-    with _connected(database) as connection:
-        (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
-        if verdict != "ok":
-            raise StoreError(f"the database is damaged: {verdict.splitlines()[-1]}")
-        check = MessageCheck()
-        try:
-            while checksums.has_checksums(connection) and check.step(connection):  # earlier versions have other columns
-                pass
-            erasure_pages.check(connection)
-        except UnusableError as error:
-            raise StoreError(str(error)) from error
-
-
-def _connected(database: Path, mode: str = "ro") -> contextlib.closing[sqlite3.Connection]:
-    uri = f"{database.resolve().as_uri()}?mode={mode}"
-    connection = sqlite3.connect(uri, uri=True, isolation_level=None)
-    try:
-        connection.execute("PRAGMA schema_version").fetchone()
-    except sqlite3.Error as error:
-        connection.close()
-        if not is_full(error):
-            raise
-        connection = connect_without_room(database)
-    return contextlib.closing(connection)
 
 
 def _put_in_place(draft: Path, target: Path) -> None:

@@ -470,6 +470,12 @@ def file_sizes(connection: sqlite3.Connection) -> dict[str, int]:
     return dict(connection.execute(query)) if schema.columns(connection, "segments") else {}
 
 
+def object_sizes(connection: sqlite3.Connection) -> dict[str, int]:
+    """The size of each archived segment by name."""
+    query = f"SELECT name, size_bytes FROM segments WHERE name GLOB '{HISTORY}/*'"  # noqa: S608 (a constant)
+    return dict(connection.execute(query)) if schema.columns(connection, "segments") else {}
+
+
 def archived_messages(connection: sqlite3.Connection) -> int:
     query = f"SELECT total(messages) FROM segments WHERE name GLOB '{HISTORY}/*'"  # noqa: S608 (a constant)
     return int(connection.execute(query).fetchone()[0]) if schema.columns(connection, "segments") else 0

@@ -1,0 +1,36 @@
+"""The note in a data folder that says when its log was last backed up whole, and where."""
+
+from pathlib import Path
+
+import msgspec
+
+from common.files import write_flushed
+from common.protocol.admin import Since
+
+FILE = "last-backup.json"
+
+
+class LastBackup(msgspec.Struct, frozen=True):
+    """The absolute folder of a backup, and when it began, in milliseconds since 1970."""
+
+    folder: str
+    time_ms: Since
+
+
+def read(data: Path) -> LastBackup | None:
+    """The note in a data folder; None if it has no readable one."""
+    try:
+        return msgspec.json.decode((data / FILE).read_bytes(), type=LastBackup)
+    except (OSError, ValueError, msgspec.DecodeError):
+        return None
+
+
+def write(data: Path, backup: LastBackup) -> None:
+    """Replace the note atomically. Raises OSError."""
+    draft = data / f"{FILE}.new"
+    try:
+        write_flushed(draft, msgspec.json.encode(backup))
+        draft.chmod(0o644)  # The node must read it even if root runs the backups.
+        draft.replace(data / FILE)
+    finally:
+        draft.unlink(missing_ok=True)

@@ -1,0 +1,183 @@
+"""Describes and checks the database of a journal or a backup of any version, without opening it as a journal."""
+
+import contextlib
+import sqlite3
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from common.cluster.ids import NO_ID, ClusterId
+from common.errors import DamagedError, StoreError
+from nodes.storage.db import checksums, erasure_pages, schema, tables
+from nodes.storage.db.connections import (
+    UnusableError,
+    connect_without_room,
+    is_full,
+    snapshot,
+    suspecting_damage,
+)
+from nodes.storage.log import totals
+from nodes.storage.log.verification import MessageCheck
+from nodes.storage.maintenance.damage import integrity
+from nodes.storage.segments import catalog
+from nodes.storage.values import covers
+
+LABEL = "backup_label"  # in the table `meta` of a backup
+
+
+class Label(msgspec.Struct, frozen=True):
+    """What a backup says about itself. Those of earlier versions have the defaults.
+
+    Attributes:
+        time_ms: when it began.
+        archive_url: the bucket of its host.
+        is_full: it has the archived messages as files of its own.
+        is_partial: it lists files that it could not save.
+    """
+
+    time_ms: int = 0
+    archive_url: str = ""
+    is_full: bool = False
+    is_partial: bool = False
+
+
+class Gap(NamedTuple):
+    """A listed file or object that cannot be read: a sentence that says why, and the messages that it holds."""
+
+    reason: str
+    topic: str
+    messages: int
+    first_id: str
+    last_id: str
+
+
+class Manifest(NamedTuple):
+    """What a database holds: the name of its cluster, its version vector, its messages, and its local segments by name.
+
+    Archived segments are not part of a snapshot: `archived` is the number of messages that need the bucket.
+    Internal records are in neither number, but `needs_archive` also covers them. `objects` names those segments.
+    """
+
+    cluster: str
+    vector: dict[int, int]
+    messages: int
+    segments: list[str]
+    archived: int = 0
+    cluster_id: ClusterId = NO_ID
+    needs_archive: bool = False
+    objects: tuple[str, ...] = ()
+
+    def includes(self, other: "Manifest") -> bool:
+        """True if this is a later state of the same log."""
+        return covers(self.vector, other.vector) and self.cluster == other.cluster
+
+
+def manifest_of(database: Path) -> Manifest:
+    """Describe a journal or a snapshot."""
+    with connected(database) as connection, snapshot(connection):
+        return read_manifest(connection)
+
+
+def meta_of(database: Path) -> dict[str, str]:
+    with connected(database) as connection:
+        return tables.meta(connection)
+
+
+def label_of(database: Path) -> Label:
+    try:
+        return msgspec.json.decode(meta_of(database).get(LABEL, "{}"), type=Label)
+    except msgspec.DecodeError as error:
+        raise DamagedError(f"the label of {database} is damaged") from error
+
+
+def sizes_of(database: Path) -> dict[str, int]:
+    """The size of each listed file and object, by name."""
+    with connected(database) as connection:
+        return catalog.file_sizes(connection) | catalog.object_sizes(connection)
+
+
+def gaps_in(database: Path, reasons: Mapping[str, str]) -> list[Gap]:
+    """Describe those of some unreadable files that a database lists; `reasons` has a sentence for each name."""
+    query = "SELECT messages, first_id, last_id FROM segments WHERE name = ?"
+    with connected(database) as connection:
+        return [
+            Gap(reason, catalog.topic_of(name), *row)
+            for name, reason in reasons.items()
+            for row in connection.execute(query, (name,))
+        ]
+
+
+def has_erased_text(database: Path) -> bool:
+    """True if a block or a local file may still have the bytes of an erased message."""
+    conditions = {"unresolved": "is_erased", "segments": f"urgent AND name NOT GLOB '{catalog.HISTORY}/*'"}
+    with connected(database) as connection:
+        return any(
+            connection.execute(f"SELECT 1 FROM {table} WHERE {condition}").fetchone()  # noqa: S608 (constants)
+            for table, condition in conditions.items()
+            if schema.columns(connection, table)
+        )
+
+
+def local_name(name: str) -> str:
+    """The name that an object has as a local file. That of a local file stays as it is."""
+    if not name.startswith(catalog.HISTORY):
+        return name
+    start, _, ending = name.partition("-")
+    _, in_set, run_set = start.partition(catalog.IN_SET)
+    return f"{0:012}{in_set}{run_set}-{ending}"
+
+
+def read_manifest(connection: sqlite3.Connection) -> Manifest:
+    meta = tables.meta(connection)
+    if "damage" in meta:
+        raise DamagedError(meta["damage"])
+    vector = tables.vector(connection)
+    segments, archived = list(catalog.file_sizes(connection)), catalog.archived_messages(connection)
+    return Manifest(
+        cluster=meta.get("cluster", ""),
+        vector=vector,
+        messages=totals.message_count(connection),
+        segments=segments,
+        archived=archived - totals.internal_counts(connection)[catalog.Tier.OBJECT],
+        cluster_id=tables.cluster_id(meta),
+        needs_archive=archived > 0,
+        objects=tuple(catalog.object_sizes(connection)),
+    )
+
+
+def check(database: Path) -> None:
+    """Verify all that a node would verify. Raises DamagedError, or StoreError for the format of a later version."""
+    try:
+        with suspecting_damage(), connected(database) as connection:
+            (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
+            if verdict != "ok":
+                raise DamagedError(f"the database is damaged: {verdict.splitlines()[-1]}")
+            if (version := schema.format_of(connection)[0]) not in schema.FORMATS:
+                raise StoreError(f"the database has format {version}, which needs another version of Threefold")
+            if not checksums.has_checksums(connection):  # Early versions have other columns.
+                return
+            messages = MessageCheck()
+            while messages.step(connection):
+                pass
+            if schema.is_current(connection):
+                integrity.check_structure(connection)
+            else:
+                checksums.check_tables(connection, checksums.SUMMED)
+                erasure_pages.check(connection)
+    except UnusableError as error:
+        raise DamagedError(str(error)) from error
+
+
+def connected(database: Path, mode: str = "ro") -> contextlib.closing[sqlite3.Connection]:
+    uri = f"{database.resolve().as_uri()}?mode={mode}"
+    connection = sqlite3.connect(uri, uri=True, isolation_level=None)
+    try:
+        connection.execute("PRAGMA schema_version").fetchone()
+    except sqlite3.Error as error:
+        connection.close()
+        if not is_full(error):
+            raise
+        connection = connect_without_room(database)
+    return contextlib.closing(connection)

@@ -1,0 +1,145 @@
+"""Erasures that outlive their journal, so that a restore can apply or name them: `erasures/` in the data folder.
+
+Each wiped or replaced journal leaves one file, with a page of erasures in each line. They have ids and keys, no texts.
+"""
+
+import gzip
+import secrets
+import sqlite3
+import zlib
+from collections.abc import Collection, Iterable, Iterator, Sequence, Set
+from pathlib import Path
+from typing import Protocol
+
+import msgspec
+import structlog
+
+from common.batches import batched
+from common.files import flush_folder, write_flushed
+from common.protocol.content import content_bytes
+from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
+from common.protocol.replication import InSyncSet, Record
+from nodes.storage.db import checksums, schema
+from nodes.storage.db.connections import UnusableError, snapshot, suspecting_damage
+from nodes.storage.db.files import segments_of
+from nodes.storage.db.folder import Folder
+from nodes.storage.log.reader import Log
+from nodes.storage.maintenance.contents import connected
+from nodes.storage.segments.store import Segments
+from nodes.storage.values import Range
+from nodes.storage.write import erasures
+
+logger = structlog.get_logger()
+
+FOLDER = "erasures"
+_PAGE = msgspec.json.Decoder(list[Record])
+_LATER_TABLES = {"erased_topics": "id, topic", "erased_keys": "id, key, made_ms, fingerprint"}
+
+
+class ErasureTarget(Protocol):
+    """What `apply` needs of the engine of an open journal."""
+
+    @property
+    def erased(self) -> Set[str]: ...
+
+    async def new_incarnation(self) -> int: ...
+
+    async def commit(self, new: Sequence[Range], in_sync: InSyncSet | None, listed: Collection[int]) -> None: ...
+
+
+def save(journal: Path) -> bool:
+    """Keep the erasures of a closed journal beside it; False if damage may have hidden some. Raises OSError."""
+    if not journal.exists():
+        return True
+    if not journal.stat().st_size:
+        return False
+    content = bytearray()
+    saved_ids = set[str]()
+    is_complete = True
+    try:
+        for page in _pages_in_journal(journal):
+            line = msgspec.json.encode(page)
+            saved_ids.update(erasure.id for erasure in _PAGE.decode(line))  # Decoding rejects a damaged value.
+            content += gzip.compress(line + b"\n", compresslevel=1)
+    except (sqlite3.Error, UnusableError, msgspec.DecodeError):
+        is_complete = False
+    if not content:
+        return is_complete
+
+    earlier = files(journal.parent)
+    folder = journal.parent / FOLDER
+    folder.mkdir(mode=0o700, exist_ok=True)
+    write_flushed(folder / "draft", bytes(content))
+    (folder / "draft").replace(folder / f"{secrets.token_hex(8)}.jsonl.gz")
+    flush_folder(folder)
+    flush_folder(folder.parent)
+    for file in filter(is_intact, earlier):
+        if all(erasure.id in saved_ids for erasure in _in_file(file)):
+            file.unlink()
+    return is_complete
+
+
+def files(data: Path) -> list[Path]:
+    """The files with erasures in a data folder."""
+    return sorted((data / FOLDER).glob("*.jsonl.gz"))
+
+
+def is_intact(file: Path) -> bool:
+    try:
+        return sum(1 for _ in _in_file(file)) > 0
+    except (OSError, EOFError, zlib.error, msgspec.DecodeError):
+        return False
+
+
+def read(data: Path, *, ignoring: Collection[str] = ()) -> Iterator[Record]:
+    """The kept erasures, except for those in the files named in `ignoring`. A damaged file is logged and skipped."""
+    for file in files(data):
+        if not is_intact(file):
+            logger.warning("a record of erasures is damaged, so erased messages may return", path=str(file))
+        elif file.name not in ignoring:
+            yield from _in_file(file)
+
+
+def lacking(engine: ErasureTarget, records: Iterable[Record]) -> Iterator[list[Record]]:
+    """Pages of those erasures that a journal does not have."""
+    new = (erasure for erasure in records if erasure.id not in engine.erased)
+    for page in batched(new, content_bytes, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
+        yield list({erasure.id: erasure for erasure in page}.values())
+
+
+async def apply(engine: ErasureTarget, records: Iterable[Record]) -> None:
+    """Commit the erasures that a journal lacks, as records of a new origin, so that they also reach its peers."""
+    origin = await engine.new_incarnation()
+    sequence = 0
+    for page in lacking(engine, records):
+        numbered = tuple(erasure._replace(sequence=number) for number, erasure in enumerate(page, sequence + 1))
+        await engine.commit([Range(origin, sequence, sequence + len(page), numbered)], None, ())
+        sequence += len(page)
+
+
+def _in_file(file: Path) -> Iterator[Record]:
+    with gzip.open(file) as lines:
+        for line in lines:
+            yield from _PAGE.decode(line)
+
+
+def _pages_in_journal(journal: Path) -> Iterator[list[Record]]:
+    with suspecting_damage(), connected(journal) as connection:
+        if not schema.columns(connection, "erasures"):
+            return
+        for table, columns in _LATER_TABLES.items():  # The journal of an earlier version may lack them.
+            if not schema.columns(connection, table):
+                connection.execute(f"CREATE TEMP TABLE {table} ({columns})")
+        with snapshot(connection):
+            log = Log(connection, Segments(Folder(segments_of(journal))))
+            after = ""
+            while page := erasures.page(log, after):
+                if page[-1].id <= after:
+                    raise UnusableError("the index of the erasures is damaged")
+                yield page
+                after = page[-1].id
+            if checksums.has_checksums(connection):
+                checksums.check_tables(connection, checksums.REMOVING)
+            # The pages were read from an index, which has no checksum.
+            if connection.execute(f"PRAGMA integrity_check({schema.erasure_rows(connection)})").fetchone() != ("ok",):
+                raise UnusableError("the index of the erasures is damaged")
