@@ -48,7 +48,8 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
             for index, reason in batch.refused.items():
                 if isinstance(batch.outcomes[index], KeyConflictError):
                     # The keys are random, so an earlier attempt has stored this same record. It came out differently
-                    # then, for example because its time was still in the future.
+                    # then, for example because its time was still in the future. But another release may have
+                    # numbered the records differently, so the collector reports a possible loss.
                     differing += 1
                 else:
                     reader.reject(earlier_records + index, reason)

@@ -287,8 +287,8 @@ class OpenFile:
 
 
 def _has_times_of_write(status: os.stat_result) -> bool:
-    """A write leaves the access time behind, whereas `touch` sets it, too. A later read may hide the difference."""
-    return status.st_atime_ns < status.st_mtime_ns == status.st_ctime_ns
+    """`touch` makes all three times equal, and a write only two. After a later read, both count as a write."""
+    return status.st_atime_ns != status.st_mtime_ns and status.st_mtime_ns == status.st_ctime_ns
 
 
 def _checksums_of_pieces(prefix: bytes) -> str:

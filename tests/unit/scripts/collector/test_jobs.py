@@ -54,6 +54,13 @@ def overwrite(path, data):
     path.write_bytes(data)
 
 
+def overwrite_and_read(path, data):
+    """As `job > log; mail ops < log`."""
+    path.write_bytes(data)
+    next_tick(path.with_name("tick"))
+    path.read_bytes()
+
+
 def recreate(path, data):
     path.unlink(missing_ok=True)
     path.write_bytes(data)
@@ -112,7 +119,8 @@ def copy_and_truncate(path, name="job.log.1"):
         for write in (overwrite, recreate, replace, rotate_before, rotate_after, compress_after, delay_compress)
         for kind in OUTPUTS
         if (write, kind) != (overwrite, "longer")  # this looks like an append
-    ],
+    ]
+    + [(overwrite_and_read, "one line")],
 )
 def test_each_run_of_several_equal_jobs_is_stored(collect, tmp_path, write, kind):
     names = ("job.log", "job-db.log", "other.log")
