@@ -35,11 +35,11 @@ LEVEL_NAMES = ("level", "log.level", "levelname", "severity")
 _shared = attrgetter("shared")
 
 # The fields that say when a line was written, and to which stream of a container. They are no data by themselves.
-_FRAME = re.compile(r"[@_]?(time(stamp)?|date|ts)|_p", re.IGNORECASE)
+_FRAME = re.compile(r"[@_]?(time(stamp)?|date|ts)|_p|logtag", re.IGNORECASE)
 _STREAMS = ("stdout", "stderr")
 # The fields that only a shipper adds.
 _SHIPPERS_MARK = re.compile(
-    r"source_type|tailed_path|input\.type|agent\.(type|ephemeral_id)|log\.(offset|iostream)|@version"
+    r"source_type|logtag|tailed_path|input\.type|agent\.(type|ephemeral_id)|log\.(offset|iostream)|@version"
     r"|(log\.file|@metadata|docker|kubernetes|k8s)\..*"
 )
 # The fields in which shippers say where they have read a line. Programs use many of these names, too.
@@ -47,7 +47,7 @@ _ORIGIN = re.compile(
     r"[@_]?((file|log|host|container|service|source|app|input|agent)[._]?(name|path|file|type|tag)"
     r"|(host|container|agent)[._](id|ephemeral_id|hostname|version|ip|mac|architecture|containerized|runtime)"
     r"|(log\.file|host\.os|container\.(image|labels)|ecs)\..*|(docker|kubernetes|k8s)([._].*)?|(?<=@)metadata\..*"
-    r"|log\.(offset|iostream|flags)|file|host|container|service|tailed_path"
+    r"|log\.(offset|iostream|flags)|file|host|container|service|(tailed_)?path"
     r"|offset|source|stream|tags?|p|(?<=@)version|app|job|env(ironment)?|time(stamp)?|date|ts)",
     re.IGNORECASE,
 )

@@ -162,11 +162,23 @@ def test_an_event_without_a_text_is_not_a_blank_line(http, data):
         {"msg": "", "file": "plan.pdf", "source_type": "file"},
         {"message": " ", "service": "shop", "job": "backup"},
         {"message": "", "stream": "orders"},
-        {"log": "", "path": "/admin/x"},
+        {"message": "", "path": "/admin/x"},
     ],
 )
 def test_the_fields_of_a_program_are_not_taken_for_those_of_a_shipper(http, event, count):
     assert count == post(http, f"{json.dumps(event)}\n" * count).json["stored"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        {"log": "", "path": "/var/log/shop.log"},
+        {"message": "", "stream": "stdout", "logtag": "F", "file": "0.log"},
+        {"message": "", "@version": "1", "path": "/var/log/shop.log", "host": "web-1"},
+    ],
+)
+def test_a_blank_line_of_fluent_bit_or_logstash_is_skipped(http, line):
+    assert {"stored": 0} == post(http, json.dumps(line)).json
 
 
 def test_a_form_keeps_every_value_of_a_repeated_name(http):
