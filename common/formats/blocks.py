@@ -58,7 +58,8 @@ _ENTRY_POINTS = ("_run_module_as_main", "_bootstrap", "_bootstrap_inner")  # of 
 
 _JAVA_ERROR = lazy_regex(r"(?>(?:[\w$]++\.)+)[\w$]*(?:Exception|Error|Throwable|Failure)[\w$]*(?::|\s*$)")
 _ERROR_NAME = r"(?:Error|Exception)(?: \[\w++\])?: "
-_ERROR = lazy_regex(rf"{_JAVA_ERROR.pattern}|\w*{_ERROR_NAME}")
+_INDENTED_ERROR = lazy_regex(rf" (?:\u2a2f)? \w*{_ERROR_NAME}")  # by Koa, or after the cross of Next.js
+_ERROR = lazy_regex(rf"{_JAVA_ERROR.pattern}|\w*{_ERROR_NAME}|{_INDENTED_ERROR.pattern}")
 _HAS_ERROR = lazy_regex(_ERROR_NAME)
 _FRAME = lazy_regex(
     r"\s+at (?:\S+\(|.*(?:\)|:\d+|:line \d+)(?: \{|,)?\s*$)|at [\w$./<>]+\("
@@ -203,9 +204,8 @@ class Block:
             return may_be_message
 
         if state is BlockState.PYTHON_FRAME:
-            if (
-                self.state is not BlockState.PYTHON_FRAME
-            ):  # causes come first, so only the last traceback reaches the top
+            # Causes come first, so only the last traceback reaches the top.
+            if self.state is not BlockState.PYTHON_FRAME:
                 self._top_function = ""
             elif not self._top_function and (frame := _PYTHON_FRAME.match(line)):
                 self._top_function = frame["function"] or "?"
@@ -248,6 +248,10 @@ class Block:
             return True
         if _PYTHON_START.match(line):
             return False
+        if _INDENTED_ERROR.match(line) and not is_unfinished(self._last_line):
+            is_single_line = self.state is BlockState.BODY and self.stop == self.start + 1
+            if is_single_line or (self.has_stack and _INDENTED_ERROR.match(self.first_line)):
+                return False
         # Validators print the name of each wrong value, and the reason below it.
         is_reason = self.state is BlockState.PYTHON_ERROR and self.held == 1 and line.startswith(("  ", "\t"))
         return is_reason or self.takes_indented
@@ -274,6 +278,13 @@ def starts_trace(line: str) -> bool:
     return bool(_STARTS_TRACE.match(line))
 
 
+def has_detached_frames(lines: list[str]) -> bool:
+    """True if the lines below a log line have a stack trace, which does not simply continue an error in that line."""
+    if not lines or _FRAME.match(lines[0]):
+        return False
+    return any(pattern.match(line) for line in lines for pattern in (*_FRAMES, _PYTHON_FRAME))
+
+
 def may_join(line: str) -> bool:
     """False for a line that neither starts a trace nor continues a plain text."""
     return not line[:1].isalnum() or bool(_MAY_BE_TRACE.match(line) or _SQL_CLAUSE.match(line))
@@ -281,7 +292,8 @@ def may_join(line: str) -> bool:
 
 def is_unfinished(line: str) -> bool:
     """True for a line that ends within an object or a list, or before a value."""
-    return line.rstrip().endswith(("{", "[", "(", ",", ":", ">", "="))
+    is_wrapped_string = line.startswith(("{'", "[{'")) and line.endswith(("'", '"'))  # by Python's pprint
+    return is_wrapped_string or line.rstrip().endswith(("{", "[", "(", ",", ":", ">", "="))
 
 
 def _first_state(line: str, *, takes_indented: bool) -> BlockState:

@@ -16,7 +16,16 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import repeat
 from typing import NamedTuple
 
-from common.formats.blocks import HELD_LINES, Author, Block, BlockState, is_unfinished, may_join, starts_trace
+from common.formats.blocks import (
+    HELD_LINES,
+    Author,
+    Block,
+    BlockState,
+    has_detached_frames,
+    is_unfinished,
+    may_join,
+    starts_trace,
+)
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.plain import SQL
 from common.formats.prefixes import split_prefix
@@ -74,9 +83,7 @@ _LEVELLED = lazy_regex(
     rf"\[?(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|CRITICAL)[\]:\s]|<\d{{1,3}}>|{_DOTNET.pattern}"
 )
 _ERROR_WORD = lazy_regex(r"(?:ERROR|SEVERE|CRITICAL|FATAL)\b")
-_HAS_SIGNS = lazy_regex(
-    rf"{_ERROR_WORD.pattern}|Error|Exception|Traceback|\| |\x1b"
-)  # of an error, a prefix or colours
+_ERROR_PREFIX_OR_COLOUR = lazy_regex(rf"{_ERROR_WORD.pattern}|Error|Exception|Traceback|\| |\x1b")
 _MAY_SHOW_TIME = lazy_regex(r"\d(?::\d|T\d|\d{5})")  # spares most other lines the costly expressions
 # The commonest headers, which are recognised without parsing a time.
 _USUAL_HEADER = lazy_regex(
@@ -284,10 +291,8 @@ class EntryJoiner:
     def _last_block(self) -> Block:
         if not self._blocks:
             self._service, text = _split_service(_start(self._lines[0]))
-            if self._head is _FirstLine.DATED and _LOGFMT.match(
-                text
-            ):  # its message has an end, so no text continues it
-                self._head = _FirstLine.LEVELLED
+            if self._head is _FirstLine.DATED and _LOGFMT.match(text):
+                self._head = _FirstLine.LEVELLED  # its message has an end, so no text continues it
             is_logged = self._head in (_FirstLine.DATED, _FirstLine.LEVELLED)
             self._blocks.append(Block(0, text, takes_indented=is_logged))
         return self._blocks[-1]
@@ -324,7 +329,7 @@ def are_headers(lines: Iterable[str]) -> bool:
 def are_undated_texts(lines: list[str]) -> bool:
     """True if the lines have no times, and none has anything to do with another. False proves nothing."""
     starts = [line[:_START_CHARACTERS] for line in lines]
-    if any(map(may_join, starts)) or _HAS_SIGNS.search("\n".join(starts)):
+    if any(map(may_join, starts)) or _ERROR_PREFIX_OR_COLOUR.search("\n".join(starts)):
         return False
     return not any(map(shows_time, filter(_MAY_SHOW_TIME.search, starts)))
 
@@ -336,11 +341,20 @@ def doubtful_parts(text: str, level_of: LevelOf) -> list[str]:
     such a line has been logged as one message.
     """
     lines = text.split("\n")
-    blocks = list(_blocks_in(lines))
-    if len(blocks) <= 1:
+    texts = [_split_service(_start(line))[1] for line in lines]
+    blocks = list(_blocks_in(texts))
+    if not blocks:
         return [text]
-    severity = _severity(blocks[0], level_of)
+    first = blocks[0]
+    severity = _severity(first, level_of)
     has_stack = any(block.has_stack for block in blocks)
+    if severity < _Severity.WARNING and has_detached_frames(texts[first.start + 1 : first.stop]):
+        # A printed trace may be indented, or lack a title, so that it looks like the rest of the line above it.
+        first.stop = first.start + 1
+        blocks = [first, *_blocks_in(texts, first.stop)]
+        has_stack = True
+    if len(blocks) == 1:
+        return [text]
     if not shows_time(lines[0]) and not (has_stack and severity > _Severity.NONE):
         return [text]
     if severity >= _Severity.WARNING and blocks[1].author in (Author.LOGGER, Author.PRINT):
@@ -380,9 +394,8 @@ def _continues_dotnet(first: str, line: str) -> bool:
     return header_prefix | {"time": ""} == text_prefix | {"time": ""}
 
 
-def _blocks_in(lines: list[str]) -> Iterator[Block]:
-    texts = [_split_service(_start(line))[1] for line in lines]
-    stop = 0
+def _blocks_in(texts: list[str], first_index: int = 0) -> Iterator[Block]:
+    stop = first_index
     for start, text in enumerate(texts):
         if start >= stop and text.strip():
             block = Block(start, text, takes_indented=True)
@@ -438,7 +451,9 @@ class _OpenEntry:
         if author is Author.CRASH:
             return False
         if author is Author.ANYBODY:
-            return is_in_dated_log and self._takes_text(severity)
+            # Without frames, an indented `Error: 0` is only a detail of the line above it.
+            is_detail = len(self.blocks) == 1 and block.first_line.startswith("  ") and starts_trace(block.first_line)
+            return is_detail or (is_in_dated_log and self._takes_text(severity))
         if block.has_own_text and (self._has_stack or author is Author.PRINT):
             return False
         if self._has_stack:  # an entry has one trace, but frameworks put remarks between its frames

@@ -56,6 +56,15 @@ SCENES = {  # the records of an output, with their levels
         (f'[{TIME}] app.ERROR: no {{"exception":"no\n[stacktrace]\n#0 /a.php(12): pay()\n#1 {{main}}\n"}}', "error"),
         (f"{TIME} [71] LOG:  statement: SELECT total\n\tFROM carts", "info"),
     ],
+    "indented": [
+        (INFO, "info"),
+        *[(" \u2a2f TypeError: no\n    at pay (/app/shop.js:2:1)", "error")] * 2,
+        ("INFO polling", "info"),
+        ("  Error: no\n      at pay (/app/shop.js:2:1)", "error"),
+        (f"{INFO}\n  Error: 0\n  Done: 7", "info"),
+        ("INFO polling\n  Error: 0", "info"),
+        (f"{INFO} [\n  Error: no\n      at pay (/app/shop.js:2:1)\n]", "info"),
+    ],
     "printed": [
         (INFO, "info"),
         (NODE, "error"),
@@ -158,6 +167,9 @@ def test_a_drop_takes_only_what_certainly_belongs_to_its_line(system, way):
     dropped = [f"{DEBUG} {{\n  a: 1\n}}", f"{DEBUG} SELECT a\nFROM b", f"{ERROR} noise\n{JAVA}", f"{INFO} noise\nnoise"]
     kept = [f"{DEBUG}\n{CAUGHT}", f"{INFO} path=/healthz\n{JAVA}", f"{DEBUG}\nbackup finished", f"{ERROR}\nnoise"]
     kept += [f"DEBUG:shop:polling\n{CAUGHT}", f"{ERROR} noise\n{SCRIPT}"]
+    kept += [f"{DEBUG}\n{GO}", 'DEBUG polling\n  File "shop.py", line 4, in work\n    pay()']
+    kept += [f"{DEBUG} OSError: no\nbackup finished\nAggregateError\n    at pay (/app/shop.js:2:1)"]
+    dropped += [f"{DEBUG} {NODE}"]
 
     records = stored(http, WAYS[way](lines_of([*dropped, *kept, DEBUG, SCRIPT, DEBUG, "Killed"])))
 
@@ -180,6 +192,7 @@ def test_a_drop_takes_a_message_that_was_logged_as_one_and_all_of_a_service(syst
 def test_a_value_is_masked_in_an_object_of_several_lines(system, way):
     value = {"user": {"id": 7, "token": ["hunter2"]}}
     objects = [f"got {json.dumps(value, indent=2)}", json.dumps(value, indent=1), "{'token': ['a',\n  'hunter2']}"]
+    objects += ["{'token': 'Bearer '\n          'hunter2',\n 'user': 7}", "all:\n 'token': 'a'\n 'token': 'hunter2'"]
     objects += ["settings:\n  token: hunter2", "level=info got={\n  token: {\n    value: 'hunter2'\n  }\n}"]
 
     records = stored(filtering(system, mask_fields=("token",)), WAYS[way](lines_of(objects)))
