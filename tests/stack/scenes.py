@@ -108,8 +108,8 @@ def java_crashes(machine):
 
 
 @scene(
-    Incident("billing", "cannot parse the amount", "Billing main", " more"),
-    Incident("billing", "cannot parse the discount", "Billing main", " more", level="warn"),
+    Incident("billing", "cannot parse the amount", "SEVERE:", " more"),
+    Incident("billing", "cannot parse the discount", "WARNING:", " more", level="warn"),
     Incident("billing", "cannot parse the due date", 'Exception in thread "reminders"', " more"),
 )
 def java_logs_exceptions_and_loses_a_thread(machine):
