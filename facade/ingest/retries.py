@@ -110,6 +110,18 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
     return same_record(retry, stored)
 
 
+def same_lines(retry: Message, stored: Message | None, limits: Limits) -> Message | None:
+    """Like `same_document` for a record of the collector, but one with another text gets another key.
+
+    Its key is its number in its request. If another release has joined the lines differently, that number has meant
+    other lines. These may not be stored yet, and a duplicate does less harm than a loss.
+    """
+    same = same_document(retry, stored, limits)
+    if not same and stored and stored.msg != retry.msg:
+        return retry._replace(key=f"{retry.key}~2")
+    return same
+
+
 def same_text(retry: Message, stored: Message | None) -> Message:
     """Give a retry the stored fields, so that only texts are compared. In 0.0.2, `/facade` stored no fields."""
     return retry._replace(fields=stored.fields if stored else "")

@@ -364,7 +364,8 @@ class Upload:
         if all(isinstance(outcome, ServiceError) for outcome in outcomes):
             self._has_failed = True
         # A refused message may be the retry of one that is stored with other bytes.
-        reconcile = partial(retries.same_document, limits=self._maker.limits) if self._options.reads_lines else None
+        compare = retries.same_lines if self._options.is_divided else retries.same_document
+        reconcile = partial(compare, limits=self._maker.limits) if self._options.reads_lines else None
         return [
             self._after_refusal(message, outcome, reconcile) if isinstance(outcome, RequestError) else outcome
             for message, outcome in zip(chunk, outcomes, strict=True)

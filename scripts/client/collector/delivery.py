@@ -162,11 +162,7 @@ class Delivery:
                     f"a server rejected {result['rejected']} of the records of {origin}: {result['message']}"
                 )
         if differing := answer.get("differing"):
-            # A key is the number of a record in its request, so it may mean other lines to another release.
-            self._reports.doubt(
-                f"an earlier attempt has stored {differing} records in another form, which is kept; "
-                "if the server was upgraded meanwhile, some lines may be missing or stored twice"
-            )
+            self._reports.warn(f"an earlier attempt has stored {differing} records in another form, which is kept")
         if self._may_be_stored and answer["stored"] and self._now() - pending["at"] > KEYS_S:
             self._reports.doubt(f"{answer['stored']} records may be stored twice: their request has outlived its key")
 

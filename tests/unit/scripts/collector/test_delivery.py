@@ -316,11 +316,10 @@ def test_a_late_request_is_a_doubt_only_if_it_may_have_stored_records_twice(may_
     assert is_doubt != reports.is_drained()
 
 
-def test_smaller_requests_are_only_printed_but_differing_records_are_a_stored_warning(capsys):
+def test_smaller_requests_and_differing_records_are_printed_but_not_stored(capsys):
     delivery, reports = delivery_of(EndlessSource("a"))
     delivery.step(failing(RefusedError(413, "too large")))
     assert "smaller" in capsys.readouterr().err
-    assert reports.is_drained()
     delivery.step(lambda *_: {"chunks": [{}], "stored": 0, "differing": 7})
     assert "7 records" in capsys.readouterr().err
-    assert not reports.is_drained()
+    assert reports.is_drained()
