@@ -18,7 +18,7 @@ RULES = {
     "new-errors": ("docs/alerts.md", "new-errors"),
 }
 # Options that shorten the wait for a rule with such an option. A sliding window also cannot cut a burst in two.
-FASTER = {"--cooldown": ["--cooldown", "1s"], "--absent": ["--absent", "15s"], "--window": ["--every", "5s"]}
+FASTER = {"--cooldown": ["--cooldown", "1s"], "--absent": ["--absent", "15s"], "--window": ["--every", "20s"]}
 
 
 def rule(name):

@@ -43,6 +43,16 @@ def get(stack, path, **parameters):
     return response.json()
 
 
+def get_all(stack, name, **parameters):
+    """The messages or counts of all pages. On a busy machine, even a short page may end early."""
+    while True:
+        page = get(stack, f"/v1/{name}", **parameters)
+        yield from page[name]
+        if page["next"] is None:
+            return
+        parameters["after"] = page["next"]
+
+
 def logql_lines(stack, query):
     streams = get(stack, "/loki/api/v1/query_range", query=query, limit=1_000)["data"]["result"]
     return [entry[1] for stream in streams for entry in stream["values"]]
@@ -59,9 +69,9 @@ def logql_counts(stack, query, *labels):
 
 @each_way
 def test_http(stack, way):
-    assert_are_the_errors(message["msg"] for message in get(stack, "/v1/messages", q=errors(way))["messages"])
-    [step] = get(stack, "/v1/counts", q=errors(way), step="all", group="@service,@host")["counts"]
-    assert ROWS == sorted([*group["values"], group["messages"]] for group in step["groups"])
+    assert_are_the_errors(message["msg"] for message in get_all(stack, "messages", q=errors(way)))
+    steps = get_all(stack, "counts", q=errors(way), step="all", by="@service")
+    assert BY_SERVICE == sum((Counter(step["by"]) for step in steps), Counter())
     assert ROWS == get(stack, "/v1/table", q=f"{errors(way)} {TABLE}")["rows"]
 
 

@@ -18,22 +18,24 @@ def lines_of(*texts):
     return [line.rstrip() for text in texts for line in text.splitlines() if line.strip()]
 
 
-@pytest.mark.parametrize("way", JOINING_WAYS)
 @pytest.mark.parametrize("incident", INCIDENTS, ids=str)
-def test_an_incident_is_one_record_and_an_error_is_reported(stack, incident, way):
-    """An exception is one whole record with the right level, also behind the manual's drops and masks."""
-    query = f'way={way} @service={incident.service} "{incident.text}"'
-    [record] = stack.client.read(query)
-    lines = lines_of(record.text)
-    assert incident.begins in lines[0], record.text
-    assert incident.ends in lines[-1], record.text
-
+def test_an_incident_is_one_record_and_an_error_is_reported(stack, incident):
+    """An exception is one whole record with the right level in every way, also behind the manual's drops and masks."""
+    query = f'"{incident.text}" @service={incident.service} -way=loki-lines*'
     level = "level>=error" if incident in ERRORS else f"level={incident.level}"
-    assert [record.text] == stack.texts(f"{query} {level}")
-    if incident in ERRORS:
-        [notification] = stack.wait_for(rule_for(incident), way=way)
-        assert [record.id] == notification["ids"]
-        assert incident.begins in notification["lines"][0]["msg"]
+    once_each = dict.fromkeys(JOINING_WAYS, 1)
+    records = list(stack.client.read(query))
+    assert once_each == Counter(record.fields["way"] for record in records)
+    assert once_each == dict(stack.rows(f"{query} {level} | stats count() by way"))
+
+    for record in records:
+        way, lines = record.fields["way"], lines_of(record.text)
+        assert incident.begins in lines[0], f"{way}: {record.text}"
+        assert incident.ends in lines[-1], f"{way}: {record.text}"
+        if incident in ERRORS:
+            [notification] = stack.wait_for(rule_for(incident), way=way)
+            assert [record.id] == notification["ids"]
+            assert incident.begins in notification["lines"][0]["msg"]
 
 
 @pytest.mark.parametrize("way", JOINING_WAYS)
