@@ -149,7 +149,7 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         ),
     ] = LOKI_LABELS
     loki_prefer_collector: Annotated[
-        bool, Meta(description="in Loki's API, the collector's host, file and pod win over a line's own fields")
+        bool, Meta(description="in Loki's API, the collector's labels win over a line's fields, and JSON stays JSON")
     ] = False
     attempt_timeout_s: Annotated[
         Seconds, Meta(description="seconds after which a silent node is left for the next one; longer for a batch")

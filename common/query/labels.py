@@ -22,7 +22,9 @@ DETECTED_LEVEL = "detected_level"
 DEFAULTS = {SERVICE_NAME: UNKNOWN_SERVICE, DETECTED_LEVEL: "unknown"}
 
 _OF_TEXT = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.JSON_LINE)
-_SUBJECT = re.compile(rf"{LABEL_MARK}({'|'.join(Origin)})(|line|json|logfmt):(\w*):([^\0]*)\0?(.*)", re.DOTALL)
+_SUBJECT = re.compile(
+    rf"{LABEL_MARK}({'|'.join(Origin)})(|line|json|logfmt|rebuilt|error):(\w*):([^\0]*)\0?(.*)", re.DOTALL
+)
 
 
 class Label(NamedTuple):
@@ -31,7 +33,8 @@ class Label(NamedTuple):
     Attributes:
         or_label: the name of a stored label that stands in for an absent value.
         or_text: the last fallback. "line" is the whole text. "json" is the message inside the text if that is a JSON
-            object, and else the whole text. "logfmt" does the same for any wrapper.
+            object, and else the whole text. "logfmt" does the same for any wrapper. "rebuilt" is the line of
+            `common.query.loki.json_lines`, and "error" is the `__error__` that `| json` gives a collected line.
         reading: what a record from Loki's push route has instead; see `common.query.loki.readings`.
         origin: how `name` and `or_label` use what is known about the origin of any other record.
     """
@@ -57,6 +60,10 @@ class Label(NamedTuple):
     def wrapper_start(self) -> str | None:
         """`or_text` unwraps only the texts with this prefix; None if it never unwraps."""
         return {"json": "{", "logfmt": ""}.get(self.or_text)
+
+    @property
+    def reads_rebuilt_line(self) -> bool:
+        return self.or_text in ("rebuilt", "error")
 
     @property
     def default(self) -> str | None:

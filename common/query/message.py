@@ -15,6 +15,7 @@ from common.query import sources, tree
 from common.query.labels import Label, is_in_line, label_of, labels_of
 from common.query.levels import level_of
 from common.query.loki import json_lines, notes, origins
+from common.query.loki.line import JSON_ERROR
 from common.query.loki.origins import Origin
 from common.query.loki.readings import decode_reading
 from common.query.masking import error_of, form_of, with_error
@@ -95,8 +96,20 @@ class DecodedMessage:
             return []
         return json_lines.spellings(self._text, as_sent(self._encoded_fields), pattern)
 
+    @cached_property
+    def rebuilt_line(self) -> str:
+        """The text; but if that is the message of a collected JSON line, the usual spelling of that line."""
+        if sources.COLLECTOR_HOST not in self.fields:
+            return self._text
+        return json_lines.rebuilt(self._text, as_sent(self._encoded_fields))
+
+    @property
+    def json_error(self) -> str:
+        """The `__error__` of a collected line that is no JSON object; otherwise ""."""
+        return JSON_ERROR if sources.COLLECTOR_HOST in self.fields and not self.rebuilt_line.startswith("{") else ""
+
     def with_text(self, text: str) -> "DecodedMessage":
-        return self if text == self._text else DecodedMessage(text, self._encoded_fields, self._topic, self.id)
+        return DecodedMessage(text, self._encoded_fields, self._topic, self.id)
 
     def has_object(self, path: str) -> bool:
         """True if some fields are the members of an object, as `user.id` is of `user`."""
@@ -276,6 +289,8 @@ class DecodedMessage:
     def _label_value(self, label: Label) -> str | None:
         if label.reading and LAYOUT in self.fields:  # The message was pushed through Loki's API.
             return decode_reading(label.reading).of_entry(self.pushed)
+        if label.reads_rebuilt_line:
+            return self.json_error if label.or_text == "error" else self.rebuilt_line
         value = self.label(label.name, label.origin) or self.label(label.or_label, label.origin)
         if value or not label.or_text:
             return value

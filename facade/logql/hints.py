@@ -6,14 +6,15 @@ and it would silence an alert rule. Conversely, only a pushed JSON line is still
 
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import closing
+from functools import cached_property
 from itertools import takewhile
 
 from common.protocol.messages import Read
 from common.protocol.search import TREE_CHARACTERS, Search
 from common.query.labels import DEFAULTS, DETECTED_LEVEL, Label
 from common.query.loki import filters
-from common.query.loki.line import ERROR, ERROR_LABELS
-from common.query.loki.origins import IS_COLLECTED
+from common.query.loki.line import ERROR, ERROR_LABELS, JSON_ERROR
+from common.query.loki.origins import IS_COLLECTED, Origin
 from common.query.loki.readings import Asked, PushReading, may_change
 from common.query.loki.stages import (
     FieldParser,
@@ -44,7 +45,18 @@ ONLY_MESSAGE = (
     "Some collected lines were JSON. Sizes, `pattern` and `regexp` read only their message; "
     'their other properties are labels, as in | json | status="500".'
 )
-NO_ERRORS = "Collected lines were parsed when they were stored, so none of them has an `__error__`."
+REBUILT = (
+    "Some collected lines were JSON. Sizes, `pattern` and `regexp` read them as a log query shows them: "
+    "without blanks and without their time, and with the message as `msg`."
+)
+NOT_JSON = (
+    "The filter on `__error__` leaves out collected lines that are not JSON, or have only a message and a time. "
+    'Their fields need no parser, as in {service_name="nginx"} | status="500".'
+)
+NO_ERRORS = (
+    "Collected lines were parsed when they were stored. Only `| json` gives them an `__error__`, "
+    "and only with the setting loki_prefer_collector."
+)
 
 
 class HintFinder:
@@ -61,7 +73,8 @@ class HintFinder:
         readings = [reading for reading in dict.fromkeys(self._readings(named)) if _may_be_inside(reading)]
         self._check_pushed([reading for reading in readings if not reading.stages])
         self._check_pushed([reading for reading in readings if reading.stages])
-        self._check_collected(counts_bytes=counts_bytes)
+        self._check_collected_line(counts_bytes=counts_bytes)
+        self._check_collected_errors()
 
     def _readings(self, named: Collection[str]) -> Iterator[PushReading]:
         """Each label that the query names, at the place where it does so."""
@@ -92,20 +105,30 @@ class HintFinder:
             if having and not any(parsed.of_entry(message.pushed) for message in self._source.paced(having)):
                 self._warn(NEEDS_PARSER.format(reading.label))
 
-    def _check_collected(self, *, counts_bytes: bool) -> None:
+    def _check_collected_line(self, *, counts_bytes: bool) -> None:
         stages = self._query.stages
         unformatted = tuple(takewhile(lambda stage: not isinstance(stage, LineFormat), stages))
         reads_line = TextParser in map(type, unformatted) or (counts_bytes and unformatted == stages)
+        if reads_line and any(message.json_lines("") for message in self._source.paced(self._collected)):
+            self._warn(REBUILT if self._source.origin is Origin.PREFERRED else ONLY_MESSAGE)
+
+    def _check_collected_errors(self) -> None:
+        stages = self._query.stages
         tests = (test for stage in stages if isinstance(stage, LabelFilter) for test in filters.tests_in(stage))
-        matchers = (test for test in tests if isinstance(test, LabelMatcher) and test.label == ERROR)
-        wants_errors = not all(filters.matches(matcher, "") for matcher in matchers)
-        if not reads_line and not wants_errors:
-            return
-        sample = self._sample(And((IS_COLLECTED, *map(self._selected, self._query.selector))), is_likely=True)
-        if reads_line and any(message.json_lines("") for message in self._source.paced(sample)):
-            self._warn(ONLY_MESSAGE)
-        if wants_errors and sample:
+        matchers = [test for test in tests if isinstance(test, LabelMatcher) and test.label == ERROR]
+        parses_json = any(isinstance(stage, FieldParser) and stage.kind == "json" for stage in stages)
+        if parses_json and self._source.origin is Origin.PREFERRED:
+            drops_errors = not all(filters.matches(matcher, JSON_ERROR) for matcher in matchers)
+            sample = self._collected if drops_errors else []
+            if sample and all(message.json_error for message in self._source.paced(sample)):
+                self._warn(NOT_JSON)
+        elif not all(filters.matches(matcher, "") for matcher in matchers) and self._collected:
             self._warn(NO_ERRORS)
+
+    @cached_property
+    def _collected(self) -> list[DecodedMessage]:
+        """The first collected lines of the selector."""
+        return self._sample(And((IS_COLLECTED, *map(self._selected, self._query.selector))), is_likely=True)
 
     def _selected(self, matcher: LabelMatcher) -> Condition:
         return filters.label_condition(matcher, lambda name: selected_subject(name, self._source.origin))

@@ -7,7 +7,7 @@ from common.errors import CostlyQueryError
 from common.protocol.content import Message
 from common.query.labels import label_name
 from common.query.loki import extraction, filters
-from common.query.loki.line import ERROR_LABELS, LabelledLine
+from common.query.loki.line import ERROR, ERROR_LABELS, LabelledLine
 from common.query.loki.origins import COLLECTED, DERIVED_LABELS, Origin
 from common.query.loki.stages import (
     SAME_LINE,
@@ -83,7 +83,9 @@ class StoredLine(LabelledLine):
     def __init__(self, text: str, message: DecodedMessage, stream_labels: set[str], translation: Translation) -> None:
         labels = {name: value for name, value in message.labels.items() if name not in ERROR_LABELS}
         labels |= {name: value for name in sorted(DERIVED_LABELS) if (value := message.label(name, translation.origin))}
-        super().__init__(text, {}, labels)
+        self._is_rebuilt = translation.origin is Origin.PREFERRED
+        self._first_text = message.rebuilt_line if self._is_rebuilt else text
+        super().__init__(self._first_text, {}, labels)
         if COLLECTOR_HOST in message.fields:
             stream_labels = stream_labels.union(COLLECTED)
         self.stream = stream_labels & labels.keys()
@@ -110,7 +112,7 @@ class StoredLine(LabelledLine):
         """Until a line is formatted, line filters also search its fields, as they do on the nodes."""
         if self._is_formatted:
             return filters.holds(filters.line_condition(line_filter, Builtin.TEXT), lambda _: (self.text,))
-        message = self._message.with_text(self.text)
+        message = self._message if self.text == self._first_text else self._message.with_text(self.text)
         return message.satisfies(filters.line_condition(line_filter, Builtin.ANY_TEXT, self._unsearched))
 
     def _matches(self, matcher: LabelMatcher, value: str) -> bool:
@@ -121,6 +123,8 @@ class StoredLine(LabelledLine):
 
     def _parse_fields(self, parser: FieldParser) -> None:
         self._parsers.add(parser.kind)
+        if parser.kind == "json" and self._is_rebuilt:
+            self._set(ERROR, self._message.json_error)
         for label, path in parser.paths:
             field = ".".join(path)
             if label_name(field) not in self._message.labels and self._message.has_object(field):

@@ -18,7 +18,7 @@ from common.formats.wrappers import TEXT_NAMES
 from common.protocol.search import TREE_CHARACTERS, Search
 from common.query.labels import NO_NAME, Label, extracted_name, label_name, label_of, may_read_text
 from common.query.loki import extraction, filters
-from common.query.loki.line import ERROR_LABELS
+from common.query.loki.line import ERROR, ERROR_LABELS
 from common.query.loki.origins import COLLECTED, Origin
 from common.query.loki.readings import Asked, PushReading
 from common.query.loki.stages import (
@@ -52,6 +52,8 @@ MESSAGE_LABELS = frozenset(("message", "msg", "log"))  # After a parser, the tex
 _OTHER_TEXT_LABELS = frozenset(map(label_name, TEXT_NAMES)) - MESSAGE_LABELS  # such as `event`; also ordinary fields
 # No field has this label. Unlike Builtin.TEXT, it gives an Extract the line with its wrapper.
 WHOLE_LINE = Label("whole line", or_text="line").subject
+_REBUILT_LINE = Label("whole line", or_text="rebuilt").subject
+_JSON_ERROR = Label(NO_NAME, or_text="error").subject
 NO_LABEL = Label(NO_NAME).subject
 IS_PUSHED = Contains(LAYOUT, "")
 
@@ -76,6 +78,11 @@ def stored_subject(label: str, parsers: set[str], origin: Origin = Origin.IGNORE
     if "json" in parsers and label in MESSAGE_LABELS:
         return Label(label, or_text="line" if label == "log" else "json").subject  # Docker's `log` is a whole line
     return Label.named(label, origin).subject
+
+
+def whole_line(origin: Origin) -> str:
+    """The subject of the line that no stage has changed."""
+    return _REBUILT_LINE if origin is Origin.PREFERRED else WHOLE_LINE
 
 
 def either(stored: str, pushed: PushReading) -> str:
@@ -148,7 +155,7 @@ class Translation:
         """The same for the line."""
         if isinstance(self._line, Derived):
             return None
-        stored = self._line if isinstance(self._line, str) else WHOLE_LINE
+        stored = self._line if isinstance(self._line, str) else whole_line(self.origin)
         return either(stored, PushReading.after(self._all_stages, Asked.LINE))
 
     def key(self, label: str, *, of_pushed: bool, of_others: bool, origin: Origin | None = None) -> str | None:
@@ -305,6 +312,8 @@ class Translation:
                 f"{reason}; write | {parser.kind} | {self._remover} …",
             )
         self._parsers.add(parser.kind)
+        if parser.kind == "json" and self.origin is Origin.PREFERRED:
+            self._sources[ERROR] = _JSON_ERROR
         for label, path in parser.paths:
             subject = stored_subject(label_name(".".join(path)), self._parsers)
             self._sources[label] = Derived.FORMATTED if self._is_extracted(subject) else subject
@@ -318,7 +327,7 @@ class Translation:
 
     def _extract(self, parser: TextParser) -> None:
         """On the nodes, a stage overwrites the subjects of its labels in the lines that fit it."""
-        line = self._line if isinstance(self._line, str) else WHOLE_LINE
+        line = self._line if isinstance(self._line, str) else whole_line(self.origin)
         stage = extraction.stage_of(parser, either(line, PushReading(Asked.NOTHING)))
         self._named += stage.names
         if isinstance(self._line, Derived) or len(self._stages) == SEARCH_STAGES:
@@ -376,7 +385,7 @@ class Translation:
             case (Placeholder(str(label)),):
                 return self.source(label)
             case (Placeholder(None),):
-                return WHOLE_LINE if self._line is Builtin.TEXT else self._line
+                return whole_line(self.origin) if self._line is Builtin.TEXT else self._line
         return Derived.FORMATTED
 
     def _drop(self, choices: tuple[str | LabelMatcher, ...]) -> None:
@@ -389,7 +398,7 @@ class Translation:
         self._choose_by_value(choices)
         labels = names_in(choices)
         self._kept = set(labels) if self._kept is None else self._kept.intersection(labels)
-        self._sources = {label: source for label, source in self._sources.items() if label in labels}
+        self._sources = {label: source for label, source in self._sources.items() if label in (*labels, ERROR)}
         self._named += labels
         self._remover = "keep"
 

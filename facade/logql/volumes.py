@@ -24,7 +24,7 @@ from facade.logql.metrics.plans import LINE_COUNT
 from facade.logql.metrics.ranges import SERIES_LABELS
 from facade.logql.metrics.vectors import Labels
 from facade.logql.source import LogSource
-from facade.logql.translation import WHOLE_LINE, either, selected_subject
+from facade.logql.translation import either, selected_subject, whole_line
 
 SAMPLED_LINES = 100  # The mean size of a line is estimated from this many lines at each end of the range.
 
@@ -125,7 +125,7 @@ def _sizes(
     keys = tuple(
         Dimension(f"key{index}", Value(selected_subject(name, source.origin))) for index, name in enumerate(names)
     )
-    total = (Aggregate("size", "sum", Value(either(WHOLE_LINE, PushReading(Asked.LINE)), "length")),)
+    total = (Aggregate("size", "sum", Value(either(whole_line(source.origin), PushReading(Asked.LINE)), "length")),)
     if periods.step_ms:
         Grid.covering(*periods)  # refuses too many steps
         stats = Stats(total, (*keys, Dimension("start", Value(TIME))))

@@ -201,7 +201,8 @@ def _may_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
 
 
 def _may_pass_stored_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
-    if label.wrapper_start is not None:  # the index knows the message only with the escapes of its wrapper
+    # The index knows a message only with the escapes of its wrapper, and a rebuilt line only in pieces.
+    if label.wrapper_start is not None or label.reads_rebuilt_line:
         return True
     if (known := labels.sources_in(part, label)) is not None:
         return _may_pass_sources(term, label, known, part)

@@ -1,16 +1,18 @@
-"""Spells a collected JSON line again, so that a line filter sees what the program wrote.
+"""Spells a collected JSON line again, so that LogQL sees what the program wrote.
 
 Ingestion stores the message of such a line as the text, and its other members as fields. Those keep their order, after
 the fields of the container runtime and before those of the collector. Any other line is stored whole.
 
 The blanks of a line, and the name and the place of its message, are not stored. So a filter that could tell the usual
-spellings apart is tested on each. `nodes.query.json_lines` fills the same templates for whole columns.
+spellings apart is tested on each. Answers and other stages get the most usual one, the *rebuilt* line, if the
+collector is preferred. `nodes.query.json_lines` fills the same templates for whole columns.
 """
 
 import functools
 import itertools
 import json
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -28,6 +30,7 @@ BLANKS = (('":', '": '), (',"', ', "'))  # as Python and most formats of nginx h
 CHECKED_NAMES = 4  # A text that names so many of the first fields is taken to have given them all.
 
 _ADDED = ("threefold.", "collector.", "log.file.path")  # the starts of names that no program has written
+_BEFORE_MESSAGE = frozenset(("time", "ts", "timestamp", "level", "severity", "logger", "caller", "pid", "hostname"))
 _OF_JOURNAL = frozenset(("_BOOT_ID", "_HOSTNAME", "_TRANSPORT", "__CURSOR"))
 _OF_SYSLOG = frozenset(("program", "syslog.facility"))
 _OF_ACCESS_LINE = frozenset(("method", "status", "bytes"))
@@ -41,6 +44,9 @@ class ValueSlot(NamedTuple):
     field: str | None
 
 
+JsonTemplate = list[str | ValueSlot]
+
+
 class JsonLayout(NamedTuple):
     """What the names of a record's fields tell about its line.
 
@@ -52,6 +58,10 @@ class JsonLayout(NamedTuple):
     members: tuple[str, ...] = ()
     signs_of_whole: tuple[str, ...] = ()
 
+    def is_whole(self, text: str) -> bool:
+        plain = without_colours(text)
+        return all(compiled(sign).search(plain) for sign in self.signs_of_whole)
+
 
 class _Number(str):
     """A number as it was spelled."""
@@ -62,17 +72,20 @@ class _Number(str):
 _decode = json.JSONDecoder(parse_float=_Number, parse_int=_Number).decode
 
 
+def rebuilt(text: str, fields: str) -> str:
+    """The line of a record, given its fields as they were sent, as JSON."""
+    values = _decode(fields)
+    layout = layout_of(tuple(values))
+    return text if layout.is_whole(text) else _filled(usual_template(layout.members), text, values)
+
+
 def spellings(text: str, fields: str, pattern: str) -> list[str]:
     """The lines besides the text in which a pattern is searched, given the fields as they were sent, as JSON."""
     values = _decode(fields)
     layout = layout_of(tuple(values))
     lines = []
-    plain = without_colours(text)
-    if not all(compiled(sign).search(plain) for sign in layout.signs_of_whole):
-        lines = [
-            "".join(part if isinstance(part, str) else _token(part, text, values) for part in template)
-            for template in templates(layout.members, pattern)
-        ]
+    if not layout.is_whole(text):
+        lines = [_filled(template, text, values) for template in templates(layout.members, pattern)]
     if not sees_blanks(pattern):
         return lines
     objects = [*lines, text] if text.startswith("{") else lines  # An object without a message is stored compactly.
@@ -90,14 +103,14 @@ def layout_of(names: tuple[str, ...]) -> JsonLayout:
     if names[:1] == ("stream",):  # from Docker or CRI
         names = tuple(itertools.dropwhile(lambda name: name.startswith("attrs."), names[1:]))
     members = tuple(name for name in names if not name.startswith(_ADDED))
-    if not _OF_SYSLOG.isdisjoint(members):
-        return JsonLayout(members, (_SYSLOG_START,))
     signs = []
     for name in [name for name in members if name != "time"][:CHECKED_NAMES]:  # Any line may leave its time as a field.
         key = re.sub(rf"(?:{EXTRACTED}|_\d)+$", "", name.rpartition(".")[2])
         alternatives = [rf'{re2.escape(key)}(?:_\w+)?(?:=|"\s*:)']
         if name in _PREFIX_ENDS:
             alternatives.append(_PREFIX_ENDS[name])
+        if not _OF_SYSLOG.isdisjoint(members):
+            alternatives.append(_SYSLOG_START)
         if not _OF_ACCESS_LINE.isdisjoint(members):
             alternatives.append(r'\] "')
         signs.append("|".join(alternatives))
@@ -105,23 +118,44 @@ def layout_of(names: tuple[str, ...]) -> JsonLayout:
 
 
 @functools.lru_cache(maxsize=1_024)
-def templates(members: tuple[str, ...], pattern: str) -> list[list[str | ValueSlot]]:
+def usual_template(members: tuple[str, ...]) -> JsonTemplate:
+    """The spelling of a rebuilt line."""
+    message = "message" if "msg" in members else "msg"
+    return _template(members, message, _usual_place(members))
+
+
+@functools.lru_cache(maxsize=1_024)
+def templates(members: tuple[str, ...], pattern: str) -> list[JsonTemplate]:
     """The compact spellings of a line that a pattern may tell apart."""
     literal = pattern.replace("\\", "")
-    paths: list[tuple[list[str], ValueSlot]] = []
-    for field in members:
-        name = field.removesuffix(EXTRACTED)
-        paths.append(([name] if name in literal else name.split("."), ValueSlot(field)))
     # The message has a name only for a pattern that quotes one. Otherwise the word "message" would find every line.
     message = next((name for name in MESSAGE_NAMES if f'{name}"' in literal and name not in members), "")
     may_span_members = re.search(r"[*+{},]", pattern)
-    places = sorted({0, 1, len(paths)}) if may_span_members else [0]
-    return [list(_object([*paths[:place], ([message], ValueSlot(None)), *paths[place:]])) for place in places]
+    places = sorted({0, _usual_place(members) or 1, len(members)}) if may_span_members else [0]
+    return [_template(members, message, place, literal) for place in places]
 
 
 def sees_blanks(pattern: str) -> bool:
     """True if a pattern may ask for the blanks between the parts of JSON."""
     return bool(re.search(r"[:,](?:\\? |\\s)", pattern))
+
+
+def _usual_place(members: tuple[str, ...]) -> int:
+    """How many members most loggers write before the message."""
+    return len(list(itertools.takewhile(_BEFORE_MESSAGE.__contains__, members)))
+
+
+def _template(members: tuple[str, ...], message: str, place: int, literal: str = "") -> JsonTemplate:
+    """The dots in a name mean nested objects, unless `literal` has that name, or the members of one are scattered."""
+    runs = Counter(key for key, _ in itertools.groupby(field.partition(".")[0] for field in members))
+    paths = []
+    for field in members:
+        name = field.removesuffix(EXTRACTED)
+        path = name.split(".")
+        is_flat = name in literal or runs[path[0]] > 1
+        paths.append(([name] if is_flat else path, ValueSlot(field)))
+    paths.insert(place, ([message], ValueSlot(None)))
+    return list(_object(paths))
 
 
 def _object(members: Sequence[tuple[list[str], ValueSlot]]) -> Iterator[str | ValueSlot]:
@@ -137,6 +171,10 @@ def _object(members: Sequence[tuple[list[str], ValueSlot]]) -> Iterator[str | Va
                 separator = ","
         separator = ","
     yield "}"
+
+
+def _filled(template: JsonTemplate, text: str, values: Mapping[str, object]) -> str:
+    return "".join(part if isinstance(part, str) else _token(part, text, values) for part in template)
 
 
 def _token(slot: ValueSlot, text: str, values: Mapping[str, object]) -> str:

@@ -21,7 +21,7 @@ from common.query.loki.readings import Asked, decode_reading
 from common.query.sources import LOKI_SERVICE_LABELS, SERVICE_NAME
 from common.query.text import LAYOUT
 from common.query.tree import Builtin, Subject
-from nodes.query import labels
+from nodes.query import json_lines, labels
 from nodes.query.pushed import pipeline
 from nodes.query.pushed.records import PushedRecords, StoredSearch
 from nodes.query.staged import StagedBatch, spread
@@ -37,6 +37,10 @@ def column(
     plain = label._replace(reading="")
 
     def of_unpushed() -> pa.Array:
+        if label.or_text == "rebuilt":
+            return json_lines.rebuilt(stored, wanted, budget)
+        if label.or_text == "error":
+            return json_lines.errors(stored, wanted, budget)
         return batch.field(plain.subject) if isinstance(batch, StagedBatch) else labels.column(batch, plain)
 
     if not label.reading or (stored.index and stored.index.lacks(LAYOUT)):

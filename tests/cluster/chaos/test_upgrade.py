@@ -129,6 +129,8 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
                 assert 403 == facade.request("DELETE", f"/v1/messages/{min(audited)}")[0]
                 assert ["new", "old"] == sorted(rule["name"] for rule in facade.get("/v1/alerts")["alerts"])
                 assert UPGRADE_ADVICE not in facade.warnings()
+            if names:  # Old nodes refuse the LogQL of a new facade, which then asks an upgraded one.
+                assert_logql_finds(facades["new"], '{host="audit"} |= "audited"', len(audited))
             assert {*shipper.stored, *audited} <= consumer.catch_up().keys()
             assert "failed" == facades["new"].get("/v1/searches/failures")["query"]
             assert [200, 401] == [with_token(token, "GET", "/v1/topics") for token in ("admin", "leaked")]
@@ -143,6 +145,16 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
     shipper.assert_messages()
     assert 2 == len(cluster.get("/v1/alerts")["alerts"])
     assert "failed" == cluster.get("/v1/searches/failures")["query"]
+
+
+def assert_logql_finds(facade, query, lines):
+    """A count and a log query both succeed at the first attempt."""
+    status, counted = facade.request("GET", "/loki/api/v1/query", query=f"sum(count_over_time({query} [1h]))")
+    assert 200 == status, counted
+    assert str(lines) == counted["data"]["result"][0]["value"][1]
+    status, found = facade.request("GET", "/loki/api/v1/query_range", query=query, limit=1_000)
+    assert 200 == status, found
+    assert lines == sum(len(stream["values"]) for stream in found["data"]["result"])
 
 
 def change_release(cluster, name, checkout):

@@ -1,5 +1,6 @@
 """Loki's `tail` on a real host, read with wsproto's client."""
 
+import base64
 import json
 import socket
 import uuid
@@ -65,6 +66,11 @@ class Job:
         stream = {"stream": {"job": self.name}, "values": [[str(time_ns), line] for line in lines]}
         assert 204 == self.call("POST", "/loki/api/v1/push", json={"streams": [stream]}).status
 
+    def collect(self, *lines):
+        data = base64.b64encode("".join(f"{line}\n" for line in lines).encode()).decode()
+        body = {"key": uuid.uuid4().hex, "chunks": [{"data": data, "fields": {"log.file.path": "/error.log"}}]}
+        assert 200 == self.call("POST", f"/v1/collect?field.collector.host=a&field.job={self.name}", json=body).status
+
     def tail(self, pipeline="", bearer="admin", origin=None, flags="", **given):
         connection = self.stack.enter_context(socket.create_connection(split(self.address), timeout=60.0))
         headers = {"Authorization": f"Bearer {bearer}", "Origin": origin or f"http://{self.address}"}
@@ -99,6 +105,14 @@ def test_the_last_lines_are_followed_by_new_ones_of_any_time(job):
     job.push("skip", "late", time_ns=1_700_000_000 * 10**9)
 
     assert ["é two", "é three", "é late"] == tail.lines_until("é late")
+
+
+def test_a_tail_has_the_labels_and_the_json_of_collected_lines(job):
+    job.collect('{"msg":"old","order":4711}')
+    tail = job.tail('|= "4711" != "error" | filename="/error.log" | host="a"')
+    job.collect('{"msg":"other","order":1}', '{"msg":"new","order":4711}')
+
+    assert ["old", "new"] == tail.lines_until("new")
 
 
 def test_a_tail_that_starts_during_writes_gets_each_line_once(job):

@@ -79,6 +79,33 @@ def test_a_lines_own_field_wins_unless_the_collector_is_preferred(system, prefer
     assert get(http, "label/service_name/values")["data"] == ["cart"]
 
 
+@pytest.mark.parametrize("copies", [1, 16], ids=["one by one", "in columns"])
+def test_every_stage_reads_the_json_line_if_the_collector_is_preferred(system, copies):
+    http = system.http(loki_prefer_collector=True)
+    objects = [
+        '{"level":"info","msg":"paid","order":{"id":4711,"total":19.90}}',
+        '{"level":"error","msg":"failed","id":5,"stack":"Error: \\"x\\"\\n    at pay (cart.js:1:2)"}',
+        '{"msg":"flat","log.level":"info","n":1,"log.logger":"main"}',
+        '{"code":7}',
+    ]
+    others = ["started program=backup", *LINES[3:5]]
+    lines = (objects + others) * copies
+    collect(http, lines)
+    pod = '{pod="cart-0"}'
+
+    for stages, expected in {'| json | __error__=""': objects, '| json | keep pod | __error__!=""': others}.items():
+        streams = get(http, "query_range", query=pod + stages, limit=500)["data"]["result"]
+        assert sorted(entry[1] for stream in streams for entry in stream["values"]) == sorted(expected * copies)
+    for query in (pod, f'{pod} | decolorize != "absent"'):  # on the nodes, and in the facade
+        assert series(http, f"sum(bytes_over_time({query} [1m]))") == [({}, sum(map(len, lines)))]
+        ids = series(http, f'sum by (x) (count_over_time({query} | regexp `"id":(?P<x>[0-9]+)` | x!="" [1m]))')
+        assert ids == [({"x": "4711"}, copies), ({"x": "5"}, copies)]
+        errors = series(http, f"sum by (__error__) (count_over_time({query} | json [1m]))")
+        assert errors == [({}, len(objects) * copies), ({"__error__": "JSONParserErr"}, len(others) * copies)]
+    assert "warnings" not in get(http, "query_range", query=f'{pod} | json | __error__=""')
+    assert "not JSON" in get(http, "query_range", query='{host="gate"} | json | __error__=""')["warnings"][0]
+
+
 @pytest.mark.parametrize("stages", ["", '| decolorize |= "up"'], ids=["on the nodes", "in the facade"])
 def test_the_collectors_labels_divide_a_series_only_where_they_are_named(http, stages):
     collect(http, ["up"])
