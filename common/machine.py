@@ -2,15 +2,19 @@
 
 import math
 import os
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
 _GROUPS = Path("/proc/self/cgroup")
 _MOUNT = Path("/sys/fs/cgroup")
+_MEMINFO = Path("/proc/meminfo")
 
 
-def physical_bytes() -> int:
-    """The memory of the machine."""
+def physical_bytes(meminfo: Path = _MEMINFO) -> int:
+    """The memory of the machine. LXC shows its limit only in /proc/meminfo, which `sysconf` does not read."""
+    if total := re.search(r"(?m)^MemTotal: +([1-9]\d*) kB", _text(meminfo)):
+        return int(total[1]) * 1_024
     return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
 
@@ -20,6 +24,9 @@ def container_bytes(groups: Path = _GROUPS, mount: Path = _MOUNT) -> float:
     for folder in _folders("memory", groups, mount):
         for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):  # the last one is of cgroup v1
             limits += _numbers(folder / name)
+        # In cgroup v1, this includes the groups that a container cannot see, such as that of its ECS task.
+        if inherited := re.search(r"(?m)^hierarchical_memory_limit (\d+)", _text(folder / "memory.stat")):
+            limits.append(int(inherited[1]))
     return min(limits)
 
 

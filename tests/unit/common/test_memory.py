@@ -154,3 +154,16 @@ def test_the_floor_and_the_ceiling_apply_to_each_node_of_the_fullest_machine(hos
     assert memory.ROOMY == memory.shares(host(64_000, **tables))
     assert memory.MemoryShares.of(memory.LEAST_WORKING_BYTES) == memory.shares(host(100, **tables))
     assert "needs 436 MiB" in memory.why_too_small(host(100, **tables))
+
+
+def test_the_limit_of_an_ecs_task_is_found_above_the_visible_group(tmp_path):
+    stat = "cache 5\nhierarchical_memory_limit 700\nhierarchical_memsw_limit 1400\n"
+    files = {"memory/memory.limit_in_bytes": str(2**63 - 4_096), "memory/memory.stat": stat}
+    write(tmp_path, {"groups": "4:memory:/ecs/task/container\n", **files})
+    assert 700 == machine.container_bytes(tmp_path / "groups", tmp_path)
+
+
+def test_the_limit_of_lxc_is_found_in_meminfo(tmp_path):
+    write(tmp_path, {"meminfo": "MemTotal:         524288 kB\nMemFree:            1000 kB\n"})
+    assert 512 * MIB == machine.physical_bytes(tmp_path / "meminfo")
+    assert machine.physical_bytes(tmp_path / "absent") >= machine.physical_bytes()
