@@ -4,7 +4,7 @@ from scripts import shortcut
 
 
 def run() -> None:
-    """The entry point of the console script."""
+    """Run the command in `sys.argv`, and exit. The console script calls this through `threefold.program`."""
     shortcut.serve_if_named()
     from scripts import cli  # noqa: PLC0415 (only if the shortcut does not apply)
 

@@ -15,7 +15,6 @@ from typing import Any
 from .client import Client, connection_of
 from .collector.options import OPTIONS
 from .collector.plan import plan_of
-from .collector.run import collect as run_collector
 from .durations import typed_ns
 from .errors import Error
 from .flags import CONTEXT_MESSAGES, field_values, filter_parameters
@@ -121,8 +120,10 @@ def collect(options: argparse.Namespace) -> int:
     keys = ["patterns", *(option.key for option in OPTIONS)]
     with _checking_usage():
         plan = plan_of({key: getattr(options, key) for key in keys})
+    from .collector import run  # noqa: PLC0415 (it needs Linux, unlike the other commands)
+
     with _client(options) as client:
-        return run_collector(connection_of(client), plan)
+        return run.collect(connection_of(client), plan)
 
 
 @contextlib.contextmanager

@@ -8,6 +8,7 @@ import codecs
 import difflib
 import glob
 import os
+import sys
 import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -55,7 +56,12 @@ class Plan(NamedTuple):
 
 
 def plan_of(flags: Mapping[str, Any]) -> Plan:
-    """The plan for the values of a command line. Raises ValueError for wrong usage."""
+    """The plan for the values of a command line. Raises ValueError for wrong usage, and on any system but Linux."""
+    if sys.platform != "linux":
+        raise ValueError(
+            "the collector needs Linux. On macOS or Windows, run it in a Linux container, "
+            "or pipe the lines, as in `tail -F app.log | threefold send`"
+        )
     given = Settings(**flags)
     if not given.sources:
         return Plan(given, {"": given})

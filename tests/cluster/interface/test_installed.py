@@ -77,7 +77,11 @@ def threefold(wheel, tmp_path_factory):
 def environ(tmp_path):
     """The variables of an embedded cluster on free ports; there is no configuration file."""
     messages, facade, registry, *others = free_addresses(12)
+    for package in ("common", "facade", "nodes", "registry", "scripts"):  # An application's, which must do no harm.
+        (tmp_path / "application" / package).mkdir(parents=True)
+        (tmp_path / "application" / package / "__init__.py").touch()
     return {
+        "PYTHONPATH": str(tmp_path / "application"),
         "XDG_STATE_HOME": str(tmp_path / "state"),
         "THREEFOLD_SERVICE_IPS__MESSAGES_SERVICE": messages,
         "THREEFOLD_SERVICE_IPS__LOGGING_SERVICE": ",".join(others[:3]),
@@ -193,7 +197,7 @@ WITHOUT_UNIX = """
 import os, sys
 sys.modules.update(dict.fromkeys(["fcntl", "pwd", "grp", "resource", "termios", "common", "scripts"]))
 del os.fork, os.register_at_fork
-import logging, threefold
+import logging, threefold, threefold.__main__
 logging.getLogger().addHandler(threefold.Handler(sys.argv[1]))
 logging.warning("installed")
 """
@@ -215,5 +219,5 @@ def test_the_client_is_a_distribution_of_its_own(tmp_path):
     with collecting() as facade:
         run([sys.executable, "-S", "-c", WITHOUT_UNIX, facade.url], site, {})
     assert ["installed"] == facade.texts()
-    assert "threefold = threefold.__main__:main" in (site / info / "entry_points.txt").read_text()
+    assert "threefold = threefold.program:run" in (site / info / "entry_points.txt").read_text()
     assert "--journal" in run([sys.executable, "-S", "-m", "threefold", "collect", "--help"], site, {})

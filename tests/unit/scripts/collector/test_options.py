@@ -103,3 +103,8 @@ def test_only_the_journal_needs_journalctl(monkeypatch):
     assert Settings(["a.log"]).journal_folder() is None
     with pytest.raises(ValueError, match="journalctl"):
         Settings(journal=True)
+
+
+def test_on_macos_the_collector_says_what_it_needs(monkeypatch, capsys):
+    monkeypatch.setattr("scripts.client.collector.plan.sys", SimpleNamespace(platform="darwin"))
+    test_wrong_usage([], "needs Linux", capsys)
