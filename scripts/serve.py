@@ -33,6 +33,7 @@ from common.cluster.roster import (
 )
 from common.cluster.settings import shared_settings
 from common.config import config_option, data_folder, expanded
+from common.config.loading import FOUNDER
 from common.errors import FatalError, StoreError
 from common.idle_memory import IdleMemory
 from common.rpc.client import SingleTransport
@@ -40,7 +41,7 @@ from common.security import keyring
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
 from nodes.storage.maintenance import backup
-from scripts.launcher import host_files, processes, reachability, secret
+from scripts.launcher import file_system, host_files, processes, reachability, secret
 from scripts.launcher.admin_token import AdminToken
 from scripts.launcher.admission import MOVE_MESSAGES, check_own_archive
 from scripts.launcher.cluster import ENGINES, Cluster, journal_name
@@ -78,6 +79,12 @@ _folder = click.Path(file_okay=False, path_type=Path)
 @click.option(
     "--peers", default="", help="Comma-separated hosts: all hosts of a new cluster, or any running one to join."
 )
+@click.option(
+    "--founder",
+    metavar="ADDRESS",
+    envvar=FOUNDER,
+    help=f"The only one of --peers that may found the cluster; other new hosts wait. Default: {FOUNDER}.",
+)
 @click.option("--moved-from", metavar="ADDRESS", help="The earlier --host of this host, after its address has changed.")
 @click.option(
     "--port",
@@ -110,6 +117,7 @@ def main(
     *,
     host: str | None,
     peers: str,
+    founder: str | None = None,
     moved_from: str | None = None,
     port: int,
     data: Path | None,
@@ -133,12 +141,14 @@ def main(
 
     # Check the options.
     this_host, others = _addresses(host, peers, port)
+    founder = _founder(founder, others, port) if founder else ""
     old_address = _address("--moved-from", moved_from, port) if moved_from else ""
     given = certificate.with_files(config.load(path, os.environ), path.parent, tls)  # the user's settings
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
     folder = (expanded(data) if data else data_folder.default_folder(path, os.environ)).resolve()
     _check_reachable(this_host, others, folder, moved_from=old_address)
+    file_system.warn_if_on_network(folder)
     secrets = expanded(secrets).resolve() if secrets else None
     key = secret.read_secret(secrets) if secrets else None  # The keys of all hosts are derived from this secret.
 
@@ -162,7 +172,7 @@ def main(
             host_files.keep_earlier_limits(folder, stored)
 
         # Join the cluster, restart in it, or found it.
-        roster = _enter(settings, folder, others, stored, key)
+        roster = _enter(settings, folder, others, stored, key, founder=founder)
         _store_roster(folder, roster)
 
         _warn_if_open(settings)
@@ -284,6 +294,14 @@ def _addresses(host: str | None, peers: str, port: int) -> tuple[str, list[str]]
     return this_host, others
 
 
+def _founder(text: str, peers: Sequence[str], port: int) -> str:
+    """The host:port in --founder; raises click.UsageError if it is not one of the peers."""
+    founder = _address("--founder", text, port)
+    if founder not in peers:
+        raise click.UsageError("--founder must be one of --peers, as in --peers 10.0.0.1,10.0.0.2 --founder 10.0.0.1")
+    return founder
+
+
 def _check_reachable(this_host: str, peers: Sequence[str], folder: Path, *, moved_from: str) -> None:
     """Raise click.UsageError if loopback addresses keep this host apart from its peers, given or remembered."""
     # If this user may not enter the folder, `Path.exists` would raise. Locking the folder reports that.
@@ -326,7 +344,13 @@ def _address(option: str, text: str, port: int) -> str:
 
 
 def _enter(
-    settings: config.Config, folder: Path, peers: Sequence[str], stored: Roster | None, key: bytes | None
+    settings: config.Config,
+    folder: Path,
+    peers: Sequence[str],
+    stored: Roster | None,
+    key: bytes | None,
+    *,
+    founder: str = "",
 ) -> Roster:
     """Ask the other hosts, and return the roster with which this one starts; raises FatalError if it must not."""
     this_host = settings.serve.host
@@ -340,7 +364,7 @@ def _enter(
         client = HostsClient(transport, settings.hazelcast.cluster_name)
         if stored and stored.own != this_host:  # --moved-from
             stored = client.move(stored, this_host)
-        roster = client.enter(this_host, peers, stored, journal_id=journal_id, settings=shared)
+        roster = client.enter(this_host, peers, stored, journal_id=journal_id, settings=shared, founder=founder)
         if settings.archive.url and roster.cluster_id != journal_id.text:
             # The journal may be a copy from a cluster that still runs. The two must not write to the same archive.
             check_own_archive(journal_id.text, shared, client.profiles(journal_hosts - set(roster.active)))

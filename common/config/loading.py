@@ -29,6 +29,8 @@ PACKAGED = Path(__file__).parents[1] / "default.toml"  # the configuration of an
 CHECKOUT = Path(__file__).parents[2] / NAME
 CONFIG_FILE = "THREEFOLD_CONFIG"  # names the configuration file
 ADDRESS = "THREEFOLD_ADDRESS"  # names the process that `scripts.launcher.ping` asks
+FOUNDER = "THREEFOLD_FOUNDER"  # the default of `threefold serve --founder`
+_NOT_SETTINGS = (CONFIG_FILE, ADDRESS, FOUNDER)
 # Kubernetes sets these in each container for a service whose name begins with `threefold`.
 _SERVICE_LINK = re.compile(r"THREEFOLD_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_\w+)?)?)")
 NO_ENVIRONMENT: Mapping[str, str] = MappingProxyType({})
@@ -150,7 +152,7 @@ def overrides(environ: Mapping[str, str]) -> tuple[Override, ...]:
                 raise ConfigError(f"{by_name[name].variable} and {variable} are the same setting: remove one of them")
             table, key = _VARIABLES[name]
             by_name[name] = Override(variable, table, key, checked_value(variable, text, _KEYS[table][key]))
-        elif name.startswith(PREFIX) and variable not in (CONFIG_FILE, ADDRESS) and not _SERVICE_LINK.fullmatch(name):
+        elif name.startswith(PREFIX) and variable not in _NOT_SETTINGS and not _SERVICE_LINK.fullmatch(name):
             if "__" in name:
                 raise ConfigError(f"unknown environment variable {variable}; {suggestion(name, [*_VARIABLES])}")
             # Without two underscores it may be meant for something else, so it causes only a warning.

@@ -20,6 +20,7 @@ from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
 from common.protocol.identity import Identified, Identify, Profile
 from common.protocol.messages import Code, State
 from common.rpc.client import Transport, ask
+from scripts.launcher import founding
 from scripts.launcher.admission import RunningPeer, check_may_join, check_same_cluster, has_strayed_from
 
 log = structlog.get_logger()
@@ -64,6 +65,7 @@ class HostsClient:
         *,
         journal_id: ClusterId = NO_ID,
         settings: Mapping[str, str] | None = None,
+        founder: str = "",
     ) -> Roster:
         """The roster with which this host starts.
 
@@ -77,6 +79,7 @@ class HostsClient:
             stored: the roster in its data folder; None for a new host.
             journal_id: the cluster id in its journal.
             settings: its `shared_settings`; None: they are not compared.
+            founder: the only one of `peers` that may found the cluster; empty if any may.
 
         Raises:
             FatalError: no peer answers a new host, a peer belongs to another cluster, or the settings would harm it.
@@ -85,11 +88,10 @@ class HostsClient:
         new_peers = [peer for peer in peers if peer != this_host and peer not in remembered]
         can_start_alone = stored is not None or this_host in peers or not peers
 
-        answers: dict[str, HostsShared] = {}
-        if new_peers:
-            timeout_s = FOUND_S if can_start_alone else JOIN_S
-            log.info("looking for a running host among --peers", peers=new_peers, timeout_s=timeout_s)
-            answers = self._poll(lambda: self._rosters(new_peers, is_strict=True), timeout_s, until=True)
+        if founder and not stored:
+            answers = self._find_peers_with_founder(this_host, new_peers, founder)
+        else:
+            answers = self._find_peers(new_peers, FOUND_S if can_start_alone else JOIN_S)
         profiles = self.profiles(answers) if stored else self._profiles_with_id(answers)
         running = [RunningPeer(host, shared, profiles.get(host)) for host, shared in answers.items()]
 
@@ -218,6 +220,39 @@ class HostsClient:
     def wait_until_stopped(self, host: str) -> bool:
         """Wait until the logging node of a removed host no longer answers; False if it still does after LEAVE_S."""
         return not self._poll(lambda: self._reports([host]), LEAVE_S, until=False)
+
+    def _find_peers(self, peers: Sequence[str], timeout_s: float) -> dict[str, HostsShared]:
+        """The rosters of the running peers, as soon as there is one; none after the timeout."""
+        if not peers:
+            return {}
+        log.info("looking for a running host among --peers", peers=peers, timeout_s=timeout_s)
+        return self._poll(lambda: self._rosters(peers, is_strict=True), timeout_s, until=True)
+
+    def _find_peers_with_founder(self, this_host: str, peers: Sequence[str], founder: str) -> dict[str, HostsShared]:
+        """The rosters of the running peers of a new host; none if it is the founder, and should found the cluster.
+
+        Raises:
+            FatalError: no peer answers, and this host is not the founder.
+        """
+        if this_host != founder:
+            with founding.waiting_for(founder, this_host):
+                if answers := self._find_peers(peers, JOIN_S):
+                    return answers
+            raise FatalError(
+                f"no answer from {', '.join(peers)} within {JOIN_S:.0f} s, and only {founder} may found the cluster: "
+                "check that `threefold serve` runs there with the same --secrets, and start this host again"
+            )
+
+        log.info("asking whether --peers have a cluster, before founding one", peers=peers, timeout_s=JOIN_S)
+        ends_s = self._clock() + JOIN_S
+        while not all(_ask_each(peers, partial(founding.is_waiting_for, founder)).values()):
+            if answers := self._rosters(peers, is_strict=True):
+                return answers
+            if self._clock() >= ends_s:
+                log.warning("founding a cluster although some peers are silent; if they have a log, it merges later")
+                break
+            self._sleep(PAUSE_S)
+        return {}
 
     def _profiles_with_id(self, hosts: Iterable[str]) -> dict[str, Profile]:
         """Like `profiles`, but waits until one of them has a cluster id.

@@ -1,5 +1,7 @@
 """How `threefold serve` joins, moves, runs and ends. Its processes and the other hosts are stand-ins."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from common import config
@@ -196,3 +198,19 @@ def test_the_first_start_after_an_upgrade_keeps_the_earlier_limits(host):
     (host.data / data_folder.CONFIG).write_text("[storage]\nhot_messages = 1\nretention_days = 3\nretention_gb = 0")
     host.start()
     assert (host.data / data_folder.EARLIER_LIMITS).exists()
+
+
+@pytest.mark.parametrize(
+    ("mounts", "expected"),
+    [
+        ([(".", "autofs"), (".", "nfs4")], ["nfs4"]),
+        ([("data", "cifs")], ["cifs"]),
+        ([(".", "nfs"), ("data", "ext4")], []),
+        ([("dat", "nfs"), ("data/backups", "nfs")], []),
+    ],
+)
+def test_a_host_warns_of_a_data_folder_on_a_network_file_system(host, monkeypatch, mounts, expected):
+    table = [SimpleNamespace(mountpoint=str(host.folder / path), fstype=kind) for path, kind in mounts]
+    monkeypatch.setattr("psutil.disk_partitions", lambda **options: table if options["all"] else [])
+    host.start()
+    assert expected == [line["file_system"] for line in host.logged if "NFS" in line["event"]]
