@@ -17,7 +17,7 @@ sinks:
     framing:
       method: newline_delimited # sent as application/x-ndjson
     compression: gzip
-    batch:
+    batch: # a small host refuses the default of 10 MB with 413, and Vector then drops the batch
       max_events: 1000
       max_bytes: 1000000
     buffer:

@@ -45,6 +45,12 @@ def rendered(values, release="threefold", namespace="logs"):
     return {key: item for item in items for key in (item["kind"], f"{item['kind']}/{item['metadata']['name']}")}
 
 
+def values_in_manual():
+    """The files of values in docs/containers.md: the typical one, and that with an account, a user and volumes."""
+    manual = (ROOT / "docs" / "containers.md").read_text()
+    return [yaml.safe_load(text) for text in re.findall(r"(?s)```yaml\n(.*?)```", manual)]
+
+
 def secret_in(secret, key):
     return base64.b64decode(secret["data"][key]).decode()
 

@@ -13,11 +13,13 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from common import VERSION
+from common import VERSION, memory
 from common.config import Facade
 from facade.__main__ import SENDING_S
+from facade.memory import ServerMemory
 from scripts import keys, serve
 from scripts.launcher.processes import ROOT
+from tests.support.facade import MemorySystem
 from tests.support.servers import respond, serving_http
 
 FOLDER = ROOT / "docs" / "examples"
@@ -186,3 +188,31 @@ def test_the_account_can_be_made(tmp_path):
 
     assert "threefold" == account.split(":")[0]
     assert ["/var/lib/threefold", "/usr/sbin/nologin"] == account.split(":")[5:]
+
+
+def test_the_entry_point_of_the_image_survives_the_line_ends_of_windows(tmp_path):
+    """With a carriage return in its first line, the kernel would not find the interpreter."""
+    original = (FOLDER / "image" / "threefold").read_bytes()
+    (copy := tmp_path / ".venv/bin/threefold").parent.mkdir(parents=True)
+    copy.write_bytes(original.replace(b"\n", b"\r\n"))
+    for step in re.findall(r"&& (.* \.venv/bin/threefold)", DOCKERFILE):
+        subprocess.run(["sh", "-c", step], cwd=tmp_path, check=True, timeout=60)
+
+    assert original == copy.read_bytes()
+
+
+def test_the_smallest_host_stores_the_largest_batch_of_the_recipes_for_vector():
+    """Vector would drop it after a 413."""
+    recipe = re.search(r"(?s)\*\*Vector\*\*.*?```yaml\n(.*?)```", (ROOT / "docs" / "shipping.md").read_text())[1]
+    texts = (recipe, (FOLDER / "vector.yaml").read_text())
+    batch, of_example = (yaml.safe_load(text)["sinks"]["threefold"]["batch"] for text in texts)
+    event = {
+        "file": "/var/log/app/a.log",
+        "host": "web-1",
+        "message": "x" * (batch["max_bytes"] // batch["max_events"]),
+    }
+    system = MemorySystem()
+    system.client.memory = ServerMemory.of(memory.MemoryShares.of(memory.LEAST_WORKING_BYTES).server)
+
+    assert batch == of_example
+    assert 200 == system.http().simulate_post("/v1/ingest", json=[event] * batch["max_events"]).status_code

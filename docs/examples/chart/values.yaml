@@ -6,7 +6,7 @@ hosts: 1
 # Where the cluster finds the image that docs/examples/Dockerfile builds.
 image:
   repository: threefold
-  tag: "" # by default the version of the chart
+  tag: "" # by default the version of the chart; pods get a new image only if its tag is new
   pullPolicy: IfNotPresent
   pullSecrets: [] # names of Secrets
 
@@ -14,6 +14,7 @@ image:
 persistence:
   size: 10Gi
   storageClass: "" # by default the cluster's
+  existingClaim: "" # instead, a PersistentVolumeClaim of yours; only for one host
 
 # The text of config.toml. The chart sets the address, the folder, the engine and the tokens. Nothing is removed without
 # a limit of retention, so set one that fits the volume:
@@ -31,6 +32,19 @@ existingSecret: ""
 # Further variables of the hosts, as in a pod; for example the AWS_* of an archive.
 env: []
 envFrom: []
+
+# Further volumes of the hosts, as in a pod; for example for backups.
+extraVolumes: [] # such as { name: backups, persistentVolumeClaim: { claimName: backups } }
+extraVolumeMounts: [] # such as { name: backups, mountPath: /backups }
+
+# The account of the hosts; for example for the cloud role of an archive. They do not use the Kubernetes API.
+serviceAccount:
+  create: false
+  name: "" # by default the namespace's account, or with `create` one that is named after the release
+  annotations: {}
+
+# Overrides keys of the hosts' securityContext. runAsUser, runAsGroup and fsGroup are 10001; null removes a key.
+podSecurityContext: {}
 
 tls:
   existingSecret: "" # of the type kubernetes.io/tls; enables HTTPS
@@ -63,7 +77,7 @@ collector:
   # These are the options of `threefold collect`; see docs/collect.md.
   journal: false # also the journal of the node
   topic: ""
-  since: "" # now, or a duration such as 1h
+  since: "" # a duration such as 1d; it applies on each new node, where `now` would lose the first lines
   heartbeat: "" # a duration such as 1m
   drop: [] # queries, such as 'level<=debug'
   exclude: [] # patterns, such as /var/log/pods/kube-system_*
@@ -85,6 +99,7 @@ collector:
     readOnlyRootFilesystem: true
     capabilities: { drop: [ALL] }
     seccompProfile: { type: RuntimeDefault }
+  serviceAccountName: "" # an existing account
   priorityClassName: ""
   nodeSelector: { kubernetes.io/os: linux }
   tolerations: [{ operator: Exists }]

@@ -56,12 +56,13 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       # A dead DNS server must not delay a reconnect for long.
       dnsConfig: { options: [{ name: timeout, value: "1" }, { name: attempts, value: "1" }] }
       affinity:
@@ -83,6 +84,8 @@ spec:
             - --secrets=/etc/threefold/secrets
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            # New pods wait for the log instead of founding an empty one. An older image would refuse --founder.
+            - { name: THREEFOLD_FOUNDER, value: host-0.hosts.threefold.svc.cluster.local }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

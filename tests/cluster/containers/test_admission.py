@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from scripts.client.collector.workloads import workload_of
-from tests.support.kubernetes import CHART, HELM, control_plane, run
+from tests.support.kubernetes import CHART, HELM, control_plane, run, values_in_manual
 from tests.support.waiting import eventually
 from tests.tools.manifests import FOLDER
 
@@ -60,6 +60,17 @@ def test_helm_takes_over_the_manifests_with_their_volumes(call):
 
     names = {item["metadata"]["name"] for item in objects_in(call, "threefold", "pvc,services,statefulsets")}
     assert {"data-host-0", "data-host-1", "data-host-2", "facade", "hosts", "host"} == names
+
+
+def test_no_upgrade_takes_a_host_away_from_its_claim(call):
+    release = ["threefold", CHART, "--namespace=claims"]
+    _, values = values_in_manual()
+    call("helm", "install", *release, "--create-namespace", "--values=-", text=json.dumps(values))
+    eventually(lambda: objects_in(call, "claims", "pods"))
+    call("helm", "upgrade", *release, "--reset-then-reuse-values", "--set=image.tag=next")
+    with pytest.raises(ValueError, match='existingClaim="logs"'):
+        call("helm", "upgrade", *release, "--set=image.tag=next")
+    assert [] == objects_in(call, "claims", "pvc")
 
 
 def workload(kind, name, **spec):

@@ -4,6 +4,7 @@ import base64
 import json
 import os
 import re
+import shutil
 import time
 from datetime import UTC, datetime
 from itertools import count
@@ -12,11 +13,13 @@ import pytest
 import yaml
 
 from scripts.client import Client, RefusedError
+from scripts.launcher.founding import is_waiting_for
 from tests.chaos.faults.hosts import Hosts
 from tests.support.certificates import issue
 from tests.support.containers import BUILT, EXAMPLES, Container, Mount, image_in, wait_for_texts
-from tests.support.kubernetes import HELM, Node, PodLog, rendered, secret_in
+from tests.support.kubernetes import HELM, Node, PodLog, rendered, secret_in, values_in_manual
 from tests.support.served import wait_until_in_sync
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs("bwrap", "ip", "nft", "root")
 
@@ -214,22 +217,40 @@ def test_the_pods_of_the_chart_store_each_line_once_across_a_restart(nodes, host
 
 @pytest.mark.needs(HELM)
 def test_one_host_with_https_grows_into_three(nodes, hosts, tmp_path):
-    """In the order of the StatefulSet controller: it adds the new pods, and then replaces the first one."""
+    """In the order of the StatefulSet controller: it adds the new pods, and then replaces the first one.
+
+    The new pods cannot reach the first one at their start, and that one later loses its volume. The collector's values
+    and the user are those of the manual.
+    """
+    typical, further = values_in_manual()
     names = ",".join(["DNS:threefold.logs.svc.cluster.local", *(f"IP:{hosts.address(n)}" for n in hosts.numbers)])
     pair, values = issue(tmp_path / "tls", names=names), {"tls": {"existingSecret": "tls"}}
+    values["collector"] = typical["collector"] | {"heartbeat": ""}
+    values["podSecurityContext"] = further["podSecurityContext"]
     files = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": pair.certificate}
     data = {key: base64.b64encode(file.read_bytes()) for key, file in files.items()}
     one = rendered(values) | {"Secret/tls": {"data": data}}
     three = one | {"StatefulSet": rendered(values | {"hosts": 3})["StatefulSet"]}
     token, options = secret_in(one["Secret"], "admin.token"), {"ca_file": str(pair.certificate)}
     (log := PodLog(nodes[0].root, "prod", SHOP, "app")).write("alone")
+    PodLog(nodes[0].root, "web", "ingress-nginx-controller-7d9f8b6c54-b7bq7", "controller").write(
+        f'10.0.0.9 - - [{datetime.now(UTC):%d/%b/%Y:%T %z}] "GET /dropped HTTP/1.1" 200 5 "-" "curl" 80 0.002 [shop] []'
+    )
     first = nodes[0].start(one, "StatefulSet", "threefold-0")
     nodes[0].start(one, "DaemonSet", "threefold-collector-x2kqp")
     wait_for_texts(f"https://{hosts.address(1)}:5000", token, ["alone"], **options)
 
-    for pod in [nodes[number].start(three, "StatefulSet", f"threefold-{number}") for number in (1, 2)]:
+    hosts.split([[1], [2, 3]])
+    try:
+        added = [nodes[number].start(three, "StatefulSet", f"threefold-{number}") for number in (1, 2)]
+        founder = "threefold-0.threefold-hosts.logs.svc.cluster.local:5000"
+        eventually(lambda: all(is_waiting_for(founder, f"{hosts.address(number)}:5000") for number in (2, 3)))
+    finally:
+        hosts.heal()
+    for pod in added:
         pod.wait_for("ready")
     assert 0 == first.stop()
+    shutil.rmtree(nodes[0].root / "var/lib/kubelet/threefold-0/data")
     wait_for_texts(f"https://{hosts.address(3)}:5000", token, ["alone"], **options)
     nodes[0].start(three, "StatefulSet", "threefold-0")
     log.write("together")

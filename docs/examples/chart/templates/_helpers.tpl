@@ -30,6 +30,27 @@
 {{- .Values.existingSecret | default (include "threefold.name" .) -}}
 {{- end -}}
 
+{{- /* Empty for the default account. After `helm upgrade --reuse-values`, the whole value may be missing. */ -}}
+{{- define "threefold.serviceAccount" -}}
+{{- $account := .Values.serviceAccount | default dict -}}
+{{- $account.name | default (ternary "" (include "threefold.name" .) (not $account.create)) -}}
+{{- end -}}
+
+{{- /* The defaults are here, because `helm upgrade --reuse-values` ignores new ones in values.yaml. */ -}}
+{{- define "threefold.podSecurityContext" -}}
+{{- $context := dict "runAsNonRoot" true "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001 }}
+{{- $_ := set $context "fsGroupChangePolicy" "OnRootMismatch" }}
+{{- $_ = set $context "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- range $key, $value := .Values.podSecurityContext }}
+{{- if kindIs "invalid" $value }}
+{{- $_ = unset $context $key }}
+{{- else }}
+{{- $_ = set $context $key $value }}
+{{- end }}
+{{- end }}
+{{- toYaml $context -}}
+{{- end -}}
+
 {{- /* An empty `config:` in a file of values is null. */ -}}
 {{- define "threefold.config" -}}
 {{- .Values.config | default "" -}}

@@ -32,6 +32,9 @@ spec:
       {{- end }}
     spec:
       {{- include "threefold.pod" . | nindent 6 }}
+      {{- with $collector.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       {{- with $collector.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}

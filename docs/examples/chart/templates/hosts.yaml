@@ -54,13 +54,11 @@ spec:
       {{- end }}
     spec:
       {{- include "threefold.pod" . | nindent 6 }}
+      {{- with include "threefold.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        {{- include "threefold.podSecurityContext" . | nindent 8 }}
       # A dead DNS server must not delay a reconnect for long.
       dnsConfig: { options: [{ name: timeout, value: "1" }, { name: attempts, value: "1" }] }
       {{- if .Values.separateNodes }}
@@ -95,6 +93,10 @@ spec:
             - --secrets=/etc/threefold/secrets
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            {{- if $isCluster }}
+            # New pods wait for the log instead of founding an empty one. An older image would refuse --founder.
+            - { name: THREEFOLD_FOUNDER, value: {{ include "threefold.statefulSet" . }}-0.{{ $domain }} }
+            {{- end }}
             {{- if $setsConfig }}
             - { name: THREEFOLD_FACADE__ADDRESS, value: "0.0.0.0:5000" } # so that `kubectl port-forward` reaches it, too
             - { name: THREEFOLD_STORAGE__DIRECTORY, value: /data/threefold }
@@ -148,6 +150,9 @@ spec:
             {{- end }}
             - { name: tmp, mountPath: /tmp }
             - { name: data, mountPath: /data }
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         - { name: config, configMap: { name: {{ .Values.existingConfigMap | default $name | quote }} } }
         - name: secrets
@@ -159,6 +164,12 @@ spec:
         - { name: tls, secret: { secretName: {{ quote . }}, defaultMode: 288, optional: {{ not $setsConfig }} } }
         {{- end }}
         - { name: tmp, emptyDir: { sizeLimit: 64Mi } }
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
+  {{- if .Values.persistence.existingClaim }}
+        - { name: data, persistentVolumeClaim: { claimName: {{ quote .Values.persistence.existingClaim }} } }
+  {{- else }}
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
@@ -167,6 +178,7 @@ spec:
         storageClassName: {{ quote . }}
         {{- end }}
         resources: { requests: { storage: {{ .Values.persistence.size }} } }
+  {{- end }}
 {{- if $isCluster }}
 ---
 apiVersion: policy/v1
