@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING, Any, get_args
 
 from msgspec import structs
 
-from common import ids
+from common import ids, last_backup, set_aside
 from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.admin import (
     HEALTH,
     HOST_SETTINGS,
+    REPORTED_FOLDERS,
     Compact,
     Compacted,
     ConfirmLimits,
@@ -282,6 +283,8 @@ class LoggingNode:
         # Only a ready node vouches for the in-sync set; any other may hold an outdated one.
         in_sync = tuple(replica.address for replica in core.in_sync.listed) if state is State.READY else ()
         sealing_reason = self._gate.reason or self._journal.maintenance.error
+        folder = self._journal.folder
+        backup = last_backup.read(folder)
         return report(
             "logging-service",
             state,
@@ -308,6 +311,9 @@ class LoggingNode:
             topics=await topic_reports.of_journal(self._journal, size, self._agreement, self._retention),
             has_alerts=ALERTS_TOPIC in await self._journal.stored_topics(),
             archive=self._archiver.report(size) if self._archiver else None,
+            backup_ms=backup.time_ms if backup else 0,
+            folder=str(folder).encode(errors="replace").decode(),
+            set_aside=tuple(path.name for path in set_aside.folders(folder)[-REPORTED_FOLDERS:]),
             synced_ms=size.flushed_ms,
             term=core.in_sync.term,
             in_sync=in_sync,

@@ -157,7 +157,10 @@ class LazyCommand(click.Command):
             full_name = " ".join([self.name, *subcommands[:1]])  # such as "cluster wipe"
             config_option, _ = process.take_option("--config", args)
             path = expanded(config_option) if config_option else _config_path()
-            selection.select(path, data, full_name)
+            if full_name == "backup" and "--verify" in args:
+                selection.select_if_served(data)
+            else:
+                selection.select(path, data, full_name)
         return command.make_context(info_name, args, parent, **extra)
 
 

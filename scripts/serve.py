@@ -51,6 +51,7 @@ from scripts.launcher.forks import Forks
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.notify_relay import NotifyRelay
 from scripts.launcher.removal import RemovalWatch
+from scripts.launcher.restored import choose_folder
 from scripts.launcher.supervisor import SignalPause, Supervisor
 from scripts.prepare import prepare
 
@@ -146,7 +147,7 @@ def main(
     given = certificate.with_files(config.load(path, os.environ), path.parent, tls)  # the user's settings
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
-    folder = (expanded(data) if data else data_folder.default_folder(path, os.environ)).resolve()
+    folder = choose_folder(path, expanded(data) if data else None, journal_name(ports_of(this_host).node))
     _check_reachable(this_host, others, folder, moved_from=old_address)
     file_system.warn_if_on_network(folder)
     secrets = expanded(secrets).resolve() if secrets else None

@@ -12,6 +12,8 @@ from common import config, hostport
 from common.errors import ConfigError
 
 CONFIG = "serve.toml"  # the effective configuration of the host, rewritten at each start
+SUBFOLDER = "serve"  # of the folder of `cluster up`: the default data folder
+SERVED_HERE = "served-here"  # a file in the former, if `serve` has taken over the log that was restored there
 LOCK = "serve.lock"
 EARLIER_LIMITS = "earlier-limits.json"  # from `serve` for its logging node; see `host_files.keep_earlier_limits`
 LINKS = "data-folders"  # in the state folder: a symbolic link to each data folder, named after its configuration file
@@ -22,7 +24,9 @@ CONNECT_S = 1.0  # timeout of the test whether a registry listens
 def default_folder(path: Path, environ: Mapping[str, str]) -> Path:
     """The data folder without `--data`: `[storage] directory` if it is set, else one that `cluster up` does not use."""
     folder = path.parent / config.load(path, environ).storage.directory
-    return folder if config.is_set(path, environ, "storage", "directory") else folder / "serve"
+    if config.is_set(path, environ, "storage", "directory") or os.path.lexists(folder / SERVED_HERE):
+        return folder
+    return folder / SUBFOLDER
 
 
 def running_config(path: Path, environ: Mapping[str, str]) -> Path:
@@ -56,16 +60,22 @@ def remember(path: Path, folder: Path, environ: Mapping[str, str]) -> None:
                     (links / f"{digest}-{_digest(folder.resolve())}").symlink_to(folder.resolve())
 
 
+def remembered(path: Path, environ: Mapping[str, str]) -> list[Path]:
+    """The folders that `remember` has noted for a configuration."""
+    links = []
+    with contextlib.suppress(OSError):
+        for digest in _config_digests(path):
+            links += sorted((config.state_folder(environ) / LINKS).glob(f"{digest}-*"))
+    return [link.resolve() for link in links]
+
+
 def folders_of(path: Path, environ: Mapping[str, str]) -> list[Path]:
     """The readable data folders of the hosts that this account has started with a configuration; the default first.
 
     Raises:
         ConfigError: the configuration is not valid.
     """
-    folders = [default_folder(path, environ)]
-    with contextlib.suppress(OSError):
-        for digest in _config_digests(path):
-            folders += sorted((config.state_folder(environ) / LINKS).glob(f"{digest}-*"))
+    folders = [default_folder(path, environ), *remembered(path, environ)]
     return [*dict.fromkeys(folder.resolve() for folder in folders if os.access(folder / CONFIG, os.R_OK))]
 
 

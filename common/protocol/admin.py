@@ -15,6 +15,8 @@ from common.topics import Topic, TopicSettings
 
 REPORTED_TOPICS = 1_000  # limit on the topics of a report; those that were declared once may still be stored
 Count = Annotated[int, Meta(ge=0)]
+REPORTED_FOLDERS = 20  # limit on the folders that a report lists as set aside
+FilePath = Annotated[str, Meta(max_length=4_096)]
 Since = Annotated[int, Meta(ge=0)]  # milliseconds since 1970, 0 for never
 
 
@@ -117,6 +119,7 @@ class ArchiveReport(Struct, frozen=True, kw_only=True):
         waiting, lag_s: the number of messages that it lacks, and the seconds since it had all messages and erasures.
         requests, received_bytes: what this process has asked of the bucket since its start.
         problem: why it cannot be used, or is behind; empty if all is well.
+        is_lost: the bucket was emptied or replaced after messages had moved into it.
         damaged_objects: how many of its objects the node has found damaged or missing.
     """
 
@@ -129,6 +132,7 @@ class ArchiveReport(Struct, frozen=True, kw_only=True):
     received_bytes: Count
     problem: Reason
     damaged_objects: Count = 0
+    is_lost: bool = False
 
 
 class AbsentHost(Struct, frozen=True, kw_only=True):
@@ -207,11 +211,14 @@ class Report(WireReply, frozen=True, kw_only=True):
         profile: the cluster id and the settings of any server.
         topics: `default`, then each other topic that it declares or stores.
         has_alerts: it stores entries of alert rules, so the messages nodes are worth asking about them.
+        backup_ms: when the last whole backup of its journal began.
+        folder, set_aside: its data folder, and the names of the newest folders that were set aside there.
     """
 
     ADDED = (
         *("map", "key_bytes", "retention_bytes", "archive", "profile", "topics", "has_alerts", "erasure_bytes"),
         *("segments", "sealed_messages", "sealed_bytes", "damaged_segments", "sealing", "sealing_reason", "inherited"),
+        *("backup_ms", "folder", "set_aside"),
     )
 
     service: Name
@@ -247,6 +254,9 @@ class Report(WireReply, frozen=True, kw_only=True):
     topics: Annotated[tuple[TopicReport, ...], Meta(max_length=REPORTED_TOPICS)] = ()
     has_alerts: bool = False
     erasure_bytes: Count | None = None
+    backup_ms: Since = 0
+    folder: FilePath = ""
+    set_aside: Annotated[tuple[FilePath, ...], Meta(max_length=REPORTED_FOLDERS)] = ()
 
 
 HEALTH = "health"  # a logging node answers a Lookup of this name with its Health

@@ -9,13 +9,14 @@ from typing import NamedTuple
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from common.client.object_kinds import RULES
+from common.durations import rough_duration
 from common.errors import ServiceError
 from common.protocol.alerts import AlertReport, RuleReport
 from common.telemetry.metrics import Timing, gauges
 from facade.client import objects
 from facade.client.client import Client
 from facade.status.inquiry import Inquiry
-from facade.status.judgement import duration, some_names
+from facade.status.judgement import some_names
 
 LAG_S = 60.0  # A rule that lags this much gets a warning. After a takeover or a burst of records it catches up sooner.
 MISSED_MS = 86_400_000  # The warning that a rule has missed records stays for a day.
@@ -153,7 +154,7 @@ def _evaluation_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
         lag_s = max(rule.lag_s for rule in late)
         unread = max(rule.behind for rule in late)
         verb = "is" if len(late) == 1 else "are up to"
-        warning = f"{_named(late)} {verb} {duration(lag_s)} behind the log"
+        warning = f"{_named(late)} {verb} {rough_duration(lag_s)} behind the log"
         if unread:
             warning += f", with {unread:,} records to read"
         yield warning
@@ -182,7 +183,7 @@ def _retention_warnings(reports: Sequence[RuleReport], now_ms: int) -> Iterator[
     missed = [rule for rule in reports if rule.missed_ms and now_ms - rule.missed_ms < MISSED_MS]
     if missed:
         latest_ms = max(rule.missed_ms for rule in missed)
-        age = duration(max(now_ms - latest_ms, 0) / 1_000)
+        age = rough_duration(max(now_ms - latest_ms, 0) / 1_000)
         yield f"retention removed records before {_named(missed)} saw them, {age} ago"
 
 

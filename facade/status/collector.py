@@ -22,7 +22,7 @@ from common.protocol.messages import Lookup, LookupResult
 from common.telemetry.metrics import quantile
 from facade.client.client import Client
 from facade.scheduler import SingleFlight
-from facade.status import topics
+from facade.status import recovery, topics
 from facade.status.agreement import agreement_warnings, disagreements, filter_warnings, listed_elsewhere, token_warnings
 from facade.status.alerts import AlertInquiry, AlertStatus, alert_warnings, why_unevaluated
 from facade.status.inquiry import Inquiry, TimedReply
@@ -318,6 +318,7 @@ class StatusCollector:
             ],
             logging_nodes=nodes,
             topics=topics.statuses(self.topics) or msgspec.UNSET,
+            log=recovery.log_status(self.topics, reports, self._now_ms()) or msgspec.UNSET,
             hazelcast=_hazelcast_status(reports, self._members),
             traffic=self.request_rate.last(),
             warnings=[
@@ -331,6 +332,7 @@ class StatusCollector:
                 *full_disk_advice(nodes, reports),
                 *sealing_warnings(reports),
                 *archive_warnings(reports),
+                *recovery.set_aside_warnings(reports),
                 *member_warnings(steady),
                 *feeder_warnings(nodes, steady),
                 *map_warnings(reports),

@@ -1,10 +1,12 @@
 """Judges the status of a cluster: whether any two nodes may die, what needs attention, and what has changed."""
 
+import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations
 from operator import attrgetter
 
 from common.cluster.settings import Difference
+from common.durations import rough_duration
 from common.protocol.admin import ArchiveReport, Report, Sealing
 from common.protocol.messages import State
 from facade.client.posts import CLOCKS_MS
@@ -25,7 +27,6 @@ INCOMPLETE_S = 30.0  # A map that is incomplete for this long gets a warning. Re
 SEALING_SAVES = 0.9  # Sealing saves this share of the space, because real logs shrink to less than a tenth.
 GB = 1e9
 BURST = 5  # This many failed attempts at one node between two statuses make a `retry-burst` event.
-_UNITS = (("days", 86_400), ("hours", 3_600), ("minutes", 60))
 
 Change = tuple[str, str, str]  # kind, subject, text
 
@@ -149,7 +150,7 @@ def disk_warnings(nodes: Sequence[NodeStatus]) -> Iterator[str]:
     """Disks that are full within SOON_S, or almost full."""
     for node in nodes:
         if node.full_in_s is not None and node.full_in_s < SOON_S:
-            when = f" in about {duration(node.full_in_s)}" if node.full_in_s else ""
+            when = f" in about {rough_duration(node.full_in_s)}" if node.full_in_s else ""
             yield f"the disk of {node.address} is full{when}"
         elif node.free_bytes is not None:
             disk_bytes = max(node.free_bytes + node.journal_bytes, DISK_BYTES)
@@ -202,7 +203,7 @@ def map_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     for address, report in reports.items():
         if report.map and report.map.unverified_s >= INCOMPLETE_S:
             yield (
-                f"the Hazelcast map has been incomplete or unresponsive for {duration(report.map.unverified_s)} "
+                f"the Hazelcast map has been incomplete or unresponsive for {rough_duration(report.map.unverified_s)} "
                 f"({address} feeds it); reads use the disk"
             )
 
@@ -239,7 +240,7 @@ def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     for problem, archives in by_problem.items():
         effects = []
         furthest_behind = max(archives.values(), key=attrgetter("waiting", "lag_s"))
-        lag = duration(furthest_behind.lag_s)
+        lag = rough_duration(furthest_behind.lag_s)
         if furthest_behind.waiting:
             effects.append(f"it is {lag} behind, and lacks {furthest_behind.waiting:,} messages")
         elif furthest_behind.lag_s:
@@ -252,8 +253,14 @@ def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
                 f"reads of {damaged:,} damaged or missing {objects} may fail, and erased text stays "
                 "in a damaged object until you put an intact copy back or it expires"
             )
-        effect = "; ".join(effects) or "it has all messages"
-        yield f"the archive fails at {words(sorted(archives))}: {problem}; {effect}"
+        is_lost = any(archive.is_lost for archive in archives.values())
+        archived = max(archive.messages for archive in archives.values())
+        if archived and (is_lost or not effects):
+            effects.append(f"reads of its {archived:,} messages may fail")
+        if is_lost or damaged:
+            folder = shlex.quote(reports[min(archives)].folder or "FOLDER")
+            effects.append(f"if its data cannot be put back, stop the host, and run `threefold repair --data {folder}`")
+        yield "; ".join([f"the archive fails at {words(sorted(archives))}: {problem}", *effects])
 
 
 def _size(size_bytes: float) -> str:
@@ -261,15 +268,7 @@ def _size(size_bytes: float) -> str:
 
 
 def _ahead(seconds: float) -> str:
-    return f"{duration(abs(seconds))} {'ahead of' if seconds > 0 else 'behind'}"
-
-
-def duration(seconds: float) -> str:
-    """A duration in the largest unit of which it has at least two."""
-    for unit, unit_s in _UNITS:
-        if seconds >= 2 * unit_s:
-            return f"{seconds / unit_s:.0f} {unit}"
-    return f"{seconds:.0f} seconds"
+    return f"{rough_duration(abs(seconds))} {'ahead of' if seconds > 0 else 'behind'}"
 
 
 def changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[StatusEvent]:

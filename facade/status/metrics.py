@@ -123,6 +123,9 @@ def _of_cluster(collector: StatusCollector) -> Iterator[Metric]:
         yield GaugeMetricFamily(
             "threefold_warnings", "Warnings about the cluster; /v1/cluster has the sentences", len(status.warnings)
         )
+    if status and status.log and status.log.backup_age_s is not None:
+        description = "Time since the last whole backup of any node; absent if none is known"
+        yield GaugeMetricFamily("threefold_backup_age_seconds", description, status.log.backup_age_s)
     # The values of a row are in the order of _NODE_GAUGES.
     rows = {
         node.address: (node.clock_ahead_s, node.free_bytes, node.full_in_s, node.key_bytes, node.erasure_bytes)

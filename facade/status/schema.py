@@ -106,6 +106,18 @@ class TopicStatus(Struct, frozen=True, kw_only=True):
     erasable: Annotated[bool, Meta(description="Its messages can be erased")]
 
 
+class LogStatus(Struct, frozen=True, kw_only=True):
+    """The log as a whole: its size, its retention, and its last backup."""
+
+    messages: Annotated[int, Meta(description="Messages in all topics")]
+    bytes: Annotated[int, Meta(description="Their size in bytes on one node, archive included")]
+    retention_days: Annotated[float, Meta(description="The limit of age in the topic `default`; 0: none")]
+    retention_gb: Annotated[float, Meta(description="The limit of size in the topic `default`; 0: none")]
+    backup_age_s: Annotated[
+        int | None, Meta(description="Seconds since the last whole backup of a node that answers; null: none is known")
+    ]
+
+
 class StatusEvent(Struct, frozen=True, kw_only=True):
     """A change of the cluster."""
 
@@ -170,6 +182,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     topics: (
         Annotated[list[TopicStatus], Meta(description="Absent unless topics are declared or stored")] | UnsetType
     ) = UNSET
+    log: Annotated[LogStatus, Meta(description="Absent if no logging node answers")] | UnsetType = UNSET
     hazelcast: HazelcastStatus
     traffic: RequestRateSample
     warnings: Annotated[

@@ -17,6 +17,7 @@ from rich.progress import BarColumn, Progress, ProgressColumn, SpinnerColumn, Ta
 from rich.progress_bar import ProgressBar
 from rich.table import Table
 
+from common.durations import rough_duration
 from common.files import chunks_of
 from common.formats.values import Numeral
 from common.formats.wrappers import TIME_NAMES, unwrapped
@@ -114,11 +115,23 @@ def cluster(status: dict[str, Any], form: Format) -> None:
     click.secho(_safety(status), fg="green" if is_healthy(status) else "red")
     warnings(status["warnings"])
     rows(_NODE_COLUMNS, [_cells(node, _NODE_COLUMNS) for node in status["logging_nodes"]])
-    for summary in filter(None, (map_summary(status), _overhead(status["logging_nodes"]))):
+    for summary in filter(None, (_log_summary(status), map_summary(status), _overhead(status["logging_nodes"]))):
         click.echo(summary, err=not sys.stdout.isatty())  # in a pipe, programs take each further line for a node
     if topics := status.get("topics"):
         click.echo()
         rows(_TOPIC_COLUMNS, list(map(_topic_cells, topics)))
+
+
+def _log_summary(status: dict[str, Any]) -> str:
+    """Lines with the size of the log, its retention and its last backup; "" from a server of an earlier version."""
+    if not (log := status.get("log")):
+        return ""
+    units = {"retention_days": "days", "retention_gb": "GB"}
+    limits = " or ".join(f"{log[key]:g} {unit}" for key, unit in units.items() if log[key])
+    retention = "retention of the topic default" if status.get("topics") else "retention"
+    backup = "none is known" if log["backup_age_s"] is None else f"{rough_duration(log['backup_age_s'])} ago"
+    size = f"{log['messages']:,} messages, {filesize.decimal(log['bytes'])}"
+    return f"log: {size}; {retention}: {limits or 'no limit'}\nlast backup: {backup}"
 
 
 def _overhead(nodes: Sequence[dict[str, Any]]) -> str:

@@ -83,6 +83,12 @@ def select(path: Path, data: Path | None, command: str) -> None:
         click.echo(f"note: {_stopped(file.parent)}", err=True)
 
 
+def select_if_served(data: Path | None) -> None:
+    """For a command that needs no host: use the configuration of the host in `data`, if there is one."""
+    if data and os.access(file := expanded(data) / CONFIG, os.R_OK):
+        os.environ[config.CONFIG_FILE] = str(file)
+
+
 def host_config(path: Path, data: Path | None) -> Path:
     """The effective configuration of the host in `data`, or of the only one that runs with `path` as it is now.
 

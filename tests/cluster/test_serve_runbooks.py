@@ -128,16 +128,15 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     eventually(lambda: call(first, "DELETE", f"/v1/messages/{secret}")[0] == 204)
     wait_until_in_sync(*hosts.facades(*everyone))  # the erasure is read from the first host's journal
     hosts.kill_all()
-    save_erased, wipe, restore, erase_again = steps("backup", "## Restore")
+    (restore,) = steps("backup", "## Restore")
+    (wipe,) = steps("backup", "## Restore a cluster of several hosts")
     forgotten = hosts.attempt(1, wipe.replace(DATA, ""))
     assert 1 == forgotten.returncode
     assert f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr
-    follow(hosts, 1, save_erased, wipe, restore)
+    follow(hosts, 1, *steps("backup", "## Verify a backup"), restore)
     follow(hosts, 2, wipe)
     for number in (1, 2):
         serve(hosts, number).wait_for("ready")
-    assert ["kept", "a password"] == hosts.read(2)
-    follow(hosts, 1, erase_again)
     assert ["kept"] == hosts.read(2)
 
 

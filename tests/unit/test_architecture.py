@@ -34,6 +34,7 @@ STORAGE_INTERFACE = READ_INTERFACE | {
     "nodes.storage.values",
     "nodes.storage.maintenance.backup",
     "nodes.storage.archive",
+    "nodes.storage.backups",
 }
 JOURNAL_MEMBERS = {
     "state": "name opened changes erased folder memory scan_s shares_machine",
@@ -57,6 +58,7 @@ STORAGE_LAYERS = (
     ("engine",),
     ("journal",),
     ("archive",),
+    ("backups",),
 )
 
 # The formatter starts each statement on a line of its own. Parsing only these lines is much cheaper than whole files.

@@ -124,6 +124,7 @@ class Archiver:
         self._samples: deque[_Sample] = deque(maxlen=SAMPLES)
         self._turns = itertools.count()
         self._is_probed = False
+        self._is_lost = False
         self._is_uploader = False
         self._erased = 0  # the number of erased ids that a round or `_publish_erasures` has handled
         # Since this time, a replaced object has been waiting for removals that this node lacks.
@@ -235,6 +236,7 @@ class Archiver:
             received_bytes=self._bucket.received_bytes,
             problem=self._problem(lag_s)[:REASON_CHARACTERS],
             damaged_objects=len(self._engine.segments.lost),
+            is_lost=self._is_lost,
         )
 
     def _damage(self) -> str:
@@ -438,9 +440,11 @@ class Archiver:
             if not known or known.head != head:
                 can_start_anew = await self._engine.in_transaction(lambda log: slots.forget(log.sql))
                 if not can_start_anew:  # Messages of this node have already moved into the old archive.
+                    self._is_lost = True
                     self._bucket.failure = f"{self._bucket.url} is not the archive that has this node's history"
                     raise StoreError(f"{self._bucket.failure}: its manifest {head.number} is missing or differs")
                 head = Head()
+        self._is_lost = False
         while new := await read(head.number + 1):
             if not head.number:  # A node without manifests skips ahead to the latest checkpoint, if there is one.
                 latest = partial(checkpoints.latest, self._bucket, self._engine.cluster_name)

@@ -43,7 +43,9 @@ class _RepeatedRows(NamedTuple):
     sums: list[Sums]
 
 
-async def restore_journal(bucket: Bucket, cluster: str, path: Path) -> tuple[backup.Manifest, Head]:
+async def restore_journal(
+    bucket: Bucket, cluster: str, path: Path, *, allows_missing: bool = False
+) -> tuple[backup.Manifest, Head]:
     """Make the journal at a path; returns what it holds, and the head of the archive. The bucket is only read.
 
     Raises:
@@ -52,12 +54,15 @@ async def restore_journal(bucket: Bucket, cluster: str, path: Path) -> tuple[bac
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=path.parent, prefix=f"{path.name}.restore-") as folder:
         with contextlib.closing(SqliteJournal(Path(folder, backup.DATABASE), cluster, "", remote=bucket)) as journal:
-            head = await fill(journal, bucket)
+            head = await fill(journal, bucket, allows_missing=allows_missing)
         return backup.restore(Path(folder), path), head
 
 
-async def fill(journal: SqliteJournal, bucket: Bucket) -> Head:
-    """Give an empty journal the content of an archive, and return the archive's head; raises StoreError."""
+async def fill(journal: SqliteJournal, bucket: Bucket, *, allows_missing: bool = False) -> Head:
+    """Give an empty journal the content of an archive, and return the archive's head; raises StoreError.
+
+    With `allows_missing`, it also lists the objects that the bucket has lost.
+    """
     numbers = manifest.numbers(bucket)
     if not numbers:
         raise StoreError(f"{bucket.url} has no manifest: expected the `url` in [archive] of the cluster")
@@ -68,9 +73,12 @@ async def fill(journal: SqliteJournal, bucket: Bucket) -> Head:
     # This commit stores the spooled messages as rows, and gives the journal the archive's version vector.
     ranges = [Range(origin, 0, upto, tuple(spooled.get(origin, ()))) for origin, upto in head.vector.items()]
     await journal.commit(ranges, None)
-    await journal.engine.in_transaction(partial(_list_all, archive=archive, present=set(bucket.names(HISTORY))))
+    missing = {slot.name for slot in archive.slots}.difference(bucket.names(HISTORY))
+    if missing and not allows_missing:
+        raise StoreError(f"the object {min(missing)} is missing")
+    await journal.engine.in_transaction(partial(_list_all, archive=archive))
     await journal.maintenance.forget_keys(time.time())  # Otherwise every key that was ever used would count.
-    await _hide_repeated(journal.engine, [record for records in spooled.values() for record in records])
+    await _hide_repeated(journal.engine, [record for records in spooled.values() for record in records], missing)
     await _merge_twins(journal.engine, archive.twins)
     # These messages and some of the removals are beyond the vector, so they become records of a new origin.
     origin = await journal.new_incarnation()
@@ -85,17 +93,15 @@ async def fill(journal: SqliteJournal, bucket: Bucket) -> Head:
     return head
 
 
-def _list_all(log: LogWriter, archive: ArchiveManifest, present: set[str]) -> None:
+def _list_all(log: LogWriter, archive: ArchiveManifest) -> None:
     slots.note(log, archive)
     for slot, _ in slots.pending(log):
         if segment := slot.segment:
-            if segment.name not in present:
-                raise StoreError(f"the object {segment.name} is missing")
             log.add(segment._replace(has_claims=not segment.keyed), slot.spans, slot.hours)
         slots.mark_followed(log.sql, slot)
 
 
-async def _hide_repeated(engine: StorageEngine, spooled: Sequence[Record]) -> None:
+async def _hide_repeated(engine: StorageEngine, spooled: Sequence[Record], missing: set[str]) -> None:
     """Show only the later copy of a message that was uploaded or spooled again because it had changed."""
 
     def hide(log: LogWriter, repeated: Sequence[_RepeatedRows]) -> None:
@@ -104,9 +110,11 @@ async def _hide_repeated(engine: StorageEngine, spooled: Sequence[Record]) -> No
 
     # First, objects yield to later objects. Only those that overlap can share a message.
     objects = await engine.in_background(lambda log: _overlapping(catalog.in_tier(log.sql, Tier.OBJECT)))
+    objects = [segment for segment in objects if segment.name not in missing]
     for start in range(0, len(objects), AT_ONCE):
         checks = (
-            engine.in_background(partial(_repeated, segment=segment)) for segment in objects[start : start + AT_ONCE]
+            engine.in_background(partial(_repeated, segment=segment, missing=missing))
+            for segment in objects[start : start + AT_ONCE]
         )
         repeated = [result for result in await asyncio.gather(*checks) if result.rows]
         if repeated:
@@ -154,11 +162,11 @@ def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[_Repeate
     return repeated
 
 
-def _repeated(log: Log, segment: Segment) -> _RepeatedRows:
+def _repeated(log: Log, segment: Segment, missing: set[str]) -> _RepeatedRows:
     """Find the rows of an object whose ids a later object of its topic has, too."""
     # Ranges of ids are exclusive: a shortened id is just below the id, and one with "~" is just above.
     near = log.within([segment.topic]).overlapping(segment.first_id[:-1], f"{segment.last_id}~")
-    near = (other for other in near if other.is_archived)
+    near = (other for other in near if other.is_archived and other.name not in missing)
     if segment.run_set:  # A merge writes each id once, so the runs of a set share none.
         near = (other for other in near if other.run_set != segment.run_set)
     # Arrival numbers grow with each upload. The name breaks a tie, so that exactly one of two copies is hidden.

@@ -32,6 +32,8 @@ from nodes.storage.write import erasures
 logger = structlog.get_logger()
 
 FOLDER = "erasures"
+# In `meta`: the files whose erasures a plain restore has undone. They do not apply to that log, or to its backups.
+UNDONE = "undone_erasures"
 _PAGE = msgspec.json.Decoder(list[Record])
 _LATER_TABLES = {"erased_topics": "id, topic", "erased_keys": "id, key, made_ms, fingerprint"}
 

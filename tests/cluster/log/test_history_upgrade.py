@@ -23,7 +23,7 @@ pytestmark = pytest.mark.needs("git")
 TEXTS = ["first", "zweite Zeile\nÄÖß 😀", "last"]
 
 
-@pytest.mark.parametrize("release", ["4a33425", "7f07e3c2", "02387516"])
+@pytest.mark.parametrize("release", ["4a33425", "7f07e3c2", "02387516", "658bf219"])
 def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, release):
     """Keys are still replayed and erased messages stay erased, also after this version has added to the data."""
     with s3_mock() as s3, s3.in_environment():
@@ -50,6 +50,8 @@ def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, rele
             for source, (expected, objects) in {tmp_path / "backup": backed_up, s3.url: archived}.items():
                 cluster.end()
                 s3.objects = objects
+                if source != s3.url:
+                    assert "would restore" in cluster.operate("backup", "--verify", source)
                 cluster.restore(source)
                 expected.assert_messages()
                 expected.assert_keys_are_replayed()

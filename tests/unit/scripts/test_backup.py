@@ -1,119 +1,393 @@
-"""Which journal `threefold backup` chooses, and what `restore` refuses and marks. The copying is a stand-in."""
+"""`threefold backup` and `restore` on real journals and buckets. Success means that the messages can be read."""
 
-import sys
+import asyncio
+import os
+import re
+import shlex
+import shutil
 from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
-from click.testing import CliRunner
+from structlog.testing import capture_logs
 
+from common import last_backup, set_aside
 from common.cluster.ids import ClusterId
 from common.cluster.roster import Roster, write_roster
-from common.errors import StoreError
+from common.config import data_folder
+from common.errors import FatalError
 from common.protocol.identity import Certainty
 from common.protocol.notifications import RESTORE_MARKER
-from nodes.storage.maintenance import backup as storage
-from scripts import backup, restore
+from nodes.storage.archive import ArchiveLimits, Archiver, ArchiveRole, Bucket
+from nodes.storage.db.files import segments_of
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import backup, kept_erasures
+from scripts.launcher import host_files
 from scripts.launcher.cluster import Cluster
-from scripts.launcher.ports import write_config
+from scripts.launcher.restored import choose_folder
+from tests.support.commands import threefold
+from tests.support.nodes.journals import (
+    commit_own,
+    execute,
+    messages_in,
+    numbered_entries,
+    packed_range,
+    range_of,
+    sealed_texts,
+)
+from tests.support.versions import unpack
+from tests.unit.nodes.storage.segments.journals import LARGE
+
+ENTRIES = numbered_entries(200)
+slow = pytest.mark.slow
+
+
+class Host:
+    """A stopped host, whose journal is opened for each step. Its folders have a space in their paths."""
+
+    def __init__(self, folder):
+        folder.mkdir()
+        self.config = folder / "config.toml"
+        self.config.write_text('[hazelcast]\nhazelcast-cluster-name = "test"\n')
+        self.data = folder / "data"
+        self.journal = self.data / "journal-5002.sqlite"
+        self.backup = folder / "nightly"
+        self.bucket = folder.parent / "bucket"
+        self.url = ""
+
+    def configure(self, text):
+        self.config.write_text(self.config.read_text() + text)
+
+    def run(self, *words, code=0):
+        ended = threefold(*words, THREEFOLD_CONFIG=str(self.config))
+        assert code == ended.returncode, ended.stdout + ended.stderr
+        return ended.stdout + ended.stderr
+
+    def paste(self, text, word, code=0):
+        """Run the first command with a word that a text names."""
+        line = next(line for line in re.findall("`threefold (.*?)`", text) if word in line)
+        return self.run(*shlex.split(line), code=code)
+
+    def work(self, step):
+        bucket = Bucket(self.url) if self.url else None
+        with closing(SqliteJournal(self.journal, "test", "a:1", remote=bucket, sizes=LARGE)) as journal:
+            journal.maintenance.sealing = True
+            return asyncio.run(step(journal))
+
+    def store(self, entries, *, seal=True, as_range=range_of):
+        async def step(journal):
+            await journal.commit([as_range(entries, origin=journal.opened.incarnation)], None)
+            if seal:
+                await journal.engine.sealer.seal_all()
+
+        self.work(step)
+
+    def erase(self, *entries):
+        async def step(journal):
+            await commit_own(journal, await journal.plan_erasure(*(entry.id for entry in entries)))
+
+        self.work(step)
+
+    def upload(self, local_bytes=0):
+        """Archive and merge everything, and delete the replaced objects."""
+        if not self.url:
+            self.url = f"file://{self.bucket}"
+            self.configure(f'[archive]\nurl = "{self.url}"\n')
+
+        async def step(journal):
+            role = ArchiveRole(lambda: True, lambda _: asyncio.sleep(0, result=True))
+            archiver = Archiver(journal, journal.engine.segments.remote, ArchiveLimits(local_bytes, 3_600, 0, 0), role)
+            await archiver.flush()
+            await archiver.flush()
+            assert 0 == archiver.report(await journal.size()).waiting
+
+        self.work(step)
+
+    def read(self):
+        async def step(journal):
+            await journal.maintenance.check_database()
+            return await messages_in(journal)
+
+        return self.work(step)
 
 
 @pytest.fixture
 def host(tmp_path, monkeypatch):
-    """Three nodes. A file that stands for a journal or a backup has its number of records and its cluster's name."""
-
-    def manifest_of(file):
-        records, name = file.read_text().split()
-        return storage.Manifest(name, {1: int(records)} if int(records) else {}, int(records), [])
-
-    def back_up(journal, _folder):
-        if journal in host.damaged:
-            raise StoreError("damaged")
-        return manifest_of(journal), 0
-
-    def run(command, *arguments):
-        return CliRunner().invoke(
-            command.main, [str(tmp_path / "backup"), "--config", str(tmp_path / "config.toml"), *arguments]
-        )
-
-    write_config(tmp_path / "config.toml")
-    for name in ("data", "backup"):
-        (tmp_path / name).mkdir()
+    """A host with ten sealed messages. Nothing asks the ports or the processes of this machine."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setattr("scripts.launcher.processes.running", list)
-    with closing(Cluster(tmp_path / "config.toml")) as cluster:
-        journals = {number: cluster.journal(number) for number in (1, 2, 3)}
-    host = SimpleNamespace(
-        config=tmp_path / "config.toml", run=run, journals=journals, ready=set(), damaged=set(), provisional=[]
-    )
-    host.database, host.name = tmp_path / "backup" / storage.DATABASE, cluster.settings.hazelcast.cluster_name
-    monkeypatch.setattr(Cluster, "is_ready", lambda _cluster, number: number in host.ready)
-    monkeypatch.setattr(storage, "manifest_of", manifest_of)
-    monkeypatch.setattr(storage, "back_up", back_up)
-    monkeypatch.setattr(storage, "restore", lambda _folder, _journal: manifest_of(host.database))
-    monkeypatch.setattr(storage, "cluster_id_of", lambda _journal: ClusterId("a" * 24, Certainty.COPIED))
-    monkeypatch.setattr(storage, "make_cluster_id_provisional", host.provisional.append)
+    monkeypatch.setattr("scripts.launcher.ports.is_free", lambda _address: True)
+    monkeypatch.setattr(data_folder, "has_registry", lambda _settings: False)
+    monkeypatch.setattr(Cluster, "is_ready", lambda _cluster, number: number == 1)
+    host = Host(tmp_path / "my host")
+    host.store(ENTRIES[:10])
     return host
 
 
-@pytest.mark.parametrize(
-    ("ready", "damaged", "options", "chosen", "warnings"),
-    [({3}, [], [], 3, 0), (set(), [], [], 2, 1), ({1, 3}, [1], [], 3, 1), ({3}, [], ["--node", "1"], 1, 1)],
-)
-def test_a_backup_prefers_a_serving_node_then_the_fullest_journal(host, ready, damaged, options, chosen, warnings):
-    for number, records in {1: 5, 2: 9, 3: 7}.items():
-        host.journals[number].write_text(f"{records} logs")
-    host.ready, host.damaged = ready, {host.journals[number] for number in damaged}
-    ended = host.run(backup, *options)
-    assert f"from {host.journals[chosen]} " in ended.stdout
-    assert warnings == ended.stderr.count("warning")
+def flip(file):
+    content = bytearray(file.read_bytes())
+    content[100] ^= 1
+    file.write_bytes(content)
 
 
-def test_a_backup_without_a_usable_journal_fails(host):
-    assert "there is no journal" in str(host.run(backup).exception)
-    host.journals[1].write_text("1 logs")
-    host.damaged = {host.journals[1]}
-    assert "damaged" in str(host.run(backup).exception)
+def files_in(folder):
+    return {file: file.read_bytes() for file in folder.rglob("*") if file.is_file()}
 
 
-def test_a_restore_needs_a_backup_of_this_cluster_and_an_empty_journal(host):
-    assert "expected a folder made by" in str(host.run(restore).exception)
-    host.database.write_text("5 another")
-    assert "of cluster 'another'" in str(host.run(restore).exception)
-    host.database.write_text(f"5 {host.name}")
-    host.journals[2].write_text("1 logs")
-    assert "has messages" in str(host.run(restore, "--node", "2").exception)
-    host.journals[2].write_text("0 logs")
-    assert f"restored 5 messages to {host.journals[2]}" in host.run(restore, "--node", "2").stdout
+def test_a_refused_restore_names_the_one_that_sets_the_log_aside_and_keeps_erasures(host):
+    host.run("backup", host.backup)
+    assert str(host.backup) == last_backup.read(host.data).folder
+    host.erase(ENTRIES[0])
+    said = host.paste(host.run("restore", host.backup, code=1), "--replace")
+
+    assert "restored 9 messages" in said
+    assert "(1 in default) stay erased" in said
+    assert ENTRIES[1:10] == host.read()
+    (aside,) = set_aside.folders(host.data)
+    assert 10 == len(sealed_texts(aside / host.journal.name))
 
 
-@pytest.mark.parametrize("merges", [False, True])
-def test_a_merged_backup_gives_up_its_cluster_id_and_is_not_marked_as_a_restore(host, merges):
-    host.database.write_text(f"5 {host.name}")
-    ended = host.run(restore, *(["--merge"] if merges else []))
-    assert merges == bool(host.provisional)
-    assert merges != (host.journals[1].parent / RESTORE_MARKER).exists()
-    assert "may be valid again" in ended.stderr
+@slow
+def test_a_plain_restore_names_what_returns_and_its_backups_keep_that(host):
+    host.run("backup", host.backup)
+    host.erase(*ENTRIES[:2])
+    host.run("cluster", "wipe", "-y")
+    host.paste(host.run("restore", host.backup), "--replace")
+    assert ENTRIES[2:10] == host.read()
+
+    host.run("cluster", "wipe", "-y")
+    assert 1 == len(kept_erasures.files(host.data))
+    assert "(2 in default) return" in host.run("restore", host.backup)
+    host.run("backup", host.backup)
+    host.erase(ENTRIES[0])
+    host.run("restore", host.backup, "--replace")
+    assert ENTRIES[1:10] == host.read()
 
 
-@pytest.mark.parametrize(("source", "is_own"), [("s3://logs/a/", True), ("s3://logs/ab", False)])
-def test_only_the_configured_archive_takes_the_id_of_the_cluster_that_restores_it(host, monkeypatch, source, is_own):
-    async def restore_journal(*_):
-        return storage.Manifest(host.name, {}, 5, []), SimpleNamespace(until_ms=0)
-
-    archive = SimpleNamespace(Bucket=str, restore_journal=restore_journal)
-    monkeypatch.setitem(sys.modules, "nodes.storage.archive", archive)
-    host.config.write_text(host.config.read_text() + '[archive]\nurl = "s3://logs/a"')
-    ended = CliRunner().invoke(restore.main, [source, "--config", str(host.config)])
-    assert "never had the whole log" in ended.stdout
-    assert is_own == bool(host.provisional)
-    assert is_own != ("set [archive] url" in ended.stderr)
+@slow
+@pytest.mark.parametrize("victim", ["journal", "record"])
+def test_erasures_that_damage_hides_are_announced(host, victim):
+    host.run("backup", host.backup)
+    host.erase(ENTRIES[0])
+    if victim == "record":
+        host.run("cluster", "wipe", "-y")
+    (host.journal if victim == "journal" else kept_erasures.files(host.data)[0]).write_bytes(b"rot" * 100)
+    assert "erasures of the previous log cannot be read" in host.run("restore", host.backup, "--replace")
 
 
-@pytest.mark.parametrize(("cluster_id", "tokens"), [("a" * 24, "tokens.toml"), ("b" * 24, "")])
-def test_a_restore_at_a_host_warns_of_another_cluster_and_of_revoked_tokens(host, cluster_id, tokens):
-    host.database.write_text(f"5 {host.name}")
-    host.config.write_text(host.config.read_text() + f'[serve]\nhost = "a:5000"\n[security]\ntokens = "{tokens}"')
-    write_roster(host.journals[1].parent, Roster("a:5000", cluster_id=cluster_id).joined())
-    warnings = host.run(restore).stderr
-    assert cluster_id.startswith("b") == ("is of another cluster" in warnings)
-    assert bool(tokens) == ("may be valid again" in warnings)
+@pytest.mark.parametrize("flags", [[], pytest.param(["--full"], marks=slow)])
+def test_erased_text_leaves_the_backup_before_the_host_has_rewritten_its_files(host, flags):
+    if flags:
+        host.upload()
+    host.run("backup", host.backup, *flags)
+    host.erase(ENTRIES[0])
+    assert "backed up 9 messages" in host.run("backup", host.backup)
+
+    assert [entry.msg for entry in ENTRIES[1:10]] == sealed_texts(host.backup / backup.DATABASE)
+    assert [] == list(host.backup.glob("*draft*"))
+
+
+@slow
+def test_erased_text_leaves_the_blocks_of_a_backup(host):
+    host.store(ENTRIES[10:], seal=False, as_range=packed_range)
+    host.erase(ENTRIES[-1])
+    assert "erased" not in host.run("backup", host.backup).replace(str(host.config.parent), "")
+    host.run("restore", host.backup, "--replace")
+    assert ENTRIES[:-1] == host.read()
+
+
+@slow
+@pytest.mark.parametrize("flags", [[], ["--full"]])
+@pytest.mark.parametrize("later", [20, 100])
+def test_a_restore_continues_from_the_bucket_and_uploads_again(host, flags, later):
+    host.upload()
+    host.store(ENTRIES[10:20], seal=False)
+    assert bool(flags) != ("depends on the bucket" in host.run("backup", host.backup, *flags))
+    if later > 20:
+        host.store(ENTRIES[20:later])
+        host.upload()
+    shutil.rmtree(host.data)
+    host.run("backup", "--verify", host.backup)
+
+    assert f"restored {later} messages" in host.run("restore", host.backup)
+    host.store(ENTRIES[later:110])
+    host.upload()
+    assert ENTRIES[:110] == host.read()
+
+
+@slow
+def test_a_restore_adds_what_a_newer_bucket_lacks(host):
+    host.upload()
+    shutil.copytree(host.data, peer := host.data.with_name("peer"))
+    host.store(ENTRIES[10:50])
+    host.erase(ENTRIES[0])
+    host.run("backup", host.backup)
+    shutil.rmtree(host.data)
+    peer.rename(host.data)
+    host.store(ENTRIES[50:55])
+    host.erase(ENTRIES[1])
+    host.upload()
+    shutil.rmtree(host.data)
+
+    assert "restored 53 messages" in host.run("restore", host.backup)
+    host.upload()
+    assert ENTRIES[2:55] == host.read()
+
+
+@slow
+def test_only_a_full_backup_survives_an_emptied_bucket(host):
+    host.store(ENTRIES[10:])
+    host.upload()
+    host.run("backup", host.backup)
+    host.run("backup", full := host.backup.with_name("full"), "--full")
+    shutil.rmtree(host.bucket)
+
+    assert "lacks 200 of 200" in host.run("backup", "--verify", host.backup, code=1)
+    assert "was emptied" in host.run("restore", host.backup, "--replace", code=1)
+    assert "`threefold repair" in host.run("backup", host.backup, code=1)
+    assert [] == set_aside.folders(host.data)
+    host.run("restore", full, "--replace")
+    assert ENTRIES == host.read()
+    host.upload()
+    host.run("restore", host.url, "--replace")
+    assert ENTRIES == host.read()
+
+
+@slow
+def test_a_full_backup_undoes_the_erasure_of_an_archived_message(host):
+    host.upload()
+    host.run("backup", host.backup, "--full")
+    host.erase(ENTRIES[0])
+    host.upload()
+    host.run("cluster", "wipe", "-y")
+    assert "(1 in default) return" in host.run("restore", host.backup, "--without-archive")
+    assert ENTRIES[:10] == host.read()
+
+
+@pytest.mark.parametrize("victim", ["segment", pytest.param("object", marks=slow), pytest.param("table", marks=slow)])
+def test_verify_and_restore_find_damage_and_change_nothing(host, victim):
+    if victim == "object":
+        host.upload()
+    host.run("backup", host.backup)
+    shutil.rmtree(host.data)
+    before = files_in(host.backup)
+    assert "would restore 10 messages" in host.run("backup", "--verify", host.backup)
+    assert before == files_in(host.backup)
+
+    if victim == "table":
+        execute(host.backup / backup.DATABASE, "UPDATE spans SET upto = 3")
+    else:
+        flip(next((host.bucket if host.url else host.backup).rglob("*.parquet")))
+    assert "is damaged" in host.run("backup", "--verify", host.backup, code=1)
+    assert "is damaged" in host.run("restore", host.backup, code=1)
+    assert [".lock"] == [file.suffix for file in host.data.iterdir()]
+
+
+@slow
+def test_a_partial_backup_saves_the_rest_and_keeps_the_previous_one(host):
+    host.run("backup", host.backup)
+    before, noted = files_in(host.backup), last_backup.read(host.data)
+    host.store(ENTRIES[10:15])
+    host.work(lambda journal: journal.maintenance.compact())
+    (merged,) = segments_of(host.journal).iterdir()
+    host.store(ENTRIES[15:18])
+    flip(merged)
+
+    for folder in (host.backup, first := host.backup.with_name("first")):
+        assert "partial: it has 3 of 18" in host.run("backup", folder, code=1)
+        assert "is partial" in host.run("backup", "--verify", folder, code=1)
+    assert before.items() < files_in(host.backup).items()
+    assert noted == last_backup.read(host.data)
+    assert "--partial" in host.run("restore", first, "--replace", code=1)
+    flip(merged)
+    host.run("backup", first)
+    host.run("backup", "--verify", first)
+
+    shutil.rmtree(host.data)
+    said = host.run("restore", host.backup)
+    assert ENTRIES[:10] == host.read()
+    said = host.paste(said, "--partial", code=1)
+    assert "15 of 18 messages cannot be read" in said
+
+
+@pytest.mark.parametrize("when", ["first", pytest.param("meanwhile", marks=slow)])
+def test_a_backup_that_does_not_fit_leaves_nothing(host, monkeypatch, when):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=1, free=9 if when == "first" else 10**9))
+    monkeypatch.setattr(backup, "check", lambda draft: backup.require_room(draft, 10**10))
+    assert "does not fit" in host.run("backup", host.backup, code=1)
+    assert not host.backup.exists()
+
+
+@slow
+def test_a_backup_prefers_a_serving_node_that_is_intact(host, monkeypatch):
+    flip(next(segments_of(host.journal).iterdir()))
+    for port in (5003, 5004):
+        shutil.copy(host.journal, copy := host.data / f"journal-{port}.sqlite")
+        flip(next(shutil.copytree(segments_of(host.journal), segments_of(copy)).iterdir()))
+    monkeypatch.setattr(Cluster, "is_ready", lambda _cluster, number: number != 2)
+    assert f"10 messages from {copy}" in host.run("backup", host.backup)
+
+
+@slow
+@pytest.mark.parametrize("how", ["backup", "merge", "own bucket", "other bucket"])
+def test_only_a_merge_or_the_configured_bucket_gives_up_the_cluster_id(host, how):
+    host.work(lambda journal: journal.cluster.store_cluster_id(ClusterId("a" * 24, Certainty.FINAL)))
+    host.run("backup", host.backup)
+    if "bucket" in how:
+        host.upload()
+    if how == "other bucket":
+        host.url = f"file://{shutil.copytree(host.bucket, host.bucket.with_name('other'))}"
+    host.configure('[serve]\nhost = "a:5000"\n[security]\ntokens = "tokens.toml"')
+    write_roster(host.data, Roster("a:5000", cluster_id="b" * 24).joined())
+    said = host.run("restore", host.url or host.backup, "--replace", *(["--merge"] if how == "merge" else []))
+
+    gives_up = how in ("merge", "own bucket")
+    assert gives_up == (backup.cluster_id_of(host.journal).certainty is Certainty.PROVISIONAL)
+    assert gives_up != ("is of another cluster" in said)
+    assert (how != "merge") == (host.data / RESTORE_MARKER).exists()
+    assert (how == "other bucket") == ("set [archive] url" in said)
+    assert "may be valid again" in said
+
+
+@slow
+@pytest.mark.parametrize("name", ["50c0d90-embedded", "b5032b9-embedded", "b5032b9-erasure"])
+def test_the_copy_of_an_early_journal_is_verified_and_restored(host, name):
+    shutil.rmtree(host.data)
+    for database in (host.journal, host.backup / backup.DATABASE):
+        unpack(name, database)
+        execute(database, "UPDATE meta SET value = 'test' WHERE name = 'cluster'")
+    said = host.run("backup", "--verify", host.backup) + host.run("restore", host.backup, "--replace")
+
+    assert 2 == said.count(f" {len(host.read())} messages")
+    assert "warning" not in said
+    assert name.endswith("erasure") == bool(list(kept_erasures.read(host.data)))
+
+
+@slow
+def test_a_host_serves_a_restored_log_or_says_that_it_does_not(host):
+    host.run("backup", host.backup)
+    with host_files.locked(host.data):
+        assert "is running" in host.run("restore", host.backup, "--replace", code=1)
+    shutil.rmtree(host.data)
+    host.run("restore", host.backup)
+    other = host.data.with_name("other")
+    with capture_logs() as lines:
+        assert other == choose_folder(host.config, other, host.journal.name)
+    assert str(host.data) in lines[0]["advice"]
+
+    assert host.data == choose_folder(host.config, None, host.journal.name)
+    (host.data / RESTORE_MARKER).unlink()
+    assert host.data == data_folder.default_folder(host.config, os.environ)
+
+
+@slow
+def test_a_host_does_not_start_empty_after_an_interrupted_restore(host, monkeypatch):
+    host.run("backup", host.backup)
+    host.erase(ENTRIES[0])
+    with monkeypatch.context() as patch:
+        patch.setattr(backup, "install", lambda draft, _journal: backup.require_room(draft, 10**20))
+        said = host.run("restore", host.backup, "--replace", code=1)
+    with pytest.raises(FatalError, match="has not finished"):
+        choose_folder(host.config, host.data, host.journal.name)
+    host.paste(said, "restore")
+    assert ENTRIES[1:10] == host.read()

@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from common.durations import rough_duration
 from common.protocol.admin import ArchiveReport, HazelcastMember, MapReport, Report, Sealing
 from common.protocol.messages import State
 from facade.status.judgement import (
@@ -13,7 +14,6 @@ from facade.status.judgement import (
     changes,
     clock_warnings,
     disk_warnings,
-    duration,
     feeder_warnings,
     is_one_copy,
     map_warnings,
@@ -378,7 +378,7 @@ def test_old_failures_are_no_new_burst():
     [(119, "119 seconds"), (120, "2 minutes"), (7_140, "119 minutes"), (7_200, "2 hours"), (2 * DAY_S, "2 days")],
 )
 def test_a_duration_has_the_largest_unit_that_fits_twice(seconds, text):
-    assert duration(seconds) == text
+    assert rough_duration(seconds) == text
 
 
 def test_a_registry_that_stays_down_is_no_new_event():
@@ -423,7 +423,11 @@ def test_a_server_without_an_address_is_still_told_that_its_clock_is_wrong():
 
 @pytest.mark.parametrize(
     ("figures", "words"),
-    [({}, "it has all messages"), ({"damaged_objects": 1}, "slow; reads of 1 damaged or missing object may")],
+    [
+        ({"messages": 7}, "reads of its 7 messages may fail"),
+        ({"is_lost": True}, "`threefold repair --data"),
+        ({"damaged_objects": 1}, "slow; reads of 1 damaged or missing object may"),
+    ],
 )
 def test_an_archive_that_fails_without_a_lag_is_not_called_behind(figures, words):
     (warning,) = archive_warnings({A: with_archive("slow", **figures)})

@@ -1,0 +1,33 @@
+"""What the status says about the log as a whole, its backups, and data that was set aside."""
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+
+from common import set_aside
+from common.protocol.admin import Report, TopicReport
+from facade.status.schema import LogStatus
+
+
+def log_status(topics: Sequence[TopicReport], reports: Mapping[str, Report], now_ms: int) -> LogStatus | None:
+    """Sum up the results of `topics.combined`; None if no node has reported any."""
+    default = next((report for report in topics if not report.topic), None)
+    if not default:
+        return None
+    backup_ms = max(report.backup_ms for report in reports.values())  # Every node has the whole log.
+    return LogStatus(
+        messages=sum(report.messages for report in topics),
+        bytes=sum(report.size_bytes for report in topics),
+        retention_days=default.retention_days,
+        retention_gb=default.retention_gb,
+        backup_age_s=max(now_ms - backup_ms, 0) // 1_000 if backup_ms else None,
+    )
+
+
+def set_aside_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """The folders that a restore or a repair has left."""
+    for address, report in reports.items():
+        if paths := [f"{report.folder}/{set_aside.FOLDER}/{name}" for name in report.set_aside]:
+            yield (
+                f"{address} has data that was set aside, which may hold erased text: "
+                f"when you no longer need it, run `rm -r {shlex.join(paths)}` there"
+            )

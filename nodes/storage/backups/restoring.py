@@ -1,0 +1,254 @@
+"""Prepares a journal from a backup or a bucket in a staging folder, checks it, and only then puts it in place."""
+
+import asyncio
+import contextlib
+import itertools
+import os
+import shutil
+import tempfile
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from common import set_aside
+from common.errors import DamagedError, StoreError
+from common.files import flush_folder
+from common.protocol.replication import Record
+from common.topics import is_internal
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.restore import restore_journal
+from nodes.storage.backups import drafts, sources
+from nodes.storage.db import tables
+from nodes.storage.db.connections import exclusive
+from nodes.storage.db.files import segments_of
+from nodes.storage.db.folder import Folder
+from nodes.storage.engine import StorageEngine
+from nodes.storage.log.reader import Log
+from nodes.storage.maintenance import backup, contents, kept_erasures
+from nodes.storage.maintenance.contents import Gap, Manifest
+from nodes.storage.segments.catalog import HISTORY
+
+
+class RestoreOptions(NamedTuple):
+    """How to restore.
+
+    Attributes:
+        cluster: the name of the cluster.
+        archive_url: the bucket that goes with a backup, or "".
+        replace: set the present journal aside, and apply the erasures that the source lacks.
+        partial: accept a source with missing or damaged files. The journal still lists them, for a repair.
+    """
+
+    cluster: str
+    archive_url: str = ""
+    replace: bool = False
+    partial: bool = False
+
+
+@dataclass(slots=True)
+class Restored:
+    """The outcome of a restore or of its rehearsal.
+
+    Attributes:
+        gaps: the listed files that cannot be read.
+        archive_until_ms: set if the history comes from the bucket: the time up to which that is complete, or 0.
+        erased: how many messages of the source were erased later, by topic.
+        knows_erasures: False if damage has hidden some of the later erasures.
+        aside: the folder with the replaced journal.
+    """
+
+    manifest: Manifest
+    gaps: list[Gap]
+    archive_until_ms: int | None = None
+    erased: Counter[str] = field(default_factory=Counter)
+    knows_erasures: bool = True
+    aside: Path | None = None
+
+
+class IncompleteError(StoreError):
+    """The source lacks the files in `gaps`, so nothing was restored."""
+
+    def __init__(self, gaps: list[Gap]) -> None:
+        super().__init__(gaps[0].reason)
+        self.gaps = gaps
+
+
+def restore(source: Path | str, journal: Path, options: RestoreOptions) -> Restored:
+    """Make a closed journal from the database of a backup, or from the URL of a bucket. The source is only read."""
+    target = journal.resolve()
+    target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    staging = Path(f"{target}{backup.STAGING}")
+    with exclusive(target):
+        shutil.rmtree(staging, ignore_errors=True)  # of a command that was killed
+        staging.mkdir(mode=0o700)
+        try:
+            draft, outcome = _prepare(source, journal, staging, options)
+        except BaseException:
+            shutil.rmtree(staging)
+            raise
+        # If this is interrupted, the staging folder stays, and keeps a host without a journal from starting empty.
+        if options.replace:
+            outcome.aside = _set_aside(target)
+        _install(draft, target)
+        shutil.rmtree(staging)
+    return outcome
+
+
+def verify(source: Path, options: RestoreOptions) -> Restored:
+    """Rehearse the restore of a backup's database. It reads every file and object, but copies only the database."""
+    with tempfile.TemporaryDirectory(prefix="threefold-verify-") as staging:
+        draft = Path(staging, backup.DATABASE)
+        _copy_database(source, draft)
+        segments = segments_of(source.with_name(backup.DATABASE))
+        segments_of(draft).symlink_to(segments)
+        unreadable: dict[str, str] = {}
+        for name in contents.manifest_of(draft).segments:
+            _read(segments, name, unreadable)
+        with drafts.opened(draft, segments):  # A node must be able to open it.
+            pass
+        return _outcome(_with_bucket(draft, unreadable, options))
+
+
+def _prepare(source: Path | str, journal: Path, staging: Path, options: RestoreOptions) -> tuple[Path, Restored]:
+    """Make the draft that is to become the journal."""
+    data = journal.parent
+    url = source if isinstance(source, str) else options.archive_url
+    draft = staging / backup.DATABASE
+    if isinstance(source, str):
+        joined = asyncio.run(_from_bucket(Bucket(source), draft, options))
+    else:
+        _copy_database(source, draft)
+        joined = _with_bucket(draft, _copy_segments(source, draft, journal), options)
+    outcome = _outcome(joined)
+    if outcome.gaps and not options.partial:
+        raise IncompleteError(outcome.gaps)
+
+    if options.replace:
+        outcome.knows_erasures = kept_erasures.save(journal)
+    outcome.knows_erasures &= all(map(kept_erasures.is_intact, kept_erasures.files(data)))
+    if joined.erasures or kept_erasures.files(data):
+        with drafts.opened(joined.draft, segments_of(joined.draft), Bucket(url) if url else None) as opened:
+            outcome.erased = asyncio.run(_later_erasures(opened.engine, data, joined.erasures, options))
+        outcome.manifest = contents.manifest_of(joined.draft)
+    return joined.draft, outcome
+
+
+def _copy_database(source: Path, draft: Path) -> None:
+    backup.require_room(draft.parent, source.stat().st_size)
+    draft.touch(mode=0o600)
+    with contents.connected(source) as original, contents.connected(draft, "rw") as copy:
+        original.backup(copy)
+        copy.execute("PRAGMA journal_mode = DELETE").fetchone()
+    contents.check(draft)
+
+
+def _copy_segments(source: Path, draft: Path, journal: Path) -> dict[str, str]:
+    """Give a draft its files; returns why some cannot be read. Those that the journal has are linked, to save room."""
+    saved = segments_of(source.with_name(backup.DATABASE))
+    staged = Folder(segments_of(draft))
+    staged.path.mkdir(mode=0o700)
+    held = contents.manifest_of(draft)
+    for name in held.segments:
+        with contextlib.suppress(OSError):
+            if backup.has_segment(segments_of(journal), name):
+                os.link(segments_of(journal) / name, staged.path / name)
+    wanted = [name for name in held.segments if not staged.has(name)]
+    wanted += [name for name in held.objects if backup.has_segment(saved, name)]  # The bucket had lost them.
+    sizes = contents.sizes_of(draft)
+    backup.require_room(staged.path, sum(sizes[name] for name in wanted))
+    unreadable: dict[str, str] = {}
+    for name in wanted:
+        if data := _read(saved, name, unreadable):
+            staged.write(name, data)
+    return unreadable
+
+
+def _read(segments: Path, name: str, unreadable: dict[str, str]) -> bytes | None:
+    """The content of a segment; None if it cannot be read, for which it notes the reason."""
+    try:
+        return backup.read_segment(segments, name)
+    except FileNotFoundError:
+        unreadable[name] = f"the segment {segments / name} is missing"
+    except DamagedError as error:
+        unreadable[name] = str(error)
+    return None
+
+
+def _with_bucket(draft: Path, unreadable: dict[str, str], options: RestoreOptions) -> sources.Joined:
+    """Check a draft against its bucket, if it has one. `unreadable` has its own damaged files."""
+    held = contents.manifest_of(draft)
+    if held.needs_archive and not options.archive_url:
+        raise sources.ArchiveError("the backup refers to an archive, but [archive] url is not set")
+    joined = sources.Joined(draft, None, {}, [])
+    try:
+        if options.archive_url:
+            tolerates_loss = options.partial or bool(unreadable)
+            joined = asyncio.run(sources.join(draft, Bucket(options.archive_url), tolerates_loss=tolerates_loss))
+    except sources.ArchiveError as error:
+        if not (options.partial and held.objects):
+            raise
+        joined = joined._replace(unreadable=dict.fromkeys(held.objects, str(error)))
+    return joined._replace(unreadable=unreadable | joined.unreadable)
+
+
+async def _from_bucket(bucket: Bucket, draft: Path, options: RestoreOptions) -> sources.Joined:
+    try:
+        held, head = await restore_journal(bucket, options.cluster, draft, allows_missing=True)
+        missing = set(held.objects).difference(bucket.names(HISTORY))
+    except StoreError as error:
+        raise sources.ArchiveError(str(error)) from error
+    return sources.Joined(draft, head, {name: f"the object {name} is missing" for name in sorted(missing)}, [])
+
+
+def _outcome(joined: sources.Joined) -> Restored:
+    gaps = contents.gaps_in(joined.draft, joined.unreadable)
+    return Restored(contents.manifest_of(joined.draft), gaps, joined.head.until_ms if joined.head else None)
+
+
+async def _later_erasures(
+    engine: StorageEngine, data: Path, archived: Sequence[Record], options: RestoreOptions
+) -> Counter[str]:
+    """Count the messages of a draft that were erased later, by topic. If it replaces a journal, erase them."""
+    undone = engine.meta_at_opening.get(kept_erasures.UNDONE, "").split()
+    topics: dict[str, str] = {}  # by id
+    for page in kept_erasures.lacking(engine, itertools.chain(kept_erasures.read(data, ignoring=undone), archived)):
+        unknown = set[str]()
+        with contextlib.suppress(StoreError):  # Then all count, because a repair may bring them back.
+            unknown = await engine.in_background(partial(Log.unknown, message_ids=[erasure.id for erasure in page]))
+        topics |= {erasure.id: erasure.topic for erasure in page if erasure.id not in unknown}
+
+    if options.replace:
+        await kept_erasures.apply(engine, itertools.chain(kept_erasures.read(data, ignoring=undone), archived))
+        with contextlib.suppress(StoreError):  # Reads hide the messages nevertheless.
+            await engine.compactor.settle()
+    else:
+        names = " ".join(file.name for file in kept_erasures.files(data))
+        await engine.update(partial(tables.set_meta, values={kept_erasures.UNDONE: names}))
+    return Counter(topic for topic in topics.values() if not is_internal(topic))
+
+
+def _set_aside(journal: Path) -> Path | None:
+    paths = [Path(f"{journal}{suffix}") for suffix in backup.SUFFIXES if suffix != ".lock"]
+    if not any(map(os.path.lexists, paths)):
+        return None
+    folder = set_aside.make(journal.parent, "restore")
+    set_aside.move(paths, folder)
+    return folder
+
+
+def _install(draft: Path, journal: Path) -> None:
+    """Move the segments of a draft beside the journal, and then the draft into its place."""
+    staged = Folder(segments_of(draft))
+    for subfolder in ("", f"{HISTORY}/"):
+        if names := list(staged.names(subfolder)):
+            segments_of(journal).mkdir(mode=0o700, exist_ok=True)
+            (segments_of(journal) / subfolder).mkdir(mode=0o700, exist_ok=True)
+            for name in names:
+                shutil.move(staged.path / name, segments_of(journal) / name)
+            flush_folder(segments_of(journal) / subfolder)
+    with contents.connected(draft, "rw") as connection:
+        connection.execute("PRAGMA journal_mode = DELETE").fetchone()
+    backup.install(draft, journal)

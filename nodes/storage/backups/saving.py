@@ -1,0 +1,123 @@
+"""Makes a backup that has no erased text, and checks or copies what it needs of the bucket."""
+
+import asyncio
+import contextlib
+from functools import cached_property
+from pathlib import Path
+from typing import NamedTuple
+
+from common import ids
+from common.errors import StoreError
+from common.memory import ROOMY, MemoryShares
+from nodes.storage.archive import manifest, slots
+from nodes.storage.archive.bucket import LONG_S, Bucket
+from nodes.storage.backups import drafts
+from nodes.storage.backups.sources import ArchiveError
+from nodes.storage.db.files import segments_of
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance import backup, contents
+from nodes.storage.maintenance.contents import Gap, Label, Manifest
+from nodes.storage.segments import catalog
+
+
+class Saved(NamedTuple):
+    """The outcome of a backup.
+
+    Attributes:
+        copied: the number of new segments.
+        gaps: what it lacks; it is partial if there are any.
+        archive_problem: why the bucket on which it depends could not be confirmed.
+        has_erased_text: its files may still have erased messages.
+    """
+
+    manifest: Manifest
+    time_ms: int
+    copied: int
+    gaps: list[Gap]
+    archive_problem: str
+    has_erased_text: bool
+
+
+class _Objects:
+    """The bucket as a backup asks it. A check that fails is noted in `problem`, so that the rest is still saved."""
+
+    def __init__(self, url: str) -> None:
+        self.bucket = Bucket(url)
+        self.problem = ""
+
+    @cached_property
+    def _listed(self) -> set[str]:
+        return set(self.bucket.names(catalog.HISTORY))
+
+    def lacks(self, name: str) -> bool:
+        try:  # An object may be newer than the listing.
+            return not self.problem and name not in self._listed and self.bucket.size(name) is None
+        except StoreError as error:
+            self.problem = str(error)
+            return False
+
+    def get(self, name: str) -> bytes | None:
+        try:
+            return self.bucket.get(name, timeout_s=LONG_S)
+        except StoreError as error:
+            raise ArchiveError(str(error)) from error
+
+    def check_head(self, draft: Path) -> None:
+        """Check that the bucket has the last manifest that a database has read."""
+        with contents.connected(draft) as connection:
+            head = slots.head(connection)
+        try:
+            if manifest.require(self.bucket, contents.meta_of(draft)["cluster"], head.number).head != head:
+                self.problem = f"{self.bucket.url} is not the archive that has this node's history"
+        except StoreError as error:
+            self.problem = str(error)
+
+
+def save(
+    journal: Path, folder: Path, archive_url: str = "", *, full: bool = False, memory: MemoryShares = ROOMY
+) -> Saved:
+    """Create or update the backup in a folder. A `full` one also has the archived messages."""
+    label = Label(ids.now_ms(), archive_url, is_full=full)
+    objects = _Objects(archive_url) if archive_url else None
+    segments = segments_of(folder / backup.DATABASE)
+
+    def finish(draft: Path) -> None:
+        has_objects = bool(contents.manifest_of(draft).objects)
+        if has_objects and not full and objects and not objects.problem:
+            objects.check_head(draft)
+        if (has_objects and full) or contents.has_erased_text(draft):
+            with drafts.opened(draft, segments, objects.bucket if objects else None, memory) as copy:
+                asyncio.run(_finish(copy, full=full))
+
+    try:
+        held, copied = backup.back_up(journal, folder, label, objects=objects, finish=finish)
+        gaps = []
+    except backup.PartialError as error:
+        held, copied, gaps = error.manifest, 0, error.gaps
+    problem = ""
+    if held.needs_archive:
+        problem = objects.problem if objects else "[archive] url is not set"
+    return Saved(held, label.time_ms, copied, gaps, problem, contents.has_erased_text(folder / backup.DATABASE))
+
+
+async def _finish(copy: SqliteJournal, *, full: bool) -> None:
+    """Do in the copy what its node has yet to do for erasures. The node may be stopped, or take minutes."""
+    if full:
+        await copy.engine.in_transaction(_list_objects_as_files)
+    # What cannot be read stays hidden, and `Saved.has_erased_text` reports it.
+    with contextlib.suppress(StoreError):
+        await copy.engine.compactor.settle()
+    with contextlib.suppress(StoreError):
+        await copy.engine.compactor.rewrite(waste=1)  # only the files with erased rows
+
+
+def _list_objects_as_files(log: LogWriter) -> None:
+    """Make a journal that has never heard of the archive. Its node would upload or adopt everything anew."""
+    for segment in list(catalog.in_tier(log.sql, catalog.Tier.OBJECT)):
+        spans = catalog.spans(log.sql, segment.name)
+        sums = catalog.hours(log.sql, segment.name)
+        log.drop(segment.name)
+        log.add(segment._replace(name=contents.local_name(segment.name)), spans, sums)
+    log.sql.execute("DELETE FROM slots")
+    slots.forget(log.sql)

@@ -1,0 +1,129 @@
+"""Joins the two sources of a restore: a backup, and a bucket that may have moved on since."""
+
+import contextlib
+from collections.abc import Iterable
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from common.errors import DamagedError, StoreError
+from common.protocol.replication import ERASURE, Record
+from nodes.storage.archive import copies, manifest, restore, slots
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.manifest import ArchiveManifest, Head
+from nodes.storage.backups import drafts
+from nodes.storage.db import tables
+from nodes.storage.db.files import segments_of
+from nodes.storage.engine import StorageEngine
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import contents
+from nodes.storage.values import covers
+
+
+class ArchiveError(StoreError):
+    """The bucket cannot be read, or does not go with the backup."""
+
+
+class Joined(NamedTuple):
+    """A backup together with its bucket.
+
+    Attributes:
+        draft: the database to restore.
+        head: that of the bucket, if the draft continues from there.
+        unreadable: a sentence for each missing or damaged object, by name.
+        erasures: those that the bucket has.
+    """
+
+    draft: Path
+    head: Head | None
+    unreadable: dict[str, str]
+    erasures: list[Record]
+
+
+async def join(draft: Path, bucket: Bucket, *, tolerates_loss: bool) -> Joined:
+    """Check a draft against the bucket, which is only read. If that is newer, make a second draft that has both.
+
+    With `tolerates_loss`, a draft that cannot continue from the bucket stays as it is.
+    """
+    held = contents.manifest_of(draft)
+    with drafts.opened(draft, segments_of(draft), bucket) as saved:
+        engine = saved.engine
+        try:
+            archive = await _sum_of(engine, bucket)
+            if not archive:
+                emptied = f"{bucket.url} has no manifest, so it was emptied or is not the archive of this backup"
+                return Joined(draft, None, dict.fromkeys(held.objects, emptied), [])
+            manifest.check_owner(bucket, archive, held.cluster_id.text, held.vector)
+            erasures = [record for record in archive.removals if record.term == ERASURE]
+            if not await _has_moved_on(engine, bucket, archive, held):
+                return Joined(draft, None, await _unreadable(engine, bucket, held.objects), erasures)
+
+            continued = draft.with_name("continued.sqlite")
+            try:
+                head = await _continue(saved, bucket, continued)
+            except DamagedError:
+                if not tolerates_loss:
+                    raise
+                return Joined(draft, None, await _unreadable(engine, bucket, held.objects), erasures)
+            objects = contents.manifest_of(continued).objects
+            return Joined(continued, head, await _unreadable(engine, bucket, objects), erasures)
+        except StoreError as error:
+            raise ArchiveError(str(error)) from error
+
+
+async def _sum_of(engine: StorageEngine, bucket: Bucket) -> ArchiveManifest | None:
+    numbers = manifest.numbers(bucket)
+    return await copies.read_sum(engine, bucket, numbers[-1]) if numbers else None
+
+
+async def _has_moved_on(
+    engine: StorageEngine, bucket: Bucket, archive: ArchiveManifest, held: contents.Manifest
+) -> bool:
+    """True if the node of a backup could not follow the bucket by itself."""
+    if not covers(held.vector, archive.head.vector):
+        return True
+    if not held.objects:  # It has every message in files of its own.
+        return False
+    head = await engine.in_background(lambda log: slots.head(log.sql))
+    known = manifest.read(bucket, held.cluster, head.number)
+    return not known or known.head != head or not {slot.name for slot in archive.slots}.issuperset(held.objects)
+
+
+async def _continue(saved: SqliteJournal, bucket: Bucket, path: Path) -> Head:
+    """Make a journal from the bucket, and add the records that only the backup has, as a peer would."""
+    meta = saved.engine.meta_at_opening
+    with contextlib.closing(SqliteJournal(path, meta["cluster"], meta["address"], remote=bucket)) as journal:
+        head = await restore.fill(journal, bucket, allows_missing=True)
+        journal.maintenance.sealing = True
+        unsealed = 0
+        for origin, upto in saved.opened.vector.items():
+            after = head.vector.get(origin, 0)
+            while after < upto:
+                records = await saved.load(origin, after, upto)
+                await journal.commit([records], None)
+                after = records.upto
+                unsealed += len(records.records)
+                if unsealed >= journal.engine.sizes.segment_rows:
+                    await journal.engine.sealer.seal_all()
+                    unsealed = 0
+        with contextlib.suppress(DamagedError):  # The check of the objects reports it.
+            await journal.engine.compactor.settle()
+        identity = {name: meta[name] for name in (tables.CLUSTER_ID, tables.CERTAINTY, tables.HOLDER) if name in meta}
+        await journal.engine.update(partial(tables.set_meta, values=identity))
+    return head
+
+
+async def _unreadable(engine: StorageEngine, bucket: Bucket, names: Iterable[str]) -> dict[str, str]:
+    """Download and verify objects, a few at a time; returns a sentence for each that is missing or damaged."""
+    reasons = {}
+
+    def check(name: str) -> None:
+        try:
+            manifest.download(bucket, name)
+        except DamagedError as error:
+            reasons[name] = f"the object {error}"
+
+    checks = [partial(check, name) for name in names]
+    for start in range(0, len(checks), copies.AT_ONCE):
+        await copies.all_of(engine, checks[start : start + copies.AT_ONCE])
+    return reasons

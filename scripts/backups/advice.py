@@ -1,0 +1,72 @@
+"""What `backup` and `restore` tell an operator: the next command, ready to paste, and what a backup lacks."""
+
+import os
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from common import config, ids
+from common.errors import FatalError
+from common.topics import is_internal, shown_name
+from nodes.storage.maintenance import backup
+
+if TYPE_CHECKING:
+    from nodes.storage.backups import Gap
+
+SHOWN_GAPS = 10
+ARCHIVE_ADVICE = "Check [archive] url, and that this shell has the AWS_* variables of the service"
+
+
+class Commands:
+    """Spells commands for the data folder on which the running command acts."""
+
+    def __init__(self, path: Path, settings: config.Config) -> None:
+        self.folder = (path.parent / settings.storage.directory).resolve()
+        self._options = ["--data", str(self.folder)]
+        if not settings.serve.host and path.absolute() != config.default_path(os.environ).absolute():
+            self._options += ["--config", str(path.absolute())]
+
+    def __call__(self, *words: object) -> str:
+        return quoted(*words, *self._options)
+
+
+def quoted(*words: object) -> str:
+    """A command of `threefold` in backticks."""
+    return f"`{shlex.join(['threefold', *map(str, words)])}`"
+
+
+def database_in(folder: Path) -> Path:
+    """The database of the backup in a folder; raises FatalError if it has none."""
+    database = folder / backup.DATABASE
+    try:
+        if database.is_file():
+            return database
+    except OSError as error:
+        raise FatalError(f"cannot read {folder}: {error.strerror}; run this as the user who made the backup") from error
+    nearby = [*folder.glob(f"*/{backup.DATABASE}"), *folder.parent.glob(backup.DATABASE)]
+    example = f", such as {max(nearby).parent}" if nearby else ""
+    raise FatalError(f"{folder} has no {backup.DATABASE}: expected a folder made by `threefold backup FOLDER`{example}")
+
+
+def lost_messages(gaps: Sequence["Gap"]) -> int:
+    """The number of clients' messages in some unreadable files."""
+    return sum(gap.messages for gap in gaps if not is_internal(gap.topic))
+
+
+def show_gaps(gaps: Sequence["Gap"]) -> None:
+    for gap in gaps[:SHOWN_GAPS]:
+        first, last = (ids.text_of_ms(ids.time_ms(bound)) for bound in (gap.first_id, gap.last_id))
+        warn(f"{gap.reason}: {gap.messages:,} messages in {shown_name(gap.topic)}, from {first} to {last}")
+    if others := gaps[SHOWN_GAPS:]:
+        warn(f"{len(others):,} more files with {lost_messages(others):,} messages cannot be read")
+
+
+def warn(text: str) -> None:
+    click.echo(f"warning: {text}", err=True)
+
+
+def note(text: str) -> None:
+    click.echo(f"note: {text}", err=True)

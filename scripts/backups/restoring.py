@@ -1,0 +1,228 @@
+"""Checks that a restore may run, and says what it has brought back, or which command comes next."""
+
+import os
+import sqlite3
+from pathlib import Path
+
+import click
+
+from common import config, ids
+from common.cluster.ids import are_of_different_families
+from common.cluster.roster import RosterFile
+from common.config import data_folder, expanded
+from common.errors import FatalError, StoreError
+from common.files import write_flushed
+from common.protocol.notifications import RESTORE_MARKER
+from common.topics import shown_name
+from nodes.storage import backups
+from nodes.storage.maintenance import backup
+from scripts.backups.advice import ARCHIVE_ADVICE, Commands, database_in, lost_messages, note, show_gaps, warn
+from scripts.launcher.cluster import Cluster
+
+
+class RestoreCommand:
+    """One run of the command. `flags` are spelled as on the command line."""
+
+    def __init__(self, source: str, node: int, cluster: Cluster, flags: list[str]) -> None:
+        self._is_bucket = "://" in source
+        self._source = source if self._is_bucket else str(expanded(source))
+        self._node = node
+        self._flags = flags
+        self._cluster = cluster
+        self._settings = cluster.settings
+        self._journal = cluster.journal(node)
+        self._command = Commands(cluster.path, cluster.settings)
+        self._hosts = RosterFile.of(cluster.settings, cluster.path.parent)
+        self._url = ""  # of the bucket that is read
+        self._needs_bucket = True
+
+    def run(self) -> None:
+        failure = f"cannot restore {self._source} to {self._journal.resolve()}"
+        try:
+            outcome = self._restore()
+        except backups.IncompleteError as error:
+            show_gaps(error.gaps)
+            lost = lost_messages(error.gaps)
+            raise FatalError(
+                f"{failure}: {lost:,} messages cannot be read, because {error}. Nothing was changed. "
+                f"To restore all the rest, run {self._again('--partial')}{self._without_bucket()}"
+            ) from error
+        except backups.ArchiveError as error:
+            advice = f"{ARCHIVE_ADVICE}, and run {self._again()}{self._without_bucket()}"
+            if self._needs_bucket and not self._is_bucket:
+                advice += f". If the bucket is lost or damaged, run {self._again('--partial')}"
+            raise FatalError(f"{failure}: {error}. {advice}") from error
+        except OSError as error:
+            raise FatalError(
+                f"{failure}: {error}. Free space or correct the permissions, and run {self._again()}"
+            ) from error
+        except (StoreError, sqlite3.Error) as error:
+            advice = f"Use another backup, or take what its segments have with {self._repair()}"
+            if self._settings.archive.url:
+                advice = f"Use another backup, or {self._command('restore', self._settings.archive.url, '--replace')}"
+            raise FatalError(f"{failure}: {error}. {advice}") from error
+
+        if not outcome.gaps:
+            click.echo(
+                f"restored {outcome.manifest.messages:,} messages to {self._journal.resolve()}; now start all nodes"
+            )
+        self._report_archive(outcome)
+        self._report_erasures(outcome)
+        self._report_cluster()
+        if outcome.gaps:
+            show_gaps(outcome.gaps)
+            raise FatalError(
+                f"the restore is partial: {lost_messages(outcome.gaps):,} of {outcome.manifest.messages:,} "
+                f"messages cannot be read. Before you start the host, run {self._repair()}"
+            )
+
+    def _restore(self) -> backups.Restored:
+        source = self._bucket_source() if self._is_bucket else self._backup_source()
+        self._check_target()
+        options = backups.RestoreOptions(
+            self._settings.hazelcast.cluster_name,
+            self._url,
+            replace="--replace" in self._flags,
+            partial="--partial" in self._flags,
+        )
+        try:
+            outcome = backups.restore(source, self._journal, options)
+        except FatalError as error:  # the lock of the journal
+            raise FatalError(f"{error}. Stop that node, and run {self._again()}") from error
+        journal = self._journal.resolve()
+        merges = "--merge" in self._flags
+        # The configured archive is this cluster's own, even if it has got a new id after the loss of all disks.
+        if (merges or (self._is_bucket and self._is_configured())) and backup.cluster_id_of(journal).family:
+            backup.make_cluster_id_provisional(journal)
+        if not merges:
+            write_flushed(self._cluster.folder / RESTORE_MARKER, b"")
+        return outcome
+
+    def _bucket_source(self) -> str:
+        self._url = config.check({"archive": {"url": self._source}}).archive.url
+        return self._url
+
+    def _backup_source(self) -> Path:
+        """Choose the database in the backup's folder, and the bucket that goes with it."""
+        database = database_in(Path(self._source))
+        latest = database.with_name(backup.PARTIAL)
+        if latest.exists() and "--partial" in self._flags:
+            database = latest
+        elif latest.exists():
+            warn(
+                f"the latest backup in {self._source} is partial, so this restores the one before it. "
+                f"To get the newer messages, run {self._again('--replace', '--partial')}"
+            )
+        held, label = backup.manifest_of(database), backups.label_of(database)
+        if held.cluster != (name := self._settings.hazelcast.cluster_name):
+            raise FatalError(
+                f"{self._source} is a backup of cluster {held.cluster!r}, but hazelcast-cluster-name is {name!r}: "
+                f"change that setting, and run {self._again()}"
+            )
+        if label.time_ms:
+            note(f"this is the {'partial ' if label.is_partial else ''}backup of {ids.text_of_ms(label.time_ms)}")
+        self._needs_bucket = bool(held.objects)
+        if self._needs_bucket and "--without-archive" in self._flags:
+            self._flags.remove("--without-archive")
+            raise FatalError(f"{self._source} was made without --full, so it needs its bucket: run {self._again()}")
+        if self._needs_bucket:
+            self._url = self._settings.archive.url or label.archive_url
+        elif not {"--without-archive", "--merge"}.intersection(self._flags):
+            self._url = self._settings.archive.url
+        return database
+
+    def _check_target(self) -> None:
+        """Raise FatalError if the host runs, or if its messages would be overwritten."""
+        folder = self._command.folder
+        if data_folder.is_running(folder):
+            raise FatalError(f"the host of {folder} is running: stop it, and run {self._again('--replace')}")
+        if "--replace" in self._flags:
+            return
+        try:
+            if self._journal.exists():
+                has_messages = bool(backup.manifest_of(self._journal).vector)
+            else:  # A node would delete the segments that its journal does not list.
+                has_messages = any(backup.segment_path(self._journal, "").glob("*.parquet"))
+        except (StoreError, sqlite3.Error):
+            has_messages = True
+        if has_messages:
+            raise FatalError(
+                f"{self._journal} has messages, which {self._source} may lack. To set them aside, and keep erased "
+                f"messages erased, run {self._again('--replace')}. To undo an erasure instead, export the newer "
+                f"messages, run {self._command('cluster', 'wipe')}, and repeat this command"
+            )
+
+    def _report_archive(self, outcome: backups.Restored) -> None:
+        manifest, until_ms = outcome.manifest, outcome.archive_until_ms
+        if self._is_bucket and until_ms:
+            click.echo(f"the archive is complete up to {ids.text_of_ms(until_ms)}; later messages may be missing")
+        elif self._is_bucket:
+            click.echo("the archive never had the whole log: its first upload was not finished")
+        elif manifest.archived:
+            click.echo(f"{manifest.archived:,} of them are in the archive, so [archive] url must stay as it was")
+        elif manifest.needs_archive:
+            click.echo("the cluster's own records are in the archive, so [archive] url must stay as it was")
+
+        if self._is_bucket:
+            warn("the restored cluster will change this archive; for a drill, restore a copy of it")
+        elif until_ms is not None:
+            note(
+                f"{self._url} is newer than the backup, so the log continues from there, with its messages and "
+                f"erasures{f' up to at least {ids.text_of_ms(until_ms)}' if until_ms else ''}{self._without_bucket()}"
+            )
+        if self._url and not self._is_configured():
+            warn(f'the messages stay in the archive, so set [archive] url = "{self._url}" on all hosts')
+        if "--without-archive" in self._flags and self._settings.archive.url:
+            warn("before the start, set [archive] url to an empty prefix on all hosts, or remove that setting")
+
+    def _report_erasures(self, outcome: backups.Restored) -> None:
+        topics = ", ".join(f"{count:,} in {shown_name(topic)}" for topic, count in sorted(outcome.erased.items()))
+        erased = f"{outcome.erased.total():,} messages that were erased after {self._source} was written ({topics})"
+        if outcome.erased and "--replace" in self._flags:
+            click.echo(f"{erased} stay erased")
+        elif outcome.erased:
+            warn(f"{erased} return. To keep them erased, run {self._again('--replace')} before the start")
+        repeat = f"messages that were erased after {self._source} was written may return: erase them again"
+        if not outcome.knows_erasures:
+            warn(f"some erasures of the previous log cannot be read, so {repeat}")
+        elif not outcome.erased:
+            note(f"if the previous journal was lost, so were its erasures, and {repeat}")
+        if outcome.aside:
+            click.echo(f"the previous log is set aside in {outcome.aside}; delete it when you no longer need it")
+
+    def _report_cluster(self) -> None:
+        restored = backup.cluster_id_of(self._journal)
+        roster = self._hosts.roster if self._hosts else None
+        if roster and are_of_different_families(restored.family, roster.cluster_id):
+            warn(
+                f"{self._source} is of another cluster (id {restored.text}, not {roster.cluster_id}): "
+                "hosts that still have their journals will refuse this one, "
+                f"unless you run {self._again('--replace', '--merge')} before its first start"
+            )
+        if roster and len(roster.active) > 1 and "--merge" not in self._flags:
+            note("other hosts bring back their newer messages and erasures, unless you wipe them")
+        if self._settings.security.tokens or not roster:  # a host that has not started may get tokens from --secrets
+            note(
+                f"tokens that were revoked after {self._source} was last written may be valid again: "
+                "after the start, look for them in `threefold tokens list --cluster`, and remove them again"
+            )
+        if not self._settings.serve.host:
+            data_folder.remember(self._cluster.path, self._command.folder, config.without_overrides(os.environ))
+            note(f"to serve this log, run {self._command('serve')}")
+
+    def _is_configured(self) -> bool:
+        return self._url.rstrip("/") == self._settings.archive.url.rstrip("/")
+
+    def _again(self, *flags: str) -> str:
+        """Spell this command with further flags."""
+        node = [] if self._node == 1 else ["--node", str(self._node)]
+        return self._command("restore", self._source, *dict.fromkeys([*self._flags, *flags]), *node)
+
+    def _repair(self) -> str:
+        return self._command("repair") if self._is_bucket else self._command("repair", "--from", self._source)
+
+    def _without_bucket(self) -> str:
+        """A further sentence if the backup could do without the bucket that was read."""
+        if self._needs_bucket or not self._url:
+            return ""
+        return f". For the backup alone, run {self._again('--replace', '--without-archive')}"

@@ -1,0 +1,128 @@
+"""Chooses the journal to back up, and says what its backup has."""
+
+import errno
+import itertools
+import os
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import click
+
+from common import last_backup, memory
+from common.errors import DamagedError, FatalError, StoreError
+from nodes.storage import backups
+from nodes.storage.maintenance import backup
+from scripts.backups.advice import ARCHIVE_ADVICE, Commands, lost_messages, note, quoted, show_gaps, warn
+from scripts.launcher.cluster import Cluster
+
+
+def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
+    """Create or update a backup; raises FatalError unless it is whole."""
+    full = full or _is_full(folder)
+    with closing(Cluster(path)) as cluster:
+        settings = cluster.settings
+        numbers = range(1, len(settings.service_ips.logging_service) + 1) if node is None else [node]
+        ready = {cluster.journal(number).resolve() for number in numbers if cluster.is_ready(number)}
+        distinct_files = dict.fromkeys(cluster.journal(number).resolve() for number in numbers)
+        journals = [file for file in distinct_files if file.is_file()]
+    if not journals:
+        raise FatalError(f"there is no journal in {cluster.folder}: run this on the host of a logging node")
+
+    # A node that is ready has the whole log. If none is, the journal with the most records lacks the fewest.
+    candidates = [file for file in journals if file in ready] or sorted(journals, key=_records, reverse=True)
+    command = Commands(path, settings)
+    failures = []
+    outcomes = {}
+    for journal in candidates:  # The first one that can be copied whole is enough.
+        try:
+            outcomes[journal] = backups.save(
+                journal, folder, settings.archive.url, full=full, memory=memory.shares(settings)
+            )
+        except FatalError as error:  # the lock of the folder
+            raise FatalError(f"another backup is writing to {folder}: repeat this command when it has ended") from error
+        except (StoreError, OSError, sqlite3.Error) as error:
+            failures.append(f"cannot back up {journal}: {_with_advice(error, folder, command, full=full)}")
+            continue
+        if not outcomes[journal].gaps:
+            break
+    if not outcomes:
+        raise FatalError(failures[0])
+
+    journal, saved = outcomes.popitem()
+    failures += [f"cannot back up {other}: {partial.gaps[0].reason}" for other, partial in outcomes.items()]
+    if journal not in ready:
+        failures.append(f"the node of {journal} is not serving, so other nodes may have later messages")
+    for failure in failures:
+        warn(failure)
+    _report(saved, journal, folder, settings.archive.url, command)
+    try:
+        last_backup.write(journal.parent, last_backup.LastBackup(str(folder.resolve()), saved.time_ms))
+    except OSError as error:
+        warn(f"the status will not show this backup: cannot write to {journal.parent}: {error.strerror}")
+
+
+def _report(saved: backups.Saved, journal: Path, folder: Path, url: str, command: Commands) -> None:
+    """Say what a backup has. Raises FatalError if it would not restore whole."""
+    manifest = saved.manifest
+    if saved.gaps:
+        show_gaps(saved.gaps)
+        intact = manifest.messages - lost_messages(saved.gaps)
+        raise FatalError(
+            f"the backup in {folder} is partial: it has {intact:,} of {manifest.messages:,} messages. Nothing was "
+            "deleted from the previous one, not even erased messages. "
+            f"Stop the host, run {command('repair', '--from', folder)}, and back up again"
+        )
+    full_backup = command("backup", folder, "--full")
+    if saved.archive_problem:
+        problem = f"the backup in {folder} depends on a bucket that could not be checked: {saved.archive_problem}"
+        # A scheduled backup needs no access to the bucket, and often has none.
+        has_access = url.startswith("file:") or (url and any(name.startswith("AWS_") for name in os.environ))
+        if has_access:
+            raise FatalError(
+                f"{problem}. {ARCHIVE_ADVICE}. If the bucket has lost data, save what is left with {full_backup}, "
+                f"stop the host, and run {command('repair')}"
+            )
+        warn(f"{problem}. {ARCHIVE_ADVICE}, and run {quoted('backup', '--verify', folder)}")
+    segments = f"{min(saved.copied, len(manifest.segments)):,} of {len(manifest.segments):,} segments were new"
+    click.echo(f"backed up {manifest.messages:,} messages from {journal} to {folder}; {segments}")
+    if manifest.archived:
+        click.echo(f"{manifest.archived:,} of them are only referred to: their texts are in the archive")
+    if manifest.needs_archive:
+        note(f"this backup depends on the bucket {url}; {full_backup} makes one that does not")
+    if saved.has_erased_text:
+        warn(f"its files may still have erased messages: run {command('backup', folder)} again in a few minutes")
+
+
+def _with_advice(error: Exception, folder: Path, command: Commands, *, full: bool) -> str:
+    """Why a backup has failed, and what to do."""
+    flags = ["--full"] if full else []
+    again = command("backup", folder, *flags)
+    if isinstance(error, backup.OccupiedError):
+        others = (f"{folder.resolve()}-{number}" for number in itertools.count(2))
+        return f"{error}: {command('backup', next(itertools.filterfalse(os.path.exists, others)), *flags)}"
+    if isinstance(error, backups.ArchiveError):
+        return f"{error}. {ARCHIVE_ADVICE}, and run {again}"
+    if isinstance(error, OSError) and error.errno == errno.ENOSPC:
+        return f"the backup does not fit into {folder}: {error.strerror}. Free some space there, and run {again}"
+    if isinstance(error, DamagedError) or type(error) is sqlite3.DatabaseError:
+        sources = ["--from", str(folder)] if (folder / backup.DATABASE).exists() else []
+        return f"{error}. Nothing was saved or deleted. Stop the host, and run {command('repair', *sources)}"
+    return f"{error}. Check that this user can read the journal and write to {folder}, and run {again}"
+
+
+def _is_full(folder: Path) -> bool:
+    """True if a folder has a full backup. It stays one, so that a forgotten flag does not delete its history."""
+    try:
+        databases = filter(Path.exists, (folder / backup.DATABASE, folder / backup.PARTIAL))
+        return any(backups.label_of(database).is_full for database in databases)
+    except (StoreError, OSError, sqlite3.Error):
+        return False
+
+
+def _records(journal: Path) -> int:
+    """How many records a journal has received; -1 if it cannot be read."""
+    try:
+        return sum(backup.manifest_of(journal).vector.values())
+    except (StoreError, sqlite3.Error):
+        return -1

@@ -1,0 +1,57 @@
+"""Says whether a backup would restore."""
+
+import os
+import sqlite3
+from pathlib import Path
+
+import click
+
+from common import config, ids
+from common.errors import FatalError, StoreError
+from nodes.storage import backups
+from nodes.storage.maintenance import backup
+from scripts.backups.advice import ARCHIVE_ADVICE, Commands, database_in, lost_messages, quoted, show_gaps
+
+
+def verify(folder: Path, path: Path) -> None:
+    """Raise FatalError unless the latest backup in a folder would restore whole."""
+    database = database_in(folder)
+    settings = config.load(path, os.environ)
+    command = Commands(path, settings) if settings.serve.host else quoted
+    anew = f"If the host still has the log, make a new backup there with {command('backup', f'{folder.resolve()}-new')}"
+    try:
+        label, held = backups.label_of(database), backup.manifest_of(database)
+        url = (settings.archive.url or label.archive_url) if held.objects else ""
+        rehearsed = backups.verify(database, backups.RestoreOptions(held.cluster, url))
+    except backups.ArchiveError as error:
+        raise FatalError(
+            f"cannot verify {folder}: {error}. {ARCHIVE_ADVICE}, and run {command('backup', '--verify', folder)}"
+        ) from error
+    except OSError as error:
+        raise FatalError(
+            f"cannot verify {folder}: {error}. This user must be able to read it, and $TMPDIR must have room for "
+            f"{database}. Then run {command('backup', '--verify', folder)}"
+        ) from error
+    except (StoreError, sqlite3.Error) as error:
+        raise FatalError(f"{folder} would not restore: {error}. {anew}") from error
+
+    the_rest = command("restore", folder, "--replace", "--partial")
+    mend = f"Stop the host, run {command('repair', '--from', folder)}, and back up again"
+    if rehearsed.gaps:
+        show_gaps(rehearsed.gaps)
+        state, advice = ("is partial", mend) if label.is_partial else ("would not restore whole", anew)
+        raise FatalError(
+            f"the backup in {folder} {state}: it lacks {lost_messages(rehearsed.gaps):,} of "
+            f"{rehearsed.manifest.messages:,} messages. {advice}. If the host is lost, {the_rest} restores the rest"
+        )
+    made = f" of {ids.text_of_ms(label.time_ms)}" if label.time_ms else ""
+    verdict = f"the backup{made} would restore {rehearsed.manifest.messages:,} messages"
+    if (folder / backup.PARTIAL).exists():
+        raise FatalError(
+            f"the latest backup in {folder} is partial. Before it, {verdict}. {mend}. "
+            f"If the host is lost, {the_rest} restores the latest one"
+        )
+    click.echo(f"verified {folder}: {verdict}")
+    if url:
+        newer = "" if rehearsed.archive_until_ms is None else "; it is newer, so a restore continues from there"
+        click.echo(f"it depends on the bucket {url}, whose objects are intact{newer}")

@@ -1,0 +1,44 @@
+"""Keeps `threefold serve` from starting empty beside a restored log, whose default folder is another one."""
+
+import os
+import shlex
+from pathlib import Path
+
+import structlog
+
+from common.config import data_folder
+from common.errors import FatalError
+from common.protocol.notifications import RESTORE_MARKER
+from nodes.storage.maintenance import backup
+
+log = structlog.get_logger()
+
+
+def choose_folder(path: Path, given: Path | None, journal: str) -> Path:
+    """The data folder for a host with the configuration at `path`, the `--data` in `given`, and this journal's name.
+
+    Raises:
+        FatalError: a restore into that folder has not finished.
+    """
+    default = data_folder.default_folder(path, os.environ).resolve()
+    folder = given.resolve() if given else default
+    if os.path.lexists(folder / f"{journal}{backup.STAGING}") and not os.path.lexists(folder / journal):
+        raise FatalError(
+            f"a restore into {folder} has not finished: run it again with --replace. "
+            f"To start with an empty log instead, delete {folder / journal}{backup.STAGING}"
+        )
+    for other in dict.fromkeys([default.parent, default, *data_folder.remembered(path, os.environ)]):
+        if other == folder or not os.path.lexists(other / RESTORE_MARKER):
+            continue
+        journals = [file.name for file in other.glob("journal-*.sqlite")]
+        # On a new machine, `restore` and `serve` without --data can only mean the same log.
+        if not given and other / data_folder.SUBFOLDER == default and journals == [journal] and not default.exists():
+            (other / data_folder.SERVED_HERE).touch()
+            log.info("serving the restored log", data=str(other))
+            return other
+        if journals:
+            log.warning(
+                f"this host uses {folder}, and does not serve the restored log in {other}",
+                advice=f"to serve that log, stop this host, and run `threefold serve --data {shlex.quote(str(other))}`",
+            )
+    return folder

@@ -1,0 +1,27 @@
+"""The status shows the log's size, its retention, its last backup, and data that was set aside."""
+
+import msgspec
+
+from common.protocol.admin import Report, TopicReport
+from common.protocol.messages import State
+from facade.status.recovery import log_status, set_aside_warnings
+from scripts.shared import output
+
+
+def report(**fields):
+    return Report(service="logging-service", state=State.READY, **fields)
+
+
+def test_the_summary_has_all_topics_and_the_latest_backup_of_any_node(capsys):
+    topics = [TopicReport(topic=name, messages=2, size_bytes=1_000, retention_days=437) for name in ("", "web")]
+    assert log_status(topics, {"a:1": report()}, 1).backup_age_s is None
+    log = log_status(topics, {"a:1": report(), "b:1": report(backup_ms=3_600_000)}, 4 * 3_600_000)
+    status = {"safe": True, "reason": "", "warnings": [], "logging_nodes": [], "log": msgspec.to_builtins(log)}
+    output.cluster(status, "table")
+
+    assert "4 messages, 2.0 kB; retention: 437 days\nlast backup: 3 hours ago" in capsys.readouterr().err
+
+
+def test_data_that_was_set_aside_is_named_with_the_command_that_deletes_it():
+    (warning,) = set_aside_warnings({"a:1": report(folder="/my data", set_aside=("x",)), "b:1": report()})
+    assert "`rm -r '/my data/set-aside/x'`" in warning
