@@ -193,13 +193,14 @@ class RestoreCommand:
     def _report_cluster(self) -> None:
         restored = backup.cluster_id_of(self._journal)
         roster = self._hosts.roster if self._hosts else None
-        if roster and are_of_different_families(restored.family, roster.cluster_id):
+        has_peers = roster and len(roster.active) > 1
+        if roster and has_peers and are_of_different_families(restored.family, roster.cluster_id):
             warn(
                 f"{self._source} is of another cluster (id {restored.text}, not {roster.cluster_id}): "
                 "hosts that still have their journals will refuse this one, "
                 f"unless you run {self._again('--replace', '--merge')} before its first start"
             )
-        if roster and len(roster.active) > 1 and "--merge" not in self._flags:
+        if has_peers and "--merge" not in self._flags:
             note("other hosts bring back their newer messages and erasures, unless you wipe them")
         if self._settings.security.tokens or not roster:  # a host that has not started may get tokens from --secrets
             note(

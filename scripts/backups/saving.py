@@ -69,8 +69,8 @@ def _report(saved: backups.Saved, journal: Path, folder: Path, url: str, command
         show_gaps(saved.gaps)
         intact = manifest.messages - lost_messages(saved.gaps)
         raise FatalError(
-            f"the backup in {folder} is partial: it has {intact:,} of {manifest.messages:,} messages. Nothing was "
-            "deleted from the previous one, not even erased messages. "
+            f"the backup in {folder} is partial: {intact:,} of {manifest.messages:,} messages would restore. "
+            "Nothing was deleted from the previous one, not even erased messages. "
             f"Stop the host, run {command('repair', '--from', folder)}, and back up again"
         )
     full_backup = command("backup", folder, "--full")

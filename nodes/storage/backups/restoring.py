@@ -177,12 +177,12 @@ def _read(segments: Path, name: str, unreadable: dict[str, str]) -> bytes | None
     return None
 
 
-def _with_bucket(draft: Path, unreadable: dict[str, str], options: RestoreOptions) -> sources.Joined:
+def _with_bucket(draft: Path, unreadable: dict[str, str], options: RestoreOptions) -> sources.CheckedDraft:
     """Check a draft against its bucket, if it has one. `unreadable` has its own damaged files."""
     held = contents.manifest_of(draft)
     if held.needs_archive and not options.archive_url:
         raise sources.ArchiveError("the backup refers to an archive, but [archive] url is not set")
-    joined = sources.Joined(draft, None, {}, [])
+    joined = sources.CheckedDraft(draft, None, {}, [])
     try:
         if options.archive_url:
             tolerates_loss = options.partial or bool(unreadable)
@@ -194,16 +194,16 @@ def _with_bucket(draft: Path, unreadable: dict[str, str], options: RestoreOption
     return joined._replace(unreadable=unreadable | joined.unreadable)
 
 
-async def _from_bucket(bucket: Bucket, draft: Path, options: RestoreOptions) -> sources.Joined:
+async def _from_bucket(bucket: Bucket, draft: Path, options: RestoreOptions) -> sources.CheckedDraft:
     try:
         held, head = await restore_journal(bucket, options.cluster, draft, allows_missing=True)
         missing = set(held.objects).difference(bucket.names(HISTORY))
     except StoreError as error:
         raise sources.ArchiveError(str(error)) from error
-    return sources.Joined(draft, head, {name: f"the object {name} is missing" for name in sorted(missing)}, [])
+    return sources.CheckedDraft(draft, head, {name: f"the object {name} is missing" for name in sorted(missing)}, [])
 
 
-def _outcome(joined: sources.Joined) -> Restored:
+def _outcome(joined: sources.CheckedDraft) -> Restored:
     gaps = contents.gaps_in(joined.draft, joined.unreadable)
     return Restored(contents.manifest_of(joined.draft), gaps, joined.head.until_ms if joined.head else None)
 

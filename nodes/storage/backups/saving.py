@@ -17,7 +17,7 @@ from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import backup, contents
-from nodes.storage.maintenance.contents import Gap, Label, Manifest
+from nodes.storage.maintenance.contents import BackupLabel, Gap, Manifest
 from nodes.storage.segments import catalog
 
 
@@ -78,7 +78,7 @@ def save(
     journal: Path, folder: Path, archive_url: str = "", *, full: bool = False, memory: MemoryShares = ROOMY
 ) -> Saved:
     """Create or update the backup in a folder. A `full` one also has the archived messages."""
-    label = Label(ids.now_ms(), archive_url, is_full=full)
+    label = BackupLabel(ids.now_ms(), archive_url, is_full=full)
     objects = _Objects(archive_url) if archive_url else None
     segments = segments_of(folder / backup.DATABASE)
 

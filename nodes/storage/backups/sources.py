@@ -24,7 +24,7 @@ class ArchiveError(StoreError):
     """The bucket cannot be read, or does not go with the backup."""
 
 
-class Joined(NamedTuple):
+class CheckedDraft(NamedTuple):
     """A backup together with its bucket.
 
     Attributes:
@@ -40,7 +40,7 @@ class Joined(NamedTuple):
     erasures: list[Record]
 
 
-async def join(draft: Path, bucket: Bucket, *, tolerates_loss: bool) -> Joined:
+async def join(draft: Path, bucket: Bucket, *, tolerates_loss: bool) -> CheckedDraft:
     """Check a draft against the bucket, which is only read. If that is newer, make a second draft that has both.
 
     With `tolerates_loss`, a draft that cannot continue from the bucket stays as it is.
@@ -52,11 +52,11 @@ async def join(draft: Path, bucket: Bucket, *, tolerates_loss: bool) -> Joined:
             archive = await _sum_of(engine, bucket)
             if not archive:
                 emptied = f"{bucket.url} has no manifest, so it was emptied or is not the archive of this backup"
-                return Joined(draft, None, dict.fromkeys(held.objects, emptied), [])
+                return CheckedDraft(draft, None, dict.fromkeys(held.objects, emptied), [])
             manifest.check_owner(bucket, archive, held.cluster_id.text, held.vector)
             erasures = [record for record in archive.removals if record.term == ERASURE]
             if not await _has_moved_on(engine, bucket, archive, held):
-                return Joined(draft, None, await _unreadable(engine, bucket, held.objects), erasures)
+                return CheckedDraft(draft, None, await _unreadable(engine, bucket, held.objects), erasures)
 
             continued = draft.with_name("continued.sqlite")
             try:
@@ -64,9 +64,9 @@ async def join(draft: Path, bucket: Bucket, *, tolerates_loss: bool) -> Joined:
             except DamagedError:
                 if not tolerates_loss:
                     raise
-                return Joined(draft, None, await _unreadable(engine, bucket, held.objects), erasures)
+                return CheckedDraft(draft, None, await _unreadable(engine, bucket, held.objects), erasures)
             objects = contents.manifest_of(continued).objects
-            return Joined(continued, head, await _unreadable(engine, bucket, objects), erasures)
+            return CheckedDraft(continued, head, await _unreadable(engine, bucket, objects), erasures)
         except StoreError as error:
             raise ArchiveError(str(error)) from error
 

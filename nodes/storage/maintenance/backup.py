@@ -28,7 +28,7 @@ from nodes.storage.db.files import segments_of
 from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import reserve_of
 from nodes.storage.maintenance import contents, kept_erasures
-from nodes.storage.maintenance.contents import LABEL, Gap, Label, check, connected, read_manifest
+from nodes.storage.maintenance.contents import LABEL, BackupLabel, Gap, check, connected, read_manifest
 from nodes.storage.maintenance.contents import Manifest as Manifest  # noqa: PLC0414 (part of the interface)
 from nodes.storage.maintenance.contents import manifest_of as manifest_of  # noqa: PLC0414
 from nodes.storage.maintenance.migrations import ADOPTED, EMBEDDED
@@ -37,7 +37,7 @@ from nodes.storage.segments import catalog
 DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot
 PARTIAL = "partial.sqlite"  # the database of a partial backup beside an earlier backup, whose segments it shares
 STAGING = ".restore"  # the suffix of the folder in which a restore prepares a journal
-NO_LABEL = Label()
+NO_LABEL = BackupLabel()
 EMBEDDED_FILES = (EMBEDDED, EMBEDDED + ADOPTED)  # the names of the database of 0.0.1, which a node adopts at its start
 LATE_SEGMENTS = 8  # This many may be copied inside the read transaction, during which the write-ahead log grows.
 ATTEMPTS = 50  # A copy tries this often to get all listed segments before the node merges or rewrites one of them.
@@ -106,7 +106,7 @@ def make_cluster_id_provisional(journal: Path) -> None:
 def back_up(
     journal: Path,
     folder: Path,
-    label: Label = NO_LABEL,
+    label: BackupLabel = NO_LABEL,
     *,
     objects: ArchivedObjects | None = None,
     finish: Callable[[Path], object] = lambda _draft: None,
@@ -131,7 +131,8 @@ def back_up(
             if objects and objects.lacks(name):
                 if has_segment(source, name) and not has_segment(saved.path, name):  # It may be the last copy.
                     saved.write(name, read_segment(source, name))
-                raise DamagedError(f"the object {label.archive_url}/{name} is missing")
+                rescue = ", but a copy is saved for the repair" if saved.has(name) else ""
+                raise DamagedError(f"the object {label.archive_url}/{name} is missing{rescue}")
             return
         saved_name = contents.local_name(name)
         if saved_name in trusted or has_segment(saved.path, saved_name):

@@ -27,7 +27,7 @@ from nodes.storage.values import covers
 LABEL = "backup_label"  # in the table `meta` of a backup
 
 
-class Label(msgspec.Struct, frozen=True):
+class BackupLabel(msgspec.Struct, frozen=True):
     """What a backup says about itself. Those of earlier versions have the defaults.
 
     Attributes:
@@ -85,9 +85,9 @@ def meta_of(database: Path) -> dict[str, str]:
         return tables.meta(connection)
 
 
-def label_of(database: Path) -> Label:
+def label_of(database: Path) -> BackupLabel:
     try:
-        return msgspec.json.decode(meta_of(database).get(LABEL, "{}"), type=Label)
+        return msgspec.json.decode(meta_of(database).get(LABEL, "{}"), type=BackupLabel)
     except msgspec.DecodeError as error:
         raise DamagedError(f"the label of {database} is damaged") from error
 
@@ -100,12 +100,11 @@ def sizes_of(database: Path) -> dict[str, int]:
 
 def gaps_in(database: Path, reasons: Mapping[str, str]) -> list[Gap]:
     """Describe those of some unreadable files that a database lists; `reasons` has a sentence for each name."""
-    query = "SELECT messages, first_id, last_id FROM segments WHERE name = ?"
     with connected(database) as connection:
         return [
             Gap(reason, catalog.topic_of(name), *row)
             for name, reason in reasons.items()
-            for row in connection.execute(query, (name,))
+            if (row := catalog.extent_of(connection, name))
         ]
 
 

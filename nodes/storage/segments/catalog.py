@@ -476,6 +476,11 @@ def object_sizes(connection: sqlite3.Connection) -> dict[str, int]:
     return dict(connection.execute(query)) if schema.columns(connection, "segments") else {}
 
 
+def extent_of(connection: sqlite3.Connection, name: str) -> tuple[int, str, str] | None:
+    """The number of a segment's messages, and its first and last id; None if it is not listed."""
+    return next(connection.execute("SELECT messages, first_id, last_id FROM segments WHERE name = ?", (name,)), None)
+
+
 def archived_messages(connection: sqlite3.Connection) -> int:
     query = f"SELECT total(messages) FROM segments WHERE name GLOB '{HISTORY}/*'"  # noqa: S608 (a constant)
     return int(connection.execute(query).fetchone()[0]) if schema.columns(connection, "segments") else 0

@@ -294,7 +294,7 @@ def test_a_partial_backup_saves_the_rest_and_keeps_the_previous_one(host):
     flip(merged)
 
     for folder in (host.backup, first := host.backup.with_name("first")):
-        assert "partial: it has 3 of 18" in host.run("backup", folder, code=1)
+        assert "partial: 3 of 18" in host.run("backup", folder, code=1)
         assert "is partial" in host.run("backup", "--verify", folder, code=1)
     assert before.items() < files_in(host.backup).items()
     assert noted == last_backup.read(host.data)
@@ -338,7 +338,7 @@ def test_only_a_merge_or_the_configured_bucket_gives_up_the_cluster_id(host, how
     if how == "other bucket":
         host.url = f"file://{shutil.copytree(host.bucket, host.bucket.with_name('other'))}"
     host.configure('[serve]\nhost = "a:5000"\n[security]\ntokens = "tokens.toml"')
-    write_roster(host.data, Roster("a:5000", cluster_id="b" * 24).joined())
+    write_roster(host.data, Roster("a:5000", cluster_id="b" * 24).joined().merged(Roster("b:5000").joined().entries))
     said = host.run("restore", host.url or host.backup, "--replace", *(["--merge"] if how == "merge" else []))
 
     gives_up = how in ("merge", "own bucket")

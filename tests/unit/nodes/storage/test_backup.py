@@ -179,7 +179,7 @@ def test_the_commands_choose_a_journal_and_overwrite_nothing(tmp_path):
             assert "another backup" in run("backup")
         assert "cluster wipe" in run("restore")
         cluster.wipe([])
-        assert [] == list(cluster.folder.iterdir())
+        assert ["last-backup.json"] == [file.name for file in cluster.folder.iterdir()]
         assert "restored 20 messages" in run("restore", "--node", "2")
         shutil.rmtree(segments_of(folder / backup.DATABASE))
         assert "is missing" in run("restore")
