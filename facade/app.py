@@ -24,7 +24,7 @@ from facade.auth.cluster_tokens import ClusterTokens
 from facade.auth.origins import Origins
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
-from facade.ingest.maker import MessageMaker
+from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.sink import Sink
 from facade.status.metrics import FacadeMetrics
 

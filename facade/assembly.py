@@ -32,8 +32,8 @@ from facade.auth.owners import OwnerBinder
 from facade.auth.sso import SingleSignOn
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
+from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.filters.topic import Filters
-from facade.ingest.maker import MessageMaker
 from facade.ingest.sink import Sink
 from facade.scheduler import Event, Scheduler
 from facade.status.collector import INTERVAL_S, StatusCollector

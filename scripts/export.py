@@ -35,7 +35,7 @@ from common.security import keyring
 from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name
 from facade.client.client import Client
 from facade.client.posts import Outcome
-from facade.ingest.fields import fields_json
+from facade.ingest.encoding.fields import fields_json
 from facade.scheduler import Scheduler
 from facade.status.collector import StatusCollector
 from scripts.shared import output

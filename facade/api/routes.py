@@ -71,7 +71,7 @@ from facade.api.session import SESSION_ROUTE
 from facade.api.tokens import TOKEN_IN_PATHS, TOKEN_ROUTES
 from facade.api.write import collect, elastic, ingest, loki, messages, otlp, upload
 from facade.coding import JSON, NDJSON, PROTOBUF, TEXT
-from facade.ingest.formats.chunks import CollectRequest
+from facade.ingest.protocols.chunks import CollectRequest
 from facade.status.schema import ClusterStatus, RequestRateHistory
 
 _Key = Annotated[

@@ -14,7 +14,7 @@ from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions, TopicSubscriptions
-from facade.ingest.maker import MessageMaker
+from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.sink import Sink
 from facade.status.metrics import FacadeMetrics
 

@@ -6,12 +6,12 @@ the level and the time. `filters` mask values and drop noise. `maker` gives each
 body is decoded.
 
 Most steps exist twice, because Python code for each record is slow. The code for one record defines the result. The
-code for a *run* gets the same result with operations on whole lists, and hands every special case back to the former.
+code for a *batch* gets the same result with operations on whole lists, and hands every special case back to the former.
 
 Words used in these files:
 
 - A *record* is a log entry on its way to becoming a message: a text, fields that may still be nested, and a time.
-- A *run* is a few hundred consecutive records, held as one list (a *column*) for each attribute. A *row* is an index
+- A *batch* is a few hundred consecutive records, held as one list (a *column*) for each attribute. A *row* is an index
   into these lists.
 - A *member* is a name with its value in a JSON object. A *pair* is the same in a text: `name=value`.
 - *Shared fields*, such as the labels of a Loki stream, belong to many records and are encoded once.

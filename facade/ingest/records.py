@@ -1,7 +1,7 @@
 """The records that a format makes of a body, and how an arbitrary JSON object becomes such a record.
 
 A LogRecord comes from a shipper, and is repaired if it is invalid. An ExactRecord comes through our own API, and is
-stored as it is or refused. A *run* holds consecutive records of either kind as one list (a column) for each attribute,
+stored as it is or refused. A *batch* holds consecutive records as one list (a column) for each attribute,
 so that they can be converted without Python code for each. A *row* is an index into these lists.
 """
 
@@ -19,13 +19,13 @@ from msgspec.structs import astuple
 
 from common.errors import RequestError
 from common.protocol.search import NAME_CHARACTERS
-from facade.ingest.fields import FEWEST_ROWS, json_of
-from facade.ingest.record_times import ns_of, ns_of_each
+from facade.ingest.encoding.fields import FEWEST_ROWS, json_of
+from facade.ingest.parsing.record_times import ns_of, ns_of_each
 from facade.ingest.turns import slices
 
 RECORDS = 200_000  # limit on the records of one request: 20 MiB of short ones
 VALUES = 100_000  # limit on the values in one record, which is decoded in one step: up to 20 MB and 50 ms
-SHORTEST_RUN = 6  # Fewer texts are parsed faster one by one. FEWEST_ROWS is that limit for flattening fields.
+SHORTEST_BATCH = 6  # Fewer texts are parsed faster one by one. FEWEST_ROWS is that limit for flattening fields.
 TOO_MANY_RECORDS = f"the body is over the limit of {RECORDS} records; send smaller batches"
 TOO_MANY_VALUES = f"a record is over the limit of {VALUES} values"
 KEY = re.compile("[!-~]+")  # visible ASCII
@@ -136,10 +136,10 @@ class LineSignature(NamedTuple):
     names: tuple[str, ...]
 
 
-class RecordRun(Struct, gc=False):
+class DecodedBatch(Struct, gc=False):
     """Consecutive records with the same `shared` fields, as columns of the attributes of LogRecord.
 
-    A run is converted in one step, so it has at most a few hundred records. A column that is left out has the default
+    A batch is converted in one step, so it has at most a few hundred records. A column that is left out has the default
     of its attribute in each row.
 
     Attributes:
@@ -178,13 +178,13 @@ class RecordRun(Struct, gc=False):
 
     @classmethod
     def of(cls, records: list[LogRecord]) -> Self:
-        """The run of records that have the same shared fields."""
+        """The batch of records that have the same shared fields."""
         columns: list[Any] = list(map(list, zip(*map(astuple, records), strict=True)))
-        run = cls(*columns)
-        run.shared = records[0].shared
+        batch = cls(*columns)
+        batch.shared = records[0].shared
         if not records[0].push:
-            run.pushes = []
-        return run
+            batch.pushes = []
+        return batch
 
     def records(self) -> Iterator[LogRecord]:
         first = self.texts, self.fields, self.times, self.time_fields, self.keys
@@ -222,12 +222,12 @@ class RecordRun(Struct, gc=False):
         self.times_ns = self.times_ns or ns_of_each(self.times)
         return self.times_ns
 
-    def between(self, start: int, end: int) -> "RecordRun":
+    def between(self, start: int, end: int) -> "DecodedBatch":
         """The records from index `start` to before `end`."""
         if end - start >= len(self.texts) and not start:
             return self
         columns: list[Any] = [column[start:end] if type(column) is list else column for column in astuple(self)]
-        return RecordRun(*columns)
+        return DecodedBatch(*columns)
 
 
 class ExactRecord(Struct, gc=False):
@@ -238,7 +238,7 @@ class ExactRecord(Struct, gc=False):
     key: str = ""
 
 
-class ExactRun(Struct, gc=False):
+class ExactBatch(Struct, gc=False):
     """Consecutive validated messages, as a column for each attribute of ExactRecord."""
 
     texts: list[str]
@@ -247,7 +247,7 @@ class ExactRun(Struct, gc=False):
 
 
 # An error rejects only its record; None is a blank line.
-Item = LogRecord | RecordRun | ExactRecord | ExactRun | RequestError | None
+Item = LogRecord | DecodedBatch | ExactRecord | ExactBatch | RequestError | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,7 +268,7 @@ def records_of(values: list[Any], member_names: MemberNames, key_characters: int
     """The records of decoded JSON values, which are modified.
 
     The result is that of `record_of` for each value. But consecutive objects that have a text, and a valid key if one
-    is expected, are converted together, and yielded as one run if they are many.
+    is expected, are converted together, and yielded as one batch if they are many.
     """
     msg_field = member_names.msg_field
     time_field = member_names.time_field
@@ -299,31 +299,31 @@ def records_of(values: list[Any], member_names: MemberNames, key_characters: int
         if key_field:
             for members in objects:
                 del members[key_field]
-        if count < FEWEST_ROWS:  # too few for a run; `gathered` joins them with the single records around them
+        if count < FEWEST_ROWS:  # too few for a batch; `gathered` joins them with the single records around them
             yield from map(LogRecord, texts, objects, times, repeat(time_field), keys)
         else:
-            yield RecordRun(texts, objects, times, [time_field] * count, keys)
+            yield DecodedBatch(texts, objects, times, [time_field] * count, keys)
 
 
 @overload
-def gathered(items: Iterable[LogRecord | RecordRun]) -> Iterator[RecordRun]: ...
+def gathered(items: Iterable[LogRecord | DecodedBatch]) -> Iterator[DecodedBatch]: ...
 @overload
 def gathered(items: Iterable[Item]) -> Iterator[Item]: ...
 def gathered(items: Iterable[Item]) -> Iterator[Item]:
-    """The same items, but neighbouring single records and short runs are joined into longer runs."""
+    """The same items, but neighbouring single records and short batches are joined into longer batches."""
     for is_short, neighbours in groupby(items, _is_short):
         if not is_short:
             yield from neighbours
             continue
         for records in slices(chain.from_iterable(map(_records_in, neighbours))):
             if any(map(_shared, records)):
-                yield from (RecordRun.of([*same]) for _, same in groupby(records, lambda record: id(record.shared)))
+                yield from (DecodedBatch.of([*same]) for _, same in groupby(records, lambda record: id(record.shared)))
             else:
-                yield RecordRun.of(records)
+                yield DecodedBatch.of(records)
 
 
 def _is_short(item: object) -> bool:
-    return type(item) is LogRecord or (type(item) is RecordRun and len(item.texts) < FEWEST_ROWS and not item.shared)
+    return type(item) is LogRecord or (type(item) is DecodedBatch and len(item.texts) < FEWEST_ROWS and not item.shared)
 
 
 def _records_in(item: Any) -> Iterable[LogRecord]:

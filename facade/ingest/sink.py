@@ -30,16 +30,16 @@ from common.telemetry.metrics import Timing
 from facade import coding
 from facade.client.client import Client
 from facade.client.posts import Acknowledgement, Acknowledgements, KeyTakenError, Outcome, acknowledged
-from facade.ingest import retries
-from facade.ingest.batch import NOT_SENT, BatchOutcome, PreparedBatch
+from facade.ingest.encoding.maker import MessageMaker, StorableTimes, UndatedBatch
 from facade.ingest.filters.dropping import Dropped
 from facade.ingest.filters.topic import Filters, UploadFilter
-from facade.ingest.formats.table import Format, FormatOptions
-from facade.ingest.maker import MessageMaker, StorableTimes, UndatedRun
 from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, Reservation, UploadSlots
-from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord, RecordRun
-from facade.ingest.repeats import Attempt, Repeats
-from facade.ingest.runs import RunReader
+from facade.ingest.parsing.batches import BatchReader
+from facade.ingest.protocols.table import Format, FormatOptions
+from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, DecodedBatch, ExactRecord, Item, LogRecord
+from facade.ingest.sending import retries
+from facade.ingest.sending.batch import NOT_SENT, BatchOutcome, PreparedBatch
+from facade.ingest.sending.repeats import Attempt, Repeats
 from facade.ingest.turns import Turns
 from facade.offload import offloaded
 from facade.peer import HttpPeer
@@ -270,15 +270,15 @@ class Upload:
         options = self._options
         for topic, items in groups:
             # These steps are generators. They only run in the loop below, a few hundred records at a time.
-            reader = RunReader(maker.limits, options.timestamps, maker.storable_ns(topic), options.default_fields)
+            reader = BatchReader(maker.limits, options.timestamps, maker.storable_ns(topic), options.default_fields)
             records = reader.read_all(items) if options.reads_lines else items
             topic_filter = self._filter_in(topic)
             if topic_filter.masker and not options.is_divided:  # a format that divides records has masked them itself
                 records = topic_filter.masker.masked_items(records)
-            runs = maker.runs(records, self._producer.token, topic_filter.defaults, topic)
+            runs = maker.batches(records, self._producer.token, topic_filter.defaults, topic)
             for run in topic_filter.sifted(runs, keeps_parts=options.is_divided):
                 batch.add(run)
-                if options.counts and isinstance(run, UndatedRun):
+                if options.counts and isinstance(run, UndatedBatch):
                     options.counts.undated += len(run.ids)
                 if batch.count > RECORDS:
                     raise TooLargeError(TOO_MANY_RECORDS)
@@ -400,7 +400,7 @@ def _parts(items: Iterable[Item]) -> Iterator[Iterator[Item]]:
 
     def part_of(item: Item) -> int:
         nonlocal number, records
-        size = len(item.texts) if isinstance(item, RecordRun) else 1
+        size = len(item.texts) if isinstance(item, DecodedBatch) else 1
         records += size
         if records > PAGE_MESSAGES:  # this item starts the next part
             number += 1

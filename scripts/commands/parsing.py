@@ -10,13 +10,13 @@ from common.errors import RequestError
 from common.formats.decoding import text_lines
 from common.formats.timestamps import Timestamps
 from common.formats.values import merged
-from facade.ingest.fields import json_of
-from facade.ingest.formats.inference import Inference
-from facade.ingest.formats.logfile import LineCounts, LogFile
-from facade.ingest.lines import LineReader
-from facade.ingest.maker import FUTURE_MS
-from facade.ingest.record_times import ns_of
-from facade.ingest.records import Dated, Item, LogRecord, RecordRun
+from facade.ingest.encoding.fields import json_of
+from facade.ingest.encoding.maker import FUTURE_MS
+from facade.ingest.parsing.lines import LineReader
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.protocols.inference import Inference
+from facade.ingest.protocols.logfile import LineCounts, LogFile
+from facade.ingest.records import Dated, DecodedBatch, Item, LogRecord
 from scripts.api import ApiError
 from scripts.client.keys import new_key
 from scripts.client.records import KEY, MSG, TIME
@@ -90,7 +90,7 @@ class ParsingSender:
                 if before and before.time != item.time:
                     unread[len(records)] = before
             if item:
-                records += item.records() if isinstance(item, RecordRun) else [item]
+                records += item.records() if isinstance(item, DecodedBatch) else [item]
         results = self._results([record for record in records if isinstance(record, LogRecord)], storable_ns)
         for index, record in enumerate(records):
             result = next(results) if isinstance(record, LogRecord) else {"message": str(record)}

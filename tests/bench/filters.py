@@ -12,9 +12,9 @@ import click
 
 from common.topics import FilterSettings
 from facade.client.posts import Acknowledgement
+from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.filters.topic import Filters
-from facade.ingest.formats import table
-from facade.ingest.maker import MessageMaker
+from facade.ingest.protocols import table
 from facade.ingest.sink import Producer, Upload
 from tests.bench.load.records import ACCESS, lines_of, plain_lines
 

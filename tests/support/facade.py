@@ -18,7 +18,7 @@ from facade.api.responses import StreamSemaphore
 from facade.app import create_app
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
-from facade.ingest.maker import MessageMaker
+from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.sink import Sink
 from facade.scheduler import Scheduler
 from facade.status.collector import StatusCollector

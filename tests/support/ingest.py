@@ -1,12 +1,12 @@
 """Helpers for tests of the formats that a facade ingests."""
 
-from facade.ingest.maker import MessageMaker, MessageRun
+from facade.ingest.encoding.maker import EncodedBatch, MessageMaker
 
 
 def converted(items, limits=None, maker=None):
     """The items of a format, with the message of each record in its place."""
-    runs = (maker or MessageMaker(limits)).runs(items)
-    return [item for run in runs for item in (run.messages() if isinstance(run, MessageRun) else [run])]
+    batches = (maker or MessageMaker(limits)).batches(items)
+    return [item for batch in batches for item in (batch.messages() if isinstance(batch, EncodedBatch) else [batch])]
 
 
 def field(number, data):

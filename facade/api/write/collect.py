@@ -13,8 +13,8 @@ from facade.api.schema import DroppedCount
 from facade.api.services import Services
 from facade.api.write.ingest import added_fields, timestamps_of
 from facade.api.write.upload import drop_conditions, open_upload_with_random_keys, other_parameters, set_dropped_header
-from facade.ingest.formats.chunks import ChunkReader, ChunkResult
-from facade.ingest.formats.table import Format, FormatOptions
+from facade.ingest.protocols.chunks import ChunkReader, ChunkResult
+from facade.ingest.protocols.table import Format, FormatOptions
 
 
 class CollectResult(Struct, frozen=True):

@@ -28,11 +28,11 @@ from facade.api.services import Services
 from facade.api.write.upload import open_upload, reads_lines, set_headers
 from facade.client.posts import Acknowledgement, Outcome
 from facade.coding import JSON
-from facade.ingest.batch import BatchOutcome
 from facade.ingest.filters.dropping import Dropped
-from facade.ingest.formats import table
-from facade.ingest.formats.elastic import BulkAction, action_of
-from facade.ingest.formats.table import FormatOptions
+from facade.ingest.protocols import table
+from facade.ingest.protocols.elastic import BulkAction, action_of
+from facade.ingest.protocols.table import FormatOptions
+from facade.ingest.sending.batch import BatchOutcome
 from facade.ingest.turns import checkpoint
 
 VERSION = "8.19.0"  # clients choose their request format by it

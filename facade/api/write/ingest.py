@@ -17,12 +17,12 @@ from facade.api.schema import DroppedCount
 from facade.api.services import Services
 from facade.api.write.upload import SYSLOG_NG, drop_conditions, other_parameters, reads_lines, store_batch
 from facade.auth.origins import is_of_browser
-from facade.ingest.batch import BatchOutcome
-from facade.ingest.formats import table, urlencoded
-from facade.ingest.formats.inference import Inference
-from facade.ingest.formats.logfile import LineCounts
-from facade.ingest.formats.table import Format, FormatOptions
+from facade.ingest.protocols import table, urlencoded
+from facade.ingest.protocols.inference import Inference
+from facade.ingest.protocols.logfile import LineCounts
+from facade.ingest.protocols.table import Format, FormatOptions
 from facade.ingest.records import MemberNames
+from facade.ingest.sending.batch import BatchOutcome
 
 PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field", "parse", "drop")
 

@@ -9,7 +9,7 @@ from common.errors import RequestError, ServiceError
 from facade.api.services import Services
 from facade.api.write.upload import joins_lines, reads_lines, store_batch
 from facade.coding import JSON, type_and_charset
-from facade.ingest.formats import table
+from facade.ingest.protocols import table
 
 
 class LokiPush(Struct, frozen=True):

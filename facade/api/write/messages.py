@@ -14,12 +14,12 @@ from facade.api import middleware, query, schema
 from facade.api.services import Services
 from facade.api.write.upload import open_upload, other_parameters, set_dropped_header, set_headers
 from facade.client.posts import Acknowledgement
-from facade.ingest import retries
-from facade.ingest.batch import BatchOutcome
 from facade.ingest.filters.dropping import Dropped
-from facade.ingest.formats import native, table
-from facade.ingest.formats.table import FormatOptions
+from facade.ingest.protocols import native, table
+from facade.ingest.protocols.table import FormatOptions
 from facade.ingest.records import ExactRecord, LogRecord, MemberNames
+from facade.ingest.sending import retries
+from facade.ingest.sending.batch import BatchOutcome
 
 RESULTS_BYTES = 3_000  # Fluent Bit takes a response of over 4,096 bytes, with its headers, as a failure, and retries
 RESULTS_THAT_FIT = 80  # more results are always longer than that

@@ -11,7 +11,7 @@ from common.errors import ServiceError
 from facade.api.services import Services
 from facade.api.write.upload import joins_lines, reads_lines, store_batch
 from facade.coding import JSON, PROTOBUF, type_and_charset
-from facade.ingest.formats import table
+from facade.ingest.protocols import table
 
 
 def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:

@@ -13,9 +13,9 @@ from common.query.tree import Condition
 from common.topics import MOST_DROP_QUERIES, shown_name
 from facade.api import query, topics
 from facade.api.services import Services
-from facade.ingest.batch import BatchOutcome
-from facade.ingest.formats.table import Format, FormatOptions
+from facade.ingest.protocols.table import Format, FormatOptions
 from facade.ingest.records import Item
+from facade.ingest.sending.batch import BatchOutcome
 from facade.ingest.sink import Body, Producer, Upload
 from facade.peer import PEER
 

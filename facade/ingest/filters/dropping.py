@@ -13,10 +13,10 @@ from common.query.levels import level_of
 from common.query.message import DecodedMessage
 from common.query.text import fields_of
 from common.query.tree import Condition, Or
-from facade.ingest.fields import json_of
-from facade.ingest.lines import LineReader
-from facade.ingest.maker import MessageRun
-from facade.ingest.parts import PART
+from facade.ingest.encoding.fields import json_of
+from facade.ingest.encoding.maker import EncodedBatch
+from facade.ingest.encoding.parts import PART
+from facade.ingest.parsing.lines import LineReader
 from facade.ingest.records import LogRecord
 from facade.ingest.turns import checkpoint
 
@@ -63,14 +63,14 @@ class Dropper:
         self.count += 1
         return True
 
-    def sifted(self, run: MessageRun, *, keeps_parts: bool = False) -> Iterator[MessageRun | Dropped]:
+    def sifted(self, batch: EncodedBatch, *, keeps_parts: bool = False) -> Iterator[EncodedBatch | Dropped]:
         """The same messages in order, with Dropped in place of those that a query finds.
 
         With `keeps_parts`, the parts of a divided record are not tested, because the whole record has been.
         """
         verdicts = [
             not (keeps_parts and PART_MEMBER in fields) and self.drops(text, fields)
-            for text, fields in zip(run.texts, run.fields, strict=True)
+            for text, fields in zip(batch.texts, batch.fields, strict=True)
         ]
         end = 0
         for is_dropped, group in groupby(verdicts):
@@ -78,9 +78,9 @@ class Dropper:
             end += len(list(group))
             rows = slice(start, end)
             if is_dropped:
-                yield from map(Dropped, run.ids[rows])
+                yield from map(Dropped, batch.ids[rows])
             else:
-                yield type(run)(run.ids[rows], run.texts[rows], run.fields[rows], run.keys[rows], run.topic)
+                yield type(batch)(batch.ids[rows], batch.texts[rows], batch.fields[rows], batch.keys[rows], batch.topic)
 
     def _finds(self, text: str, fields: str) -> bool:
         message = DecodedMessage(text, fields, self._topic)

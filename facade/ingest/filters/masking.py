@@ -19,16 +19,16 @@ from common.formats.values import unique
 from common.protocol.search import NAME_CHARACTERS
 from common.query.spellings import as_sent
 from common.query.text import SPELLINGS
-from facade.ingest.fields import json_of
+from facade.ingest.encoding.fields import json_of
+from facade.ingest.encoding.maker import FUTURE_MS
 from facade.ingest.filters.copies import Copies, places
 from facade.ingest.filters.escapes import readings
 from facade.ingest.filters.secrets import MASK, Edit, Masks, edited, merged
 from facade.ingest.jsontext import json_in
-from facade.ingest.lines import LineReader
-from facade.ingest.maker import FUTURE_MS
 from facade.ingest.members import leaves_of
-from facade.ingest.record_times import ns_of
-from facade.ingest.records import NO_FIELDS, ExactRecord, ExactRun, Item, LogRecord, Push, RecordRun
+from facade.ingest.parsing.lines import LineReader
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.records import NO_FIELDS, DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord, Push
 from facade.ingest.turns import checkpoint
 
 FIELDS_PER_CHECKPOINT = 32
@@ -68,19 +68,19 @@ class Masker:
         for item in items:
             if isinstance(item, LogRecord | ExactRecord):
                 yield self.masked_one(item)
-            elif isinstance(item, RecordRun):
-                yield self.masked_run(item)
-            elif isinstance(item, ExactRun):
+            elif isinstance(item, DecodedBatch):
+                yield self.masked_batch(item)
+            elif isinstance(item, ExactBatch):
                 yield from map(self.masked_one, map(ExactRecord, item.texts, item.fields, item.keys))
             else:
                 yield item
 
-    def masked_run(self, run: RecordRun, *, has_random_keys: bool = False) -> RecordRun:
+    def masked_batch(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> DecodedBatch:
         records = []
-        for record in run.records():
+        for record in batch.records():
             checkpoint()
             records.append(self.masked(record, has_random_key=has_random_keys))
-        return RecordRun.of(records)
+        return DecodedBatch.of(records)
 
     def masked_one(self, record: LogRecord | ExactRecord) -> LogRecord | ExactRecord:
         """The masked record. An ExactRecord with a masked value becomes a LogRecord, because it may have grown."""

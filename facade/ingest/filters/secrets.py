@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from common.config.filters import VALUE_GROUP
 from common.query.tree import NUMBER, compiled
 from common.regex import lazy_regex
-from facade.ingest.fields import json_of
+from facade.ingest.encoding.fields import json_of
 from facade.ingest.filters.escapes import BACKSLASHES, COLOURS, MOST_LAYERS, Escaping, Locator, outer_layer, readings
 from facade.ingest.filters.pairs import Names, name_expression
 from facade.ingest.turns import SLICE_ITEMS, checkpoint

@@ -9,12 +9,12 @@ from common.formats.wrappers import as_unicode
 from common.query.dropping import parse_drop
 from common.query.tree import Condition
 from common.topics import FilterSettings
-from facade.ingest.fields import FieldEncoder
+from facade.ingest.encoding.fields import FieldEncoder
+from facade.ingest.encoding.maker import EncodedBatch
 from facade.ingest.filters.dropping import Dropped, Dropper, Offload
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.secrets import Masks
-from facade.ingest.formats.table import FormatOptions
-from facade.ingest.maker import MessageRun
+from facade.ingest.protocols.table import FormatOptions
 from facade.ingest.records import LogRecord
 
 
@@ -87,11 +87,11 @@ class UploadFilter:
         return self._dropper.drops(as_unicode(record.text), fields)
 
     def sifted(
-        self, runs: Iterable[MessageRun | RequestError | None], *, keeps_parts: bool = False
-    ) -> Iterator[MessageRun | Dropped | RequestError | None]:
-        """The results of `MessageMaker.runs`, with Dropped in place of some messages; see `Dropper.sifted`."""
-        for run in runs:
-            if self._dropper and isinstance(run, MessageRun):
-                yield from self._dropper.sifted(run, keeps_parts=keeps_parts)
+        self, batches: Iterable[EncodedBatch | RequestError | None], *, keeps_parts: bool = False
+    ) -> Iterator[EncodedBatch | Dropped | RequestError | None]:
+        """The results of `MessageMaker.batches`, with Dropped in place of some messages; see `Dropper.sifted`."""
+        for batch in batches:
+            if self._dropper and isinstance(batch, EncodedBatch):
+                yield from self._dropper.sifted(batch, keeps_parts=keeps_parts)
             else:
-                yield run
+                yield batch

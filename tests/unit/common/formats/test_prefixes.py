@@ -15,7 +15,7 @@ from common.formats.prefixes import (
 )
 from common.formats.wrappers import MAY_WRAP, unwrapped
 from common.query.sources import SUBJECTS, source_of
-from facade.ingest.lines import LineReader
+from facade.ingest.parsing.lines import LineReader
 from facade.ingest.records import LogRecord
 from nodes.storage.segments.index.shapes import shapes_of
 

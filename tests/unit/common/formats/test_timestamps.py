@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from common.formats.timestamps import Timestamps, as_time, lacks_year, says_more, time_in, without_timestamp
-from facade.ingest.record_times import ns_of
+from facade.ingest.parsing.record_times import ns_of
 
 
 def ns(utc):

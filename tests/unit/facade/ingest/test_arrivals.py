@@ -1,11 +1,11 @@
-"""Tests of facade.ingest.arrivals: which old records of the collector keep their times, and which get today's."""
+"""Tests of encoding.arrivals: which old records of the collector keep their times, and which get today's."""
 
 import pytest
 
 from common.formats.traces import FLAT_LINES
-from facade.ingest.arrivals import MARGIN_NS, ChunkDater
-from facade.ingest.maker import DAY_MS, StorableTimes
-from facade.ingest.records import Dated, LogRecord, RecordRun
+from facade.ingest.encoding.arrivals import MARGIN_NS, ChunkDater
+from facade.ingest.encoding.maker import DAY_MS, StorableTimes
+from facade.ingest.records import Dated, DecodedBatch, LogRecord
 
 NOW_MS = 1_795_507_200_000  # 2026-11-24T08:00:00Z
 
@@ -30,7 +30,7 @@ def dater(backlog, *, retention_days=90, in_force=None, is_history=True, since_n
 
 
 def dated(chunk, *records):
-    return [record for run in chunk.dated([RecordRun.of([*records])]) for record in run.records()]
+    return [record for batch in chunk.dated([DecodedBatch.of([*records])]) for record in batch.records()]
 
 
 def times(chunk, *records):
@@ -55,8 +55,8 @@ def test_only_the_backlog_keeps_an_old_time_that_can_be_stored():
 
 
 def test_recent_lines_count_as_backlog_too():
-    runs = [RecordRun.of([line("backlog", 1)]), RecordRun.of([line("arrived", 60)])]
-    *_, last = dater(1, is_history=False).dated(runs)
+    batches = [DecodedBatch.of([line("backlog", 1)]), DecodedBatch.of([line("arrived", 60)])]
+    *_, last = dater(1, is_history=False).dated(batches)
     assert [None] == last.times
 
 

@@ -1,4 +1,4 @@
-"""Tests of `/v1/ingest`: facade.ingest.formats.auto, with the inference and the forms that it uses."""
+"""Tests of `/v1/ingest`: facade.ingest.protocols.auto, with the inference and the forms that it uses."""
 
 import gzip
 import json
@@ -11,13 +11,13 @@ import pytest
 from common.errors import MediaTypeError, TooLargeError
 from common.protocol.messages import Code, Failure
 from facade.ingest import jsontext
-from facade.ingest.batch import CHUNK_MESSAGES
-from facade.ingest.formats import auto
-from facade.ingest.formats.inference import Inference
-from facade.ingest.formats.logfile import LineCounts
-from facade.ingest.formats.urlencoded import FORM_BYTES, MEDIA_TYPE
-from facade.ingest.maker import MessageMaker
+from facade.ingest.encoding.maker import MessageMaker
+from facade.ingest.protocols import auto
+from facade.ingest.protocols.inference import Inference
+from facade.ingest.protocols.logfile import LineCounts
+from facade.ingest.protocols.urlencoded import FORM_BYTES, MEDIA_TYPE
 from facade.ingest.records import gathered
+from facade.ingest.sending.batch import CHUNK_MESSAGES
 from tests.support.facade import MemorySystem
 from tests.support.ingest import stored
 from tests.support.memory_node import MemoryNode
@@ -373,7 +373,7 @@ def test_a_large_record_with_an_array_stays_one_record():
 def parsed(body, content_type=None, parse=auto.parse, **options):
     """The records of a body, before their lines are read."""
     items = parse(content_type, Inference(**options), body.encode())
-    return [record for run in gathered(filter(None, items)) for record in run.records()]
+    return [record for batch in gathered(filter(None, items)) for record in batch.records()]
 
 
 TRACE = [{"log": "ERROR failed\n"}, {"log": "\tat A.b(A.java:1)\n"}]

@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.formats.chunks: what is taken of the collector's chunks, and what it must send again."""
+"""Tests of facade.ingest.protocols.chunks: what is taken of the collector's chunks, and what it must send again."""
 
 import json
 
@@ -10,12 +10,12 @@ from common.errors import RequestError
 from common.formats.timestamps import Timestamps
 from common.security.tokens import PRINTED_PREFIX, new_secret
 from common.topics import FilterSettings
+from facade.ingest.encoding.maker import StorableTimes
+from facade.ingest.encoding.parts import PART
 from facade.ingest.filters.topic import Filters
-from facade.ingest.formats.chunks import BODY_BYTES, PATH, ChunkReader, CollectRequest, FileChunk
-from facade.ingest.formats.containers import DOCKER_PIECE
-from facade.ingest.formats.table import FormatOptions
-from facade.ingest.maker import StorableTimes
-from facade.ingest.parts import PART
+from facade.ingest.protocols.chunks import BODY_BYTES, PATH, ChunkReader, CollectRequest, FileChunk
+from facade.ingest.protocols.containers import DOCKER_PIECE
+from facade.ingest.protocols.table import FormatOptions
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
 NOW_MS = 1_795_507_200_000  # 2026-11-24T08:00:00Z
@@ -32,8 +32,8 @@ def read(*chunks, key="0" * 32, masks=()):
     """The reader of a request, and its records."""
     reader = ChunkReader(msgspec.json.encode(CollectRequest(key, [*chunks])), Limits(), Timestamps(), {})
     filters = Filters({"": FilterSettings(mask_patterns=masks)})
-    runs = reader.records(StorableTimes(NOW_MS, 0, None), filters.of_upload("", Limits(), FormatOptions()))
-    return reader, [record for run in runs for record in run.records()]
+    batches = reader.records(StorableTimes(NOW_MS, 0, None), filters.of_upload("", Limits(), FormatOptions()))
+    return reader, [record for batch in batches for record in batch.records()]
 
 
 def taken(chunk):
@@ -292,9 +292,9 @@ def test_the_host_of_the_collector_is_known_also_without_its_domain():
     )
     reader = ChunkReader(body, Limits(), Timestamps(), {"collector.host": "pluto.example"})
 
-    (run,) = reader.records(StorableTimes(NOW_MS, 0, None), Filters().of_upload("", Limits(), FormatOptions()))
+    (batch,) = reader.records(StorableTimes(NOW_MS, 0, None), Filters().of_upload("", Limits(), FormatOptions()))
 
-    assert "pluto" == run.fields[0]["host"]
+    assert "pluto" == batch.fields[0]["host"]
 
 
 def test_only_the_first_record_of_a_chunk_continues_the_parts_of_a_cut_one():
@@ -349,10 +349,10 @@ def test_backlog_from_before_the_given_time_is_left_out():
     body = msgspec.json.encode(CollectRequest("0" * 32, [FileChunk(lines(OLD, FIRST))]))
     reader = ChunkReader(body, Limits(), Timestamps(), {}, since_ns=(NOW_MS - 86_400_000) * 10**6)
 
-    (run,) = reader.records(StorableTimes(NOW_MS, 0, None), Filters().of_upload("", Limits(), FormatOptions()))
+    (batch,) = reader.records(StorableTimes(NOW_MS, 0, None), Filters().of_upload("", Limits(), FormatOptions()))
 
-    assert [FIRST] == run.texts
-    assert run.is_read
+    assert [FIRST] == batch.texts
+    assert batch.is_read
 
 
 @pytest.mark.parametrize(

@@ -1,10 +1,10 @@
-"""Tests of facade.ingest.formats.containers: which lines of containers are joined."""
+"""Tests of facade.ingest.protocols.containers: which lines of containers are joined."""
 
 from copy import deepcopy
 
 import pytest
 
-from facade.ingest.formats.containers import (
+from facade.ingest.protocols.containers import (
     DOCKER_PIECE,
     INTERLEAVED_LINES,
     ContainerLines,
@@ -12,7 +12,7 @@ from facade.ingest.formats.containers import (
     cri_lines,
     joined,
 )
-from facade.ingest.formats.streams import WORD_CHARACTERS
+from facade.ingest.protocols.streams import WORD_CHARACTERS
 
 HEAD, FRAME = "Traceback (most recent call last):", '  File "app.py", line 1, in <module>'
 
@@ -45,7 +45,7 @@ def test_a_line_of_the_size_of_a_piece_is_whole_if_it_has_its_end():
 
 
 def test_an_unfinished_line_holds_back_only_a_limited_amount_of_others(monkeypatch):
-    monkeypatch.setattr("facade.ingest.formats.streams.WAITING_CHARACTERS", 1_000)
+    monkeypatch.setattr("facade.ingest.protocols.streams.WAITING_CHARACTERS", 1_000)
     lines = ContainerLines()
 
     assert [] == lines.add_all([line("a", logtag="P"), line("request", "stdout")])

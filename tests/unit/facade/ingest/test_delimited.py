@@ -1,10 +1,10 @@
-"""Tests of facade.ingest.formats.delimited: the columns and the rows of CSV and TSV."""
+"""Tests of facade.ingest.protocols.delimited: the columns and the rows of CSV and TSV."""
 
 import pytest
 
 from common.formats.timestamps import Timestamps
-from facade.ingest.formats import delimited
-from facade.ingest.formats.delimited import Table
+from facade.ingest.protocols import delimited
+from facade.ingest.protocols.delimited import Table
 
 TIME, TIME_NS = "2024-01-01T08:00:00Z", 1_704_096_000 * 10**9
 

@@ -6,10 +6,10 @@ from common import config
 from common.config import Limits
 from common.errors import ConfigError
 from common.topics import MOST_DROP_QUERIES, FilterSettings
+from facade.ingest.encoding.maker import UndatedBatch
 from facade.ingest.filters.dropping import Dropped
 from facade.ingest.filters.topic import Filters
-from facade.ingest.formats.table import FormatOptions
-from facade.ingest.maker import UndatedRun
+from facade.ingest.protocols.table import FormatOptions
 from facade.ingest.records import LogRecord
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
 
@@ -120,13 +120,13 @@ def upload_filter(query, **options):
 
 
 def test_the_messages_that_remain_keep_their_topic_their_keys_and_their_count_as_undated():
-    run = UndatedRun(["1", "2"], ["noise", "event"], ["", ""], ["a", "b"], "web")
+    batch = UndatedBatch(["1", "2"], ["noise", "event"], ["", ""], ["a", "b"], "web")
 
-    dropped, kept = upload_filter("noise").sifted([run])
+    dropped, kept = upload_filter("noise").sifted([batch])
 
     assert "1" == dropped.id
-    assert run.messages(1) == kept.messages()
-    assert isinstance(kept, UndatedRun)
+    assert batch.messages(1) == kept.messages()
+    assert isinstance(kept, UndatedBatch)
 
 
 def test_a_query_sees_the_labels_and_the_defaults_of_a_record_that_is_divided():
@@ -147,9 +147,9 @@ def test_a_request_has_a_limit_on_its_drop_queries(http):
 
 @pytest.mark.parametrize(("keeps_parts", "dropped"), [(True, ["2"]), (False, ["1", "2"])])
 def test_the_parts_of_a_record_are_spared_only_if_the_whole_was_tested(keeps_parts, dropped):
-    run = UndatedRun(["1", "2"], ["noise", "noise"], ['{"threefold.part":"1/2"}', ""], ["", ""], "web")
+    batch = UndatedBatch(["1", "2"], ["noise", "noise"], ['{"threefold.part":"1/2"}', ""], ["", ""], "web")
 
-    results = upload_filter("noise").sifted([run], keeps_parts=keeps_parts)
+    results = upload_filter("noise").sifted([batch], keeps_parts=keeps_parts)
 
     assert dropped == [result.id for result in results if isinstance(result, Dropped)]
 

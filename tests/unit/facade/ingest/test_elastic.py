@@ -1,13 +1,13 @@
-"""Tests of facade.ingest.formats.elastic."""
+"""Tests of facade.ingest.protocols.elastic."""
 
 import json
 
 import pytest
 
 from common.errors import RequestError, TooLargeError
-from facade.ingest import batch
-from facade.ingest.formats import elastic
-from facade.ingest.formats.elastic import BulkRequest, action_of, parse_document
+from facade.ingest.protocols import elastic
+from facade.ingest.protocols.elastic import BulkRequest, action_of, parse_document
+from facade.ingest.sending import batch
 from tests.support.facade import NODES, MemorySystem
 from tests.support.ingest import stored
 from tests.support.memory_node import MemoryNode

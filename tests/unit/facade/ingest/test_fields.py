@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.fields: what a record keeps."""
+"""Tests of facade.ingest.encoding.fields: what a record keeps."""
 
 import json
 import logging
@@ -11,7 +11,7 @@ from common.formats.values import number
 from common.protocol.content import canonical, check_fields
 from common.protocol.search import NAME_CHARACTERS
 from common.query.text import SPELLINGS
-from facade.ingest.fields import (
+from facade.ingest.encoding.fields import (
     COLUMNS,
     CUT,
     DROPPED,
@@ -129,7 +129,7 @@ def test_the_logging_handler_keeps_both_ends_too(http):
 def test_a_record_has_the_same_bytes_by_column_alone_and_repaired(monkeypatch):
     """A retry may be part of another batch, and idempotency keys compare the bytes."""
     draw, flattened = random.Random(2), 0
-    monkeypatch.setattr("facade.ingest.fields.FEWEST_ROWS", 2)
+    monkeypatch.setattr("facade.ingest.encoding.fields.FEWEST_ROWS", 2)
     for _ in range(1_500):
         records, texts = similar_records(draw, 6), draw.choices(["a", "é", "\ud800", "x" * 99], [50, 9, 1, 1], k=6)
         limits = draw.choice([Limits(), Limits(fields=5, fields_bytes=400, message_bytes=60)])
@@ -139,7 +139,7 @@ def test_a_record_has_the_same_bytes_by_column_alone_and_repaired(monkeypatch):
 
         assert together == list(map(encoder.encode_one, texts, records))
         with monkeypatch.context() as patch:
-            patch.setattr("facade.ingest.fields.by_record", refuse)
+            patch.setattr("facade.ingest.encoding.fields.by_record", refuse)
             assert together == list(map(encoder.encode_one, texts, records))
     assert 400 < flattened < 1_400
 

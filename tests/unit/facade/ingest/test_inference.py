@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.formats.inference and urlencoded: what is a batch, and what is the text of a record."""
+"""Tests of facade.ingest.protocols.inference and urlencoded: what is a batch, and what is the text of a record."""
 
 import json
 from copy import deepcopy
@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from common.errors import RequestError, TooLargeError
 from common.formats.traces import LogEntry
-from facade.ingest.formats import urlencoded
-from facade.ingest.formats.inference import Inference
-from facade.ingest.record_times import ns_of
-from facade.ingest.records import SHORTEST_RUN, Dated, Reading, gathered
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.protocols import urlencoded
+from facade.ingest.protocols.inference import Inference
+from facade.ingest.records import SHORTEST_BATCH, Dated, Reading, gathered
 
 TIME, TIME_NS = "2026-11-24T08:00:00Z", 1_795_507_200 * 10**9
 RECORDS = [{"msg": "a"}]
@@ -160,7 +160,7 @@ OBJECTS = {
 )
 def test_an_object_among_many_gives_the_same_record_as_alone(options):
     def described(items):
-        records = (record for run in gathered(filter(None, items)) for record in run.records())
+        records = (record for batch in gathered(filter(None, items)) for record in batch.records())
         return [
             replace(record, time=ns_of(record.time), time_field=record.time and record.time_field) for record in records
         ]
@@ -173,7 +173,7 @@ def test_an_object_among_many_gives_the_same_record_as_alone(options):
 
 
 def test_many_numbers_are_errors_like_one():
-    assert [RequestError] * SHORTEST_RUN == [*map(type, Inference().of_values([7] * SHORTEST_RUN))]
+    assert [RequestError] * SHORTEST_BATCH == [*map(type, Inference().of_values([7] * SHORTEST_BATCH))]
 
 
 def test_a_named_text_is_not_parsed_but_a_usual_one_is():
@@ -234,7 +234,7 @@ def test_without_batches_an_array_or_a_broken_batch_is_a_text():
 
 
 def test_only_a_long_line_that_starts_like_json_is_refused(monkeypatch):
-    monkeypatch.setattr("facade.ingest.formats.inference.SAFE_BYTES", 6)
+    monkeypatch.setattr("facade.ingest.protocols.inference.SAFE_BYTES", 6)
 
     fitting, error, text = Inference().of_entries(map(LogEntry, ['{"a":1', '{"a":12', "{main} started"]))
 

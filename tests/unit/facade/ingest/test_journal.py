@@ -1,8 +1,8 @@
-"""Tests of facade.ingest.formats.journal: which entries of systemd's journal are joined."""
+"""Tests of facade.ingest.protocols.journal: which entries of systemd's journal are joined."""
 
 import pytest
 
-from facade.ingest.formats.journal import join_entries
+from facade.ingest.protocols.journal import join_entries
 
 TRACE = ("Traceback (most recent call last):", '  File "app.py", line 1, in <module>', "ValueError: no")
 

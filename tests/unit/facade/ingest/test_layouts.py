@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.layouts and runs: a pushed line comes back as it was, alone and among many of its form."""
+"""Tests of facade.ingest.loki.layouts: a pushed line comes back as it was, alone and among many of its form."""
 
 import json
 
@@ -8,12 +8,12 @@ from common.config import Limits
 from common.protocol.content import FIELDS_BYTES
 from common.query.loki import notes
 from common.query.text import REMAINDER, fields_of
-from facade.ingest.fields import FEWEST_ROWS, GAP
-from facade.ingest.formats import loki
-from facade.ingest.layouts import MOST_HOLES
-from facade.ingest.maker import MessageMaker
-from facade.ingest.records import LogRecord, Push, RecordRun
-from facade.ingest.runs import RunReader
+from facade.ingest.encoding.fields import FEWEST_ROWS, GAP
+from facade.ingest.encoding.maker import MessageMaker
+from facade.ingest.loki.layouts import MOST_HOLES
+from facade.ingest.parsing.batches import BatchReader
+from facade.ingest.protocols import loki
+from facade.ingest.records import DecodedBatch, LogRecord, Push
 from tests.support.ingest import converted
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
@@ -26,7 +26,9 @@ def pushed(*lines, labels=None, metadata=None, time_ns=NOW_NS, bare=0):
     values = [[str(time_ns), line, None if row < bare else metadata] for row, line in enumerate(lines)]
     body = json.dumps({"streams": [{"stream": labels or {"app": "web"}, "values": values}]}).encode()
     maker = MessageMaker(now_ms=lambda: NOW_MS + 60_000)
-    return converted(RunReader(Limits(), storable_ns=maker.storable_ns()).read_all(loki.parse_json(body)), maker=maker)
+    return converted(
+        BatchReader(Limits(), storable_ns=maker.storable_ns()).read_all(loki.parse_json(body)), maker=maker
+    )
 
 
 def as_pushed(message):
@@ -128,7 +130,7 @@ def test_many_lines_have_the_same_notes_about_their_metadata_as_one():
 
 
 def test_a_second_line_of_one_form_is_not_taken_for_the_first():
-    """Too few for a run, so each is compared with the layout of the line before it."""
+    """Too few for a batch, so each is compared with the layout of the line before it."""
     forms = [
         ['{"msg":"a","first":1}', '{"msg":"b\\n","first":2}'],
         ['{"msg":"a","second":1}', '{"msg":"b","second":1.50}'],
@@ -149,7 +151,7 @@ def test_a_line_that_gets_the_time_of_its_arrival_does_not_use_the_clock_of_the_
     assert line == restored(pushed(line, time_ns=7_258_118_400 * 10**9)[0])
 
 
-def test_lines_of_a_run_may_have_times_in_several_notations_and_keep_their_nanoseconds():
+def test_lines_of_a_batch_may_have_times_in_several_notations_and_keep_their_nanoseconds():
     times = [f'"{TIME}"', '"2026-11-24T08:00:00.123456789Z"', '"2026-11-24T08:00:00.987654321Z"', NOW_MS + 1]
     lines = [f'{{"msg":"a","time":{time}}}' for time in times] * 6
 
@@ -204,7 +206,7 @@ def test_metadata_comes_back_as_loki_has_it_and_changes_no_label(metadata, expec
     assert "web" == sent.stream["app"]
 
 
-def test_only_the_line_of_a_run_that_has_metadata_gets_it_back():
+def test_only_the_line_of_a_batch_that_has_metadata_gets_it_back():
     *_, without, last = pushed(*['{"msg":"a"}'] * FEWEST_ROWS, metadata={"trace_id": "t"}, bare=FEWEST_ROWS - 1)
 
     assert "trace_id" not in as_pushed(without).metadata
@@ -257,7 +259,7 @@ def test_a_line_with_large_fields_keeps_its_text_while_the_notes_fit():
     assert line == restored(message)
 
 
-def test_a_run_whose_lines_differ_in_their_metadata_has_the_notes_of_single_lines():
+def test_a_batch_whose_lines_differ_in_their_metadata_has_the_notes_of_single_lines():
     line, metadata = '{"msg":"a","n":1}', {"trace_id": "t"}
 
     first, *_, last = pushed(*[line] * FEWEST_ROWS, metadata=metadata, bare=1)
@@ -266,7 +268,7 @@ def test_a_run_whose_lines_differ_in_their_metadata_has_the_notes_of_single_line
     assert pushed(line, metadata=metadata)[0].fields == last.fields
 
 
-def test_a_label_that_is_no_text_comes_back_from_a_run_as_from_a_single_line():
+def test_a_label_that_is_no_text_comes_back_from_a_batch_as_from_a_single_line():
     line, labels = '{"msg":"a","n":1}', {"port": 80}
 
     assert {"port": "80"}.items() <= as_pushed(pushed(*[line] * FEWEST_ROWS, labels=labels)[-1]).stream.items()
@@ -274,7 +276,7 @@ def test_a_label_that_is_no_text_comes_back_from_a_run_as_from_a_single_line():
 
 
 @pytest.mark.parametrize("time", [TIME, "2026-11-24T08:00:00.123456789Z", "2026-11-24 08:00:00+0000"])
-def test_a_run_with_times_has_the_notes_of_a_single_line(time):
+def test_a_batch_with_times_has_the_notes_of_a_single_line(time):
     line = f'{{"msg":"a","time":"{time}"}}'
 
     assert pushed(line)[0].fields == pushed(*[line] * FEWEST_ROWS)[-1].fields
@@ -282,9 +284,9 @@ def test_a_run_with_times_has_the_notes_of_a_single_line(time):
 
 def test_a_plain_line_that_loses_its_end_to_a_limit_does_not_keep_it_in_the_layout():
     line = "a" * 30
-    run = RecordRun.of([LogRecord(line, {}, push=Push(line, {}, {}))])
+    batch = DecodedBatch.of([LogRecord(line, {}, push=Push(line, {}, {}))])
 
-    (message,) = converted([run], Limits(message_bytes=20))
+    (message,) = converted([batch], Limits(message_bytes=20))
 
     assert line == fields_of(message.fields)[REMAINDER]
     assert line == restored(message)

@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.lines and pairs, without a route: the level, the time and the names that a line gives."""
+"""Tests of facade.ingest.parsing, without a route: the level, the time and the names that a line gives."""
 
 from datetime import timedelta, timezone
 
@@ -6,10 +6,10 @@ import pytest
 
 from common.formats.timestamps import Timestamps
 from common.query.text import SERVICE_NOTE
-from facade.ingest.fields import FEWEST_ROWS
-from facade.ingest.lines import LineReader, are_roundings, may_have_layers
-from facade.ingest.record_times import ns_of
-from facade.ingest.records import Dated, LogRecord, Push, Reading, RecordRun
+from facade.ingest.encoding.fields import FEWEST_ROWS
+from facade.ingest.parsing.lines import LineReader, are_roundings, may_have_layers
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.records import Dated, DecodedBatch, LogRecord, Push, Reading
 
 TIME, TIME_NS = "2026-11-24T08:00:00Z", 1_795_507_200 * 10**9
 ACCESS = '::1 - - [24/Nov/2026:08:00:00 +0000] "GET / HTTP/1.1" 200 1'
@@ -188,23 +188,23 @@ def test_a_pair_is_renamed_only_if_it_would_change_the_level():
         '::1 - - [24/Nov/2026:08:00:00 +0000] "GET / HTTP/1.1" 200 1 job=backup',
     ],
 )
-def test_a_line_that_needs_more_than_its_pairs_interrupts_a_run(odd):
+def test_a_line_that_needs_more_than_its_pairs_interrupts_a_batch(odd):
     ordinary = [f"ts={TIME} msg=a"] * (FEWEST_ROWS + 2)
 
-    parts = [*LineReader().in_runs([*ordinary, odd, *ordinary])]
+    parts = [*LineReader().in_batches([*ordinary, odd, *ordinary])]
 
-    assert [list, RecordRun, list, RecordRun, list] == [*map(type, parts)]
+    assert [list, DecodedBatch, list, DecodedBatch, list] == [*map(type, parts)]
     assert [ordinary[0], odd, ordinary[0]] == parts[2]
 
 
 @pytest.mark.parametrize("line", [ACCESS, f"ts={TIME} msg=a n=1", f'ts={TIME} msg="1=2 is false"'])
-def test_a_run_of_lines_has_the_fields_and_the_time_of_a_single_one(line):
-    first, run, last = LineReader().in_runs([line] * (FEWEST_ROWS + 2))
+def test_a_batch_of_lines_has_the_fields_and_the_time_of_a_single_one(line):
+    first, batch, last = LineReader().in_batches([line] * (FEWEST_ROWS + 2))
 
     assert [line] == first == last
-    assert run.is_read
-    assert [read(line).fields] * FEWEST_ROWS == run.fields
-    assert [TIME_NS] * FEWEST_ROWS == run.ns()
+    assert batch.is_read
+    assert [read(line).fields] * FEWEST_ROWS == batch.fields
+    assert [TIME_NS] * FEWEST_ROWS == batch.ns()
 
 
 @pytest.mark.parametrize(
@@ -216,8 +216,8 @@ def test_a_run_of_lines_has_the_fields_and_the_time_of_a_single_one(line):
         (f"ts={TIME} msg=a user=\x1b[1mada", FEWEST_ROWS + 2),
     ],
 )
-def test_few_undated_or_coloured_lines_are_no_run(line, count):
-    assert [[line] * count] == [*LineReader().in_runs([line] * count)]
+def test_few_undated_or_coloured_lines_are_no_batch(line, count):
+    assert [[line] * count] == [*LineReader().in_batches([line] * count)]
 
 
 def test_colours_hide_no_fields_and_stay_in_the_text():
@@ -430,7 +430,7 @@ def test_an_exact_time_replaces_a_guessed_one_although_that_has_a_zone():
     assert TIME_NS - HOUR_NS == ns_of(read(line, time=TIME_NS, dated=Dated.GUESSED).time)
 
 
-def test_a_time_that_is_not_rfc_3339_does_not_interrupt_a_run():
-    _, run, _ = LineReader().in_runs(['ts="2026/11/24 08:00:00" msg=a'] * (FEWEST_ROWS + 2))
+def test_a_time_that_is_not_rfc_3339_does_not_interrupt_a_batch():
+    _, batch, _ = LineReader().in_batches(['ts="2026/11/24 08:00:00" msg=a'] * (FEWEST_ROWS + 2))
 
-    assert TIME_NS == run.ns()[0]
+    assert TIME_NS == batch.ns()[0]

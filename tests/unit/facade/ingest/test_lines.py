@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.lines: a line means the same, however it arrives."""
+"""Tests of facade.ingest.parsing.lines: a line means the same, however it arrives."""
 
 import base64
 import hashlib
@@ -13,7 +13,7 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsSer
 
 from common import ids
 from common.protocol.content import Message, canonical
-from facade.ingest.maker import MessageMaker
+from facade.ingest.encoding.maker import MessageMaker
 from scripts.client.records import KEY, MSG, TIME
 from scripts.commands.parsing import ParsingSender
 from tests.support.ingest import stored

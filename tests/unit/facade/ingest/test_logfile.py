@@ -1,4 +1,4 @@
-"""Tests of how a log file is cut into records: facade.ingest.formats.logfile, with its tables and containers."""
+"""Tests of how a log file is cut into records: facade.ingest.protocols.logfile, with its tables and containers."""
 
 import json
 
@@ -6,12 +6,12 @@ import pytest
 
 from common.formats.traces import FLAT_LINES
 from common.query.levels import level_of
-from facade.ingest.formats import delimited
-from facade.ingest.formats.inference import Inference
-from facade.ingest.formats.logfile import LineCounts, LogFile
-from facade.ingest.lines import LineReader
-from facade.ingest.record_times import ns_of
-from facade.ingest.records import SHORTEST_RUN, LogRecord, Reading, RecordRun, gathered
+from facade.ingest.parsing.lines import LineReader
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.protocols import delimited
+from facade.ingest.protocols.inference import Inference
+from facade.ingest.protocols.logfile import LineCounts, LogFile
+from facade.ingest.records import SHORTEST_BATCH, DecodedBatch, LogRecord, Reading, gathered
 from tests.support.ingest import stored
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
@@ -314,7 +314,7 @@ def parsed(lines, **options):
     counts = LineCounts()
     file = LogFile(Inference(), counts, **options)
     items = filter(None, [*file.add(lines), *file.end()])
-    return counts, [record for run in gathered(items) for record in run.records()]
+    return counts, [record for batch in gathered(items) for record in batch.records()]
 
 
 LINES = {
@@ -332,7 +332,7 @@ LINES = {
 @pytest.mark.parametrize("odd", LINES)
 @pytest.mark.parametrize("usual", ["json", "cri", "docker"])
 def test_a_line_among_many_of_another_format_keeps_its_place_and_is_counted_alike(usual, odd):
-    forms = [LINES[usual]] * SHORTEST_RUN + [LINES[odd]] + [LINES[usual]] * SHORTEST_RUN
+    forms = [LINES[usual]] * SHORTEST_BATCH + [LINES[odd]] + [LINES[usual]] * SHORTEST_BATCH
     lines = [form.replace("#", f"line {number}") for number, form in enumerate(forms)]
 
     counts, records = parsed(lines)
@@ -350,11 +350,11 @@ def test_the_last_row_of_a_table_is_kept_although_its_quote_is_open():
 
 
 @pytest.mark.parametrize("undated", ['{"msg":"a"}', '{"msg":"broken'])
-@pytest.mark.parametrize("count", [1, SHORTEST_RUN + 1])
+@pytest.mark.parametrize("count", [1, SHORTEST_BATCH + 1])
 def test_json_without_a_time_is_offered_that_of_the_dated_text_before_it(undated, count):
     file, reader = LogFile(Inference(), LineCounts()), LineReader()
 
-    items = file.add([*[f"{TIME} up"] * SHORTEST_RUN, f"{LATER} up", *[undated] * count])
+    items = file.add([*[f"{TIME} up"] * SHORTEST_BATCH, f"{LATER} up", *[undated] * count])
     *_, last = (reader.read(item) for item in items if isinstance(item, LogRecord))
 
     assert ns_of(LATER) == ns_of(last.time)
@@ -375,7 +375,7 @@ def test_the_line_of_a_container_is_not_overtaken_by_later_plain_lines():
 
 
 def test_plain_text_after_many_lines_of_json_has_the_time_of_the_last():
-    _, records = parsed([*[RECORDS["json"]] * SHORTEST_RUN, RECORDS["json"].replace(TIME, LATER), "plain"])
+    _, records = parsed([*[RECORDS["json"]] * SHORTEST_BATCH, RECORDS["json"].replace(TIME, LATER), "plain"])
 
     assert ns_of(LATER) == records[-1].time
 
@@ -400,7 +400,7 @@ def test_only_the_first_lines_of_a_file_may_be_a_header():
     assert ["started", "time,message", f"{TIME},a"] == [record.text for record in records]
 
 
-@pytest.mark.parametrize("count", [1, SHORTEST_RUN])
+@pytest.mark.parametrize("count", [1, SHORTEST_BATCH])
 @pytest.mark.parametrize("start", ['{"log":"#"}', '{"date":1763971200,"logtag":"F","message":"#"}'])
 def test_lines_in_the_json_of_a_container_are_joined_only_on_request(start, count):
     lines = [start.replace("#", text) for text in ("failed", *["  at A.b(A.java:1)"] * count)]
@@ -410,7 +410,7 @@ def test_lines_in_the_json_of_a_container_are_joined_only_on_request(start, coun
 
 
 def test_a_trace_of_a_container_does_not_go_on_after_other_lines():
-    lines = [f"{TIME} stderr F failed", *[LINES["json"]] * SHORTEST_RUN, f"{TIME} stderr F \tat A.b(A.java:1)"]
+    lines = [f"{TIME} stderr F failed", *[LINES["json"]] * SHORTEST_BATCH, f"{TIME} stderr F \tat A.b(A.java:1)"]
 
     _, records = parsed(lines)
 
@@ -418,7 +418,7 @@ def test_a_trace_of_a_container_does_not_go_on_after_other_lines():
     assert "\tat A.b(A.java:1)" == records[-1].text
 
 
-@pytest.mark.parametrize("count", [1, SHORTEST_RUN + 1])
+@pytest.mark.parametrize("count", [1, SHORTEST_BATCH + 1])
 @pytest.mark.parametrize("between", ["01/02/2026 08:00:00 a", f'{{"msg":"a","time":"{LATER}"}}', '{"msg":""}'])
 def test_json_is_not_offered_the_time_of_a_text_beyond_a_line_that_may_have_another(between, count):
     _, records = parsed([*[f"{TIME} up"] * count, between, '{"msg":"b"}'])
@@ -426,14 +426,14 @@ def test_json_is_not_offered_the_time_of_a_text_beyond_a_line_that_may_have_anot
     assert records[-1].nearby_time is None
 
 
-@pytest.mark.parametrize("count", [1, SHORTEST_RUN])
+@pytest.mark.parametrize("count", [1, SHORTEST_BATCH])
 def test_each_undated_record_after_a_dated_text_is_offered_its_time(count):
     _, (_, *records) = parsed([f"{TIME} up", *['{"msg":"a"}'] * count])
 
     assert [ns_of(TIME)] * count == [record.nearby_time for record in records]
 
 
-@pytest.mark.parametrize("count", [1, SHORTEST_RUN])
+@pytest.mark.parametrize("count", [1, SHORTEST_BATCH])
 def test_broken_json_is_offered_the_time_of_the_last_dated_record(count):
     lines = [*[RECORDS["json"]] * count, RECORDS["json"].replace(TIME, LATER), '{"msg":"a"}', '{"msg":"cut']
 
@@ -455,16 +455,16 @@ def test_text_after_a_record_without_a_readable_time_has_none(record):
 @pytest.mark.parametrize("name", ["json", "cri", "docker", "text"])
 def test_many_lines_of_one_format_are_converted_together_unless_that_is_turned_off(name):
     def kinds(**options):
-        return {*map(type, LogFile(Inference(), LineCounts(), **options).add([LINES[name]] * 2 * SHORTEST_RUN))}
+        return {*map(type, LogFile(Inference(), LineCounts(), **options).add([LINES[name]] * 2 * SHORTEST_BATCH))}
 
-    assert {RecordRun} == kinds()
+    assert {DecodedBatch} == kinds()
     assert {LogRecord} == kinds(gathers=False)
 
 
 def test_json_is_decoded_among_many_undated_lines():
-    _, records = parsed(['{"msg":"a"}', "n=1 user=ada"] * SHORTEST_RUN)
+    _, records = parsed(['{"msg":"a"}', "n=1 user=ada"] * SHORTEST_BATCH)
 
-    assert ["a", "n=1 user=ada"] * SHORTEST_RUN == [record.text for record in records]
+    assert ["a", "n=1 user=ada"] * SHORTEST_BATCH == [record.text for record in records]
 
 
 @pytest.mark.parametrize("line", ["n=1 user=ada", '{"msg":"01/02/2026 08:00:00 a"}', '{"msg":"{\\"cut"}'])

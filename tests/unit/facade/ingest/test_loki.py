@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.formats.loki."""
+"""Tests of facade.ingest.protocols.loki."""
 
 import json
 
@@ -8,8 +8,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from common.errors import RequestError, TooLargeError
 from facade.ingest import jsontext
-from facade.ingest.formats import loki
-from facade.ingest.maker import MessageMaker
+from facade.ingest.encoding.maker import MessageMaker
+from facade.ingest.protocols import loki
 from facade.ingest.records import Reading
 from tests.support.ingest import field, stored
 
@@ -80,7 +80,9 @@ def test_json_without_its_content_type_is_explained(http):
 
 
 def records_of_stream(stream):
-    return [record for run in loki.parse_json(json.dumps({"streams": [stream]}).encode()) for record in run.records()]
+    return [
+        record for batch in loki.parse_json(json.dumps({"streams": [stream]}).encode()) for record in batch.records()
+    ]
 
 
 def test_a_stream_with_the_names_of_both_apis_keeps_all_labels_and_lines():
@@ -120,10 +122,10 @@ def test_an_entry_that_cannot_be_decoded_costs_only_itself(monkeypatch):
     monkeypatch.setattr(jsontext, "VALUES", 10)
     values = [[NS, "wide", {"ids": [0] * 20}], [NS, "a"]]
 
-    error, run = loki.parse_json(json.dumps({"streams": [{"values": values}]}).encode())
+    error, batch = loki.parse_json(json.dumps({"streams": [{"values": values}]}).encode())
 
     assert isinstance(error, TooLargeError)
-    assert ["a"] == run.texts
+    assert ["a"] == batch.texts
 
 
 def test_a_large_stream_is_read_in_pieces_without_loss(monkeypatch):
@@ -131,7 +133,7 @@ def test_a_large_stream_is_read_in_pieces_without_loss(monkeypatch):
     lines = ["a", "b", "a line that is longer than a piece", "c"]
     stream = field(1, b'{app="web"}') + b"".join(field(2, field(2, line.encode())) for line in lines)
 
-    assert lines == [text for run in loki.parse_protobuf(field(1, stream)) for text in run.texts]
+    assert lines == [text for batch in loki.parse_protobuf(field(1, stream)) for text in batch.texts]
 
 
 def test_labels_may_have_exactly_their_limit(monkeypatch):
@@ -154,9 +156,9 @@ def test_the_time_in_a_line_replaces_the_pushed_one_unless_the_sender_insists(ht
 def test_a_blank_line_with_metadata_is_not_parsed_and_other_lines_are():
     body = json.dumps({"streams": [{"stream": {}, "values": [[NS, "", {"msg": "a"}], [NS, "b"]]}]}).encode()
 
-    (run,) = loki.parse_json(body)
+    (batch,) = loki.parse_json(body)
 
-    assert [Reading.VERBATIM, Reading.SPLIT] == run.readings
+    assert [Reading.VERBATIM, Reading.SPLIT] == batch.readings
 
 
 def test_an_error_passes_among_records_that_keep_the_time_of_their_sender():
@@ -172,14 +174,14 @@ def test_a_stream_of_protobuf_may_be_empty_and_an_entry_has_a_limit_on_its_metad
 
     monkeypatch.setattr(loki, "VALUES", 2)
 
-    assert [[{"n": "1"}]] == [run.fields for run in push(1)]
+    assert [[{"n": "1"}]] == [batch.fields for batch in push(1)]
     with pytest.raises(TooLargeError):
         push(2)
 
 
 @pytest.mark.parametrize(("limit", "value"), [("SLICE_ITEMS", 2), ("LONG_STEP_BYTES", 70)])
-def test_a_run_has_limits_on_its_entries_and_on_their_bytes(monkeypatch, limit, value):
+def test_a_batch_has_limits_on_its_entries_and_on_their_bytes(monkeypatch, limit, value):
     monkeypatch.setattr(loki, limit, value)
     body = json.dumps({"streams": [{"stream": {}, "values": [[NS, line] for line in "abcd"]}]}).encode()
 
-    assert [["a", "b"], ["c", "d"]] == [run.texts for run in loki.parse_json(body)]
+    assert [["a", "b"], ["c", "d"]] == [batch.texts for batch in loki.parse_json(body)]

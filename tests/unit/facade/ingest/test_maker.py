@@ -14,10 +14,10 @@ from common.errors import RequestError, TooLargeError
 from common.protocol.content import Message, check_fields
 from common.query.text import LAYOUT
 from facade.coding import JSON
-from facade.ingest.fields import CUT, DROPPED
-from facade.ingest.formats import native
-from facade.ingest.maker import FUTURE_MS, MARGIN_MS, MessageMaker, StorableTimes, UndatedRun
-from facade.ingest.records import ExactRecord, ExactRun, LogRecord, RecordRun
+from facade.ingest.encoding.fields import CUT, DROPPED
+from facade.ingest.encoding.maker import FUTURE_MS, MARGIN_MS, MessageMaker, StorableTimes, UndatedBatch
+from facade.ingest.protocols import native
+from facade.ingest.records import DecodedBatch, ExactBatch, ExactRecord, LogRecord
 from tests.support.ingest import converted
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
@@ -280,16 +280,18 @@ def test_a_single_record_that_is_older_than_retention_is_refused():
 
 
 def test_a_record_that_was_encoded_early_still_gets_its_unreadable_time_as_a_field():
-    (run,) = maker().runs([RecordRun(["a"], [{}], ["soon"], [""], [""], {"app": "web"}, encoded=['{"app":"web"}'])])
+    (batch,) = maker().batches(
+        [DecodedBatch(["a"], [{}], ["soon"], [""], [""], {"app": "web"}, encoded=['{"app":"web"}'])]
+    )
 
-    assert isinstance(run, UndatedRun)
-    assert {"time": "soon", "app": "web"} == json.loads(run.fields[0])
+    assert isinstance(batch, UndatedBatch)
+    assert {"time": "soon", "app": "web"} == json.loads(batch.fields[0])
 
 
 def test_each_record_has_its_own_labels_and_the_defaults():
     records = [LogRecord("a", {}, shared=labels) for labels in ({"app": "web"}, {"app": "db"}, {})]
 
-    fields = [json.loads(run.fields[0]) for run in maker().runs(records, defaults={"env": "prod"})]
+    fields = [json.loads(batch.fields[0]) for batch in maker().batches(records, defaults={"env": "prod"})]
 
     assert [{"env": "prod", "app": "web"}, {"env": "prod", "app": "db"}, {"env": "prod"}] == fields
 
@@ -305,20 +307,20 @@ def test_the_ids_of_a_topic_do_not_reveal_how_many_records_other_topics_have_got
 def test_large_labels_are_copied_in_steps_that_lose_no_record():
     labels, texts = {"dump": "x" * 50_000}, [*"abcde"]
 
-    runs = [*maker().runs([LogRecord(text, {}, shared=labels) for text in texts])]
+    batches = [*maker().batches([LogRecord(text, {}, shared=labels) for text in texts])]
 
-    assert len(runs) > 1
-    assert texts == [text for run in runs for text in run.texts]
+    assert len(batches) > 1
+    assert texts == [text for batch in batches for text in batch.texts]
 
 
 def test_one_old_record_among_others_gets_the_longer_retention_of_its_topic_in_the_cluster():
     in_force = maker(topics={"audit": TopicSettings(retention_days=2)}, days_in_force={"audit": 30}.__getitem__)
     times_ms = [NOW_MS - 5 * DAY_MS, NOW_MS]
 
-    (run,) = in_force.runs([RecordRun.of([LogRecord("a", {}, time_ms) for time_ms in times_ms])], topic="audit")
+    (batch,) = in_force.batches([DecodedBatch.of([LogRecord("a", {}, time_ms) for time_ms in times_ms])], topic="audit")
 
-    assert times_ms == [*map(ids.time_ms, run.ids)]
-    assert "audit" == run.topic
+    assert times_ms == [*map(ids.time_ms, batch.ids)]
+    assert "audit" == batch.topic
 
 
 def test_the_cluster_is_not_asked_about_records_without_a_time():
@@ -331,11 +333,11 @@ def test_the_cluster_is_not_asked_about_records_without_a_time():
     assert [] == asked
 
 
-def test_each_record_of_a_run_is_judged_by_its_own_time():
+def test_each_record_of_a_batch_is_judged_by_its_own_time():
     times_ms = [NOW_MS - 1, NOW_MS + DAY_MS, NOW_MS - 3 * DAY_MS, None]
-    run = RecordRun.of([LogRecord("a", {}, time_ms) for time_ms in times_ms])
+    batch = DecodedBatch.of([LogRecord("a", {}, time_ms) for time_ms in times_ms])
 
-    valid, future, expired, undated = converted([run], maker=maker(retention_days=2))
+    valid, future, expired, undated = converted([batch], maker=maker(retention_days=2))
 
     assert NOW_MS - 1 == ids.time_ms(valid.id)
     assert {"time": NOW_MS + DAY_MS} == json.loads(future.fields)
@@ -345,14 +347,14 @@ def test_each_record_of_a_run_is_judged_by_its_own_time():
 
 
 @pytest.mark.parametrize("scope", [{"client": "shop"}, {"topic": "audit"}])
-def test_a_run_scopes_a_key_as_a_single_message_does_and_adds_none(scope):
-    (run,) = maker().runs([ExactRun(["a", "b"], ["", ""], ["k", ""])], **scope)
+def test_a_batch_scopes_a_key_as_a_single_message_does_and_adds_none(scope):
+    (batch,) = maker().batches([ExactBatch(["a", "b"], ["", ""], ["k", ""])], **scope)
 
-    assert "k" != run.keys[0]
-    assert [maker().message(ExactRecord("a", key="k"), **scope).key, ""] == run.keys
+    assert "k" != batch.keys[0]
+    assert [maker().message(ExactRecord("a", key="k"), **scope).key, ""] == batch.keys
 
 
 def test_a_record_without_labels_gets_the_defaults():
-    (run,) = maker().runs([LogRecord("a", {"n": 1})], defaults={"env": "prod", "n": 2})
+    (batch,) = maker().batches([LogRecord("a", {"n": 1})], defaults={"env": "prod", "n": 2})
 
-    assert ['{"n":1,"env":"prod"}'] == run.fields
+    assert ['{"n":1,"env":"prod"}'] == batch.fields

@@ -20,7 +20,7 @@ from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.secrets import MASK, Masks
 from facade.ingest.filters.topic import Filters
 from facade.ingest.members import leaves_of
-from facade.ingest.records import ExactRecord, LogRecord, Push, RecordRun
+from facade.ingest.records import DecodedBatch, ExactRecord, LogRecord, Push
 from facade.status.agreement import agreement_warnings, filter_warnings
 from tests.support.commands import threefold
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
@@ -364,8 +364,8 @@ def test_a_masked_message_gets_no_field_for_the_spelling_of_its_numbers(new_mask
 
 def test_a_random_key_is_kept_although_it_has_a_masked_value(new_masker):
     def key(**options):
-        run = RecordRun.of([LogRecord("a", {"password": "4711"}, key="id-4711")])
-        return new_masker().masked_run(run, **options).keys[0]
+        batch = DecodedBatch.of([LogRecord("a", {"password": "4711"}, key="id-4711")])
+        return new_masker().masked_batch(batch, **options).keys[0]
 
     assert "id-4711" == key(has_random_keys=True)
     assert "id-4711" != key()

@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.formats.native: what is accepted as the body of a POST."""
+"""Tests of facade.ingest.protocols.native: what is accepted as the body of a POST."""
 
 import json
 import random
@@ -14,9 +14,9 @@ from common.config import Limits
 from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.protocol.content import MESSAGE_BYTES, Message
 from facade.coding import JSON, NDJSON, TEXT
-from facade.ingest.fields import FEWEST_ROWS
-from facade.ingest.formats import native
-from facade.ingest.records import ExactRun, MemberNames, is_blank, record_of
+from facade.ingest.encoding.fields import FEWEST_ROWS
+from facade.ingest.protocols import native
+from facade.ingest.records import ExactBatch, MemberNames, is_blank, record_of
 from tests.support.ingest import converted
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
@@ -274,7 +274,7 @@ def test_a_text_is_read_by_its_mark(encoding):
 @pytest.mark.parametrize(
     "member_names", [MemberNames("log", "time"), MemberNames("log"), MemberNames("log", "k.t", "id")]
 )
-def test_a_record_of_a_run_is_read_as_it_is_alone(member_names):
+def test_a_record_of_a_batch_is_read_as_it_is_alone(member_names):
     """Also beside blank lines, odd texts and odd times."""
     draw = random.Random(3)
     odd = [{"log": text} for text in ("", " \n", None, 5, {"a": 1}, "a\r\n", "b\r")] + [{"time": "soon"}, {"time": 0}]
@@ -456,4 +456,4 @@ def test_an_unusual_number_beside_usual_ones_is_read_as_it_is_alone(usual, numbe
 def test_many_ordinary_messages_are_converted_together_with_or_without_keys():
     for key in ("", '"key":"k",'):
         line = f'{{"msg":"a",{key}"fields":{{"a":1.5,"b":1.50,"c":"text"}}}}\n'.encode()
-        assert [ExactRun] == [*map(type, native.parse(NDJSON, line * FEWEST_ROWS, Limits()))]
+        assert [ExactBatch] == [*map(type, native.parse(NDJSON, line * FEWEST_ROWS, Limits()))]

@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.formats.otlp, and of what an exporter gets from a facade in memory."""
+"""Tests of facade.ingest.protocols.otlp, and of what an exporter gets from a facade in memory."""
 
 import json
 
@@ -14,8 +14,8 @@ from common import ids
 from common.errors import MediaTypeError, RequestError
 from common.protocol.content import Message
 from facade.coding import JSON, PROTOBUF
-from facade.ingest.fields import FEWEST_ROWS
-from facade.ingest.formats import otlp
+from facade.ingest.encoding.fields import FEWEST_ROWS
+from facade.ingest.protocols import otlp
 from facade.ingest.records import Reading
 from facade.ingest.turns import SLICE_ITEMS
 from tests.support.facade import NODES

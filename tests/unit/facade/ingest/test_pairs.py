@@ -1,11 +1,11 @@
-"""Tests of facade.ingest.pairs and members: pairs add fields, but do not change the service or the host."""
+"""Tests of facade.ingest.parsing.pairs and members: pairs add fields, but do not change the service or the host."""
 
 import pytest
 
 from common.protocol.search import NAME_CHARACTERS
 from common.query.text import HOST_NOTE, SERVICE_NAME_NOTE, SERVICE_NOTE
 from facade.ingest.members import leaves_of, name_beside
-from facade.ingest.pairs import PairReader, has_special_meaning
+from facade.ingest.parsing.pairs import PairReader, has_special_meaning
 from facade.ingest.records import LogRecord
 
 UNKNOWN = "unknown_service"

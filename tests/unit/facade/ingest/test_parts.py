@@ -1,14 +1,14 @@
-"""Tests of facade.ingest.parts: how a record that does not fit a message is divided."""
+"""Tests of facade.ingest.encoding.parts: how a record that does not fit a message is divided."""
 
 import json
 
 import pytest
 
 from common.config import Limits
-from facade.ingest.fields import CUT, DROPPED, LONG_CHARACTERS, FieldEncoder
-from facade.ingest.lines import LineReader
-from facade.ingest.parts import PART, CutRecord, Divider, word_end
-from facade.ingest.records import Dated, LogRecord, RecordRun
+from facade.ingest.encoding.fields import CUT, DROPPED, LONG_CHARACTERS, FieldEncoder
+from facade.ingest.encoding.parts import PART, CutRecord, Divider, word_end
+from facade.ingest.parsing.lines import LineReader
+from facade.ingest.records import Dated, DecodedBatch, LogRecord
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
 LIMITS = Limits(message_bytes=1_024, fields=16, fields_bytes=4_096)
@@ -110,7 +110,7 @@ def test_the_shared_fields_count_towards_the_limit_of_each_part():
 def test_a_record_that_only_looks_like_a_part_is_kept_unless_it_is_dropped():
     record = LogRecord("a", {PART: "1/2"})
 
-    assert [RecordRun.of([record])] == [*Divider(LIMITS, {}, {}).divided([RecordRun.of([record])])]
+    assert [DecodedBatch.of([record])] == [*Divider(LIMITS, {}, {}).divided([DecodedBatch.of([record])])]
 
 
 def test_the_rest_of_a_cut_line_gives_no_fields_and_no_time():
@@ -140,20 +140,20 @@ def test_a_record_that_is_not_divided_is_left_to_the_later_filter_unless_it_look
     assert 1 == len(parts(LogRecord("a", {PART: "1/2"}), 1, drops=lambda _: True))
 
 
-def test_a_run_is_divided_only_where_a_record_does_not_fit():
-    run = RecordRun.of([LogRecord("a", {}), LogRecord(LONG, {}), LogRecord("b", {})])
+def test_a_batch_is_divided_only_where_a_record_does_not_fit():
+    batch = DecodedBatch.of([LogRecord("a", {}), LogRecord(LONG, {}), LogRecord("b", {})])
 
-    fields = [fields for divided in Divider(LIMITS, {}, {}).divided([run]) for fields in divided.fields]
+    fields = [fields for divided in Divider(LIMITS, {}, {}).divided([batch]) for fields in divided.fields]
 
     assert [None, "1/3", "2/3", "3/3", None] == [of_part.get(PART) for of_part in fields]
 
 
-def test_a_run_that_fits_is_encoded_with_the_shared_fields_and_the_defaults():
+def test_a_batch_that_fits_is_encoded_with_the_shared_fields_and_the_defaults():
     divider = Divider(LIMITS, {"app": "shared"}, {"app": "default", "env": "prod"})
 
-    (run,) = divider.divided([RecordRun.of([LogRecord("a", {"n": 1})])])
+    (batch,) = divider.divided([DecodedBatch.of([LogRecord("a", {"n": 1})])])
 
-    assert {"n": 1, "app": "shared", "env": "prod"} == json.loads(run.encoded[0])
+    assert {"n": 1, "app": "shared", "env": "prod"} == json.loads(batch.encoded[0])
 
 
 def test_a_field_that_is_too_large_is_left_out_of_a_record_whose_text_has_it():

@@ -8,10 +8,10 @@ import pytest
 from facade.ingest.filters.copies import FEW_VALUES, POSITIONS_PER_CHECKPOINT, Copies
 from facade.ingest.filters.masking import FIELDS_PER_CHECKPOINT, Masker
 from facade.ingest.filters.secrets import Masks
-from facade.ingest.formats import auto, loki, protobuf
-from facade.ingest.formats.inference import Inference
-from facade.ingest.formats.journal import join_entries
-from facade.ingest.records import LogRecord, RecordRun
+from facade.ingest.protocols import auto, loki, protobuf
+from facade.ingest.protocols.inference import Inference
+from facade.ingest.protocols.journal import join_entries
+from facade.ingest.records import DecodedBatch, LogRecord
 from facade.ingest.turns import SLICE_ITEMS, Turns
 from tests.support.ingest import field
 
@@ -59,10 +59,10 @@ def test_protobuf_may_pause_among_many_fields_but_not_at_each():
 
 def test_masking_may_pause_at_each_record_and_among_many_fields():
     masker = Masker(Masks(("pin",), ()), {}, are_read=True)
-    run = RecordRun.of([LogRecord("a", {})] * COUNT)
+    batch = DecodedBatch.of([LogRecord("a", {})] * COUNT)
     wide = LogRecord("a", dict.fromkeys(["pin", *map(str, range(FIELDS_PER_CHECKPOINT))], 1))
 
-    assert COUNT <= checkpoints_in(lambda: masker.masked_run(run).texts)
+    assert COUNT <= checkpoints_in(lambda: masker.masked_batch(batch).texts)
     assert 1 == checkpoints_in(lambda: masker.masked(LogRecord("pin=1", {})).text)
     assert 1 < checkpoints_in(lambda: masker.masked(wide).fields) < FIELDS_PER_CHECKPOINT
 

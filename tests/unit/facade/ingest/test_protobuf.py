@@ -1,10 +1,10 @@
-"""Tests of facade.ingest.formats.protobuf: how a message is taken apart."""
+"""Tests of facade.ingest.protocols.protobuf: how a message is taken apart."""
 
 import pytest
 from google.protobuf.struct_pb2 import ListValue
 
 from common.errors import RequestError, TooLargeError
-from facade.ingest.formats import protobuf
+from facade.ingest.protocols import protobuf
 from tests.support.ingest import field
 
 

@@ -1,8 +1,8 @@
-"""Tests of facade.ingest.record_times: a time means the same alone and in a list."""
+"""Tests of facade.ingest.parsing.record_times: a time means the same alone and in a list."""
 
 import pytest
 
-from facade.ingest.record_times import ns_of, ns_of_each
+from facade.ingest.parsing.record_times import ns_of, ns_of_each
 
 S = 1_795_507_200
 NS = S * 10**9

@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.records and runs: a record means the same alone and in a run."""
+"""Tests of facade.ingest.records and batches: a record means the same alone and in a batch."""
 
 import copy
 import json
@@ -8,24 +8,24 @@ import pytest
 from msgspec.structs import replace
 
 from common.config import Limits
-from facade.ingest.fields import FEWEST_ROWS
-from facade.ingest.formats.inference import Inference
-from facade.ingest.maker import DAY_MS, MessageMaker
+from facade.ingest.encoding.fields import FEWEST_ROWS
+from facade.ingest.encoding.maker import DAY_MS, MessageMaker
+from facade.ingest.parsing.batches import BatchReader
+from facade.ingest.protocols.inference import Inference
 from facade.ingest.records import (
-    SHORTEST_RUN,
+    SHORTEST_BATCH,
     Dated,
+    DecodedBatch,
     LogRecord,
     MemberNames,
     Push,
     Reading,
-    RecordRun,
     gathered,
     lines_of,
     pop_member,
     record_of,
     records_of,
 )
-from facade.ingest.runs import RunReader
 from tests.support.ingest import converted
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
@@ -45,7 +45,7 @@ def stored(items):
     """The time, the text and the fields of each message. The items are changed."""
     arrival_id = "00000000-0000-7000-8000-000000000000"
     maker = MessageMaker(LIMITS, retention_days=7, new_id=lambda: arrival_id, now_ms=lambda: NOW_MS + 10_000)
-    reader = RunReader(LIMITS, storable_ns=maker.storable_ns())
+    reader = BatchReader(LIMITS, storable_ns=maker.storable_ns())
     messages = converted(reader.read_all(items), maker=maker)
     return [{"time": message.id[:13], "msg": message.msg, "fields": message.fields} for message in messages]
 
@@ -96,37 +96,37 @@ ODD_RECORDS = {
 
 
 @pytest.mark.parametrize("odd", ODD_RECORDS.values(), ids=ODD_RECORDS)
-def test_a_record_is_stored_alike_alone_and_in_a_run(odd):
+def test_a_record_is_stored_alike_alone_and_in_a_batch(odd):
     labels = {"app": "web", "port": "80", "env": "a", "env_extracted": "b", "k8s.pod": "p"}
-    records = [shipped({"msg": "ordinary", "time": NOW_MS}) for _ in range(SHORTEST_RUN)] + [odd]
+    records = [shipped({"msg": "ordinary", "time": NOW_MS}) for _ in range(SHORTEST_BATCH)] + [odd]
     records = [replace(record, fields=dict(record.fields), shared=labels) for record in records]
-    run = RecordRun.of(copy.deepcopy(records))
+    batch = DecodedBatch.of(copy.deepcopy(records))
 
-    assert stored(records) == stored([run])
-
-
-def test_a_logged_time_stays_although_another_record_of_its_run_has_an_unusable_one():
-    records = [replace(ODD_RECORDS[name], fields={}) for name in ["logged time", "future time"] * SHORTEST_RUN]
-    run = RecordRun.of(copy.deepcopy([replace(record, shared={}) for record in records]))
-
-    assert stored(records) == stored([run])
+    assert stored(records) == stored([batch])
 
 
-def test_each_run_has_its_own_labels():
-    runs = [RecordRun.of([shipped({"msg": "a"}, shared={"app": app})] * SHORTEST_RUN) for app in ("web", "db")]
+def test_a_logged_time_stays_although_another_record_of_its_batch_has_an_unusable_one():
+    records = [replace(ODD_RECORDS[name], fields={}) for name in ["logged time", "future time"] * SHORTEST_BATCH]
+    batch = DecodedBatch.of(copy.deepcopy([replace(record, shared={}) for record in records]))
 
-    assert '{"app":"db"}' == stored(runs)[-1]["fields"]
+    assert stored(records) == stored([batch])
+
+
+def test_each_batch_has_its_own_labels():
+    batches = [DecodedBatch.of([shipped({"msg": "a"}, shared={"app": app})] * SHORTEST_BATCH) for app in ("web", "db")]
+
+    assert '{"app":"db"}' == stored(batches)[-1]["fields"]
 
 
 @pytest.mark.parametrize("time_field", ["", "at", "meta.at", "msg"])
-def test_an_object_is_stored_alike_alone_and_in_a_run_whichever_member_has_its_time(time_field):
+def test_an_object_is_stored_alike_alone_and_in_a_batch_whichever_member_has_its_time(time_field):
     inference = Inference(time_field=time_field)
     line = json.dumps({"msg": "a", "time": NOW_MS - 1_000})
-    objects = [{"log": line, "at": TIME, "meta": {"at": TIME}} for _ in range(SHORTEST_RUN)]
+    objects = [{"log": line, "at": TIME, "meta": {"at": TIME}} for _ in range(SHORTEST_BATCH)]
     objects += [{"log": line}, {"log": line, "at": "soon"}, {"msg": TIME}, {"data": {"logs": ["a"]}, "fields": {}}]
 
     def records(items):
-        return [record for run in gathered(items) for record in run.records()]
+        return [record for batch in gathered(items) for record in batch.records()]
 
     alone = records(item for members in copy.deepcopy(objects) for item in inference.of_value(members))
     together = records(inference.of_values(objects))
@@ -138,12 +138,12 @@ def test_an_object_is_stored_alike_alone_and_in_a_run_whichever_member_has_its_t
 @pytest.mark.parametrize(
     "names", [MemberNames("m", "meta.at"), MemberNames("m", key_field="m"), MemberNames("m", "t", "t")]
 )
-def test_named_members_may_be_nested_or_the_same_also_in_a_run(names):
+def test_named_members_may_be_nested_or_the_same_also_in_a_batch(names):
     objects = [{"m": "a", "t": TIME, "meta": {"at": TIME}} for _ in range(FEWEST_ROWS)]
     alone = record_of(objects[0], names)
 
     assert [alone] * FEWEST_ROWS == [
-        record for run in gathered(records_of(objects, names, 255)) for record in run.records()
+        record for batch in gathered(records_of(objects, names, 255)) for record in batch.records()
     ]
 
 
@@ -167,18 +167,18 @@ def test_a_line_loses_only_its_last_line_end():
     assert ["a\n", "b"] == lines_of(["a\n\n", "b\r\n"])
 
 
-def test_a_run_takes_the_time_that_reading_has_found():
-    run = RecordRun.of([LogRecord("a", {}, SHIPPED_NS), LogRecord("b", {}, SHIPPED_NS)])
+def test_a_batch_takes_the_time_that_reading_has_found():
+    batch = DecodedBatch.of([LogRecord("a", {}, SHIPPED_NS), LogRecord("b", {}, SHIPPED_NS)])
     read = LogRecord("c", {"n": 1}, TIME, "ts", dated=Dated.LOGGED)
-    assert [SHIPPED_NS] * 2 == run.ns()
+    assert [SHIPPED_NS] * 2 == batch.ns()
 
-    run.put(1, read)
+    batch.put(1, read)
 
-    assert [read] == [*run.between(1, 5).records()]
-    assert [SHIPPED_NS, NOW_MS * 10**6] == run.ns()
+    assert [read] == [*batch.between(1, 5).records()]
+    assert [SHIPPED_NS, NOW_MS * 10**6] == batch.ns()
 
 
-def test_a_run_gives_back_every_attribute_of_its_records():
+def test_a_batch_gives_back_every_attribute_of_its_records():
     labels = {"app": "web"}
     record = LogRecord(
         "a",
@@ -194,26 +194,26 @@ def test_a_run_gives_back_every_attribute_of_its_records():
         push=Push("a", {}, {}),
     )
 
-    run = RecordRun.of([record])
+    batch = DecodedBatch.of([record])
 
-    assert [record] == [*run.records()]
-    assert record == run.record(0)
-
-
-def test_a_column_that_a_run_leaves_out_has_the_default_of_a_record():
-    assert [LogRecord("a", {})] == [*RecordRun(["a"], [{}], [None], ["time"], [""]).records()]
+    assert [record] == [*batch.records()]
+    assert record == batch.record(0)
 
 
-def test_short_runs_are_joined_with_single_records_but_others_pass_as_they_are():
+def test_a_column_that_a_batch_leaves_out_has_the_default_of_a_record():
+    assert [LogRecord("a", {})] == [*DecodedBatch(["a"], [{}], [None], ["time"], [""]).records()]
+
+
+def test_short_batches_are_joined_with_single_records_but_others_pass_as_they_are():
     record, labels = LogRecord("a", {}), {"app": "web"}
-    long, labelled = RecordRun.of([record] * FEWEST_ROWS), RecordRun.of([replace(record, shared=labels)])
+    long, labelled = DecodedBatch.of([record] * FEWEST_ROWS), DecodedBatch.of([replace(record, shared=labels)])
 
     items = [*gathered([long, None, labelled, record])]
 
     assert 4 == len(items)
     assert long is items[0]
     assert labelled is items[2]
-    assert [record] * 2 == [each for run in gathered([RecordRun.of([record]), record]) for each in run.records()]
+    assert [record] * 2 == [each for batch in gathered([DecodedBatch.of([record]), record]) for each in batch.records()]
 
 
 def test_a_member_without_a_name_is_no_key():
@@ -244,8 +244,8 @@ def test_a_dotted_name_precedes_a_nested_member():
     ],
     ids=range(9),
 )
-def test_a_record_without_dotted_labels_is_stored_alike_alone_and_in_a_run(odd):
-    records = [shipped({"msg": "ordinary"}, shared=odd.shared) for _ in range(SHORTEST_RUN)] + [odd]
-    run = RecordRun.of([replace(record, fields=dict(record.fields)) for record in records])
+def test_a_record_without_dotted_labels_is_stored_alike_alone_and_in_a_batch(odd):
+    records = [shipped({"msg": "ordinary"}, shared=odd.shared) for _ in range(SHORTEST_BATCH)] + [odd]
+    batch = DecodedBatch.of([replace(record, fields=dict(record.fields)) for record in records])
 
-    assert stored([replace(record) for record in records]) == stored([run])
+    assert stored([replace(record) for record in records]) == stored([batch])

@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.repeats."""
+"""Tests of facade.ingest.sending.repeats."""
 
 import json
 from functools import partial
@@ -8,9 +8,9 @@ import pytest
 from common import ids
 from common.errors import OverloadError, RequestError, ServiceError
 from facade.client.posts import Acknowledgement
-from facade.ingest import repeats
-from facade.ingest.batch import BatchOutcome, PreparedBatch
-from facade.ingest.maker import MessageRun
+from facade.ingest.encoding.maker import EncodedBatch
+from facade.ingest.sending import repeats
+from facade.ingest.sending.batch import BatchOutcome, PreparedBatch
 from facade.peer import PEER
 from tests.support.facade import NODES, ManualScheduler
 from tests.support.ingest import stored
@@ -99,7 +99,7 @@ class Deliveries:
     def store(self, peer, body=b"a", token="", *, keys=("",), errors=()):
         """The ids of a request with a message for each key. The last messages fail with `errors`."""
         batch, count = PreparedBatch(), len(keys)
-        batch.add(MessageRun([ids.new_id() for _ in keys], ["a"] * count, [""] * count, [*keys]))
+        batch.add(EncodedBatch([ids.new_id() for _ in keys], ["a"] * count, [""] * count, [*keys]))
         self.repeats.store(repeats.Attempt((token,), body, peer, 0), batch, partial(self.send, errors=errors))
         return batch.columns.ids
 
@@ -150,7 +150,7 @@ def test_an_item_keeps_its_id_when_others_have_become_invalid():
     """Retention may pass a record between two attempts."""
     batch = PreparedBatch()
     batch.add(None)
-    batch.add(MessageRun(["x", "y"], ["a", "b"], ["", ""], ["", ""]))
+    batch.add(EncodedBatch(["x", "y"], ["a", "b"], ["", ""], ["", ""]))
 
     assert batch.reuse_ids("1,2") is False
     assert ",x,y" == batch.item_ids()

@@ -10,8 +10,8 @@ from common.protocol.content import content_bytes
 from common.protocol.messages import LIST_BYTES, Append
 from facade.coding import NDJSON, PROTOBUF
 from facade.ingest import memory, sink, turns
-from facade.ingest.batch import CHUNK_BYTES
 from facade.ingest.memory import Reservation, UploadSlots
+from facade.ingest.sending.batch import CHUNK_BYTES
 from tests.support.ingest import otlp_record, otlp_request
 
 

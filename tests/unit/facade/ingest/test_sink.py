@@ -14,9 +14,9 @@ from facade import coding
 from facade.api.write.messages import RESULTS_THAT_FIT
 from facade.client.posts import Posts
 from facade.ingest import sink as sink_module
-from facade.ingest.formats import table
-from facade.ingest.formats.table import FormatOptions
-from facade.ingest.maker import MessageMaker
+from facade.ingest.encoding.maker import MessageMaker
+from facade.ingest.protocols import table
+from facade.ingest.protocols.table import FormatOptions
 from facade.ingest.sink import Body, Producer, Sink
 from tests.support.facade import NODES
 from tests.support.filtering import collect_body

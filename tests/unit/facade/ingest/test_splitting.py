@@ -9,8 +9,8 @@ import pytest
 from common.errors import RequestError, TooLargeError
 from facade.coding import PROTOBUF
 from facade.ingest import jsontext
-from facade.ingest.formats import otlp, protobuf
 from facade.ingest.jsontext import LENIENT, STRICT
+from facade.ingest.protocols import otlp, protobuf
 from tests.support.ingest import field, otlp_record, otlp_request
 
 

@@ -9,12 +9,12 @@ from common.protocol.messages import PAGE_MESSAGES
 from common.topics import FilterSettings
 from facade.client.posts import Acknowledgement, KeyTakenError
 from facade.ingest import sink as sink_module
-from facade.ingest.batch import NOT_SENT
+from facade.ingest.encoding.maker import DAY_MS, MessageMaker
 from facade.ingest.filters.topic import Filters
-from facade.ingest.formats.table import Format, FormatOptions
-from facade.ingest.maker import DAY_MS, MessageMaker
 from facade.ingest.memory import MEDIUM_BYTES
-from facade.ingest.records import ExactRecord, LogRecord, RecordRun
+from facade.ingest.protocols.table import Format, FormatOptions
+from facade.ingest.records import DecodedBatch, ExactRecord, LogRecord
+from facade.ingest.sending.batch import NOT_SENT
 from facade.ingest.sink import Body, Producer, Sink
 from tests.unit.facade.ingest.test_repeats import GONE, WAITS, StubPeer
 
@@ -76,7 +76,7 @@ def uploads(client):
 def part(text, count=PAGE_MESSAGES):
     """Keyed records that fill one request to a node."""
     keys = [f"{text}-{number}" for number in range(count)]
-    return RecordRun([text] * count, [{}] * count, [None] * count, ["time"] * count, keys, is_read=True)
+    return DecodedBatch([text] * count, [{}] * count, [None] * count, ["time"] * count, keys, is_read=True)
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,8 @@ from common.formats.values import number
 from common.protocol.content import Message, check_fields
 from common.query.spellings import as_sent
 from common.query.text import SPELLINGS
-from facade.ingest.fields import DROPPED, NAMES, REST, json_of
-from facade.ingest.formats import table
+from facade.ingest.encoding.fields import DROPPED, NAMES, REST, json_of
+from facade.ingest.protocols import table
 from tests.support.ingest import converted
 
 TIME = "2025-11-24T08:00:00.000Z"

@@ -7,8 +7,8 @@ import pytest
 from common import ids
 from common.config import Limits
 from common.protocol.content import Message
-from facade.ingest.formats import loki
-from facade.ingest.runs import RunReader
+from facade.ingest.parsing.batches import BatchReader
+from facade.ingest.protocols import loki
 from tests.support.ingest import converted
 from tests.unit.facade.logql.test_metrics import START_MS, asking
 from tests.unit.facade.logql.test_pushed import pushed
@@ -36,7 +36,7 @@ def ask():
         for labels, metadata, lines in STREAMS
     ]
     body = json.dumps({"streams": streams}).encode()
-    with asking(converted(RunReader(Limits()).read_all(loki.with_senders_times(loki.parse_json(body))))) as ask:
+    with asking(converted(BatchReader(Limits()).read_all(loki.with_senders_times(loki.parse_json(body))))) as ask:
         yield ask
 
 

@@ -10,7 +10,7 @@ from common.errors import RequestError
 from facade import coding
 from facade.api import query
 from facade.api.openapi import IN_PATHS, OPERATIONS
-from facade.ingest.formats import native
+from facade.ingest.protocols import native
 
 MESSAGES = OPERATIONS["/v1/messages"]
 

@@ -19,8 +19,8 @@ from itertools import chain
 
 from common.formats.timestamps import EARLIEST_NS, lacks_year
 from common.formats.traces import FLAT_LINES, shows_time
-from facade.ingest.maker import DAY_MS, StorableTimes, with_time
-from facade.ingest.records import Dated, LogRecord, RecordRun, gathered
+from facade.ingest.encoding.maker import DAY_MS, StorableTimes, with_time
+from facade.ingest.records import Dated, DecodedBatch, LogRecord, gathered
 
 MARGIN_NS = 60 * 10**9  # a time that is only just storable may be too old when its message is made
 RECENT_DAYS = 30  # lines that have waited through an outage, here or at a relay, keep their times for so long
@@ -43,24 +43,24 @@ class ChunkDater:
         self._held: list[LogRecord] = []  # undated records that have got an expired time from a neighbour
         self.is_history = is_history and backlog > 0
 
-    def dated(self, runs: Iterable[RecordRun]) -> Iterator[RecordRun]:
+    def dated(self, batches: Iterable[DecodedBatch]) -> Iterator[DecodedBatch]:
         """The same records, whose lines have been read."""
         if self._since_ns and self._backlog > 0:
-            runs = gathered(self._wanted(runs, self._backlog))
-        for run in runs:
-            # Usually all times are recent, and the run passes as it is.
-            if not self.is_history and min(run.ns()) >= max(self._recent_ns, self._storable.start + MARGIN_NS):
-                self._backlog -= len(run.texts)
-                yield run
+            batches = gathered(self._wanted(batches, self._backlog))
+        for batch in batches:
+            # Usually all times are recent, and the batch passes as it is.
+            if not self.is_history and min(batch.ns()) >= max(self._recent_ns, self._storable.start + MARGIN_NS):
+                self._backlog -= len(batch.texts)
+                yield batch
             else:
-                yield from gathered(chain.from_iterable(map(self._add, run.records(), run.ns())))
+                yield from gathered(chain.from_iterable(map(self._add, batch.records(), batch.ns())))
         yield from gathered(map(_dated_now, self._held))
 
-    def _wanted(self, runs: Iterable[RecordRun], backlog: float) -> Iterator[LogRecord]:
+    def _wanted(self, batches: Iterable[DecodedBatch], backlog: float) -> Iterator[LogRecord]:
         """Leave out each of the first `backlog` records that was written before `since_ns`."""
         undated: list[LogRecord] = []
-        for run in runs:
-            for record, time_ns in zip(run.records(), run.ns(), strict=True):
+        for batch in batches:
+            for record, time_ns in zip(batch.records(), batch.ns(), strict=True):
                 backlog -= 1
                 if backlog < 0 or (time_ns >= self._since_ns and _has_own_time(record)):
                     yield from undated

@@ -15,12 +15,12 @@ from common.formats import journal
 from common.formats.decoding import text_lines
 from facade.coding import JSON, type_and_charset
 from facade.ingest import jsontext
-from facade.ingest.formats import urlencoded
-from facade.ingest.formats.containers import joined
-from facade.ingest.formats.inference import BATCH_NAMES, ENVELOPE_NAMES, ENVELOPES, Inference, pop_path
-from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.jsontext import CHUNK_BYTES, LENIENT, Raw
-from facade.ingest.records import Item, LogRecord, RecordRun
+from facade.ingest.protocols import urlencoded
+from facade.ingest.protocols.containers import joined
+from facade.ingest.protocols.inference import BATCH_NAMES, ENVELOPE_NAMES, ENVELOPES, Inference, pop_path
+from facade.ingest.protocols.logfile import LineCounts, LogFile
+from facade.ingest.records import DecodedBatch, Item, LogRecord
 from facade.ingest.turns import checkpoint
 
 LINES = 1_000_000  # limit for a log file; its stack traces make it longer than its number of records
@@ -85,7 +85,7 @@ def _counted(items: Iterable[Item], counts: LineCounts) -> Iterator[Item]:
         yield item
         if type(item) is LogRecord and not item.time and _TIME_NAME.search("\n".join(item.fields)):
             counts.undated += 1
-        elif type(item) is RecordRun and not all(item.times):
+        elif type(item) is DecodedBatch and not all(item.times):
             undated = compress(item.fields, map(not_, item.times))
             counts.undated += sum(1 for fields in undated if _TIME_NAME.search("\n".join(fields)))
 

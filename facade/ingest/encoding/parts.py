@@ -16,11 +16,11 @@ from common.protocol.content import canonical
 from common.protocol.search import NAME_CHARACTERS
 from common.query.levels import level_of
 from facade.ingest.columns import rows_with
-from facade.ingest.fields import CUT, DROPPED, IMPORTANT, LONG_CHARACTERS, REST, FieldEncoder, json_of, scalar
+from facade.ingest.encoding.fields import CUT, DROPPED, IMPORTANT, LONG_CHARACTERS, REST, FieldEncoder, json_of, scalar
 from facade.ingest.jsontext import json_in
 from facade.ingest.members import Leaf, leaves_of
-from facade.ingest.record_times import ns_of
-from facade.ingest.records import Dated, LogRecord, Reading, RecordRun
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.records import Dated, DecodedBatch, LogRecord, Reading
 from facade.ingest.turns import checkpoint, slices
 
 PART = "threefold.part"  # such as 2/3, or 2/? if the end of the record is in a later request
@@ -71,14 +71,16 @@ class Divider:
         self._free_fields = limits.fields - len({**defaults, **shared}) - SPARE_FIELDS
         self._free_bytes = limits.fields_bytes - len(self._encoder.shared_json.encode()) - SPARE_BYTES
 
-    def divided(self, runs: Iterable[RecordRun]) -> Iterator[RecordRun]:
+    def divided(self, batches: Iterable[DecodedBatch]) -> Iterator[DecodedBatch]:
         """The same records, with the parts of each that does not fit in its place."""
-        for run in runs:
-            run.encoded = run.encoded or self._encoder.encode_ordinary(run.texts, run.fields)
-            if run.encoded and not rows_with(run.fields, PART):
-                yield run
+        for batch in batches:
+            batch.encoded = batch.encoded or self._encoder.encode_ordinary(batch.texts, batch.fields)
+            if batch.encoded and not rows_with(batch.fields, PART):
+                yield batch
             else:
-                yield from map(RecordRun.of, slices(part for record in run.records() for part in self.parts(record)))
+                yield from map(
+                    DecodedBatch.of, slices(part for record in batch.records() for part in self.parts(record))
+                )
 
     def parts(self, record: LogRecord, before: int = 0, *, is_cut: bool = False) -> Iterator[LogRecord]:
         """The parts of a record, each of which fits a message; only the record if it fits, and none if it is dropped.

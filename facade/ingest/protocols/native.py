@@ -14,17 +14,17 @@ from common.protocol.content import canonical, is_plain_float, text_bytes
 from common.protocol.search import NAME_CHARACTERS
 from common.query.text import SPELLINGS
 from facade.coding import JSON, NDJSON, TEXT, text_of, type_and_charset
-from facade.ingest.fields import FEWEST_ROWS, exceeds, fields_json, fields_json_of_each
+from facade.ingest.encoding.fields import FEWEST_ROWS, exceeds, fields_json, fields_json_of_each
 from facade.ingest.jsontext import LENIENT, STRICT, JsonDialect, as_utf8, kind
 from facade.ingest.records import (
     KEY,
     RECORDS,
+    DecodedBatch,
+    ExactBatch,
     ExactRecord,
-    ExactRun,
     Item,
     LogRecord,
     MemberNames,
-    RecordRun,
     are_keys,
     json_type,
     records_of,
@@ -87,7 +87,7 @@ def parse(
     # The body is one object, or several that follow each other. Its first two items tell which.
     items = _items(dialect.values(body), most, limits, member_names)
     first, *more = itertools.islice(items, 2)
-    if more or first is None or isinstance(first, RecordRun | ExactRun):
+    if more or first is None or isinstance(first, DecodedBatch | ExactBatch):
         return itertools.chain([first], more, items)
     _within(body, limits.batch_bytes if member_names else limits.body_bytes)
     if isinstance(first, RequestError):
@@ -131,8 +131,8 @@ def _items(lists: Iterator[list[Any]], most: int, limits: Limits, member_names: 
 
 
 def _messages(values: list[Any], limits: Limits) -> Iterator[Item]:
-    if len(values) >= FEWEST_ROWS and (run := _ordinary_messages(values, limits)):
-        yield run
+    if len(values) >= FEWEST_ROWS and (batch := _ordinary_messages(values, limits)):
+        yield batch
         return
     for value in values:
         try:
@@ -141,7 +141,7 @@ def _messages(values: list[Any], limits: Limits) -> Iterator[Item]:
             yield error
 
 
-def _ordinary_messages(values: list[Any], limits: Limits) -> ExactRun | None:
+def _ordinary_messages(values: list[Any], limits: Limits) -> ExactBatch | None:
     """Validate and encode many messages at once, which is faster than `_message` for each.
 
     Returns None if any of them is invalid or needs more than the common case, or if only some have keys. The caller
@@ -165,7 +165,7 @@ def _ordinary_messages(values: list[Any], limits: Limits) -> ExactRun | None:
             return None
     except (KeyError, TypeError, ValueError, RecursionError):  # a member is missing, or has another type
         return None
-    return ExactRun(texts, ["" if fields == "{}" else fields for fields in encoded], keys)
+    return ExactBatch(texts, ["" if fields == "{}" else fields for fields in encoded], keys)
 
 
 def _are_ordinary_fields(objects: list[Any], limits: Limits) -> bool:

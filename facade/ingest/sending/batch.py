@@ -14,8 +14,8 @@ from common.protocol.packed import WORTH_PACKING, Packed
 from common.query.loki.notes import CLOCK_MARK
 from common.query.text import LAYOUT
 from facade.client.posts import Acknowledgement, Acknowledgements, Outcome
+from facade.ingest.encoding.maker import EncodedBatch
 from facade.ingest.filters.dropping import Dropped
-from facade.ingest.maker import MessageRun
 from facade.ingest.turns import checkpoint
 
 CHUNK_MESSAGES, CHUNK_BYTES = 2_500, 800_000  # with its ids, a packed chunk stays below PACKED_BYTES
@@ -33,13 +33,13 @@ class PreparedBatch:
     """
 
     def __init__(self) -> None:
-        self.columns = MessageRun([], [], [], [])
+        self.columns = EncodedBatch([], [], [], [])
         self.skipped: dict[int, RequestError | Dropped | None] = {}
         self.is_fresh = True
-        # A run is the messages of one call of `add`.
-        self._counts = [0]  # the number of messages up to the end of each run
+        # A piece is the messages of one call of `add`.
+        self._counts = [0]  # the number of messages up to the end of each piece
         self._sizes = [0]  # their bytes
-        self._topics: list[str] = []  # the topic of each run
+        self._topics: list[str] = []  # the topic of each piece
 
     @property
     def count(self) -> int:
@@ -50,22 +50,22 @@ class PreparedBatch:
         """An upper bound on the memory of the items and their outcomes."""
         return self.size_bytes + self.count * ITEM_BYTES
 
-    def add(self, run: MessageRun | Dropped | RequestError | None) -> None:
+    def add(self, piece: EncodedBatch | Dropped | RequestError | None) -> None:
         """Add messages, or an item that is not stored."""
-        if isinstance(run, MessageRun):
+        if isinstance(piece, EncodedBatch):
             if not self._topics:
-                self.columns = self.columns._replace(topic=run.topic)
-            self._topics.append(run.topic)
-            self.columns.ids.extend(run.ids)
-            self.columns.texts.extend(run.texts)
-            self.columns.fields.extend(run.fields)
-            self.columns.keys.extend(run.keys)
+                self.columns = self.columns._replace(topic=piece.topic)
+            self._topics.append(piece.topic)
+            self.columns.ids.extend(piece.ids)
+            self.columns.texts.extend(piece.texts)
+            self.columns.fields.extend(piece.fields)
+            self.columns.keys.extend(piece.keys)
             self._counts.append(len(self.columns.ids))
-            self._sizes.append(self._sizes[-1] + run.size())
+            self._sizes.append(self._sizes[-1] + piece.size())
         else:
-            if isinstance(run, RequestError):  # its frames and causes would keep the decoded record alive
-                run.__traceback__ = run.__cause__ = run.__context__ = None
-            self.skipped[self.count] = run
+            if isinstance(piece, RequestError):  # its frames and causes would keep the decoded record alive
+                piece.__traceback__ = piece.__cause__ = piece.__context__ = None
+            self.skipped[self.count] = piece
 
     def item_ids(self) -> str:
         """The id of each item, separated by commas; an empty one for an item that is not stored."""
@@ -104,15 +104,17 @@ class PreparedBatch:
         for topic, (start, stop) in zip(self._topics, itertools.pairwise(self._counts), strict=True):
             message_ids, texts, fields, keys, _ = self.columns
             rows = slice(start, stop)
-            batches[topic].add(MessageRun(message_ids[rows], texts[rows], fields[rows], keys[rows], topic=topic))
+            batches[topic].add(EncodedBatch(message_ids[rows], texts[rows], fields[rows], keys[rows], topic=topic))
             batches[topic].is_fresh = self.is_fresh
             checkpoint()
         return batches
 
     def in_order(self, outcomes: Mapping[str, Iterator[Outcome]]) -> list[Outcome]:
         """The outcome of each message, given those of the batches `by_topic`."""
-        runs = zip(self._topics, itertools.pairwise(self._counts), strict=True)
-        return [outcome for topic, (start, stop) in runs for outcome in itertools.islice(outcomes[topic], stop - start)]
+        pieces = zip(self._topics, itertools.pairwise(self._counts), strict=True)
+        return [
+            outcome for topic, (start, stop) in pieces for outcome in itertools.islice(outcomes[topic], stop - start)
+        ]
 
     @property
     def is_small(self) -> bool:
@@ -143,7 +145,7 @@ class PreparedBatch:
         stop = min(start + most, len(self.columns.ids))
         before = bisect_right(self._counts, start) - 1
         last = bisect_left(self._counts, stop)
-        if self._sizes[last] - self._sizes[before] <= most_bytes:  # even the whole runs that it overlaps would fit
+        if self._sizes[last] - self._sizes[before] <= most_bytes:  # even the whole pieces that it overlaps would fit
             return stop
         sizes = map(text_bytes, map(add, self.columns.texts[start:stop], self.columns.fields[start:stop]))
         totals_that_fit = itertools.takewhile(most_bytes.__ge__, itertools.accumulate(sizes))

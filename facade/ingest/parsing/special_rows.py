@@ -1,6 +1,6 @@
-"""Finds the records of a run whose texts need parsing, so that `runs` can read all the others by column.
+"""Finds the records of a batch whose texts need parsing, so that `batches` can read all the others by column.
 
-A *run* is a batch of records held as lists, and a *row* is the index of one. A text needs parsing if it has *layers*
+A *batch* holds records as lists, and a *row* is the index of one. A text needs parsing if it has *layers*
 (colours, a prefix such as syslog's, JSON, logfmt or an access line), or if it ends with *pairs* (`name=value`).
 *Plain logfmt* has no member with a text, a status or a time, so it only adds fields, just as pairs do.
 """
@@ -14,9 +14,9 @@ from common.formats.wrappers import LOGFMT_TIME_NAMES, PLAIN, layers
 from common.regex import lazy_regex
 from facade.ingest.columns import Members, picked, rows_where, rows_with
 from facade.ingest.jsontext import json_in
-from facade.ingest.lines import may_have_layers
-from facade.ingest.pairs import pairs_in
-from facade.ingest.records import LogRecord, RecordRun
+from facade.ingest.parsing.lines import may_have_layers
+from facade.ingest.parsing.pairs import pairs_in
+from facade.ingest.records import DecodedBatch, LogRecord
 from facade.ingest.turns import checkpoint
 
 # How a text starts if it has a prefix, or is JSON or logfmt: with a pair, a container's name, a priority or a time.
@@ -26,7 +26,7 @@ _READ_IN_LOGFMT = frozenset(("msg", "message", "status", *LOGFMT_TIME_NAMES))
 
 
 class SpecialRows:
-    """The records of a run that need more than the work on whole columns.
+    """The records of a batch that need more than the work on whole columns.
 
     Args:
         texts: the innermost text of each record, or "" if that is not to be parsed.
@@ -58,10 +58,10 @@ class SpecialRows:
         if "=" in joined:
             self._add_pairs(texts)
 
-    def keep_originals(self, run: RecordRun, singles: set[int]) -> None:
-        """Call this before the run is changed. `singles` are the rows that will certainly be read singly."""
+    def keep_originals(self, batch: DecodedBatch, singles: set[int]) -> None:
+        """Call this before the batch is changed. `singles` are the rows that will certainly be read singly."""
         self.encoded_apart |= singles
-        self.originals = {row: run.record(row) for row in (*singles, *self.pairs)}
+        self.originals = {row: batch.record(row) for row in (*singles, *self.pairs)}
 
     def _add_pairs(self, texts: list[str]) -> None:
         """Find the pairs at the end of the other texts. Programs repeat their texts, so each is parsed only once."""

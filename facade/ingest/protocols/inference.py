@@ -1,6 +1,6 @@
 """Makes records of JSON values and log lines whose structure nobody has described, by the conventions of loggers.
 
-An *envelope* is an object that wraps a *batch*, an array of records: {"host":"web-1","logs":[...]}. A *run* holds many
+An *envelope* is an object that wraps a *batch*, an array of records: {"host":"web-1","logs":[...]}. A DecodedBatch has
 consecutive records as one list for each attribute, and a *row* is an index into these lists.
 """
 
@@ -24,13 +24,13 @@ from facade.ingest.jsontext import SAFE_BYTES, json_in
 from facade.ingest.records import (
     LEVEL_NAMES,
     NO_FIELDS,
-    SHORTEST_RUN,
+    SHORTEST_BATCH,
     VALUES,
     Dated,
+    DecodedBatch,
     LogRecord,
     MemberNames,
     Reading,
-    RecordRun,
     is_blank,
     line_of,
     lines_of,
@@ -98,22 +98,22 @@ class Inference:
         else:
             yield _other_protocol(value) or self.of_object(value)
 
-    def of_values(self, values: list[Any]) -> Iterator[Inferred | RecordRun]:
-        """The records of several JSON values, as from `of_value`, but in runs where possible. Objects are modified."""
-        # The code for runs finds no nested members, and cannot take the text and the time from the same member.
+    def of_values(self, values: list[Any]) -> Iterator[Inferred | DecodedBatch]:
+        """The records of JSON values, as from `of_value`, but in batches where possible. Objects are modified."""
+        # The code for batches finds no nested members, and cannot take the text and the time from the same member.
         may_be_nested = "." in self.msg_field or "." in self.time_field
         time_may_be_text = self.time_field and self.time_field in (self.msg_field, *wrappers.TEXT_NAMES)
-        allows_runs = not may_be_nested and not time_may_be_text
+        allows_batches = not may_be_nested and not time_may_be_text
         for kind, group in groupby(values, type):
             same_kind = list(group)
-            if kind is dict and len(same_kind) >= SHORTEST_RUN and allows_runs:
+            if kind is dict and len(same_kind) >= SHORTEST_BATCH and allows_batches:
                 yield from self._of_objects(same_kind)
             else:
                 for value in same_kind:
                     yield from self.of_value(value)
 
-    def _of_objects(self, objects: list[dict[str, Any]]) -> Iterator[Inferred | RecordRun]:
-        """The records of consecutive objects, in order: runs of the common ones, and the others one by one.
+    def _of_objects(self, objects: list[dict[str, Any]]) -> Iterator[Inferred | DecodedBatch]:
+        """The records of consecutive objects, in order: batches of the common ones, and the others one by one.
 
         An object is common if it has a text that is not blank, and a time in RFC 3339, as a number, or not at all.
         """
@@ -137,25 +137,27 @@ class Inference:
         texts.remove_from(objects)
         times.remove_from(objects)
 
-        # One run is made of all objects, with placeholders in the rows of the singles.
+        # One batch is made of all objects, with placeholders in the rows of the singles.
         count = len(objects)
         lines = lines_of([text or "" for text in texts.values] if singles else texts.values)
-        run = RecordRun(texts=lines, fields=[*objects], times=times.values, time_fields=times.names, keys=[""] * count)
+        batch = DecodedBatch(
+            texts=lines, fields=[*objects], times=times.values, time_fields=times.names, keys=[""] * count
+        )
         reading_by_name = {name: self._reading(name) for name in set(texts.names)}
-        run.readings = list(map(reading_by_name.__getitem__, texts.names))
-        run.dated = self._dated(times.names, objects, names)
+        batch.readings = list(map(reading_by_name.__getitem__, texts.names))
+        batch.dated = self._dated(times.names, objects, names)
         if JOB in names:
             for row in rows_with(objects, JOB):
-                run.have_job_of_line[row] = self._is_job_of_line(objects[row][JOB])
+                batch.have_job_of_line[row] = self._is_job_of_line(objects[row][JOB])
 
         start = 0
         for row in sorted(singles):
             if start < row:
-                yield run.between(start, row)
+                yield batch.between(start, row)
             yield from self.of_value(objects[row])
             start = row + 1
         if start < count:
-            yield run.between(start, count)
+            yield batch.between(start, count)
 
     def _dated(self, time_names: list[str], objects: list[dict[str, Any]], names: set[str]) -> list[Dated]:
         """Where the time of each object comes from, given the names of all their members."""
@@ -179,7 +181,7 @@ class Inference:
     def _is_job_of_line(self, job: object) -> bool:
         return not (self.may_be_shipped and may_be_label(job))
 
-    def of_array(self, values: list[Any]) -> Iterator[Inferred | RecordRun]:
+    def of_array(self, values: list[Any]) -> Iterator[Inferred | DecodedBatch]:
         """The records of an array at the top level, whose objects may each wrap a batch."""
         for kind, same_kind in groupby(values, type):
             if kind is dict:

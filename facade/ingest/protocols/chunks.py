@@ -31,20 +31,20 @@ from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
 from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, LogEntry
 from common.security.tokens import mask_printed
-from facade.ingest.arrivals import ChunkDater
+from facade.ingest.encoding.arrivals import ChunkDater
+from facade.ingest.encoding.maker import StorableTimes
+from facade.ingest.encoding.parts import CutRecord, Divider, word_end
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.topic import UploadFilter
-from facade.ingest.formats.containers import DOCKER_PIECE, INTERLEAVED_LINES
-from facade.ingest.formats.delimited import Table
-from facade.ingest.formats.inference import Inference
-from facade.ingest.formats.journal import join_entries
-from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.jsontext import json_in
-from facade.ingest.lines import LineReader
-from facade.ingest.maker import StorableTimes
-from facade.ingest.parts import CutRecord, Divider, word_end
-from facade.ingest.records import Item, LogRecord, RecordRun, gathered
-from facade.ingest.runs import RunReader
+from facade.ingest.parsing.batches import BatchReader
+from facade.ingest.parsing.lines import LineReader
+from facade.ingest.protocols.containers import DOCKER_PIECE, INTERLEAVED_LINES
+from facade.ingest.protocols.delimited import Table
+from facade.ingest.protocols.inference import Inference
+from facade.ingest.protocols.journal import join_entries
+from facade.ingest.protocols.logfile import LineCounts, LogFile
+from facade.ingest.records import DecodedBatch, Item, LogRecord, gathered
 from facade.ingest.turns import checkpoint
 
 BODY_BYTES = 2_097_152  # a request is decoded in one step
@@ -164,17 +164,17 @@ class ChunkReader:
         self.results: list[ChunkResult] = []
         self._ends: list[int] = []  # the number of records up to the end of each chunk
 
-    def records(self, storable: StorableTimes, filters: UploadFilter) -> Iterator[RecordRun]:
+    def records(self, storable: StorableTimes, filters: UploadFilter) -> Iterator[DecodedBatch]:
         """The records of all chunks, with their keys. Their lines are read, and each fits a message."""
         count = 0
         for chunk in map(_without_admin_token, self._chunks):
             checkpoint()
             result = ChunkResult()
             self.results.append(result)
-            for run in self._of_chunk(chunk, result, storable, filters):
-                run.is_read = True
-                count += len(run.texts)
-                yield run
+            for batch in self._of_chunk(chunk, result, storable, filters):
+                batch.is_read = True
+                count += len(batch.texts)
+                yield batch
             self._ends.append(count)
 
     def reject(self, index: int, reason: str) -> None:
@@ -185,9 +185,9 @@ class ChunkReader:
 
     def _of_chunk(
         self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes, filters: UploadFilter
-    ) -> Iterator[RecordRun]:
+    ) -> Iterator[DecodedBatch]:
         """The records of a chunk's entries and data: read, dated, masked, and divided to fit. Fills in `result`."""
-        reader = RunReader(self._limits, self._inference.timestamps, storable, self._defaults)
+        reader = BatchReader(self._limits, self._inference.timestamps, storable, self._defaults)
         collector_host = str(self._defaults.get(COLLECTOR_HOST, ""))
         if collector_host:  # a prefix of syslog may have it with or without its domain
             reader.hosts.names |= {collector_host, collector_host.partition(".")[0]}
@@ -195,13 +195,13 @@ class ChunkReader:
         shared = masker.masked_shared(chunk.fields) if masker else chunk.fields
         divider = Divider(self._limits, shared, filters.defaults, filters.drops_whole)
 
-        def prepared(items: Iterable[Item], backlog_records: float) -> Iterator[RecordRun]:
+        def prepared(items: Iterable[Item], backlog_records: float) -> Iterator[DecodedBatch]:
             """Read, date and mask records, of which the first `backlog_records` are backlog."""
             dater = ChunkDater(storable, backlog_records, is_history=chunk.is_history, since_ns=self._since_ns)
-            runs = dater.dated(gathered(self._read(items, reader, chunk.fields)))
+            batches = dater.dated(gathered(self._read(items, reader, chunk.fields)))
             if masker:
-                runs = map(partial(masker.masked_run, has_random_keys=True), runs)
-            yield from runs
+                batches = map(partial(masker.masked_batch, has_random_keys=True), batches)
+            yield from batches
             began_in_history = chunk.backlog and backlog_records and chunk.is_history
             if began_in_history and not dater.is_history:
                 result.ends_history = True
@@ -256,18 +256,18 @@ class ChunkReader:
         return items, sum(1 for index in indexes_of_records if index < chunk.backlog)
 
     def _read(
-        self, items: Iterable[Item], reader: RunReader, fields: Mapping[str, str]
-    ) -> Iterator[LogRecord | RecordRun]:
+        self, items: Iterable[Item], reader: BatchReader, fields: Mapping[str, str]
+    ) -> Iterator[LogRecord | DecodedBatch]:
         """Give each record its key and the chunk's fields, and take what its line holds."""
         for item in items:
             if isinstance(item, LogRecord):
                 item.key = next(self._keys)
                 item.shared = fields
                 yield reader.read(item)
-            elif isinstance(item, RecordRun):
+            elif isinstance(item, DecodedBatch):
                 item.keys = list(itertools.islice(self._keys, len(item.texts)))
                 item.shared = fields
-                yield item if item.is_read else reader.read_run(item)
+                yield item if item.is_read else reader.read_batch(item)
             else:
                 next(self._keys)  # a blank line had a key in 0.4.0, whose request may be repeated here
 
@@ -328,7 +328,7 @@ class _GrowingFile:
     def count_records(self, end: int) -> int:
         """The number of records before an offset."""
         items = self.records(self._chunk.data[:end]) if end else ()
-        return sum(len(item.texts) if isinstance(item, RecordRun) else item is not None for item in items)
+        return sum(len(item.texts) if isinstance(item, DecodedBatch) else item is not None for item in items)
 
     def complete_bytes(self, masker: Masker | None) -> int:
         """How many bytes of the data can be stored now. `FileChunk.end` says what must be left for the next chunk.
@@ -382,15 +382,15 @@ class _GrowingFile:
             yield first
         yield from items
 
-    def divided(self, runs: Iterator[RecordRun], divider: Divider, result: ChunkResult) -> Iterator[RecordRun]:
+    def divided(self, batches: Iterator[DecodedBatch], divider: Divider, result: ChunkResult) -> Iterator[DecodedBatch]:
         """The parts of the records, numbered across chunks. `result` is told if the last record is cut."""
         if not self._earlier and not self._is_cut:
-            return divider.divided(runs)
-        return gathered(self._parts(chain.from_iterable(map(RecordRun.records, runs)), divider, result))
+            return divider.divided(batches)
+        return gathered(self._parts(chain.from_iterable(map(DecodedBatch.records, batches)), divider, result))
 
     def _parts(
         self, records: Iterator[LogRecord], divider: Divider, result: ChunkResult
-    ) -> Iterator[LogRecord | RecordRun]:
+    ) -> Iterator[LogRecord | DecodedBatch]:
         """Divide the records of a chunk whose first continues one of the previous chunk, or whose last is cut."""
         earlier_parts = 0  # how many parts of the first record are stored already
         if self._earlier and self._earlier.is_dropped:

@@ -38,12 +38,12 @@ from common.query.level_fields import stated_by
 from common.query.sources import JOB
 from common.query.text import EXTRACTED, HIDDEN
 from common.regex import lazy_regex
-from facade.ingest.fields import FEWEST_ROWS
+from facade.ingest.encoding.fields import FEWEST_ROWS
 from facade.ingest.jsontext import json_in
 from facade.ingest.members import leaves_of, name_beside
-from facade.ingest.pairs import PairReader, pairs_in
-from facade.ingest.record_times import ns_of
-from facade.ingest.records import NO_FIELDS, Dated, LogRecord, Reading, RecordRun, line_of, pop_member
+from facade.ingest.parsing.pairs import PairReader, pairs_in
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.records import NO_FIELDS, Dated, DecodedBatch, LogRecord, Reading, line_of, pop_member
 from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
 
 ANY_TIME = range(1, 2**63)
@@ -96,8 +96,8 @@ class LineReader:
         # The current record's line of syslog. Converting its time is put off, because an inner time may replace it.
         self._syslog_line = ""
 
-    def in_runs(self, lines: list[str]) -> Iterator[list[str] | RecordRun]:
-        """Yield the lines of a file in order, but each long sequence of dated access lines or logfmt as a RecordRun.
+    def in_batches(self, lines: list[str]) -> Iterator[list[str] | DecodedBatch]:
+        """Yield the lines of a file in order, but each long sequence of dated access lines or logfmt as a DecodedBatch.
 
         Its records are already read. That takes a fraction of the time of `read`, and gives the same result. The first
         and the last line of a sequence remain lines, because their undated neighbours may belong to them.
@@ -109,12 +109,12 @@ class LineReader:
             end += len(rows)
             count = len(rows) - 2  # without its first and its last line
             if is_dated and count >= FEWEST_ROWS:
-                run_end = end - 1
-                run_start = run_end - count
-                yield lines[next_line:run_start]
+                batch_end = end - 1
+                batch_start = batch_end - count
+                yield lines[next_line:batch_start]
                 fields, times, time_names = map(list, zip(*rows[1:-1], strict=True))
-                yield RecordRun(lines[run_start:run_end], fields, times, time_names, [""] * count, is_read=True)
-                next_line = run_end
+                yield DecodedBatch(lines[batch_start:batch_end], fields, times, time_names, [""] * count, is_read=True)
+                next_line = batch_end
         yield lines[next_line:]
 
     def _dated_line(self, line: str) -> tuple[dict[str, Any], object, str] | None:

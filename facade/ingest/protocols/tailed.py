@@ -6,9 +6,9 @@ A *stream* is the lines of one request that have the same labels and attributes.
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-from facade.ingest.formats.streams import StreamJoiner
-from facade.ingest.record_times import ns_of
-from facade.ingest.records import Item, LogRecord, Push, Reading, RecordRun, gathered
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.protocols.streams import StreamJoiner
+from facade.ingest.records import DecodedBatch, Item, LogRecord, Push, Reading, gathered
 from facade.ingest.turns import checkpoint
 
 INTERLEAVED_LINES = 200  # limit on the lines of other streams between two lines of an entry
@@ -54,7 +54,7 @@ def joined(items: Iterable[Item], is_line: IsLine = lambda _: True) -> Iterator[
 
 def _records_with_lines(item: Item, is_line: IsLine) -> list[LogRecord]:
     """The records of an item; none unless there is a line among them."""
-    if isinstance(item, RecordRun):
+    if isinstance(item, DecodedBatch):
         return list(item.records()) if any(map(is_line, item.fields)) else []
     return [item] if isinstance(item, LogRecord) and is_line(item.fields) else []
 

@@ -17,7 +17,7 @@ from msgspec import Struct
 from common import ids
 from common.errors import OverloadError
 from facade.client.posts import Acknowledgement
-from facade.ingest.batch import BatchOutcome, PreparedBatch
+from facade.ingest.sending.batch import BatchOutcome, PreparedBatch
 from facade.peer import HttpPeer
 from facade.scheduler import Scheduler, Semaphore
 

@@ -15,8 +15,8 @@ if it is found there, so whatever parsing has renamed, converted or truncated, t
 
 A value is looked for in the encoded fields, which is several times as fast as decoding them. That is exact, because
 canonical JSON has `,"name":` only at the start of a member; `_with_commas` makes that true of the first member, too.
-Lines with the same *signature* differ only in their values, so only one of them is examined. `runs` finds the
-signatures when it reads a run (a batch of records, held as columns).
+Lines with the same *signature* differ only in their values, so only one of them is examined. `batches` finds the
+signatures when it reads a batch.
 """
 
 import functools
@@ -39,9 +39,9 @@ from common.query.loki.parsers import JsonMember, JsonType
 from common.query.sources import LOKI_SERVICE_LABELS, SERVICE_NAME
 from common.query.text import EXTRACTED, LAYOUT, REMAINDER, fields_of
 from facade.ingest.columns import picked, rows_by_notation, rows_where, signature_of
-from facade.ingest.fields import GAP, SHORTEST_BYTES, FieldEncoder, exceeds, truncated
+from facade.ingest.encoding.fields import GAP, SHORTEST_BYTES, FieldEncoder, exceeds, truncated
 from facade.ingest.jsontext import RARE_ESCAPE
-from facade.ingest.records import LineSignature, Push, RecordRun, line_of
+from facade.ingest.records import DecodedBatch, LineSignature, Push, line_of
 from facade.ingest.turns import checkpoint
 
 MOST_HOLES = 300  # a line with more values is kept whole, because the fields have no room for them
@@ -69,23 +69,23 @@ _VALUE = re.compile(rf'(" *+: *+["\[]?+)((?<="){_CONTENT}(?=")|(?<=\[){_ARRAY_CO
 
 
 def with_notes(
-    run: RecordRun, texts: list[str], all_fields: list[str], *, is_dated: bool
+    batch: DecodedBatch, texts: list[str], all_fields: list[str], *, is_dated: bool
 ) -> tuple[list[str], list[str]]:
     """Add the notes to the encoded fields of pushed records. Returns their texts and these fields.
 
     A text changes only if its record has no room for the notes.
 
     Args:
-        run: the records.
+        batch: the records.
         texts: the text of each, as it will be stored.
         all_fields: the encoded fields of each.
         is_dated: the ids will have the times of the records, so that a clock can restore the time in a line.
     """
-    stream = _Stream(run.pushes[0].labels)  # only records without labels can be of several streams
-    times_ns: Sequence[int | None] = run.ns() if is_dated else [None] * len(texts)
-    # The signatures describe the fields that `runs` has encoded, and no others.
-    has_signatures = run.signatures and all_fields is run.encoded
-    noted = _noted_by_signature(run, stream) if has_signatures else [""] * len(texts)
+    stream = _Stream(batch.pushes[0].labels)  # only records without labels can be of several streams
+    times_ns: Sequence[int | None] = batch.ns() if is_dated else [None] * len(texts)
+    # The signatures describe the fields that `batches` has encoded, and no others.
+    has_signatures = batch.signatures and all_fields is batch.encoded
+    noted = _noted_by_signature(batch, stream) if has_signatures else [""] * len(texts)
 
     # The lines that have no notes yet are examined one by one. If a result may be too large, all of them are.
     safe_characters = FIELDS_BYTES // 4  # a character has at most four bytes
@@ -93,7 +93,7 @@ def with_notes(
     rows = range(len(texts)) if may_be_too_large else rows_where(map(not_, noted))
     texts = list(texts)
     for row in rows:
-        push = run.pushes[row]
+        push = batch.pushes[row]
         line = push.line if push.line.isascii() else as_unicode(push.line)
         encoded = _with_commas(all_fields[row])
         line_part, remainder = _line_part(line, times_ns[row], texts[row], encoded)
@@ -260,20 +260,20 @@ class _Skeleton:
         return filling
 
 
-def _noted_by_signature(run: RecordRun, stream: _Stream) -> list[str]:
+def _noted_by_signature(batch: DecodedBatch, stream: _Stream) -> list[str]:
     """The encoded fields of each record with its notes; "" for a line that must be examined by itself.
 
     Records with the same signature, clock and labels have the same layout. It is made once, from the first of them.
     """
-    all_fields = run.encoded
-    time_holes, time_rests = _clocks_of(run)
-    if any(map(attrgetter("metadata"), run.pushes)) or not stream.ends_each(all_fields):
-        labels_parts = list(map(stream.labels_part, map(_with_commas, all_fields), run.pushes))
+    all_fields = batch.encoded
+    time_holes, time_rests = _clocks_of(batch)
+    if any(map(attrgetter("metadata"), batch.pushes)) or not stream.ends_each(all_fields):
+        labels_parts = list(map(stream.labels_part, map(_with_commas, all_fields), batch.pushes))
     else:
         labels_parts = [stream.usual_part] * len(all_fields)
 
     # The sample of a row is the first row with the same key. `setdefault` records that row, and returns it.
-    keys = zip(run.signatures, time_holes, labels_parts, strict=True)
+    keys = zip(batch.signatures, time_holes, labels_parts, strict=True)
     samples: dict[object, int] = {}
     sample_of_each = list(map(samples.setdefault, keys, count()))
 
@@ -281,11 +281,11 @@ def _noted_by_signature(run: RecordRun, stream: _Stream) -> list[str]:
     with_remainder: set[int] = set()  # the samples whose clock cannot restore all of the time
     for row in samples.values():
         checkpoint()
-        line_part = _known_line_part(run, row, time_holes[row], labels_parts[row])
+        line_part = _known_line_part(batch, row, time_holes[row], labels_parts[row])
         if line_part:
             only_layout = _joined(",", labels_parts[row] + line_part, None)
             ends[row] = "," + only_layout.removeprefix("{")
-            if run.line_times[row] and notes.has_remainder(time_holes[row]):
+            if batch.line_times[row] and notes.has_remainder(time_holes[row]):
                 with_remainder.add(row)
     noted = [
         fields[:-1] + end if end and fields else ""
@@ -298,18 +298,18 @@ def _noted_by_signature(run: RecordRun, stream: _Stream) -> list[str]:
     return noted
 
 
-def _clocks_of(run: RecordRun) -> tuple[list[Hole | Clock], Sequence[str]]:
+def _clocks_of(batch: DecodedBatch) -> tuple[list[Hole | Clock], Sequence[str]]:
     """For the time in each line: its hole, and the rest of it that must go into the remainder.
 
     The hole is a clock if one can spell that time. Otherwise it is Hole.REMAINDER, and the rest is the whole time.
     """
-    times = run.line_times
+    times = batch.line_times
     if set(map(type, times)) != {str}:  # numbers are needed as the line spells them
         times = [time if type(time) is str else getattr(time, "text", None) or repr(time) for time in times]
     all_holes: list[Hole | Clock] = [Hole.REMAINDER] * len(times)
     all_rests = list(times)
     for rows in rows_by_notation(times):
-        found_clocks, rests = clocks.find_alike(picked(times, rows), picked(run.ns(), rows))
+        found_clocks, rests = clocks.find_alike(picked(times, rows), picked(batch.ns(), rows))
         holes = [clock or Hole.REMAINDER for clock in found_clocks]
         if len(rows) == len(times):
             return holes, rests
@@ -318,34 +318,34 @@ def _clocks_of(run: RecordRun) -> tuple[list[Hole | Clock], Sequence[str]]:
     return all_holes, all_rests
 
 
-def _known_line_part(run: RecordRun, row: int, time_hole: Hole | Clock, labels_part: str) -> str:
-    """`_line_part_of_signature` with a cache, which later runs share."""
-    items = run.signatures[row]
+def _known_line_part(batch: DecodedBatch, row: int, time_hole: Hole | Clock, labels_part: str) -> str:
+    """`_line_part_of_signature` with a cache, which later batches share."""
+    items = batch.signatures[row]
     if not items:
         return ""
-    # The items after those of LineSignature are comparable only within this run, so the key has `signature_of` instead.
+    # The items after those of LineSignature are comparable only within this batch, so the key has `signature_of`.
     signature = LineSignature._make(items[: len(LineSignature._fields)])
-    key = signature, signature_of(run.fields[row]), time_hole, labels_part
+    key = signature, signature_of(batch.fields[row]), time_hole, labels_part
     if (line_part := _line_parts.get(key)) is None:
-        line_part = _line_part_of_signature(run, row, signature, time_hole)
+        line_part = _line_part_of_signature(batch, row, signature, time_hole)
         if len(_line_parts) >= CACHED_SIGNATURES:
             _line_parts.clear()
-        if len(run.pushes[row].line) + len(run.encoded[row]) + len(labels_part) < CACHED_CHARACTERS:
+        if len(batch.pushes[row].line) + len(batch.encoded[row]) + len(labels_part) < CACHED_CHARACTERS:
             _line_parts[key] = line_part
     return line_part
 
 
-def _line_part_of_signature(run: RecordRun, row: int, signature: LineSignature, time_hole: Hole | Clock) -> str:
+def _line_part_of_signature(batch: DecodedBatch, row: int, signature: LineSignature, time_hole: Hole | Clock) -> str:
     """The second half of the layout of all lines with the signature of this one; "" if it depends on their values."""
-    skeleton, values = _split(run.pushes[row].line)
+    skeleton, values = _split(batch.pushes[row].line)
     if not skeleton or skeleton.has_fixed_values:
         return ""
     if JsonType.ARRAY in skeleton.kinds and signature.separator != ",":  # a field has no blanks between the items
         return ""
-    encoded = _with_commas(run.encoded[row])
+    encoded = _with_commas(batch.encoded[row])
     holes: list[Hole | Clock] = []
     for index, (name, value) in enumerate(zip(skeleton.names, values, strict=True)):
-        hole = skeleton.hole(index, value, run.texts[row], encoded)
+        hole = skeleton.hole(index, value, batch.texts[row], encoded)
         expected = (Hole.TEXT,) if name == signature.text_name else (Hole.FIELD, Hole.RENAMED, Hole.ARRAY)
         if name == signature.time_name:
             holes.append(time_hole)

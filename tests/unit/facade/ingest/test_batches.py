@@ -11,10 +11,11 @@ from common.query.loki import notes
 from common.query.text import LAYOUT, fields_of
 from common.topics import FilterSettings
 from facade.client.posts import Acknowledgement
-from facade.ingest import layouts, runs
+from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.filters.topic import Filters
-from facade.ingest.formats import chunks, inference, logfile
-from facade.ingest.maker import MessageMaker
+from facade.ingest.loki import layouts
+from facade.ingest.parsing import batches
+from facade.ingest.protocols import chunks, inference, logfile
 from tests.bench.load import loggers
 from tests.bench.load.records import generated
 from tests.support.json_lines import NOW_S, random_request
@@ -66,8 +67,8 @@ def test_each_route_stores_the_same_by_column_as_one_by_one(system, monkeypatch,
         return response.status_code, response.text.partition("request_id")[0], list(map(content_of, sent))
 
     by_column = list(map(result, seeds))
-    for module in (inference, logfile, runs):
-        monkeypatch.setattr(module, "SHORTEST_RUN", sys.maxsize)
+    for module in (inference, logfile, batches):
+        monkeypatch.setattr(module, "SHORTEST_BATCH", sys.maxsize)
     monkeypatch.setattr(chunks, "_ends_with_json", lambda _: False)
 
     for seed, quick in zip(seeds, by_column, strict=True):
@@ -85,7 +86,7 @@ def test_the_lines_of_common_loggers_are_not_read_one_by_one(system, http, monke
         ("/loki/api/v1/push", "application/json", loggers.loki_json(dated)),
         ("/loki/api/v1/push", "application/x-protobuf", loggers.loki_protobuf(dated)),
     ]
-    monkeypatch.setattr(runs.RunReader, "read", None)
+    monkeypatch.setattr(batches.BatchReader, "read", None)
     monkeypatch.delattr(layouts, "_line_part")
 
     for path, content_type, body in requests:
@@ -99,7 +100,7 @@ def test_messages_that_only_start_like_a_layer_are_not_read_one_by_one(system, h
     sent = sent_messages(system)
     texts = [" steps = 7", "lock:id=7, n=2", "<none>", "paid n=2"] * 10
     values = [[str(NOW_S * 10**9), json.dumps({"msg": text})] for text in texts]
-    monkeypatch.setattr(runs.RunReader, "read", None)
+    monkeypatch.setattr(batches.BatchReader, "read", None)
 
     http.simulate_post("/loki/api/v1/push", json={"streams": [{"stream": {"app": "web"}, "values": values}]})
 

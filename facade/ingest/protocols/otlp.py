@@ -19,11 +19,11 @@ from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.formats.values import AS_WINDOWS_1252, merged
 from facade.coding import JSON, PROTOBUF, type_and_charset
 from facade.ingest import jsontext
-from facade.ingest.fields import FEWEST_ROWS
-from facade.ingest.formats import protobuf
+from facade.ingest.encoding.fields import FEWEST_ROWS
 from facade.ingest.jsontext import LENIENT, Raw
 from facade.ingest.names import object_of
-from facade.ingest.records import Item, LogRecord, Reading, RecordRun, is_blank, json_type, line_of, lines_of
+from facade.ingest.protocols import protobuf
+from facade.ingest.records import DecodedBatch, Item, LogRecord, Reading, is_blank, json_type, line_of, lines_of
 from facade.ingest.turns import checkpoint
 
 DEPTH = 32  # limit on nested values
@@ -126,7 +126,7 @@ def _of_protobuf(request: bytes) -> Iterator[Item]:
 def _of_log_records(records: list[Any], scope: str, resource: dict[str, Any]) -> Iterator[Item]:
     """The records for some decoded protobuf messages of one scope, as `_record` makes them.
 
-    If they are many, all have a text, and no attribute needs a prefix, they are yielded as one RecordRun. That holds
+    If they are many, all have a text, and no attribute needs a prefix, they are yielded as one DecodedBatch. That holds
     them as a list for each attribute, and takes no call for each record.
     """
     built_in_rows = [  # in the order of _BUILT_IN; None is not stored
@@ -155,7 +155,7 @@ def _of_log_records(records: list[Any], scope: str, resource: dict[str, Any]) ->
                 used_rows = zip(*used.values(), strict=True)
                 built_in_dicts = map(dict, map(zip, repeat(used), used_rows))
                 fields = list(map(ior, built_in_dicts, all_attributes))
-            yield RecordRun(lines_of(texts), fields, times, ["time"] * count, keys=[""] * count, shared=resource)
+            yield DecodedBatch(lines_of(texts), fields, times, ["time"] * count, keys=[""] * count, shared=resource)
             return
 
     for record, text, time, row, attributes in zip(records, texts, times, built_in_rows, all_attributes, strict=True):

@@ -9,9 +9,9 @@ from msgspec import Struct, field
 from common.config import Limits
 from common.formats.timestamps import Timestamps
 from common.query.tree import Condition
-from facade.ingest.formats import auto, elastic, loki, native, otlp, tailed
-from facade.ingest.formats.inference import Inference
-from facade.ingest.formats.logfile import LineCounts
+from facade.ingest.protocols import auto, elastic, loki, native, otlp, tailed
+from facade.ingest.protocols.inference import Inference
+from facade.ingest.protocols.logfile import LineCounts
 from facade.ingest.records import NO_FIELDS, Item, MemberNames
 
 T_co = TypeVar("T_co", covariant=True)

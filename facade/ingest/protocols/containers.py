@@ -12,7 +12,7 @@ from typing import Any
 from common import times
 from common.formats.traces import ENTRY_BYTES, are_headers, are_undated_texts
 from facade.ingest.columns import samples_of
-from facade.ingest.formats.streams import StreamJoiner, is_json_line
+from facade.ingest.protocols.streams import StreamJoiner, is_json_line
 from facade.ingest.records import line_of
 
 DOCKER_PIECE = 16_384  # bytes, after which Docker splits a line

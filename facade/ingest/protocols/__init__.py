@@ -6,5 +6,5 @@ come one by one: from `containers`, the `journal`, or a file that a shipper has 
 text and the time of each. `chunks` applies all this to the pieces of growing files that the collector sends.
 
 Parsers are generators, so that a large body takes bounded memory. They do not look inside the text of a record:
-`facade.ingest.lines` does that for all formats alike.
+`facade.ingest.parsing.lines` does that for all formats alike.
 """

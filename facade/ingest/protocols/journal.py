@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from common.formats.traces import ENTRY_BYTES
-from facade.ingest.formats.streams import PAUSE_NS, StreamJoiner
+from facade.ingest.protocols.streams import PAUSE_NS, StreamJoiner
 from facade.ingest.turns import checkpoint
 
 _STREAM = ("_STREAM_ID", "CONTAINER_ID_FULL", "_PID", "PRIORITY")  # the second is that of Docker's driver `journald`

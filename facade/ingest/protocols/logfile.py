@@ -2,7 +2,7 @@
 
 The rows of a CSV file go to `Table`, and the lines of containers to `ContainerLines`. All other lines go to
 `EntryJoiner`, which makes an *entry* of a line and those that continue it, such as a stack trace. Many consecutive
-lines of one format take a faster way to the same result, and become a *run*: records held as a list for each attribute.
+lines of one format take a faster way to the same result, and become a *batch*: records held as columns.
 """
 
 import re
@@ -18,12 +18,12 @@ from common.formats.blocks import is_unfinished
 from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
 from common.query.levels import level_of
 from facade.ingest.columns import rows_where
-from facade.ingest.formats.containers import ContainerLines, cri_line, cri_lines
-from facade.ingest.formats.delimited import Table
-from facade.ingest.formats.inference import Inference, Inferred
 from facade.ingest.jsontext import DecodedLines, json_in
-from facade.ingest.lines import LineReader
-from facade.ingest.records import SHORTEST_RUN, Dated, Item, LogRecord, RecordRun
+from facade.ingest.parsing.lines import LineReader
+from facade.ingest.protocols.containers import ContainerLines, cri_line, cri_lines
+from facade.ingest.protocols.delimited import Table
+from facade.ingest.protocols.inference import Inference, Inferred
+from facade.ingest.records import SHORTEST_BATCH, Dated, DecodedBatch, Item, LogRecord
 from facade.ingest.turns import checkpoint, short_lists
 
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
@@ -53,7 +53,7 @@ class LogFile:
         inference: makes a record of each entry.
         counts: is added to.
         joins_containers: the lines in Docker's and Fluent Bit's JSON are joined like those of a CRI file.
-        gathers: records may come as runs that are not read yet, which the caller reads with `RunReader`.
+        gathers: records may come as batches that are not read yet, which the caller reads with `BatchReader`.
         may_be_table: one of the first lines may be a header.
         entry_bytes: a longer entry is split between lines.
 
@@ -158,7 +158,7 @@ class LogFile:
         for line_format, alike in groupby(formats):
             start = end
             end += len(list(alike))
-            if line_format and end - start >= SHORTEST_RUN:
+            if line_format and end - start >= SHORTEST_BATCH:
                 yield from self._of_texts(lines[next_line:start])
                 read = self._of_json if line_format is _JSON else self._of_container
                 yield from read(lines[start:end])
@@ -171,7 +171,7 @@ class LogFile:
         if _JSON in formats and self._joins_containers:
             for row in rows_where(map(str.startswith, lines, repeat(_WRAPPERS))):
                 formats[row] = _WRAPPED if _is_wrapped(lines[row]) else _JSON
-        if _CRI in formats:  # `in_runs` takes some lines with a prefix for access lines
+        if _CRI in formats:  # `in_batches` takes some lines with a prefix for access lines
             formats = [
                 None if line_format is _CRI and (" std" not in line[20:40] or '] "' in line) else line_format
                 for line_format, line in zip(formats, lines, strict=True)
@@ -204,8 +204,8 @@ class LogFile:
         yield from self._inference.of_values(self._containers.add_all(values))
 
     def _of_texts(self, lines: list[str]) -> Iterator[Item]:
-        for part in self._reader.in_runs(lines) if lines else ():
-            if isinstance(part, RecordRun):
+        for part in self._reader.in_batches(lines) if lines else ():
+            if isinstance(part, DecodedBatch):
                 yield from self._inference.of_entries(self._joiner.flush())
                 yield part
             else:
@@ -222,14 +222,16 @@ class LogFile:
             yield from self._of_values(wrapped)
 
     def _of_entries(self, entries: Iterator[LogEntry]) -> Iterator[Item]:
-        """The records of some entries. Consecutive texts that have a time are a run."""
+        """The records of some entries. Consecutive texts that have a time are a batch."""
         for is_dated, same in groupby(entries, _is_dated_text):
             some = list(same)
-            if is_dated and self._gathers and len(some) >= SHORTEST_RUN:
+            if is_dated and self._gathers and len(some) >= SHORTEST_BATCH:
                 texts, times_ns = map(list, zip(*some, strict=True))
                 count = len(some)
                 fields: list[Any] = [{} for _ in some]
-                yield RecordRun(texts, fields, times_ns, ["time"] * count, [""] * count, dated=[Dated.GUESSED] * count)
+                yield DecodedBatch(
+                    texts, fields, times_ns, ["time"] * count, [""] * count, dated=[Dated.GUESSED] * count
+                )
             else:
                 yield from self._inference.of_entries(some)
 
@@ -269,8 +271,8 @@ class LogFile:
         The time of a record is known only after it was yielded, when the caller's `LineReader` has read its line.
         """
         for record in records:
-            if type(record) is RecordRun and not record.is_read:
-                yield from self._counted_run(record)
+            if type(record) is DecodedBatch and not record.is_read:
+                yield from self._counted_batch(record)
                 continue
             if not isinstance(record, LogRecord):
                 self._text_time = None
@@ -294,25 +296,25 @@ class LogFile:
             else:
                 self._counts.undated += 1
 
-    def _counted_run(self, run: RecordRun) -> Iterator[Item]:
-        """The same as `_counted` for a run, whose times the caller may change while it is yielded."""
-        if run.dated[0] is Dated.GUESSED:  # dated texts
-            shown = run.times[-1]
-            yield run
-            self.latest_time = run.times[-1]
+    def _counted_batch(self, batch: DecodedBatch) -> Iterator[Item]:
+        """The same as `_counted` for a batch, whose times the caller may change while it is yielded."""
+        if batch.dated[0] is Dated.GUESSED:  # dated texts
+            shown = batch.times[-1]
+            yield batch
+            self.latest_time = batch.times[-1]
             self._text_time = shown if shown == self.latest_time else None
             return
         start = 0
-        end = len(run.texts)
+        end = len(batch.texts)
         while self._text_time and start < end:  # the first records may inherit it
             checkpoint()
-            yield from self._counted([run.record(start)])
+            yield from self._counted([batch.record(start)])
             start += 1
         if start < end:
-            run = run.between(start, end)
-            yield run
-            self.latest_time = next(filter(None, reversed(run.times)), self.latest_time)
-            self._counts.undated += sum(map(not_, run.times))
+            batch = batch.between(start, end)
+            yield batch
+            self.latest_time = next(filter(None, reversed(batch.times)), self.latest_time)
+            self._counts.undated += sum(map(not_, batch.times))
 
     def _time_of_record(self, line: str) -> int | None:
         record = next(iter(self._inference.of_entries([LogEntry(line)])), None)

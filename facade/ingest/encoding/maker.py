@@ -1,6 +1,6 @@
 """Turns the records of any format into messages: gives each its id and its key, and encodes its fields.
 
-Records are converted in *runs*: up to a few hundred at a time, held as one list (a column) for each attribute. That
+Records are converted in *batches*: up to a few hundred at a time, held as one list (a column) for each attribute. That
 takes half the time of converting them one by one.
 """
 
@@ -20,22 +20,22 @@ from common.errors import RequestError
 from common.formats.values import merged
 from common.protocol.content import Message
 from common.topics import key_prefix
-from facade.ingest import layouts
-from facade.ingest.fields import FieldEncoder
-from facade.ingest.records import NO_FIELDS, ExactRecord, ExactRun, Item, LogRecord, RecordRun, gathered
+from facade.ingest.encoding.fields import FieldEncoder
+from facade.ingest.loki import layouts
+from facade.ingest.records import NO_FIELDS, DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord, gathered
 from facade.ingest.turns import checkpoint, slices
 
 DAY_MS = 86_400_000
 MARGIN_MS = 60_000  # before the end of retention: a message that old could be removed before it is confirmed
 FUTURE_MS = ids.AHEAD_MS // 2  # how far a record may be ahead, so that nodes whose clocks are a bit behind accept it
-SHARED_CHARACTERS = 131_072  # limit on the copies of shared fields in one run of messages
+SHARED_CHARACTERS = 131_072  # limit on the copies of shared fields in one batch of messages
 
 # The ranges into which the time of a record falls, in ascending order. `ns_of` gives -1 and 0 for the first two.
 _UNREADABLE, _MISSING, _EXPIRED, _VALID, _FUTURE = range(5)
 
 
-class MessageRun(NamedTuple):
-    """Consecutive messages of a batch in one topic, as columns."""
+class EncodedBatch(NamedTuple):
+    """Consecutive messages of an upload in one topic, as columns."""
 
     ids: list[str]
     texts: list[str]
@@ -53,7 +53,7 @@ class MessageRun(NamedTuple):
         return _size(self.texts) + _size(self.fields) + _size(self.keys)
 
 
-class UndatedRun(MessageRun):
+class UndatedBatch(EncodedBatch):
     """Messages that have the time of their arrival, because their own was unreadable or in the future."""
 
 
@@ -130,15 +130,15 @@ class MessageMaker:
             (key,) = _keys([record.key], client, topic)
             return Message(self._new_id(), record.text, layouts.without_layouts([record.fields])[0], key, topic=topic)
         encoder = FieldEncoder(self.limits, record.shared)
-        (run,) = self._of_records(RecordRun.of([record]), encoder, iter(self._new_id, None), client, topic)
-        if isinstance(run, RequestError):
-            raise run
-        return run.messages()[0]
+        (batch,) = self._of_records(DecodedBatch.of([record]), encoder, iter(self._new_id, None), client, topic)
+        if isinstance(batch, RequestError):
+            raise batch
+        return batch.messages()[0]
 
-    def runs(
+    def batches(
         self, items: Iterable[Item], client: str = "", defaults: Mapping[str, Any] = NO_FIELDS, topic: str = ""
-    ) -> Iterator[MessageRun | RequestError | None]:
-        """The messages of a batch in short runs, and between them each item that is not stored.
+    ) -> Iterator[EncodedBatch | RequestError | None]:
+        """The messages of an upload in short batches, and between them each item that is not stored.
 
         Args:
             items: what a format has found.
@@ -150,7 +150,7 @@ class MessageMaker:
         shared = NO_FIELDS
         encoder = FieldEncoder(self.limits, defaults=defaults)
         for group in _groups(items):
-            if isinstance(group, RecordRun):
+            if isinstance(group, DecodedBatch):
                 if group.shared is not shared:
                     shared = group.shared
                     encoder = FieldEncoder(self.limits, shared, defaults)
@@ -159,10 +159,10 @@ class MessageMaker:
                 for start in range(0, len(group.texts), step):
                     yield from self._of_records(group.between(start, start + step), encoder, new_ids, client, topic)
                     checkpoint()
-            elif isinstance(group, ExactRun):
+            elif isinstance(group, ExactBatch):
                 message_ids = [*islice(new_ids, len(group.texts))]
                 keys = _keys(group.keys, client, topic)
-                yield MessageRun(message_ids, group.texts, layouts.without_layouts(group.fields), keys, topic=topic)
+                yield EncodedBatch(message_ids, group.texts, layouts.without_layouts(group.fields), keys, topic=topic)
                 checkpoint()
             else:
                 yield from group  # errors and blank lines
@@ -176,9 +176,9 @@ class MessageMaker:
         return StorableTimes(now_ms, self._retention_days.get(topic, 0.0), days_in_force)
 
     def _of_records(
-        self, records: RecordRun, encoder: FieldEncoder, new_ids: Iterator[str], client: str, topic: str
-    ) -> Iterator[MessageRun | RequestError]:
-        """The messages of a run of records, in order, and an error for each record that is older than retention.
+        self, records: DecodedBatch, encoder: FieldEncoder, new_ids: Iterator[str], client: str, topic: str
+    ) -> Iterator[EncodedBatch | RequestError]:
+        """The messages of a batch of records, in order, and an error for each record that is older than retention.
 
         A record with a valid time gets an id with that time. Any other gets one of `new_ids`, which have the time of
         arrival; if its own time was unreadable or in the future, that is kept as a field.
@@ -198,44 +198,44 @@ class MessageMaker:
         groups = [(lowest_range, times_ns)] if is_uniform else groupby(times_ns, range_of)
         start = 0
         for time_range, group in groups:
-            times_of_run = list(group)
-            count = len(times_of_run)
-            run = records.between(start, start + count)
+            times_of_batch = list(group)
+            count = len(times_of_batch)
+            batch = records.between(start, start + count)
             start += count
             if time_range == _EXPIRED:
                 reason = f"the record is older than the {storable_ns.days:g} days of retention"
                 yield from repeat(RequestError(reason), count)
                 continue
 
-            members = run.fields
-            run_type = MessageRun
+            members = batch.fields
+            batch_type = EncodedBatch
             if time_range in (_UNREADABLE, _FUTURE):
-                given = zip(run.time_fields, run.times, members, strict=True)
+                given = zip(batch.time_fields, batch.times, members, strict=True)
                 members = [with_time(fields, name or "time", time) for name, time, fields in given]
-                run_type = UndatedRun
+                batch_type = UndatedBatch
             if time_range == _VALID:
-                message_ids = self._record_ids[topic].ids_at(times_of_run, now_ms)
+                message_ids = self._record_ids[topic].ids_at(times_of_batch, now_ms)
             else:
                 message_ids = [*islice(new_ids, count)]
-            if run.encoded and members is run.fields:  # an earlier step has encoded these same fields
-                texts, fields = run.texts, run.encoded
+            if batch.encoded and members is batch.fields:  # an earlier step has encoded these same fields
+                texts, fields = batch.texts, batch.encoded
             else:
-                texts, fields = encoder.encode(run.texts, members)
-            if run.pushes:  # records from Loki's API get notes, from which their lines can be restored
-                texts, fields = layouts.with_notes(run, texts, fields, is_dated=time_range == _VALID)
+                texts, fields = encoder.encode(batch.texts, members)
+            if batch.pushes:  # records from Loki's API get notes, from which their lines can be restored
+                texts, fields = layouts.with_notes(batch, texts, fields, is_dated=time_range == _VALID)
             else:
                 fields = layouts.without_layouts(fields)
-            yield run_type(message_ids, texts, fields, _keys(run.keys, client, topic), topic=topic)
+            yield batch_type(message_ids, texts, fields, _keys(batch.keys, client, topic), topic=topic)
 
 
-def _groups(items: Iterable[Item]) -> Iterator[RecordRun | ExactRun | list[Any]]:
-    """The records in runs, and short lists of the other consecutive items that have the same type."""
+def _groups(items: Iterable[Item]) -> Iterator[DecodedBatch | ExactBatch | list[Any]]:
+    """The records in batches, and short lists of the other consecutive items that have the same type."""
     for kind, same_kind in groupby(cast("Iterable[Any]", gathered(items)), type):
-        if kind is RecordRun or kind is ExactRun:
+        if kind is DecodedBatch or kind is ExactBatch:
             yield from same_kind
         elif kind is ExactRecord:
             for exact in slices(same_kind):
-                yield ExactRun(*([*map(attrgetter(name), exact)] for name in ExactRecord.__struct_fields__))
+                yield ExactBatch(*([*map(attrgetter(name), exact)] for name in ExactRecord.__struct_fields__))
         else:
             yield from slices(same_kind)
 

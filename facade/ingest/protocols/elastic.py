@@ -10,8 +10,8 @@ import msgspec
 
 from common.errors import RequestError, TooLargeError
 from facade.ingest import jsontext
-from facade.ingest.formats.inference import Inference
 from facade.ingest.jsontext import LENIENT
+from facade.ingest.protocols.inference import Inference
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, Item, LogRecord
 
 INDEX_BYTES, ID_BYTES = 255, 512  # the limits of Elasticsearch

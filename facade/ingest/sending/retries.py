@@ -22,8 +22,8 @@ from common.formats.wrappers import TIME_NAMES, unwrapped
 from common.protocol.content import MESSAGE_BYTES, Message, text_bytes
 from common.query.text import NOTES, SPELLINGS
 from common.times import SINCE_S
-from facade.ingest.fields import CUT, DROPPED, GAP, NAMES, REST, FieldEncoder
-from facade.ingest.lines import SERILOG_TIME, LineReader
+from facade.ingest.encoding.fields import CUT, DROPPED, GAP, NAMES, REST, FieldEncoder
+from facade.ingest.parsing.lines import SERILOG_TIME, LineReader
 from facade.ingest.records import LogRecord, Reading, line_of
 
 OLD_DEFAULTS = Limits(fields=32, fields_bytes=4_096)

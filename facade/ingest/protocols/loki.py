@@ -15,17 +15,17 @@ from common.errors import RequestError, TooLargeError
 from common.formats.values import AS_WINDOWS_1252, merged
 from facade.ingest import jsontext
 from facade.ingest.columns import rows_where
-from facade.ingest.formats import protobuf
 from facade.ingest.jsontext import LENIENT
 from facade.ingest.names import object_of
+from facade.ingest.protocols import protobuf
 from facade.ingest.records import (
     TOO_MANY_VALUES,
     VALUES,
     Dated,
+    DecodedBatch,
     Item,
     Push,
     Reading,
-    RecordRun,
     is_blank,
     line_of,
     lines_of,
@@ -34,7 +34,7 @@ from facade.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns
 
 EXAMPLE = '{"streams":[{"stream":{"app":"web"},"values":[["1795507200000000000","disk full"]]}]}'
 LABELS_CHARACTERS = 1_048_576  # limit on the labels of one stream
-LONG_STEP_BYTES = 131_072  # limit on the entries of one run while no other request waits
+LONG_STEP_BYTES = 131_072  # limit on the entries of one batch while no other request waits
 WHOLE_BYTES = 1_500_000  # the entries of a shorter stream are decoded in one call, which takes up to 50 MB for a moment
 
 T = TypeVar("T")
@@ -94,7 +94,7 @@ def _of_entries(entries: jsontext.Raw, labels: dict[str, Any]) -> Iterator[Item]
     if pairs := _plain_entries(entries):
         for some in _slices(pairs, entries):
             times, lines = map(list, zip(*some, strict=True))
-            yield _run(times, lines, [{}] * len(lines), labels)
+            yield _batch(times, lines, [{}] * len(lines), labels)
         return
     for values in LENIENT.array_in_lists(entries):
         for is_error, same in groupby(values, lambda value: isinstance(value, RequestError)):
@@ -102,7 +102,7 @@ def _of_entries(entries: jsontext.Raw, labels: dict[str, Any]) -> Iterator[Item]
                 yield from same
             else:
                 times, lines, metadata = map(list, zip(*map(_parts_of_entry, same), strict=True))
-                yield _run(times, lines, metadata, labels)
+                yield _batch(times, lines, metadata, labels)
 
 
 def _plain_entries(entries: jsontext.Raw) -> list[tuple[str, str]]:
@@ -138,13 +138,13 @@ def parse_protobuf(body: bytes) -> Iterator[Item]:
             for some in _slices(entries, piece):
                 times = [time.seconds * 10**9 + time.nanos for time in map(attrgetter("time"), some)]
                 metadata = [_metadata(pairs) if pairs else {} for pairs in map(attrgetter("metadata"), some)]
-                yield _run(times, _texts(list(map(attrgetter("line"), some))), metadata, labels)
+                yield _batch(times, _texts(list(map(attrgetter("line"), some))), metadata, labels)
 
 
 def with_senders_times(items: Iterator[Item]) -> Iterator[Item]:
     """The same records, in which no time inside a line replaces the pushed one."""
     for item in items:
-        if isinstance(item, RecordRun):
+        if isinstance(item, DecodedBatch):
             item.dated = [Dated.LOGGED] * len(item.texts)
         yield item
 
@@ -152,7 +152,7 @@ def with_senders_times(items: Iterator[Item]) -> Iterator[Item]:
 def without_streams(items: Iterator[Item]) -> Iterator[Item]:
     """The same records, which get no notes from which LogQL would restore their lines and labels."""
     for item in items:
-        if isinstance(item, RecordRun):
+        if isinstance(item, DecodedBatch):
             item.pushes = []
         yield item
 
@@ -167,16 +167,16 @@ def _slices(entries: Sequence[T], raw: jsontext.Raw) -> Iterator[Sequence[T]]:
         checkpoint()
 
 
-def _run(times: list[Any], lines: list[str], metadata: list[Any], labels: dict[str, Any]) -> RecordRun:
+def _batch(times: list[Any], lines: list[str], metadata: list[Any], labels: dict[str, Any]) -> DecodedBatch:
     count = len(lines)
-    run = RecordRun([*lines_of(lines)], [*metadata], times, ["timestamp"] * count, [""] * count, labels)
-    run.readings = [Reading.SPLIT] * count
-    run.pushes = list(map(Push, lines, repeat(labels), metadata))
+    batch = DecodedBatch([*lines_of(lines)], [*metadata], times, ["timestamp"] * count, [""] * count, labels)
+    batch.readings = [Reading.SPLIT] * count
+    batch.pushes = list(map(Push, lines, repeat(labels), metadata))
     for row in rows_where(map(not_, map(str.strip, lines))):  # Loki stores a blank line, but our texts are never empty
         has_no_data = is_blank(lines[row], metadata[row], "log")  # the metadata is always a shipper's
-        run.texts[row] = (run.texts[row] or " ") if has_no_data else line_of(metadata[row])
-        run.readings[row] = Reading.VERBATIM
-    return run
+        batch.texts[row] = (batch.texts[row] or " ") if has_no_data else line_of(metadata[row])
+        batch.readings[row] = Reading.VERBATIM
+    return batch
 
 
 def _metadata(pairs: Sequence[Any]) -> dict[str, Any]:

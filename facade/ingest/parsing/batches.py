@@ -1,10 +1,10 @@
 """Parses the texts of many records at once, with the same result as `lines.LineReader` has for each.
 
-A *run* holds a few hundred records as one list (a column) for each attribute, and a *row* is the index of a record.
+A *batch* holds a few hundred records as one list (a column) for each attribute, and a *row* is the index of a record.
 A text may have *layers*, such as a syslog prefix or JSON, and may end with *pairs* (`name=value`). *Labels* are the
-fields that all records of the run share. A *pushed* record came through Loki's API.
+fields that all records of the batch share. A *pushed* record came through Loki's API.
 
-Some questions are answered once for the whole run: whether a text has layers or pairs, which members of its JSON lines
+Some questions are answered once for the batch: whether a text has layers or pairs, which members of its JSON lines
 hold the text and the time, and whether their other members collide with a field or a label. Most records then need no
 Python code of their own. The others, which `SpecialRows` tracks, go to `LineReader`, in one of two ways:
 
@@ -39,9 +39,10 @@ from facade.ingest.columns import (
     texts_in,
     times_in,
 )
-from facade.ingest.fields import FieldEncoder, FlatRecords
+from facade.ingest.encoding.fields import FieldEncoder, FlatRecords
 from facade.ingest.jsontext import DecodedLines, json_in
-from facade.ingest.lines import (
+from facade.ingest.members import leaves_of
+from facade.ingest.parsing.lines import (
     ANY_TIME,
     LEVEL_HINTS,
     SAME_TIME_NS,
@@ -50,22 +51,31 @@ from facade.ingest.lines import (
     are_roundings,
     may_have_level,
 )
-from facade.ingest.members import leaves_of
-from facade.ingest.pairs import has_special_meaning
-from facade.ingest.record_times import ns_of_each
-from facade.ingest.records import NO_FIELDS, SHORTEST_RUN, Dated, Item, LogRecord, Reading, RecordRun, line_of, lines_of
-from facade.ingest.special_rows import SpecialRows
+from facade.ingest.parsing.pairs import has_special_meaning
+from facade.ingest.parsing.record_times import ns_of_each
+from facade.ingest.parsing.special_rows import SpecialRows
+from facade.ingest.records import (
+    NO_FIELDS,
+    SHORTEST_BATCH,
+    Dated,
+    DecodedBatch,
+    Item,
+    LogRecord,
+    Reading,
+    line_of,
+    lines_of,
+)
 from facade.ingest.turns import checkpoint
 
-COPIED_CHARACTERS = 1_048_576  # limit on the copies of shared fields; `maker` encodes a larger run in steps
+COPIED_CHARACTERS = 1_048_576  # limit on the copies of shared fields; `maker` encodes a larger batch in steps
 
 _NAMES_TO_COMPLETE = (*LEVEL_HINTS, *HIDDEN, JOB, "threefold")  # the members of an object `threefold` may be hidden
 
 ReplacedTime = tuple[str, object]  # the time that a shipper has given a record, with the name of its field
 
 
-class RunReader(LineReader):
-    """Reads runs as well as single records. `maker` must get the same limits and defaults."""
+class BatchReader(LineReader):
+    """Reads batches as well as single records. `maker` must get the same limits and defaults."""
 
     def __init__(
         self,
@@ -77,7 +87,7 @@ class RunReader(LineReader):
         super().__init__(timestamps, storable_ns, limits.fields, defaults)
         self._limits = limits
         self._defaults = defaults
-        self._shared = NO_FIELDS  # the shared fields of the previous run
+        self._shared = NO_FIELDS  # the shared fields of the previous batch
         self._encoder: FieldEncoder | None = None  # the encoder for those fields
 
     def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
@@ -85,56 +95,56 @@ class RunReader(LineReader):
         for item in items:
             if type(item) is LogRecord:
                 self.read(item)
-            elif type(item) is RecordRun and not item.is_read:
-                self.read_run(item)
+            elif type(item) is DecodedBatch and not item.is_read:
+                self.read_batch(item)
             yield item
 
-    def read_run(self, run: RecordRun) -> RecordRun:
-        """Give the records of a run the fields, the levels and the times in their texts. Returns the same run."""
+    def read_batch(self, batch: DecodedBatch) -> DecodedBatch:
+        """Give the records of a batch the fields, the levels and the times in their texts. Returns the same batch."""
         checkpoint()
-        texts_to_parse = run.texts
-        if Reading.VERBATIM in run.readings:
-            with_readings = zip(run.texts, run.readings, strict=True)
+        texts_to_parse = batch.texts
+        if Reading.VERBATIM in batch.readings:
+            with_readings = zip(batch.texts, batch.readings, strict=True)
             texts_to_parse = ["" if reading is Reading.VERBATIM else text for text, reading in with_readings]
-        if len(texts_to_parse) < SHORTEST_RUN:
-            self._read_singly(run, dict(enumerate(run.records())))
+        if len(texts_to_parse) < SHORTEST_BATCH:
+            self._read_singly(batch, dict(enumerate(batch.records())))
         else:
             are_json = list(map(str.startswith, texts_to_parse, repeat('{"')))
             if any(are_json):
-                self._read_json(run, texts_to_parse, are_json)
+                self._read_json(batch, texts_to_parse, are_json)
             else:
-                self._read_texts(run, texts_to_parse)
-        run.is_read = True
-        return run
+                self._read_texts(batch, texts_to_parse)
+        batch.is_read = True
+        return batch
 
-    def _read_singly(self, run: RecordRun, records: dict[int, LogRecord]) -> None:
+    def _read_singly(self, batch: DecodedBatch, records: dict[int, LogRecord]) -> None:
         for row in sorted(records):  # in order, because a line may teach the name of a host
             checkpoint()
-            run.put(row, self.read(records[row]))
+            batch.put(row, self.read(records[row]))
 
-    def _read_texts(self, run: RecordRun, texts_to_parse: list[str]) -> None:
-        """Read a run without lines of JSON."""
+    def _read_texts(self, batch: DecodedBatch, texts_to_parse: list[str]) -> None:
+        """Read a batch without lines of JSON."""
         special = SpecialRows(texts_to_parse)
-        special.keep_originals(run, special.layered)
-        names = set[str]().union(*run.fields)
-        unfinished = _unfinished_rows(run, run.texts, names, special)
+        special.keep_originals(batch, special.layered)
+        names = set[str]().union(*batch.fields)
+        unfinished = _unfinished_rows(batch, batch.texts, names, special)
         for row in unfinished - special.originals.keys():
             checkpoint()
-            record = run.record(row)
+            record = batch.record(row)
             self.complete(record, record.text, {}, has_job_of_line=record.has_job_of_line)
-            run.put(row, record)
+            batch.put(row, record)
         special.encoded_apart |= unfinished
-        self._finish(run, self._flattened(run, special.encoded_apart), names, special)
+        self._finish(batch, self._flattened(batch, special.encoded_apart), names, special)
 
-    def _read_json(self, run: RecordRun, texts_to_parse: list[str], are_json: list[bool]) -> None:
-        """Read a run in which some texts are JSON objects. Any other text counts as an empty object."""
+    def _read_json(self, batch: DecodedBatch, texts_to_parse: list[str], are_json: list[bool]) -> None:
+        """Read a batch in which some texts are JSON objects. Any other text counts as an empty object."""
         lines = DecodedLines(texts_to_parse, are_json)
         checkpoint()
         objects = lines.objects
 
         # Find the member with the text and the one with the time, and the records that must be read singly.
-        singles = {*lines.invalid, *_rows_without_own_time(run)}
-        names_by_line = list(map(tuple, objects)) if run.pushes else []  # only pushed lines need signatures
+        singles = {*lines.invalid, *_rows_without_own_time(batch)}
+        names_by_line = list(map(tuple, objects)) if batch.pushes else []  # only pushed lines need signatures
         names = set[str]().union(*objects)
         if not names.isdisjoint(HOISTED_NAMES):
             names = set[str]().union(*map(hoisted, objects))
@@ -144,31 +154,31 @@ class RunReader(LineReader):
         singles.update(texts.undecided, times.undecided)
         if not names.isdisjoint(BUSINESS_TIME_NAMES):
             singles.update(rows_where(map(BUSINESS_TIME_NAMES.__contains__, times.names)))
-        messages, texts_to_parse = _inner_texts(run, texts, texts_to_parse, are_json)
+        messages, texts_to_parse = _inner_texts(batch, texts, texts_to_parse, are_json)
         special = SpecialRows(texts_to_parse)
         # The text inside JSON is always searched for layers, so there a suspicion is enough.
         singles.update(special.layered, filter(are_json.__getitem__, special.maybe_layered))
-        special.keep_originals(run, singles)
+        special.keep_originals(batch, singles)
         times.clear(singles)
 
         # Change the columns for all records. `_finish` overwrites the singles with what their originals give.
-        run.texts = _stored_texts(run, texts, messages, are_json)
+        batch.texts = _stored_texts(batch, texts, messages, are_json)
         texts.remove_from(objects)
-        replaced_times = self._take_times(run, objects, times)
-        outer_fields = run.fields
-        names, unfinished = self._merge(run, objects, replaced_times)
-        unfinished |= _unfinished_rows(run, messages, names, special)
+        replaced_times = self._take_times(batch, objects, times)
+        outer_fields = batch.fields
+        names, unfinished = self._merge(batch, objects, replaced_times)
+        unfinished |= _unfinished_rows(batch, messages, names, special)
         special.encoded_apart |= unfinished
         special.encoded_apart |= special.logfmt & replaced_times.keys()  # that time must follow the fields of logfmt
-        flat = self._flattened(run, special.encoded_apart)
-        if not flat or _may_depend_on_flattening(run, flat.names):  # the merge by column cannot be trusted
+        flat = self._flattened(batch, special.encoded_apart)
+        if not flat or _may_depend_on_flattening(batch, flat.names):  # the merge by column cannot be trusted
             flat = None
             unfinished = set(range(len(objects)))
 
         # Merge the unfinished records again, one by one, from the fields that they had before.
         for row in unfinished - special.originals.keys():
             checkpoint()
-            record = run.record(row)
+            record = batch.record(row)
             record.fields = outer_fields[row]
             if are_json[row]:
                 self._add(record, objects[row])
@@ -176,14 +186,14 @@ class RunReader(LineReader):
                 self._add_replaced_times(record, [replaced_times[row]])
             has_job_of_line = record.has_job_of_line or JOB not in outer_fields[row]
             self.complete(record, messages[row], {}, has_job_of_line=has_job_of_line)
-            run.put(row, record)
+            batch.put(row, record)
 
         if flat and names_by_line:  # Pushed lines get *signatures*, so that `layouts` need not examine each of them.
-            field_signatures = flat.signatures or [map(signature_of, _fields_to_encode(run, special.encoded_apart))]
-            _note_signatures(run, lines, [names_by_line, *field_signatures], texts, times)
-        self._finish(run, flat, names, special)
+            field_signatures = flat.signatures or [map(signature_of, _fields_to_encode(batch, special.encoded_apart))]
+            _note_signatures(batch, lines, [names_by_line, *field_signatures], texts, times)
+        self._finish(batch, flat, names, special)
 
-    def _take_times(self, run: RecordRun, objects: list[Members], times: MemberColumn) -> dict[int, ReplacedTime]:
+    def _take_times(self, batch: DecodedBatch, objects: list[Members], times: MemberColumn) -> dict[int, ReplacedTime]:
         """Give the records the times in their JSON objects, where those are the better ones.
 
         A time is removed from its object if the record takes it, or has almost the same one. Any other time stays a
@@ -198,12 +208,12 @@ class RunReader(LineReader):
         # `written`, `inner_ns`, `delays_ns` and `may_take` have an item for each of `rows`, not for each record.
         written = picked(times.values, rows)
         inner_ns = ns_of_each(written)
-        outer_ns = run.ns()  # the run's own cache, which must change together with `run.times`
+        outer_ns = batch.ns()  # the batch's own cache, which must change together with `batch.times`
         delays_ns = list(map(sub, picked(outer_ns, rows), inner_ns))
         differing: Iterable[int] = range(len(rows))
-        if run.pushes:  # a pushed time is more precise than one that only rounds it
+        if batch.pushes:  # a pushed time is more precise than one that only rounds it
             differing = rows_where(map(not_, are_roundings(inner_ns, delays_ns)))
-        may_take = self._may_take(written, inner_ns, picked(run.dated, rows))
+        may_take = self._may_take(written, inner_ns, picked(batch.dated, rows))
         replaced = {}
         staying = []
         for index in differing:
@@ -211,9 +221,9 @@ class RunReader(LineReader):
             is_close = -SAME_TIME_NS < delays_ns[index] < SAME_TIME_NS
             if may_take[index]:
                 if not is_close:
-                    replaced[row] = (run.time_fields[row] or "time", run.times[row])
-                run.times[row] = outer_ns[row] = inner_ns[index]
-                run.time_fields[row] = times.names[row]
+                    replaced[row] = (batch.time_fields[row] or "time", batch.times[row])
+                batch.times[row] = outer_ns[row] = inner_ns[index]
+                batch.time_fields[row] = times.names[row]
             elif not is_close:
                 staying.append(row)
         times.clear(staying)
@@ -243,7 +253,7 @@ class RunReader(LineReader):
         return list(map(and_, are_shipped, are_valid))
 
     def _merge(
-        self, run: RecordRun, objects: list[Members], replaced_times: dict[int, ReplacedTime]
+        self, batch: DecodedBatch, objects: list[Members], replaced_times: dict[int, ReplacedTime]
     ) -> tuple[set[str], set[int]]:
         """Add to the fields of each record the members of its JSON object, and the time that was replaced.
 
@@ -251,8 +261,8 @@ class RunReader(LineReader):
             The names of all fields, and the rows with a conflict. The fields of those rows are not final: the caller
             must merge them again with `LineReader._add`.
         """
-        outer = cast("list[Members]", run.fields)
-        labels = run.shared
+        outer = cast("list[Members]", batch.fields)
+        labels = batch.shared
         outer_names = set[str]().union(*outer)
         inner_names = set[str]().union(*objects)
         names = outer_names | inner_names
@@ -278,80 +288,80 @@ class RunReader(LineReader):
                 conflicts.add(row)
             else:
                 fields[row][name] = time
-        run.fields = [*fields]
+        batch.fields = [*fields]
         return names, conflicts
 
-    def _encoder_of(self, run: RecordRun) -> FieldEncoder:
-        if run.shared is not self._shared or not self._encoder:
-            self._shared, self._encoder = run.shared, FieldEncoder(self._limits, run.shared, self._defaults)
+    def _encoder_of(self, batch: DecodedBatch) -> FieldEncoder:
+        if batch.shared is not self._shared or not self._encoder:
+            self._shared, self._encoder = batch.shared, FieldEncoder(self._limits, batch.shared, self._defaults)
         return self._encoder
 
-    def _flattened(self, run: RecordRun, encoded_apart: set[int]) -> FlatRecords | None:
+    def _flattened(self, batch: DecodedBatch, encoded_apart: set[int]) -> FlatRecords | None:
         """The flattened result of `_fields_to_encode`; None if a record needs repair."""
         checkpoint()
         with suppress(ValueError):
-            return self._encoder_of(run).flattened(_fields_to_encode(run, encoded_apart))
+            return self._encoder_of(batch).flattened(_fields_to_encode(batch, encoded_apart))
         return None
 
-    def _finish(self, run: RecordRun, flat: FlatRecords | None, names: set[str], special: SpecialRows) -> None:
-        """Add the pairs, read the remaining records singly, and encode all fields into `run.encoded`.
+    def _finish(self, batch: DecodedBatch, flat: FlatRecords | None, names: set[str], special: SpecialRows) -> None:
+        """Add the pairs, read the remaining records singly, and encode all fields into `batch.encoded`.
 
         If a record needs repair, nothing is encoded here, and `maker` does that later.
 
         Args:
-            run: the records.
+            batch: the records.
             flat: the result of `_flattened`.
             names: the names of all fields before they were flattened.
             special: the rows that need more than the work on columns.
         """
         plain_pairs: dict[int, Members] = {}
         if flat and special.pairs:
-            candidates = self._plain_pairs(run, flat, names, special.pairs)
+            candidates = self._plain_pairs(batch, flat, names, special.pairs)
             plain_pairs = {row: pairs for row, pairs in candidates.items() if row not in special.encoded_apart}
         for row, pairs in plain_pairs.items():
-            run.fields[row] = {**run.fields[row], **pairs}
+            batch.fields[row] = {**batch.fields[row], **pairs}
         singles = {row: record for row, record in special.originals.items() if row not in plain_pairs}
-        self._read_singly(run, singles)
+        self._read_singly(batch, singles)
 
-        encoder = self._encoder_of(run)
-        if not flat or len(encoder.shared_json) * len(run.texts) > COPIED_CHARACTERS:
+        encoder = self._encoder_of(batch)
+        if not flat or len(encoder.shared_json) * len(batch.texts) > COPIED_CHARACTERS:
             return
         # In these rows, `flat` has a stand-in or outdated fields. So they are encoded again.
         apart = sorted(special.encoded_apart.union(singles))
         with suppress(ValueError):  # a record needs repair
-            encoded = encoder.encode_flat(run.texts, flat, plain_pairs)
+            encoded = encoder.encode_flat(batch.texts, flat, plain_pairs)
             if apart:
-                flat_apart = encoder.flattened(picked(run.fields, apart), are_alike=False)
+                flat_apart = encoder.flattened(picked(batch.fields, apart), are_alike=False)
                 encoded_apart = encoder.encode_flat([""], flat_apart)  # the size of all texts was checked above
                 list(map(encoded.__setitem__, apart, encoded_apart))  # assigns each row without a loop in Python
-            run.encoded = encoded
-        if run.signatures:
+            batch.encoded = encoded
+        if batch.signatures:
             for row in apart:
-                run.signatures[row] = None
+                batch.signatures[row] = None
 
     def _plain_pairs(
-        self, run: RecordRun, flat: FlatRecords, names: set[str], pairs: dict[int, Members]
+        self, batch: DecodedBatch, flat: FlatRecords, names: set[str], pairs: dict[int, Members]
     ) -> dict[int, Members]:
         """Those rows of `pairs` that can simply be appended to the fields of their record.
 
         There must be room for them, and each name must be unused and must not pass for a level, a service or a host.
         """
-        if _may_depend_on_flattening(run, flat.names) or not self._encoder_of(run).is_apart_from(flat):
+        if _may_depend_on_flattening(batch, flat.names) or not self._encoder_of(batch).is_apart_from(flat):
             return {}
-        common_fields = [*leaves_of(run.shared), *leaves_of(self._defaults)]
-        forbidden = {*names, *flat.names, *run.shared, *(name for name, _ in common_fields)}
+        common_fields = [*leaves_of(batch.shared), *leaves_of(self._defaults)]
+        forbidden = {*names, *flat.names, *batch.shared, *(name for name, _ in common_fields)}
         forbidden.update(filterfalse(_is_plain_name, set[str]().union(*pairs.values())))
-        widest = max(flat.width, *map(len, run.fields))
-        room = self._most_fields - widest - len(common_fields) - len(run.shared) - len(HIDDEN)
+        widest = max(flat.width, *map(len, batch.fields))
+        room = self._most_fields - widest - len(common_fields) - len(batch.shared) - len(HIDDEN)
         return {row: added for row, added in pairs.items() if len(added) <= room and forbidden.isdisjoint(added)}
 
 
-def _fields_to_encode(run: RecordRun, encoded_apart: set[int]) -> list[Mapping[str, Any]]:
+def _fields_to_encode(batch: DecodedBatch, encoded_apart: set[int]) -> list[Mapping[str, Any]]:
     """The fields of each record, with those of an ordinary record as a stand-in for the rows that are encoded apart.
 
     Without that, each rare name in those rows would become a column, and so take time in every record.
     """
-    fields = list(run.fields)
+    fields = list(batch.fields)
     stand_in = next((of_row for row, of_row in enumerate(fields) if row not in encoded_apart), {})
     for row in encoded_apart:
         fields[row] = stand_in
@@ -378,15 +388,15 @@ def _contradicts(value: str, label: object) -> bool:
     return type(label) is str and value.rstrip("\r\n") != label.rstrip("\r\n")
 
 
-def _rows_without_own_time(run: RecordRun) -> list[int]:
+def _rows_without_own_time(batch: DecodedBatch) -> list[int]:
     """The rows whose time is missing or only guessed."""
-    if all(run.times) and Dated.GUESSED not in run.dated:
+    if all(batch.times) and Dated.GUESSED not in batch.dated:
         return []
-    return [row for row, time in enumerate(run.times) if not time or run.dated[row] is Dated.GUESSED]
+    return [row for row, time in enumerate(batch.times) if not time or batch.dated[row] is Dated.GUESSED]
 
 
 def _inner_texts(
-    run: RecordRun, texts: MemberColumn, texts_to_parse: list[str], are_json: list[bool]
+    batch: DecodedBatch, texts: MemberColumn, texts_to_parse: list[str], are_json: list[bool]
 ) -> tuple[list[str], list[str]]:
     """The innermost text of each record: the one inside its JSON, or else its whole line.
 
@@ -398,22 +408,22 @@ def _inner_texts(
         inside = lines_of([text or "" for text in texts.values])
         rows = zip(inside, are_json, texts_to_parse, strict=True)
         to_parse = [inner if is_json else whole for inner, is_json, whole in rows]
-        messages = [inner or whole for inner, whole in zip(inside, run.texts, strict=True)]
+        messages = [inner or whole for inner, whole in zip(inside, batch.texts, strict=True)]
     if not DATA_NAMES.isdisjoint(texts.names):  # such a member may hold what a visitor has sent
         to_parse = ["" if name in DATA_NAMES else text for name, text in zip(texts.names, to_parse, strict=True)]
     return messages, to_parse
 
 
-def _stored_texts(run: RecordRun, texts: MemberColumn, messages: list[str], are_json: list[bool]) -> list[str]:
+def _stored_texts(batch: DecodedBatch, texts: MemberColumn, messages: list[str], are_json: list[bool]) -> list[str]:
     """The text that is stored for each record. That is its innermost text, unless its `Reading` says otherwise."""
     stored = list(messages)
-    if Reading.KEEP in run.readings:
-        for row in rows_where(map(is_, run.readings, repeat(Reading.KEEP))):
-            stored[row] = run.texts[row]
+    if Reading.KEEP in batch.readings:
+        for row in rows_where(map(is_, batch.readings, repeat(Reading.KEEP))):
+            stored[row] = batch.texts[row]
     if not all(texts.names):
         for row in rows_where(map(not_, texts.names)):
-            if are_json[row] and run.readings[row] is Reading.DOCKER:  # an object without a text is stored compactly
-                stored[row] = line_of(json_in(run.texts[row]))
+            if are_json[row] and batch.readings[row] is Reading.DOCKER:  # an object without a text is stored compactly
+                stored[row] = line_of(json_in(batch.texts[row]))
     return stored
 
 
@@ -422,26 +432,26 @@ def _is_plain_name(name: str) -> bool:
     return not has_special_meaning(name) and name not in _NAMES_TO_COMPLETE
 
 
-def _unfinished_rows(run: RecordRun, texts: list[str], names: set[str], special: SpecialRows) -> set[int]:
+def _unfinished_rows(batch: DecodedBatch, texts: list[str], names: set[str], special: SpecialRows) -> set[int]:
     """The rows that need `LineReader.complete`, given the innermost texts and the names of all fields.
 
     These are the records that have no time yet, or a field that may give a level or is reserved. Lines of Serilog
     without a level would be among them, but they are so frequent that the simple ones get the level `info` here.
     """
-    fields = cast("list[Members]", run.fields)
+    fields = cast("list[Members]", batch.fields)
     rows = set[int]()
-    if not all(run.times):
-        rows.update(rows_where(map(not_, run.times)))
+    if not all(batch.times):
+        rows.update(rows_where(map(not_, batch.times)))
     for name in names.intersection(_NAMES_TO_COMPLETE):
         rows.update(rows_with(fields, name))
     if "status" in names and str in set(map(type, map(dict.get, fields, repeat("status")))):  # Datadog's level
         rows.update(rows_where(map(may_have_level, fields)))
-    if SERILOG_TIME not in run.time_fields:
+    if SERILOG_TIME not in batch.time_fields:
         return rows
 
     # Serilog leaves out its level `@l` for Information.
-    no_level = [row for row, name in enumerate(run.time_fields) if name == SERILOG_TIME and "@l" not in fields[row]]
-    other_names = (names - {"@l"}) | run.shared.keys()
+    no_level = [row for row, name in enumerate(batch.time_fields) if name == SERILOG_TIME and "@l" not in fields[row]]
+    other_names = (names - {"@l"}) | batch.shared.keys()
     if any(map(may_state, other_names)):  # another field may state the level
         return rows.union(no_level)
     rows.update(no_level[index] for index in levels.texts_that_may_name_level(picked(texts, no_level)))
@@ -451,7 +461,7 @@ def _unfinished_rows(run: RecordRun, texts: list[str], names: set[str], special:
     return rows
 
 
-def _may_depend_on_flattening(run: RecordRun, names: Collection[str]) -> bool:
+def _may_depend_on_flattening(batch: DecodedBatch, names: Collection[str]) -> bool:
     """True if fields with these flat names may come out differently when they are flattened before they are merged.
 
     `LineReader._add` does that whenever it cannot rule out a conflict.
@@ -459,32 +469,36 @@ def _may_depend_on_flattening(run: RecordRun, names: Collection[str]) -> bool:
     dotted = [name for name in names if "." in name]
     if any(name.partition(".")[0] in TIME_NAMES for name in dotted):  # a time that cannot be stored would meet it
         return True
-    if SERILOG_TIME in run.time_fields and any(map(may_state, dotted)):
+    if SERILOG_TIME in batch.time_fields and any(map(may_state, dotted)):
         return True
-    return any(name in dotted for name, _ in leaves_of(run.shared))
+    return any(name in dotted for name, _ in leaves_of(batch.shared))
 
 
 def _note_signatures(
-    run: RecordRun, lines: DecodedLines, members: list[Iterable[Hashable]], texts: MemberColumn, times: MemberColumn
+    batch: DecodedBatch,
+    lines: DecodedLines,
+    members: list[Iterable[Hashable]],
+    texts: MemberColumn,
+    times: MemberColumn,
 ) -> None:
-    """Set `run.signatures`, from which `layouts` learns which pushed lines differ only in their values.
+    """Set `batch.signatures`, from which `layouts` learns which pushed lines differ only in their values.
 
     `members` has further columns for the signatures: the names in each line, then what stands for its fields.
     """
-    sent = [push.line for push in run.pushes]
+    sent = [push.line for push in batch.pushes]
     ends = repeat("") if sent == lines.texts else map(str.removeprefix, sent, lines.texts)
     separators = lines.separators()
     time_types = map(type, times.values)
     # The order of these columns is that of LineSignature.
-    run.signatures = list(zip(texts.names, times.names, separators, ends, time_types, *members, strict=False))
-    run.line_times = times.values
+    batch.signatures = list(zip(texts.names, times.names, separators, ends, time_types, *members, strict=False))
+    batch.line_times = times.values
 
     # A line gets no signature if it cannot be rebuilt from its stored values.
     if not all(separators):
         for row in rows_where(map(not_, separators)):
-            run.signatures[row] = None
+            batch.signatures[row] = None
     given = list(filter(None, texts.values))
     if lines_of(given) is not given:  # some texts have a line break, and may have lost it at their end
         for row in compress(range(len(sent)), texts.values):
-            if texts.values[row] != run.texts[row]:
-                run.signatures[row] = None
+            if texts.values[row] != batch.texts[row]:
+                batch.signatures[row] = None

@@ -1,0 +1,1 @@
+"""Turns parsed records into messages: their fields as JSON, their parts, ids and keys. Start with `maker`."""
