@@ -96,6 +96,7 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
     eventually(lambda: (found := status_of(address)) and found["one_copy"])
     assert "hello" == json.loads(site.run("export").stdout)["msg"]
     assert "backed up 1 messages" in site.run("backup", str(tmp_path / "backup")).stdout
+    eventually(lambda: "seconds ago" in site.run("status").stderr)
     eventually(lambda: run_program("scripts.launcher.ping", "--config", str(site.config)).returncode == 0)
     for arguments, reason in (
         (("serve", "--host", site.address(2)), "another `threefold serve` uses"),

@@ -110,13 +110,11 @@ def gaps_in(database: Path, reasons: Mapping[str, str]) -> list[Gap]:
 
 def has_erased_text(database: Path) -> bool:
     """True if a block or a local file may still have the bytes of an erased message."""
-    conditions = {"unresolved": "is_erased", "segments": f"urgent AND name NOT GLOB '{catalog.HISTORY}/*'"}
     with connected(database) as connection:
-        return any(
-            connection.execute(f"SELECT 1 FROM {table} WHERE {condition}").fetchone()  # noqa: S608 (constants)
-            for table, condition in conditions.items()
-            if schema.columns(connection, table)
-        )
+        if catalog.has_urgent_on_disk(connection):
+            return True
+        query = "SELECT 1 FROM unresolved WHERE is_erased"
+        return bool(schema.columns(connection, "unresolved") and connection.execute(query).fetchone())
 
 
 def local_name(name: str) -> str:

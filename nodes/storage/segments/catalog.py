@@ -481,6 +481,12 @@ def extent_of(connection: sqlite3.Connection, name: str) -> tuple[int, str, str]
     return next(connection.execute("SELECT messages, first_id, last_id FROM segments WHERE name = ?", (name,)), None)
 
 
+def has_urgent_on_disk(connection: sqlite3.Connection) -> bool:
+    """True if a block or a local file may have an erased row."""
+    query = f"SELECT 1 FROM segments WHERE urgent AND name NOT GLOB '{HISTORY}/*'"  # noqa: S608 (a constant)
+    return bool(schema.columns(connection, "segments") and connection.execute(query).fetchone())
+
+
 def archived_messages(connection: sqlite3.Connection) -> int:
     query = f"SELECT total(messages) FROM segments WHERE name GLOB '{HISTORY}/*'"  # noqa: S608 (a constant)
     return int(connection.execute(query).fetchone()[0]) if schema.columns(connection, "segments") else 0
