@@ -8,7 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families as text_fami
 
 from common import ids
 from common.errors import KeyConflictError
-from common.protocol.admin import Health
+from common.protocol.admin import Health, TopicReport
 from common.protocol.content import Message
 from facade.status.metrics import FacadeMetrics
 from tests.support.facade import NODES, OTHER_REGISTRY, REGISTRY, MemorySystem
@@ -128,3 +128,13 @@ def test_a_request_is_in_flight_until_it_ends_and_counts_for_the_rate_only_if_it
     metrics.request_ended("GET", "/livez", 200, 0.25, in_history=False)
     assert metric_values(metrics.text().decode())["threefold_http_requests_in_flight"] == 1
     system.collector.request_rate.record.assert_called_once_with(0.5)
+
+
+def test_the_age_of_the_last_backup_is_a_metric_once_there_is_one():
+    for backup_ms in (0, 1):
+        cluster = MemoryCluster()
+        cluster.reports[NODES[0]] = replica_report(backup_ms=backup_ms, topics=(TopicReport(topic=""),))
+        age_s = cluster.collector.status().log.backup_age_s
+        values = metric_values(FacadeMetrics(cluster.collector).text().decode())
+        assert bool(backup_ms) == (age_s is not None)
+        assert age_s == values.get("threefold_backup_age_seconds")
