@@ -73,7 +73,7 @@ TASKS = {
     "Analyse messages": ("count", "query", "fields", "patterns", "compare", "alerts", "mcp"),
     "Run and watch a cluster": ("serve", "status", "top", "config", "cluster"),
     "Control access": ("tokens", "keys"),
-    "Back up, move and erase messages": ("backup", "restore", "export", "import", "erase"),
+    "Back up, move and erase messages": ("backup", "restore", "repair", "export", "import", "erase"),
     "Try it out": ("demo", "bench"),
     "Get help": ("help", "completion"),
 }
@@ -109,7 +109,7 @@ CLIENT_COMMANDS = (
 )
 WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
 # The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
-ON_SERVED_HOST = ("backup", "cluster", "export", "import", "restore")
+ON_SERVED_HOST = ("backup", "cluster", "export", "import", "repair", "restore")
 FIND_HOST = ("config", "tokens")  # their subcommands find that host themselves; see `selection.data_option`
 LOCAL = f"{NAME}.local"  # in the context's `meta` if no URL was given: the value of `--data`
 # The causes which show that the expected server does not run, and the words of the client's error that precede advice.
@@ -241,6 +241,7 @@ def _with_connection_options(command: click.Command) -> click.Command:
         LazyCommand("export", "scripts.export", "Write every message to stdout."),
         LazyCommand("import", "scripts.import", "Store an export."),
         LazyCommand("keys", "scripts.keys", "Create and manage the keys of processes."),
+        LazyCommand("repair", "scripts.repair", "Repair damaged files at a stopped node."),
         LazyCommand("restore", "scripts.restore", "Restore a backup at a stopped node."),
         LazyCommand("serve", "scripts.serve", "Run this host of a cluster in the foreground."),
         LazyCommand("tokens", "scripts.tokens", "Add, list and remove the tokens of clients."),

@@ -8,6 +8,7 @@ import itertools
 import json
 import os
 import re
+import shlex
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -29,6 +30,7 @@ from common.errors import FatalError, InvalidMessageError, RequestError, Service
 from common.files import arriving_lines, why_no_text
 from common.formats import values
 from common.protocol.content import FIELDS_BYTES, Message, MessageId, Text, canonical, content_bytes
+from common.protocol.messages import Page
 from common.query.text import SPELLINGS, fields_of
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
@@ -57,14 +59,28 @@ Report = Callable[[int], object]  # gets the number of messages that are done
 @click.option("--topic", "names", multiple=True, metavar="NAME", help="Only this topic; repeat it, or use commas.")
 @config_option
 def main(path: Path, names: tuple[str, ...] = ()) -> None:
-    """Write every message to stdout as NDJSON (id, time, msg, fields, topic), in id order."""
+    """Write every message to stdout as NDJSON (id, time, msg, fields, topic), in id order.
+
+    If a segment is damaged, it writes all other messages, says which are missing, and exits with 1.
+    """
     settings, topics = config.load(path, os.environ), _stored_names(names)
     visible = sys.stderr.isatty() and not sys.stdout.isatty()  # else the messages move on the same screen
     with connected(settings, path.parent) as client, output.copy_progress(None, visible=visible) as progress:
         for topic in topics:  # an undeclared one may still have messages
             if topic not in settings.all_topics and not _has_messages(client, topic):
                 raise click.UsageError(f"{_undeclared(topic, settings.all_topics)}, and no message has that topic")
-        count = export_lines(client.within(topics or None), sys.stdout.write, progress.count)
+        hosts = RosterFile.of(settings, path.parent)
+        nodes = hosts.roster.nodes if hosts else settings.service_ips.logging_service
+        pages = _PagesBesideDamage(client.within(topics or None), has_peers=len(nodes) > 1)
+        count = export_lines(pages, sys.stdout.write, progress.count)
+    for sentence in pages.skipped:
+        click.echo(f"not exported: up to {sentence}", err=True)
+    if pages.skipped:
+        data = shlex.quote(str((path.parent / settings.storage.directory).resolve()))
+        raise FatalError(
+            f"exported {count} messages, but not those of damaged segments: "
+            f"stop the host, and run `threefold repair --data {data}`"
+        )
     click.echo(f"exported {count} messages", err=True)
 
 
@@ -115,7 +131,33 @@ def connected(settings: config.Config, folder: Path) -> Iterator[Client]:
         scheduler.close()
 
 
-def export_lines(client: Client, write: Callable[[str], object], report: Report = lambda _count: None) -> int:
+class _PagesBesideDamage:
+    """Reads pages like a client, but goes on beside damaged segments. The keys of `skipped` describe those."""
+
+    def __init__(self, client: Client, *, has_peers: bool) -> None:
+        # A plain read tries all nodes until one has the page whole. For a single node it is only the fallback, in case
+        # that node is of an earlier release.
+        self._ways: list[Callable[[str], Page]] = [client.page, client.intact_page]
+        if not has_peers:
+            self._ways.reverse()
+        self.skipped: dict[str, None] = {}
+
+    def page(self, after: str) -> Page:
+        try:
+            page = self._ways[0](after)
+        except (ServiceError, RequestError) as error:
+            self._ways.reverse()
+            try:
+                page = self._ways[0](after)
+            except RequestError:
+                raise error from None
+        self.skipped |= dict.fromkeys(page.skipped)
+        return page
+
+
+def export_lines(
+    client: Client | _PagesBesideDamage, write: Callable[[str], object], report: Report = lambda _count: None
+) -> int:
     """Write the messages of the client's topics in id order, page by page; returns their number.
 
     Raises:

@@ -3,6 +3,7 @@
 import ipaddress
 import os
 import re
+import shlex
 import signal
 import socket
 import sqlite3
@@ -387,7 +388,9 @@ def _prepare_merge(journal: Path) -> None:
             )
         backup.make_cluster_id_provisional(journal)
     except StoreError as error:
-        raise FatalError(f"{journal} is damaged: {error}; keep it, and join with another folder as --data") from error
+        raise FatalError(
+            f"{journal} is damaged: {error}; run `threefold repair --data {shlex.quote(str(journal.parent))}`"
+        ) from error
     except (OSError, sqlite3.Error) as error:
         raise FatalError(f"cannot write to {journal}: {error}; keep it, free some space, and try again") from error
 

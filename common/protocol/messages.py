@@ -270,13 +270,15 @@ class Read(BaseScan, frozen=True, kw_only=True):
     Attributes:
         limit: the largest number of messages.
         newest_first: descending order, starting at `before`.
+        skips_damage: leave out damaged segments instead of failing; only in ascending order, and without a search.
     """
 
-    ADDED = ("ticket", "scanners", "brief", "topics")
+    ADDED = ("ticket", "scanners", "brief", "topics", "skips_damage")
 
     after: Cursor
     limit: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
     newest_first: bool = False
+    skips_damage: bool = False
 
     @property
     def needs_scan(self) -> bool:
@@ -531,13 +533,19 @@ class BaseScanReply(WireReply, frozen=True, kw_only=True):
 
 
 class Page(BaseScanReply, frozen=True, kw_only=True):
-    """Messages in the requested order, and the milliseconds that the node took."""
+    """Messages in the requested order, and the milliseconds that the node took.
 
-    ADDED = ("cuts", "unmatched", "is_readable", "omits_nothing")
+    `skipped` describes each damaged segment that `Read.skips_damage` has left out.
+    """
+
+    ADDED = ("cuts", "unmatched", "is_readable", "omits_nothing", "skipped")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     node: Name
     took_ms: Milliseconds = 0.0
+    skipped: Annotated[
+        tuple[Annotated[str, Meta(max_length=REASON_CHARACTERS)], ...], Meta(max_length=PAGE_MESSAGES)
+    ] = ()
 
     @property
     def results(self) -> int:

@@ -180,6 +180,10 @@ class Client:
         """The first messages after an id, from any logging node; raises UnavailableError."""
         return self.ask(LOGGING, Read(after=after, limit=limit), Page, timing=timing)
 
+    def intact_page(self, after: str) -> Page:
+        """Like `page`, without the damaged segments, which `Page.skipped` names. Nodes up to 0.5.0 refuse it."""
+        return self.ask(LOGGING, Read(after=after, limit=PAGE_MESSAGES, skips_damage=True), Page)
+
     def since(
         self, position: str, limit: int, search: Search, *, each: bool, timing: Timing, first: str = ""
     ) -> Arrived:

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from msgspec import structs
@@ -65,6 +66,11 @@ class ReadHandler:
             page = await self.scan(request)
             self.counts["disk"] += page.results
             return structs.replace(page, took_ms=ms_since(began_s))
+        if request.skips_damage and not request.newest_first:
+            read_intact = partial(self._journal.repairs.read_intact, request)
+            ((entries, following), skipped), vector = await self._barrier.read(request, read_intact)
+            named = tuple(skipped[:PAGE_MESSAGES])
+            return Page(entries=tuple(entries), next=following, node=self._address, vector=vector, skipped=named)
         (entries, following), vector = await self._barrier.read(
             request,
             lambda: self._journal.read(

@@ -30,9 +30,7 @@ def damage_of(journal: SqliteJournal) -> str:
     if not (damaged := sorted(journal.repairs.damaged)):
         return ""
     subject = f"the segment {damaged[0]} " + (f"and {len(damaged) - 1} more are" if damaged[1:] else "is")
-    return (
-        f"{subject} damaged or missing, until another node has sent the records or the file is put back from a backup"
-    )
+    return f"{subject} damaged or missing; {journal.repairs.advice}"
 
 
 class SegmentRepair:

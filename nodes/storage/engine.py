@@ -22,6 +22,7 @@ from common.pacing import Pacer
 from common.protocol.replication import InSyncSet, PackedRecords
 from common.topics import URGENT_TOPICS, Topics
 from nodes.storage.db import checksums, schema, tables
+from nodes.storage.db.advice import repair_advice
 from nodes.storage.db.cache import Change
 from nodes.storage.db.connections import (
     ConnectionPool,
@@ -47,7 +48,7 @@ from nodes.storage.maintenance.damage import integrity
 from nodes.storage.maintenance.damage.repair import Repairs
 from nodes.storage.maintenance.jobs import ChangeSignal
 from nodes.storage.maintenance.migrations import EMBEDDED, left_by_embedded
-from nodes.storage.maintenance.opening import ADVICE, open_tables, remember_damage
+from nodes.storage.maintenance.opening import open_tables, remember_damage
 from nodes.storage.maintenance.seal.sealer import Sealer
 from nodes.storage.segments import catalog
 from nodes.storage.segments.remote import Downloads, Fetched, NotFetchedError, Remote
@@ -188,7 +189,7 @@ class StorageEngine:
         except (OSError, sqlite3.Error, UnusableError) as error:
             advice = ""
             if is_damage(error):
-                advice = f"; {ADVICE}"
+                advice = f"; {repair_advice(self.folder)}"
             elif is_full(error):
                 advice = f"; {DISK_FULL}: free some space"
             raise FatalError(f"cannot use {path} as a journal: {reason_of(error)}{advice}") from error
@@ -593,7 +594,7 @@ class StorageEngine:
         if not self.why:
             self.why = f"{self._path}: {reason_of(error)}"
             if is_damage(error) and self._writer.in_place():
-                self.why += f"; {ADVICE}"
+                self.why += f"; {repair_advice(self.folder)}"
                 self._writer.start(partial(remember_damage, reason=reason_of(error)))
         self.broken.set()
         return StoreError(f"the journal is broken: {self.why}")

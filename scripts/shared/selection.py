@@ -21,7 +21,7 @@ from common.errors import FatalError
 # The commands by what they act on. STARTS apply only to the cluster of `cluster up`, not to a host of `serve`.
 STARTS = ("cluster up", "cluster start", "cluster kill")
 USES_PROCESSES = ("cluster down", "cluster status")
-USES_FILES = ("backup", "restore", "cluster wipe", *USES_PROCESSES)
+USES_FILES = ("backup", "restore", "repair", "cluster wipe", *USES_PROCESSES)
 USES_NODES = ("export", "import", "cluster verify", "cluster compact", "cluster remove")
 ELSEWHERE = "If `threefold serve` was started with --data or --config, add that option to this command"
 
@@ -58,7 +58,11 @@ def select(path: Path, data: Path | None, command: str) -> None:
     directory = config.variable_of("storage", "directory")
     # A folder without the configuration of `threefold serve` is new, restored, or that of `cluster up`.
     is_unserved = data and not os.path.lexists(expanded(data) / CONFIG)
-    if data and is_unserved and (command == "restore" or (command in USES_FILES and _journals(expanded(data)))):
+    if (
+        data
+        and is_unserved
+        and (command in ("restore", "repair") or (command in USES_FILES and _journals(expanded(data))))
+    ):
         if command in USES_PROCESSES and expanded(data).resolve() != _launcher_folder(path):
             raise FatalError(
                 f"nothing runs in {data}: `threefold {command}` acts on the cluster of {_launcher_folder(path)}"
@@ -74,7 +78,7 @@ def select(path: Path, data: Path | None, command: str) -> None:
         os.environ.pop(directory, None)  # `--data` may have overridden it
         os.environ[config.CONFIG_FILE] = str(file)
 
-    if file.name == CONFIG and command != "restore" and not data_folder.is_running(file.parent):
+    if file.name == CONFIG and command not in ("restore", "repair") and not data_folder.is_running(file.parent):
         # The host is stopped. Commands other than these can still use its files, or the other hosts.
         if command in (*STARTS, "cluster down", "export", "import"):
             raise FatalError(_stopped(file.parent))
@@ -218,7 +222,7 @@ def _other_host(hosts: list[Path], command: str, looked_at: Path) -> str:
     option = f"--data {shlex.quote(str(hosts[0]))}"
     text = f"nothing runs in {looked_at}, but `threefold serve` {'runs' if is_running else 'last ran'} in "
     text += f"{' and '.join(map(str, hosts))}: add `{option}` to this command"
-    if not is_running and command not in ("backup", "restore", "cluster wipe"):
+    if not is_running and command not in ("backup", "restore", "repair", "cluster wipe"):
         text += f", after you have started the host with {_start_command(hosts[0])}"
     if command in USES_FILES and _journals(looked_at):
         text += f". For the cluster of `threefold cluster up`, add `--data {shlex.quote(str(looked_at))}`"

@@ -1,4 +1,4 @@
-"""Small file systems that tests can fill; they need root."""
+"""Damaged files, and small file systems that tests can fill; those need root."""
 
 import contextlib
 import shutil
@@ -23,3 +23,9 @@ def fill(disk):
         while file.write(bytes(4_096)):
             pass
     assert 0 == shutil.disk_usage(disk).free
+
+
+def flip_bit(file, offset, bit=0):
+    content = bytearray(file.read_bytes())
+    content[offset] ^= 1 << bit
+    file.write_bytes(content)

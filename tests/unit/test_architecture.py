@@ -35,6 +35,7 @@ STORAGE_INTERFACE = READ_INTERFACE | {
     "nodes.storage.maintenance.backup",
     "nodes.storage.archive",
     "nodes.storage.backups",
+    "nodes.storage.repair",
 }
 JOURNAL_MEMBERS = {
     "state": "name opened changes erased folder memory scan_s shares_machine",
@@ -59,6 +60,7 @@ STORAGE_LAYERS = (
     ("journal",),
     ("archive",),
     ("backups",),
+    ("repair",),
 )
 
 # The formatter starts each statement on a line of its own. Parsing only these lines is much cheaper than whole files.
@@ -189,14 +191,14 @@ def test_storage_has_layers():
 
 
 def test_others_import_only_the_interface_of_storage():
-    """At most eight modules of storage are public; the rest can change without a look at any other package."""
+    """At most nine modules of storage are public; the rest can change without a look at any other package."""
     private = [
         (file, name)
         for file, name in imports()
         if name.startswith("nodes.storage") and not file.startswith(STORAGE) and name not in STORAGE_INTERFACE
     ]
 
-    assert len(STORAGE_INTERFACE) <= 8
+    assert len(STORAGE_INTERFACE) <= 9
     assert [] == private
 
 

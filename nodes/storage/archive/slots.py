@@ -66,6 +66,12 @@ def pending(log: Log) -> list[PendingSlot]:
     ]
 
 
+def followed(connection: sqlite3.Connection) -> dict[int, tuple[str, bytes]]:
+    """The name of the object and `Slot.kept` of each slot that is not pending, by number."""
+    rows = connection.execute("SELECT number, listed, kept FROM slots WHERE pending IS NULL")
+    return {number: (name, kept or b"") for number, name, kept in rows}
+
+
 def in_groups(changes: Iterable[PendingSlot]) -> list[list[PendingSlot]]:
     """Divide pending slots into groups, each of which must be adopted in one transaction; the merges come first.
 

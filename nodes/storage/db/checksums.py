@@ -93,6 +93,11 @@ def maintain(connection: sqlite3.Connection) -> None:
             )
 
 
+def sum_of(rows: Iterable[Iterable[object]]) -> int:
+    """The checksum of a table with these rows."""
+    return sum(itertools.starmap(_checksum, rows))
+
+
 def _check_topic_totals(connection: sqlite3.Connection, condition: str, expected: str) -> None:
     stored = connection.execute(f"SELECT * FROM topic_totals WHERE {condition}", (ROWS,))  # noqa: S608 (constants)
     if {row for row in stored if any(row[2:])} != set(connection.execute(expected)):
@@ -106,7 +111,7 @@ def _stored_name(connection: sqlite3.Connection, table: str) -> str:
 def _sum(connection: sqlite3.Connection, table: str) -> int:
     table = _stored_name(connection, table)
     rows = connection.execute(f"SELECT {_values(connection, table, table)} FROM {table}")  # noqa: S608
-    return sum(itertools.starmap(_checksum, rows))
+    return sum_of(rows)
 
 
 def _values(connection: sqlite3.Connection, table: str, row: str) -> str:

@@ -219,6 +219,16 @@ def check_count(connection: sqlite3.Connection) -> None:
         raise UnusableError("the list of pages of erasures is damaged")
 
 
+def salvage(number: int, values: Sequence[object]) -> list[tuple[int, int, Tombstone]]:
+    """The origin, sequence number and tombstone of each erasure in a row of any table; none unless it is a page."""
+    match values:
+        case [None, int(origin), _, _, bytes(raw_ids), bytes(packed), crc] if crc == _crc([number, *values[1:-1]]):
+            details = _DETAILS.decode(cramjam.zstd.decompress(packed))
+            pairs = enumerate(zip(itertools.accumulate(details.steps), split(raw_ids, ID_BYTES), strict=True))
+            return [(origin, sequence, details.tombstone(place, _text(raw))) for place, (sequence, raw) in pairs]
+    return []
+
+
 def _read(connection: sqlite3.Connection, number: int) -> tuple[bytes, _Details]:
     row = connection.execute("SELECT * FROM erasure_pages WHERE number = ?", (number,)).fetchone()
     if not row or _crc(row[:-1]) != row[-1]:

@@ -12,7 +12,15 @@ from pathlib import Path
 from typing import TypeVar
 
 from common.files import flush_folder
-from nodes.storage.db.connections import ConnectionPool, Database, WriteAheadLog, connect_without_room, exclusive
+from nodes.storage.db import pages
+from nodes.storage.db.connections import (
+    ConnectionPool,
+    Database,
+    UnusableError,
+    WriteAheadLog,
+    connect_without_room,
+    exclusive,
+)
 from nodes.storage.db.folder import Folder
 
 WRITER_CACHE_KB = 8_000  # holds the index pages that a commit of random keys changes, so that each is written once
@@ -27,6 +35,11 @@ T = TypeVar("T")
 def segments_of(path: Path) -> Path:
     """The folder with the segments of a journal."""
     return Path(f"{path.resolve()}.segments")
+
+
+def approval_of(path: Path) -> Path:
+    """The file that exists while `threefold repair` exchanges the files of a journal."""
+    return Path(f"{path.resolve()}.repair", "approved")
 
 
 class Files:
@@ -50,6 +63,13 @@ class Files:
         self.folder = Folder(segments_of(path))
         self._outdated = Path(f"{self.path}.outdated")
         stack.enter_context(exclusive(self.path))
+        if approval_of(path).exists():
+            raise UnusableError("its repair was interrupted")
+        if pages.is_log_damaged(self.path):
+            raise UnusableError("its write-ahead log is damaged")
+        is_empty = not self.path.exists() or not self.path.stat().st_size
+        if is_empty and pages.has_commits(self.path):  # SQLite would delete the log.
+            raise UnusableError("it is missing or empty, but its write-ahead log has messages")
         self.log = stack.enter_context(contextlib.closing(WriteAheadLog(self.path)))
         self._stack = stack
         self.writer = self._connect(read_only=False)

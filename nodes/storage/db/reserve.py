@@ -45,6 +45,24 @@ class Reserve:
         self._lock = threading.Lock()
         self._borrowers = 0
         self._is_short = False
+        self._wanted_bytes = RESERVE_BYTES
+        if path:
+            with contextlib.suppress(OSError):  # A restart must not give up what `fit` has added.
+                self._wanted_bytes = max(RESERVE_BYTES, path.stat().st_size)
+
+    def fit(self, file_bytes: int) -> None:
+        """Grow, if need be, so that a file of this size can be rewritten on a full disk."""
+        needed_bytes = file_bytes + RESERVE_BYTES // 2
+        if needed_bytes > self._wanted_bytes:
+            self._wanted_bytes = needed_bytes
+            self.refill()
+
+    def lacking_bytes(self, file_bytes: int) -> int:
+        """How much a full disk lacks for a new file, even with the reserve; 0 if it fits."""
+        if self._path and self.is_disk_full():
+            with self._lock, contextlib.suppress(OSError):
+                return max(file_bytes - self._path.stat().st_size - shutil.disk_usage(self._path.parent).free, 0)
+        return 0
 
     def is_disk_full(self) -> bool:
         """True if a write or the start found the disk full, and it has had no room for the whole reserve since."""
@@ -57,7 +75,7 @@ class Reserve:
         if self._path and self.is_disk_full():
             with self._lock, contextlib.suppress(OSError):
                 left_bytes = self._path.stat().st_size + shutil.disk_usage(self._path.parent).free
-                return left_bytes < LOW_SHARE * _full_size(self._path)
+                return left_bytes < LOW_SHARE * self._full_size(self._path)
         return False
 
     def cover(self, write: Callable[[], T]) -> T:
@@ -76,7 +94,7 @@ class Reserve:
         with self._lock, contextlib.suppress(OSError):  # there is no reserve yet
             self._borrowers += 1
             if self._path:
-                os.truncate(self._path, min(self._path.stat().st_size, int((1 - share) * _full_size(self._path))))
+                os.truncate(self._path, min(self._path.stat().st_size, int((1 - share) * self._full_size(self._path))))
         try:
             yield
         finally:
@@ -90,15 +108,14 @@ class Reserve:
             if self._borrowers or not self._path or not hasattr(os, "posix_fallocate"):
                 return
             try:
-                _allocate(self._path, _full_size(self._path))
+                _allocate(self._path, self._full_size(self._path))
             except OSError as error:  # any other error, such as a file size limit, says nothing about the disk
                 self._is_short = is_full(error)
             else:
                 self._is_short = False
 
-
-def _full_size(path: Path) -> int:
-    return min(RESERVE_BYTES, int(DISK_SHARE * shutil.disk_usage(path.parent).total))
+    def _full_size(self, path: Path) -> int:
+        return min(self._wanted_bytes, int(DISK_SHARE * shutil.disk_usage(path.parent).total))
 
 
 def _allocate(path: Path, size: int) -> None:

@@ -80,6 +80,7 @@ class Log:
     """
 
     tiers: Collection[Tier] = tuple(Tier)  # in which look-ups search
+    skipped: Collection[str] = ()  # the names of segments that reads in the order of ids leave out
 
     def __init__(self, sql: sqlite3.Connection, segments: Segments, fetched: Fetched | None = None) -> None:
         self.sql = sql
@@ -301,6 +302,8 @@ class Log:
     def overlapping(self, after: str, before: str, *, newest_first: bool = False) -> Iterator[Segment]:
         """The segments that may have messages between two exclusive ids, in the order in which a read reaches them."""
         segments = catalog.overlapping_within(self.sql, self.topic_filter, after, before, newest_first=newest_first)
+        if self.skipped:
+            segments = (segment for segment in segments if segment.name not in self.skipped)
         return itertools.filterfalse(self.pending.has_expired, segments)
 
     def other_remote_runs(self, run: Segment) -> list[Segment]:

@@ -43,7 +43,17 @@ LATE_SEGMENTS = 8  # This many may be copied inside the read transaction, during
 ATTEMPTS = 50  # A copy tries this often to get all listed segments before the node merges or rewrites one of them.
 VERIFIED_BYTES = 500_000_000  # Each update verifies this much of the segments that a backup already has.
 VERIFIED = "verified"  # In a larger backup, this file has the name of the last segment that was verified.
-SUFFIXES = ("", "-wal", "-shm", ".lock", ".outdated", ".draft", ".segments", ".snapshots")  # of a journal's files
+SUFFIXES = (
+    "",
+    "-wal",
+    "-shm",
+    ".lock",
+    ".outdated",
+    ".draft",
+    ".segments",
+    ".snapshots",
+    ".repair",
+)  # of a journal's files
 
 
 class PartialError(StoreError):
@@ -86,8 +96,8 @@ def nodes_of(database: Path) -> set[str]:
 
 def must_be_converted(path: Path) -> bool:
     """True if opening the journal would convert it, so that the version which wrote it could not open it again."""
-    try:
-        with contextlib.closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=rw", uri=True)) as connection:
+    try:  # A connection that may write would discard a damaged write-ahead log.
+        with _connected(path) as connection:
             return schema.format_of(connection)[0] == schema.FORMAT_1
     except sqlite3.Error:  # there is none, or the opening says what is wrong
         return False

@@ -10,6 +10,7 @@ import structlog
 
 from common.errors import FatalError
 from nodes.storage.db import checksums, erasure_pages, schema
+from nodes.storage.db.advice import repair_advice
 from nodes.storage.db.cache import WriterCache, read_cache
 from nodes.storage.db.connections import in_transaction
 from nodes.storage.db.files import Files
@@ -26,11 +27,6 @@ log = structlog.get_logger()
 
 
 INHERITED = "inherited"  # in the table `meta` if an earlier version has written to the journal
-ADVICE = (
-    "copy its folder to a safe place, because no other node has what this node accepted alone. Then "
-    "remove it with `threefold cluster wipe N`, with the number of this node, or on a host of `threefold serve` with "
-    "`threefold cluster wipe --data FOLDER`; the peers, if there are any, fill it again"
-)
 
 
 def open_tables(
@@ -52,10 +48,11 @@ def open_tables(
     Raises:
         FatalError: the tables are damaged or lost, belong to another cluster, or have another format.
     """
-    if not schema.columns(connection, "messages") and any(files.folder.names()):  # a new journal would delete them
+    has_segments = any(files.folder.names()) or any(files.folder.names(f"{catalog.HISTORY}/"))
+    if has_segments and not schema.columns(connection, "messages"):  # a new journal would delete them
         raise FatalError(
             f"{files.path} is missing or empty, but {files.folder.path} has segments, which may be the only copy of "
-            f"their messages: put the file back, or {ADVICE}"
+            f"their messages: put the file back, or {repair_advice(files.path.parent)}"
         )
     name = _identify(connection, files.path, cluster_name, address)
     catalog.complete_states(connection)
@@ -86,7 +83,7 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
     if old_meta.get("cluster", cluster_name) != cluster_name:
         raise FatalError(f"{path} is a journal of cluster {old_meta['cluster']!r}, not {cluster_name!r}")
     if "damage" in old_meta:
-        raise FatalError(f"{path}: {old_meta['damage']}; {ADVICE}")
+        raise FatalError(f"{path}: {old_meta['damage']}; {repair_advice(path.parent)}")
 
     name = old_meta.get("journal") or str(uuid.uuid4())
     has_checksums = checksums.has_checksums(connection)

@@ -6,6 +6,7 @@ and retention treat both alike. Its rows are numbered in id order, as in a segme
 
 import bisect
 import itertools
+import re
 import sqlite3
 import zlib
 from array import array
@@ -18,6 +19,7 @@ import msgspec
 
 from common.protocol.packed import Packed
 from common.protocol.replication import PackedRecords, Record
+from common.topics import STORED_NAME
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.db.schema import INDEX_VERSION
 from nodes.storage.db.tables import insert_many
@@ -163,12 +165,27 @@ def read(connection: sqlite3.Connection, block: Segment) -> tuple[Packed, Header
     query = "SELECT header, packed FROM blocks WHERE name = ?"
     header, data = connection.execute(query, (block.name,)).fetchone() or (None, None)
     if type(header) is bytes and type(data) is bytes and zlib.crc32(data, zlib.crc32(header)) == block.footer_crc:
-        origin, first, sequences, *optional = msgspec.msgpack.decode(header)
-        named = {name: column for name, column in zip(_HEADER_COLUMNS, optional, strict=False) if column}
-        return Packed(data).in_topic(block.topic), Header(origin, first, sequences, named)
+        return Packed(data).in_topic(block.topic), _header_of(header)
     raise UnusableError(
         f"a message with an arrival number from {block.first_arrival} to {block.last_arrival} is damaged"
     )
+
+
+def salvage(name: str, header: bytes, data: bytes) -> list[Stored]:
+    """All messages of a row of the table `blocks`, without the catalog; none if its name has another checksum."""
+    crc = zlib.crc32(data, zlib.crc32(header))
+    parts = re.fullmatch(rf"\{catalog.BLOCK}(\d+)-{crc:08x}(\.{STORED_NAME}\.block)?", name)
+    if not parts:
+        return []
+    origin, columns = _unpacked(Packed(data).in_topic(catalog.topic_of(name)), _header_of(header))
+    records = map(Record, *(columns[column] for column in RECORD_COLUMNS))
+    return [Stored(record, origin, arrival) for arrival, record in enumerate(records, int(parts[1]))]
+
+
+def _header_of(data: bytes) -> Header:
+    origin, first, sequences, *optional = msgspec.msgpack.decode(data)
+    named = {name: column for name, column in zip(_HEADER_COLUMNS, optional, strict=False) if column}
+    return Header(origin, first, sequences, named)
 
 
 def joined_records(connection: sqlite3.Connection, whole: Iterable[Segment]) -> "pa.RecordBatch":
@@ -328,9 +345,12 @@ class BlockReader(Reader):
 
 def _columns(connection: sqlite3.Connection, block: Segment) -> tuple[int, dict[str, Sequence[Any]]]:
     """The origin of a block, and its RECORD_COLUMNS in the order of arrival."""
-    packed, header = read(connection, block)
+    return _unpacked(*read(connection, block))
+
+
+def _unpacked(packed: Packed, header: Header) -> tuple[int, dict[str, Sequence[Any]]]:
     message_ids, texts, fields = packed.columns
-    count = block.length
+    count = len(message_ids)
     columns: dict[str, Sequence[Any]] = {
         "sequence": header.sequences or range(header.first, header.first + count),
         "id": message_ids,

@@ -9,6 +9,7 @@ from typing import cast
 import structlog
 
 from common.errors import DamagedError, StoreError
+from nodes.storage.db.advice import repair_advice
 from nodes.storage.db.erasure_pages import ErasureIndex
 from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import Reserve
@@ -107,6 +108,7 @@ class Segments:
         self._garbage.pop(name, None)  # it may be listed again, so more reads may need it
         self.mark_for_sweep([name])
         self.reserve.cover(lambda: self.folder.write(name, data))
+        self.reserve.fit(len(data))
 
     def mark_for_sweep(self, names: Iterable[str]) -> None:
         """Have the next sweep delete some files unless the catalog lists them then."""
@@ -152,6 +154,7 @@ class Segments:
         """Note each of the segments whose local file is missing or truncated."""
         for segment in listed:
             if not (segment.is_block or segment.is_archived):
+                self.reserve.fit(segment.size_bytes)
                 size_bytes = self.folder.size(segment.name)
                 if size_bytes != segment.size_bytes:
                     self.report(segment.name, "it is missing" if size_bytes is None else "it has the wrong size")
@@ -179,9 +182,16 @@ class Segments:
             return self._report_archived(name, reason)
         with self._lock:
             if name not in self.damaged:
-                logger.error("a segment is damaged", path=str(self.folder.path / name), reason=reason)
+                logger.error(
+                    "a segment is damaged", path=str(self.folder.path / name), reason=reason, advice=self.advice
+                )
                 self.damaged = self.damaged | {name: reason}
-        return DamagedError(sentence)
+        return DamagedError(f"{sentence}; {self.advice}")
+
+    @property
+    def advice(self) -> str:
+        """What to do about a damaged segment. A peer or a local copy may mend it first."""
+        return f"if that lasts, {repair_advice(self.folder.path.parent)}"
 
     def is_damaged(self, name: str) -> bool:
         """True if a file or an object is known to be damaged or missing."""
@@ -202,6 +212,7 @@ class Segments:
 
     def report_lost(self, name: str, sentence: str) -> DamagedError:
         """Note that the bucket's object is damaged or missing, and return the error for its reader."""
+        sentence = f"{sentence}; {self.advice}"
         with self._lock:
             if name not in self.lost:
                 logger.error("an archived segment cannot be read", name=name, reason=sentence, is_copy=False)

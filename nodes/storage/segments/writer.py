@@ -22,12 +22,13 @@ from nodes.storage.batch import Batch, shown_names
 from nodes.storage.db.schema import INDEX_VERSION
 from nodes.storage.segments.arrow import fields, ordering
 from nodes.storage.segments.arrow.fields import FieldArrays
-from nodes.storage.segments.catalog import Segment, Span, name_of
+from nodes.storage.segments.catalog import Entry, Segment, Span, name_of
 from nodes.storage.segments.index import building, layout
 from nodes.storage.segments.index.layout import BuiltPart
 from nodes.storage.segments.parquet import chunks, columns, field_columns, footers
 from nodes.storage.segments.parquet.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, SIZE, UNCHANGED, FilePart, Footer
-from nodes.storage.values import SegmentLimits
+from nodes.storage.segments.sums import Sums, sums_of, total
+from nodes.storage.values import SegmentLimits, key_time_ms
 
 GROUP_BYTES = 3_000_000  # A row group has at most this much content, because a read of one message decodes all of it.
 RECORD_BYTES = 96  # A decoded record takes about this much memory besides its text, its fields and its key.
@@ -317,6 +318,52 @@ def encode_rows(
     file = FileWriter(outline, limits, rest, run_set)
     file.add_part(batches)
     return file.finish()
+
+
+def describe(name: str, data: bytes, read: Callable[[Segment], Iterable[pa.RecordBatch]]) -> Entry:
+    """Derive the catalog entry of an intact file again. `read` takes a provisional entry, and returns the RECORDS."""
+    parquet_footer = columns.footer_bytes(pa.BufferReader(data))
+    footer = msgspec.json.decode(footers.description(parquet_footer), type=Footer)
+    segment = Segment(
+        name=name,
+        size_bytes=len(data),
+        footer_crc=zlib.crc32(parquet_footer),
+        length=footer.starts[-1],
+        content_bytes=0,
+        first_id=footer.first_ids[0],
+        last_id=footer.last_ids[-1],
+        first_arrival=0,
+        last_arrival=0,
+        first_key="",
+        last_key="",
+        keyed=footer.starts[-1],  # A reader would skip the keys of a segment without any.
+        last_key_ms=0,
+        messages=footer.starts[-1],
+    )
+    spans = list[Span]()
+    sums = list[Sums]()
+    arrivals = list[int]()
+    keys = list[str]()
+    content_bytes = keyed = last_key_ms = 0
+    for records in read(segment):
+        spans += _spans(records)
+        sums += sums_of(columns.checksums(records))
+        arrivals += pc.min_max(records["arrival"]).as_py().values()
+        content_bytes += pc.sum(content_sizes(records["msg"], records["fields"])).as_py()
+        if key_times := list(map(key_time_ms, columns.keyed_records(records))):
+            keyed += len(key_times)
+            keys += pc.min_max(records["key"]).as_py().values()
+            last_key_ms = max(last_key_ms, *key_times)
+    segment = segment._replace(
+        content_bytes=content_bytes,
+        first_arrival=min(arrivals),
+        last_arrival=max(arrivals),
+        first_key=min(keys, default=""),
+        last_key=max(keys, default=""),
+        keyed=keyed,
+        last_key_ms=last_key_ms,
+    )
+    return Entry(segment, _joined(spans), total(sums))
 
 
 def rows_of(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], None]) -> list[pa.RecordBatch]:

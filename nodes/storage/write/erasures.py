@@ -63,7 +63,7 @@ def plan(log: Log, message_ids: Sequence[str], topics: Collection[str] | None) -
     """
     log = log.within(topics)
     erased = tombstones.find(log, message_ids)
-    planned = {message_id: _repeated(erased[message_id]) for message_id in sorted(erased)}
+    planned = {message_id: record_of(erased[message_id]) for message_id in sorted(erased)}
     wanted = set(message_ids) - erased.keys()
     merged = aliases.with_several_records(log, wanted)
     # An erasure carries the trace of the message's key. In a segment without keys, no message needs to be decoded.
@@ -83,7 +83,7 @@ def plan(log: Log, message_ids: Sequence[str], topics: Collection[str] | None) -
 def page(log: Log, after: str) -> list[Record]:
     """Unnumbered erasures for the first PAGE_MESSAGES erased ids above `after`."""
     erased = tombstones.find(log, tombstones.announced(log, after, PAGE_MESSAGES))
-    return [_repeated(erased[message_id]) for message_id in sorted(erased)]
+    return [record_of(erased[message_id]) for message_id in sorted(erased)]
 
 
 def of_origin(log: Log, origin: int, after: int, upto: int) -> Iterator[Record]:
@@ -92,11 +92,11 @@ def of_origin(log: Log, origin: int, after: int, upto: int) -> Iterator[Record]:
     batch_size = 1  # It begins small, because a caller that loads a range of messages needs only the first erasure.
     while batch := list(itertools.islice(numbered, batch_size)):
         erased = tombstones.find(log, [message_id for _, message_id in batch])
-        yield from (_repeated(erased[message_id])._replace(sequence=sequence) for sequence, message_id in batch)
+        yield from (record_of(erased[message_id])._replace(sequence=sequence) for sequence, message_id in batch)
         batch_size = min(2 * batch_size, PAGE_MESSAGES)
 
 
-def _repeated(tombstone: Tombstone) -> Record:
+def record_of(tombstone: Tombstone) -> Record:
     """Rebuild the erasure record of an id that is already erased."""
     message_id, topic, key, made_ms, fingerprint = tombstone
     return _erasure(message_id, Trace(key, made_ms, fingerprint) if key else None, topic)

@@ -34,6 +34,8 @@ BLOCKED_S = 1.0  # They are this far apart while a segment cannot be read.
 WASTE = 1 / 8  # A segment is rewritten when more than this share of its rows has expired.
 EXPIRED_S = 3_600.0  # At this interval, a purge also rewrites the segments with fewer expired rows.
 HELD_BACK_S = 0.25  # After this pause, a large merge checks again whether ingestion is still heavy.
+FAILURE_REST = 20  # The next attempt waits this many times as long as a failed one took, as under a disk quota.
+LONGEST_REST_S = 60.0
 RELEASE_S = 30.0  # `compact` waits this long for reads that keep space in use.
 
 
@@ -91,6 +93,7 @@ class Compactor:
         while True:
             self._woken.clear()
             await self._settle_what_is_readable()
+            began_s = clock()
             try:
                 if clock() - tidied_s >= TIDY_S:
                     is_purge = clock() - purged_s >= EXPIRED_S
@@ -109,6 +112,7 @@ class Compactor:
                     logger.warning("segments could not be rewritten", reason=str(error))
                 self.error = str(error)
                 has_spare_work = False
+                tidied_s = max(tidied_s, clock() + min(FAILURE_REST * (clock() - began_s), LONGEST_REST_S) - TIDY_S)
             await asyncio.sleep(BLOCKED_S if self._blocked_by and not has_spare_work else ROUND_S)
             if not has_spare_work and not self._blocked_by:
                 await self._idle(seen_changes, next_tidy_s=tidied_s + TIDY_S, next_purge_s=purged_s + EXPIRED_S)
@@ -321,6 +325,9 @@ class Compactor:
         """False for a segment newer than the running compactions, which would never end under steady writes."""
         return self._is_replaceable(segment) and segment.first_arrival <= max(self._compactions, default=math.inf)
 
+    def _lacking_bytes(self, inputs: Sequence[Segment]) -> int:
+        return self._segments.reserve.lacking_bytes(sum(segment.share(segment.size_bytes) for segment in inputs))
+
     def _is_replaceable(self, segment: Segment) -> bool:
         is_damaged = segment.messages and segment.name in self._segments.damaged
         return not is_damaged and segment.name not in self._segments.unfinished
@@ -333,6 +340,11 @@ class Compactor:
             inputs = [segment for segment in listed if segment.mask or not only_wasteful]
             if not inputs:
                 return
+            if lacking_bytes := self._lacking_bytes(inputs):  # Encoding it in vain would take most of a core.
+                raise StoreError(
+                    f"disk full, so removed messages stay in {inputs[0].name}: "
+                    f"free {math.ceil(lacking_bytes / 1e6) + 1} MB on the disk of {self._segments.folder.path}"
+                )
             with contextlib.suppress(ChangedError):  # The sealer has just finished one of them.
                 # There are several inputs only if all are empty, so the first can decide how they are rewritten.
                 merge = merge_policy.rewrite_of(inputs[0], self._journal.sizes)._replace(inputs=inputs)
@@ -355,7 +367,7 @@ class Compactor:
             await self._large.advance()
             return True
         merge = await self._planner.next(eager=eager, allows_large=allows_large)
-        if not merge:
+        if not merge or self._lacking_bytes(merge.inputs):  # On a full disk, a merge can wait.
             return False
         if merge.is_large:
             return await self._large.start(merge, eager=eager)

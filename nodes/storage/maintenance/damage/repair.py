@@ -11,9 +11,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from common.batches import batched
-from common.errors import StoreError
+from common.errors import DamagedError, StoreError
+from common.ids import time_text
 from common.protocol.content import content_bytes
+from common.protocol.messages import Read
 from common.protocol.replication import Record
+from common.topics import shown_name
 from nodes.storage.db.schema import HAS_TOPICS
 from nodes.storage.db.tables import meta_number
 from nodes.storage.log import pending, tombstones, unsealed
@@ -23,9 +26,10 @@ from nodes.storage.maintenance.compaction.compactor import Compactor
 from nodes.storage.maintenance.compaction.merge_policy import Merge, is_large
 from nodes.storage.maintenance.damage.patrol import verify_listed
 from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.read import lookups
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Span, Tier
-from nodes.storage.values import ALL_IDS, RECORD_COLUMNS, IdRange, Range, SegmentLimits
+from nodes.storage.values import ABOVE_ALL, ALL_IDS, RECORD_COLUMNS, IdRange, Matches, Range, SegmentLimits
 from nodes.storage.write import aliases, retention
 
 if TYPE_CHECKING:
@@ -42,6 +46,37 @@ class Repairs:
     def damaged(self) -> Collection[str]:
         """The names of the segments that are known to be damaged or missing."""
         return self._segments.damaged
+
+    @property
+    def advice(self) -> str:
+        """What an operator should do about them."""
+        return self._segments.advice
+
+    async def read_intact(self, request: Read) -> tuple[Matches, list[str]]:
+        """Read a page in ascending order without the damaged segments; also returns a sentence about each of those."""
+        before = request.before or ABOVE_ALL
+
+        def read(whole: Log) -> tuple[Matches, list[str]]:
+            log = whole.within(request.topics)
+            log.skipped = frozenset([*self._segments.damaged, *self._segments.lost])
+            page = lookups.page(log, request.after, before, request.limit, newest_first=False)
+            _, last_id = page
+            return page, [
+                f"{segment.messages:,} messages of the topic {shown_name(segment.topic)}, from "
+                f"{time_text(segment.first_id)} to {time_text(segment.last_id)}, in {segment.name}"
+                for segment in catalog.find_all(log.sql, log.skipped)
+                if segment.messages and log.shows(segment.topic) and not log.pending.has_expired(segment)
+                if segment.last_id > request.after and segment.first_id <= (last_id or before)
+            ]
+
+        failures = set[str]()
+        while True:  # Each failure makes one more segment known as damaged, or drops a damaged copy of an object.
+            try:
+                return await self._journal.in_background(read)
+            except DamagedError as error:
+                if str(error) in failures:
+                    raise
+                failures.add(str(error))
 
     async def verify(self) -> None:
         """Compare each file with its hash; `damaged` has the result."""

@@ -16,7 +16,6 @@ from nodes.storage.db import reserve
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log import verification
-from nodes.storage.maintenance.opening import ADVICE
 from nodes.storage.maintenance.seal.sealer import RETRIES_S
 from nodes.storage.read import lookups, ranges
 from nodes.storage.sqlite import SearchableJournal
@@ -141,7 +140,7 @@ async def test_a_broken_journal_refuses_everything_and_only_damage_outlasts_a_re
         await journal.short_read(Mock(side_effect=error))
     journal.tables.in_place = lambda: True
 
-    assert is_damaged == (ADVICE in journal.health.why)
+    assert is_damaged == ("threefold repair --data" in journal.health.why)
     with pytest.raises(StoreError, match=str(error)):
         await everything(journal)
     with pytest.raises(StoreError, match=str(error)):

@@ -304,7 +304,7 @@ def test_a_node_that_finds_damage_leaves_and_says_so(tmp_path):
         assert [True, False] == [f'"phase":"{phase}"' in one.stderr for one in ended]
     for one in ended:
         assert "is damaged; copy its folder" in one.stderr.splitlines()[-1]
-        assert "`threefold cluster wipe N`" in one.stderr.splitlines()[-1]
+        assert "`threefold repair --data " in one.stderr.splitlines()[-1]
 
 
 def test_a_journal_keeps_its_name_at_its_address_and_remembers_its_first_holder_elsewhere():

@@ -1,0 +1,179 @@
+"""Reads the pages of a damaged SQLite file and its write-ahead log, where SQLite itself would give up.
+
+See "Database File Format" in SQLite's documentation. All functions raise OSError.
+"""
+
+import contextlib
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, BinaryIO, NamedTuple
+
+PAGE_BYTES = 4_096  # SQLite's default, which all releases use. The header that says so may be the damaged part.
+
+_LOG_HEADER_BYTES = 32
+_FRAME_HEADER = struct.Struct(">II8sII")  # page number, size of the database after a commit, salt, checksum
+_FRAME_BYTES = _FRAME_HEADER.size + PAGE_BYTES
+_TABLE_LEAF = 13  # the first byte of a page with rows
+_MOST_LOCAL_BYTES = PAGE_BYTES - 35  # A longer row continues in overflow pages.
+_LEAST_LOCAL_BYTES = (PAGE_BYTES - 12) * 32 // 255 - 23
+_INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}  # by serial type
+_CONSTANTS = {0: None, 8: 0, 9: 1}
+_FLOAT, _FIRST_STRING = 7, 12
+
+
+class _LogFrame(NamedTuple):
+    """A page in the write-ahead log. It `is_valid` if its checksum continues the stored one of its predecessor."""
+
+    page: int
+    offset: int
+    is_commit: bool
+    is_valid: bool
+
+
+def is_log_damaged(database: Path) -> bool:
+    """True if the write-ahead log has a commit behind a damaged one. SQLite would drop both without a word.
+
+    Damage in the last transaction looks like a write that a crash has cut short, and so does not count.
+    """
+    frames = _frames(database)
+    first_invalid = next((index for index, frame in enumerate(frames) if not frame.is_valid), len(frames))
+    commits = [frame for frame in frames[first_invalid:] if frame.is_commit]
+    return any(frame.is_valid for frame in commits[1:])
+
+
+def has_commits(database: Path) -> bool:
+    """True if the write-ahead log has a whole transaction."""
+    return any(frame.is_commit and frame.is_valid for frame in _frames(database))
+
+
+def apply_log(database: Path, copy: Path) -> None:
+    """Write the committed pages of a database's log into a copy of the database, also those behind damage."""
+    frames = _frames(database)
+    while frames and not (frames[-1].is_commit and frames[-1].is_valid):
+        frames.pop()
+    if not frames:
+        return
+    last_page = copy.stat().st_size // PAGE_BYTES + 2 * len(frames)
+    with Path(f"{database}-wal").open("rb") as log, copy.open("r+b") as target:
+        for frame in frames:
+            if frame.is_valid or 0 < frame.page <= last_page:  # Most rows of a damaged page are intact.
+                log.seek(frame.offset)
+                target.seek((frame.page - 1) * PAGE_BYTES)
+                target.write(log.read(PAGE_BYTES))
+
+
+def reset_header(copy: Path) -> None:
+    """Give a copy of a database a header with which SQLite reads its tables, and takes its length from the file."""
+    header = bytearray(100)
+    header[:24] = b"SQLite format 3\0" + PAGE_BYTES.to_bytes(2) + bytes([1, 1, 0, 64, 32, 32])
+    header[47] = 4  # the format of the schema
+    header[59] = 1  # UTF-8
+    with copy.open("r+b") as file:
+        file.write(header)
+
+
+def rows(database: Path) -> Iterator[tuple[int, list[Any]]]:
+    """The rowid and the values of each readable row, of whichever table. The caller must verify them."""
+    with database.open("rb") as file:
+        for number in range(2, database.stat().st_size // PAGE_BYTES + 1):  # The first page has the schema.
+            page = _page(file, number)
+            if page[0] != _TABLE_LEAF:
+                continue
+            cells = min(int.from_bytes(page[3:5]), (PAGE_BYTES - 8) // 2)
+            for start in struct.unpack_from(f">{cells}H", page, 8):
+                try:
+                    rowid, payload = _cell(file, page, start)
+                    values = _values(payload)
+                except (IndexError, ValueError, struct.error):
+                    continue
+                yield rowid, values
+
+
+def _frames(database: Path) -> list[_LogFrame]:
+    """The frames since the log was last restarted. Older ones may follow them, with another salt."""
+    frames = []
+    with contextlib.suppress(FileNotFoundError), Path(f"{database}-wal").open("rb") as file:
+        header = file.read(_LOG_HEADER_BYTES)
+        data = file.read(_FRAME_BYTES)
+        if len(data) < _FRAME_BYTES:
+            return []
+        previous = struct.unpack(">II", header[24:])
+        order = next((order for order in "<>" if _checksum(header[:24], (0, 0), order) == previous), "")
+        present_salt = header[16:24] if order else data[8:16]
+        if not order:  # SQLite ignores all frames behind a damaged header.
+            frames.append(_LogFrame(0, 0, is_commit=True, is_valid=False))
+        while len(data) == _FRAME_BYTES:
+            page, size, salt, *stored = _FRAME_HEADER.unpack_from(data)
+            if salt == present_salt:
+                is_valid = _checksum(data[:8] + data[-PAGE_BYTES:], previous, order or "=") == tuple(stored)
+                frames.append(_LogFrame(page, file.tell() - PAGE_BYTES, size > 0, is_valid))
+            else:
+                frames.append(_LogFrame(0, 0, is_commit=False, is_valid=False))
+            previous = tuple(stored)
+            data = file.read(_FRAME_BYTES)
+    return frames
+
+
+def _checksum(data: bytes, start: tuple[int, ...], byte_order: str) -> tuple[int, int]:
+    first, second = start
+    for even, odd in struct.iter_unpack(f"{byte_order}II", data):
+        first = (first + even + second) & 0xFFFFFFFF
+        second = (second + odd + first) & 0xFFFFFFFF
+    return first, second
+
+
+def _page(file: BinaryIO, number: int) -> bytes:
+    file.seek((number - 1) * PAGE_BYTES)
+    return file.read(PAGE_BYTES)
+
+
+def _cell(file: BinaryIO, page: bytes, start: int) -> tuple[int, bytes]:
+    """The rowid and the whole payload of a cell."""
+    length, position = _varint(page, start)
+    rowid, position = _varint(page, position)
+    if length <= _MOST_LOCAL_BYTES:
+        return rowid, page[position : position + length]
+    local = _LEAST_LOCAL_BYTES + (length - _LEAST_LOCAL_BYTES) % (PAGE_BYTES - 4)
+    end = position + (local if local <= _MOST_LOCAL_BYTES else _LEAST_LOCAL_BYTES)
+    payload = bytearray(page[position:end])
+    following = int.from_bytes(page[end : end + 4])
+    seen = set[int]()  # Damage may have made the chain a loop.
+    while len(payload) < length and following and following not in seen:
+        seen.add(following)
+        overflow = _page(file, following)
+        payload += overflow[4:]
+        following = int.from_bytes(overflow[:4])
+    return rowid, bytes(payload[:length])
+
+
+def _values(payload: bytes) -> list[Any]:
+    """Decode a row: a header with the serial type of each value, and then the values."""
+    header_end, position = _varint(payload, 0)
+    start = header_end
+    values: list[Any] = []
+    while position < header_end:
+        kind, position = _varint(payload, position)
+        if kind in _CONSTANTS:
+            values.append(_CONSTANTS[kind])
+        elif kind in _INTEGER_BYTES:
+            values.append(int.from_bytes(payload[start : start + _INTEGER_BYTES[kind]], signed=True))
+            start += _INTEGER_BYTES[kind]
+        elif kind == _FLOAT:
+            values += struct.unpack(">d", payload[start : start + 8])
+            start += 8
+        else:
+            string = payload[start : start + (kind - _FIRST_STRING) // 2]
+            values.append(string.decode() if kind % 2 else string)
+            start += len(string)
+    return values
+
+
+def _varint(data: bytes, start: int) -> tuple[int, int]:
+    """A signed number of up to nine bytes, and the position after it."""
+    number = 0
+    for position in range(start, start + 8):
+        number = number << 7 | data[position] & 0x7F
+        if not data[position] & 0x80:
+            return number, position + 1
+    return int.from_bytes((number << 8 | data[start + 8]).to_bytes(8), signed=True), start + 9

@@ -1,0 +1,169 @@
+"""Finds what the bucket has lost, and makes it a whole archive again."""
+
+import gzip
+import secrets
+import zlib
+from collections.abc import Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from common.errors import StoreError
+from nodes.storage.archive import checkpoints, copies, manifest, slots, uploads
+from nodes.storage.archive.bucket import LONG_S, Bucket
+from nodes.storage.archive.manifest import CHECKPOINTS, MANIFESTS, TOPICS_FORMAT, ArchiveManifest, Head, Slot
+from nodes.storage.log.reader import Log
+from nodes.storage.log.salvage import Salvage
+from nodes.storage.repair import segments, sources
+from nodes.storage.repair.draft import DraftJournal
+from nodes.storage.repair.findings import RepairReport
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import HISTORY, Segment
+from nodes.storage.values import IdRange
+
+
+class ArchiveRepair:
+    """Compares a bucket with a draft. `examine` only reads. All methods raise StoreError.
+
+    Attributes:
+        emptied: the numbers of the slots whose objects are gone for good.
+    """
+
+    def __init__(self, draft: DraftJournal, bucket: Bucket, report: RepairReport) -> None:
+        self._draft = draft
+        self._bucket = bucket
+        self._report = report
+        self._cluster = draft.engine.cluster_name
+        self._archive = ArchiveManifest(cluster=self._cluster, head=Head())  # the sum of all manifests
+        self._rebuilt: ArchiveManifest | None = None  # the journal's copy of that, if manifests are lost
+        self._copied: list[str] = []  # the lost objects of which the draft has a copy
+        self.emptied: set[int] = set()
+
+    async def examine(self, backups: Sequence[Salvage], *, downloads: bool) -> list[Segment]:
+        """Check the manifests and the objects; returns the draft's objects that must be replaced."""
+        draft, bucket = self._draft, self._bucket
+        known = await draft.engine.in_background(self._from_journal)
+        if not known.head.number:
+            return []
+        await self._read_manifests(known)
+        if self._archive.head == known.head:  # An interrupted repair has dropped these from the catalog only.
+            followed = await draft.engine.in_background(lambda log: slots.followed(log.sql))
+            self.emptied = {slot.number for slot in known.slots if not slot.segment and slot.number in followed}
+        present = set(bucket.names(HISTORY))
+
+        def is_intact(name: str) -> bool:
+            return name in present and (not downloads or catalog.is_intact(name, self.download(name)))
+
+        gone = []
+        for start in range(0, len(self._archive.slots), copies.AT_ONCE):
+            batch = self._archive.slots[start : start + copies.AT_ONCE]
+            verdicts = await copies.all_of(draft.engine, [partial(is_intact, slot.name) for slot in batch])
+            for slot in (slot for slot, verdict in zip(batch, verdicts, strict=True) if not verdict):
+                state = "damaged" if slot.name in present else "missing"
+                self._report.damage.append(f"{bucket.url}/{slot.name} is {state}")
+                if draft.folder.has(slot.name) or segments.copy_from_backup(draft, slot.name, backups, self._report):
+                    self._copied.append(slot.name)
+                elif slot.segment:
+                    gone.append(slot.segment)
+                    self.emptied.add(slot.number)
+        if self._copied:
+            self._report.remedies.append(f"{len(self._copied):,} objects are uploaded again from their copies")
+        if self.emptied and not self._report.damage:
+            self._report.damage.append(f"an earlier repair of {bucket.url} was interrupted")
+
+        # If the node has not followed a merge yet, it would drop the inputs for a result that is gone.
+        staying = {slot.name for slot in self._archive.slots if slot.number not in self.emptied}
+        return [
+            old
+            for old in (await draft.listed()).values()
+            if old.is_archived and old.name not in staying
+            if any(IdRange(old.first_id, old.last_id).overlaps(lost.first_id, lost.last_id) for lost in gone)
+        ]
+
+    def download(self, name: str) -> bytes:
+        """An object, damaged or not; empty if it is missing."""
+        return self._bucket.get(name, timeout_s=LONG_S) or b""
+
+    def put_back(self) -> int:
+        """Upload the draft's copies of lost objects; returns their number."""
+        for name in self._copied:
+            data = self._draft.folder.read(name)
+            self._bucket.delete(name)
+            self._bucket.create(name, data)
+            manifest.download(self._bucket, name)
+        return len(self._copied)
+
+    def write_manifests(self) -> None:
+        """Mend the manifests, after the draft has been installed. The next repair finds any step that is left."""
+        bucket = self._bucket
+        if self._rebuilt:
+            kept = [self._unmasked(slot) for slot in self._rebuilt.slots if slot.number not in self.emptied]
+            whole = checkpoints.combined([replace(self._rebuilt, slots=kept)])
+            self._overwrite(whole, CHECKPOINTS)
+            if whole.head.number > 1 and self._is_lost(1):  # A new node reads it before it looks for a checkpoint.
+                self._overwrite(replace(whole, head=replace(whole.head, number=1), slots=[], removals=[]))
+            if self._is_lost(whole.head.number):  # With the same head, all nodes recognise their archive.
+                self._overwrite(whole)
+        if self.emptied:
+            head = replace(self._archive.head, number=self._archive.head.number + 1, token=secrets.token_hex(8))
+            emptied = [Slot(number, None) for number in sorted(self.emptied)]
+            if not manifest.commit(bucket, replace(self._archive, head=head, slots=emptied, removals=[], twins={})):
+                raise StoreError(f"another node has changed {bucket.url} meanwhile: repeat this command")
+
+    async def _read_manifests(self, known: ArchiveManifest) -> None:
+        bucket, number = self._bucket, known.head.number
+        last = max([number, *manifest.numbers(bucket)])
+        if not self._is_lost(number) and manifest.require(bucket, self._cluster, number).head != known.head:
+            raise StoreError(f"{bucket.url} is another archive than this journal's: correct [archive] url")
+        if not self._is_lost(1):
+            first = manifest.require(bucket, self._cluster, 1)
+            manifest.check_owner(bucket, first, self._draft.engine.cluster_id.text, known.head.vector)
+        if not (self._is_lost(1) or self._is_lost(number)):
+            try:
+                self._archive = await copies.read_sum(self._draft.engine, bucket, last)
+            except StoreError:
+                if bucket.failure:  # An outage is no damage.
+                    raise
+            else:
+                return
+        later = [manifest.require(bucket, self._cluster, following) for following in range(number + 1, last + 1)]
+        self._rebuilt = known
+        self._archive = checkpoints.combined([known, *later])
+        self._report.damage.append(
+            f"{bucket.url} has lost manifests. If it is not mounted, or [archive] url is wrong, correct that instead"
+        )
+        self._report.remedies.append("the manifests are written again from the journal")
+
+    def _from_journal(self, log: Log) -> ArchiveManifest:
+        """The sum of the manifests that the journal has read. Its segments have this node's masks."""
+        followed = [
+            Slot(number, catalog.find(log.sql, name), catalog.spans(log.sql, name), catalog.hours(log.sql, name), kept)
+            for number, (name, kept) in slots.followed(log.sql).items()
+        ]
+        return ArchiveManifest(
+            format=TOPICS_FORMAT,
+            cluster=self._cluster,
+            family=self._draft.engine.cluster_id.family,
+            head=slots.head(log.sql),
+            slots=[*followed, *(change.slot for change in slots.pending(log))],
+            removals=uploads.removals(log, {}, log.vector),
+            twins=uploads.twins(log.sql),
+        )
+
+    def _unmasked(self, slot: Slot) -> Slot:
+        if slot.segment and slot.segment.mask and catalog.is_intact(slot.name, data := self.download(slot.name)):
+            segment, _, sums = sources.entry_of(slot.name, data)
+            return replace(slot, segment=segment, hours=list(sums))
+        return slot
+
+    def _is_lost(self, number: int) -> bool:
+        """True if a manifest is missing or damaged. One of another cluster or a later release is neither."""
+        data = self.download(manifest.name_of(number))
+        try:
+            return not gzip.decompress(data)
+        except (OSError, EOFError, zlib.error):
+            return True
+
+    def _overwrite(self, new: ArchiveManifest, folder: str = MANIFESTS) -> None:
+        self._bucket.delete(manifest.name_of(new.head.number, folder))
+        manifest.commit(self._bucket, new, folder)

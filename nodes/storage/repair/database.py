@@ -1,0 +1,233 @@
+"""Fills an empty draft in place of a damaged SQLite file."""
+
+import bisect
+import contextlib
+import itertools
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import cache, partial
+
+from common import ids
+from common.errors import StoreError
+from common.protocol.replication import Record
+from common.topics import is_internal, shown_name
+from nodes.storage.archive import manifest, restore
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.db import tables
+from nodes.storage.log import totals
+from nodes.storage.log.reader import Log
+from nodes.storage.log.salvage import Salvage
+from nodes.storage.maintenance import kept_erasures
+from nodes.storage.repair import sources
+from nodes.storage.repair.draft import DraftJournal
+from nodes.storage.repair.findings import Loss, RepairReport
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import HISTORY, Segment
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, Stored, hour_of
+from nodes.storage.write import erasures, retention
+
+PeerHas = Callable[[int, int], bool]  # takes an origin and a sequence number
+
+COMPARED_IDS = 50_000  # So many ids of a file are looked up at once.
+_KEPT_META = (tables.CLUSTER_ID, tables.CERTAINTY, tables.HOLDER, tables.PEER_TOPICS)
+
+
+class DatabaseRebuild:
+    """Makes a journal from the segments and the `remains` of its database. `intact` names the intact files."""
+
+    def __init__(self, draft: DraftJournal, remains: Salvage, intact: Collection[str], report: RepairReport) -> None:
+        self._draft = draft
+        self._remains = remains
+        self._intact = intact
+        self._local_files = {name for name in intact if not name.startswith(HISTORY)}
+        self._report = report
+        self._knows_removals = True
+        self._seems_whole = len(intact) == len(sources.names_in(draft.original))  # No segment is known to be lost.
+
+    async def for_rejoining(self, peer_has: PeerHas) -> None:
+        """Keep only what a peer lacks, under a new origin. The node then copies all else, as after a wipe.
+
+        A journal that kept its version vector would claim the records that it has lost, and no peer would send them.
+        """
+        draft, remains = self._draft, self._remains
+
+        @cache
+        def reached(origin: int) -> int:
+            """The peer's entry of the version vector, as far as it matters."""
+            upto = remains.vector.get(origin, 0)
+            if not origin or (upto and peer_has(origin, upto) and not peer_has(origin, upto + 1)):
+                return upto
+            return bisect.bisect(range(1, 2**48), 0, key=lambda sequence: not peer_has(origin, sequence))
+
+        entries = remains.catalog() or []
+        unlisted = self._local_files - {entry.segment.name for entry in entries}
+        entries += [entry for entry, _ in sources.intact_files(draft.original, sorted(unlisted))]
+        sealed = (
+            stored
+            for segment, spans, _ in entries
+            if any(span.upto > reached(span.origin) for span in spans)
+            for stored in sources.messages_of(segment, sources.content_of(draft.original, segment.name))
+        )
+        await self._keep_identity()
+        erased, _ = remains.erasures()
+        count = await draft.append(
+            erasures.record_of(tombstone) for origin, sequence, tombstone in erased if sequence > reached(origin)
+        )
+        cutoffs = remains.cutoffs() or []
+        count += await draft.append(
+            record
+            for record, origin, _ in itertools.chain(sealed, remains.messages())
+            if not origin or record.sequence > reached(origin)
+            if not any(cutoff.origin == origin and cutoff.covers(record) for cutoff in cutoffs)
+        )
+        self._report.remedies.append("the node copies the log from its peers when it starts")
+        if count or any(upto > reached(origin) for origin, upto in remains.vector.items()):
+            self._report.remedies.append(f"{count:,} records that only this node may have are kept")
+            self._report.doubts.append("records that only this node had are lost if the damage has hit them")
+
+    async def list_segments(self, bucket: Bucket | None, backups: Sequence[Salvage]) -> None:
+        """List the objects and the files, and store the removals."""
+        draft = self._draft
+        entries = self._remains.catalog() or []
+        await self._keep_identity()
+        if bucket and manifest.numbers(bucket):
+            await restore.fill(draft.journal, bucket)
+            self._report.remedies.append(f"the archived messages come from {bucket.url}")
+        elif not bucket and any(entry.segment.is_archived for entry in entries):
+            raise StoreError("it has archived messages: set [archive] url as it was, and repeat this command")
+        else:  # These entries spare decoding the files. An archive may be ahead of them, and so share their messages.
+            if bucket or any(entry.segment.name not in self._intact for entry in entries):
+                self._seems_whole = False
+            await draft.add_entries([entry for entry in entries if entry.segment.name in self._local_files])
+
+        # A crash may have left both the inputs and the result of a merge. `add_rest` takes such files by message.
+        unlisted = sorted(self._local_files - (await draft.listed()).keys())
+        for entry, data in sources.intact_files(draft.original, unlisted):
+            if not await draft.engine.in_background(partial(_shares_messages, segment=entry.segment, data=data)):
+                await draft.add_entries([entry])
+        await draft.cover(self._remains.vector)
+        await draft.append(self._removals(backups))
+        with contextlib.suppress(StoreError):  # Reads apply the removals that a damaged object keeps pending.
+            await draft.engine.compactor.settle()
+        self._report.remedies.append(f"the journal is rebuilt from {len(await draft.listed()):,} segments")
+
+    async def add_rest(self, backups: Sequence[Salvage]) -> None:
+        """Add the messages that no listed segment has, and report what is still missing."""
+        draft, remains = self._draft, self._remains
+        listed = await draft.listed()
+        was_removed = await self._infer_removals(listed.values()) if backups else lambda _stored: False
+        count = (await draft.absorb(remains.messages())).total()
+        for entry, data in sources.intact_files(draft.original, sorted(set(self._intact) - listed.keys())):
+            count += (await draft.absorb(sources.messages_of(entry.segment, data))).total()
+        for segment, _, _ in remains.catalog() or ():
+            if segment.name not in listed and segment.name not in self._intact:
+                data = sources.content_of(draft.original, segment.name)
+                count += (await draft.absorb(sources.messages_of(segment, data))).total()
+        self._report.remedies.append(f"{count:,} further records come from the intact parts of the old journal")
+
+        for backup in backups:
+            if await self._losses() == []:
+                break
+            backed_up = sources.backed_up(backup, lambda old: old.name not in listed)
+            count = (await draft.absorb(itertools.filterfalse(was_removed, backed_up))).total()
+            self._report.remedies.append(f"{count:,} records come from the backup in {backup.path.parent}")
+        losses = await self._losses()
+        if losses is not None:
+            self._report.losses = losses  # They include those of damaged objects.
+            return
+        newest = await draft.engine.in_background(_newest_by_topic)
+        self._report.doubts.append(
+            "the journal's counts are damaged, so an unknown number of messages may be lost, as may changes to alert "
+            "rules, saved searches and tokens: those that no intact segment or backup has, usually of the last hour. "
+            f"The newest kept message of each topic: {', '.join(newest) or 'none'}"
+        )
+
+    async def _infer_removals(self, listed: Collection[Segment]) -> Callable[[Stored], bool]:
+        """Return a test for messages of a backup that must not return although the draft has no removal for them."""
+        if self._knows_removals:
+            return lambda _stored: False
+        erased = {record.id for record in kept_erasures.read(self._draft.original.parent)}
+        sealed_upto: dict[tuple[str, int], int] = {}  # by topic and origin
+        if self._seems_whole and listed:
+            spans = await self._draft.engine.in_background(
+                lambda log: [(segment.topic, span) for segment in listed for span in catalog.spans(log.sql, segment.name)]
+            )
+            sealed_upto = dict(sorted(((topic, span.origin), span.upto) for topic, span in spans))
+            self._report.doubts.append(
+                "backups add only what is newer than the segments, because whatever else these lack was erased or has "
+                "expired. If segment files were deleted too, use `threefold restore --replace BACKUP` instead"
+            )
+
+        def was_removed(stored: Stored) -> bool:
+            record, origin, _ = stored
+            return record.id in erased or bool(origin and record.sequence <= sealed_upto.get((record.topic, origin), 0))
+
+        return was_removed
+
+    async def _keep_identity(self) -> None:
+        meta = {name: value for name, value in self._remains.meta().items() if name in _KEPT_META}
+        addresses = self._remains.addresses.items()
+        await self._draft.engine.update(lambda sql: tables.set_meta(sql, meta))
+        await self._draft.engine.update(lambda sql: [tables.add_incarnation(sql, *pair) for pair in addresses])
+
+    def _removals(self, backups: Sequence[Salvage]) -> Iterable[Record]:
+        """The erasures and cut-offs. Other sources count only if need be, because a restore may have undone theirs."""
+        erased, is_complete = self._remains.erasures()
+        if not is_complete:
+            erased += [erasure for backup in backups for erasure in backup.erasures()[0]]
+            self._report.doubts.append(
+                "the list of erasures is damaged, so erased messages may return: after the start, repeat the "
+                "erasures since the last backup"
+            )
+        records = {tombstone.id: erasures.record_of(tombstone) for _, _, tombstone in erased}
+        cutoffs = self._remains.cutoffs()
+        self._knows_removals = is_complete and cutoffs is not None
+        if cutoffs is None:
+            cutoffs = [cutoff for backup in backups for cutoff in backup.cutoffs() or ()]
+            self._report.doubts.append(
+                "the decisions of retention are damaged, so expired messages may return until retention removes them "
+                "again, and deleted alert rules may return"
+            )
+        return [*records.values(), *(retention.record_of(0, *cutoff) for cutoff in cutoffs)]
+
+    async def _losses(self) -> list[Loss] | None:
+        """Compare the draft with the old counts; None if they are damaged, or if returned messages may hide a loss."""
+        counts = self._remains.counts()
+        if not counts or not self._knows_removals:
+            return None
+        hours, topics = counts
+        sums, sizes, vector = await self._draft.engine.in_background(
+            lambda log: (
+                totals.hours(log, 0, hour_of(ids.last_id(ids.HIGHEST_MS))),
+                totals.topic_sizes(log),
+                log.vector,
+            )
+        )
+        present = Counter({hour: messages for hour, messages, _ in sums})
+        if present - hours or any(vector[origin] > upto for origin, upto in self._remains.vector.items()):
+            return None  # The counts are older than the segments.
+        hours -= present
+        if not hours:
+            return []
+        topics -= Counter({topic: size.messages for topic, size in sizes.items()})
+        is_exact = topics.total() == hours.total() and not self._remains.has_pending_removals()
+        times = min(hours) * HOUR_MS, (max(hours) + 1) * HOUR_MS - 1
+        return [Loss(topic, *times, messages, is_exact) for topic, messages in sorted(topics.items())]
+
+
+def _shares_messages(log: Log, segment: Segment, data: bytes) -> bool:
+    """True if the log has any message of a file."""
+    messages = sources.messages_of(segment, data)
+    while message_ids := [stored.record.id for stored in itertools.islice(messages, COMPARED_IDS)]:
+        if len(log.unknown(message_ids)) < len(message_ids):
+            return True
+    return False
+
+
+def _newest_by_topic(log: Log) -> list[str]:
+    return [
+        f"{shown_name(topic)} {ids.time_text(stored.record.id)}"
+        for topic in log.stored_topics
+        if not is_internal(topic)
+        for stored in itertools.islice(log.within([topic]).between("", ABOVE_ALL, newest_first=True), 1)
+    ]

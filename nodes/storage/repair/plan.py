@@ -1,0 +1,244 @@
+"""The order of a repair's steps: check everything, build a draft, and apply it."""
+
+import contextlib
+import errno
+import shutil
+import sqlite3
+from collections.abc import AsyncIterator, Callable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from common.errors import FatalError, StoreError
+from common.memory import ROOMY, MemoryShares
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.db import pages, schema
+from nodes.storage.db.connections import exclusive, is_damage, is_full, reason_of
+from nodes.storage.db.files import approval_of, segments_of
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.log.salvage import Salvage
+from nodes.storage.repair import draft as drafts
+from nodes.storage.repair import segments, sources
+from nodes.storage.repair.archive import ArchiveRepair
+from nodes.storage.repair.database import DatabaseRebuild, PeerHas
+from nodes.storage.repair.draft import DraftJournal
+from nodes.storage.repair.findings import RepairReport
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import HISTORY
+
+
+class RepairSources(NamedTuple):
+    """Where a repair may look.
+
+    Attributes:
+        backups: the databases of backups.
+        bucket, downloads: the archive, and whether its objects are verified instead of only listed.
+        find_peer: None if the node has no peers. It is called if the database is damaged, and may raise FatalError.
+    """
+
+    backups: Sequence[Path] = ()
+    bucket: Bucket | None = None
+    downloads: bool = True
+    find_peer: Callable[[], PeerHas] | None = None
+
+
+@contextlib.asynccontextmanager
+async def planned(
+    journal: Path, cluster: str, address: str, available: RepairSources, memory: MemoryShares = ROOMY
+) -> AsyncIterator["RepairPlan"]:
+    """Lock a journal, finish a repair that was interrupted after its approval, and plan the next one.
+
+    Raises:
+        FatalError: the journal is in use, or belongs to another cluster or a later release.
+        StoreError, OSError, sqlite3.Error: a source cannot be read, or the draft cannot be written.
+    """
+    journal = journal.resolve()
+    with exclusive(journal):
+        if approval_of(journal).exists():
+            drafts.install(journal)
+        plan = RepairPlan(journal, cluster, address, available, memory)
+        try:
+            await plan.build()
+            yield plan
+        finally:
+            if not approval_of(journal).exists():
+                shutil.rmtree(drafts.path_of(journal).parent, ignore_errors=True)
+
+
+class RepairPlan:
+    """A repair that has changed nothing until `apply` is called.
+
+    Attributes:
+        report: what it has found, and what it would do.
+        drops_objects: it removes objects from the archive, which all nodes share.
+    """
+
+    def __init__(
+        self, journal: Path, cluster: str, address: str, available: RepairSources, memory: MemoryShares
+    ) -> None:
+        self._journal = journal
+        self._cluster = cluster
+        self._address = address
+        self._available = available
+        self._memory = memory
+        self._path = drafts.path_of(journal)
+        self._archive: ArchiveRepair | None = None
+        self._unused: list[str] = []
+        self.report = RepairReport()
+        self.drops_objects = False
+
+    async def build(self) -> None:
+        """Check all files, and build the draft."""
+        journal, report, available = self._journal, self.report, self._available
+        names = sources.names_in(journal)
+        intact = {name for name in names if catalog.is_intact(name, sources.content_of(journal, name))}
+        report.damage += [f"{segments_of(journal) / name} is damaged" for name in names if name not in intact]
+        backups = [Salvage(path) for path in available.backups]
+
+        remains = None
+        if reason := await self._copy_database(intact):
+            report.damage.insert(0, f"{journal}: {reason}")
+            remains = self._salvage()
+        with self._opened() as opened:
+            draft = DraftJournal(journal, opened)
+            draft.link(intact)
+            if not remains:
+                await self._mend_segments(draft, backups)
+            elif available.find_peer:
+                await DatabaseRebuild(draft, remains, intact, report).for_rejoining(available.find_peer())
+            else:
+                rebuild = DatabaseRebuild(draft, remains, intact, report)
+                backups = self._of_this_log(backups, remains, intact)
+                await rebuild.list_segments(available.bucket, backups)
+                await self._mend_segments(draft, backups)
+                await rebuild.add_rest(backups)
+            if report.damage:
+                await opened.maintenance.check_database()
+            listed = await draft.listed()
+            self._unused = [name for name in names if name not in listed or not draft.folder.has(name)]
+
+    def put_back_objects(self) -> int:
+        """Do only the step of `apply` that uploads exact copies of lost objects; returns their number."""
+        return self._archive.put_back() if self._archive else 0
+
+    def apply(self) -> Path:
+        """Install the draft, and mend the bucket. Returns the folder with the files that were set aside."""
+        with contextlib.closing(sqlite3.connect(self._path)) as connection:
+            connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()  # Only the database itself is moved.
+        self.put_back_objects()
+        drafts.approve(self._journal, self._unused)
+        aside = drafts.install(self._journal)
+        if self._archive:
+            self._archive.write_manifests()
+        return aside
+
+    async def _mend_segments(self, draft: DraftJournal, backups: Sequence[Salvage]) -> None:
+        listed = (await draft.listed()).values()
+        damaged = []
+        for segment in listed:
+            if segment.is_archived or draft.folder.has(segment.name):
+                continue
+            if not (file := segments_of(self._journal) / segment.name).exists():
+                self.report.damage.append(f"{file} is missing")
+            if not segments.copy_from_backup(draft, segment.name, backups, self.report):
+                damaged.append(segment)
+        if self._available.bucket:
+            self._archive = ArchiveRepair(draft, self._available.bucket, self.report)
+            damaged += await self._archive.examine(backups, downloads=self._available.downloads)
+            self.drops_objects = bool(self._archive.emptied)
+        elif any(segment.is_archived for segment in listed):
+            raise StoreError("it has archived messages: set [archive] url as it was, and repeat this command")
+        if damaged:
+            await segments.replace(draft, damaged, self._content_of, backups, self.report)
+
+    def _content_of(self, name: str) -> bytes:
+        remote = self._archive.download(name) if self._archive and name.startswith(HISTORY) else b""
+        return remote or sources.content_of(self._journal, name)
+
+    async def _copy_database(self, intact: set[str]) -> str:
+        """Make the draft a copy of the database, and check that. Returns what is wrong with it, or ""."""
+        self._clear()
+        if not self._journal.exists() or not self._journal.stat().st_size:
+            return "the file is missing or empty"
+        if pages.is_log_damaged(self._journal):
+            return "its write-ahead log is damaged"
+        _copy_readable(self._journal, self._path)
+        _copy_readable(Path(f"{self._journal}-wal"), Path(f"{self._path}-wal"))
+        try:
+            return self._check_pages() or await self._check_content(intact)
+        except (FatalError, StoreError, sqlite3.Error, UnicodeDecodeError) as error:
+            cause = error.__cause__ or error
+            if is_full(cause) or not (is_damage(cause) or isinstance(cause, sqlite3.Error | UnicodeDecodeError)):
+                raise
+            return reason_of(cause)
+
+    def _check_pages(self) -> str:
+        with contextlib.closing(sqlite3.connect(self._path)) as connection:
+            (verdict,) = connection.execute("PRAGMA integrity_check(1)").fetchone()
+            if verdict != "ok":
+                return f"the file is damaged: {verdict.splitlines()[-1]}"
+            if not schema.columns(connection, "messages"):
+                return "the file has lost its tables"
+            _, meta = schema.format_of(connection)
+        self._address = meta.get("address", self._address)
+        return meta.get("damage", "")
+
+    async def _check_content(self, intact: set[str]) -> str:
+        with self._opened() as opened:
+            await opened.maintenance.check_database()
+            listed = await DraftJournal(self._journal, opened).listed()
+        unlisted = [name for name in intact if name not in listed and not name.startswith(HISTORY)]
+        spans = (span for entry, _ in sources.intact_files(self._journal, unlisted) for span in entry.spans)
+        if any(span.upto > opened.opened.vector.get(span.origin, 0) for span in spans):
+            return "the file is older than its segments"
+        return ""
+
+    def _salvage(self) -> Salvage:
+        """Empty the draft, and open a copy of the damaged database with its log applied."""
+        self._clear()
+        copy = self._path.with_name("damaged.sqlite")
+        _copy_readable(self._journal, copy)
+        pages.apply_log(self._journal, copy)
+        pages.reset_header(copy)
+        return Salvage(copy)
+
+    def _of_this_log(self, backups: Sequence[Salvage], remains: Salvage, intact: set[str]) -> list[Salvage]:
+        """The backups that share an origin with the journal. Another log's messages must not be mixed in."""
+
+        def is_related(backup: Salvage) -> bool:
+            if not (remains.vector or intact) or remains.vector.keys() & backup.vector.keys():
+                return True
+            files = sources.intact_files(self._journal, sorted(intact))
+            return any(span.origin in backup.vector for entry, _ in files for span in entry.spans)
+
+        related = list(filter(is_related, backups))
+        self.report.doubts += [
+            f"the backup in {backup.path.parent} is not used, because it has no record of this log"
+            for backup in backups
+            if backup not in related
+        ]
+        return related
+
+    def _opened(self) -> contextlib.closing[SqliteJournal]:
+        bucket = self._available.bucket
+        return contextlib.closing(
+            SqliteJournal(self._path, self._cluster, self._address, remote=bucket, memory=self._memory)
+        )
+
+    def _clear(self) -> None:
+        shutil.rmtree(self._path.parent, ignore_errors=True)
+        self._path.parent.mkdir(mode=0o700)
+
+
+def _copy_readable(source: Path, target: Path) -> None:
+    """Copy a file, with zeros for the pages that the disk cannot read. The copy of a missing file is empty."""
+    target.touch(mode=0o600)
+    with contextlib.suppress(FileNotFoundError), source.open("rb", buffering=0) as file, target.open("wb") as copy:
+        for start in range(0, source.stat().st_size, pages.PAGE_BYTES):
+            try:
+                file.seek(start)
+                page = file.read(pages.PAGE_BYTES)
+            except OSError as error:
+                if error.errno != errno.EIO:
+                    raise
+                page = bytes(pages.PAGE_BYTES)
+            copy.write(page)

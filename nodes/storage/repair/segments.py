@@ -1,0 +1,112 @@
+"""Replaces the damaged segments of a draft by whatever the sources have of their messages."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from common import ids
+from nodes.storage.log.salvage import Salvage
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance import contents
+from nodes.storage.maintenance.backup import DATABASE
+from nodes.storage.repair import sources
+from nodes.storage.repair.draft import DraftJournal, TopicHours
+from nodes.storage.repair.findings import Loss, RepairReport
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Entry, Segment
+from nodes.storage.values import HOUR_MS, IdRange, Stored, hour_of
+
+
+def copy_from_backup(draft: DraftJournal, name: str, backups: Sequence[Salvage], report: RepairReport) -> bool:
+    """Give the draft the very same file, if a backup has it."""
+    for backup in backups:
+        whole = backup.path.with_name(DATABASE)
+        data = sources.content_of(whole, name)
+        if not data and name.startswith(catalog.HISTORY):  # A full backup has each object as a file.
+            data = sources.content_of(whole, contents.local_name(name))
+        if catalog.is_intact(name, data):
+            draft.folder.write(name, data)
+            draft.engine.segments.clear_damage([name])
+            report.remedies.append(f"{name} comes from the backup in {backup.path.parent}")
+            return True
+    return False
+
+
+async def replace(
+    draft: DraftJournal,
+    damaged: Sequence[Segment],
+    content_of: Callable[[str], bytes],
+    backups: Sequence[Salvage],
+    report: RepairReport,
+) -> None:
+    """Drop some segments, recover their messages from other files, and report the rest as lost."""
+    entries, inexact = await draft.engine.in_transaction(lambda log: _drop(log, damaged))
+    missing = TopicHours()
+    by_hour = defaultdict[tuple[str, int], list[Entry]](list)
+    for entry in entries:
+        for hour, messages, _ in entry.sums:
+            missing[entry.segment.topic, hour] += messages
+            by_hour[entry.segment.topic, hour].append(entry)
+    listed = await draft.listed()
+
+    def is_needed(other: Segment) -> bool:
+        bounds = IdRange(other.first_id, other.last_id)
+        overlaps = (old.topic == other.topic and bounds.overlaps(old.first_id, old.last_id) for old in damaged)
+        return other.name not in listed and any(overlaps)
+
+    def belongs(stored: Stored) -> bool:
+        record = stored.record
+        return any(
+            span.origin == stored.origin and span.after < record.sequence <= span.upto
+            for segment, spans, _ in by_hour.get((record.topic, hour_of(record.id)), ())
+            if segment.first_id <= record.id <= segment.last_id
+            for span in spans
+        )
+
+    def on_this_host() -> Iterator[Stored]:
+        for segment in damaged:
+            yield from sources.messages_of(segment, content_of(segment.name))
+        unlisted = [name for name in sources.names_in(draft.original) if name not in listed]
+        for entry, data in sources.intact_files(draft.original, unlisted):
+            yield from sources.messages_of(entry.segment, data)
+
+    candidates: dict[str, Iterable[Stored]] = {"the intact parts of this host's files": on_this_host()}
+    candidates |= {f"the backup in {backup.path.parent}": sources.backed_up(backup, is_needed) for backup in backups}
+    for source, stored in candidates.items():
+        if missing and (recovered := await draft.absorb(filter(belongs, stored))):
+            missing -= recovered
+            report.remedies.append(f"{recovered.total():,} records come from {source}")
+
+    report.losses += _losses(missing, by_hour, inexact)
+
+
+def _losses(missing: TopicHours, by_hour: dict[tuple[str, int], list[Entry]], inexact: set[str]) -> list[Loss]:
+    """Describe missing messages. Hours are reported together as long as a damaged segment spans them."""
+    losses: list[Loss] = []
+    reach = ("", -1)
+    for (topic, hour), messages in sorted(missing.items()):
+        segments = [entry.segment for entry in by_hour[topic, hour]]
+        first_id = min(segment.first_id for segment in segments)
+        last_id = max(segment.last_id for segment in segments)
+        last_ms = min(ids.time_ms(last_id), (hour + 1) * HOUR_MS - 1)
+        if (topic, hour) <= reach:
+            losses[-1] = losses[-1]._replace(last_ms=last_ms, messages=losses[-1].messages + messages)
+        else:
+            first_ms = max(ids.time_ms(first_id), hour * HOUR_MS)
+            losses.append(Loss(topic, first_ms, last_ms, messages, is_exact=topic not in inexact))
+        reach = max(reach, (topic, hour_of(last_id) + 1))
+    return losses
+
+
+def _drop(log: LogWriter, damaged: Sequence[Segment]) -> tuple[list[Entry], set[str]]:
+    """Unlist segments. Returns the unexpired ones, and the topics in which removals may cover some of their rows."""
+    inexact = set[str]()
+    entries = []
+    for segment in damaged:
+        if not log.pending.has_expired(segment):
+            name = segment.name
+            entries.append(Entry(segment, catalog.spans(log.sql, name), catalog.hours(log.sql, name)))
+        if segment.stale or log.pending.unresolved_between(segment.first_id, segment.last_id):
+            inexact.add(segment.topic)
+        log.drop(segment.name)
+    return entries, inexact
+
