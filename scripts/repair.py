@@ -63,6 +63,7 @@ def main(
     from nodes.storage.archive import Bucket  # noqa: PLC0415 (imports obstore and pyarrow)
     from nodes.storage.repair import RepairSources, planned  # noqa: PLC0415
 
+    click.get_current_context().call_on_close(partial(structlog.configure, **structlog.get_config()))
     structlog.configure(logger_factory=structlog.ReturnLoggerFactory())  # The report says all that the log would.
 
     async def repair(cluster: Cluster, number: int) -> bool:

@@ -6,6 +6,7 @@ changes have the same roster, without a leader or a majority. See nodes/replicat
 
 import asyncio
 import signal
+import shlex
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -150,7 +151,10 @@ def read_roster(folder: Path) -> Roster:
     except OSError as error:
         raise FatalError(f"cannot read the list of hosts {path}: {error.strerror}") from error
     except msgspec.DecodeError as error:
-        raise FatalError(f"{path} is damaged ({error}): delete it, and start with --peers to fetch it again") from error
+        raise FatalError(
+            f"{path} is damaged ({error}): delete it with `rm {shlex.quote(str(path))}`, and start the host again, "
+            "in a cluster with --peers"
+        ) from error
 
 
 def write_roster(folder: Path, roster: Roster) -> None:

@@ -97,7 +97,7 @@ def nodes_of(database: Path) -> set[str]:
 def must_be_converted(path: Path) -> bool:
     """True if opening the journal would convert it, so that the version which wrote it could not open it again."""
     try:  # A connection that may write would discard a damaged write-ahead log.
-        with _connected(path) as connection:
+        with connected(path) as connection:
             return schema.format_of(connection)[0] == schema.FORMAT_1
     except sqlite3.Error:  # there is none, or the opening says what is wrong
         return False

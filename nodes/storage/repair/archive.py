@@ -151,10 +151,11 @@ class ArchiveRepair:
         )
 
     def _unmasked(self, slot: Slot) -> Slot:
+        """A slot without the state that its segment has at this node."""
         if slot.segment and slot.segment.mask and catalog.is_intact(slot.name, data := self.download(slot.name)):
             segment, _, sums = sources.entry_of(slot.name, data)
             return replace(slot, segment=segment, hours=list(sums))
-        return slot
+        return replace(slot, segment=slot.segment and slot.segment._replace(urgent=False))
 
     def _is_lost(self, number: int) -> bool:
         """True if a manifest is missing or damaged. One of another cluster or a later release is neither."""
@@ -167,3 +168,4 @@ class ArchiveRepair:
     def _overwrite(self, new: ArchiveManifest, folder: str = MANIFESTS) -> None:
         self._bucket.delete(manifest.name_of(new.head.number, folder))
         manifest.commit(self._bucket, new, folder)
+        manifest.read(self._bucket, self._cluster, new.head.number, folder)

@@ -10,12 +10,13 @@ from common import ids
 from common.errors import FatalError, StoreError
 from common.protocol.content import Message
 from nodes.handlers import erasure
+from nodes.storage.db import reserve
 from nodes.storage.db.reserve import reserve_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
 from scripts.launcher import host_files
 from tests.support.disks import fill, small_disk
-from tests.support.nodes.journals import check_journal, range_of
+from tests.support.nodes.journals import check_journal, commit_own, range_of, sealed_texts
 from tests.support.versions import unpack
 
 pytestmark = pytest.mark.needs("mount", "root")
@@ -56,6 +57,27 @@ async def test_the_reserve_opens_and_seals_a_journal_and_is_taken_back(path):
     with opened(path) as journal:
         (path.parent / "other").unlink()
         assert "" == journal.health.why_full()
+
+
+@pytest.mark.parametrize("fits", [True, False])
+async def test_an_erasure_rewrites_a_file_that_is_larger_than_the_least_reserve(path, monkeypatch, fits):
+    """If the disk is too small for such a reserve, the error says how much to free."""
+    monkeypatch.setattr(reserve, "RESERVE_BYTES", 2_000_000)
+    monkeypatch.setattr(reserve, "DISK_SHARE", 1 / 5 if fits else 1 / 20)
+    messages = [Message(ids.first_id(10**12 + number), os.urandom(10_000).hex()) for number in range(400)]
+    with opened(path) as journal:
+        journal.maintenance.sealing = True
+        await journal.commit([range_of(messages)], None)
+        await journal.maintenance.compact()
+    with opened(path) as journal:
+        fill(path.parent)
+        await commit_own(journal, await journal.plan_erasure(messages[0].id))
+        if not fits:
+            with pytest.raises(StoreError, match=r"free \d MB"):
+                await journal.maintenance.compact()
+            (path.parent / "other").unlink()
+        await journal.maintenance.compact()
+    assert [message.msg for message in messages[1:]] == sealed_texts(path)
 
 
 async def test_messages_leave_half_of_the_reserve_for_removals(path):

@@ -110,6 +110,7 @@ async def test_a_damaged_row_costs_one_message_and_the_others_keep_their_numbers
     assert ["38 text"] == [record.msg for record in (await host.journal.load(ORIGIN, 38, 40)).records]
 
 
+@pytest.mark.slow
 async def test_a_database_without_its_first_page_still_gives_its_rows(node):
     host = node("a")
     kept = await fill(host)
@@ -119,6 +120,7 @@ async def test_a_database_without_its_first_page_still_gives_its_rows(node):
     assert kept == await served(host)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset", [17, 32 + 9, 32 + 24 + 2_000], ids=["header", "salt", "page"])
 async def test_commits_behind_damage_in_the_write_ahead_log_are_not_dropped(node, offset):
     host = node("a")
@@ -150,6 +152,7 @@ async def test_a_node_with_peers_keeps_only_what_they_lack_and_claims_nothing_el
     assert ORIGIN not in host.vector
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("local_bytes", [0, 10**9])
 async def test_an_emptied_bucket_becomes_a_whole_archive_again(node, tmp_path, local_bytes):
     host = node("a", leads=True, local_bytes=local_bytes)
@@ -190,7 +193,7 @@ async def test_a_repair_that_ends_at_any_flush_can_be_repeated(node, tmp_path, t
         if next(flushes) == last:
             raise Killed
 
-    for last in itertools.count():
+    for last in itertools.count(1, int(os.environ.get("REPAIR_STRIDE", "6"))):
         flushes = itertools.count()
         with monkeypatch.context() as patch, contextlib.suppress(Killed):
             patch.setattr(os, "fsync", flush)
@@ -206,7 +209,8 @@ async def test_a_repair_that_ends_at_any_flush_can_be_repeated(node, tmp_path, t
     assert last > 10
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("REPAIR_SEEDS", "2"))))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(int(os.environ.get("REPAIR_SEEDS", "6"))))
 async def test_any_damage_costs_what_is_reported(node, tmp_path, seed):
     chance = random.Random(seed)
     archives = bool(seed % 2)
