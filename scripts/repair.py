@@ -26,7 +26,7 @@ from common.rpc.client import ask
 from common.topics import is_internal, shown_name
 from nodes.storage.maintenance import backup
 from scripts.launcher import ports
-from scripts.launcher.cluster import Cluster
+from scripts.launcher.cluster import Cluster, journal_name
 
 if TYPE_CHECKING:
     from nodes.storage.repair import RepairReport
@@ -70,7 +70,7 @@ def main(
         """Repair one node; False if a dry run has found damage."""
         settings, journal = cluster.settings, cluster.journal(number)
         address = settings.service_ips.logging_service[number - 1]
-        peers = [] if without_peers else [peer for peer in cluster.logging_nodes() if peer != address]
+        peers = [] if without_peers else _peers(cluster, address)
         options = [word for folder in folders for word in ("--from", folder)]
         options += ["--node", str(node)] if node else []
         options += [flag for flag, is_set in (("--quick", quick), ("--without-peers", without_peers)) if is_set]
@@ -131,6 +131,14 @@ def _stopped_nodes(cluster: Cluster, node: int | None) -> list[int]:
     if not stopped:
         raise FatalError("the logging nodes are running: stop the damaged one, as with `threefold cluster kill 1`")
     return stopped
+
+
+def _peers(cluster: Cluster, address: str) -> list[str]:
+    """The other nodes that may have messages. A folder that was just restored has none of the configured ones."""
+    others = [node for node in cluster.logging_nodes() if node != address]
+    if cluster.settings.serve.host:
+        return others
+    return [node for node in others if (cluster.folder / journal_name(node)).exists() or not ports.is_free(node)]
 
 
 def _backups(data: Path, named: Sequence[str]) -> list[Path]:

@@ -5,8 +5,8 @@ changes have the same roster, without a leader or a majority. See nodes/replicat
 """
 
 import asyncio
-import signal
 import shlex
+import signal
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path

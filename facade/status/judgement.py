@@ -257,7 +257,7 @@ def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
         archived = max(archive.messages for archive in archives.values())
         if archived and (is_lost or not effects):
             effects.append(f"reads of its {archived:,} messages may fail")
-        if is_lost or damaged:
+        if (is_lost or damaged) and "threefold repair" not in problem:  # The advice must not stand twice.
             folder = shlex.quote(reports[min(archives)].folder or "FOLDER")
             effects.append(f"if its data cannot be put back, stop the host, and run `threefold repair --data {folder}`")
         yield "; ".join([f"the archive fails at {words(sorted(archives))}: {problem}", *effects])

@@ -56,7 +56,7 @@ def test_a_node_that_cannot_start_is_named_with_the_reason(embedded_cluster):
 
     with pytest.raises(
         FatalError,
-        match=r"logging-1 ended: nodes: cannot use .*file is not a database; .*wipe.* \(exit status 1, see .*log\)",
+        match=r"logging-1 ended: nodes: cannot use .*file is not a database; .*repair.* \(exit status 1, see .*log\)",
     ):
         embedded_cluster.up(quiet)
     embedded_cluster.wipe([1])

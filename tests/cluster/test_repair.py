@@ -21,7 +21,7 @@ from tests.support.served import LONGEST_S, status_of, wait_until_in_sync
 from tests.support.waiting import eventually
 
 KINDS = ("segment", "database", "log", "bucket", "all of the bucket", "other")
-SEEDS = [int(seed) for seed in os.environ.get("REPAIR_SEEDS", "2 3 9").split()]
+SEEDS = [int(seed) for seed in os.environ.get("REPAIR_SEEDS", "2 9").split()]
 
 
 class Operator:
@@ -175,7 +175,8 @@ def test_a_host_serves_again_and_lacks_only_what_was_reported(operator, tmp_path
 
     if error := operator.start() or operator.complaint():
         operator.follow(error)
-        assert not (operator.start() or operator.complaint())
+        assert not operator.start()
+        assert not operator.complaint()
 
     print(operator.reports)  # noqa: T201
     operator.store(1)

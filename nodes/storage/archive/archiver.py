@@ -441,8 +441,11 @@ class Archiver:
                 can_start_anew = await self._engine.in_transaction(lambda log: slots.forget(log.sql))
                 if not can_start_anew:  # Messages of this node have already moved into the old archive.
                     self._is_lost = True
-                    self._bucket.failure = f"{self._bucket.url} is not the archive that has this node's history"
-                    raise StoreError(f"{self._bucket.failure}: its manifest {head.number} is missing or differs")
+                    self._bucket.failure = (
+                        f"{self._bucket.url} is not the archive that has this node's history: its manifest "
+                        f"{head.number} is missing or differs; {self._engine.segments.advice}"
+                    )
+                    raise StoreError(self._bucket.failure)
                 head = Head()
         self._is_lost = False
         while new := await read(head.number + 1):

@@ -29,7 +29,7 @@ from nodes.storage.write import erasures, retention
 PeerHas = Callable[[int, int], bool]  # takes an origin and a sequence number
 
 COMPARED_IDS = 50_000  # So many ids of a file are looked up at once.
-_KEPT_META = (tables.CLUSTER_ID, tables.CERTAINTY, tables.HOLDER, tables.PEER_TOPICS)
+_KEPT_META = (tables.CLUSTER_ID, tables.CERTAINTY, tables.HOLDER, tables.PEER_TOPICS, kept_erasures.UNDONE)
 
 
 class DatabaseRebuild:
@@ -91,7 +91,7 @@ class DatabaseRebuild:
         entries = self._remains.catalog() or []
         await self._keep_identity()
         if bucket and manifest.numbers(bucket):
-            await restore.fill(draft.journal, bucket)
+            await restore.fill(draft.journal, bucket, allows_missing=True)
             self._report.remedies.append(f"the archived messages come from {bucket.url}")
         elif not bucket and any(entry.segment.is_archived for entry in entries):
             raise StoreError("it has archived messages: set [archive] url as it was, and repeat this command")
@@ -146,11 +146,14 @@ class DatabaseRebuild:
         """Return a test for messages of a backup that must not return although the draft has no removal for them."""
         if self._knows_removals:
             return lambda _stored: False
-        erased = {record.id for record in kept_erasures.read(self._draft.original.parent)}
+        undone = self._remains.meta().get(kept_erasures.UNDONE, "").split()
+        erased = {record.id for record in kept_erasures.read(self._draft.original.parent, ignoring=undone)}
         sealed_upto: dict[tuple[str, int], int] = {}  # by topic and origin
         if self._seems_whole and listed:
             spans = await self._draft.engine.in_background(
-                lambda log: [(segment.topic, span) for segment in listed for span in catalog.spans(log.sql, segment.name)]
+                lambda log: [
+                    (segment.topic, span) for segment in listed for span in catalog.spans(log.sql, segment.name)
+                ]
             )
             sealed_upto = dict(sorted(((topic, span.origin), span.upto) for topic, span in spans))
             self._report.doubts.append(

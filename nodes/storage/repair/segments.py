@@ -109,4 +109,3 @@ def _drop(log: LogWriter, damaged: Sequence[Segment]) -> tuple[list[Entry], set[
             inexact.add(segment.topic)
         log.drop(segment.name)
     return entries, inexact
-

@@ -113,10 +113,10 @@ async def test_the_check_of_a_running_node_finds_damage(tmp_path, intact, damage
     with opened(path) as journal:
         await check_journal(journal)
         execute(path, damage)
-        with pytest.raises(StoreError, match=r"the journal is broken: .* wipe"):
+        with pytest.raises(StoreError, match=r"the journal is broken: .*threefold repair"):
             await check_journal(journal)
     assert "needle" not in journal.health.why
-    with pytest.raises(FatalError, match="wipe"):
+    with pytest.raises(FatalError, match="threefold repair"):
         opened(path)
 
 

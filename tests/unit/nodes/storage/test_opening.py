@@ -303,7 +303,7 @@ def test_a_node_that_finds_damage_leaves_and_says_so(tmp_path):
     for phase in ("ready", "leaving"):
         assert [True, False] == [f'"phase":"{phase}"' in one.stderr for one in ended]
     for one in ended:
-        assert "is damaged; copy its folder" in one.stderr.splitlines()[-1]
+        assert "is damaged; stop the host" in one.stderr.splitlines()[-1]
         assert "`threefold repair --data " in one.stderr.splitlines()[-1]
 
 

@@ -157,7 +157,7 @@ async def test_a_damaged_message_is_never_served(path):
         with pytest.raises(StoreError, match="the journal is broken"):
             await journal.commit([range_of(numbered_entries(1), after=1)], None)
     execute(path, "UPDATE messages SET msg = '0 text'")
-    with pytest.raises(FatalError, match=r"x.sqlite: the message .* is damaged; .* wipe"):
+    with pytest.raises(FatalError, match=r"x.sqlite: the message .* is damaged; .*threefold repair"):
         SqliteJournal(path, "test", "a:1")
 
 
@@ -167,7 +167,9 @@ async def test_the_opening_reads_the_newest_messages(path):
     with opened(path) as journal:
         await journal.commit([range_of(numbered_entries(10))], None)
     execute(path, "UPDATE messages SET msg = 'test' WHERE arrival = 10")
-    with pytest.raises(FatalError, match=r"cannot use .*x.sqlite as a journal: the message .* is damaged; .* wipe"):
+    with pytest.raises(
+        FatalError, match=r"cannot use .*x.sqlite as a journal: the message .* is damaged; .*threefold repair"
+    ):
         SqliteJournal(path, "test", "a:1")
 
 
@@ -178,7 +180,7 @@ async def test_the_opening_reads_the_newest_messages(path):
     [
         ("UPDATE messages SET msg = 'test' WHERE arrival = 1", "the message .* is damaged"),
         ("DELETE FROM messages WHERE arrival = 1", "messages are gone"),
-        ("", ".*malformed; .* wipe"),
+        ("", ".*malformed; .*threefold repair"),
     ],
 )
 async def test_a_check_finds_damage_anywhere(path, damage, reason):

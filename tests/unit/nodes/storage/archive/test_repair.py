@@ -174,7 +174,7 @@ async def test_an_emptied_bucket_becomes_a_whole_archive_again(node, tmp_path, l
 
 
 class Killed(BaseException):
-    pass
+    """Stands for a kill: no handler of errors catches it."""
 
 
 @pytest.mark.slow
@@ -193,7 +193,7 @@ async def test_a_repair_that_ends_at_any_flush_can_be_repeated(node, tmp_path, t
         if next(flushes) == last:
             raise Killed
 
-    for last in itertools.count(1, int(os.environ.get("REPAIR_STRIDE", "6"))):
+    for last in itertools.count(1, int(os.environ.get("REPAIR_STRIDE", "6"))):  # noqa: B007 (`flush` reads it)
         flushes = itertools.count()
         with monkeypatch.context() as patch, contextlib.suppress(Killed):
             patch.setattr(os, "fsync", flush)
