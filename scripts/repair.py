@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import click
 import structlog
 
-from common import ids, last_backup, memory, process, processor
+from common import hostport, ids, last_backup, memory, process, processor
 from common.cluster.gate import BlockingGate
 from common.cluster.identity import IdFollower
 from common.cluster.roster import RosterFile
@@ -136,7 +136,8 @@ def _stopped_nodes(cluster: Cluster, node: int | None) -> list[int]:
 def _peers(cluster: Cluster, address: str) -> list[str]:
     """The other nodes that may have messages. A folder that was just restored has none of the configured ones."""
     others = [node for node in cluster.logging_nodes() if node != address]
-    if cluster.settings.serve.host:
+    is_one_machine = all(hostport.split(node)[0] == hostport.split(address)[0] for node in others)
+    if cluster.settings.serve.host or not is_one_machine:
         return others
     return [node for node in others if (cluster.folder / journal_name(node)).exists() or not ports.is_free(node)]
 
