@@ -2,6 +2,7 @@
 
 import os
 import shlex
+import sqlite3
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -9,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from common import config, ids
-from common.errors import FatalError
+from common.errors import DamagedError, FatalError
 from common.topics import is_internal, shown_name
 from nodes.storage.maintenance import backup
 
@@ -49,6 +50,12 @@ def database_in(folder: Path) -> Path:
     nearby = [*folder.glob(f"*/{backup.DATABASE}"), *folder.parent.glob(backup.DATABASE)]
     example = f", such as {max(nearby).parent}" if nearby else ""
     raise FatalError(f"{folder} has no {backup.DATABASE}: expected a folder made by `threefold backup FOLDER`{example}")
+
+
+def is_damage(error: Exception) -> bool:
+    """True if a file has the wrong content. SQLite reports failures of the disk or of a lock as subclasses."""
+    lacks_table = getattr(error, "sqlite_errorcode", 0) == sqlite3.SQLITE_ERROR
+    return isinstance(error, DamagedError) or type(error) is sqlite3.DatabaseError or lacks_table
 
 
 def lost_messages(gaps: Sequence["Gap"]) -> int:

@@ -16,7 +16,16 @@ from common.protocol.notifications import RESTORE_MARKER
 from common.topics import shown_name
 from nodes.storage import backups
 from nodes.storage.maintenance import backup
-from scripts.backups.advice import ARCHIVE_ADVICE, Commands, database_in, lost_messages, note, show_gaps, warn
+from scripts.backups.advice import (
+    ARCHIVE_ADVICE,
+    Commands,
+    database_in,
+    is_damage,
+    lost_messages,
+    note,
+    show_gaps,
+    warn,
+)
 from scripts.launcher.cluster import Cluster
 
 
@@ -57,9 +66,9 @@ class RestoreCommand:
                 f"{failure}: {error}. Free space or correct the permissions, and run {self._again()}"
             ) from error
         except (StoreError, sqlite3.Error) as error:
-            advice = f"Use another backup, or take what its segments have with {self._repair()}"
-            if self._settings.archive.url:
-                advice = f"Use another backup, or {self._command('restore', self._settings.archive.url, '--replace')}"
+            if "--partial" in self._flags and not self._is_bucket and is_damage(error):
+                self._restore_unchecked(error)
+            advice = f"Use another backup, or take what is intact with {self._again('--partial')}"
             raise FatalError(f"{failure}: {error}. {advice}") from error
 
         if not outcome.gaps:
@@ -97,6 +106,23 @@ class RestoreCommand:
         if not merges:
             write_flushed(self._cluster.folder / RESTORE_MARKER, b"")
         return outcome
+
+    def _restore_unchecked(self, damage: Exception) -> None:
+        """Copy a backup with a damaged database, and raise the FatalError that names its repair."""
+        self._check_target()
+        database = database_in(Path(self._source))
+        latest = database.with_name(backup.PARTIAL)
+        try:
+            backups.restore_unchecked(latest if latest.exists() else database, self._journal)
+        except OSError as error:
+            raise FatalError(
+                f"cannot copy {self._source}: {error}. Correct that, and run {self._again('--replace')}"
+            ) from error
+        warn(f"messages that were erased after {self._source} was written may return: erase them again")
+        raise FatalError(
+            f"the restore is partial: {damage}. The files were copied as they are, and any previous log is set aside. "
+            f"Before you start the host, run {self._repair()}"
+        )
 
     def _bucket_source(self) -> str:
         self._url = config.check({"archive": {"url": self._source}}).archive.url

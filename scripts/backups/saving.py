@@ -10,10 +10,10 @@ from pathlib import Path
 import click
 
 from common import last_backup, memory
-from common.errors import DamagedError, FatalError, StoreError
+from common.errors import FatalError, StoreError
 from nodes.storage import backups
 from nodes.storage.maintenance import backup
-from scripts.backups.advice import ARCHIVE_ADVICE, Commands, lost_messages, note, quoted, show_gaps, warn
+from scripts.backups.advice import ARCHIVE_ADVICE, Commands, is_damage, lost_messages, note, quoted, show_gaps, warn
 from scripts.launcher.cluster import Cluster
 
 
@@ -105,7 +105,7 @@ def _with_advice(error: Exception, folder: Path, command: Commands, *, full: boo
         return f"{error}. {ARCHIVE_ADVICE}, and run {again}"
     if isinstance(error, OSError) and error.errno == errno.ENOSPC:
         return f"the backup does not fit into {folder}: {error.strerror}. Free some space there, and run {again}"
-    if isinstance(error, DamagedError) or type(error) is sqlite3.DatabaseError:
+    if is_damage(error):
         sources = ["--from", str(folder)] if (folder / backup.DATABASE).exists() else []
         return f"{error}. Nothing was saved or deleted. Stop the host, and run {command('repair', *sources)}"
     return f"{error}. Check that this user can read the journal and write to {folder}, and run {again}"

@@ -4,7 +4,14 @@ Both work on a *draft*, a copy of the database that is put in place last. All fu
 OSError, sqlite3.Error, or FatalError if a file is locked. The modules of this package are private.
 """
 
-from nodes.storage.backups.restoring import IncompleteError, Restored, RestoreOptions, restore, verify
+from nodes.storage.backups.restoring import (
+    IncompleteError,
+    Restored,
+    RestoreOptions,
+    restore,
+    restore_unchecked,
+    verify,
+)
 from nodes.storage.backups.saving import Saved, save
 from nodes.storage.backups.sources import ArchiveError
 from nodes.storage.maintenance.contents import Gap, label_of
@@ -18,6 +25,7 @@ __all__ = [
     "Saved",
     "label_of",
     "restore",
+    "restore_unchecked",
     "save",
     "verify",
 ]

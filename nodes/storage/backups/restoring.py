@@ -97,6 +97,22 @@ def restore(source: Path | str, journal: Path, options: RestoreOptions) -> Resto
     return outcome
 
 
+def restore_unchecked(source: Path, journal: Path) -> None:
+    """Copy a backup whose database is damaged, as the input of a repair. A present journal is set aside."""
+    target = journal.resolve()
+    target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    saved = Folder(segments_of(source.with_name(backup.DATABASE)))
+    sizes = saved.sizes() | saved.sizes(f"{HISTORY}/")
+    with exclusive(target):
+        backup.require_room(target.parent, source.stat().st_size + sum(sizes.values()))
+        kept_erasures.save(journal)
+        _set_aside(target)
+        target.touch(mode=0o600)
+        shutil.copyfile(source, target)
+        for name in sizes:
+            Folder(segments_of(target)).write(name, saved.read(name))
+
+
 def verify(source: Path, options: RestoreOptions) -> Restored:
     """Rehearse the restore of a backup's database. It reads every file and object, but copies only the database."""
     with tempfile.TemporaryDirectory(prefix="threefold-verify-") as staging:

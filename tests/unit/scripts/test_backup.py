@@ -391,3 +391,26 @@ def test_a_host_does_not_start_empty_after_an_interrupted_restore(host, monkeypa
         choose_folder(host.config, host.data, host.journal.name)
     host.paste(said, "restore")
     assert ENTRIES[1:10] == host.read()
+
+
+@slow
+@pytest.mark.parametrize(("fault", "left"), [("bucket", 18), ("database", 18)])
+def test_the_named_commands_lead_from_a_faulty_backup_to_a_readable_log_on_a_new_disk(host, fault, left):
+    host.work(lambda journal: journal.cluster.store_cluster_id(ClusterId("a" * 24, Certainty.FINAL)))
+    host.run("backup", host.backup)
+    host.store(ENTRIES[10:15])
+    host.work(lambda journal: journal.maintenance.compact())
+    if fault == "segment":
+        flip(next(segments_of(host.journal).iterdir()))
+    if fault == "bucket":
+        host.upload(local_bytes=10**9)
+        shutil.rmtree(host.bucket)
+    host.store(ENTRIES[15:18])
+    host.run("backup", host.backup, code=int(fault != "database"))
+    if fault == "database":
+        (host.backup / backup.DATABASE).write_bytes(b"rot" * 1_000)
+    shutil.rmtree(host.data)
+
+    said = host.run("restore", host.backup, "--partial", code=1)
+    said = host.paste(said.replace("threefold repair", "threefold repair --yes"), "repair")
+    assert left == len(host.read()), said
