@@ -7,12 +7,12 @@ so that they can be converted without Python code for each. A *row* is an index 
 
 import enum
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import chain, groupby, repeat
+from itertools import groupby, repeat
 from operator import attrgetter, itemgetter
 from types import MappingProxyType
-from typing import Any, NamedTuple, Self, overload
+from typing import Any, Self, TypeVar, overload
 
 from msgspec import Struct
 from msgspec.structs import astuple
@@ -80,14 +80,6 @@ class Dated(enum.Enum):
         return Dated.SHIPPED if is_shipped else Dated.LOGGED
 
 
-class Push(Struct, gc=False):
-    """What a shipper has sent through Loki's API, before any parsing."""
-
-    line: str
-    labels: Mapping[str, Any]
-    metadata: Mapping[str, Any]
-
-
 class LogRecord(Struct, gc=False):
     """A record of a shipper. Invalid values are converted or truncated; the record is kept.
 
@@ -98,7 +90,6 @@ class LogRecord(Struct, gc=False):
         shared: further fields, such as labels. They are encoded once for consecutive records with the same object.
         nearby_time: that of its neighbours in a file, which it gets if its line has none.
         has_job_of_line: its field `job`, if it has one, is a member of a JSON line, not a shipper's label.
-        push: what its notes must restore, if it comes from Loki's API.
     """
 
     text: str
@@ -111,29 +102,10 @@ class LogRecord(Struct, gc=False):
     dated: Dated = Dated.SHIPPED
     nearby_time: object = None
     has_job_of_line: bool = False
-    push: Push | None = None
 
-
-class LineSignature(NamedTuple):
-    """How a JSON line that came through Loki's API is written, apart from its values.
-
-    Two lines with the same LineSignature, and whose fields have the same `columns.signature_of`, differ only in their
-    values. So `layouts` needs to examine only one of them.
-
-    Attributes:
-        text_name, time_name: the names of the members that have not become fields; each may be "".
-        separator: what stands between the members.
-        end: what follows the object.
-        time_type: the Python type of the time's value.
-        names: the names of all members.
-    """
-
-    text_name: str
-    time_name: str
-    separator: str
-    end: str
-    time_type: type
-    names: tuple[str, ...]
+    def join(self, entry: str) -> None:
+        """Replace its line by an entry of several lines, of which it is the first."""
+        self.text = entry
 
 
 class DecodedBatch(Struct, gc=False):
@@ -143,13 +115,7 @@ class DecodedBatch(Struct, gc=False):
     of its attribute in each row.
 
     Attributes:
-        pushes: empty unless the records come from Loki's API.
-        is_read: the fields, the level and the time in each text have been taken already.
         times_ns: the result of `ns`, once it is known.
-        encoded: the result of `FieldEncoder.encode`, if it is known and no record needs repair.
-        signatures: for each pushed line the items of its LineSignature, followed by items that stand for the names and
-            types of its fields. None unless all values but the time are stored as they are, as the text or as fields.
-        line_times: the time in each of these lines, unless that is a field.
     """
 
     texts: list[str]
@@ -162,12 +128,7 @@ class DecodedBatch(Struct, gc=False):
     dated: list[Dated] = []
     nearby_times: list[Any] = []
     have_job_of_line: list[bool] = []
-    pushes: list[Push] = []
-    is_read: bool = False
     times_ns: list[int] = []
-    encoded: list[str] = []
-    signatures: list[tuple[Any, ...] | None] = []
-    line_times: list[Any] = []
 
     def __post_init__(self) -> None:
         count = len(self.texts)
@@ -177,18 +138,16 @@ class DecodedBatch(Struct, gc=False):
         self.have_job_of_line = self.have_job_of_line or [False] * count
 
     @classmethod
-    def of(cls, records: list[LogRecord]) -> Self:
+    def of(cls, records: Sequence[LogRecord]) -> Self:
         """The batch of records that have the same shared fields."""
         columns: list[Any] = list(map(list, zip(*map(astuple, records), strict=True)))
-        batch = cls(*columns)
+        batch = cls(*columns[: len(LogRecord.__struct_fields__)])
         batch.shared = records[0].shared
-        if not records[0].push:
-            batch.pushes = []
         return batch
 
     def records(self) -> Iterator[LogRecord]:
         first = self.texts, self.fields, self.times, self.time_fields, self.keys
-        last = self.readings, self.dated, self.nearby_times, self.have_job_of_line, self.pushes or repeat(None)
+        last = self.readings, self.dated, self.nearby_times, self.have_job_of_line
         return map(LogRecord, *first, repeat(self.shared), *last)
 
     def record(self, row: int) -> LogRecord:
@@ -203,7 +162,6 @@ class DecodedBatch(Struct, gc=False):
             self.dated[row],
             self.nearby_times[row],
             self.have_job_of_line[row],
-            self.pushes[row] if self.pushes else None,
         )
 
     def put(self, row: int, record: LogRecord) -> None:
@@ -222,12 +180,32 @@ class DecodedBatch(Struct, gc=False):
         self.times_ns = self.times_ns or ns_of_each(self.times)
         return self.times_ns
 
-    def between(self, start: int, end: int) -> "DecodedBatch":
+    def between(self, start: int, end: int) -> Self:
         """The records from index `start` to before `end`."""
         if end - start >= len(self.texts) and not start:
             return self
         columns: list[Any] = [column[start:end] if type(column) is list else column for column in astuple(self)]
-        return DecodedBatch(*columns)
+        return type(self)(*columns)
+
+    def as_parsed(self) -> "ParsedBatch":
+        """The same records, which no later step will parse. Both batches have the same lists."""
+        return ParsedBatch(*astuple(self))
+
+
+class ParsedBatch(DecodedBatch, gc=False):
+    """Records that have the fields, the level and the time that their lines hold.
+
+    Attributes:
+        encoded: the result of `FieldEncoder.encode`, if it is known and no record needs repair.
+    """
+
+    encoded: list[str] = []
+
+    def as_parsed(self) -> Self:
+        return self
+
+
+B = TypeVar("B", bound=DecodedBatch)
 
 
 class ExactRecord(Struct, gc=False):
@@ -308,26 +286,46 @@ def records_of(values: list[Any], member_names: MemberNames, key_characters: int
 @overload
 def gathered(items: Iterable[LogRecord | DecodedBatch]) -> Iterator[DecodedBatch]: ...
 @overload
-def gathered(items: Iterable[Item]) -> Iterator[Item]: ...
-def gathered(items: Iterable[Item]) -> Iterator[Item]:
+def gathered(items: Iterable[LogRecord | B], batch_type: type[B]) -> Iterator[B]: ...
+@overload
+def gathered(items: Iterable[Item], batch_type: type[DecodedBatch] = ...) -> Iterator[Item]: ...
+def gathered(items: Iterable[Item], batch_type: type[DecodedBatch] = DecodedBatch) -> Iterator[Item]:
     """The same items, but neighbouring single records and short batches are joined into longer batches."""
+    for item in in_lists(items):
+        if isinstance(item, list):
+            yield from map(batch_type.of, by_shared_fields(item))
+        else:
+            yield item
+
+
+def in_lists(items: Iterable[Item]) -> Iterator[Item | list[LogRecord]]:
+    """The same items, but neighbouring single records and the records of short batches are in lists."""
     for is_short, neighbours in groupby(items, _is_short):
-        if not is_short:
+        if is_short:
+            yield from slices(_records_in(neighbours))
+        else:
             yield from neighbours
-            continue
-        for records in slices(chain.from_iterable(map(_records_in, neighbours))):
-            if any(map(_shared, records)):
-                yield from (DecodedBatch.of([*same]) for _, same in groupby(records, lambda record: id(record.shared)))
-            else:
-                yield DecodedBatch.of(records)
+
+
+def by_shared_fields(records: list[LogRecord]) -> Iterable[list[LogRecord]]:
+    """Split records wherever their shared fields change."""
+    if not any(map(_shared, records)):
+        return [records]
+    return ([*same] for _, same in groupby(records, lambda record: id(record.shared)))
 
 
 def _is_short(item: object) -> bool:
-    return type(item) is LogRecord or (type(item) is DecodedBatch and len(item.texts) < FEWEST_ROWS and not item.shared)
+    if isinstance(item, LogRecord):
+        return True
+    return isinstance(item, DecodedBatch) and len(item.texts) < FEWEST_ROWS and not item.shared
 
 
-def _records_in(item: Any) -> Iterable[LogRecord]:
-    return [item] if type(item) is LogRecord else item.records()
+def _records_in(items: Iterable[Any]) -> Iterator[LogRecord]:
+    for item in items:
+        if isinstance(item, LogRecord):
+            yield item
+        else:
+            yield from item.records()
 
 
 def are_keys(values: list[Any], key_characters: int) -> bool:

@@ -2,17 +2,16 @@
 
     sink.store(table.DETECTED, Body.of(b"ERROR disk full"), Producer(), FormatOptions())
 
-The body is read and decompressed, its format yields records, their `lines` are read, and they become messages. On the
-way, the `filters` of their topic mask or drop them. Messages are sent only when the whole body has proved to be within
-the limits, so a refused upload stores nothing. Meanwhile the upload holds a reservation (`memory`), and lets other
-requests run (`turns`).
+The body is read and decompressed, its format yields records, and the `pipeline` makes their messages. These are sent
+only when the whole body has proved to be within the limits, so a refused upload stores nothing. Meanwhile the upload
+holds a reservation (`memory`), and lets other requests run (`turns`).
 """
 
 import io
 import itertools
 from asyncio import Future
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from operator import itemgetter
@@ -21,32 +20,27 @@ from typing import Self, TypeVar
 from msgspec import Struct, field
 
 from common import ids
-from common.errors import OutcomeUnknownError, RequestError, ServiceError, TooLargeError
-from common.protocol.content import Message
+from common.errors import OutcomeUnknownError, ServiceError, TooLargeError
 from common.protocol.messages import PAGE_MESSAGES
-from common.protocol.packed import Packed
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from facade import coding
 from facade.client.client import Client
-from facade.client.posts import Acknowledgement, Acknowledgements, KeyTakenError, Outcome, acknowledged
-from facade.ingest.encoding.maker import MessageMaker, StorableTimes, UndatedBatch
+from facade.client.posts import Acknowledgement
+from facade.ingest.encoding.maker import MessageMaker, UndatedBatch
 from facade.ingest.filters.dropping import Dropped
-from facade.ingest.filters.topic import Filters, UploadFilter
+from facade.ingest.filters.topic import Filters
 from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, Reservation, UploadSlots
-from facade.ingest.parsing.batches import BatchReader
+from facade.ingest.pipeline import Encoded, IngestPipeline
 from facade.ingest.protocols.table import Format, FormatOptions
-from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, DecodedBatch, ExactRecord, Item, LogRecord
+from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord, ParsedBatch
 from facade.ingest.sending import retries
-from facade.ingest.sending.batch import NOT_SENT, BatchOutcome, PreparedBatch
+from facade.ingest.sending.batch import BatchOutcome, PreparedBatch
 from facade.ingest.sending.repeats import Attempt, Repeats
+from facade.ingest.sending.sender import CHUNKS_AT_ONCE, UploadSender
 from facade.ingest.turns import Turns
 from facade.offload import offloaded
 from facade.peer import HttpPeer
-
-CHUNKS_AT_ONCE = 3  # of one topic of an upload; the client limits those of all uploads
-TOPICS_AT_ONCE = 4  # of one upload
-THROTTLED_SHARE = 0.25  # of a full chunk; a single post behind it takes about three times as long as usual
 
 T = TypeVar("T")
 
@@ -169,38 +163,27 @@ class Upload:
         self._options = options
         self._reserve = reserve
         self._deliver = deliver
-        self._has_failed = False  # nothing more is sent then, because each attempt would take a whole deadline
         self._filters = filters
-        self._filter_of: dict[str, UploadFilter] = {}  # by topic
+        self._pipelines: dict[str, IngestPipeline] = {}  # by topic
 
     @property
-    def filter(self) -> UploadFilter:
-        """The filter of its topic."""
-        return self._filter_in(self._producer.topic_of(""))
+    def pipeline(self) -> IngestPipeline:
+        """The pipeline of its topic."""
+        return self._pipeline_of(self._producer.topic_of(""))
 
     @property
     def dropped(self) -> dict[str, int]:
         """The number of records that it has dropped so far, for each topic that has any."""
-        return {topic: of_topic.dropped for topic, of_topic in self._filter_of.items() if of_topic.dropped}
-
-    def storable_ns(self) -> StorableTimes:
-        """The times that its topic can store now."""
-        return self._maker.storable_ns(self._producer.topic_of(""))
+        return {topic: pipeline.dropped for topic, pipeline in self._pipelines.items() if pipeline.dropped}
 
     def store_one(
         self, record: LogRecord | ExactRecord, reconcile: retries.Reconcile | None = None
     ) -> Acknowledgement | Dropped:
         """Store a single message verbatim; `reconcile` is tried if its key is taken. Raises as `Posts.append`."""
-        producer = self._producer
-        if masker := self.filter.masker:
-            record = masker.masked_one(record)
-        message = self._maker.message(record, producer.token, producer.topic_of(""))
-        if self.filter.drops(message.msg, message.fields):
-            return Dropped(message.id)
-        outcome = self._client.posts.outcome_of(message, producer.timing)
-        if isinstance(outcome, RequestError):
-            outcome = self._after_refusal(message, outcome, reconcile)
-        return acknowledged(outcome)
+        single = self.pipeline.message(record)
+        if single.is_dropped:
+            return Dropped(single.message.id)
+        return UploadSender(self._client, self._producer.timing, reconcile).send_one(single.message)
 
     def store(self, items: Iterable[Item]) -> BatchOutcome:
         """Store the valid records, and report the others.
@@ -208,10 +191,10 @@ class Upload:
         Raises:
             RequestError, OverloadError: from the format or from a limit. Nothing is stored.
         """
-        return self._send(self._prepare([(self._producer.topic_of(""), items)]))
+        return self._send(self._prepare(self.pipeline.messages(items)))
 
-    def store_keyed(self, items: Iterable[Item]) -> Iterator[BatchOutcome]:
-        """Store records that all have keys, and yield the outcome of each part of them in order.
+    def store_keyed(self, items: Iterable[ParsedBatch]) -> Iterator[BatchOutcome]:
+        """Store the result of `IngestPipeline.collected_parts`, and yield the outcome of each part of it in order.
 
         Unlike `store`, it sends each part while the next is parsed. A failure may thus leave some parts stored, but
         their keys make it safe to send the request again.
@@ -219,6 +202,8 @@ class Upload:
         Raises:
             OutcomeUnknownError: some parts may be stored. After any other ServiceError, none is.
         """
+        reconcile = partial(retries.same_lines, limits=self._maker.limits)
+        sender = UploadSender(self._client, self._producer.timing, reconcile)
         scheduler = self._client.scheduler
         context = request_context.current()
         sending: deque[Future[BatchOutcome]] = deque()
@@ -227,7 +212,7 @@ class Upload:
 
         def send(batch: PreparedBatch) -> BatchOutcome:
             with request_context.use(context):  # it runs in another greenlet
-                return self._send_topics(batch)
+                return sender.send(batch)
 
         def finish(*, leave: int) -> Iterator[BatchOutcome]:
             """Wait for the oldest parts, until only `leave` are still being sent."""
@@ -243,7 +228,7 @@ class Upload:
 
         try:
             for part in _parts(items):
-                batch = self._prepare([(self._producer.topic_of(""), part)])
+                batch = self._prepare(self.pipeline.collected_messages(part))
                 if not first_id and batch.columns.ids:
                     first_id = batch.columns.ids[0]
                 sending.append(scheduler.started(partial(send, batch)))
@@ -261,146 +246,45 @@ class Upload:
     def store_indexed(self, documents: Iterable[tuple[str, Item]]) -> BatchOutcome:
         """As `store`, for records that each come with an Elasticsearch index, which may name their topic."""
         groups = itertools.groupby(documents, lambda document: self._producer.topic_of(document[0]))
-        return self._send(self._prepare((topic, map(itemgetter(1), group)) for topic, group in groups))
+        messages = (self._pipeline_of(topic).messages(map(itemgetter(1), group)) for topic, group in groups)
+        return self._send(self._prepare(itertools.chain.from_iterable(messages)))
 
-    def _prepare(self, groups: Iterable[tuple[str, Iterable[Item]]]) -> PreparedBatch:
-        """Make all messages, without sending any. Each group is a topic with consecutive items for it."""
+    def _prepare(self, messages: Iterable[Encoded]) -> PreparedBatch:
+        """Take all messages from a pipeline, within the limits of an upload, without sending any."""
         batch = PreparedBatch()
-        maker = self._maker
-        options = self._options
-        for topic, items in groups:
-            # These steps are generators. They only run in the loop below, a few hundred records at a time.
-            reader = BatchReader(maker.limits, options.timestamps, maker.storable_ns(topic), options.default_fields)
-            records = reader.read_all(items) if options.reads_lines else items
-            topic_filter = self._filter_in(topic)
-            if topic_filter.masker and not options.is_divided:  # a format that divides records has masked them itself
-                records = topic_filter.masker.masked_items(records)
-            runs = maker.batches(records, self._producer.token, topic_filter.defaults, topic)
-            for run in topic_filter.sifted(runs, keeps_parts=options.is_divided):
-                batch.add(run)
-                if options.counts and isinstance(run, UndatedBatch):
-                    options.counts.undated += len(run.ids)
-                if batch.count > RECORDS:
-                    raise TooLargeError(TOO_MANY_RECORDS)
-                self._reserve(batch.memory_bytes)
+        counts = self._options.counts
+        for encoded in messages:
+            batch.add(encoded)
+            if counts and isinstance(encoded, UndatedBatch):
+                counts.undated += len(encoded.ids)
+            if batch.count > RECORDS:
+                raise TooLargeError(TOO_MANY_RECORDS)
+            self._reserve(batch.memory_bytes)
         return batch
 
-    def _filter_in(self, topic: str) -> UploadFilter:
-        if topic not in self._filter_of:
+    def _pipeline_of(self, topic: str) -> IngestPipeline:
+        if topic not in self._pipelines:
             offload = partial(offloaded, self._client.scheduler)
-            self._filter_of[topic] = self._filters.of_upload(topic, self._maker.limits, self._options, offload)
-        return self._filter_of[topic]
+            self._pipelines[topic] = IngestPipeline(
+                self._maker, self._filters, self._options, topic=topic, token=self._producer.token, offload=offload
+            )
+        return self._pipelines[topic]
 
     def _send(self, batch: PreparedBatch) -> BatchOutcome:
+        reconcile = partial(retries.same_document, limits=self._maker.limits) if self._options.reads_lines else None
+        sender = UploadSender(self._client, self._producer.timing, reconcile)
         if self._deliver and not all(batch.columns.keys):  # keys recognise a repeat by themselves
-            return self._deliver(batch, self._send_topics)
-        return self._send_topics(batch)
-
-    def _send_topics(self, batch: PreparedBatch) -> BatchOutcome:
-        """Send the topics of a batch side by side, and `default` last: it gets nothing if another topic fails."""
-        if not batch.has_several_topics:
-            return BatchOutcome(batch, self._send_topic(batch))
-        batches = batch.by_topic()
-        context = request_context.current()
-        outcomes: dict[str, Iterator[Outcome]] = {}
-
-        def send_topics(topics: Iterable[str]) -> None:
-            with request_context.use(context):
-                for topic in topics:
-                    outcomes[topic] = itertools.chain.from_iterable(self._send_topic(batches[topic]))
-
-        # The topic `default` has the name "". The greenlets share one iterator, so each topic is sent by one of them.
-        named_topics = filter(None, batches)
-        self._client.scheduler.all([partial(send_topics, named_topics)] * TOPICS_AT_ONCE)
-        send_topics(batches.keys() & {""})
-        return BatchOutcome(batch, [batch.in_order(outcomes)])
-
-    def _send_topic(self, batch: PreparedBatch) -> list[Iterable[Outcome]]:
-        """Send the messages of one topic in chunks, and return the outcomes of each chunk in order.
-
-        Usually CHUNKS_AT_ONCE are under way. While single posts wait, a large batch is throttled to one small chunk at
-        a time, so that it does not delay them. After a failure, the remaining messages get the outcome NOT_SENT.
-        """
-        if batch.is_small and not self._has_failed:
-            return [self._send_chunk(batch.chunk(start=0, share=1), batch)]
-        outcomes: list[Iterable[Outcome]] = []
-        count = len(batch.columns.ids)
-        is_large = batch.memory_bytes > MEDIUM_BYTES
-        context = request_context.current()
-        sent = 0
-
-        def must_throttle() -> bool:
-            return is_large and self._client.posts.has_single_posts()
-
-        def send_chunks(*, throttled: bool) -> None:
-            """Send one chunk after another, until none is left or the other mode is needed."""
-            nonlocal sent
-            with request_context.use(context):
-                while sent < count and not self._has_failed and throttled == must_throttle():
-                    chunk = batch.chunk(sent, THROTTLED_SHARE if throttled else 1)
-                    sent += len(chunk)
-                    # The chunk reserves its place, because other greenlets append theirs while this one waits.
-                    index = len(outcomes)
-                    outcomes.append(())
-                    outcomes[index] = self._send_chunk(chunk, batch)
-
-        while sent < count and not self._has_failed:
-            if must_throttle():
-                send_chunks(throttled=True)
-            else:
-                self._client.scheduler.all([partial(send_chunks, throttled=False)] * CHUNKS_AT_ONCE)
-        return [*outcomes, [NOT_SENT] * (count - sent)]
-
-    def _send_chunk(self, chunk: Sequence[Message], batch: PreparedBatch) -> Iterable[Outcome]:
-        """The final outcomes of a chunk. If no node confirms any of it, the upload has failed."""
-        posts = self._client.posts
-        timing = self._producer.timing
-        if batch.is_small and isinstance(chunk, Packed):
-            outcomes = posts.outcomes_of_small(chunk, batch.size_bytes, timing)
-        else:
-            outcomes = posts.outcomes_of(chunk, timing, fresh=batch.is_fresh)
-        if isinstance(outcomes, Acknowledgements):  # all are stored
-            return outcomes
-        if all(isinstance(outcome, ServiceError) for outcome in outcomes):
-            self._has_failed = True
-        # A refused message may be the retry of one that is stored with other bytes.
-        compare = retries.same_lines if self._options.is_divided else retries.same_document
-        reconcile = partial(compare, limits=self._maker.limits) if self._options.reads_lines else None
-        return [
-            self._after_refusal(message, outcome, reconcile) if isinstance(outcome, RequestError) else outcome
-            for message, outcome in zip(chunk, outcomes, strict=True)
-        ]
-
-    def _after_refusal(self, message: Message, outcome: Outcome, reconcile: retries.Reconcile | None) -> Outcome:
-        """The final outcome of a message that a node has refused.
-
-        If its key is taken by the same record, stored with other bytes, it is sent again with those, and so replayed.
-        `reconcile` decides that; by default `retries.same_record` does.
-        """
-        if self._has_failed:
-            return NOT_SENT
-        if isinstance(outcome, KeyTakenError) and (reconcile or retries.may_be_stored_differently(message)):
-            timing = self._producer.timing
-            reconcile = reconcile or retries.same_record
-            try:
-                stored, _ = self._client.find(outcome.message_id, timing)  # the owner of a key is in its topic
-                retry = reconcile(message, stored)
-                if retry:
-                    outcome = self._client.posts.outcome_of(retry, timing)
-            except ServiceError as error:
-                outcome = error
-            if isinstance(outcome, ServiceError):
-                self._has_failed = True
-        return outcome
+            return self._deliver(batch, sender.send)
+        return sender.send(batch)
 
 
-def _parts(items: Iterable[Item]) -> Iterator[Iterator[Item]]:
+def _parts(items: Iterable[ParsedBatch]) -> Iterator[Iterator[ParsedBatch]]:
     """Consecutive items that fill one keyed request to a node. Each part must be used up before the next."""
     number = records = 0
 
-    def part_of(item: Item) -> int:
+    def part_of(item: ParsedBatch) -> int:
         nonlocal number, records
-        size = len(item.texts) if isinstance(item, DecodedBatch) else 1
+        size = len(item.texts)
         records += size
         if records > PAGE_MESSAGES:  # this item starts the next part
             number += 1

@@ -18,6 +18,7 @@ from common.topics import shown_name, stored_name
 from facade.coding import JSON
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.filters.topic import Filters
+from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocols import native
 from facade.ingest.protocols.table import FormatOptions
 from facade.ingest.records import ExactRecord, LogRecord, MemberNames
@@ -54,9 +55,8 @@ class DryRun:
             settings.limits, retention_days=settings.storage.retention_days, topics=settings.topics
         )
         filters = Filters(settings.filters, has_topics=bool(settings.topics))
-        self._filter = filters.of_upload(
-            self._topic, settings.limits, FormatOptions(reads_lines=False, drop=conditions)
-        )
+        options = FormatOptions(reads_lines=False, drop=conditions)
+        self._pipeline = IngestPipeline(self._maker, filters, options, topic=self._topic)
         self._counts = Counter[str]()
 
     def store(
@@ -84,11 +84,9 @@ class DryRun:
         click.echo(f"note: {self._file} {what} the topic {shown_name(self._topic)}", err=True)
 
     def _result(self, record: LogRecord | ExactRecord) -> dict[str, Any]:
-        record = replace(record, key="")
-        masked = self._filter.masker.masked_one(record) if self._filter.masker else record
-        message = self._maker.message(masked, topic=self._topic)
-        outcome = "stored" if masked == record else "masked"
-        if self._filter.drops(message.msg, message.fields):
+        message, is_masked, is_dropped = self._pipeline.message(replace(record, key=""))
+        outcome = "masked" if is_masked else "stored"
+        if is_dropped:
             outcome = "dropped"
         result: dict[str, Any] = {
             "outcome": outcome,

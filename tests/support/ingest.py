@@ -1,12 +1,23 @@
 """Helpers for tests of the formats that a facade ingests."""
 
 from facade.ingest.encoding.maker import EncodedBatch, MessageMaker
+from facade.ingest.filters.topic import Filters
+from facade.ingest.pipeline import IngestPipeline
+from facade.ingest.protocols import table
 
 
 def converted(items, limits=None, maker=None):
     """The items of a format, with the message of each record in its place."""
     batches = (maker or MessageMaker(limits)).batches(items)
     return [item for batch in batches for item in (batch.messages() if isinstance(batch, EncodedBatch) else [batch])]
+
+
+def pushed_messages(body, maker=None, **options):
+    """The messages of a push to Loki's API in JSON."""
+    maker = maker or MessageMaker()
+    options = table.FormatOptions(keeps_streams=True, **options)
+    batches = IngestPipeline(maker, Filters(), options).messages(table.LOKI_JSON.parse(body, options, maker.limits))
+    return [message for batch in batches for message in batch.messages()]
 
 
 def field(number, data):

@@ -25,6 +25,20 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
     "hazelcast": ("nodes/hazelcast/",),
     "waitress": ("facade/server/",),
 }
+MAY_IMPORT_LOKI = {  # who may import each of Loki's packages
+    "facade.ingest.loki": (
+        "facade/ingest/pipeline.py",
+        "facade/ingest/protocols/loki.py",
+        "facade/ingest/protocols/table.py",
+        "facade/ingest/filters/masking.py",  # a secret must not survive in the pushed line
+    ),
+    "common.query.loki": (
+        *("facade/ingest/loki/", "facade/api/loki/", "facade/logql/", "nodes/query/"),
+        *("common/query/labels.py", "common/query/message.py", "common/query/tree.py"),
+        *("facade/api/services.py", "facade/app.py"),
+        "facade/ingest/sending/batch.py",  # a repeat must not change the time from which a line is restored
+    ),
+}
 
 STORAGE = "nodes/storage/"
 EARLIER_NAMES = {f"{CLIENT}api.py", f"{STORAGE}sqlite.py"}  # for other programs; they import upwards
@@ -175,6 +189,28 @@ def test_servers_do_not_import_what_they_may_never_use():
     loaded = subprocess.run(command, cwd=ROOT, text=True, capture_output=True, check=True).stdout.split()
 
     assert set() == {"hazelcast", "limits", "opentelemetry.trace", "pyarrow", "rich"}.intersection(loaded)
+
+
+def importers_of(*modules):
+    """The files that import one of these modules or packages."""
+    return {file for file, name in imports() if f"{name}.".startswith(tuple(f"{module}." for module in modules))}
+
+
+@pytest.mark.parametrize("package", MAY_IMPORT_LOKI)
+def test_only_the_listed_modules_know_loki(package):
+    """The general record, its parsers and its encoder, storage and replication can be read without Loki's rules."""
+    allowed = (package.replace(".", "/") + "/", *MAY_IMPORT_LOKI[package])
+    importers = importers_of(package)
+
+    assert importers
+    assert [] == sorted(file for file in importers if not file.startswith(allowed))
+
+
+def test_only_the_pipeline_combines_the_steps_of_ingestion():
+    """No route can forget a mask, or drop before it masks."""
+    calls = r"\.of_upload\(|\bBatchReader\((?!Line)|masker\.masked\w*\(|maker\.(batches|message)\(|\bDivider\("
+
+    assert {"facade/ingest/pipeline.py"} == files_with(calls)
 
 
 def test_storage_has_layers():

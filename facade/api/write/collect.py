@@ -35,16 +35,13 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
         default_fields=added_fields(request),
         timestamps=timestamps_of(params),
         drop=drop_conditions(services, request),
-        is_divided=True,
     )
-    chunks = Format(
-        lambda body, _, limits: ChunkReader(body, limits, options.timestamps, options.default_fields, since_ns)
-    )
+    chunks = Format(lambda body, *_: ChunkReader(body, options.timestamps, options.default_fields, since_ns))
     earlier_records = 0  # in the batches before the current one
     stored = 0
     differing = 0
     with open_upload_with_random_keys(services, request, chunks, options) as (upload, reader):
-        for batch in upload.store_keyed(reader.records(upload.storable_ns(), upload.filter)):
+        for batch in upload.store_keyed(upload.pipeline.collected_parts(reader)):
             for index, reason in batch.refused.items():
                 if isinstance(batch.outcomes[index], KeyConflictError):
                     # The keys are random, so an earlier attempt has stored this same record. It came out differently
@@ -55,7 +52,7 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
                     reader.reject(earlier_records + index, reason)
             earlier_records += batch.count
             stored += batch.stored
-    dropped = upload.filter.dropped
+    dropped = upload.pipeline.dropped
     set_dropped_header(response, dropped)
     result = CollectResult(stored + differing, reader.results, differing or UNSET, dropped or UNSET)
     response.data = msgspec.json.encode(result)

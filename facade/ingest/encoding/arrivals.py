@@ -20,7 +20,7 @@ from itertools import chain
 from common.formats.timestamps import EARLIEST_NS, lacks_year
 from common.formats.traces import FLAT_LINES, shows_time
 from facade.ingest.encoding.maker import DAY_MS, StorableTimes, with_time
-from facade.ingest.records import Dated, DecodedBatch, LogRecord, gathered
+from facade.ingest.records import Dated, LogRecord, ParsedBatch, gathered
 
 MARGIN_NS = 60 * 10**9  # a time that is only just storable may be too old when its message is made
 RECENT_DAYS = 30  # lines that have waited through an outage, here or at a relay, keep their times for so long
@@ -43,20 +43,20 @@ class ChunkDater:
         self._held: list[LogRecord] = []  # undated records that have got an expired time from a neighbour
         self.is_history = is_history and backlog > 0
 
-    def dated(self, batches: Iterable[DecodedBatch]) -> Iterator[DecodedBatch]:
+    def dated(self, batches: Iterable[ParsedBatch]) -> Iterator[ParsedBatch]:
         """The same records, whose lines have been read."""
         if self._since_ns and self._backlog > 0:
-            batches = gathered(self._wanted(batches, self._backlog))
+            batches = gathered(self._wanted(batches, self._backlog), ParsedBatch)
         for batch in batches:
             # Usually all times are recent, and the batch passes as it is.
             if not self.is_history and min(batch.ns()) >= max(self._recent_ns, self._storable.start + MARGIN_NS):
                 self._backlog -= len(batch.texts)
                 yield batch
             else:
-                yield from gathered(chain.from_iterable(map(self._add, batch.records(), batch.ns())))
-        yield from gathered(map(_dated_now, self._held))
+                yield from gathered(chain.from_iterable(map(self._add, batch.records(), batch.ns())), ParsedBatch)
+        yield from gathered(map(_dated_now, self._held), ParsedBatch)
 
-    def _wanted(self, batches: Iterable[DecodedBatch], backlog: float) -> Iterator[LogRecord]:
+    def _wanted(self, batches: Iterable[ParsedBatch], backlog: float) -> Iterator[LogRecord]:
         """Leave out each of the first `backlog` records that was written before `since_ns`."""
         undated: list[LogRecord] = []
         for batch in batches:

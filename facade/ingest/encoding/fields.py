@@ -14,7 +14,7 @@ import math
 import re
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from graphlib import TopologicalSorter
 from itertools import chain, pairwise, repeat, zip_longest
 from types import NoneType
@@ -30,6 +30,7 @@ from common.protocol.search import NAME_CHARACTERS
 from common.query import spellings
 from common.query.spellings import MARK
 from common.query.text import SPELLINGS
+from facade.ingest.caches import LabelCache
 from facade.ingest.turns import SLICE_ITEMS, checkpoint
 
 CUT, DROPPED = "threefold.cut", "threefold.dropped"  # the names of truncated values; the number of dropped fields
@@ -56,6 +57,7 @@ Flat = dict[str, Any]
 
 _SCALARS = {str, int, bool, float, Numeral, NoneType}
 _EXPONENT = re.compile(r"e(?<=\de)-?\d++(?![^,\]}])")
+_encode_plain = msgspec.json.Encoder().encode
 _encode_spelled = msgspec.json.Encoder(enc_hook=lambda numeral: msgspec.Raw(numeral.text)).encode
 _encode_any = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode  # also NaN and Infinity
 
@@ -88,6 +90,12 @@ class FieldEncoder:
             if CUT in self._shared or DROPPED in self._shared:  # they fill the limit: leave a quarter to the records
                 self._shared = _fitted(shared, limits.fields * 3 // 4, limits.fields_bytes * 3 // 4)
         self.shared_json = _marked(self._shared) if self._shared else ""
+        self._end = f",{self.shared_json[1:]}" if self._shared else "}"  # replaces the closing brace of own fields
+        self._reserved_names = {"", *self._shared}
+        self._free_fields = limits.fields - len(self._shared)
+        # So many characters certainly fit, because each has at most four bytes.
+        self._safe_characters = limits.fields_bytes // 4 - len(self._end)
+        self._safe_text_characters = limits.message_bytes // 4
 
     def encode(self, texts: list[str], members: list[Mapping[str, object]]) -> tuple[list[str], list[str]]:
         """The text of each record, and its fields as JSON ("" for none), all within the limits."""
@@ -113,6 +121,26 @@ class FieldEncoder:
         flat = _fitted(members, limits.fields, limits.fields_bytes, self._with_shared, is_text_cut=text != whole)
         return text, fields_json(flat) if flat else ""
 
+    def encode_small(self, text: str, members: Mapping[str, object]) -> str:
+        """The fields that `encode_one` gives a record that is ordinary and far within the limits; "" for any other."""
+        if len(text) > self._safe_text_characters or MARK in self.shared_json:
+            return ""
+        flat: Flat = {}
+        try:
+            if not text.isascii():
+                text.encode()  # raises for a lone surrogate
+            if not members:
+                return self.shared_json
+            count = _add_members(flat, "", members)
+            encoded = _encode_plain(flat).decode()
+        except (ValueError, TypeError):  # TypeError: a Numeral
+            return ""
+        if not 0 < count == len(flat) <= self._free_fields or len(encoded) > self._safe_characters:
+            return ""
+        if not self._reserved_names.isdisjoint(flat) or max(map(len, flat)) > NAME_CHARACTERS:
+            return ""
+        return encoded[:-1] + self._end
+
     def _with_shared(self, own: Flat) -> Flat:
         replaced = self._replaceable.intersection(own)
         return merged(own, {name: value for name, value in self._shared.items() if name not in replaced})
@@ -123,7 +151,7 @@ class FieldEncoder:
 
     def flattened(self, members: list[Mapping[str, object]], *, are_alike: bool = True) -> "FlatRecords":
         """The first step of encoding; raises ValueError if any record needs repair for its names."""
-        most = self._limits.fields - len(self._shared)
+        most = self._free_fields
         flat = by_column(members) if are_alike else None
         if not flat or flat.width > most or not self.is_apart_from(flat):
             flat = by_record(members)
@@ -168,13 +196,23 @@ class FieldEncoder:
         if added:
             _append(encoded, added)
         if self._shared or "{}" in encoded:
-            end = f",{self.shared_json[1:]}" if self._shared else "}"  # replaces the closing brace
+            end = self._end
             encoded = [self.shared_json if fields == "{}" else fields[:-1] + end for fields in encoded]
         if MARK in lines or MARK in self.shared_json:  # a number such as 19.90, whose spelling goes into a note
             if SPELLINGS in flat.names or SPELLINGS in self._shared:
                 raise ValueError("the name of the note is taken")
             encoded = _with_notes(encoded)
         return encoded
+
+
+def encoders(limits: Limits, defaults: Mapping[str, object]) -> Callable[[Mapping[str, object]], FieldEncoder]:
+    """A function that returns the encoder for some shared fields. Without defaults, later requests reuse it."""
+    return partial(FieldEncoder, limits, defaults=defaults) if defaults else _encoder_cache(limits).get
+
+
+@lru_cache(maxsize=1)  # the limits of a facade do not change
+def _encoder_cache(limits: Limits) -> LabelCache[FieldEncoder]:
+    return LabelCache(partial(FieldEncoder, limits))
 
 
 def fields_json(fields: Mapping[str, object]) -> str:

@@ -8,6 +8,7 @@ import hashlib
 from bisect import bisect
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import groupby, islice, repeat
 from operator import attrgetter
@@ -20,9 +21,20 @@ from common.errors import RequestError
 from common.formats.values import merged
 from common.protocol.content import Message
 from common.topics import key_prefix
-from facade.ingest.encoding.fields import FieldEncoder
-from facade.ingest.loki import layouts
-from facade.ingest.records import NO_FIELDS, DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord, gathered
+from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder, encoders
+from facade.ingest.encoding.notes import NoteWriter, without_layouts
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.records import (
+    NO_FIELDS,
+    DecodedBatch,
+    ExactBatch,
+    ExactRecord,
+    Item,
+    LogRecord,
+    ParsedBatch,
+    by_shared_fields,
+    in_lists,
+)
 from facade.ingest.turns import checkpoint, slices
 
 DAY_MS = 86_400_000
@@ -32,6 +44,8 @@ SHARED_CHARACTERS = 131_072  # limit on the copies of shared fields in one batch
 
 # The ranges into which the time of a record falls, in ascending order. `ns_of` gives -1 and 0 for the first two.
 _UNREADABLE, _MISSING, _EXPIRED, _VALID, _FUTURE = range(5)
+_NO_NOTES = NoteWriter()
+_shared = attrgetter("shared")
 
 
 class EncodedBatch(NamedTuple):
@@ -93,6 +107,26 @@ class StorableTimes:
         self.start = min(max(oldest_ns, 1), self.stop)
 
 
+@dataclass(slots=True)
+class _UploadContext:
+    """What the messages of one upload have in common. `new_ids` have the time of arrival."""
+
+    client: str
+    topic: str
+    new_ids: Iterator[str]
+    find_encoder: Callable[[Mapping[str, Any]], FieldEncoder]
+    notes: NoteWriter
+    _shared: Mapping[str, Any] = field(init=False)
+    _encoder: FieldEncoder | None = None
+
+    def encoder(self, shared: Mapping[str, Any]) -> FieldEncoder:
+        """The encoder for some shared fields, which are usually those of the previous call."""
+        if self._encoder is None or shared is not self._shared:
+            self._shared = shared
+            self._encoder = self.find_encoder(shared)
+        return self._encoder
+
+
 class MessageMaker:
     """Makes the messages of a facade.
 
@@ -128,15 +162,20 @@ class MessageMaker:
         """The message of a single record; raises RequestError if it is older than retention."""
         if isinstance(record, ExactRecord):
             (key,) = _keys([record.key], client, topic)
-            return Message(self._new_id(), record.text, layouts.without_layouts([record.fields])[0], key, topic=topic)
-        encoder = FieldEncoder(self.limits, record.shared)
-        (batch,) = self._of_records(DecodedBatch.of([record]), encoder, iter(self._new_id, None), client, topic)
+            return Message(self._new_id(), record.text, without_layouts([record.fields])[0], key, topic=topic)
+        upload = _UploadContext(client, topic, iter(self._new_id, None), encoders(self.limits, NO_FIELDS), _NO_NOTES)
+        (batch,) = self._of_batch(ParsedBatch.of([record]), upload)
         if isinstance(batch, RequestError):
             raise batch
         return batch.messages()[0]
 
     def batches(
-        self, items: Iterable[Item], client: str = "", defaults: Mapping[str, Any] = NO_FIELDS, topic: str = ""
+        self,
+        items: Iterable[Item],
+        client: str = "",
+        defaults: Mapping[str, Any] = NO_FIELDS,
+        topic: str = "",
+        notes: NoteWriter = _NO_NOTES,
     ) -> Iterator[EncodedBatch | RequestError | None]:
         """The messages of an upload in short batches, and between them each item that is not stored.
 
@@ -145,24 +184,19 @@ class MessageMaker:
             client: the name of the client's token, or "".
             defaults: fields for the records that lack them.
             topic: of all messages.
+            notes: adds the notes of their protocol.
         """
         new_ids = ids.consecutive(self._new_id)
-        shared = NO_FIELDS
-        encoder = FieldEncoder(self.limits, defaults=defaults)
+        upload = _UploadContext(client, topic, new_ids, encoders(self.limits, defaults), notes)
         for group in _groups(items):
-            if isinstance(group, DecodedBatch):
-                if group.shared is not shared:
-                    shared = group.shared
-                    encoder = FieldEncoder(self.limits, shared, defaults)
-                # Each message gets a copy of the shared fields. So the larger they are, the fewer are made in one step.
-                step = SHARED_CHARACTERS // (len(encoder.shared_json) + 1)
-                for start in range(0, len(group.texts), step):
-                    yield from self._of_records(group.between(start, start + step), encoder, new_ids, client, topic)
-                    checkpoint()
+            if isinstance(group, list):
+                yield from self._of_list(group, upload)
+            elif isinstance(group, DecodedBatch):
+                yield from self._of_batch(group.as_parsed(), upload)
             elif isinstance(group, ExactBatch):
                 message_ids = [*islice(new_ids, len(group.texts))]
                 keys = _keys(group.keys, client, topic)
-                yield EncodedBatch(message_ids, group.texts, layouts.without_layouts(group.fields), keys, topic=topic)
+                yield EncodedBatch(message_ids, group.texts, without_layouts(group.fields), keys, topic=topic)
                 checkpoint()
             else:
                 yield from group  # errors and blank lines
@@ -175,15 +209,35 @@ class MessageMaker:
         days_in_force = partial(self._days_in_force, topic) if self._days_in_force else None
         return StorableTimes(now_ms, self._retention_days.get(topic, 0.0), days_in_force)
 
-    def _of_records(
-        self, records: DecodedBatch, encoder: FieldEncoder, new_ids: Iterator[str], client: str, topic: str
-    ) -> Iterator[EncodedBatch | RequestError]:
+    def _of_list(self, records: list[LogRecord], upload: _UploadContext) -> Iterator[EncodedBatch | RequestError]:
+        """The messages of single records. Those of many short streams get their ids together, which is much faster."""
+        has_short_streams = len(records) < FEWEST_ROWS * len(set(map(id, map(_shared, records))))
+        if has_short_streams:
+            now_ms = self._now_ms()
+            storable_ns = self._storable_ns(now_ms, upload.topic)
+            times_ns = [ns_of(record.time) for record in records]
+            if storable_ns.start <= min(times_ns) and max(times_ns) < storable_ns.stop:
+                message_ids = self._record_ids[upload.topic].ids_at(times_ns, now_ms)
+                yield from _one_by_one(records, times_ns, message_ids, upload)
+                return
+        for same in by_shared_fields(records):
+            yield from self._of_batch(upload.notes.batch_of(same), upload)
+
+    def _of_batch(self, batch: ParsedBatch, upload: _UploadContext) -> Iterator[EncodedBatch | RequestError]:
+        # Each message gets a copy of the shared fields. So the larger they are, the fewer are made in one step.
+        step = SHARED_CHARACTERS // (len(upload.encoder(batch.shared).shared_json) + 1)
+        for start in range(0, len(batch.texts), step):
+            yield from self._of_records(batch.between(start, start + step), upload)
+            checkpoint()
+
+    def _of_records(self, records: ParsedBatch, upload: _UploadContext) -> Iterator[EncodedBatch | RequestError]:
         """The messages of a batch of records, in order, and an error for each record that is older than retention.
 
         A record with a valid time gets an id with that time. Any other gets one of `new_ids`, which have the time of
         arrival; if its own time was unreadable or in the future, that is kept as a field.
         """
         now_ms = self._now_ms()
+        topic = upload.topic
         times_ns = records.ns()
         storable_ns = self._storable_ns(now_ms, topic)
         earliest_ns = min(times_ns)
@@ -216,28 +270,54 @@ class MessageMaker:
             if time_range == _VALID:
                 message_ids = self._record_ids[topic].ids_at(times_of_batch, now_ms)
             else:
-                message_ids = [*islice(new_ids, count)]
+                message_ids = [*islice(upload.new_ids, count)]
             if batch.encoded and members is batch.fields:  # an earlier step has encoded these same fields
                 texts, fields = batch.texts, batch.encoded
             else:
-                texts, fields = encoder.encode(batch.texts, members)
-            if batch.pushes:  # records from Loki's API get notes, from which their lines can be restored
-                texts, fields = layouts.with_notes(batch, texts, fields, is_dated=time_range == _VALID)
-            else:
-                fields = layouts.without_layouts(fields)
-            yield batch_type(message_ids, texts, fields, _keys(batch.keys, client, topic), topic=topic)
+                texts, fields = upload.encoder(batch.shared).encode(batch.texts, members)
+            times_of_ids = times_of_batch if time_range == _VALID else None
+            texts, fields = upload.notes.of_batch(batch, texts, fields, times_of_ids)
+            yield batch_type(message_ids, texts, fields, _keys(batch.keys, upload.client, topic), topic=topic)
 
 
-def _groups(items: Iterable[Item]) -> Iterator[DecodedBatch | ExactBatch | list[Any]]:
-    """The records in batches, and short lists of the other consecutive items that have the same type."""
-    for kind, same_kind in groupby(cast("Iterable[Any]", gathered(items)), type):
-        if kind is DecodedBatch or kind is ExactBatch:
+def _one_by_one(
+    records: list[LogRecord], times_ns: list[int], message_ids: list[str], upload: _UploadContext
+) -> Iterator[EncodedBatch]:
+    """Encode records that have valid times and their ids, but differ in their shared fields."""
+    keys = _keys([record.key for record in records], upload.client, upload.topic)
+    with_notes = upload.notes.of_record
+    texts: list[str] = []
+    all_fields: list[str] = []
+    characters = 0
+    for count, record in enumerate(records, 1):
+        encoder = upload.encoder(record.shared)
+        text = record.text
+        fields = encoder.encode_small(text, record.fields)
+        if not fields:
+            text, fields = encoder.encode_one(text, record.fields)
+        text, fields = with_notes(record, text, fields, times_ns[count - 1])
+        texts.append(text)
+        all_fields.append(fields)
+        characters += len(fields)
+        if characters > SHARED_CHARACTERS or count == len(records):
+            rows = slice(count - len(texts), count)
+            yield EncodedBatch(message_ids[rows], texts, all_fields, keys[rows], upload.topic)
+            checkpoint()
+            texts = []
+            all_fields = []
+            characters = 0
+
+
+def _groups(items: Iterable[Item]) -> Iterator[DecodedBatch | ExactBatch | list[LogRecord] | tuple[Any, ...]]:
+    """The records in batches and lists, and short tuples of the other consecutive items that have the same type."""
+    for kind, same_kind in groupby(cast("Iterable[Any]", in_lists(items)), type):
+        if issubclass(kind, (list, DecodedBatch, ExactBatch)):
             yield from same_kind
         elif kind is ExactRecord:
             for exact in slices(same_kind):
                 yield ExactBatch(*([*map(attrgetter(name), exact)] for name in ExactRecord.__struct_fields__))
         else:
-            yield from slices(same_kind)
+            yield from map(tuple, slices(same_kind))
 
 
 def with_time(fields: Mapping[str, Any], name: str, time: object) -> dict[str, Any]:

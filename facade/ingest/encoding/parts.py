@@ -20,7 +20,7 @@ from facade.ingest.encoding.fields import CUT, DROPPED, IMPORTANT, LONG_CHARACTE
 from facade.ingest.jsontext import json_in
 from facade.ingest.members import Leaf, leaves_of
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.records import Dated, DecodedBatch, LogRecord, Reading
+from facade.ingest.records import Dated, LogRecord, ParsedBatch, Reading
 from facade.ingest.turns import checkpoint, slices
 
 PART = "threefold.part"  # such as 2/3, or 2/? if the end of the record is in a later request
@@ -71,7 +71,7 @@ class Divider:
         self._free_fields = limits.fields - len({**defaults, **shared}) - SPARE_FIELDS
         self._free_bytes = limits.fields_bytes - len(self._encoder.shared_json.encode()) - SPARE_BYTES
 
-    def divided(self, batches: Iterable[DecodedBatch]) -> Iterator[DecodedBatch]:
+    def divided(self, batches: Iterable[ParsedBatch]) -> Iterator[ParsedBatch]:
         """The same records, with the parts of each that does not fit in its place."""
         for batch in batches:
             batch.encoded = batch.encoded or self._encoder.encode_ordinary(batch.texts, batch.fields)
@@ -79,7 +79,7 @@ class Divider:
                 yield batch
             else:
                 yield from map(
-                    DecodedBatch.of, slices(part for record in batch.records() for part in self.parts(record))
+                    ParsedBatch.of, slices(part for record in batch.records() for part in self.parts(record))
                 )
 
     def parts(self, record: LogRecord, before: int = 0, *, is_cut: bool = False) -> Iterator[LogRecord]:

@@ -25,10 +25,11 @@ from facade.ingest.filters.copies import Copies, places
 from facade.ingest.filters.escapes import readings
 from facade.ingest.filters.secrets import MASK, Edit, Masks, edited, merged
 from facade.ingest.jsontext import json_in
+from facade.ingest.loki.records import Push, PushedRecord
 from facade.ingest.members import leaves_of
 from facade.ingest.parsing.lines import LineReader
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.records import NO_FIELDS, DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord, Push
+from facade.ingest.records import NO_FIELDS, DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord, ParsedBatch
 from facade.ingest.turns import checkpoint
 
 FIELDS_PER_CHECKPOINT = 32
@@ -69,18 +70,20 @@ class Masker:
             if isinstance(item, LogRecord | ExactRecord):
                 yield self.masked_one(item)
             elif isinstance(item, DecodedBatch):
-                yield self.masked_batch(item)
+                for record in item.records():  # the encoder gathers them again
+                    checkpoint()
+                    yield self.masked(record)
             elif isinstance(item, ExactBatch):
                 yield from map(self.masked_one, map(ExactRecord, item.texts, item.fields, item.keys))
             else:
                 yield item
 
-    def masked_batch(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> DecodedBatch:
+    def masked_batch(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> ParsedBatch:
         records = []
         for record in batch.records():
             checkpoint()
             records.append(self.masked(record, has_random_key=has_random_keys))
-        return DecodedBatch.of(records)
+        return ParsedBatch.of(records)
 
     def masked_one(self, record: LogRecord | ExactRecord) -> LogRecord | ExactRecord:
         """The masked record. An ExactRecord with a masked value becomes a LogRecord, because it may have grown."""
@@ -102,7 +105,7 @@ class Masker:
         An idempotency key that contains such a value is replaced by its hash, so that it still recognises a retry.
         """
         shared = self.masked_shared(record.shared)
-        push = record.push  # the original line, labels and metadata, if it came through Loki's API
+        push = record.push if isinstance(record, PushedRecord) else None  # the original line, labels and metadata
         key = "" if has_random_key else record.key  # a random key contains no value
 
         # Collect all parts of the record in which a value may stand.
@@ -123,7 +126,9 @@ class Masker:
         if not (self._masks.may_match(everything) or self._has_masked_keys or has_copy):
             if shared is record.shared:
                 return record
-            return replace(record, shared=shared, push=push and replace(push, labels=shared))
+            if push:
+                return replace(record, shared=shared, push=Push(push.line, shared, push.metadata))
+            return replace(record, shared=shared)
 
         checkpoint()
         if not _becomes_field(record.time):
@@ -141,7 +146,7 @@ class Masker:
             shared=shared,
         )
         if push:
-            masked.push = Push(search.masked_text(push.line), shared, search.masked_fields(push.metadata))
+            return replace(masked, push=Push(search.masked_text(push.line), shared, search.masked_fields(metadata)))
         return masked
 
     def masked_shared(self, shared: Mapping[str, Any]) -> Mapping[str, Any]:

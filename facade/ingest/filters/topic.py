@@ -55,8 +55,6 @@ class Filters:
 class UploadFilter:
     """Filters the records of one upload in one topic. Without settings, it passes everything on as it is.
 
-    Records are masked first. So a drop query sees what a search would see, and cannot be used to guess a masked value.
-
     Attributes:
         masker: None if nothing is masked.
         defaults: the fields for the records that lack them, masked.

@@ -14,8 +14,8 @@ The notes are made last, from the text and the fields as they will be stored. A 
 if it is found there, so whatever parsing has renamed, converted or truncated, the line comes back byte for byte.
 
 A value is looked for in the encoded fields, which is several times as fast as decoding them. That is exact, because
-canonical JSON has `,"name":` only at the start of a member; `_with_commas` makes that true of the first member, too.
-Lines with the same *signature* differ only in their values, so only one of them is examined. `batches` finds the
+canonical JSON has `,"name":` only at the start of a member; `with_commas` makes that true of the first member, too.
+Lines with the same *signature* differ only in their values, so only one of them is examined. `reader` finds the
 signatures when it reads a batch.
 """
 
@@ -38,10 +38,13 @@ from common.query.loki.notes import Hole, SentLabel
 from common.query.loki.parsers import JsonMember, JsonType
 from common.query.sources import LOKI_SERVICE_LABELS, SERVICE_NAME
 from common.query.text import EXTRACTED, LAYOUT, REMAINDER, fields_of
+from facade.ingest.caches import BoundedCache, LabelCache
 from facade.ingest.columns import picked, rows_by_notation, rows_where, signature_of
 from facade.ingest.encoding.fields import GAP, SHORTEST_BYTES, FieldEncoder, exceeds, truncated
+from facade.ingest.encoding.notes import NoteWriter, member_start, with_commas
 from facade.ingest.jsontext import RARE_ESCAPE
-from facade.ingest.records import DecodedBatch, LineSignature, Push, line_of
+from facade.ingest.loki.records import DecodedStream, LineSignature, ParsedStream, Push, PushedRecord
+from facade.ingest.records import LogRecord, line_of
 from facade.ingest.turns import checkpoint
 
 MOST_HOLES = 300  # a line with more values is kept whole, because the fields have no room for them
@@ -49,6 +52,7 @@ MOST_FIELDS = 256  # the highest value of `[limits] fields`
 CACHED_CHARACTERS = 4_096  # limit on the literals of a skeleton that is kept for the next line
 CACHED_FILLINGS = 16  # limit on the fillings that such a skeleton keeps
 CACHED_SIGNATURES = 1_024
+SAFE_CHARACTERS = FIELDS_BYTES // 4  # Shorter fields certainly fit, because a character has at most four bytes.
 # Limits for a record that is too large for its usual notes.
 LABELS_BYTES, LINE_PART_BYTES = 40_960, 4_096  # Loki allows 15 labels of 2,048 bytes
 MOST_GAPS = 100  # a value may have had such marks before it was truncated
@@ -57,8 +61,8 @@ SHORT_CHARACTERS = 200  # longer values are not copied to the remainder
 Pairs = list[tuple[str, str]]
 
 _line_parts: dict[Hashable, str] = {}  # a cache, by the signatures of a line and of its fields
+_labels_parts = BoundedCache[Hashable, str]()  # by the names of the labels and of the metadata
 _WITHOUT_VALUE = (JsonType.NULL, JsonType.OBJECT)
-_NOWHERE = "\0"  # encoded fields never contain it
 
 _CONTENT = r'(?:[^"\\\n]++|\\.)*+'
 _ITEMS = rf'"{_CONTENT}"|[^"\[\]\n]++'  # of an array
@@ -68,47 +72,39 @@ _SCALAR = "-?[0-9][-+.0-9eE]*+|true|false"
 _VALUE = re.compile(rf'(" *+: *+["\[]?+)((?<="){_CONTENT}(?=")|(?<=\[){_ARRAY_CONTENT}(?=\])|(?<=[: ])(?:{_SCALAR}))')
 
 
-def with_notes(
-    batch: DecodedBatch, texts: list[str], all_fields: list[str], *, is_dated: bool
-) -> tuple[list[str], list[str]]:
-    """Add the notes to the encoded fields of pushed records. Returns their texts and these fields.
+class LayoutWriter(NoteWriter):
+    """Adds the notes to the fields of pushed records. A text changes only if its record has no room for them."""
 
-    A text changes only if its record has no room for the notes.
+    def __init__(self) -> None:
+        self._labels: Mapping[str, Any] | None = None  # those of the previous record
+        self._stream: _Stream
 
-    Args:
-        batch: the records.
-        texts: the text of each, as it will be stored.
-        all_fields: the encoded fields of each.
-        is_dated: the ids will have the times of the records, so that a clock can restore the time in a line.
-    """
-    stream = _Stream(batch.pushes[0].labels)  # only records without labels can be of several streams
-    times_ns: Sequence[int | None] = batch.ns() if is_dated else [None] * len(texts)
-    # The signatures describe the fields that `batches` has encoded, and no others.
-    has_signatures = batch.signatures and all_fields is batch.encoded
-    noted = _noted_by_signature(batch, stream) if has_signatures else [""] * len(texts)
+    def batch_of(self, records: list[LogRecord]) -> ParsedStream:
+        return DecodedStream.of(records).as_parsed()
 
-    # The lines that have no notes yet are examined one by one. If a result may be too large, all of them are.
-    safe_characters = FIELDS_BYTES // 4  # a character has at most four bytes
-    may_be_too_large = max(map(len, noted)) > safe_characters
-    rows = range(len(texts)) if may_be_too_large else rows_where(map(not_, noted))
-    texts = list(texts)
-    for row in rows:
-        push = batch.pushes[row]
-        line = push.line if push.line.isascii() else as_unicode(push.line)
-        encoded = _with_commas(all_fields[row])
-        line_part, remainder = _line_part(line, times_ns[row], texts[row], encoded)
-        noted[row] = _joined(encoded, stream.labels_part(encoded, push) + line_part, remainder)
-        if len(noted[row]) > safe_characters and exceeds([noted[row]], FIELDS_BYTES):
-            texts[row], noted[row] = _within_limit(stream.part_with_values(push), line, texts[row], all_fields[row])
-    return texts, noted
+    def of_batch(
+        self, batch: ParsedStream, texts: list[str], all_fields: list[str], times_ns: list[int] | None, /
+    ) -> tuple[list[str], list[str]]:
+        stream = _streams.get(batch.pushes[0].labels)  # only records without labels can be of several streams
+        # The signatures describe the fields that the reader has encoded, and no others.
+        has_signatures = batch.signatures and all_fields is batch.encoded
+        noted = _noted_by_signature(batch, stream) if has_signatures else [""] * len(texts)
 
+        # The lines that have no notes yet are examined one by one. If a result may be too large, all of them are.
+        may_be_too_large = max(map(len, noted)) > SAFE_CHARACTERS
+        rows = range(len(texts)) if may_be_too_large else rows_where(map(not_, noted))
+        texts = list(texts)
+        for row in rows:
+            time_ns = times_ns[row] if times_ns else None
+            texts[row], noted[row] = stream.noted(batch.pushes[row], texts[row], all_fields[row], time_ns)
+        return texts, noted
 
-def without_layouts(all_fields: list[str]) -> list[str]:
-    """Rename the notes in the encoded fields of records from other routes, so that none passes for a pushed one."""
-    if LAYOUT not in "".join(all_fields):
-        return all_fields
-    renamed = ["{" + _with_commas(fields)[1:-1] + "}" if LAYOUT in fields else fields for fields in all_fields]
-    return [new if text_bytes(new) <= FIELDS_BYTES else old for new, old in zip(renamed, all_fields, strict=True)]
+    def of_record(self, record: PushedRecord, text: str, fields: str, time_ns: int, /) -> tuple[str, str]:
+        push = record.push
+        if push.labels is not self._labels:
+            self._labels = push.labels
+            self._stream = _streams.get(push.labels)
+        return self._stream.noted(push, text, fields, time_ns)
 
 
 class _Stream:
@@ -124,7 +120,17 @@ class _Stream:
             self._texts = dict(_fitting(self._texts, {})[0])
         self._usual_members = f",{canonical(self._texts)[1:-1]}," if self._texts else ","
         self.usual_part = notes.encode_labels(list(self._texts), [])
-        self._parts: dict[tuple[str, ...], str] = {}  # by the names of the metadata
+        self._names = tuple(self._texts)
+
+    def noted(self, push: Push, text: str, fields: str, time_ns: int | None) -> tuple[str, str]:
+        """The text of one record, and its encoded fields with the notes. `time_ns` is as for `_line_part`."""
+        line = push.line if push.line.isascii() else as_unicode(push.line)
+        encoded = with_commas(fields)
+        line_part, remainder = _line_part(line, time_ns, text, encoded)
+        noted = _joined(encoded, self.labels_part(encoded, push) + line_part, remainder)
+        if len(noted) > SAFE_CHARACTERS and exceeds([noted], FIELDS_BYTES):
+            return _within_limit(self.part_with_values(push), line, text, fields)
+        return text, noted
 
     def ends_each(self, all_fields: list[str]) -> bool:
         """True if the encoded fields of each record end with the labels as they are."""
@@ -132,20 +138,26 @@ class _Stream:
         return all(map(str.endswith, all_fields, repeat(end)))
 
     def labels_part(self, encoded: str, push: Push) -> str:
-        """The first half of a record's layout, given its fields as `_with_commas` has them."""
+        """The first half of a record's layout, given its fields as `with_commas` has them."""
         has_usual_labels = self._usual_members in encoded
         if has_usual_labels and not push.metadata:
             return self.usual_part
         if has_usual_labels and _is_stored_as_it_is(push.metadata, encoded):
-            if (names := tuple(push.metadata)) not in self._parts:
-                self._parts[names] = notes.encode_labels(tuple(self._texts), names)
-            return self._parts[names]
-        stream = tuple(self._texts) if has_usual_labels else _sent_labels(self._texts, encoded)
+            key = self.usual_part, tuple(push.metadata)
+            part = _labels_parts.get(key)
+            if part is None:
+                part = notes.encode_labels(self._names, tuple(push.metadata))
+                _labels_parts.put(key, part, len(part))
+            return part
+        stream = self._names if has_usual_labels else _sent_labels(self._texts, encoded)
         return notes.encode_labels(stream, _sent_labels(_metadata_of(push), encoded))
 
     def part_with_values(self, push: Push) -> str:
         """Like `labels_part`, but within LABELS_BYTES. It needs no field, because each may yet be truncated."""
         return notes.encode_labels(*_fitting(self._texts, _metadata_of(push)))
+
+
+_streams = LabelCache(_Stream)
 
 
 class _Filling:
@@ -220,7 +232,7 @@ class _Skeleton:
         self.literals = literals
         self.kinds = [member.kind for member in of_holes]
         self.names = [".".join(member.path) for member in of_holes]
-        self.keys = list(map(_key, self.names))
+        self.keys = list(map(member_start, self.names))
         self.latest: _Filling | None = None
         self._fillings: dict[tuple[Hole | Clock, ...], _Filling] = {}
 
@@ -231,7 +243,7 @@ class _Skeleton:
         )
 
     def hole(self, index: int, value: str, text: str, encoded: str) -> Hole:
-        """Where the value with this index is stored, given the record's text and its fields from `_with_commas`."""
+        """Where the value with this index is stored, given the record's text and its fields from `with_commas`."""
         key = self.keys[index]
         kind = self.kinds[index]
         if kind is JsonType.ARRAY:  # a field holds an array as a text of JSON
@@ -260,7 +272,7 @@ class _Skeleton:
         return filling
 
 
-def _noted_by_signature(batch: DecodedBatch, stream: _Stream) -> list[str]:
+def _noted_by_signature(batch: ParsedStream, stream: _Stream) -> list[str]:
     """The encoded fields of each record with its notes; "" for a line that must be examined by itself.
 
     Records with the same signature, clock and labels have the same layout. It is made once, from the first of them.
@@ -268,7 +280,7 @@ def _noted_by_signature(batch: DecodedBatch, stream: _Stream) -> list[str]:
     all_fields = batch.encoded
     time_holes, time_rests = _clocks_of(batch)
     if any(map(attrgetter("metadata"), batch.pushes)) or not stream.ends_each(all_fields):
-        labels_parts = list(map(stream.labels_part, map(_with_commas, all_fields), batch.pushes))
+        labels_parts = list(map(stream.labels_part, map(with_commas, all_fields), batch.pushes))
     else:
         labels_parts = [stream.usual_part] * len(all_fields)
 
@@ -298,7 +310,7 @@ def _noted_by_signature(batch: DecodedBatch, stream: _Stream) -> list[str]:
     return noted
 
 
-def _clocks_of(batch: DecodedBatch) -> tuple[list[Hole | Clock], Sequence[str]]:
+def _clocks_of(batch: ParsedStream) -> tuple[list[Hole | Clock], Sequence[str]]:
     """For the time in each line: its hole, and the rest of it that must go into the remainder.
 
     The hole is a clock if one can spell that time. Otherwise it is Hole.REMAINDER, and the rest is the whole time.
@@ -318,7 +330,7 @@ def _clocks_of(batch: DecodedBatch) -> tuple[list[Hole | Clock], Sequence[str]]:
     return all_holes, all_rests
 
 
-def _known_line_part(batch: DecodedBatch, row: int, time_hole: Hole | Clock, labels_part: str) -> str:
+def _known_line_part(batch: ParsedStream, row: int, time_hole: Hole | Clock, labels_part: str) -> str:
     """`_line_part_of_signature` with a cache, which later batches share."""
     items = batch.signatures[row]
     if not items:
@@ -335,14 +347,14 @@ def _known_line_part(batch: DecodedBatch, row: int, time_hole: Hole | Clock, lab
     return line_part
 
 
-def _line_part_of_signature(batch: DecodedBatch, row: int, signature: LineSignature, time_hole: Hole | Clock) -> str:
+def _line_part_of_signature(batch: ParsedStream, row: int, signature: LineSignature, time_hole: Hole | Clock) -> str:
     """The second half of the layout of all lines with the signature of this one; "" if it depends on their values."""
     skeleton, values = _split(batch.pushes[row].line)
     if not skeleton or skeleton.has_fixed_values:
         return ""
     if JsonType.ARRAY in skeleton.kinds and signature.separator != ",":  # a field has no blanks between the items
         return ""
-    encoded = _with_commas(batch.encoded[row])
+    encoded = with_commas(batch.encoded[row])
     holes: list[Hole | Clock] = []
     for index, (name, value) in enumerate(zip(skeleton.names, values, strict=True)):
         hole = skeleton.hole(index, value, batch.texts[row], encoded)
@@ -360,7 +372,7 @@ def _line_part(line: str, time_ns: int | None, text: str, encoded: str) -> tuple
     """The second half of a line's layout, and its remainder if there is one.
 
     `time_ns` is the time that the record's id will have, if a clock may rely on it. `text` and `encoded` are what is
-    stored, the latter from `_with_commas`.
+    stored, the latter from `with_commas`.
     """
     skeleton, values = _split(line)
     if not skeleton:
@@ -416,11 +428,6 @@ def _skeleton(parts: tuple[str, ...]) -> _Skeleton | None:
 _cached_skeleton = functools.lru_cache(maxsize=512)(_skeleton)
 
 
-def _key(name: str) -> str:
-    """How a member begins in `_with_commas`. A name such as `,` could be mistaken for the middle of `"a,","b"`."""
-    return f'{_NOWHERE}":' if name.startswith(",") else f",{canonical(name)}:"
-
-
 def _as_texts(labels: Mapping[str, Any]) -> dict[str, str]:
     """The labels with their values as texts. As in Loki, an empty one does not exist."""
     texts = {}
@@ -455,24 +462,13 @@ def _sent_labels(labels: Mapping[str, str], encoded: str) -> tuple[SentLabel, ..
     if len(labels) > MOST_FIELDS:  # most are not among the fields, and each search would read all of those
         return tuple(labels.items())
     return tuple(
-        name if f"{_key(name)}{canonical(value)}," in encoded else (name, value) for name, value in labels.items()
+        name if f"{member_start(name)}{canonical(value)}," in encoded else (name, value)
+        for name, value in labels.items()
     )
 
 
-def _with_commas(fields: str) -> str:
-    """Encoded fields with commas in place of their braces. One that has the name of a note is renamed."""
-    encoded = f",{fields[1:-1]}," if fields else ","
-    if "threefold." in encoded:
-        for name in (LAYOUT, REMAINDER):
-            free = name
-            while _key(free) in encoded:
-                free += EXTRACTED
-            encoded = encoded.replace(_key(name), _key(free))
-    return encoded
-
-
 def _joined(encoded: str, layout: str, remainder: str | None) -> str:
-    """Fields from `_with_commas` as a JSON object again, with the layout and the remainder as its last members."""
+    """Fields from `with_commas` as a JSON object again, with the layout and the remainder as its last members."""
     end = "}" if remainder is None else f',"{REMAINDER}":{encode(remainder).decode()}}}'
     return f'{{{encoded[1:]}"{LAYOUT}":{encode(layout).decode()}{end}'
 
@@ -483,10 +479,10 @@ def _within_limit(labels_part: str, line: str, text: str, fields: str) -> tuple[
     A line that fits a text becomes the text, and so stays exact. A longer one is restored from its truncated values if
     all of them are stored, and is else truncated as a whole.
     """
-    decoded = fields_of("{" + _with_commas(fields)[1:-1] + "}")
+    decoded = fields_of("{" + with_commas(fields)[1:-1] + "}")
     room = FIELDS_BYTES - text_bytes(_joined(",", labels_part, None)) - LINE_PART_BYTES
     whole, shorter = FieldEncoder(Limits(fields=MOST_FIELDS, fields_bytes=room)).encode_one(line, decoded)
-    encoded = _with_commas(shorter)
+    encoded = with_commas(shorter)
     if whole != line and (restorable := _of_truncated_values(line, text, shorter)):
         line_part, remainder = restorable
         return text, _joined(encoded, labels_part + line_part, remainder)
@@ -521,7 +517,7 @@ def _of_truncated_values(line: str, text: str, fields: str) -> tuple[str, str | 
     skeleton, values = _split(line)
     if not skeleton:
         return None
-    encoded, decoded = _with_commas(fields), fields_of(fields)
+    encoded, decoded = with_commas(fields), fields_of(fields)
     holes = [skeleton.hole(index, value, text, encoded) for index, value in enumerate(values)]
     for index, value in enumerate(values):
         if holes[index] is not Hole.REMAINDER or len(value) <= SHORT_CHARACTERS:

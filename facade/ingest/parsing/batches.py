@@ -2,7 +2,7 @@
 
 A *batch* holds a few hundred records as one list (a column) for each attribute, and a *row* is the index of a record.
 A text may have *layers*, such as a syslog prefix or JSON, and may end with *pairs* (`name=value`). *Labels* are the
-fields that all records of the batch share. A *pushed* record came through Loki's API.
+fields that all records of the batch share.
 
 Some questions are answered once for the batch: whether a text has layers or pairs, which members of its JSON lines
 hold the text and the time, and whether their other members collide with a field or a label. Most records then need no
@@ -17,9 +17,9 @@ At the end, the fields of all records are encoded at once.
 from collections.abc import Collection, Container, Hashable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
-from itertools import compress, filterfalse, repeat
+from itertools import filterfalse, repeat
 from operator import and_, is_, not_, or_, sub
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from common.config import Limits
 from common.formats.timestamps import Timestamps, is_exact
@@ -39,7 +39,7 @@ from facade.ingest.columns import (
     texts_in,
     times_in,
 )
-from facade.ingest.encoding.fields import FieldEncoder, FlatRecords
+from facade.ingest.encoding.fields import FieldEncoder, FlatRecords, encoders
 from facade.ingest.jsontext import DecodedLines, json_in
 from facade.ingest.members import leaves_of
 from facade.ingest.parsing.lines import (
@@ -61,6 +61,7 @@ from facade.ingest.records import (
     DecodedBatch,
     Item,
     LogRecord,
+    ParsedBatch,
     Reading,
     line_of,
     lines_of,
@@ -74,8 +75,26 @@ _NAMES_TO_COMPLETE = (*LEVEL_HINTS, *HIDDEN, JOB, "threefold")  # the members of
 ReplacedTime = tuple[str, object]  # the time that a shipper has given a record, with the name of its field
 
 
+class JsonColumns(NamedTuple):
+    """How the JSON lines of a batch were taken apart.
+
+    Attributes:
+        members: columns with the names in each line, and then with what stands for the names and types of its fields.
+        texts, times: the members that have not become fields.
+        other_rows: the rows of which this is not true, because they were read or encoded by themselves.
+    """
+
+    lines: DecodedLines
+    members: list[Iterable[Hashable]]
+    texts: MemberColumn
+    times: MemberColumn
+    other_rows: set[int]
+
+
 class BatchReader(LineReader):
     """Reads batches as well as single records. `maker` must get the same limits and defaults."""
+
+    describes_json = False  # whether `_read_json` returns JsonColumns, which takes time
 
     def __init__(
         self,
@@ -93,15 +112,26 @@ class BatchReader(LineReader):
     def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
         """The same items, with each record read."""
         for item in items:
-            if type(item) is LogRecord:
-                self.read(item)
-            elif type(item) is DecodedBatch and not item.is_read:
-                self.read_batch(item)
-            yield item
+            if isinstance(item, LogRecord):
+                yield self.read(item)
+            elif isinstance(item, DecodedBatch):
+                yield self.read_batch(item)
+            else:
+                yield item
 
-    def read_batch(self, batch: DecodedBatch) -> DecodedBatch:
-        """Give the records of a batch the fields, the levels and the times in their texts. Returns the same batch."""
+    def parsed(self, records: LogRecord | DecodedBatch) -> LogRecord | ParsedBatch:
+        """`read` or `read_batch`."""
+        return self.read(records) if isinstance(records, LogRecord) else self.read_batch(records)
+
+    def read_batch(self, decoded: DecodedBatch) -> ParsedBatch:
+        """Give the records of a batch the fields, the levels and the times in their texts.
+
+        `decoded` gets the fields and the times as well, because its protocol may date and count its lines by them.
+        """
+        if isinstance(decoded, ParsedBatch):
+            return decoded
         checkpoint()
+        batch = decoded.as_parsed()
         texts_to_parse = batch.texts
         if Reading.VERBATIM in batch.readings:
             with_readings = zip(batch.texts, batch.readings, strict=True)
@@ -114,15 +144,15 @@ class BatchReader(LineReader):
                 self._read_json(batch, texts_to_parse, are_json)
             else:
                 self._read_texts(batch, texts_to_parse)
-        batch.is_read = True
+        decoded.fields = batch.fields
         return batch
 
-    def _read_singly(self, batch: DecodedBatch, records: dict[int, LogRecord]) -> None:
+    def _read_singly(self, batch: ParsedBatch, records: dict[int, LogRecord]) -> None:
         for row in sorted(records):  # in order, because a line may teach the name of a host
             checkpoint()
             batch.put(row, self.read(records[row]))
 
-    def _read_texts(self, batch: DecodedBatch, texts_to_parse: list[str]) -> None:
+    def _read_texts(self, batch: ParsedBatch, texts_to_parse: list[str]) -> None:
         """Read a batch without lines of JSON."""
         special = SpecialRows(texts_to_parse)
         special.keep_originals(batch, special.layered)
@@ -136,15 +166,18 @@ class BatchReader(LineReader):
         special.encoded_apart |= unfinished
         self._finish(batch, self._flattened(batch, special.encoded_apart), names, special)
 
-    def _read_json(self, batch: DecodedBatch, texts_to_parse: list[str], are_json: list[bool]) -> None:
-        """Read a batch in which some texts are JSON objects. Any other text counts as an empty object."""
+    def _read_json(self, batch: ParsedBatch, texts_to_parse: list[str], are_json: list[bool]) -> JsonColumns | None:
+        """Read a batch in which some texts are JSON objects. Any other text counts as an empty object.
+
+        With `describes_json`, it returns how the lines were taken apart, if that is known.
+        """
         lines = DecodedLines(texts_to_parse, are_json)
         checkpoint()
         objects = lines.objects
 
         # Find the member with the text and the one with the time, and the records that must be read singly.
         singles = {*lines.invalid, *_rows_without_own_time(batch)}
-        names_by_line = list(map(tuple, objects)) if batch.pushes else []  # only pushed lines need signatures
+        names_by_line = list(map(tuple, objects)) if self.describes_json else []
         names = set[str]().union(*objects)
         if not names.isdisjoint(HOISTED_NAMES):
             names = set[str]().union(*map(hoisted, objects))
@@ -188,12 +221,14 @@ class BatchReader(LineReader):
             self.complete(record, messages[row], {}, has_job_of_line=has_job_of_line)
             batch.put(row, record)
 
-        if flat and names_by_line:  # Pushed lines get *signatures*, so that `layouts` need not examine each of them.
+        parsed = None
+        if flat and names_by_line:
             field_signatures = flat.signatures or [map(signature_of, _fields_to_encode(batch, special.encoded_apart))]
-            _note_signatures(batch, lines, [names_by_line, *field_signatures], texts, times)
+            parsed = JsonColumns(lines, [names_by_line, *field_signatures], texts, times, special.encoded_apart)
         self._finish(batch, flat, names, special)
+        return parsed
 
-    def _take_times(self, batch: DecodedBatch, objects: list[Members], times: MemberColumn) -> dict[int, ReplacedTime]:
+    def _take_times(self, batch: ParsedBatch, objects: list[Members], times: MemberColumn) -> dict[int, ReplacedTime]:
         """Give the records the times in their JSON objects, where those are the better ones.
 
         A time is removed from its object if the record takes it, or has almost the same one. Any other time stays a
@@ -211,7 +246,7 @@ class BatchReader(LineReader):
         outer_ns = batch.ns()  # the batch's own cache, which must change together with `batch.times`
         delays_ns = list(map(sub, picked(outer_ns, rows), inner_ns))
         differing: Iterable[int] = range(len(rows))
-        if batch.pushes:  # a pushed time is more precise than one that only rounds it
+        if self.keeps_precise_times:
             differing = rows_where(map(not_, are_roundings(inner_ns, delays_ns)))
         may_take = self._may_take(written, inner_ns, picked(batch.dated, rows))
         replaced = {}
@@ -253,7 +288,7 @@ class BatchReader(LineReader):
         return list(map(and_, are_shipped, are_valid))
 
     def _merge(
-        self, batch: DecodedBatch, objects: list[Members], replaced_times: dict[int, ReplacedTime]
+        self, batch: ParsedBatch, objects: list[Members], replaced_times: dict[int, ReplacedTime]
     ) -> tuple[set[str], set[int]]:
         """Add to the fields of each record the members of its JSON object, and the time that was replaced.
 
@@ -291,19 +326,19 @@ class BatchReader(LineReader):
         batch.fields = [*fields]
         return names, conflicts
 
-    def _encoder_of(self, batch: DecodedBatch) -> FieldEncoder:
+    def _encoder_of(self, batch: ParsedBatch) -> FieldEncoder:
         if batch.shared is not self._shared or not self._encoder:
-            self._shared, self._encoder = batch.shared, FieldEncoder(self._limits, batch.shared, self._defaults)
+            self._shared, self._encoder = batch.shared, encoders(self._limits, self._defaults)(batch.shared)
         return self._encoder
 
-    def _flattened(self, batch: DecodedBatch, encoded_apart: set[int]) -> FlatRecords | None:
+    def _flattened(self, batch: ParsedBatch, encoded_apart: set[int]) -> FlatRecords | None:
         """The flattened result of `_fields_to_encode`; None if a record needs repair."""
         checkpoint()
         with suppress(ValueError):
             return self._encoder_of(batch).flattened(_fields_to_encode(batch, encoded_apart))
         return None
 
-    def _finish(self, batch: DecodedBatch, flat: FlatRecords | None, names: set[str], special: SpecialRows) -> None:
+    def _finish(self, batch: ParsedBatch, flat: FlatRecords | None, names: set[str], special: SpecialRows) -> None:
         """Add the pairs, read the remaining records singly, and encode all fields into `batch.encoded`.
 
         If a record needs repair, nothing is encoded here, and `maker` does that later.
@@ -327,7 +362,8 @@ class BatchReader(LineReader):
         if not flat or len(encoder.shared_json) * len(batch.texts) > COPIED_CHARACTERS:
             return
         # In these rows, `flat` has a stand-in or outdated fields. So they are encoded again.
-        apart = sorted(special.encoded_apart.union(singles))
+        special.encoded_apart.update(singles)
+        apart = sorted(special.encoded_apart)
         with suppress(ValueError):  # a record needs repair
             encoded = encoder.encode_flat(batch.texts, flat, plain_pairs)
             if apart:
@@ -335,12 +371,9 @@ class BatchReader(LineReader):
                 encoded_apart = encoder.encode_flat([""], flat_apart)  # the size of all texts was checked above
                 list(map(encoded.__setitem__, apart, encoded_apart))  # assigns each row without a loop in Python
             batch.encoded = encoded
-        if batch.signatures:
-            for row in apart:
-                batch.signatures[row] = None
 
     def _plain_pairs(
-        self, batch: DecodedBatch, flat: FlatRecords, names: set[str], pairs: dict[int, Members]
+        self, batch: ParsedBatch, flat: FlatRecords, names: set[str], pairs: dict[int, Members]
     ) -> dict[int, Members]:
         """Those rows of `pairs` that can simply be appended to the fields of their record.
 
@@ -356,7 +389,7 @@ class BatchReader(LineReader):
         return {row: added for row, added in pairs.items() if len(added) <= room and forbidden.isdisjoint(added)}
 
 
-def _fields_to_encode(batch: DecodedBatch, encoded_apart: set[int]) -> list[Mapping[str, Any]]:
+def _fields_to_encode(batch: ParsedBatch, encoded_apart: set[int]) -> list[Mapping[str, Any]]:
     """The fields of each record, with those of an ordinary record as a stand-in for the rows that are encoded apart.
 
     Without that, each rare name in those rows would become a column, and so take time in every record.
@@ -388,7 +421,7 @@ def _contradicts(value: str, label: object) -> bool:
     return type(label) is str and value.rstrip("\r\n") != label.rstrip("\r\n")
 
 
-def _rows_without_own_time(batch: DecodedBatch) -> list[int]:
+def _rows_without_own_time(batch: ParsedBatch) -> list[int]:
     """The rows whose time is missing or only guessed."""
     if all(batch.times) and Dated.GUESSED not in batch.dated:
         return []
@@ -396,7 +429,7 @@ def _rows_without_own_time(batch: DecodedBatch) -> list[int]:
 
 
 def _inner_texts(
-    batch: DecodedBatch, texts: MemberColumn, texts_to_parse: list[str], are_json: list[bool]
+    batch: ParsedBatch, texts: MemberColumn, texts_to_parse: list[str], are_json: list[bool]
 ) -> tuple[list[str], list[str]]:
     """The innermost text of each record: the one inside its JSON, or else its whole line.
 
@@ -414,7 +447,7 @@ def _inner_texts(
     return messages, to_parse
 
 
-def _stored_texts(batch: DecodedBatch, texts: MemberColumn, messages: list[str], are_json: list[bool]) -> list[str]:
+def _stored_texts(batch: ParsedBatch, texts: MemberColumn, messages: list[str], are_json: list[bool]) -> list[str]:
     """The text that is stored for each record. That is its innermost text, unless its `Reading` says otherwise."""
     stored = list(messages)
     if Reading.KEEP in batch.readings:
@@ -432,7 +465,7 @@ def _is_plain_name(name: str) -> bool:
     return not has_special_meaning(name) and name not in _NAMES_TO_COMPLETE
 
 
-def _unfinished_rows(batch: DecodedBatch, texts: list[str], names: set[str], special: SpecialRows) -> set[int]:
+def _unfinished_rows(batch: ParsedBatch, texts: list[str], names: set[str], special: SpecialRows) -> set[int]:
     """The rows that need `LineReader.complete`, given the innermost texts and the names of all fields.
 
     These are the records that have no time yet, or a field that may give a level or is reserved. Lines of Serilog
@@ -461,7 +494,7 @@ def _unfinished_rows(batch: DecodedBatch, texts: list[str], names: set[str], spe
     return rows
 
 
-def _may_depend_on_flattening(batch: DecodedBatch, names: Collection[str]) -> bool:
+def _may_depend_on_flattening(batch: ParsedBatch, names: Collection[str]) -> bool:
     """True if fields with these flat names may come out differently when they are flattened before they are merged.
 
     `LineReader._add` does that whenever it cannot rule out a conflict.
@@ -472,33 +505,3 @@ def _may_depend_on_flattening(batch: DecodedBatch, names: Collection[str]) -> bo
     if SERILOG_TIME in batch.time_fields and any(map(may_state, dotted)):
         return True
     return any(name in dotted for name, _ in leaves_of(batch.shared))
-
-
-def _note_signatures(
-    batch: DecodedBatch,
-    lines: DecodedLines,
-    members: list[Iterable[Hashable]],
-    texts: MemberColumn,
-    times: MemberColumn,
-) -> None:
-    """Set `batch.signatures`, from which `layouts` learns which pushed lines differ only in their values.
-
-    `members` has further columns for the signatures: the names in each line, then what stands for its fields.
-    """
-    sent = [push.line for push in batch.pushes]
-    ends = repeat("") if sent == lines.texts else map(str.removeprefix, sent, lines.texts)
-    separators = lines.separators()
-    time_types = map(type, times.values)
-    # The order of these columns is that of LineSignature.
-    batch.signatures = list(zip(texts.names, times.names, separators, ends, time_types, *members, strict=False))
-    batch.line_times = times.values
-
-    # A line gets no signature if it cannot be rebuilt from its stored values.
-    if not all(separators):
-        for row in rows_where(map(not_, separators)):
-            batch.signatures[row] = None
-    given = list(filter(None, texts.values))
-    if lines_of(given) is not given:  # some texts have a line break, and may have lost it at their end
-        for row in compress(range(len(sent)), texts.values):
-            if texts.values[row] != batch.texts[row]:
-                batch.signatures[row] = None

@@ -9,7 +9,7 @@ The `name=value` pairs at the end of the innermost text come last; see `pairs`.
 
 The outermost layer supplies the time, unless it is a shipper, which only knows when it read the line. An inner time
 then replaces it, provided that it has a usual name and an offset, and can be stored. The time that loses is a field.
-A *pushed* time is the one that a shipper has sent through Loki's API, and *labels* are the record's shared fields.
+*Labels* are the record's shared fields.
 """
 
 import math
@@ -43,7 +43,7 @@ from facade.ingest.jsontext import json_in
 from facade.ingest.members import leaves_of, name_beside
 from facade.ingest.parsing.pairs import PairReader, pairs_in
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.records import NO_FIELDS, Dated, DecodedBatch, LogRecord, Reading, line_of, pop_member
+from facade.ingest.records import NO_FIELDS, Dated, LogRecord, ParsedBatch, Reading, line_of, pop_member
 from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
 
 ANY_TIME = range(1, 2**63)
@@ -80,6 +80,8 @@ class LineReader:
         hosts: the machines that prefixes have named so far. They are recognised even in a prefix without a colon.
     """
 
+    keeps_precise_times = False  # whether a shipper's time stays if the time in the line only rounds it
+
     def __init__(
         self,
         timestamps: Timestamps | None = None,
@@ -96,8 +98,8 @@ class LineReader:
         # The current record's line of syslog. Converting its time is put off, because an inner time may replace it.
         self._syslog_line = ""
 
-    def in_batches(self, lines: list[str]) -> Iterator[list[str] | DecodedBatch]:
-        """Yield the lines of a file in order, but each long sequence of dated access lines or logfmt as a DecodedBatch.
+    def in_batches(self, lines: list[str]) -> Iterator[list[str] | ParsedBatch]:
+        """Yield the lines of a file in order, but each long sequence of dated access lines or logfmt as a ParsedBatch.
 
         Its records are already read. That takes a fraction of the time of `read`, and gives the same result. The first
         and the last line of a sequence remain lines, because their undated neighbours may belong to them.
@@ -113,7 +115,7 @@ class LineReader:
                 batch_start = batch_end - count
                 yield lines[next_line:batch_start]
                 fields, times, time_names = map(list, zip(*rows[1:-1], strict=True))
-                yield DecodedBatch(lines[batch_start:batch_end], fields, times, time_names, [""] * count, is_read=True)
+                yield ParsedBatch(lines[batch_start:batch_end], fields, times, time_names, [""] * count)
                 next_line = batch_end
         yield lines[next_line:]
 
@@ -275,7 +277,7 @@ class LineReader:
             if is_business_time and self._syslog_line:
                 self._take_syslog_time(record)
             may_be_other_event = is_business_time and record.time
-            is_rounded = _rounds_pushed_time(record, time)
+            is_rounded = self._is_rounding(record, time)
             is_taken = False
             if not may_be_other_event and not is_rounded:
                 is_taken = self._take_time(record, time, written, Dated.by(names[0], members))
@@ -303,7 +305,7 @@ class LineReader:
             time = time_ns = ns_of(time)
             if time_ns not in self._storable_ns:
                 return False
-            if _rounds_pushed_time(record, time_ns):  # the pushed one is more precise, and orders the stream
+            if self._is_rounding(record, time_ns):  # the shipper's is more precise, and orders the stream
                 return False
             if abs(time_ns - ns_of(record.time)) >= SAME_TIME_NS:
                 self._replaced.append((record.time_field or "time", record.time))
@@ -312,6 +314,14 @@ class LineReader:
         record.time = time
         record.dated = dated
         return True
+
+    def _is_rounding(self, record: LogRecord, time: object) -> bool:
+        """True if the record's own time stays, because this one equals it but has fewer digits."""
+        if not self.keeps_precise_times:
+            return False
+        time_ns = ns_of(time)
+        unit_ns = _UNITS_NS[math.gcd(time_ns, 10**9)]  # as in `are_roundings`
+        return -unit_ns // 2 <= ns_of(record.time) - time_ns < unit_ns
 
     def _add(self, record: LogRecord, members: dict[str, Any]) -> None:
         """Add the members of a line to the fields. One that contradicts a field or a label is named NAME_extracted."""
@@ -332,14 +342,6 @@ class LineReader:
         if labels and len(record.fields) + len(labels) > self._most_fields:
             # The encoder drops the last fields, so the labels are put first.
             record.fields = {**labels, **record.fields}
-
-
-def _rounds_pushed_time(record: LogRecord, time: object) -> bool:
-    """True if a time equals the pushed time but has fewer digits, such as whole seconds."""
-    if not record.push:
-        return False
-    time_ns = ns_of(time)
-    return are_roundings([time_ns], [ns_of(record.time) - time_ns])[0]
 
 
 def may_have_layers(text: str) -> bool:

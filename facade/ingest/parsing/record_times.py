@@ -18,6 +18,7 @@ EARLIEST_S = 100_000_000  # 1973; a smaller number is rather an uptime, a count 
 # The shortcuts take only numbers whose unit is clear: seconds up to the year 2286, and nanoseconds from 2001 on.
 LARGEST_S = 10**10
 SMALLEST_NS = 10**18
+NS_DIGITS = len(str(SMALLEST_NS))
 
 _AS_NANOSECONDS = 2  # an option of `msgpack`
 _NANOSECONDS = re.compile(r":..[.,][0-9]{6}([0-9]{1,3})")  # which `datetime` drops
@@ -37,6 +38,8 @@ def ns_of(time: object) -> int:
         return time
     try:
         if time and isinstance(time, str):
+            if len(time) == NS_DIGITS and time[0] == "1" and time.isdigit() and time.isascii():  # as in Loki's JSON
+                return int(time)
             return max(times.ns_of_text(time, UTC), 0)
         if time in (None, "", 0):
             return 0

@@ -16,15 +16,14 @@ import itertools
 import math
 import re
 from bisect import bisect, bisect_left
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import accumulate, chain
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from common.config import Limits
 from common.errors import RequestError, TooLargeError
 from common.formats.decoding import lines_within, text_lines
 from common.formats.prefixes import Hosts, certain_host
@@ -35,16 +34,14 @@ from facade.ingest.encoding.arrivals import ChunkDater
 from facade.ingest.encoding.maker import StorableTimes
 from facade.ingest.encoding.parts import CutRecord, Divider, word_end
 from facade.ingest.filters.masking import Masker
-from facade.ingest.filters.topic import UploadFilter
 from facade.ingest.jsontext import json_in
-from facade.ingest.parsing.batches import BatchReader
 from facade.ingest.parsing.lines import LineReader
 from facade.ingest.protocols.containers import DOCKER_PIECE, INTERLEAVED_LINES
 from facade.ingest.protocols.delimited import Table
 from facade.ingest.protocols.inference import Inference
 from facade.ingest.protocols.journal import join_entries
 from facade.ingest.protocols.logfile import LineCounts, LogFile
-from facade.ingest.records import DecodedBatch, Item, LogRecord, gathered
+from facade.ingest.records import DecodedBatch, Item, LogRecord, ParsedBatch, gathered
 from facade.ingest.turns import checkpoint
 
 BODY_BYTES = 2_097_152  # a request is decoded in one step
@@ -129,20 +126,35 @@ class ChunkResult(Struct):
     cut: CutRecord | UnsetType = UNSET  # if its last record continues in the next chunk
 
 
+class ChunkSection(NamedTuple):
+    """The decoded records of a chunk's entries or data, and what the pipeline needs to know about their source.
+
+    Attributes:
+        records: they have their keys, so a key does not depend on masks or drop queries.
+        fields: their shared fields.
+        hosts: the machines that their prefixes may name.
+        dater: decides about their old times.
+        divided: divides them into parts, whose numbers may continue those of the previous chunk.
+    """
+
+    records: Iterator[LogRecord | DecodedBatch]
+    fields: Mapping[str, str]
+    hosts: Hosts
+    dater: ChunkDater
+    divided: Callable[[Iterator[ParsedBatch], Divider], Iterator[ParsedBatch]]
+
+
 class ChunkReader:
     """Reads one request; raises RequestError. `results` has an item for each chunk when all records have been taken.
 
     Args:
         body: a CollectRequest.
-        limits: on texts and fields.
         timestamps: reads times without an offset or a year.
         defaults: fields for the records that lack them.
         since_ns: backlog from before this time is left out.
     """
 
-    def __init__(
-        self, body: bytes, limits: Limits, timestamps: Timestamps, defaults: Mapping[str, Any], since_ns: int = 0
-    ) -> None:
+    def __init__(self, body: bytes, timestamps: Timestamps, defaults: Mapping[str, Any], since_ns: int = 0) -> None:
         if len(body) > BODY_BYTES:
             raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
         try:
@@ -150,7 +162,6 @@ class ChunkReader:
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise RequestError(f"this is no request of `threefold collect`; files go to /v1/ingest: {error}") from error
         self._chunks = request.chunks
-        self._limits = limits
         self._defaults = defaults
         self._since_ns = since_ns
         self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False)
@@ -164,18 +175,17 @@ class ChunkReader:
         self.results: list[ChunkResult] = []
         self._ends: list[int] = []  # the number of records up to the end of each chunk
 
-    def records(self, storable: StorableTimes, filters: UploadFilter) -> Iterator[DecodedBatch]:
-        """The records of all chunks, with their keys. Their lines are read, and each fits a message."""
-        count = 0
+    def sections(self, storable: StorableTimes, masker: Masker | None) -> Iterator[ChunkSection]:
+        """The records of all chunks. The caller must finish each section before it takes the next one.
+
+        `masker` only says where a line may be cut.
+        """
         for chunk in map(_without_admin_token, self._chunks):
             checkpoint()
             result = ChunkResult()
             self.results.append(result)
-            for batch in self._of_chunk(chunk, result, storable, filters):
-                batch.is_read = True
-                count += len(batch.texts)
-                yield batch
-            self._ends.append(count)
+            self._ends.append(self._ends[-1] if self._ends else 0)
+            yield from self._of_chunk(chunk, result, storable, masker)
 
     def reject(self, index: int, reason: str) -> None:
         """Count a record that is not stored in the result of its chunk."""
@@ -184,31 +194,26 @@ class ChunkReader:
         result.message = result.message or reason
 
     def _of_chunk(
-        self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes, filters: UploadFilter
-    ) -> Iterator[DecodedBatch]:
-        """The records of a chunk's entries and data: read, dated, masked, and divided to fit. Fills in `result`."""
-        reader = BatchReader(self._limits, self._inference.timestamps, storable, self._defaults)
+        self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes, masker: Masker | None
+    ) -> Iterator[ChunkSection]:
+        """A section for the entries of a chunk, and one for its data. Fills in `result`."""
+        hosts = Hosts()
         collector_host = str(self._defaults.get(COLLECTOR_HOST, ""))
         if collector_host:  # a prefix of syslog may have it with or without its domain
-            reader.hosts.names |= {collector_host, collector_host.partition(".")[0]}
-        masker = filters.masker
-        shared = masker.masked_shared(chunk.fields) if masker else chunk.fields
-        divider = Divider(self._limits, shared, filters.defaults, filters.drops_whole)
+            hosts.names |= {collector_host, collector_host.partition(".")[0]}
 
-        def prepared(items: Iterable[Item], backlog_records: float) -> Iterator[DecodedBatch]:
-            """Read, date and mask records, of which the first `backlog_records` are backlog."""
+        def section(items: Iterable[Item], backlog_records: float, file: _GrowingFile | None) -> Iterator[ChunkSection]:
+            """Yield the section of some records, of which the first `backlog_records` are backlog."""
             dater = ChunkDater(storable, backlog_records, is_history=chunk.is_history, since_ns=self._since_ns)
-            batches = dater.dated(gathered(self._read(items, reader, chunk.fields)))
-            if masker:
-                batches = map(partial(masker.masked_batch, has_random_keys=True), batches)
-            yield from batches
+            records = self._with_keys(items, chunk.fields)
+            yield ChunkSection(records, chunk.fields, hosts, dater, partial(self._divided, file, result))
             began_in_history = chunk.backlog and backlog_records and chunk.is_history
             if began_in_history and not dater.is_history:
                 result.ends_history = True
 
         if chunk.entries:
             entries, backlog_records = self._of_entries(chunk, result)
-            yield from divider.divided(prepared(entries, backlog_records))
+            yield from section(entries, backlog_records, None)
         if chunk.data:
             try:
                 file = _GrowingFile(chunk, self._inference)
@@ -216,12 +221,12 @@ class ChunkReader:
                 result.refused = str(error)
                 return
             result.taken = file.complete_bytes(masker)
-            file.show_hosts(reader.hosts)
+            file.show_hosts(hosts)
             backlog_end = file.backlog_end(result.taken)
             # Counting means parsing twice, which is not needed if all records are backlog.
             backlog_records = math.inf if backlog_end == result.taken else file.count_records(backlog_end)
             items = file.continued(file.records(chunk.data[: result.taken], backlog_end))
-            yield from file.divided(prepared(items, backlog_records), divider, result)
+            yield from section(items, backlog_records, file)
 
     def _of_entries(self, chunk: FileChunk, result: ChunkResult) -> tuple[list[Item], float]:
         """The items for a chunk's messages of syslog or entries of the journal, and how many of them are backlog.
@@ -255,19 +260,25 @@ class ChunkReader:
         indexes_of_records = (index for index, item in zip(joined.values, items, strict=True) if item)
         return items, sum(1 for index in indexes_of_records if index < chunk.backlog)
 
-    def _read(
-        self, items: Iterable[Item], reader: BatchReader, fields: Mapping[str, str]
-    ) -> Iterator[LogRecord | DecodedBatch]:
-        """Give each record its key and the chunk's fields, and take what its line holds."""
+    def _divided(
+        self, file: "_GrowingFile | None", result: ChunkResult, batches: Iterator[ParsedBatch], divider: Divider
+    ) -> Iterator[ParsedBatch]:
+        """The parts of the current chunk's records. They are counted for `reject`."""
+        for batch in file.divided(batches, divider, result) if file else divider.divided(batches):
+            self._ends[-1] += len(batch.texts)
+            yield batch
+
+    def _with_keys(self, items: Iterable[Item], fields: Mapping[str, str]) -> Iterator[LogRecord | DecodedBatch]:
+        """Give each record its key and the chunk's fields."""
         for item in items:
             if isinstance(item, LogRecord):
                 item.key = next(self._keys)
                 item.shared = fields
-                yield reader.read(item)
+                yield item
             elif isinstance(item, DecodedBatch):
                 item.keys = list(itertools.islice(self._keys, len(item.texts)))
                 item.shared = fields
-                yield item if item.is_read else reader.read_batch(item)
+                yield item
             else:
                 next(self._keys)  # a blank line had a key in 0.4.0, whose request may be repeated here
 
@@ -382,15 +393,17 @@ class _GrowingFile:
             yield first
         yield from items
 
-    def divided(self, batches: Iterator[DecodedBatch], divider: Divider, result: ChunkResult) -> Iterator[DecodedBatch]:
+    def divided(self, batches: Iterator[ParsedBatch], divider: Divider, result: ChunkResult) -> Iterator[ParsedBatch]:
         """The parts of the records, numbered across chunks. `result` is told if the last record is cut."""
         if not self._earlier and not self._is_cut:
             return divider.divided(batches)
-        return gathered(self._parts(chain.from_iterable(map(DecodedBatch.records, batches)), divider, result))
+        return gathered(
+            self._parts(chain.from_iterable(map(ParsedBatch.records, batches)), divider, result), ParsedBatch
+        )
 
     def _parts(
         self, records: Iterator[LogRecord], divider: Divider, result: ChunkResult
-    ) -> Iterator[LogRecord | DecodedBatch]:
+    ) -> Iterator[LogRecord | ParsedBatch]:
         """Divide the records of a chunk whose first continues one of the previous chunk, or whose last is cut."""
         earlier_parts = 0  # how many parts of the first record are stored already
         if self._earlier and self._earlier.is_dropped:
@@ -401,7 +414,7 @@ class _GrowingFile:
         if not self._is_cut:
             for first in itertools.islice(records, 1):
                 yield from divider.parts(first, earlier_parts)
-            yield from divider.divided(gathered(records))
+            yield from divider.divided(gathered(records, ParsedBatch))
             return
         all_records = list(records)  # usually one
         for record in all_records:

@@ -271,7 +271,7 @@ class LogFile:
         The time of a record is known only after it was yielded, when the caller's `LineReader` has read its line.
         """
         for record in records:
-            if type(record) is DecodedBatch and not record.is_read:
+            if type(record) is DecodedBatch:
                 yield from self._counted_batch(record)
                 continue
             if not isinstance(record, LogRecord):

@@ -2,8 +2,7 @@
 
 import math
 import re
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, repeat
 from operator import attrgetter, not_
 from typing import Any, TypeVar, cast
@@ -14,8 +13,10 @@ from google.protobuf import descriptor_pb2, message_factory, text_format
 from common.errors import RequestError, TooLargeError
 from common.formats.values import AS_WINDOWS_1252, merged
 from facade.ingest import jsontext
+from facade.ingest.caches import BoundedCache
 from facade.ingest.columns import rows_where
 from facade.ingest.jsontext import LENIENT
+from facade.ingest.loki.records import DecodedStream, Push, PushedRecord
 from facade.ingest.names import object_of
 from facade.ingest.protocols import protobuf
 from facade.ingest.records import (
@@ -24,7 +25,7 @@ from facade.ingest.records import (
     Dated,
     DecodedBatch,
     Item,
-    Push,
+    LogRecord,
     Reading,
     is_blank,
     line_of,
@@ -36,8 +37,10 @@ EXAMPLE = '{"streams":[{"stream":{"app":"web"},"values":[["1795507200000000000",
 LABELS_CHARACTERS = 1_048_576  # limit on the labels of one stream
 LONG_STEP_BYTES = 131_072  # limit on the entries of one batch while no other request waits
 WHOLE_BYTES = 1_500_000  # the entries of a shorter stream are decoded in one call, which takes up to 50 MB for a moment
+SHORTEST_STREAM = 24  # Fewer entries are converted faster one by one than as a batch.
 
 T = TypeVar("T")
+Labels = Mapping[str, Any]  # Later requests get the same object, so it must not be modified.
 
 _INVALID_STREAM = f"a stream needs an object of labels and an array of values, like {EXAMPLE}"
 _STREAMS, _LABELS, _ENTRIES = 1, 1, 2  # field numbers in a push request and in a stream
@@ -59,6 +62,17 @@ message_type { name: "Pair"
 _MESSAGES = message_factory.GetMessages([text_format.Parse(_SCHEMA, descriptor_pb2.FileDescriptorProto())])
 _decode_plain_entries = msgspec.json.Decoder(list[tuple[str, str]]).decode
 _LABEL = re.compile(r'\s*+("[^"]*+"|[^\s=,"]++)\s*+=\s*+("(?:[^"\\]++|\\.)*+")\s*+(?:,\s*+|\Z)', re.DOTALL)
+_SPLIT = Reading.SPLIT  # looking it up for each line is slow
+_labels_of_json = BoundedCache[bytes, Labels]()
+_labels_of_protobuf = BoundedCache[bytes, Labels]()
+
+
+class _UsualStream(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    stream: msgspec.Raw
+    values: msgspec.Raw
+
+
+_decode_stream = msgspec.json.Decoder(_UsualStream).decode
 
 
 def parse_json(body: bytes) -> Iterator[Item]:
@@ -71,45 +85,87 @@ def parse_json(body: bytes) -> Iterator[Item]:
     if jsontext.kind(streams) != b"[":
         raise RequestError(f"expected a push request like {EXAMPLE}")
     for raw in jsontext.items(streams):
-        stream = jsontext.members(raw, "stream", "labels", "values", "entries")
-        labels: dict[str, Any] = {}
-        for name in filter(stream.get, ("stream", "labels")):
-            given = LENIENT.decode(stream[name]) or {}
-            if isinstance(given, str):  # such as {app="web"}
-                given = _labels(given)
-            elif not isinstance(given, dict):
-                raise RequestError(_INVALID_STREAM)
-            labels = merged(labels, given) if labels else given
-        lists = [stream[name] for name in ("values", "entries") if name in stream]
-        if not lists:
-            raise RequestError(_INVALID_STREAM)
+        labels, lists = _usual_stream(raw) or _any_stream(raw)
         for entries in lists:
-            if jsontext.kind(entries) == b"[":
-                yield from _of_entries(entries, labels)
-            elif jsontext.kind(entries) != b"n":  # Go writes null for an empty list
-                raise RequestError(_INVALID_STREAM)
+            yield from _of_entries(entries, labels)
 
 
-def _of_entries(entries: jsontext.Raw, labels: dict[str, Any]) -> Iterator[Item]:
-    if pairs := _plain_entries(entries):
+def _usual_stream(raw: jsontext.Raw) -> tuple[Labels, list[jsontext.Raw]] | None:
+    """A shortcut of `_any_stream` for a stream that has only the members `stream` and `values`."""
+    checkpoint()
+    try:
+        stream = _decode_stream(raw)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return None
+    if len(raw) - len(stream.stream) - len(stream.values) >= len('{"stream":,"values":,"values":0}'):
+        return None  # a name may be repeated, which msgspec does not report
+    return _json_labels(bytes(stream.stream)), [memoryview(stream.values)]
+
+
+def _any_stream(raw: jsontext.Raw) -> tuple[Labels, list[jsontext.Raw]]:
+    """The labels of a stream, and its undecoded lists of entries."""
+    stream = jsontext.members(raw, "stream", "labels", "values", "entries")
+    labels: Labels = {}
+    for name in filter(stream.get, ("stream", "labels")):
+        given = _json_labels(bytes(stream[name]))
+        labels = merged(labels, given) if labels else given
+    lists = [stream[name] for name in ("values", "entries") if name in stream]
+    if not lists:
+        raise RequestError(_INVALID_STREAM)
+    return labels, lists
+
+
+def _json_labels(data: bytes) -> Labels:
+    labels = _labels_of_json.get(data)
+    if labels is None:
+        given = LENIENT.decode(data) or {}
+        labels = _labels(given) if isinstance(given, str) else given  # a text is like {app="web"}
+        if not isinstance(labels, dict):
+            raise RequestError(_INVALID_STREAM)
+        _labels_of_json.put(data, labels, len(data))
+    return labels
+
+
+def _protobuf_labels(data: bytes) -> Labels:
+    labels = _labels_of_protobuf.get(data)
+    if labels is None:
+        labels = _labels(_text(data))
+        _labels_of_protobuf.put(data, labels, len(data))
+    return labels
+
+
+def _of_entries(entries: jsontext.Raw, labels: Labels) -> Iterator[Item]:
+    pairs = _plain_entries(entries)
+    if len(pairs) >= SHORTEST_STREAM:
         for some in _slices(pairs, entries):
             times, lines = map(list, zip(*some, strict=True))
             yield _batch(times, lines, [{}] * len(lines), labels)
-        return
+    elif pairs:
+        for time, line in pairs:
+            yield _record(time, line, {}, labels)
+    elif jsontext.kind(entries) == b"[":
+        yield from _of_any_entries(entries, labels)
+    elif jsontext.kind(entries) != b"n":  # Go writes null for an empty list
+        raise RequestError(_INVALID_STREAM)
+
+
+def _of_any_entries(entries: jsontext.Raw, labels: Labels) -> Iterator[Item]:
     for values in LENIENT.array_in_lists(entries):
         for is_error, same in groupby(values, lambda value: isinstance(value, RequestError)):
             if is_error:
                 yield from same
             else:
                 times, lines, metadata = map(list, zip(*map(_parts_of_entry, same), strict=True))
-                yield _batch(times, lines, metadata, labels)
+                yield from _items(times, lines, metadata, labels)
 
 
 def _plain_entries(entries: jsontext.Raw) -> list[tuple[str, str]]:
     """The entries if they are few enough to be decoded at once, and each is only a time and a line; else none."""
     if len(entries) <= WHOLE_BYTES:
-        with suppress(msgspec.MsgspecError, ValueError):
+        try:
             return _decode_plain_entries(entries)
+        except (msgspec.MsgspecError, ValueError):
+            pass
     return []
 
 
@@ -129,7 +185,7 @@ def _parts_of_entry(entry: object) -> tuple[object, str, dict[str, Any]]:
 def parse_protobuf(body: bytes) -> Iterator[Item]:
     """The records of a decompressed `logproto.PushRequest`."""
     for stream in protobuf.fields(body, _STREAMS):
-        labels = _labels(_text(next(protobuf.fields(stream, _LABELS), b"")))
+        labels = _protobuf_labels(bytes(next(protobuf.fields(stream, _LABELS), b"")))
         for piece in [stream] if len(stream) <= WHOLE_BYTES else protobuf.pieces(stream, WHOLE_BYTES):
             if len(piece) > WHOLE_BYTES:  # one long entry
                 entries = [protobuf.decode(_MESSAGES["Entry"], raw) for raw in protobuf.fields(piece, _ENTRIES)]
@@ -138,7 +194,7 @@ def parse_protobuf(body: bytes) -> Iterator[Item]:
             for some in _slices(entries, piece):
                 times = [time.seconds * 10**9 + time.nanos for time in map(attrgetter("time"), some)]
                 metadata = [_metadata(pairs) if pairs else {} for pairs in map(attrgetter("metadata"), some)]
-                yield _batch(times, _texts(list(map(attrgetter("line"), some))), metadata, labels)
+                yield from _items(times, _texts(list(map(attrgetter("line"), some))), metadata, labels)
 
 
 def with_senders_times(items: Iterator[Item]) -> Iterator[Item]:
@@ -146,15 +202,15 @@ def with_senders_times(items: Iterator[Item]) -> Iterator[Item]:
     for item in items:
         if isinstance(item, DecodedBatch):
             item.dated = [Dated.LOGGED] * len(item.texts)
+        elif isinstance(item, LogRecord):
+            item.dated = Dated.LOGGED
         yield item
 
 
 def without_streams(items: Iterator[Item]) -> Iterator[Item]:
     """The same records, which get no notes from which LogQL would restore their lines and labels."""
     for item in items:
-        if isinstance(item, DecodedBatch):
-            item.pushes = []
-        yield item
+        yield item.without_push() if isinstance(item, PushedRecord | DecodedStream) else item
 
 
 def _slices(entries: Sequence[T], raw: jsontext.Raw) -> Iterator[Sequence[T]]:
@@ -167,15 +223,31 @@ def _slices(entries: Sequence[T], raw: jsontext.Raw) -> Iterator[Sequence[T]]:
         checkpoint()
 
 
-def _batch(times: list[Any], lines: list[str], metadata: list[Any], labels: dict[str, Any]) -> DecodedBatch:
+def _items(times: list[Any], lines: list[str], metadata: list[Any], labels: Labels) -> Iterable[Item]:
+    if len(lines) < SHORTEST_STREAM:
+        return map(_record, times, lines, metadata, repeat(labels))
+    return [_batch(times, lines, metadata, labels)]
+
+
+def _record(time: object, line: str, metadata: dict[str, Any], labels: Labels) -> PushedRecord:
+    text = line_of(line)
+    record = PushedRecord(text, metadata, time, "timestamp", "", labels, _SPLIT, push=Push(line, labels, metadata))
+    if not line.strip():  # Loki stores a blank line, but our texts are never empty
+        has_no_data = is_blank(line, metadata, "log")  # the metadata is always a shipper's
+        record.text = (text or " ") if has_no_data else line_of(metadata)
+        record.reading = Reading.VERBATIM
+    return record
+
+
+def _batch(times: list[Any], lines: list[str], metadata: list[Any], labels: Labels) -> DecodedStream:
     count = len(lines)
-    batch = DecodedBatch([*lines_of(lines)], [*metadata], times, ["timestamp"] * count, [""] * count, labels)
-    batch.readings = [Reading.SPLIT] * count
+    batch = DecodedStream([*lines_of(lines)], [*metadata], times, ["timestamp"] * count, [""] * count, labels)
+    batch.readings = [_SPLIT] * count
     batch.pushes = list(map(Push, lines, repeat(labels), metadata))
-    for row in rows_where(map(not_, map(str.strip, lines))):  # Loki stores a blank line, but our texts are never empty
-        has_no_data = is_blank(lines[row], metadata[row], "log")  # the metadata is always a shipper's
-        batch.texts[row] = (batch.texts[row] or " ") if has_no_data else line_of(metadata[row])
-        batch.readings[row] = Reading.VERBATIM
+    for row in rows_where(map(not_, map(str.strip, lines))):
+        blank = _record(times[row], lines[row], metadata[row], labels)
+        batch.texts[row] = blank.text
+        batch.readings[row] = blank.reading
     return batch
 
 

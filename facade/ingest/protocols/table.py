@@ -9,10 +9,11 @@ from msgspec import Struct, field
 from common.config import Limits
 from common.formats.timestamps import Timestamps
 from common.query.tree import Condition
+from facade.ingest.loki.records import DecodedStream
 from facade.ingest.protocols import auto, elastic, loki, native, otlp, tailed
 from facade.ingest.protocols.inference import Inference
 from facade.ingest.protocols.logfile import LineCounts
-from facade.ingest.records import NO_FIELDS, Item, MemberNames
+from facade.ingest.records import NO_FIELDS, DecodedBatch, Item, MemberNames
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -29,10 +30,10 @@ class FormatOptions(Struct, frozen=True):
         index, document_id: of Elasticsearch, for documents that name none.
         keeps_times: a time inside a line never replaces the one that Loki's shipper has pushed.
         keeps_streams: LogQL sees a pushed line as Loki would, and not as the text and fields of any other record.
+            Only Loki's formats allow it.
         joins_lines: the lines of an entry, which a shipper sends one by one, are joined. None: the format decides.
         counts: the format adds the lines that it could not read fully.
         drop: the records that meet one of these conditions are dropped, beside those that the topic drops.
-        is_divided: the format divides long records, and has applied `Upload.filter` to them before.
     """
 
     content_type: str | None = None
@@ -44,9 +45,8 @@ class FormatOptions(Struct, frozen=True):
     document_id: str = ""
     counts: LineCounts | None = None
     keeps_times: bool = False
-    keeps_streams: bool = True
+    keeps_streams: bool = False
     drop: tuple[Condition, ...] = ()
-    is_divided: bool = False
     joins_lines: bool | None = None
 
 
@@ -78,7 +78,9 @@ def _pushed(items: Iterator[Item], options: FormatOptions) -> Iterator[Item]:
         items = loki.without_streams(items)
     if options.keeps_times:
         items = loki.with_senders_times(items)
-    return tailed.joined(items) if options.joins_lines else items  # Loki itself joins nothing
+    if not options.joins_lines:  # Loki itself joins nothing
+        return items
+    return tailed.joined(items, batch_type=DecodedStream if options.keeps_streams else DecodedBatch)
 
 
 def _otlp(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[Item]:

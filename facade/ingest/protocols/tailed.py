@@ -8,7 +8,7 @@ from typing import Any
 
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.protocols.streams import StreamJoiner
-from facade.ingest.records import DecodedBatch, Item, LogRecord, Push, Reading, gathered
+from facade.ingest.records import DecodedBatch, Item, LogRecord, Reading, gathered
 from facade.ingest.turns import checkpoint
 
 INTERLEAVED_LINES = 200  # limit on the lines of other streams between two lines of an entry
@@ -24,7 +24,9 @@ def is_line_of_file(fields: Mapping[str, Any]) -> bool:
     return not fields.keys().isdisjoint(_FILE_ATTRIBUTES) and not fields.get("severity")
 
 
-def joined(items: Iterable[Item], is_line: IsLine = lambda _: True) -> Iterator[Item]:
+def joined(
+    items: Iterable[Item], is_line: IsLine = lambda _: True, batch_type: type[DecodedBatch] = DecodedBatch
+) -> Iterator[Item]:
     """The same items, in which the lines of each entry are one record."""
     joiner = StreamJoiner[Any](lambda record: max(ns_of(record.time), 0), interleaved_lines=INTERLEAVED_LINES)
     shared: Mapping[str, Any] | None = None
@@ -47,7 +49,7 @@ def joined(items: Iterable[Item], is_line: IsLine = lambda _: True) -> Iterator[
             else:
                 joiner.pause()
                 joiner.add_other(record)
-        yield from gathered(_complete(joiner)) if len(records) > 1 else _complete(joiner)
+        yield from gathered(_complete(joiner), batch_type) if len(records) > 1 else _complete(joiner)
     joiner.end()
     yield from _complete(joiner)
 
@@ -63,7 +65,5 @@ def _complete(joiner: StreamJoiner[Any]) -> Iterator[Item]:
     for entry in joiner.take():
         first = entry.sources[0]
         if entry.text is not None:
-            first.text = entry.text
-            if first.push:
-                first.push = Push(entry.text, first.push.labels, first.push.metadata)
+            first.join(entry.text)
         yield first

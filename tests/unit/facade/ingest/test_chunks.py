@@ -5,14 +5,14 @@ import json
 import msgspec
 import pytest
 
-from common.config import Limits
 from common.errors import RequestError
 from common.formats.timestamps import Timestamps
 from common.security.tokens import PRINTED_PREFIX, new_secret
 from common.topics import FilterSettings
-from facade.ingest.encoding.maker import StorableTimes
+from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.encoding.parts import PART
 from facade.ingest.filters.topic import Filters
+from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocols.chunks import BODY_BYTES, PATH, ChunkReader, CollectRequest, FileChunk
 from facade.ingest.protocols.containers import DOCKER_PIECE
 from facade.ingest.protocols.table import FormatOptions
@@ -28,11 +28,15 @@ def lines(*texts):
     return "".join(f"{text}\n" for text in texts).encode()
 
 
+def parts_of(reader, filters):
+    return IngestPipeline(MessageMaker(now_ms=lambda: NOW_MS), filters, FormatOptions()).collected_parts(reader)
+
+
 def read(*chunks, key="0" * 32, masks=()):
     """The reader of a request, and its records."""
-    reader = ChunkReader(msgspec.json.encode(CollectRequest(key, [*chunks])), Limits(), Timestamps(), {})
+    reader = ChunkReader(msgspec.json.encode(CollectRequest(key, [*chunks])), Timestamps(), {})
     filters = Filters({"": FilterSettings(mask_patterns=masks)})
-    batches = reader.records(StorableTimes(NOW_MS, 0, None), filters.of_upload("", Limits(), FormatOptions()))
+    batches = parts_of(reader, filters)
     return reader, [record for batch in batches for record in batch.records()]
 
 
@@ -200,7 +204,7 @@ def test_the_admin_token_that_a_host_has_printed_is_not_stored():
 @pytest.mark.parametrize(("size", "error"), [(BODY_BYTES, "/v1/ingest"), (BODY_BYTES + 1, "limit")])
 def test_another_body_is_refused(size, error):
     with pytest.raises(RequestError, match=error):
-        ChunkReader(b"x" * size, Limits(), Timestamps(), {})
+        ChunkReader(b"x" * size, Timestamps(), {})
 
 
 def test_a_blank_entry_takes_a_key_as_in_the_previous_release():
@@ -290,9 +294,9 @@ def test_the_host_of_the_collector_is_known_also_without_its_domain():
     body = msgspec.json.encode(
         CollectRequest("0" * 32, [FileChunk(lines("Nov 24 07:00:01 pluto billing invoice sent"))])
     )
-    reader = ChunkReader(body, Limits(), Timestamps(), {"collector.host": "pluto.example"})
+    reader = ChunkReader(body, Timestamps(), {"collector.host": "pluto.example"})
 
-    (batch,) = reader.records(StorableTimes(NOW_MS, 0, None), Filters().of_upload("", Limits(), FormatOptions()))
+    (batch,) = parts_of(reader, Filters())
 
     assert "pluto" == batch.fields[0]["host"]
 
@@ -347,12 +351,11 @@ def test_the_rest_of_a_cut_line_keeps_its_time_although_it_starts_like_a_dated_l
 
 def test_backlog_from_before_the_given_time_is_left_out():
     body = msgspec.json.encode(CollectRequest("0" * 32, [FileChunk(lines(OLD, FIRST))]))
-    reader = ChunkReader(body, Limits(), Timestamps(), {}, since_ns=(NOW_MS - 86_400_000) * 10**6)
+    reader = ChunkReader(body, Timestamps(), {}, since_ns=(NOW_MS - 86_400_000) * 10**6)
 
-    (batch,) = reader.records(StorableTimes(NOW_MS, 0, None), Filters().of_upload("", Limits(), FormatOptions()))
+    (batch,) = parts_of(reader, Filters())
 
     assert [FIRST] == batch.texts
-    assert batch.is_read
 
 
 @pytest.mark.parametrize(

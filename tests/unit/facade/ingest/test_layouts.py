@@ -11,10 +11,7 @@ from common.query.text import REMAINDER, fields_of
 from facade.ingest.encoding.fields import FEWEST_ROWS, GAP
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.loki.layouts import MOST_HOLES
-from facade.ingest.parsing.batches import BatchReader
-from facade.ingest.protocols import loki
-from facade.ingest.records import DecodedBatch, LogRecord, Push
-from tests.support.ingest import converted
+from tests.support.ingest import pushed_messages
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
 TIME, NOW_MS = "2026-11-24T08:00:00Z", 1_795_507_200_000
@@ -26,9 +23,7 @@ def pushed(*lines, labels=None, metadata=None, time_ns=NOW_NS, bare=0):
     values = [[str(time_ns), line, None if row < bare else metadata] for row, line in enumerate(lines)]
     body = json.dumps({"streams": [{"stream": labels or {"app": "web"}, "values": values}]}).encode()
     maker = MessageMaker(now_ms=lambda: NOW_MS + 60_000)
-    return converted(
-        BatchReader(Limits(), storable_ns=maker.storable_ns()).read_all(loki.parse_json(body)), maker=maker
-    )
+    return pushed_messages(body, maker)
 
 
 def as_pushed(message):
@@ -284,9 +279,9 @@ def test_a_batch_with_times_has_the_notes_of_a_single_line(time):
 
 def test_a_plain_line_that_loses_its_end_to_a_limit_does_not_keep_it_in_the_layout():
     line = "a" * 30
-    batch = DecodedBatch.of([LogRecord(line, {}, push=Push(line, {}, {}))])
+    body = json.dumps({"streams": [{"values": [["0", line]]}]}).encode()
 
-    (message,) = converted([batch], Limits(message_bytes=20))
+    (message,) = pushed_messages(body, MessageMaker(Limits(message_bytes=20)), reads_lines=False)
 
     assert line == fields_of(message.fields)[REMAINDER]
     assert line == restored(message)

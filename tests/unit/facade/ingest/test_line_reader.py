@@ -4,12 +4,14 @@ from datetime import timedelta, timezone
 
 import pytest
 
+from common.config import Limits
 from common.formats.timestamps import Timestamps
 from common.query.text import SERVICE_NOTE
 from facade.ingest.encoding.fields import FEWEST_ROWS
+from facade.ingest.loki.reader import PushReader
 from facade.ingest.parsing.lines import LineReader, are_roundings, may_have_layers
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.records import Dated, DecodedBatch, LogRecord, Push, Reading
+from facade.ingest.records import Dated, LogRecord, ParsedBatch, Reading
 
 TIME, TIME_NS = "2026-11-24T08:00:00Z", 1_795_507_200 * 10**9
 ACCESS = '::1 - - [24/Nov/2026:08:00:00 +0000] "GET / HTTP/1.1" 200 1'
@@ -193,7 +195,7 @@ def test_a_line_that_needs_more_than_its_pairs_interrupts_a_batch(odd):
 
     parts = [*LineReader().in_batches([*ordinary, odd, *ordinary])]
 
-    assert [list, DecodedBatch, list, DecodedBatch, list] == [*map(type, parts)]
+    assert [list, ParsedBatch, list, ParsedBatch, list] == [*map(type, parts)]
     assert [ordinary[0], odd, ordinary[0]] == parts[2]
 
 
@@ -202,7 +204,6 @@ def test_a_batch_of_lines_has_the_fields_and_the_time_of_a_single_one(line):
     first, batch, last = LineReader().in_batches([line] * (FEWEST_ROWS + 2))
 
     assert [line] == first == last
-    assert batch.is_read
     assert [read(line).fields] * FEWEST_ROWS == batch.fields
     assert [TIME_NS] * FEWEST_ROWS == batch.ns()
 
@@ -291,7 +292,7 @@ def test_a_date_is_the_time_of_a_record_that_has_no_other():
 def test_a_pushed_time_stays_if_the_line_only_rounds_it():
     line, pushed_ns = f'{{"msg":"a","ts":"{TIME}"}}', TIME_NS + 400_000_000
 
-    record = read(line, time=pushed_ns, push=Push(line, {}, {}))
+    record = PushReader(Limits()).read(LogRecord(line, {}, pushed_ns))
 
     assert pushed_ns == record.time
     assert {} == record.fields

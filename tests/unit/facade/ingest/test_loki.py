@@ -10,7 +10,7 @@ from common.errors import RequestError, TooLargeError
 from facade.ingest import jsontext
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.protocols import loki
-from facade.ingest.records import Reading
+from facade.ingest.records import Reading, gathered
 from tests.support.ingest import field, stored
 
 PATH, NS, TIME = "/loki/api/v1/push", "1763971200123000000", "2025-11-24T08:00:00.123Z"
@@ -81,7 +81,9 @@ def test_json_without_its_content_type_is_explained(http):
 
 def records_of_stream(stream):
     return [
-        record for batch in loki.parse_json(json.dumps({"streams": [stream]}).encode()) for record in batch.records()
+        record
+        for batch in gathered(loki.parse_json(json.dumps({"streams": [stream]}).encode()))
+        for record in batch.records()
     ]
 
 
@@ -122,7 +124,7 @@ def test_an_entry_that_cannot_be_decoded_costs_only_itself(monkeypatch):
     monkeypatch.setattr(jsontext, "VALUES", 10)
     values = [[NS, "wide", {"ids": [0] * 20}], [NS, "a"]]
 
-    error, batch = loki.parse_json(json.dumps({"streams": [{"values": values}]}).encode())
+    error, batch = gathered(loki.parse_json(json.dumps({"streams": [{"values": values}]}).encode()))
 
     assert isinstance(error, TooLargeError)
     assert ["a"] == batch.texts
@@ -133,7 +135,7 @@ def test_a_large_stream_is_read_in_pieces_without_loss(monkeypatch):
     lines = ["a", "b", "a line that is longer than a piece", "c"]
     stream = field(1, b'{app="web"}') + b"".join(field(2, field(2, line.encode())) for line in lines)
 
-    assert lines == [text for batch in loki.parse_protobuf(field(1, stream)) for text in batch.texts]
+    assert lines == [text for batch in gathered(loki.parse_protobuf(field(1, stream))) for text in batch.texts]
 
 
 def test_labels_may_have_exactly_their_limit(monkeypatch):
@@ -156,7 +158,7 @@ def test_the_time_in_a_line_replaces_the_pushed_one_unless_the_sender_insists(ht
 def test_a_blank_line_with_metadata_is_not_parsed_and_other_lines_are():
     body = json.dumps({"streams": [{"stream": {}, "values": [[NS, "", {"msg": "a"}], [NS, "b"]]}]}).encode()
 
-    (batch,) = loki.parse_json(body)
+    (batch,) = gathered(loki.parse_json(body))
 
     assert [Reading.VERBATIM, Reading.SPLIT] == batch.readings
 
@@ -174,13 +176,14 @@ def test_a_stream_of_protobuf_may_be_empty_and_an_entry_has_a_limit_on_its_metad
 
     monkeypatch.setattr(loki, "VALUES", 2)
 
-    assert [[{"n": "1"}]] == [batch.fields for batch in push(1)]
+    assert [{"n": "1"}] == [record.fields for record in push(1)]
     with pytest.raises(TooLargeError):
         push(2)
 
 
 @pytest.mark.parametrize(("limit", "value"), [("SLICE_ITEMS", 2), ("LONG_STEP_BYTES", 70)])
 def test_a_batch_has_limits_on_its_entries_and_on_their_bytes(monkeypatch, limit, value):
+    monkeypatch.setattr(loki, "SHORTEST_STREAM", 2)
     monkeypatch.setattr(loki, limit, value)
     body = json.dumps({"streams": [{"stream": {}, "values": [[NS, line] for line in "abcd"]}]}).encode()
 

@@ -17,7 +17,7 @@ from facade.coding import JSON
 from facade.ingest.encoding.fields import CUT, DROPPED
 from facade.ingest.encoding.maker import FUTURE_MS, MARGIN_MS, MessageMaker, StorableTimes, UndatedBatch
 from facade.ingest.protocols import native
-from facade.ingest.records import DecodedBatch, ExactBatch, ExactRecord, LogRecord
+from facade.ingest.records import DecodedBatch, ExactBatch, ExactRecord, LogRecord, ParsedBatch
 from tests.support.ingest import converted
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
@@ -281,7 +281,7 @@ def test_a_single_record_that_is_older_than_retention_is_refused():
 
 def test_a_record_that_was_encoded_early_still_gets_its_unreadable_time_as_a_field():
     (batch,) = maker().batches(
-        [DecodedBatch(["a"], [{}], ["soon"], [""], [""], {"app": "web"}, encoded=['{"app":"web"}'])]
+        [ParsedBatch(["a"], [{}], ["soon"], [""], [""], {"app": "web"}, encoded=['{"app":"web"}'])]
     )
 
     assert isinstance(batch, UndatedBatch)

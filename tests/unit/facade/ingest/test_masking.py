@@ -19,8 +19,9 @@ from facade.ingest.filters.copies import Copies
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.secrets import MASK, Masks
 from facade.ingest.filters.topic import Filters
+from facade.ingest.loki.records import Push, PushedRecord
 from facade.ingest.members import leaves_of
-from facade.ingest.records import DecodedBatch, ExactRecord, LogRecord, Push
+from facade.ingest.records import DecodedBatch, ExactRecord, LogRecord
 from facade.status.agreement import agreement_warnings, filter_warnings
 from tests.support.commands import threefold
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
@@ -302,8 +303,8 @@ def new_masker():
         (LogRecord("a", {"card": {"pin": "4711"}}), "4711"),
         (LogRecord('a pin="s3\\ncr3t"', {"pin": "s3\ncr3t"}), "cr3t"),
         (LogRecord("a", {}, "pin=s3cr3t"), "s3cr3t"),
-        (LogRecord("a", {}, push=Push("a", {}, {"password": "s3cr3t"})), "s3cr3t"),
-        (LogRecord("a", {}, shared={"password": "s3cr3t"}, push=Push("a", {"password": "s3cr3t"}, {})), "s3cr3t"),
+        (PushedRecord("a", {}, push=Push("a", {}, {"password": "s3cr3t"})), "s3cr3t"),
+        (PushedRecord("a", {}, shared={"password": "s3cr3t"}, push=Push("a", {"password": "s3cr3t"}, {})), "s3cr3t"),
     ],
 )
 def test_a_value_is_masked_in_whichever_part_of_a_record_it_stands_alone(new_masker, record, secret):
@@ -378,7 +379,7 @@ def test_a_record_without_a_key_gets_none(new_masker):
 def test_a_value_in_the_pushed_line_alone_is_masked_there_and_in_its_copies(new_masker):
     push = Push('{"msg":"was s3cr3t","password":"s3cr3t"}', {}, {"note": "s3cr3t"})
 
-    record = new_masker().masked(LogRecord("was s3cr3t", {}, push=push))
+    record = new_masker().masked(PushedRecord("was s3cr3t", {}, push=push))
 
     assert f"was {MASK}" == record.text
     assert Push(push.line.replace("s3cr3t", MASK), {}, {"note": MASK}) == record.push

@@ -8,7 +8,7 @@ from common.config import Limits
 from facade.ingest.encoding.fields import CUT, DROPPED, LONG_CHARACTERS, FieldEncoder
 from facade.ingest.encoding.parts import PART, CutRecord, Divider, word_end
 from facade.ingest.parsing.lines import LineReader
-from facade.ingest.records import Dated, DecodedBatch, LogRecord
+from facade.ingest.records import Dated, LogRecord, ParsedBatch
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
 LIMITS = Limits(message_bytes=1_024, fields=16, fields_bytes=4_096)
@@ -110,7 +110,7 @@ def test_the_shared_fields_count_towards_the_limit_of_each_part():
 def test_a_record_that_only_looks_like_a_part_is_kept_unless_it_is_dropped():
     record = LogRecord("a", {PART: "1/2"})
 
-    assert [DecodedBatch.of([record])] == [*Divider(LIMITS, {}, {}).divided([DecodedBatch.of([record])])]
+    assert [ParsedBatch.of([record])] == [*Divider(LIMITS, {}, {}).divided([ParsedBatch.of([record])])]
 
 
 def test_the_rest_of_a_cut_line_gives_no_fields_and_no_time():
@@ -141,7 +141,7 @@ def test_a_record_that_is_not_divided_is_left_to_the_later_filter_unless_it_look
 
 
 def test_a_batch_is_divided_only_where_a_record_does_not_fit():
-    batch = DecodedBatch.of([LogRecord("a", {}), LogRecord(LONG, {}), LogRecord("b", {})])
+    batch = ParsedBatch.of([LogRecord("a", {}), LogRecord(LONG, {}), LogRecord("b", {})])
 
     fields = [fields for divided in Divider(LIMITS, {}, {}).divided([batch]) for fields in divided.fields]
 
@@ -151,7 +151,7 @@ def test_a_batch_is_divided_only_where_a_record_does_not_fit():
 def test_a_batch_that_fits_is_encoded_with_the_shared_fields_and_the_defaults():
     divider = Divider(LIMITS, {"app": "shared"}, {"app": "default", "env": "prod"})
 
-    (batch,) = divider.divided([DecodedBatch.of([LogRecord("a", {"n": 1})])])
+    (batch,) = divider.divided([ParsedBatch.of([LogRecord("a", {"n": 1})])])
 
     assert {"n": 1, "app": "shared", "env": "prod"} == json.loads(batch.encoded[0])
 

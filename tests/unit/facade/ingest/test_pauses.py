@@ -44,7 +44,8 @@ def test_the_journal_may_pause_at_each_entry_while_it_sorts_and_while_it_joins()
     assert 2 * COUNT <= checkpoints_in(lambda: join_entries(entries, is_open=False))
 
 
-def test_a_push_may_pause_at_each_label_each_pair_of_metadata_and_each_stream():
+def test_a_push_may_pause_at_each_label_each_pair_of_metadata_and_each_stream(monkeypatch):
+    monkeypatch.setattr("facade.ingest.caches.ENTRY_CHARACTERS", 0)  # as for labels that are too long to be kept
     labels = ",".join(f'n{number}="a"' for number in range(COUNT))
     streams = json.dumps({"streams": [{"labels": labels, "values": [["1", "a"]]}] * COUNT}).encode()
     entry = field(1, field(2, field(3, field(1, b"n")) * 10 * COUNT))

@@ -18,7 +18,6 @@ from facade.ingest.records import (
     DecodedBatch,
     LogRecord,
     MemberNames,
-    Push,
     Reading,
     gathered,
     lines_of,
@@ -191,7 +190,6 @@ def test_a_batch_gives_back_every_attribute_of_its_records():
         Dated.LOGGED,
         7,
         has_job_of_line=True,
-        push=Push("a", {}, {}),
     )
 
     batch = DecodedBatch.of([record])

@@ -11,6 +11,7 @@ from common.protocol.messages import LIST_BYTES, Append
 from facade.coding import NDJSON, PROTOBUF
 from facade.ingest import memory, sink, turns
 from facade.ingest.memory import Reservation, UploadSlots
+from facade.ingest.sending import sender
 from facade.ingest.sending.batch import CHUNK_BYTES
 from tests.support.ingest import otlp_record, otlp_request
 
@@ -50,7 +51,7 @@ def test_a_body_over_a_limit_stores_nothing(system, monkeypatch, module, limit, 
 @pytest.mark.parametrize(("has_neighbour", "parts"), [(False, [2_500, 200]), (True, [1, 625, 625, 625, 625, 200])])
 def test_a_single_post_overtakes_a_large_batch(system, http, monkeypatch, has_neighbour, parts):
     """It is stored while the batch is decoded, and the batch then leaves room at the nodes for more."""
-    monkeypatch.setattr(sink, "MEDIUM_BYTES", 100_000)
+    monkeypatch.setattr(sender, "MEDIUM_BYTES", 100_000)
     monkeypatch.setattr(turns, "SHORT_TURN_S", 0)
     batch = partial(http.simulate_post, "/v1/messages", body='{"msg":"x"}\n' * 2_700, content_type=NDJSON)
     single = partial(http.simulate_post, "/v1/messages", json={"msg": "y"})

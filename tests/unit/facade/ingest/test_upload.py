@@ -13,7 +13,7 @@ from facade.ingest.encoding.maker import DAY_MS, MessageMaker
 from facade.ingest.filters.topic import Filters
 from facade.ingest.memory import MEDIUM_BYTES
 from facade.ingest.protocols.table import Format, FormatOptions
-from facade.ingest.records import DecodedBatch, ExactRecord, LogRecord
+from facade.ingest.records import ExactRecord, LogRecord, ParsedBatch
 from facade.ingest.sending.batch import NOT_SENT
 from facade.ingest.sink import Body, Producer, Sink
 from tests.unit.facade.ingest.test_repeats import GONE, WAITS, StubPeer
@@ -76,7 +76,7 @@ def uploads(client):
 def part(text, count=PAGE_MESSAGES):
     """Keyed records that fill one request to a node."""
     keys = [f"{text}-{number}" for number in range(count)]
-    return DecodedBatch([text] * count, [{}] * count, [None] * count, ["time"] * count, keys, is_read=True)
+    return ParsedBatch([text] * count, [{}] * count, [None] * count, ["time"] * count, keys)
 
 
 @pytest.mark.parametrize(
@@ -99,7 +99,7 @@ def test_a_keyed_upload_is_partly_stored_if_a_part_fails_for_only_some_records(u
     start = LogRecord("stored", {}, key="k")
 
     with pytest.raises(OutcomeUnknownError):
-        uploads.store_keyed(start, part("first", PAGE_MESSAGES - 1), part("last", 1))
+        uploads.store_keyed(ParsedBatch.of([start]), part("first", PAGE_MESSAGES - 1), part("last", 1))
 
 
 def test_a_keyed_upload_is_partly_stored_if_a_later_part_overtakes_the_one_that_fails(client, uploads):
@@ -245,7 +245,6 @@ def test_the_retention_of_its_topic_decides_whether_the_time_in_a_line_can_be_us
         outcome = upload.store([LogRecord(f'{{"msg":"a","time":{old_ms}}}', {}, NOW_MS)])
 
     assert 1 == outcome.stored
-    assert 3 == upload.storable_ns().days
 
 
 def test_a_large_upload_frees_its_memory_also_after_an_error(uploads):

@@ -20,8 +20,7 @@ from common.query.cost import TimeBudget
 from common.query.loki.readings import Asked, PushReading
 from common.query.message import DecodedMessage
 from common.query.spellings import as_sent
-from facade.ingest.parsing.batches import BatchReader
-from facade.ingest.protocols import loki
+from facade.ingest.encoding.maker import MessageMaker
 from facade.logql.parser import parse_log
 from facade.logql.pipeline import LogPipeline
 from nodes.query import pruning
@@ -29,7 +28,7 @@ from nodes.query.pushed import pipeline, records
 from nodes.query.searching import matching
 from nodes.storage.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
-from tests.support.ingest import converted
+from tests.support.ingest import pushed_messages
 from tests.support.nodes.journals import range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.selection.cases import quick_only
@@ -40,7 +39,7 @@ ORDER = '{"level":"error","msg":"card declined","order":{"id":7,"total":19.90},"
 
 
 def messages_of(body, limits=None):
-    return converted(BatchReader(limits or Limits()).read_all(loki.parse_json(body.encode())), limits)
+    return pushed_messages(body.encode(), MessageMaker(limits))
 
 
 def pushed(lines, labels=None, metadata=None, limits=None):
@@ -195,7 +194,7 @@ def test_columns_give_the_same_as_single_lines(monkeypatch, count):
 def test_the_time_of_a_line_is_spelled_from_its_id(written, remainder):
     line = f'{{"ts":{written},"msg":"paid"}}'
     body = json.dumps({"streams": [{"stream": {"app": "shop"}, "values": [["1763971200123456400", line]] * 20}]})
-    messages = converted(BatchReader(Limits()).read_all(loki.with_senders_times(loki.parse_json(body.encode()))))
+    messages = pushed_messages(body.encode(), keeps_times=True)
 
     assert remainder == json.loads(messages[0].fields).get("threefold.remainder")
     value = written.strip('"')

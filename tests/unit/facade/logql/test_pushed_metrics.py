@@ -5,11 +5,8 @@ import json
 import pytest
 
 from common import ids
-from common.config import Limits
 from common.protocol.content import Message
-from facade.ingest.parsing.batches import BatchReader
-from facade.ingest.protocols import loki
-from tests.support.ingest import converted
+from tests.support.ingest import pushed_messages
 from tests.unit.facade.logql.test_metrics import START_MS, asking
 from tests.unit.facade.logql.test_pushed import pushed
 
@@ -36,7 +33,7 @@ def ask():
         for labels, metadata, lines in STREAMS
     ]
     body = json.dumps({"streams": streams}).encode()
-    with asking(converted(BatchReader(Limits()).read_all(loki.with_senders_times(loki.parse_json(body))))) as ask:
+    with asking(pushed_messages(body, keeps_times=True)) as ask:
         yield ask
 
 

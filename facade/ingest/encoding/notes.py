@@ -1,0 +1,52 @@
+"""The last step of encoding, in which a protocol may add hidden fields (*notes*) to what is stored."""
+
+from typing import Any
+
+from common.protocol.content import FIELDS_BYTES, canonical, text_bytes
+from common.query.text import EXTRACTED, LAYOUT, REMAINDER
+from facade.ingest.records import LogRecord, ParsedBatch
+
+_NOWHERE = "\0"  # encoded fields never contain it
+
+
+class NoteWriter:
+    """Adds no notes, and keeps senders from writing any. A protocol that has notes has a subclass."""
+
+    def batch_of(self, records: list[LogRecord]) -> ParsedBatch:
+        """The batch of some records with the same shared fields, with all that `of_batch` needs."""
+        return ParsedBatch.of(records)
+
+    def of_batch(
+        self, _batch: Any, texts: list[str], all_fields: list[str], _times_ns: list[int] | None, /
+    ) -> tuple[list[str], list[str]]:
+        """The final texts and encoded fields of a batch. The times are those of its ids; None for arrival times."""
+        return texts, without_layouts(all_fields)
+
+    def of_record(self, _record: Any, text: str, fields: str, _time_ns: int, /) -> tuple[str, str]:
+        """The same for one record, whose id has the given time."""
+        return text, without_layouts([fields])[0]
+
+
+def without_layouts(all_fields: list[str]) -> list[str]:
+    """Rename the notes in the encoded fields of records from other routes, so that none passes for a pushed one."""
+    if LAYOUT not in "".join(all_fields):
+        return all_fields
+    renamed = ["{" + with_commas(fields)[1:-1] + "}" if LAYOUT in fields else fields for fields in all_fields]
+    return [new if text_bytes(new) <= FIELDS_BYTES else old for new, old in zip(renamed, all_fields, strict=True)]
+
+
+def with_commas(fields: str) -> str:
+    """Encoded fields with commas in place of their braces. One that has the name of a note is renamed."""
+    encoded = f",{fields[1:-1]}," if fields else ","
+    if "threefold." in encoded:
+        for name in (LAYOUT, REMAINDER):
+            free = name
+            while member_start(free) in encoded:
+                free += EXTRACTED
+            encoded = encoded.replace(member_start(name), member_start(free))
+    return encoded
+
+
+def member_start(name: str) -> str:
+    """How a member begins in `with_commas`. A name such as `,` could be mistaken for the middle of `"a,","b"`."""
+    return f'{_NOWHERE}":' if name.startswith(",") else f",{canonical(name)}:"

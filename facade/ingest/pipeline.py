@@ -1,0 +1,122 @@
+"""The order of the steps that turn decoded records into messages: parse, mask, encode, drop.
+
+Uploads, single posts, the collector and the dry run all use this module, and no other module combines these steps.
+
+    protocols ──DecodedBatch──▶ parse, mask ──ParsedBatch──▶ encode, drop ──EncodedBatch──▶ sending
+
+Masking follows parsing, because it needs the fields that a line holds. It precedes encoding, because a truncated secret
+could no longer be recognised. Dropping comes last, so a drop query sees what a search would see, and cannot be used to
+guess a masked value.
+
+The steps are generators, which hold a few hundred records at a time.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from common.errors import RequestError
+from common.protocol.content import Message
+from facade.ingest.encoding.maker import EncodedBatch, MessageMaker, StorableTimes
+from facade.ingest.encoding.notes import NoteWriter
+from facade.ingest.encoding.parts import Divider
+from facade.ingest.filters.dropping import Dropped, Offload
+from facade.ingest.filters.topic import Filters
+from facade.ingest.loki.layouts import LayoutWriter
+from facade.ingest.loki.reader import PushReader
+from facade.ingest.parsing.batches import BatchReader
+from facade.ingest.protocols.chunks import ChunkReader
+from facade.ingest.protocols.table import FormatOptions
+from facade.ingest.records import ExactRecord, Item, LogRecord, ParsedBatch, gathered
+
+Encoded = EncodedBatch | Dropped | RequestError | None  # An error rejects one record, and None is a blank line.
+
+
+class SingleMessage(NamedTuple):
+    """The message of a single post, and what the filters have decided about it."""
+
+    message: Message
+    is_masked: bool
+    is_dropped: bool
+
+
+class IngestPipeline:
+    """Makes the messages of one upload in one topic.
+
+    Args:
+        maker: encodes records, and gives them their ids.
+        filters: the masks and drop queries of all topics.
+        options: what the producer has said about the body.
+        topic: the stored name of the topic.
+        token: the name of the producer's token, or "". Each token has its own idempotency keys.
+        offload: evaluates a costly drop query.
+    """
+
+    def __init__(
+        self,
+        maker: MessageMaker,
+        filters: Filters,
+        options: FormatOptions,
+        *,
+        topic: str = "",
+        token: str = "",
+        offload: Offload = lambda _, call: call(),
+    ) -> None:
+        self._maker = maker
+        self._filter = filters.of_upload(topic, maker.limits, options, offload)
+        self._options = options
+        self._topic = topic
+        self._token = token
+
+    @property
+    def dropped(self) -> int:
+        """The number of records that it has dropped."""
+        return self._filter.dropped
+
+    def messages(self, items: Iterable[Item]) -> Iterator[Encoded]:
+        """The messages of a body, and in its place each item that is not stored."""
+        if self._options.reads_lines:
+            items = self._reader(self._maker.storable_ns(self._topic)).read_all(items)
+        if masker := self._filter.masker:
+            items = masker.masked_items(items)
+        return self._filter.sifted(self._encoded(items))
+
+    def message(self, record: LogRecord | ExactRecord) -> SingleMessage:
+        """The message of a single post, whose text is not parsed. Raises RequestError if it is older than retention."""
+        masker = self._filter.masker
+        masked = masker.masked_one(record) if masker else record
+        message = self._maker.message(masked, self._token, self._topic)
+        is_dropped = self._filter.drops(message.msg, message.fields)
+        return SingleMessage(message, is_masked=masked != record, is_dropped=is_dropped)
+
+    def collected_parts(self, request: ChunkReader) -> Iterator[ParsedBatch]:
+        """Parse and mask the records of the collector. `collected_messages` takes the result, a piece at a time.
+
+        The collector has two further steps, because it must lose nothing: a record with an old time gets that of its
+        arrival, and a record that does not fit a message is divided into parts.
+        """
+        storable_ns = self._maker.storable_ns(self._topic)
+        masker = self._filter.masker
+        for section in request.sections(storable_ns, masker):
+            reader = self._reader(storable_ns)
+            reader.hosts = section.hosts
+            shared = masker.masked_shared(section.fields) if masker else section.fields
+            divider = Divider(self._maker.limits, shared, self._filter.defaults, self._filter.drops_whole)
+
+            batches = gathered(map(reader.parsed, section.records), ParsedBatch)
+            batches = section.dater.dated(batches)
+            if masker:
+                batches = (masker.masked_batch(batch, has_random_keys=True) for batch in batches)
+            yield from section.divided(batches, divider)
+
+    def collected_messages(self, parts: Iterable[ParsedBatch]) -> Iterator[Encoded]:
+        """Encode and drop what `collected_parts` has yielded. The drop queries have seen each divided record whole."""
+        return self._filter.sifted(self._encoded(parts), keeps_parts=True)
+
+    def _reader(self, storable_ns: StorableTimes) -> BatchReader:
+        options = self._options
+        reader_type = PushReader if options.keeps_streams else BatchReader
+        return reader_type(self._maker.limits, options.timestamps, storable_ns, options.default_fields)
+
+    def _encoded(self, items: Iterable[Item]) -> Iterator[EncodedBatch | RequestError | None]:
+        notes = LayoutWriter() if self._options.keeps_streams else NoteWriter()
+        return self._maker.batches(items, self._token, self._filter.defaults, self._topic, notes)

@@ -1,0 +1,137 @@
+"""Sends the messages of one upload to the logging nodes, in chunks and topic by topic."""
+
+import itertools
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+
+from common.errors import RequestError, ServiceError
+from common.protocol.content import Message
+from common.protocol.packed import Packed
+from common.telemetry import request_context
+from common.telemetry.metrics import Timing
+from facade.client.client import Client
+from facade.client.posts import Acknowledgement, Acknowledgements, KeyTakenError, Outcome, acknowledged
+from facade.ingest.memory import MEDIUM_BYTES
+from facade.ingest.sending import retries
+from facade.ingest.sending.batch import NOT_SENT, BatchOutcome, PreparedBatch
+
+CHUNKS_AT_ONCE = 3  # of one topic of an upload; the client limits those of all uploads
+TOPICS_AT_ONCE = 4  # of one upload
+THROTTLED_SHARE = 0.25  # of a full chunk; a single post behind it takes about three times as long as usual
+
+
+class UploadSender:
+    """Sends the messages of one upload.
+
+    Args:
+        client: of the logging nodes.
+        timing: collects the time that the upload waits for nodes.
+        reconcile: decides whether a message whose key is taken is the retry of one that is stored with other bytes.
+            None: `retries.same_record` does.
+    """
+
+    def __init__(self, client: Client, timing: Timing, reconcile: retries.Reconcile | None) -> None:
+        self._client = client
+        self._timing = timing
+        self._reconcile = reconcile
+        self._has_failed = False  # nothing more is sent then, because each attempt would take a whole deadline
+
+    def send_one(self, message: Message) -> Acknowledgement:
+        """Send a single message. Raises as `Posts.append`."""
+        outcome = self._client.posts.outcome_of(message, self._timing)
+        if isinstance(outcome, RequestError):
+            outcome = self._after_refusal(message, outcome)
+        return acknowledged(outcome)
+
+    def send(self, batch: PreparedBatch) -> BatchOutcome:
+        """Send the topics of a batch side by side, and `default` last: it gets nothing if another topic fails."""
+        if not batch.has_several_topics:
+            return BatchOutcome(batch, self._send_topic(batch))
+        batches = batch.by_topic()
+        context = request_context.current()
+        outcomes: dict[str, Iterator[Outcome]] = {}
+
+        def send_topics(topics: Iterable[str]) -> None:
+            with request_context.use(context):
+                for topic in topics:
+                    outcomes[topic] = itertools.chain.from_iterable(self._send_topic(batches[topic]))
+
+        # The topic `default` has the name "". The greenlets share one iterator, so each topic is sent by one of them.
+        named_topics = filter(None, batches)
+        self._client.scheduler.all([partial(send_topics, named_topics)] * TOPICS_AT_ONCE)
+        send_topics(batches.keys() & {""})
+        return BatchOutcome(batch, [batch.in_order(outcomes)])
+
+    def _send_topic(self, batch: PreparedBatch) -> list[Iterable[Outcome]]:
+        """Send the messages of one topic in chunks, and return the outcomes of each chunk in order.
+
+        Usually CHUNKS_AT_ONCE are under way. While single posts wait, a large batch is throttled to one small chunk at
+        a time, so that it does not delay them. After a failure, the remaining messages get the outcome NOT_SENT.
+        """
+        if batch.is_small and not self._has_failed:
+            return [self._send_chunk(batch.chunk(start=0, share=1), batch)]
+        outcomes: list[Iterable[Outcome]] = []
+        count = len(batch.columns.ids)
+        is_large = batch.memory_bytes > MEDIUM_BYTES
+        context = request_context.current()
+        sent = 0
+
+        def must_throttle() -> bool:
+            return is_large and self._client.posts.has_single_posts()
+
+        def send_chunks(*, throttled: bool) -> None:
+            """Send one chunk after another, until none is left or the other mode is needed."""
+            nonlocal sent
+            with request_context.use(context):
+                while sent < count and not self._has_failed and throttled == must_throttle():
+                    chunk = batch.chunk(sent, THROTTLED_SHARE if throttled else 1)
+                    sent += len(chunk)
+                    # The chunk reserves its place, because other greenlets append theirs while this one waits.
+                    index = len(outcomes)
+                    outcomes.append(())
+                    outcomes[index] = self._send_chunk(chunk, batch)
+
+        while sent < count and not self._has_failed:
+            if must_throttle():
+                send_chunks(throttled=True)
+            else:
+                self._client.scheduler.all([partial(send_chunks, throttled=False)] * CHUNKS_AT_ONCE)
+        return [*outcomes, [NOT_SENT] * (count - sent)]
+
+    def _send_chunk(self, chunk: Sequence[Message], batch: PreparedBatch) -> Iterable[Outcome]:
+        """The final outcomes of a chunk. If no node confirms any of it, the upload has failed."""
+        posts = self._client.posts
+        timing = self._timing
+        if batch.is_small and isinstance(chunk, Packed):
+            outcomes = posts.outcomes_of_small(chunk, batch.size_bytes, timing)
+        else:
+            outcomes = posts.outcomes_of(chunk, timing, fresh=batch.is_fresh)
+        if isinstance(outcomes, Acknowledgements):  # all are stored
+            return outcomes
+        if all(isinstance(outcome, ServiceError) for outcome in outcomes):
+            self._has_failed = True
+        return [
+            self._after_refusal(message, outcome) if isinstance(outcome, RequestError) else outcome
+            for message, outcome in zip(chunk, outcomes, strict=True)
+        ]
+
+    def _after_refusal(self, message: Message, outcome: Outcome) -> Outcome:
+        """The final outcome of a message that a node has refused.
+
+        If its key is taken by the same record, stored with other bytes, it is sent again with those, and so replayed.
+        """
+        if self._has_failed:
+            return NOT_SENT
+        if isinstance(outcome, KeyTakenError) and (self._reconcile or retries.may_be_stored_differently(message)):
+            timing = self._timing
+            reconcile = self._reconcile or retries.same_record
+            try:
+                stored, _ = self._client.find(outcome.message_id, timing)  # the owner of a key is in its topic
+                retry = reconcile(message, stored)
+                if retry:
+                    outcome = self._client.posts.outcome_of(retry, timing)
+            except ServiceError as error:
+                outcome = error
+            if isinstance(outcome, ServiceError):
+                self._has_failed = True
+        return outcome
