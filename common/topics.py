@@ -53,8 +53,9 @@ class DeclaredTopic(TopicSettings, frozen=True, kw_only=True):
     """A [topic](topics.md): a part of the log with its own settings. `[storage]` configures `default`."""
 
     drop: Annotated[DropQueries, Meta(description="queries whose matching records are not stored")] = ()
-    mask_fields: Annotated[MaskFields, Meta(description="names whose values are masked before they are stored")] = ()
+    mask_fields: Annotated[MaskFields, Meta(description="like `mask_keys`, but masks more in doubt")] = ()
     mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions whose matches are masked")] = ()
+    mask_keys: Annotated[MaskFields, Meta(description="keys whose values are masked before they are stored")] = ()
 
 
 class FilterSettings(Struct, frozen=True):
@@ -63,10 +64,11 @@ class FilterSettings(Struct, frozen=True):
     drop: tuple[str, ...] = ()
     mask_fields: tuple[str, ...] = ()
     mask_patterns: tuple[str, ...] = ()
+    mask_keys: tuple[str, ...] = ()
 
     @property
     def has_masks(self) -> bool:
-        return bool(self.mask_fields or self.mask_patterns)
+        return bool(self.mask_keys or self.mask_fields or self.mask_patterns)
 
 
 def stored_name(name: str) -> str:

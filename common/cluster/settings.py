@@ -72,7 +72,7 @@ def shared_settings(config: Config) -> dict[str, str]:
     texts[DROP] = _version({topic: sorted(settings.drop) for topic, settings in filters if settings.drop})
     texts[MASKS] = _version(
         {
-            topic: [sorted(settings.mask_fields), sorted(settings.mask_patterns)]
+            topic: [sorted(settings.mask_fields), sorted(settings.mask_patterns), *sorted(settings.mask_keys)]
             for topic, settings in filters
             if settings.has_masks
         }

@@ -21,11 +21,14 @@ def check_filters(config: Config) -> None:
     """Raise ConfigError for a query or a mask that is not valid."""
     checks: dict[str, Callable[[str], object]] = {
         "drop": partial(parse_drop, has_topics=bool(config.topics)),
+        "mask_keys": _check_name,
         "mask_fields": _check_name,
         "mask_patterns": _check_pattern,
     }
     for topic, settings in config.filters.items():
         table = f"[topics.{topic}]" if topic else "[storage]"
+        if settings.mask_keys and settings.mask_fields:
+            raise ConfigError(f'{table} has both mask_keys and mask_fields: use one, as in mask_keys = ["*token"]')
         for key, check in checks.items():
             for value in getattr(settings, key):
                 try:

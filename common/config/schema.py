@@ -188,7 +188,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(description="GB of `default`, archive included, above which its oldest messages are deleted; 0: off"),
     ] = 0.0
     drop: Annotated[DropQueries, Meta(description="queries whose matches in `default` are not stored")] = ()
-    mask_fields: Annotated[MaskFields, Meta(description="names whose values are masked in `default`")] = ()
+    mask_fields: Annotated[MaskFields, Meta(description="like `mask_keys`, but masks more in doubt")] = ()
     mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions to mask in `default`")] = ()
     seal: Annotated[
         bool | Literal["auto"],
@@ -214,6 +214,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     assemble_s: Annotated[
         Seconds, Meta(description="seconds that a starting node waits for the other members of its last in-sync set")
     ] = 10.0
+    mask_keys: Annotated[MaskFields, Meta(description="keys whose values are masked in `default`")] = ()
 
 
 class NotifySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -6,10 +6,11 @@ from common.query.levels import LEVELS
 from common.regex import lazy_regex
 from facade.ingest.filters.escapes import MOST_LAYERS, outer_layer, readings
 from facade.ingest.filters.pairs import SCHEME
-from facade.ingest.filters.secrets import MASK, QUOTED_MASK, Edit, in_source
+from facade.ingest.filters.secrets import MASK, QUOTED_MASK, Edit, in_source, merged
 from facade.ingest.turns import checkpoint
 
 WORD_CHARACTERS = 8  # a shorter value is taken for a copy only as a whole word
+LONG_CHARACTERS = 16  # a shorter value that consists of words may as well name a service or a user
 FEW_VALUES = 100  # up to this number, a search for each value is faster than a look-up at each position
 MOST_LENGTHS = 64  # limit on the lengths that are tried for one head; with more, the longest value is assumed
 COMPARED_CHARACTERS = 256  # of a value in such a look-up, which would else take quadratic time for a long one
@@ -20,22 +21,31 @@ _COMMON_WORDS = frozenset(("true", "false", "null", "none", "nil", "warning", MA
 _SMALL_NUMBER = lazy_regex(r"\d\d")
 _WORD_START = lazy_regex(r"(?<![^\W_])(?<!\d[-.:/])")  # 100 is no word of 10.0.0.100, and 2026 none of a date
 _WORD_END = lazy_regex(r"(?![^\W_]|[-.:/]\d)")
-# A cell of CSV or TSV that is one word, with or without quotes.
-_CELL = lazy_regex(r'(?:\A|(?<=[,;|\t]))[ "]*+(?P<value>[^\s,;|"]++)[ "]*+(?=[,;|\t]|\Z)')
+# Cells of CSV or TSV: one word with or without quotes, any text in quotes, and any text between two separators.
+_CELLS = (
+    lazy_regex(r'(?:\A|(?<=[,;|\t]))[ "]*+(?P<value>[^\s,;|"]++)[ "]*+(?=[,;|\t]|\Z)'),
+    lazy_regex(r'(?:\A|(?<=[,;|\t])) *+"(?P<value>(?:[^"]|""){1,64})" *+(?=[,;|\t]|\Z)'),
+    *(lazy_regex(rf"(?<![^{separator}]) *+(?P<value>[^{separator}]*[^ {separator}])") for separator in ",;|\t"),
+)
+_NOT_IN_WORDS = lazy_regex(r"[^A-Za-z._ -]")
 _BEFORE_MEMBER = lazy_regex(r'(?<!\\)": ?\Z')  # the end of a name in JSON
 
 
 class Copies:
     """Searches for some masked values, in time that grows with the length of a text but not with their number.
 
+    Args:
+        found: the masked values.
+        short: further ones, which are searched only in the cells of CSV.
+
     Attributes:
         values: those that are searched everywhere.
     """
 
-    def __init__(self, found: Iterable[str]) -> None:
+    def __init__(self, found: Iterable[str], short: Iterable[str] = ()) -> None:
         spellings = {spelling for value in set(found) for spelling in _spellings(value) if spelling.strip()}
         self.values = {spelling for spelling in spellings if not _is_common(spelling)}
-        self._common = spellings - self.values
+        self._common = (spellings - self.values).union(*map(_spellings, short))
         # An index for many values. The *head* of a value is its first WORD_CHARACTERS, which are looked up at each
         # position of a text. Its *part* is its first COMPARED_CHARACTERS, which are then compared.
         self._lengths: dict[str, set[int]] = {}  # of the parts with each head
@@ -61,8 +71,8 @@ class Copies:
         """The edits for the values that are too common for `edits`, where they fill a cell of a row of CSV."""
         if not self._common or row.startswith(("{", "[")):
             return []
-        cells = (cell for cell in _CELL.finditer(row) if cell["value"] in self._common)
-        return [Edit(*cell.span("value"), cell.start()) for cell in cells]
+        cells = (cell for cell_of in _CELLS for cell in cell_of.finditer(row) if cell["value"] in self._common)
+        return merged(Edit(*cell.span("value"), cell.start()) for cell in cells)
 
     def _spans(self, text: str) -> Iterator[tuple[int, int]]:
         if len(self.values) <= FEW_VALUES:
@@ -86,6 +96,11 @@ class Copies:
         parts = (text[start : start + length] for length in self._lengths[head])
         copies = (part for part in parts if part in self._longest_by_part and _is_copy(part, text, start))
         return max((self._longest_by_part[part] for part in copies), default=0)
+
+
+def is_long(value: str) -> bool:
+    """True for a value that hardly equals another one by chance."""
+    return len(value) >= (WORD_CHARACTERS if _NOT_IN_WORDS.search(value) else LONG_CHARACTERS)
 
 
 def places(value: str, text: str) -> Iterator[int]:

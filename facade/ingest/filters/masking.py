@@ -21,9 +21,9 @@ from common.query.spellings import as_sent
 from common.query.text import SPELLINGS
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.maker import FUTURE_MS
-from facade.ingest.filters.copies import Copies, places
+from facade.ingest.filters.copies import Copies, is_long, places
 from facade.ingest.filters.escapes import readings
-from facade.ingest.filters.secrets import MASK, Edit, Masks, edited, merged
+from facade.ingest.filters.secrets import MASK, Edit, Masks, UnnamedValue, edited, merged
 from facade.ingest.jsontext import json_in
 from facade.ingest.loki.records import Push, PushedRecord
 from facade.ingest.members import leaves_of
@@ -200,7 +200,10 @@ class _Search:
         self._with_pairs = "\0".join(value for value in (*known.values, *self._found) if "=" in value)[:LINE_CHARACTERS]
         for text in texts:
             self._edits_of("", text)
-        self.copies = Copies([*known.values, *self._found])
+        searched = self._found
+        if masks.names.only_keys:
+            searched = [value for value in self._found if is_long(value) or isinstance(value, UnnamedValue)]
+        self.copies = Copies([*known.values, *searched], short=set(self._found).difference(searched))
 
     def masked_text(self, text: str) -> str:
         return edited(text, self._all_edits(text))
@@ -242,7 +245,8 @@ class _Search:
             return self._edits[name, text]
         if not text or not (masks.names.has(name) or name in self._value_fields or masks.match_member(name, value)):
             return self._edits_of(name, text)
-        self._found.append(text)
+        is_unnamed = name.removeprefix("prefix.").removesuffix("_extracted") in _UNNAMED or not masks.names.has(name)
+        self._found.append(UnnamedValue(text) if is_unnamed else text)
         if text.startswith(("[", "{")):
             masks.edits(text, self._found, name)  # finds its elements
         self._edits[name, text] = [Edit(0, len(text), 0)]

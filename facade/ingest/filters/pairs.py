@@ -11,8 +11,10 @@ from collections.abc import Iterator, Sequence
 from functools import lru_cache
 
 from common.regex import lazy_regex
+from facade.ingest.filters import prose
 
 SCHEME = lazy_regex(r"(?i:bearer|basic|digest|token|negotiate|ntlm|apikey)[ +]++")  # before the credentials in a header
+_CREDENTIALS = lazy_regex(rf"{SCHEME.pattern}(?![a-z]{{1,12}}(?!\S))")  # but not `token expired`
 
 _CLOSERS = ",;)]}\"'\\"  # at the end of an unquoted value, they belong to the text around it
 _PREFIX_CHARACTERS = 200  # before a value, in which _SOURCE_OF_LINE is searched
@@ -23,6 +25,9 @@ _KEY = r"[\w.-]{1,64}"  # any name, masked or not
 _PAIR = rf"{_KEY}=[^\s=]"
 _COMPARISON = r"[!=]={1,2}(?=[ \"'])"  # in `a==b`, the second sign may be a part of the value
 _SIGN = rf"[ \t]*+(?:=>|->(?= )|:=|{_COMPARISON}|=|:(?!:))[ \t]*+"
+# PHP's var_dump prints a value on the line below `["name"]=>`, or below `["name":"User":private]=>`.
+_DUMP_SIGN = r"""["'](?::"[^"]{1,200}")?(?::\w++)?[\] ]=>\r?\n[ \t]*+&?"""
+_DUMPED_OBJECT = r"(?:array|object\([^)]{1,200}\)#\d++ )\(\d++\) (?=\{)"
 
 # What may stand between the sign and the value.
 _LEAD_IN = lazy_regex(
@@ -60,6 +65,7 @@ _PHRASE_IN_QUOTES = lazy_regex(rf"(?>(?:(?!{_END_OF_PHRASE}|' )[^\r\n])*)")  # `
 _YAML_BLOCK = lazy_regex(r"[|>][-+]?(?:[\r\n]++[ \t][^\r\n]*+)++")  # `password: |` and the indented lines below it
 _ELEMENT = lazy_regex(r"<!\[CDATA\[.*?(?:\]\]>|\Z)|[^<]*+", re.DOTALL)  # `<password>x y</password>`
 _FORM_PART = lazy_regex(r"(?>(?:(?!\r?\n--).)*)", re.DOTALL)  # up to the next boundary of a multipart body
+_DUMPED = lazy_regex(rf'string\((?P<bytes>\d{{1,9}})\) "|(?:int|float)\((?P<number>[^)\n]*+)|{_DUMPED_OBJECT}')
 _FIRST_WORD = lazy_regex(r"[\w-]++ ++")
 _BRACKET_OR_STRING = lazy_regex(
     r"""[\[{] | [\]}]
@@ -89,9 +95,15 @@ def name_expression(name: str) -> str:
 
 
 class Names:
-    """The names of masked fields. Case is ignored, and a name also stands for the members of nested objects."""
+    """The names of masked fields. Case is ignored, and a name also stands for the members of nested objects.
 
-    def __init__(self, names: Sequence[str]) -> None:
+    With `only_keys`, the name of a logger and the end of a path have no value.
+    """
+
+    def __init__(self, names: Sequence[str], *, only_keys: bool = False) -> None:
+        self.only_keys = only_keys
+        endings = "|".join(name_expression(name.strip("*")) for name in names)
+        self._at_end = re.compile(rf"(?:{endings})\W*+\Z", re.IGNORECASE)
         choices = "|".join(map(name_expression, names)) or "(?!)"
         name = rf"(?:{choices})(?:_\d++|_extracted){{0,8}}"  # we add these suffixes to a repeated name
         self._in_path = re.compile(rf"(?:\A|[.\[]){name}(?:\Z|[.\[\]])", re.IGNORECASE)
@@ -109,10 +121,15 @@ class Names:
         # Names before their values, as in `password=x` or `<password>x`.
         position = 0
         while name := self._in_text.search(text, position):
-            start, end = _value_after(name, text)
+            if self.only_keys and not self._is_key(name):
+                position = name.end()
+                continue
+            start, end = _dumped_value(text, name.end()) if name["dump"] else _value_after(name, text)
             if start < end:
                 name_start = name.start()
-                if name["quote"] or name["element"]:  # the opening quote or `<` counts as a part of the name
+                if (
+                    name["quote"] or name["element"] or name["dump"]
+                ):  # the opening quote or `<` counts as a part of the name
                     name_start = max(name_start - 1, 0)
                 yield name_start, start, end
             position = max(end, name.end())
@@ -132,6 +149,12 @@ class Names:
                 for _, start, end in members.values_in(text[opening:position]):
                     yield name.start(), opening + start, opening + end
 
+    def _is_key(self, name: re.Match[str]) -> bool:
+        if _CREDENTIALS.match(name.string, name.end()):
+            return True
+        ends_with_key = bool(self._at_end.search(name[0]))
+        return not prose.ends_path(name) and not prose.names_logger(name, ends_with_key=ends_with_key)
+
 
 def _name_in_text(name: str) -> re.Pattern[str]:
     """Matches a name at the start of a word, and what follows it up to its value."""
@@ -139,6 +162,7 @@ def _name_in_text(name: str) -> re.Pattern[str]:
     attributes = r'(?: [\w:-]++="[^"<>]*+")*+'
     headers = r"(?:\r?\nContent-[^\r\n]*+){0,4}"
     syntaxes = (
+        rf"{name}(?P<dump>{_DUMP_SIGN})",
         rf"""{name}(?:{index})?(?P<quote>["'`]\]?)?(?P<sign>{_SIGN})""",  # password=x, env['password'] = x
         rf"--{name}[ \t]++(?!-)",  # --password x
         rf"{name} ++(?=(?-i:[EN])?{_QUOTE}[^\s,)\]}}])",  # PASSWORD 'x'
@@ -166,7 +190,8 @@ def _name_in_list(name: str) -> re.Pattern[str]:
 
 def _nested(parent: str, member: str) -> tuple[re.Pattern[str], Names]:
     """For an object that is not JSON, such as `'user': {'email': 'x'}`: what precedes its brace, and its names."""
-    return re.compile(rf"(?<!\w){name_expression(parent)}{_QUOTE}?{_SIGN}(?=[\[{{])", re.IGNORECASE), Names([member])
+    sign = rf"{_QUOTE}?{_SIGN}(?=[\[{{])|{_DUMP_SIGN}{_DUMPED_OBJECT}"
+    return re.compile(rf"(?<!\w){name_expression(parent)}(?:{sign})", re.IGNORECASE), Names([member])
 
 
 def _value_after(name: re.Match[str], text: str) -> tuple[int, int]:
@@ -184,6 +209,22 @@ def _value_after(name: re.Match[str], text: str) -> tuple[int, int]:
     if _ESCAPED_QUOTE.match(text, start):  # the value is found after this layer of escapes is decoded
         return start, start
     return start, _end_of_unquoted(name, text, start)
+
+
+def _dumped_value(text: str, start: int) -> tuple[int, int]:
+    """The start and the end of a value of var_dump. It escapes nothing in a string, but gives its length in bytes."""
+    dumped = _DUMPED.match(text, start)
+    if not dumped:
+        return start, start
+    if dumped["number"] is not None:
+        return dumped.span("number")
+    start = dumped.end()
+    if not dumped["bytes"]:
+        return start, _end_of_brackets(text, start)
+    size = int(dumped["bytes"])
+    value = text[start : start + size].encode(errors="replace")[:size].decode(errors="ignore")
+    closing = text.find('"', start + len(value))  # it comes later if the log has another encoding or other line ends
+    return start, closing if closing >= 0 else len(text)
 
 
 def _has_no_value(name: re.Match[str], text: str) -> bool:

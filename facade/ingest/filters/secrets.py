@@ -27,7 +27,8 @@ CACHED_CHARACTERS = 40  # names and short values repeat, and a call of RE2 takes
 _SURROGATE = lazy_regex("[\ud800-\udfff]")
 _JSON_START = lazy_regex(
     r"""\{\s*+"
-    | \[(?!"[\w.-]++"\][ ]?=)\s*+["{]  # but not the index of env["name"] = "x"
+    | \[(?!"[\w.-]++"\][ ]?=)        # but not the index of env["name"] = "x",
+        (?!\S{1,300}:\w++\]=>)\s*+["{]  # nor ["name":protected]=> of var_dump
     | \A\[(?=[-\d\[])                  # an array of numbers or arrays, as the value of a field
     """,
     re.VERBOSE,
@@ -70,6 +71,12 @@ class Edit(NamedTuple):
     replacement: str = MASK
 
 
+class UnnamedValue(str):
+    """A masked value that stands without a name, so that its copies are masked however short it is."""
+
+    __slots__ = ()
+
+
 class _Member(NamedTuple):
     """A member of JSON. `origin` is the position of its name, or of an outer one, if that is masked; else None."""
 
@@ -78,10 +85,10 @@ class _Member(NamedTuple):
 
 
 class Masks:
-    """The names and the patterns of a topic, which have been validated."""
+    """The names and the patterns of a topic, which have been validated. The names of `mask_keys` are `only_keys`."""
 
-    def __init__(self, names: Sequence[str], patterns: Sequence[str]) -> None:
-        self.names = Names(names)
+    def __init__(self, names: Sequence[str], patterns: Sequence[str], *, only_keys: bool = False) -> None:
+        self.names = Names(names, only_keys=only_keys)
         self._patterns = [compiled(pattern, captures=True) for pattern in patterns]
         self._member_patterns = [regex for regex in self._patterns if '"' in regex.pattern and ":" in regex.pattern]
         # A clue is an expression that every text with something to mask matches; see `may_match`. Without its anchors,
@@ -141,9 +148,10 @@ class Masks:
         # Then the whole text is searched, without the matches that begin in those strings.
         named = (Edit(start, end, origin) for origin, start, end in self.names.values_in(text))
         outside_json = [edit for edit in named if not json.has_string_at(edit.origin + 1)]
-        outside_json += [edit for edit in _matches(self._patterns, text) if not json.has_value_at(edit.origin)]
+        matched = [edit for edit in _matches(self._patterns, text) if not json.has_value_at(edit.origin)]
         found += (text[edit.start : edit.end] for edit in outside_json)
-        edits = json.edits + outside_json
+        found += (UnnamedValue(text[edit.start : edit.end]) for edit in matched)
+        edits = json.edits + outside_json + matched
 
         # The text outside those strings may hide more behind escapes, such as %3D in a URL.
         rest = json.without_strings()

@@ -35,7 +35,8 @@ class Filters:
         for topic, filters in (settings or {}).items():
             self._conditions[topic] = [parse_drop(query, has_topics=has_topics) for query in filters.drop]
             if filters.has_masks:
-                self._masks[topic] = Masks(filters.mask_fields, filters.mask_patterns)
+                names = filters.mask_keys or filters.mask_fields
+                self._masks[topic] = Masks(names, filters.mask_patterns, only_keys=bool(filters.mask_keys))
         self.dropped = Counter({topic: 0 for topic, conditions in self._conditions.items() if conditions})
 
     def of_upload(

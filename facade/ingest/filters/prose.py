@@ -1,0 +1,51 @@
+"""Tells the key of a value from a name that only stands before a message: that of a logger, or the end of a path.
+
+Only `mask_keys` makes this difference. In doubt a name is a key, so that its value is masked.
+"""
+
+import re
+
+from common.regex import lazy_regex
+
+BEFORE_CHARACTERS = 300  # So much of the line before a name is examined.
+
+# These match the end of the text before a name.
+_PATH = lazy_regex(
+    r"""(?<![^\s"'`(\[=])
+    (?: [.~]{0,2}/ | \w++:// | [A-Z]:\\ | [\w.-]++/[\w.-]++/ )  # with one slash in it, `user/password` is no path
+    [\w./\\:@~%+-]*+(?<=[/\\.])\Z""",
+    re.VERBOSE,
+)
+_PACKAGE = r"(?P<package>(?:\w++(?:\.|::|\\))*+)\Z"
+_AFTER_LEVEL = lazy_regex(
+    r"\b(?i:trace|debug|info|notice|warn|warning|error|critical|severe|fatal)\b\]?"
+    rf"(?:[ \t:|-]|\[[^\]]*+\]|\d++ |in )++{_PACKAGE}"  # a thread or a process id may follow, or Flask's `in`
+)
+_AT_START = lazy_regex(rf"(?:\A|\]:? |\d:\d\d\S*+ ){_PACKAGE}")  # of the message, which follows any tag or time
+
+_CLASS = lazy_regex(r"[A-Z]\w*(?:Service|Controller|Handler|Manager|Provider|Filter|Validator|Client|Job|Worker)\b")
+_SENTENCE = lazy_regex(r"(?:[A-Z]{2,5}|[^\W\d_][^\W\d_A-Z]*+(?:'t)?|\d{1,3})[,:]? (?![\w.-]++(?:=|: \S++$))[\w\"'/]")
+
+
+def ends_path(name: re.Match[str]) -> bool:
+    """True for a match of a name with its sign as in `POST /oauth/token: 502`, but not as in `https://token:x@host`."""
+    return name[0].endswith(" ") and "=" not in name[0] and bool(_PATH.search(_before(name)))
+
+
+def names_logger(name: re.Match[str], *, ends_with_key: bool) -> bool:
+    """True for a match of a name with its sign as in `ERROR shop.password_reset: no mail server`.
+
+    A name that `ends_with_key`, such as `db.password`, is likelier to have a secret, so it needs more evidence.
+    """
+    if name["quote"] or (name["sign"] or "").strip() != ":":
+        return False
+    before = _before(name)
+    after_level = _AFTER_LEVEL.search(before)
+    is_before_sentence = bool(_SENTENCE.match(name.string, name.end()))
+    if ends_with_key:
+        return is_before_sentence and bool(after_level and after_level["package"])
+    return bool(_CLASS.match(name[0])) or (is_before_sentence and bool(after_level or _AT_START.search(before)))
+
+
+def _before(name: re.Match[str]) -> str:
+    return name.string[max(name.start() - BEFORE_CHARACTERS, 0) : name.start()]
