@@ -81,7 +81,7 @@ def main(
             downloads=not quick,
             find_peer=partial(_find_peer, cluster, peers, command) if peers else None,
         )
-        click.echo(f"checking {journal}, its segments{' and the archive' if sources.bucket else ''}", err=True)
+        click.echo(f"checking {journal} and its segments{', also in the archive' if sources.bucket else ''}", err=True)
         async with planned(journal, settings.hazelcast.cluster_name, address, sources, memory.shares(settings)) as plan:
             if not plan.report.damage:
                 click.echo(f"{journal} needs no repair")

@@ -150,7 +150,7 @@ def read_roster(folder: Path) -> Roster:
         return msgspec.json.decode(path.read_bytes(), type=Roster)
     except OSError as error:
         raise FatalError(f"cannot read the list of hosts {path}: {error.strerror}") from error
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise FatalError(
             f"{path} is damaged ({error}): delete it with `rm {shlex.quote(str(path))}`, and start the host again, "
             "in a cluster with --peers"

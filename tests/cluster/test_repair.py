@@ -123,6 +123,20 @@ def test_one_flipped_bit_costs_an_export_one_file_and_the_last_backup_mends_it(o
     assert operator.expected == operator.exported()
 
 
+def test_a_host_without_segments_does_not_start_empty_when_its_database_is_gone(operator):
+    assert not operator.start()
+    operator.store(5)
+    operator.must("backup", operator.backup)
+    operator.host.stop()
+    next(operator.data.glob("*.sqlite")).unlink()
+
+    operator.follow(operator.start())
+
+    assert not operator.start()
+    assert operator.expected == operator.exported()
+    operator.must("backup", operator.backup)
+
+
 def damage(operator, bucket, kind, chance):
     """Stop the host, and damage one file of a kind. Without an archive, segments stand in for the bucket."""
     if kind == "log":

@@ -94,6 +94,12 @@ def nodes_of(database: Path) -> set[str]:
     return addresses
 
 
+def has_vanished(journal: Path) -> bool:
+    """True if a database is missing or empty, although a node has used it and no wipe has removed its other files."""
+    was_used = reserve_of(journal).exists() and Path(f"{journal}.lock").exists()
+    return was_used and not (journal.exists() and journal.stat().st_size)
+
+
 def must_be_converted(path: Path) -> bool:
     """True if opening the journal would convert it, so that the version which wrote it could not open it again."""
     try:  # A connection that may write would discard a damaged write-ahead log.
