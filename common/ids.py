@@ -37,8 +37,8 @@ def new_id(clock_ns: Callable[[], int] = time.time_ns) -> str:
 def consecutive(make_id: Callable[[], str] = new_id) -> Iterator[str]:
     """Increasing ids for the messages of a batch. They are cheap to make, and compress to almost nothing.
 
-    Each run begins with an id of `make_id`, and counts its last three digits up. These digits are random and below the
-    counter that orders the ids of a process, so a run neither meets nor overtakes the next id of `make_id`.
+    A series begins with an id of `make_id`, and counts its last three digits up. These digits are random and below the
+    counter that orders the ids of a process, so a series neither meets nor overtakes the next id of `make_id`.
     """
     while True:
         yield (first := make_id())

@@ -8,7 +8,7 @@ from common.client.discovery import LOGGING
 from common.errors import TableLimitError, UnavailableError
 from common.protocol.tables import Answer, Tabulate, Tabulated
 
-RUNS = 6  # limit on the computations of one table; each failover starts one
+MOST_STARTS = 6  # limit on the computations of one table; each failover starts one
 
 
 class TablePages:
@@ -18,7 +18,7 @@ class TablePages:
         job = secrets.randbits(63)
         self.request = replace(request, job=job, ticket=job)
         self.pages: list[Tabulated] = []
-        self._runs = 0
+        self._starts = 0
 
     @property
     def is_complete(self) -> bool:
@@ -38,9 +38,11 @@ class TablePages:
         if reply.refusal:
             raise TableLimitError(reply.refusal)
         if reply.run != self.request.run:
-            self.pages, self._runs = [], self._runs + 1
+            self.pages, self._starts = [], self._starts + 1
         if reply.pages:
             self.pages.append(reply)
-        if self._runs > RUNS and not self.is_complete:
-            raise UnavailableError(LOGGING, f"{RUNS} attempts at the table have failed; see the logs of the nodes")
+        if self._starts > MOST_STARTS and not self.is_complete:
+            raise UnavailableError(
+                LOGGING, f"{MOST_STARTS} attempts at the table have failed; see the logs of the nodes"
+            )
         self.request = replace(self.request, run=reply.run, page=len(self.pages))

@@ -11,7 +11,7 @@ from common.regex import lazy_regex
 ESCAPE = "\x1b"  # begins each code, so a text without it has no colours
 CODE = lazy_regex(r"\x1b(?:\[[0-9;:?]*[A-Za-z]|\(B)")  # also valid for RE2
 
-# RE2 expressions for shapes, which are in lower case, and have 0 for each run of hexadecimal digits.
+# RE2 expressions for shapes, which are in lower case, and have 0 for each sequence of hexadecimal digits.
 CODE_IN_SHAPE = r"\x1b[\[(][0;:?]*[a-z]?"  # a final letter from a to f may have become a part of a 0
 COLOUR_IN_PATTERN = r"\x1b\[[0;]*m"  # what patterns leave out; saved `@pattern=` queries depend on it
 

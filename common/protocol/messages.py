@@ -22,7 +22,7 @@ from common.protocol.content import (
     Vector,
     text_bytes,
 )
-from common.protocol.packed import Packed, Runs
+from common.protocol.packed import Packed, TopicCounts
 from common.protocol.position import PositionText
 from common.protocol.samples import SAMPLED_NAMES, SampleChunk
 from common.protocol.search import NAME_CHARACTERS, NO_SEARCH, FieldName, Search, Wanted
@@ -151,7 +151,7 @@ class Append(WireMessage, frozen=True, kw_only=True):
         fresh: the sender has made all ids itself, so only its own retry can repeat them. Other ids are looked up.
         ticket: as in BaseScan.
         topic: of the packed batch. Each of the `entries` has its own.
-        runs: instead of `topic`, for a packed batch of several topics; see Packed.
+        runs: instead of `topic`, for a packed batch of several topics; see `Packed.topic_counts`.
     """
 
     ADDED = ("arrived_ms", "packed", "fresh", "ticket", "keys", "owners", "topic", "runs")
@@ -166,7 +166,7 @@ class Append(WireMessage, frozen=True, kw_only=True):
     keys: PackedKeys = ()
     owners: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS)] = ()
     topic: Topic = ""
-    runs: Runs = ()
+    runs: TopicCounts = ()
 
     @property
     def messages(self) -> Sequence[Message]:
@@ -197,7 +197,7 @@ class Append(WireMessage, frozen=True, kw_only=True):
                 raise InvalidMessageError("Append: a key must have the prefix of its message's topic, and no other")
 
 
-def check_packed_keys(packed: Packed | None, keys: Sequence[str], topic: str = "", runs: Runs = ()) -> None:
+def check_packed_keys(packed: Packed | None, keys: Sequence[str], topic: str = "", runs: TopicCounts = ()) -> None:
     """Raise InvalidMessageError unless keys, a topic and runs are absent, or valid for a packed batch."""
     if runs and (keys or topic or not packed or sum(count for _, count in runs) != len(packed)):
         raise InvalidMessageError("runs must add up to the messages of packed, and exclude keys and topic")

@@ -23,7 +23,7 @@ PACKED_MESSAGES = 4_000  # limit on its messages
 WORTH_PACKING = 200  # minimum number of messages; shorter batches stay lists, so that nodes can commit them together
 MIXED = "*"  # the topic of a batch of several; no topic has this name, so nothing takes it for one of them
 
-Runs = Annotated[
+TopicCounts = Annotated[
     tuple[tuple[Topic, Annotated[int, msgspec.Meta(ge=1, le=PACKED_MESSAGES)]], ...],
     msgspec.Meta(max_length=PACKED_MESSAGES),
 ]
@@ -57,13 +57,13 @@ class Packed(Sequence[Message]):
     Attributes:
         keys: the idempotency key of each message; empty if they have none.
         topic: the topic of all messages. Like the keys, it travels beside the value.
-        runs: if it joins the batches of several topics, each topic in turn with its number of messages. Such a batch
-            has no keys, and its `topic` is MIXED. It only travels; a journal stores each run by itself.
+        topic_counts: if it joins several topics, each of them in turn with its number of messages. Such a batch
+            has no keys, and its `topic` is MIXED. It only travels; a journal stores each topic by itself.
     """
 
     keys: Sequence[str] = ()
     topic = ""
-    runs: Runs = ()
+    topic_counts: TopicCounts = ()
 
     def __init__(self, data: bytes) -> None:
         self.data = data
@@ -133,21 +133,21 @@ class Packed(Sequence[Message]):
         keyed.keys = keys
         return keyed
 
-    def in_topic(self, topic: str, runs: Runs = ()) -> Self:
-        """The same messages in this topic, or in some runs."""
-        topic = MIXED if runs else topic
-        if (topic, runs) == (self.topic, self.runs):
+    def in_topic(self, topic: str, topic_counts: TopicCounts = ()) -> Self:
+        """The same messages in this topic, or in several."""
+        topic = MIXED if topic_counts else topic
+        if (topic, topic_counts) == (self.topic, self.topic_counts):
             return self
         moved = copy.copy(self)
-        moved.topic, moved.runs = topic, runs
+        moved.topic, moved.topic_counts = topic, topic_counts
         return moved
 
     def by_topic(self) -> Iterator["Packed"]:
-        """The batch of each run; without runs, this batch."""
-        if not self.runs:
+        """The batch of each of its topics."""
+        if not self.topic_counts:
             yield self
         start = 0
-        for topic, count in self.runs:
+        for topic, count in self.topic_counts:
             message_ids, texts, fields = (column[start : start + count] for column in self.columns)
             yield Packed.of(message_ids, texts, fields, topic=topic)
             start += count
@@ -156,7 +156,9 @@ class Packed(Sequence[Message]):
         """The batch of the messages at some indices."""
         columns = filter(None, (*self.columns, self.keys))
         chosen = self.of(*([column[place] for place in places] for column in columns), topic=self.topic)
-        return chosen.in_topic("", runs_of(map(self._topics.__getitem__, places))) if self.runs else chosen
+        return (
+            chosen.in_topic("", topic_counts_of(map(self._topics.__getitem__, places))) if self.topic_counts else chosen
+        )
 
     @cached_property
     def data(self) -> bytes:
@@ -200,7 +202,7 @@ class Packed(Sequence[Message]):
 
     @property
     def _topics(self) -> Sequence[str]:
-        return _topics_of(self.runs or ((self.topic, len(self)),))
+        return _topics_of(self.topic_counts or ((self.topic, len(self)),))
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Packed):
@@ -215,16 +217,21 @@ def wire_fields(batch: Packed | None) -> dict[str, Any]:
     """The fields in which an Append or a Replicate carries a packed batch; for None, their defaults."""
     if batch is None:
         return {"packed": None, "keys": (), "topic": "", "runs": ()}
-    return {"packed": batch, "keys": tuple(batch.keys), "topic": "" if batch.runs else batch.topic, "runs": batch.runs}
+    return {
+        "packed": batch,
+        "keys": tuple(batch.keys),
+        "topic": "" if batch.topic_counts else batch.topic,
+        "runs": batch.topic_counts,
+    }
 
 
-def runs_of(topics: Iterable[str]) -> Runs:
-    return tuple((topic, len(list(run))) for topic, run in itertools.groupby(topics))
+def topic_counts_of(topics: Iterable[str]) -> TopicCounts:
+    return tuple((topic, len(list(same))) for topic, same in itertools.groupby(topics))
 
 
 @lru_cache(maxsize=4)  # a batch may be read message by message
-def _topics_of(runs: Runs) -> Sequence[str]:
-    return tuple(itertools.chain.from_iterable(itertools.starmap(itertools.repeat, runs)))
+def _topics_of(topic_counts: TopicCounts) -> Sequence[str]:
+    return tuple(itertools.chain.from_iterable(itertools.starmap(itertools.repeat, topic_counts)))
 
 
 def ids_of(messages: Sequence[Message]) -> Sequence[str]:

@@ -33,7 +33,7 @@ from common.protocol.messages import (
     WireReply,
     check_packed_keys,
 )
-from common.protocol.packed import Packed, Runs
+from common.protocol.packed import Packed, TopicCounts
 from common.topics import Topic
 
 ERASURE = -1  # the term of a record which says that the message with its id is erased
@@ -290,7 +290,7 @@ class Replicate(WireMessage, frozen=True, kw_only=True):
     key_term: Term = 0
     arrived_ms: Timestamp = 0
     topic: Topic = ""
-    runs: Runs = ()
+    runs: TopicCounts = ()
 
     @property
     def all_records(self) -> abc.Sequence[Record]:

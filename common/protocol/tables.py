@@ -34,7 +34,7 @@ class Tabulate(BaseScan, frozen=True, kw_only=True):
         plan: see `encoded_plan`.
         job: a random number that all requests for one table share. A node that does not know it starts to compute.
         ticket: if it equals `job`, a node answers PENDING while it computes. Otherwise it answers without pages.
-        run, page: the `run` of the last reply, and the page wanted of it. Another run answers with its first page.
+        run, page: the `run` of the last reply, and the page wanted of it. Another computation sends its first page.
         now_ms: the result of `now()`; 0 for the node's time.
     """
 
@@ -69,7 +69,7 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
 
     Attributes:
         rows: a JSON array of rows, each an array of cells, or a Zstandard frame of it.
-        run: a random number that names this computation. Pages of different runs do not fit together.
+        run: a random number that names this computation. Pages of different ones do not fit together.
         refusal: the limit that the table exceeds, or "".
         pages: the page count; 0 while the node is computing. Only the first page has the attributes below.
         messages: the number of messages that the search has selected.

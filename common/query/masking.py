@@ -79,14 +79,14 @@ STEPS = (
     Step(r"^ | $", ""),
 )
 
-_RUN = re.compile("(?<![a-f])[a-f]*+[0-9][0-9a-f]*")  # as in shapes
+_HEX_NUMBER = re.compile("(?<![a-f])[a-f]*+[0-9][0-9a-f]*")  # as in shapes
 _NO_ERRORS = frozenset(("<nil>", "nil", "null", "none", "true", "false", "-", VALUE))
 _MARK = re.compile("(<[*#]>)")
 _WORDS = re.compile(f"({_WORD})")
 
 
 def form_of(text: str) -> str:
-    form = _RUN.sub(VALUE, folded(text))
+    form = _HEX_NUMBER.sub(VALUE, folded(text))
     for expression, steps in WRAPPERS:
         if _compiled(expression).search(form):
             form = _applied(steps, form)
@@ -131,7 +131,7 @@ def fits(form: str, template: str) -> bool:
 def parsed(pattern: str) -> str:
     """The template that the value of `@pattern=` spells."""
     digits = {mark: digit for digit, mark in MARKS.items()}
-    return "".join(digits.get(piece) or _RUN.sub(VALUE, folded(piece)) for piece in _MARK.split(pattern))
+    return "".join(digits.get(piece) or _HEX_NUMBER.sub(VALUE, folded(piece)) for piece in _MARK.split(pattern))
 
 
 def spelled(template: str) -> str:

@@ -380,12 +380,12 @@ def _joined(batches: Sequence[Packed]) -> Packed:
     columns = zip(*((*batch.columns, batch.keys) for batch in batches), strict=True)
     joined = Packed.of(*(list(chain.from_iterable(column)) for column in columns))
 
-    runs: Counter[str] = Counter()  # the number of consecutive messages in each topic
+    topic_counts: Counter[str] = Counter()  # the number of consecutive messages in each topic
     for batch in batches:
-        runs[batch.topic] += len(batch)
-    if len(runs) == 1:
+        topic_counts[batch.topic] += len(batch)
+    if len(topic_counts) == 1:
         return joined.in_topic(batches[0].topic)
-    return joined.in_topic("", tuple(runs.items()))
+    return joined.in_topic("", tuple(topic_counts.items()))
 
 
 def _with_only(request: Append, indices: Sequence[int]) -> Append:

@@ -185,7 +185,7 @@ class DeliveryQueue:
         return []
 
     def _next_probe(self) -> list[QueuedDelivery]:
-        """The one due delivery of any rule that is the most likely to be accepted after a run of refusals."""
+        """The one due delivery of any rule that is the most likely to be accepted after a streak of refusals."""
         due = [(backlog, waiting) for backlog in self._backlogs.values() for waiting in self._due(backlog.heads())]
         if not due:
             return []

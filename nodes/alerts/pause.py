@@ -1,12 +1,12 @@
 """The pause of a destination that fails. No I/O.
 
-One refusal says something about its message, and a run of them about the destination. So every failure holds up the
+One refusal is about its message, and a streak of them about the destination. So every failure holds up the
 retries of refused messages, but what it does to all other requests depends on its scope:
 
     scope         other requests wait          their pause doubles
     destination   always                       with each failure
     unknown       always                       with each further message that fails
-    message       after a run of failures      with each further message that fails
+    message       after a streak of failures   with each further message that fails
     recipient     never, because the other recipients have got the message
 """
 
@@ -16,7 +16,7 @@ from nodes.alerts.destinations import DeliveryLimits
 
 # The pauses of a destination, unless its service asks for more, and of one refused delivery.
 BACKOFF = Backoff(1.0, 30.0)
-RUN_FAILURES = 6  # This many failures in a row count as a run. Occasional bad messages rarely reach that.
+STREAK_FAILURES = 6  # This many failures in a row count as a streak. A few bad messages rarely reach that.
 PROBE_STRIKES = 3  # one or two bad messages make a pause too short to change what is sent after it
 
 
@@ -54,8 +54,8 @@ class DestinationPause:
             return
         if is_outage or is_new:
             self._strikes += 1
-        if error.scope is FailureScope.MESSAGE and self.failures < RUN_FAILURES and not error.retry_after_s:
-            self._strikes = 0  # so the pause after a run begins with its shortest step
+        if error.scope is FailureScope.MESSAGE and self.failures < STREAK_FAILURES and not error.retry_after_s:
+            self._strikes = 0  # so the pause after a streak begins with its shortest step
             return
         backoff = BACKOFF
         if is_outage and not error.retry_after_s:  # a time in the response replaces the general rule of its service

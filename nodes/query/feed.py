@@ -1,6 +1,6 @@
 """Reads the messages that a position lacks, in the order in which this journal received them.
 
-An *origin* is one run of a node, which numbers the records that it accepts. A *version vector* maps each origin to the
+An *origin* is one life of a node, which numbers the records that it accepts. A *version vector* maps each origin to the
 last of those numbers that somebody has, and a *position* is the reader's vector encoded as text.
 
 The records of one origin arrive in the order of their numbers. So a page is a merge of the origins that the reader

@@ -1,6 +1,6 @@
 """Multi-writer log replication with version vectors, acknowledged by all in-sync replicas.
 
-Every logging node is a *replica*, and accepts messages. It numbers them within its *incarnation*, which is one run of
+Every logging node is a *replica*, and accepts messages. It numbers them within its *incarnation*, which is one life of
 the node, and sends them to the other replicas. The incarnation that accepted a record is the record's *origin*. A
 *version vector* says, for each origin, up to which number a replica has the records.
 

@@ -90,21 +90,21 @@ def _series(steps: Sequence[Step], name: str) -> dict[tuple[str | None, ...], li
 
 
 def _changes(points: Sequence[_Point]) -> Iterator[_LevelChange]:
-    """Yield each run of points that are all far above, or all far below, the usual points before them."""
+    """Yield each streak of points that are all far above, or all far below, the usual points before them."""
     usual: list[_Point] = []  # the points so far that belong to no change
     start = 0
     while start < len(points):
         before = _typical(usual[-COMPARED_STEPS:] or points[:1])
-        end = start  # The run is points[start:end].
+        end = start  # The streak is points[start:end].
         if sum(point.numbers for point in usual) >= NUMBERS:
             # With the exponent -1 the ratio is inverted, so a fall to a third is a factor of 3, too.
             exponent = 1 if points[start].value > before else -1
             while end < len(points) and (points[end].value / before) ** exponent >= FACTOR:
                 end += 1
-        run = points[start:end]
-        if sum(point.numbers for point in run) >= NUMBERS:
+        streak = points[start:end]
+        if sum(point.numbers for point in streak) >= NUMBERS:
             until = points[end].time if end < len(points) else None
-            yield _LevelChange(points[start].time, until, before, after=_typical(run))
+            yield _LevelChange(points[start].time, until, before, after=_typical(streak))
             start = end
         else:
             usual.append(points[start])

@@ -13,7 +13,7 @@ from common import ids
 from common.errors import NotErasableError, UnavailableError, UnreachableError
 from common.protocol.content import Message
 from common.protocol.messages import Append, Appended, Count, Counted, Erase, Erased, Page, Read
-from common.protocol.packed import runs_of
+from common.protocol.packed import topic_counts_of
 from common.protocol.search import Search
 from common.topics import includes, key_prefix
 from facade.client.scans import rest_of
@@ -222,7 +222,7 @@ class OldData:
             )
         elif lines[0].key:
             request = Append(entries=entries, arrived_ms=now_ms, fresh=True)
-        elif len(runs := runs_of(line.topic for line in lines)) > 1:
+        elif len(runs := topic_counts_of(line.topic for line in lines)) > 1:
             request = Append(entries=(), packed=packed_of(entries), runs=runs, fresh=True)
         else:
             request = Append(entries=(), packed=packed_of(entries), topic=topic, fresh=True)

@@ -55,13 +55,13 @@ class Points(Accumulator):
         if self._reached:
             return
         ascending = sorted(self.numbers)
-        has_runs = ascending != self.numbers  # those of one reply are sorted, and have few duplicates
-        if has_runs:
+        was_unsorted = ascending != self.numbers  # those of one reply are sorted, and have few duplicates
+        if was_unsorted:
             order = sorted(range(len(ascending)), key=self.numbers.__getitem__)
             self.weights = list(map(self.weights.__getitem__, order))
             self.numbers = ascending
         self._reached = list(itertools.accumulate(self.weights))
-        if has_runs or len(self.numbers) > sketch.EXACT_POINTS:
+        if was_unsorted or len(self.numbers) > sketch.EXACT_POINTS:
             last_places = dict(zip(self.numbers, itertools.count()))
             self._keep(last_places.values())
         if len(self.numbers) > sketch.EXACT_POINTS or self.is_sketched:

@@ -147,12 +147,12 @@ def _usual_place(members: tuple[str, ...]) -> int:
 
 def _template(members: tuple[str, ...], message: str, place: int, literal: str = "") -> JsonTemplate:
     """The dots in a name mean nested objects, unless `literal` has that name, or the members of one are scattered."""
-    runs = Counter(key for key, _ in itertools.groupby(field.partition(".")[0] for field in members))
+    sequences = Counter(key for key, _ in itertools.groupby(field.partition(".")[0] for field in members))
     paths = []
     for field in members:
         name = field.removesuffix(EXTRACTED)
         path = name.split(".")
-        is_flat = name in literal or runs[path[0]] > 1
+        is_flat = name in literal or sequences[path[0]] > 1
         paths.append(([name] if is_flat else path, ValueSlot(field)))
     paths.insert(place, ([message], ValueSlot(None)))
     return list(_object(paths))

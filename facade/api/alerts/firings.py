@@ -72,7 +72,7 @@ def of_threshold(rule: Rule, steps: Sequence[StepMatches]) -> Iterator[Firing]:
 
 
 def of_rows(rule: Rule, rows: Mapping[int, dict[str, Cell]]) -> Iterator[Firing]:
-    """The runs of windows that have a row. `rows` has the values by the end of their window."""
+    """The streaks of windows that have a row. `rows` has the values by the end of their window."""
     windows = [_Burst(end_ms - rule.step_ms, end_ms, rows[end_ms]) for end_ms in sorted(rows)]
     return _of_episodes(rule, windows, wait_ms=rule.step_ms + rule.delay_ms)
 

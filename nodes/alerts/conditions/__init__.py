@@ -5,7 +5,7 @@ the log when it needs counts. The condition keeps a `GroupState` for each group 
 those states with what receivers were told, and makes the notifications.
 
 A *window* is the range of time over which a rule counts, and it is *stale* if it has new matches and must be queried
-again. A *burst* is a run of windows that fire. A *silence* is a time without matches for which an `absent` rule fires.
+again. A *burst* is a streak of windows that fire. A *silence* is a time without matches when an `absent` rule fires.
 Matches, bursts and silences are *unreported* until a notification covers them. They are reported even if they have
 ended by then, such as during a cooldown.
 """

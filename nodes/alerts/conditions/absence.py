@@ -31,7 +31,7 @@ from common.protocol.alert_rules import Group, Retirement, Rule, RuleEntry, firs
 from common.protocol.alerts import MatchTally, Watch
 from common.query.groups import normalised
 from nodes.alerts.conditions.base import Condition, retry_time_ms
-from nodes.alerts.conditions.signs_of_life import ArrivalSpan, live_runs, undecided_until_ms
+from nodes.alerts.conditions.signs_of_life import ArrivalSpan, live_streaks, undecided_until_ms
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS, TOO_MANY_GROUPS, ConditionState, GroupState, MatchRange
 from nodes.alerts.conditions.tables import Tables
@@ -46,16 +46,16 @@ STRANGERS = 10_000  # limit on the groups that have only been sighted
 
 @dataclass(slots=True)
 class _Arrivals:
-    """The new matches of a group. `runs` has the first and last own time of each series without a gap."""
+    """The new matches of a group. `streaks` has the first and last own time of each series without a gap."""
 
-    runs: list[Span]
+    streaks: list[Span]
     messages: int = 0
     ids: tuple[str, ...] = ()
 
     def add(self, tally: MatchTally, gap_ms: int) -> None:
         self.messages += tally.messages
         self.ids = tally.ids
-        self.runs = episodes.episodes([*self.runs, (tally.first_ms, tally.last_ms)], gap_ms)
+        self.streaks = episodes.episodes([*self.streaks, (tally.first_ms, tally.last_ms)], gap_ms)
 
 
 class Absence(Condition):
@@ -237,16 +237,16 @@ class Absence(Condition):
     def _arrive(self, values: Group, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
         """Take in the new matches of a group."""
         group = self.groups.get(values) or self._strangers.pop(values, None) or GroupState(values)
-        runs = live_runs(group, arrivals.runs, arrival_span)
+        streaks = live_streaks(group, arrivals.streaks, arrival_span)
         if values not in self.groups:
-            if not runs:
+            if not streaks:
                 self._keep_stranger(group)
                 return
             if not self._has_room(len(self.groups)):
                 return
             self.groups[values] = group
-        if runs:
-            self._revive(group, _Arrivals(runs, arrivals.messages, arrivals.ids), arrival_span)
+        if streaks:
+            self._revive(group, _Arrivals(streaks, arrivals.messages, arrivals.ids), arrival_span)
 
     def _keep_stranger(self, group: GroupState) -> None:
         self._strangers[group.group] = group
@@ -256,23 +256,23 @@ class Absence(Condition):
     def _revive(self, group: GroupState, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
         """Apply signs of life to a group: end its silence, and report any silence before or between them.
 
-        `arrivals.runs` are series of matches without a gap, in the messages' own times. `arrival_span` says when they
+        `arrivals.streaks` are matches without a gap, in the messages' own times. `arrival_span` says when they
         have arrived by our clock. The group's lag converts the first into the second.
         """
-        oldest_ms, _ = arrivals.runs[0]
-        _, newest_ms = arrivals.runs[-1]
+        oldest_ms, _ = arrivals.streaks[0]
+        _, newest_ms = arrivals.streaks[-1]
         earlier_lag_ms = group.lag_ms
         if not arrival_span.is_on_time(newest_ms + group.lag_ms):  # the lag of its sender has changed
             if not (group.lag_ms and self._has_advanced):
                 self.must_store = True  # or each restart would put off the absence
             group.lag_ms = 0 if arrival_span.is_on_time(newest_ms) else arrival_span.to_ms - newest_ms
 
-        for run_from_ms, run_to_ms in arrivals.runs:
-            # A run from before that change has arrived with the earlier lag.
-            lag_ms = earlier_lag_ms if arrival_span.is_on_time(run_to_ms + earlier_lag_ms) else group.lag_ms
+        for streak_from_ms, streak_to_ms in arrivals.streaks:
+            # A streak from before that change has arrived with the earlier lag.
+            lag_ms = earlier_lag_ms if arrival_span.is_on_time(streak_to_ms + earlier_lag_ms) else group.lag_ms
             # It has arrived after the last evaluation and no later than now, whatever its own times say.
-            first_ms = min(max(run_from_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
-            last_ms = min(max(run_to_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
+            first_ms = min(max(streak_from_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
+            last_ms = min(max(streak_to_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
             is_after_gap = bool(group.since_ms) and first_ms > self._deadline_ms(group)
             if is_after_gap and not group.is_firing:  # a silence that has ended unnoticed is still reported
                 self._fire(group, first_ms)
@@ -282,7 +282,7 @@ class Absence(Condition):
                 group.period_ms = max(first_ms - group.since_ms, group.period_ms * 3 // 4)
             group.is_firing = False
             group.since_ms = max(last_ms, self._grace_ms)
-            group.dated_ms = run_to_ms
+            group.dated_ms = streak_to_ms
             group.sighting = None
         group.add_sources(arrivals.ids)
 

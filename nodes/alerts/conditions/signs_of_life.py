@@ -3,9 +3,9 @@
 A match of last month comes either from an import or from a sender whose clock is wrong, and by itself it does not
 tell which. So it is only a *sighting*, and the next one decides; see `pace.py`.
 
-Matches are judged in *runs*, which are series without a gap that the rule would report. The first row that fits counts:
+Matches are judged in *streaks*: series without a gap that the rule would report. The first row that fits counts:
 
-| the run | is a sign of life |
+| the streak | is a sign of life |
 | --- | --- |
 | ends at the present, or in the future | yes |
 | ends with the group's last match, and has earlier ones | no, it is a replay |
@@ -15,7 +15,7 @@ Matches are judged in *runs*, which are series without a gap that the rule would
 | is about as late as the group's earlier matches | yes, its clock is known to be wrong |
 | any other | no |
 
-If no run is a sign of life, the last one still counts if it keeps pace with the group's sighting.
+If no streak is a sign of life, the last one still counts if it keeps pace with the group's sighting.
 """
 
 from typing import NamedTuple
@@ -51,19 +51,19 @@ class ArrivalSpan(NamedTuple):
         return self.from_ms - self.tolerance_ms <= arrived_ms <= self.to_ms + self.tolerance_ms
 
 
-def live_runs(group: GroupState, runs: list[Span], arrival: ArrivalSpan) -> list[Span]:
-    """The runs that are signs of life. If there is none, the group's sighting is brought up to date."""
-    if live := [run for run in runs if _is_live(group, run, arrival)]:
+def live_streaks(group: GroupState, streaks: list[Span], arrival: ArrivalSpan) -> list[Span]:
+    """The streaks that are signs of life. If there is none, the group's sighting is brought up to date."""
+    if live := [streak for streak in streaks if _is_live(group, streak, arrival)]:
         return live
 
     earlier = group.sighting
-    oldest_ms, _ = runs[0]
-    _, newest_ms = runs[-1]
+    oldest_ms, _ = streaks[0]
+    _, newest_ms = streaks[-1]
     heartbeat_ms = min(max(LONE_MS, group.period_ms), arrival.allowed_ms)  # what the matches of one heartbeat may span
     is_brief = newest_ms - oldest_ms <= heartbeat_ms + arrival.uncertain_ms
     sighting = Sighting(newest_ms, arrival.from_ms, arrival.to_ms, is_lone=is_brief and not earlier)
     if earlier and keeps_pace(earlier, sighting):  # its times advance with the clock: a live sender with a wrong clock
-        return runs[-1:]
+        return streaks[-1:]
 
     # The new sighting replaces the earlier one, unless too little time has passed between them to judge the pace.
     if not (earlier and is_too_soon(earlier, sighting)):
@@ -88,9 +88,9 @@ def undecided_until_ms(group: GroupState, allowed_ms: int) -> int:
     return sighting.to_ms + min(needed_ms, allowed_ms, UNDECIDED_MS)
 
 
-def _is_live(group: GroupState, run: Span, arrival: ArrivalSpan) -> bool:
+def _is_live(group: GroupState, streak: Span, arrival: ArrivalSpan) -> bool:
     """The table at the top, row by row."""
-    first_ms, last_ms = run
+    first_ms, last_ms = streak
     is_present = last_ms >= arrival.from_ms - arrival.tolerance_ms
     if is_present:
         return True

@@ -17,7 +17,7 @@ UNFETCHED_S = 30.0  # a table is dropped if no page is fetched within this time;
 @dataclass
 class _Table:
     pages: list[Tabulated]
-    run: int
+    computation: int
     expiry: asyncio.TimerHandle | None = None
 
 
@@ -45,17 +45,17 @@ class TablePager:
             while self._kept_bytes() > self._limit_bytes:
                 await self._has_dropped.wait()
             try:
-                table = _Table(await self._compute(request), run=secrets.randbits(63))
+                table = _Table(await self._compute(request), computation=secrets.randbits(63))
             except TableLimitError as error:
                 return Tabulated(rows=b"[]", refusal=str(error), node=self._address)
         last = len(table.pages) - 1
         # The pages of another computation do not fit to these, so its client begins again.
-        number = min(request.page, last) if request.run == table.run else 0
+        number = min(request.page, last) if request.run == table.computation else 0
         if number < last:
             self._take(request.job)  # another attempt may have computed it meanwhile
             self._tables[request.job] = table
             table.expiry = asyncio.get_running_loop().call_later(UNFETCHED_S, self._take, request.job)
-        return replace(table.pages[number], run=table.run, pages=len(table.pages), node=self._address)
+        return replace(table.pages[number], run=table.computation, pages=len(table.pages), node=self._address)
 
     def _kept_bytes(self) -> int:
         return sum(len(page.rows) for table in self._tables.values() for page in table.pages)

@@ -7,7 +7,7 @@ all, so its position is exact.
 A watch that needs too much time for a chunk, or too much room in the reply, is *set aside*: the others go on without
 it, and it gets a cursor of its own with shorter chunks.
 
-An *origin* is one run of a node, which numbers the records that it accepts. A *version vector* maps each origin to
+An *origin* is one life of a node, which numbers the records that it accepts. A *version vector* maps each origin to
 the last of those numbers that somebody has, and a *position* is such a vector encoded as text. A *gap* is a range of
 records that retention has removed before a reader got them.
 """

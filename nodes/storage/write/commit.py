@@ -195,9 +195,9 @@ def _by_topic(records: Sequence[Record]) -> list[Sequence[Record]]:
     """Cut records wherever their topic changes. A packed batch stays packed."""
     if type(records) is not PackedRecords:
         return [tuple(batch) for _, batch in itertools.groupby(records, attrgetter("topic"))]
-    if not records.packed.runs:
+    if not records.packed.topic_counts:
         return [records]
-    firsts = itertools.accumulate((count for _, count in records.packed.runs), initial=records.first)
+    firsts = itertools.accumulate((count for _, count in records.packed.topic_counts), initial=records.first)
     return list(map(PackedRecords, firsts, records.packed.by_topic()))
 
 

@@ -36,11 +36,11 @@ def straggler_cuts(records: pa.RecordBatch) -> list[int]:
 
     def cuts(start: int, stop: int, rounds: int) -> list[int]:
         part = times[start:stop]
-        # The size of the dense run: a quarter of the records, but at least DENSE_RECORDS, and at most half.
+        # The size of the dense stretch: a quarter of the records, but at least DENSE_RECORDS, and at most half.
         dense = min(len(part) // 2 + 1, max(len(part) // 4 + 1, DENSE_RECORDS))
         if not rounds or len(part) <= dense:
             return [start, stop]
-        durations = pc.subtract(part[dense - 1 :], part[: len(part) - dense + 1])  # of each run of that size
+        durations = pc.subtract(part[dense - 1 :], part[: len(part) - dense + 1])  # of each stretch of that size
         shortest = pc.min(durations)
         dense_start_ms = part[durations.index(shortest).as_py()].as_py()
         dense_end_ms = dense_start_ms + shortest.as_py()

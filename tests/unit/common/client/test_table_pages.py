@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.client.table_pages import RUNS, TablePages
+from common.client.table_pages import MOST_STARTS, TablePages
 from common.errors import TableLimitError, UnavailableError
 from common.protocol.tables import Tabulate, Tabulated
 
@@ -25,11 +25,11 @@ def test_the_pages_of_another_computation_replace_the_earlier_ones(table):
 
 
 def test_a_table_is_given_up_after_too_many_computations(table):
-    for run in range(1, RUNS + 1):
+    for run in range(1, MOST_STARTS + 1):
         table.add(Tabulated(rows=b"", run=run, pages=0))
     with pytest.raises(UnavailableError, match="attempts at the table"):
-        table.add(Tabulated(rows=b"", run=RUNS + 1, pages=0))
-    table.add(Tabulated(rows=b"[]", run=RUNS + 2))
+        table.add(Tabulated(rows=b"", run=MOST_STARTS + 1, pages=0))
+    table.add(Tabulated(rows=b"[]", run=MOST_STARTS + 2))
     assert table.is_complete, "a complete table is never discarded"
 
 

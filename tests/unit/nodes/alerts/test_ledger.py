@@ -12,7 +12,7 @@ from nodes.alerts.deliveries import FAILED_MS, Receipt, StoredDelivery
 from nodes.alerts.delivery_report import history, with_deliveries
 from nodes.alerts.destinations import DeliveryLimits
 from nodes.alerts.ledger import HISTORY, Ledger
-from nodes.alerts.pause import RUN_FAILURES, DestinationPause
+from nodes.alerts.pause import STREAK_FAILURES, DestinationPause
 from nodes.alerts.resending import Resending
 from tests.support.notifications import NOW_MS, content_of
 
@@ -159,8 +159,8 @@ def test_the_pause_of_a_destination_depends_on_the_scope_of_its_failures():
     assert [1, 2, 4, 8, 16, 30] == pauses_s(FailureScope.DESTINATION, 6, is_new=False)
     assert [1, 2, 4] == pauses_s(FailureScope.UNKNOWN, 3)
     assert [1, 1, 1] == pauses_s(FailureScope.UNKNOWN, 3, is_new=False)
-    assert [0] * (RUN_FAILURES - 1) + [1, 2] == pauses_s(FailureScope.MESSAGE, RUN_FAILURES + 1)
-    assert not any(pauses_s(FailureScope.RECIPIENT, RUN_FAILURES + 1))
+    assert [0] * (STREAK_FAILURES - 1) + [1, 2] == pauses_s(FailureScope.MESSAGE, STREAK_FAILURES + 1)
+    assert not any(pauses_s(FailureScope.RECIPIENT, STREAK_FAILURES + 1))
 
 
 def test_the_time_in_a_response_replaces_the_general_pause_of_its_service():

@@ -3,7 +3,7 @@
 import pytest
 
 from nodes.alerts.conditions.pace import is_too_soon, keeps_pace
-from nodes.alerts.conditions.signs_of_life import ArrivalSpan, live_runs, undecided_until_ms
+from nodes.alerts.conditions.signs_of_life import ArrivalSpan, live_streaks, undecided_until_ms
 from nodes.alerts.conditions.state import GroupState, Sighting
 from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START
 
@@ -16,7 +16,7 @@ def sighting(dated_ms, arrived_ms, uncertain_ms=0, *, is_lone=False):
 
 
 @pytest.mark.parametrize(
-    ("state", "run", "is_live"),
+    ("state", "streak", "is_live"),
     [
         pytest.param({"dated_ms": START + HOUR}, (START - 5 * SECOND,) * 2, True, id="present"),
         pytest.param({"dated_ms": OLD}, (OLD - 1, OLD), False, id="replay"),
@@ -31,14 +31,14 @@ def sighting(dated_ms, arrived_ms, uncertain_ms=0, *, is_lone=False):
         pytest.param({"is_firing": True, "lag_ms": 6 * HOUR}, (OLD, OLD), False, id="another lag"),
     ],
 )
-def test_a_run_is_a_sign_of_life_as_the_table_says(state, run, is_live):
-    assert is_live == bool(live_runs(GroupState(DB, **state), [run], NOW))
+def test_a_streak_is_a_sign_of_life_as_the_table_says(state, streak, is_live):
+    assert is_live == bool(live_streaks(GroupState(DB, **state), [streak], NOW))
 
 
 def test_one_old_heartbeat_puts_off_an_absence_but_an_import_does_not():
     heartbeat, imported = GroupState(DB), GroupState(DB)
-    live_runs(heartbeat, [(OLD, OLD)], NOW)
-    live_runs(imported, [(OLD - HOUR, OLD)], NOW)
+    live_streaks(heartbeat, [(OLD, OLD)], NOW)
+    live_streaks(imported, [(OLD - HOUR, OLD)], NOW)
 
     assert START + 10 * MINUTE == undecided_until_ms(heartbeat, 10 * MINUTE)
     assert START + HOUR == undecided_until_ms(heartbeat, 24 * HOUR)
@@ -48,8 +48,8 @@ def test_one_old_heartbeat_puts_off_an_absence_but_an_import_does_not():
 @pytest.mark.parametrize("after_ms", [0, MINUTE])
 def test_further_old_matches_show_that_the_first_was_the_start_of_an_import(after_ms):
     group = GroupState(DB)
-    live_runs(group, [(OLD, OLD)], NOW)
-    live_runs(group, [(OLD + HOUR,) * 2], NOW._replace(from_ms=START + after_ms, to_ms=START + after_ms))
+    live_streaks(group, [(OLD, OLD)], NOW)
+    live_streaks(group, [(OLD + HOUR,) * 2], NOW._replace(from_ms=START + after_ms, to_ms=START + after_ms))
 
     assert 0 == undecided_until_ms(group, 10 * MINUTE)
 
@@ -97,18 +97,18 @@ def test_one_heartbeat_spans_ten_seconds_or_its_period_within_the_time_of_the_ru
 ):
     group = GroupState(DB, period_ms=period_ms)
     if is_read_twice:
-        live_runs(group, [(OLD, OLD)], NOW)
-    live_runs(group, [(OLD, OLD + span_ms)], NOW)
+        live_streaks(group, [(OLD, OLD)], NOW)
+    live_streaks(group, [(OLD, OLD + span_ms)], NOW)
 
     assert is_lone == group.sighting.is_lone
 
 
 def test_a_sighting_that_keeps_no_pace_is_the_base_for_the_next_one():
     group = GroupState(DB, sighting=sighting(OLD, START - MINUTE))
-    live_runs(group, [(OLD + HOUR,) * 2], NOW)
+    live_streaks(group, [(OLD + HOUR,) * 2], NOW)
 
     assert OLD + HOUR == group.sighting.dated_ms
 
 
 def test_a_recent_match_is_a_sign_of_life_although_its_sender_had_a_lag():
-    assert live_runs(GroupState(DB, is_firing=True, lag_ms=5 * HOUR), [(START - MINUTE,) * 2], NOW)
+    assert live_streaks(GroupState(DB, is_firing=True, lag_ms=5 * HOUR), [(START - MINUTE,) * 2], NOW)
