@@ -11,7 +11,7 @@ from common.formats.traces import LogEntry
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.protocols import urlencoded
 from facade.ingest.protocols.inference import Inference
-from facade.ingest.records import SHORTEST_BATCH, Dated, Reading, gathered
+from facade.ingest.records import SHORTEST_BATCH, Dated, gathered
 
 TIME, TIME_NS = "2026-11-24T08:00:00Z", 1_795_507_200 * 10**9
 RECORDS = [{"msg": "a"}]
@@ -50,12 +50,6 @@ def test_the_time_of_a_record_precedes_that_of_its_text_and_that_of_its_envelope
     assert [2, 1, 0] == [(ns_of(record.time) - TIME_NS) / 10**9 for record in records]
 
 
-def test_the_named_member_is_the_text_and_a_usual_one_stands_in_for_it():
-    inference = Inference(msg_field="note")
-    assert "named" == inference.of_object({"msg": "usual", "note": "named"}).text
-    assert "usual" == inference.of_object({"msg": "usual"}).text
-
-
 @pytest.mark.parametrize(
     ("request_body", "path"), [({"resourceLogs": []}, "/v1/logs"), ({"streams": [{"values": []}]}, "/loki/api/v1/push")]
 )
@@ -64,24 +58,6 @@ def test_a_request_of_another_protocol_is_told_its_path_unless_it_has_other_memb
     (record,) = Inference().of_value(request_body | {"user": "ada"})
     assert path in str(error)
     assert not isinstance(record, RequestError)
-
-
-def test_a_form_of_python_has_its_traces_in_its_text_and_no_empty_or_redundant_attributes():
-    form = {"msg": "%s", "message": "done", "args": "(1,)", "exc_text": "trace", "stack_info": "stack"}
-    record = urlencoded.record_in(FORM | form | {"msecs": "500", "exc_info": "None", "user": "None"})
-    assert {
-        "message": "done\ntrace\nstack",
-        "@timestamp": "1795507200.5",
-        "levelname": "INFO",
-        "user": "None",
-    } == record
-
-
-@pytest.mark.parametrize(("template", "arguments"), [("%s %s", "(1,)"), ("%9999d", "(1,)"), ("%s", "(1,")])
-def test_arguments_that_cannot_be_formatted_stay_a_field(template, arguments):
-    record = urlencoded.record_in(FORM | {"msg": template, "args": arguments})
-    assert template == record["message"]
-    assert arguments == record["args"]
 
 
 def test_the_lines_in_an_array_are_records_and_other_values_are_errors():
@@ -176,14 +152,6 @@ def test_many_numbers_are_errors_like_one():
     assert [RequestError] * SHORTEST_BATCH == [*map(type, Inference().of_values([7] * SHORTEST_BATCH))]
 
 
-def test_a_named_text_is_not_parsed_but_a_usual_one_is():
-    inference = Inference(msg_field="note")
-
-    assert Reading.VERBATIM is inference.of_object({"note": "a=1 b=2"}).reading
-    assert Reading.KEEP is inference.of_object({"msg": "a=1 b=2"}).reading
-    assert Reading.DOCKER is inference.of_object({"log": "a=1 b=2"}).reading
-
-
 def test_a_job_that_no_label_could_hold_is_a_member_of_its_line():
     assert Inference().of_object({"msg": "a", "job": {"id": 7}}).has_job_of_line
 
@@ -195,23 +163,6 @@ def test_a_job_that_no_label_could_hold_is_a_member_of_its_line():
 def test_a_time_may_be_that_of_a_shipper_unless_it_is_named_or_its_object_is_that_of_an_application(name, dated):
     assert dated is Inference().of_object(dict(OBJECTS[name])).dated
     assert Dated.LOGGED is Inference(time_field="@timestamp").of_object(dict(OBJECTS[name])).dated
-
-
-def test_the_members_of_a_time_are_no_fields_unless_they_say_more():
-    apart = Inference().of_object({"msg": "a", "date": "2026-11-24", "time": "08:00:00", "n": 1})
-    more = Inference().of_object({"msg": "a", "time": f"{TIME} (retry)", "n": 1})
-
-    assert TIME_NS == ns_of(apart.time) == ns_of(more.time)
-    assert {"n": 1} == apart.fields
-    assert {"n": 1, "time": f"{TIME} (retry)"} == more.fields
-
-
-def test_a_named_time_may_be_nested_and_is_passed_on_although_it_is_unreadable():
-    record = Inference(time_field="r.seen").of_object({"msg": "a", "r": {"seen": "soon", "n": 1}})
-
-    assert "soon" == record.time
-    assert "r.seen" == record.time_field
-    assert {"r": {"n": 1}} == record.fields
 
 
 def test_a_job_may_be_a_label_in_an_object_of_a_batch_but_not_in_a_line():

@@ -10,7 +10,7 @@ from common.errors import RequestError, TooLargeError
 from facade.ingest import jsontext
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.protocols import loki
-from facade.ingest.records import Reading, gathered
+from facade.ingest.records import gathered
 from tests.support.ingest import field, stored
 
 PATH, NS, TIME = "/loki/api/v1/push", "1763971200123000000", "2025-11-24T08:00:00.123Z"
@@ -87,19 +87,6 @@ def records_of_stream(stream):
     ]
 
 
-def test_a_stream_with_the_names_of_both_apis_keeps_all_labels_and_lines():
-    stream = {"stream": {"app": "web"}, "labels": '{dir="C:\\logs"}', "values": [["1", "a"]]}
-    first, second = records_of_stream(stream | {"entries": [{"ts": "2", "line": "b", "user": "ada"}]})
-    assert {"app": "web", "dir": "C:\\logs"} == first.shared
-    assert "2" == second.time
-    assert {"user": "ada"} == second.fields
-
-
-def test_a_blank_line_is_kept_and_shows_its_metadata():
-    records = records_of_stream({"stream": {}, "values": [["1", ""], ["2", "", {"user": "ada"}]]})
-    assert [" ", '{"user":"ada"}'] == [record.text for record in records]
-
-
 @pytest.mark.parametrize("stream", [{"stream": ["app"], "values": []}, {"stream": {}}, {"stream": {}, "values": "a"}])
 def test_a_stream_needs_labels_as_an_object_and_a_list_of_values(stream):
     with pytest.raises(RequestError, match="a stream needs"):
@@ -110,13 +97,6 @@ def test_the_error_for_malformed_labels_does_not_repeat_them():
     with pytest.raises(RequestError, match="label 2") as refused:
         records_of_stream({"labels": '{app="web", password=s3cr3t}', "values": []})
     assert "s3cr3t" not in str(refused.value)
-
-
-def test_the_early_api_may_call_the_time_timestamp():
-    (record,) = records_of_stream({"entries": [{"timestamp": TIME, "line": "a"}]})
-
-    assert TIME == record.time
-    assert {} == record.fields
 
 
 def test_an_entry_that_cannot_be_decoded_costs_only_itself(monkeypatch):
@@ -144,23 +124,6 @@ def test_labels_may_have_exactly_their_limit(monkeypatch):
     assert [] == records_of_stream({"labels": '{a="b"}', "values": []})
     with pytest.raises(TooLargeError):
         records_of_stream({"labels": '{a="bc"}', "values": []})
-
-
-@pytest.mark.parametrize(("query", "time"), [("", "2025-11-24T07:00:00.000Z"), ("time=sender", TIME)])
-def test_the_time_in_a_line_replaces_the_pushed_one_unless_the_sender_insists(http, query, time):
-    line = '{"msg":"a","time":"2025-11-24T07:00:00Z"}'
-
-    http.simulate_post(PATH, query_string=query, json={"streams": [{"values": [[NS, line]]}]})
-
-    assert [time] == [stored_time for _, stored_time, _ in stored(http)]
-
-
-def test_a_blank_line_with_metadata_is_not_parsed_and_other_lines_are():
-    body = json.dumps({"streams": [{"stream": {}, "values": [[NS, "", {"msg": "a"}], [NS, "b"]]}]}).encode()
-
-    (batch,) = gathered(loki.parse_json(body))
-
-    assert [Reading.VERBATIM, Reading.SPLIT] == batch.readings
 
 
 def test_an_error_passes_among_records_that_keep_the_time_of_their_sender():

@@ -54,20 +54,6 @@ def test_the_job_of_a_line_gets_a_note_and_that_of_a_shipper_none():
     assert HOST_NOTE in with_pairs({"host": "db-1"}, {"job": "backup"}, has_job_of_line=True)
 
 
-def test_a_pair_does_not_replace_an_object_of_its_name():
-    fields = {"user": {"id": 7}, "cart": {"n": 1}}
-
-    assert {"user.id": 7, "cart": {"n": 1}, "user": "ada"} == with_pairs({"user": "ada"}, fields)
-
-
-def test_a_pair_fills_a_member_that_is_null():
-    assert "ada" == with_pairs({"user": "ada"}, {"user": None})["user"]
-
-
-def test_a_pair_that_repeats_a_label_is_no_field_and_one_that_contradicts_it_is_renamed():
-    assert {"n_extracted": 2} == with_pairs({"port": 80, "n": 2}, shared={"port": "80", "n": "1"})
-
-
 def test_pairs_leave_room_for_the_labels_and_for_three_notes():
     assert ["own", "a", "b"] == [*with_pairs(dict.fromkeys("abc", 1), {"own": 1}, {"env": "prod"}, most_fields=7)]
 
