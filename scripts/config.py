@@ -117,7 +117,9 @@ def keys() -> None:
                 for annotation in key.type.__metadata__
                 if isinstance(annotation, msgspec.Meta) and annotation.description
             )
-            default = "required" if key.default is msgspec.NODEFAULT else json.dumps(key.default)
+            default = (
+                "required" if key.required else json.dumps({} if key.default is msgspec.NODEFAULT else key.default)
+            )
             click.echo(f"  {key.encode_name} = {default}  # {meta.description}")
 
 

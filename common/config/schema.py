@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal, TypeVar
 from msgspec import Meta, Struct, field
 from msgspec.structs import fields
 
+from common.formats.lines.description import Description
 from common.hostport import Address, Addresses, HostNames, Origins, local_url, split
 from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES
 from common.topics import (
@@ -441,6 +442,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     topics: dict[str, DeclaredTopic] = {}
     notify: dict[str, NotifySettings] = {}
     roles: dict[str, RoleSettings] = {}
+    formats: dict[str, Description] = {}
 
     @property
     def logs_writes(self) -> bool:
@@ -472,7 +474,12 @@ def _only(kind: type[S], table: object) -> S:
 
 
 # Such as [topics.audit]: each of their keys names a table of this type.
-NAMED_TABLES: dict[str, type[Struct]] = {"topics": DeclaredTopic, "notify": NotifySettings, "roles": RoleSettings}
+NAMED_TABLES: dict[str, type[Struct]] = {
+    "topics": DeclaredTopic,
+    "notify": NotifySettings,
+    "roles": RoleSettings,
+    "formats": Description,
+}
 SECRET_KEYS = ("url", "heartbeat_url", "secret_sha256", "admin_token")  # of the tables in `is_secret`
 TABLES = {table.encode_name: table.type for table in fields(Config) if table.name not in NAMED_TABLES}
 ALL_TABLES = TABLES | {f"{table}.NAME": kind for table, kind in NAMED_TABLES.items()}  # as the manual lists them

@@ -58,6 +58,10 @@ def check(tables: Mapping[str, object]) -> Config:
         from common.config.filters import check_filters  # noqa: PLC0415 (most processes need no query parser)
 
         check_filters(config)
+    if config.formats:
+        from common.config.formats import check_formats  # noqa: PLC0415 (most processes need no line formats)
+
+        check_formats(config)
     return config
 
 
@@ -159,8 +163,8 @@ def allowed(kind: inspect.Type) -> str:
         schema |= kind.extra_json_schema or {}
         kind = kind.type
     match kind:
-        case inspect.BoolType():
-            return "true or false"
+        case inspect.BoolType() | inspect.DictType():
+            return "true or false" if isinstance(kind, inspect.BoolType) else 'a table such as { E = "error" }'
         case inspect.LiteralType():
             return " or ".join(map(str, kind.values))
         case inspect.UnionType():

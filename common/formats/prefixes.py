@@ -14,12 +14,14 @@ from common.formats.values import unique
 from common.regex import lazy_regex
 
 _TIME = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:Z|[+-]\d\d:\d\d)"
+_LOGGERS_TIME = r"\d{4}[-/]\d\d[-/]\d\d \d\d:\d\d:\d\d(?:[.,]\d+)?"  # of simple loggers, such as Go's
+_TIME_AT_END = lazy_regex(rf"(?:{_TIME}|{_LOGGERS_TIME}) \Z")
 _SYSLOG_TIME = r"[A-Z][a-z]{2} [ \d]?\d \d\d:\d\d:\d\d(?:\.\d+)?|\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[+-][\d:]+)"
 _NAME, _VALUE = r'[^ \]="]{1,64}', r'[^"\\]*(?:\\.[^"\\]*)*'  # in the structured data of RFC 5424
 _ELEMENT = lazy_regex(rf'\[({_NAME})| ({_NAME})="({_VALUE})"')
 _RFC_5424 = (
     r"1 (?:-|\d[!-~]+) (?P<hostname>[!-~]+) (?P<app>[!-~]+) [!-~]+ (?P<msgid>[!-~]+) "
-    rf'(?:(?:-|(?P<data>(?:\[[^ \]="]+(?: [^ \]="]+="{_VALUE}")*\])+))(?: |$))?'
+    rf'(?:(?:-|(?P<data>(?:\[[^ \]="]+(?: [^ \]="]+="{_VALUE}")* ?\])+))(?: |$))?'
     "\N{BYTE ORDER MARK}?"
 )
 _RFC_3164 = (  # also in the files of syslog daemons, and from journalctl
@@ -33,7 +35,7 @@ PREFIX = lazy_regex(
     rf"(?:<(?P<priority>\d{{1,3}})>(?:{_RFC_5424}|(?P<tag>[\w./-]+)\[\d+\]: |)|)"
     rf"(?:{_RFC_3164}|(?P<container>[\w.-]+) +\| |)[ \t]{{0,4}}{_CEE}"
     rf"(?:(?P<time>{_TIME}) (?:(?P<stream>stdout|stderr) [FP] |)"  # by CRI runtimes, or `logs --timestamps`
-    r"|\d{4}[-/]\d\d[-/]\d\d \d\d:\d\d:\d\d(?:[.,]\d+)? |)",  # by simple loggers, such as Go's
+    rf"|{_LOGGERS_TIME} |)",
     re.ASCII,
 )
 # How rsyslog writes and forwards a message of RFC 5424 without a process id. Many sentences have this form, too.
@@ -134,6 +136,21 @@ def split_prefix(line: str, hosts: Hosts = NO_HOSTS) -> tuple[str, dict[str, str
     if data:
         fields = unique([*fields.items(), *_structured_data(data)])
     return line[match.end() :], fields
+
+
+def program_lines(line: str, hosts: Hosts = NO_HOSTS) -> list[str]:
+    """What the program itself may have written of a line, the most likely first.
+
+    A time at the end of the prefix is rather the program's, and a doubtful prefix may be the start of its line.
+    """
+    rest, fields = split_prefix(line, hosts)
+    if len(rest) == len(line):
+        return [line]
+    if fields.keys() <= {"time"}:
+        return [line, rest] if fields else [line]
+    time = _TIME_AT_END.search(line, 0, len(line) - len(rest))
+    inner = [line[time.start() :], rest] if time else [rest]
+    return [*inner, line] if "stream" in fields or is_unmistakable(line, hosts) else [line, *inner]
 
 
 def names_in(line: str) -> tuple[str | None, str | None]:

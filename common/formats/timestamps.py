@@ -68,8 +68,8 @@ ZONE_NAMES = ("tz", "timezone")
 
 _SECONDS = {"epochSecond": "nanoOfSecond", "seconds": "nanos", "secs_since_epoch": "nanos_since_epoch"}
 _TIME_OBJECTS = ({"$date"}, {"date", "timezone", "timezone_type"}, *map(set, _SECONDS.items()))
-_USUAL_ZONED_TIME = lazy_regex(r"20\d\d-\d\d-\d\d[T ]\d\d:[\d:.,]++(?:Z|[+-]\d\d:?\d\d)")
-_USUAL_TIME = lazy_regex(f"{_USUAL_ZONED_TIME.pattern}?")
+USUAL_ZONED_TIME = lazy_regex(r"20\d\d-\d\d-\d\d[T ]\d\d:[\d:.,]++(?:Z|[+-]\d\d:?\d\d)")
+_USUAL_TIME = lazy_regex(f"{USUAL_ZONED_TIME.pattern}?")
 _DATE = lazy_regex(r"\d{1,4}[-/. ]\w{1,9}[-/. ]\d{1,4}|[A-Za-z]{3,9} \d\d?,? \d{4}|20\d{6}")
 _CLOCK_MEMBER = lazy_regex(r"\d\d?:\d\d")
 _EXACT = lazy_regex(
@@ -91,7 +91,7 @@ class Timestamps:
     def __init__(self, zone: times.Zone = UTC, now_ns: Callable[[], int] = time.time_ns) -> None:
         self.zone = zone
         # A usual time is RFC 3339. It is converted later, in bulk and as UTC, so in another zone it needs an offset.
-        self.is_usual = (_USUAL_TIME if zone is UTC else _USUAL_ZONED_TIME).fullmatch
+        self.is_usual = (_USUAL_TIME if zone is UTC else USUAL_ZONED_TIME).fullmatch
         self._now_ns = now_ns
         # Consecutive lines often share their timestamp, or at least its minute, so the latest of each is cached.
         self._last_written = ""

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from common.formats.colours import ESCAPE, without_colours
-from common.formats.plain import logfmt_line
+from common.formats.lines.builtin.logfmt import logfmt_line
 from common.formats.prefixes import NO_HOSTS, PREFIX, WITHOUT_COLON, Hosts, split_prefix
 from common.formats.values import AS_WINDOWS_1252
 from common.regex import lazy_regex

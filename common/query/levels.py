@@ -9,7 +9,9 @@ from typing import Any
 
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.crashes import FATAL_CRASH, NODE_PLACE, TRACEBACK, UNCAUGHT_ERROR
-from common.formats.plain import SQL, access_line, logfmt_line
+from common.formats.lines.builtin import access
+from common.formats.lines.builtin.logfmt import logfmt_line
+from common.formats.plain import SQL
 from common.formats.prefixes import split_prefix
 from common.formats.wrappers import MAY_WRAP, unwrapped
 from common.query.level_fields import (
@@ -161,7 +163,7 @@ def stated_by_line(line: str) -> Stated:
         level, is_final = stated_by({"syslog.severity": int(priority[1]) % len(SYSLOG), **prefix})
         text = text.removeprefix(priority[0])
     # The words of an access log are ignored, because a visitor writes most of such a line, as in `GET /error`.
-    if is_final or ('] "' in text and access_line(split_prefix(text)[0])):
+    if is_final or (access.MARK in text and access.access_line(split_prefix(text)[0])):
         return Stated(level, is_final=bool(level))
     level = _level_of_text(text) or level
     if level:

@@ -133,6 +133,8 @@ def _toml(value):
     match value:
         case bool():
             return str(value).lower()
+        case msgspec.NODEFAULT:  # a table has a factory instead
+            return "{}"
         case tuple():
             return f"[{', '.join(map(_toml, value))}]"
         case str():

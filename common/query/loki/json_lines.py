@@ -19,6 +19,8 @@ from typing import NamedTuple
 import re2
 
 from common.formats.colours import without_colours
+from common.formats.lines.builtin import access
+from common.formats.lines.description import FORMAT_FIELD
 from common.query.loki.notes import compact
 from common.query.sources import COLLECTOR_HOST
 from common.query.text import EXTRACTED
@@ -100,6 +102,8 @@ def layout_of(names: tuple[str, ...]) -> JsonLayout:
     if COLLECTOR_HOST not in names or not _OF_JOURNAL.isdisjoint(names):
         return JsonLayout()
     names = names[: names.index(COLLECTOR_HOST)]
+    if FORMAT_FIELD in names:  # A line format has taken the later ones from the text.
+        names = names[: names.index(FORMAT_FIELD)]
     if names[:1] == ("stream",):  # from Docker or CRI
         names = tuple(itertools.dropwhile(lambda name: name.startswith("attrs."), names[1:]))
     members = tuple(name for name in names if not name.startswith(_ADDED))
@@ -112,7 +116,7 @@ def layout_of(names: tuple[str, ...]) -> JsonLayout:
         if not _OF_SYSLOG.isdisjoint(members):
             alternatives.append(_SYSLOG_START)
         if not _OF_ACCESS_LINE.isdisjoint(members):
-            alternatives.append(r'\] "')
+            alternatives.append(access.DESCRIPTION.mark)
         signs.append("|".join(alternatives))
     return JsonLayout(members, tuple(signs))
 

@@ -1,12 +1,12 @@
 """The stage `extract`, which makes fields from a text. Its template becomes one RE2 expression, as `regexp` has it."""
 
-import re
 from collections.abc import Callable, Sequence
 from typing import Annotated
 
 from msgspec import Meta
 
 from common.formats.colours import without_colours
+from common.formats.templates import template_expression
 from common.formats.wrappers import unwrapped
 from common.query.arrow.lazy import Column, pa, pc, strings, unwrapping
 from common.query.cost import STEP_WORK, TimeBudget
@@ -19,9 +19,6 @@ from common.query.text import composed
 from common.query.tree import PATTERN_INSTRUCTIONS, Builtin, Subject, compiled, is_read_without_colours
 
 NAMES = 32  # limit on the fields of one stage
-FIELD_NAME = r"[^\W\d][\w.-]{0,127}"
-
-_SKIPPED = ("_", "*")  # placeholders that make no field
 
 
 class Extract(RowStage, frozen=True):
@@ -182,37 +179,5 @@ def _parse_source(parser: StageParser) -> Subject:
 
 
 def from_template(source: Subject, template: str) -> Extract:
-    """The stage of `| extract "took <ms>ms"`; raises ValueError with the reason.
-
-    A placeholder ends at the first occurrence of the text after it, and never takes a line break.
-    """
-    # A final ` <_>` or ` <*>` only skips the rest of the line, so it is dropped. Its blank stays.
-    template = re.sub(r"(?<= )<[_*]>\Z", "", template)
-    prefix, *pieces = re.split(rf"<({FIELD_NAME}|\*)>", template)
-    placeholders = list(zip(pieces[::2], pieces[1::2], strict=True))  # Each name with the text that follows it.
-    pattern = _literal(prefix) if prefix else "(?m)^"
-    names: list[str] = []
-    for number, (name, following) in enumerate(placeholders, 1):
-        is_last = number == len(placeholders)
-        if not (following or is_last):
-            raise ValueError("two placeholders need a text between them")
-        end = _literal(following)
-        if is_last and following in ("", " "):
-            # Without a blank, it takes the rest of the line. With one, it takes a word, which may also end the line.
-            value = rf"[^{following}\r\n]*"
-            end = ""
-        elif following == " ":
-            value = r"[^ \n]*"  # This means the same as `.*?` here, but RE2 need not backtrack.
-        else:
-            value = ".*?"
-        if name not in _SKIPPED:
-            value = f"(?P<g{len(names)}>{value})"
-            names.append(name)
-        pattern += value + end
-    if not names:
-        raise ValueError("it has no <name>")
-    return Extract(source, pattern, tuple(names))
-
-
-def _literal(text: str) -> str:
-    return re.sub(r"[!-/:-@\[-`{-~]", r"\\\g<0>", text)
+    """The stage of `| extract "took <ms>ms"`; raises ValueError with the reason."""
+    return Extract(source, *template_expression(template))

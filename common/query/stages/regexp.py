@@ -1,16 +1,9 @@
 """The stage `regexp`, which is `extract` with a regular expression for a template."""
 
-import re
-
-from common.query.stages.extract import FIELD_NAME, Extract, parse_pattern
+from common.formats.templates import regexp_expression
+from common.query.stages.extract import Extract, parse_pattern
 from common.query.syntax.stages import StageParser
 from common.query.tree import Subject
-
-# What opens a group in RE2's syntax, and everything in which a parenthesis is an ordinary character.
-_REGEXP_TOKEN = re.compile(
-    rf"\\Q.*?(?:\\E|\Z)|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*+\]|\(\?P?<(?P<name>{FIELD_NAME})>|\((?!\?)",
-    re.DOTALL,
-)
 
 
 class Regexp(Extract, frozen=True):
@@ -29,17 +22,4 @@ class Regexp(Extract, frozen=True):
 
 def from_regexp(source: Subject, pattern: str) -> Extract:
     """The stage of `| regexp "took (?P<ms>[0-9]+)ms"`; raises ValueError with the reason."""
-    names: list[str] = []
-
-    def rewritten(token: re.Match[str]) -> str:
-        if token[0] == r"\C":
-            raise ValueError(r"\C may split a character")
-        if token["name"]:
-            names.append(token["name"])
-            return f"(?P<g{len(names) - 1}>"
-        return "(?:" if token[0] == "(" else token[0]
-
-    pattern = _REGEXP_TOKEN.sub(rewritten, pattern)
-    if not names:
-        raise ValueError("it has no group with a name")
-    return Extract(source, pattern, tuple(names))
+    return Extract(source, *regexp_expression(pattern))

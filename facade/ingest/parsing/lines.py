@@ -20,7 +20,9 @@ from typing import Any
 
 from common.config import Limits
 from common.formats.colours import ESCAPE, without_colours
-from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line, pairs_at_end
+from common.formats.lines.builtin.access import access_line
+from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
+from common.formats.plain import pairs_at_end
 from common.formats.prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmistakable, names_host
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
 from common.formats.wrappers import (

@@ -8,7 +8,7 @@ A *batch* holds records as lists, and a *row* is the index of one. A text needs 
 from itertools import compress, filterfalse
 
 from common.formats.colours import ESCAPE
-from common.formats.plain import STARTS_WITH_PAIR, logfmt_line
+from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
 from common.formats.prefixes import WITHOUT_COLON
 from common.formats.wrappers import LOGFMT_TIME_NAMES, PLAIN, layers
 from common.regex import lazy_regex

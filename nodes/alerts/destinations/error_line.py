@@ -4,7 +4,7 @@ import re
 
 from common.formats.causes import cause_of
 from common.formats.colours import without_colours
-from common.formats.plain import logfmt_line
+from common.formats.lines.builtin.logfmt import logfmt_line
 from common.formats.prefixes import split_prefix
 from common.formats.timestamps import without_timestamp
 from common.formats.wrappers import unwrapped

@@ -7,7 +7,9 @@ import time
 import pytest
 
 from common.formats import plain
-from common.formats.plain import LINE_CHARACTERS, access_line, logfmt_line, pairs_at_end
+from common.formats.lines.builtin.access import access_line
+from common.formats.lines.builtin.logfmt import logfmt_line
+from common.formats.plain import LINE_CHARACTERS, pairs_at_end
 from tests.support.selection.cases import quick_only
 
 TIME, NS = "[24/Nov/2025:09:00:01 +0100]", 1_763_971_201 * 10**9

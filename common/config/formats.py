@@ -1,0 +1,27 @@
+"""Validates `[formats]`. Only a configuration with such a table imports this module, and so RE2."""
+
+from common.config.schema import Config
+from common.errors import ConfigError
+from common.formats.lines.catalog import FormatCatalog
+from common.query.level_fields import LEVELS, NAMES
+
+
+def check_formats(config: Config) -> None:
+    """Raise ConfigError for a description that is not valid."""
+    FormatCatalog(config.formats)
+    owners: dict[str, str] = {}  # by service
+    for name, description in config.formats.items():
+        if name in ("auto", "none"):
+            raise ConfigError(f"[formats.{name}] needs another name, such as shop: `parse={name}` has a meaning")
+        for service in description.services:
+            if owners.setdefault(service, name) != name:
+                raise ConfigError(
+                    f"[formats.{name}] services has {service!r}, as has [formats.{owners[service]}]: a service has "
+                    'one format, which may have several patterns, such as pattern = ["<time> <msg>", "<level>: <msg>"]'
+                )
+        for value, level in description.levels.items():
+            if level.lower() not in NAMES or len(level) == 1:  # a letter shows that the two sides are swapped
+                raise ConfigError(
+                    f"[formats.{name}] levels has {value} = {level!r}: a level is one of {', '.join(LEVELS)}. "
+                    'Example: levels = { E = "error", W = "warn" }'
+                )

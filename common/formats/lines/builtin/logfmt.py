@@ -1,0 +1,48 @@
+"""Logfmt: a line of nothing but pairs. It wraps its message, so `wrappers` reads it as a layer, also for queries."""
+
+import re
+from typing import Any
+
+from common.formats.lines.description import BuiltinDescription, FormatExample
+from common.formats.plain import LINE_CHARACTERS, NAME, PAIR, PAIRS, fields_of_pairs
+from common.regex import lazy_regex
+
+MARK = "="
+
+DESCRIPTION = BuiltinDescription(
+    summary="two or more name=value, and nothing else",
+    mark=MARK,
+    examples=(
+        FormatExample(
+            'time=2025-11-04T08:00:00Z level=warn msg="card declined" order=7 retry=true',
+            {"order": 7, "retry": True},
+            "2025-11-04T08:00:00Z",
+            "warn",
+        ),
+    ),
+)
+
+STARTS_WITH_PAIR = lazy_regex(rf'{NAME}=(?![^\s"]*+(?<=,))', re.ASCII)  # a=1, b=2 is rather SQL or a sentence
+_PAIRS_AND_FLAGS = lazy_regex(rf"(?:{PAIR}|({NAME}))(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)
+
+
+def logfmt_line(line: str) -> dict[str, Any] | None:
+    """The fields of a line that consists of two or more `name=value`; None for any other line.
+
+    A name without a value is a flag, and gets the value true, but only in a line with a quoted `msg`. Elsewhere it is
+    rather a word of a sentence.
+    """
+    if len(line) > LINE_CHARACTERS or not STARTS_WITH_PAIR.match(line):
+        return None
+    # Both expressions take the rest of the line as one last match with empty groups, as soon as something does not fit.
+    pairs = PAIRS.findall(line)
+    last_name = pairs[-1][0]
+    if last_name:
+        return fields_of_pairs(pairs) if len(pairs) > 1 else None
+    if 'msg="' not in line:
+        return None
+    pairs_and_flags = _PAIRS_AND_FLAGS.findall(line)
+    if not any(pairs_and_flags[-1]):
+        return None
+    flag_value = ("", "", "", "true", "")  # the groups that PAIR has for the value in `name=true`
+    return fields_of_pairs([(flag, *flag_value) if flag else tuple(pair) for *pair, flag in pairs_and_flags])

@@ -1,0 +1,154 @@
+"""All line formats of a server: the built-in ones and those of `[formats]`, and the pre-filters derived from them."""
+
+import fnmatch
+import functools
+import importlib
+import re
+from collections import Counter
+from collections.abc import Mapping, Set
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import re2
+import tomli
+
+from common.errors import ConfigError, RequestError, suggestion
+from common.formats.colours import without_colours
+from common.formats.lines import builtin
+from common.formats.lines.description import BuiltinDescription, Description
+from common.formats.lines.matching import LineFit, LineFormat, located
+from common.formats.prefixes import NO_HOSTS, Hosts
+from common.formats.timestamps import Timestamps
+
+CACHED_SERVICES = 1_024
+SERVICE_CHARACTERS = 256  # of a service's name are compared
+
+
+class FormatCatalog:
+    """The formats by name and by service. Raises ConfigError for a wrong description.
+
+    Attributes:
+        configured: the tables of `[formats]`.
+        has_services: some format applies by the service of a record.
+        unmatched: by format, the number of records since the start that it was chosen for but did not fit.
+    """
+
+    def __init__(self, configured: Mapping[str, Description] | None = None) -> None:
+        self.configured = configured or {}
+        self._formats: dict[str, LineFormat] = {}
+        for name, description in self.configured.items():
+            try:
+                self._formats[name] = LineFormat(name, _with_base(name, description))
+            except ValueError as error:
+                raise ConfigError(f"[formats.{name}] {error}") from error
+        # An exact name comes before any with a star.
+        rules = [(glob.lower(), name) for name, described in self.configured.items() for glob in described.services]
+        self._rules = sorted(rules, key=lambda rule: "*" in rule[0])
+        self._words = {max(re.split(r"[*?/]|\[.*\]", glob), key=len) for glob, _ in rules}
+        self._cached_format = functools.lru_cache(CACHED_SERVICES)(self._first_format)
+        self.has_services = bool(rules)
+        self.unmatched = Counter(dict.fromkeys(self.configured, 0))
+
+    def named(self, name: str) -> LineFormat:
+        """The format with a name; raises RequestError."""
+        if name in self._formats:
+            return self._formats[name]
+        if name not in builtins():
+            raise RequestError(f"unknown format {name[:40]!r}; {suggestion(name[:40], [*self._formats, *builtins()])}")
+        return _builtin_format(name)
+
+    def of_service(self, service: str) -> LineFormat | None:
+        return self._cached_format(service[:SERVICE_CHARACTERS])
+
+    def may_name_service(self, text: str) -> bool:
+        """False if no part of a text is a service that has a format."""
+        return any(map(text.lower().__contains__, self._words))
+
+    def automatic_fit(self, text: str, timestamps: Timestamps, hosts: Hosts = NO_HOSTS) -> LineFit | None:
+        """Parse a text by the built-in format whose mark it has."""
+        for name in marked_formats(text):
+            if fit := self._automatic(name).fit(text, timestamps, hosts):
+                return fit
+        return None
+
+    def of_members(self, names: Set[str]) -> LineFormat | None:
+        """The built-in format of a JSON object with these members."""
+        for rarest, members, name in _member_marks():
+            if rarest in names and names >= members:
+                return self._automatic(name)
+        return None
+
+    def _automatic(self, name: str) -> LineFormat:
+        """A table with the name of a built-in format changes it everywhere, unless the table lists services."""
+        is_limited = name in self.configured and self.configured[name].services
+        return _builtin_format(name) if is_limited else self.named(name)
+
+    def _first_format(self, service: str) -> LineFormat | None:
+        names = (name for glob, name in self._rules if fnmatch.fnmatchcase(service.lower(), glob))
+        return next(map(self.named, names), None)
+
+
+def marked_formats(text: str) -> list[str]:
+    """The pre-filter: the built-in formats whose marks a text has. It takes one pass, however many there are."""
+    marks, names = _marks()
+    indexes = marks.Match(without_colours(text).encode(errors="replace"))
+    return [names[index] for index in sorted(indexes)] if indexes else []
+
+
+@functools.cache
+def builtins() -> dict[str, BuiltinDescription]:
+    """The built-in formats by name."""
+    descriptions = {}
+    for path in sorted(Path(builtin.__file__).parent.glob("[a-z0-9]*")):
+        if path.suffix == ".py":
+            descriptions[path.stem] = importlib.import_module(f"{builtin.__name__}.{path.stem}").DESCRIPTION
+        elif path.suffix == ".toml":
+            try:
+                keys = tomli.loads(path.read_text("utf-8"))
+                keys |= {key: [keys[key]] for key in ("pattern", "regexp", "extras") if isinstance(keys.get(key), str)}
+                descriptions[path.stem] = msgspec.convert(keys, BuiltinDescription)
+            except (ValueError, msgspec.ValidationError) as error:
+                raise ConfigError(f"{path}: {error}") from error
+    return descriptions
+
+
+@functools.cache
+def _builtin_format(name: str) -> LineFormat:
+    return LineFormat(name, builtins()[name])
+
+
+@functools.cache
+def _marks() -> tuple[Any, list[str]]:
+    """The marks as a set of RE2, and their formats. Access lines and logfmt have no pattern: they are layers."""
+    marks = re2.Set.SearchSet()
+    names = []
+    for name, description in builtins().items():
+        if description.mark and (description.pattern or description.regexp):
+            marks.Add(description.mark)
+            names.append(name)
+    marks.Compile()
+    return marks, names
+
+
+@functools.cache
+def _member_marks() -> list[tuple[str, frozenset[str], str]]:
+    return [(kind.members[0], frozenset(kind.members), name) for name, kind in builtins().items() if kind.members]
+
+
+def _with_base(name: str, description: Description) -> Description:
+    """A description with the keys that it inherits. By default its base is the built-in format of the same name."""
+    has_pattern = description.pattern or description.regexp
+    if not description.base and (has_pattern or name not in builtins()):
+        return description
+    with located("base", description.base):
+        base = builtins().get(description.base or name)
+        if not base:
+            raise ValueError("`threefold formats` lists no such built-in format")
+    given = {key: value for key, value in msgspec.structs.asdict(description).items() if value}
+    added = {
+        "regexp": description.regexp + base.regexp,
+        "extras": description.extras + base.extras,
+        "levels": base.levels | description.levels,
+    }
+    return msgspec.structs.replace(base, **given | added)

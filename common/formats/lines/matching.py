@@ -1,0 +1,212 @@
+"""Compiles the description of a format, and applies it to a text. Its expressions run in RE2, so in linear time."""
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, NamedTuple
+
+import re2
+
+from common import times
+from common.formats.colours import without_colours
+from common.formats.lines.description import Description
+from common.formats.lines.time_layouts import LayoutTimestamps, TimeLayout
+from common.formats.plain import LINE_CHARACTERS
+from common.formats.prefixes import NO_HOSTS, Hosts, program_lines
+from common.formats.templates import regexp_expression, template_expression
+from common.formats.timestamps import Timestamps, is_exact
+
+INSTRUCTIONS = 3_000  # limit on the size of a compiled expression, by which the time for each character grows
+ZONES = 16  # limit on the readers of times that a format keeps
+SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.
+
+_EXAMPLES = {
+    "base": '"haproxy"',
+    "pattern": '"<time> | <level> | <msg>"',
+    "regexp": r"'^(?P<time>\S+) (?P<level>\w+) (?P<msg>.*)'",
+    "extras": r"['took (?P<ms>\d+)ms']",
+    "start": r"'\d\d/\d\d/\d{4} '",
+    "time": '"%d/%m/%Y %H:%M:%S"',
+    "tz": '"Europe/Berlin"',
+}
+# What <time> takes if there is no layout. Unlike other placeholders, it may have blanks even if a blank ends it.
+_ANY_TIME = (
+    r"[A-Za-z]{3} [A-Za-z]{3} +\d+ [\d:.]+ \d{4}|\d{9}[\d.]*"
+    r"|(?:\S+ +){0,4}?\S*\d:\d\d\S*?(?: [AP]M)?(?: [+-]\d\d:?\d\d| UTC| GMT)?|.*?"
+)
+
+
+class LineFit(NamedTuple):
+    """What a format has found in a text.
+
+    Attributes:
+        values: the text of each name that has one, except for the time.
+        time_ns: nanoseconds since 1970, if the line has a time.
+        is_exact: the line or the format gives the zone of that time.
+        has_prefix: the format's line stands behind a prefix, such as syslog's.
+    """
+
+    format: "LineFormat"
+    values: dict[str, str]
+    time_ns: int | None
+    is_exact: bool
+    has_prefix: bool
+
+
+class LineFormat:
+    """A compiled description. Raises ValueError with the key, what is wrong with it, and an example.
+
+    Attributes:
+        has_pattern: it parses texts. Otherwise it only corrects what was read as usual.
+        knows_zone: none of its times depends on the zone of an upload.
+        reads_status: its `levels` are meant for an HTTP status.
+    """
+
+    def __init__(self, name: str, description: Description) -> None:
+        self.name = name
+        self.description = description
+        with located("tz", description.tz):
+            self._zone = times.zone_of(description.tz) if description.tz else None
+        with located("time", description.time):
+            self._layout = TimeLayout(description.time) if description.time else None
+        with located("start", description.start):
+            self._start = _compiled(description.start) if description.start else None
+        self._time_name = description.time_field or "time"
+        self._patterns = [_Capturing("pattern", text, self._of_template) for text in description.pattern]
+        self._patterns += [_Capturing("regexp", text, regexp_expression) for text in description.regexp]
+        self._extras = [_Capturing("extras", text, regexp_expression) for text in description.extras]
+        self._levels = {value.lower(): level for value, level in description.levels.items()} | description.levels
+        self._timestamps: dict[times.Zone, Timestamps] = {}
+        self.has_pattern = bool(self._patterns)
+        self.knows_zone = bool(self._zone or (self._layout and self._layout.has_zone))
+        self.reads_status = any(re.fullmatch(r"\dxx", value) for value in self._levels)
+
+    def fit(self, text: str, timestamps: Timestamps, hosts: Hosts = NO_HOSTS) -> LineFit | None:
+        """Parse a record, which may have a prefix. None unless a pattern matches, and any time in it is readable."""
+        text = without_colours(text[:LINE_CHARACTERS])
+        for line in program_lines(text, hosts):
+            for values in self._matches(line):
+                written = self._pop_time(values)
+                time_ns = self.timestamps(timestamps).of_value(written) if written else None
+                if time_ns or not written:
+                    return LineFit(self, values, time_ns, self.knows_zone or is_exact(written), line != text)
+        return None
+
+    def why_unmatched(self, text: str) -> str:
+        """Why there is no `fit` for a text."""
+        for line in program_lines(without_colours(text[:LINE_CHARACTERS])):
+            for values in self._matches(line):
+                return f"the time {self._pop_time(values)[:SHOWN_CHARACTERS]!r} is unreadable; check the key time"
+        if not self.has_pattern:
+            return "it has no time with the layout of the key time"
+        return "the pattern or the layout of its time does not match" if self._layout else "the pattern does not match"
+
+    def extras_in(self, text: str) -> dict[str, str]:
+        """The values that the key `extras` finds."""
+        values: dict[str, str] = {}
+        for extra in self._extras:
+            for name, value in (extra.values_in(text) or {}).items():
+                values.setdefault(name, value)
+        return values
+
+    def starts_record(self, line: str, only_line_above: str = "") -> bool:
+        """True if `start` matches a line, unless it matches the line above and this one together."""
+        if not self._start:
+            return False
+        if not any(self._start.match(_encoded(inner)) for inner in program_lines(without_colours(line))):
+            return False
+        both = self._start.match(_encoded(f"{only_line_above}\n{line}")) if only_line_above else None
+        return not (both and b"\n" in both[0] and _spans_lines(self.description.start))
+
+    def level_for(self, value: object) -> str:
+        """The level that `levels` gives a value; "" for none."""
+        text = str(value).strip()
+        status_class = f"{text[0]}xx" if len(text) == len("503") and text.isdigit() else text
+        return next(filter(None, map(self._levels.get, (text, text.lower(), status_class))), "")
+
+    def timestamps(self, usual: Timestamps) -> Timestamps:
+        """The reader of its times, given that of the upload."""
+        if not self._zone and not self._layout:
+            return usual
+        zone = self._zone or usual.zone
+        if zone not in self._timestamps:
+            if len(self._timestamps) >= ZONES:
+                self._timestamps.clear()
+            self._timestamps[zone] = LayoutTimestamps(self._layout, zone) if self._layout else Timestamps(zone)
+        return self._timestamps[zone]
+
+    def _matches(self, line: str) -> Iterator[dict[str, str]]:
+        for pattern in self._patterns:
+            if (values := pattern.values_in(line)) is not None:
+                for name, value in self.extras_in(line).items():
+                    values.setdefault(name, value)
+                yield values
+
+    def _pop_time(self, values: dict[str, str]) -> str:
+        written = values.pop(self._time_name, "")
+        return f"{values.pop('date')} {written}" if written and "date" in values else written
+
+    def _of_template(self, template: str) -> tuple[str, tuple[str, ...]]:
+        time = self._layout.expression if self._layout else _ANY_TIME
+        is_time_divided = "<date>" in template and self._time_name != "date"
+        expression, names = template_expression(template, {} if is_time_divided else {self._time_name: time}, " +")
+        return f"(?i){expression}", names
+
+
+class _Capturing:
+    """One expression with named groups. It sees only the first line of a record, unless it mentions line breaks."""
+
+    def __init__(self, key: str, source: str, translate: Callable[[str], tuple[str, tuple[str, ...]]]) -> None:
+        with located(key, source):
+            if key == "pattern" and re.search(r"\(\?P?<|%\{", source):
+                raise ValueError("this key takes a template; a regular expression belongs into the key regexp")
+            expression, self._names = translate(source)
+            self._regex = _compiled(f"(?m){expression}")
+            if self._regex.groups != len(self._names) or any(name.startswith("threefold.") for name in self._names):
+                raise ValueError("a name must begin with a letter, and not with `threefold.`")
+        self._spans_lines = _spans_lines(source)
+
+    def values_in(self, text: str) -> dict[str, str] | None:
+        """The text of each group, without padding; None if there is no match."""
+        match = self._regex.search(_encoded(text if self._spans_lines else text.partition("\n")[0].rstrip("\r")))
+        if not match:
+            return None
+        values: dict[str, str] = {}
+        for name, group in zip(self._names, match.groups(), strict=True):
+            if group and (value := group.decode().strip()):
+                values[name] = f"{values[name]} {value}" if name == "pairs" and name in values else value
+        return values
+
+
+@contextmanager
+def located(key: str, value: str) -> Iterator[None]:
+    """Add a key, its value and an example to a ValueError."""
+    try:
+        yield
+    except ValueError as error:
+        shown = value[:SHOWN_CHARACTERS]
+        raise ValueError(f"{key} has `{shown}`: {error}. Example: {key} = {_EXAMPLES[key]}") from error
+
+
+def _compiled(expression: str) -> Any:
+    if "\b" in expression:
+        raise ValueError("in double quotes, TOML reads \\b as a backspace; write the expression in single quotes")
+    options = re2.Options()
+    options.log_errors = False
+    try:
+        regex = re2.compile(expression.encode(), options)
+    except re2.error as error:
+        reason = error.args[0].decode(errors="replace").partition(":")[0]
+        raise ValueError(f"RE2, which has no lookaround or backreference, does not accept it ({reason})") from error
+    if regex.programsize > INSTRUCTIONS:
+        raise ValueError(r"it is too large; write + instead of {1,999}, and \S instead of \p{L}")
+    return regex
+
+
+def _spans_lines(source: str) -> bool:
+    return any(sign in source for sign in ("\n", r"\n", "(?s"))
+
+
+def _encoded(text: str) -> bytes:
+    """RE2 works on UTF-8, and converting its offsets for a `str` takes longer than the search."""
+    return text[:LINE_CHARACTERS].encode(errors="replace")

@@ -1,0 +1,76 @@
+"""Translates the two notations that make fields from a text, for the stages of queries and for line formats.
+
+Each becomes an RE2 expression whose groups are g0, g1 and so on, and the name of the field for each group.
+"""
+
+import re
+from collections.abc import Mapping
+
+FIELD_NAME = r"[^\W\d][\w.-]{0,127}"
+
+_SKIPPED = ("_", "*")  # placeholders that make no field
+# What opens a group in RE2's syntax, and everything in which a parenthesis is an ordinary character.
+_REGEXP_TOKEN = re.compile(
+    rf"\\Q.*?(?:\\E|\Z)|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*+\]|\(\?P?<(?P<name>{FIELD_NAME})>|\((?!\?)",
+    re.DOTALL,
+)
+
+
+def regexp_expression(pattern: str) -> tuple[str, tuple[str, ...]]:
+    """Translate `took (?P<ms>[0-9]+)ms`; raises ValueError with the reason."""
+    names: list[str] = []
+
+    def rewritten(token: re.Match[str]) -> str:
+        if token[0] == r"\C":
+            raise ValueError(r"\C may split a character")
+        if token["name"]:
+            names.append(token["name"])
+            return f"(?P<g{len(names) - 1}>"
+        return "(?:" if token[0] == "(" else token[0]
+
+    pattern = _REGEXP_TOKEN.sub(rewritten, pattern)
+    if not names:
+        raise ValueError("it has no group with a name")
+    return pattern, tuple(names)
+
+
+def template_expression(
+    template: str, values: Mapping[str, str] | None = None, blank: str = " "
+) -> tuple[str, tuple[str, ...]]:
+    """Translate `took <ms>ms`; raises ValueError with the reason.
+
+    A placeholder ends at the first occurrence of the text after it, and never takes a line break. `values` has
+    other expressions for some placeholders, and `blank` is the expression for a blank.
+    """
+    # A final ` <_>` or ` <*>` only skips the rest of the line, so it is dropped. Its blank stays.
+    template = re.sub(r"(?<= )<[_*]>\Z", "", template)
+    prefix, *pieces = re.split(rf"<({FIELD_NAME}|\*)>", template)
+    placeholders = list(zip(pieces[::2], pieces[1::2], strict=True))  # Each name with the text that follows it.
+    pattern = _literal(prefix, blank) if prefix else "(?m)^"
+    names: list[str] = []
+    for number, (name, following) in enumerate(placeholders, 1):
+        is_last = number == len(placeholders)
+        if not (following or is_last):
+            raise ValueError("two placeholders need a text between them")
+        end = _literal(following, blank)
+        if is_last and following in ("", " "):
+            # Without a blank, it takes the rest of the line. With one, it takes a word, which may also end the line.
+            value = rf"[^{following}\r\n]*"
+            end = ""
+        elif following == " ":
+            value = r"[^ \n]*"  # This means the same as `.*?` here, but RE2 need not backtrack.
+        else:
+            value = ".*?"
+        if values and name in values and following:
+            value = values[name]
+        if name not in _SKIPPED:
+            value = f"(?P<g{len(names)}>{value})"
+            names.append(name)
+        pattern += value + end
+    if not names:
+        raise ValueError("it has no <name>")
+    return pattern, tuple(names)
+
+
+def _literal(text: str, blank: str) -> str:
+    return re.sub(r"[!-/:-@\[-`{-~]", r"\\\g<0>", text).replace(" ", blank)
