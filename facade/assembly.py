@@ -17,6 +17,7 @@ from common.cluster.releases import ReleaseCheckingTransport
 from common.cluster.roster import Roster, RosterFile
 from common.cluster.settings import shared_settings
 from common.config.live import DestinationKinds, LiveConfig
+from common.formats.lines.catalog import FormatCatalog
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
 from common.security.tokens import Tokens
@@ -128,7 +129,7 @@ class Assembly:
             days_in_force=collector.retention_days,
         )
         filters = Filters(settings.filters, has_topics=bool(settings.topics))
-        self.sink = Sink(client, maker, filters)
+        self.sink = Sink(client, maker, filters, FormatCatalog(settings.formats))
 
         # The application itself.
         sso = SingleSignOn(settings.sso, settings.roles.values()) if settings.sso.secret_sha256 else None
@@ -150,6 +151,7 @@ class Assembly:
         )
         metrics.add(partial(_open_streams, streams))
         metrics.add(partial(_dropped_records, filters))
+        metrics.add(partial(_unmatched_records, self.sink.formats))
 
         # The background work.
         client.connection.watch(stop)
@@ -191,6 +193,13 @@ def _dropped_records(filters: Filters) -> Iterator[Metric]:
     family = CounterMetricFamily("threefold_dropped_records", "Records that a drop query has found", labels=["topic"])
     for topic, count in filters.dropped.items():
         family.add_metric([shown_name(topic)], count)
+    yield family
+
+
+def _unmatched_records(formats: FormatCatalog) -> Iterator[Metric]:
+    family = CounterMetricFamily("threefold_unmatched_records", "Records that did not fit a format", labels=["format"])
+    for name, count in formats.unmatched.items():
+        family.add_metric([name], count)
     yield family
 
 

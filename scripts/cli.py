@@ -68,7 +68,7 @@ __all__ = [
 SHELLS = ("bash", "zsh", "fish")
 # The sections of `threefold --help`. Each command is in one of them.
 TASKS = {
-    "Store messages": ("send", "collect"),
+    "Store messages": ("send", "collect", "formats"),
     "Read messages": ("read", "search", "tail", "get"),
     "Analyse messages": ("count", "query", "fields", "patterns", "compare", "alerts", "mcp"),
     "Run and watch a cluster": ("serve", "status", "top", "config", "cluster"),
@@ -239,6 +239,7 @@ def _with_connection_options(command: click.Command) -> click.Command:
         LazyCommand("config", "scripts.config", "Check and show the configuration."),
         LazyCommand("demo", "scripts.demo", "Kill two nodes of a temporary cluster, and lose nothing."),
         LazyCommand("export", "scripts.export", "Write every message to stdout."),
+        LazyCommand("formats", "scripts.formats", "List the line formats."),
         LazyCommand("import", "scripts.import", "Store an export."),
         LazyCommand("keys", "scripts.keys", "Create and manage the keys of processes."),
         LazyCommand("repair", "scripts.repair", "Repair damaged files at a stopped node."),

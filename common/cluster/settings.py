@@ -15,6 +15,7 @@ NOTIFY = "[notify]"  # the names and kinds of the destinations; nothing else, be
 ROLES = "[roles]"  # a digest, because they may be long
 # These are digests, too. They also cover the topic `default`, whose settings are in `[storage]`.
 DROP, MASKS = "[topics] drop", "[topics] mask_fields and mask_patterns"
+FORMATS = "[formats]"  # a digest
 NOT_SET = "not set"
 NO_ARCHIVE = json.dumps("")  # the value of ARCHIVE_URL
 LIMIT_KEYS: tuple[LimitKey, ...] = ("retention_days", "retention_gb")
@@ -31,6 +32,7 @@ PROMISED = {
 FILTERED = {
     DROP: "whether a record is stored depends on the host that receives it",
     MASKS: "some hosts store values that others mask",
+    FORMATS: "the fields of a record depend on the host that receives it",
 }
 # If one of these differs, the status warns.
 ADVISED = {
@@ -77,6 +79,7 @@ def shared_settings(config: Config) -> dict[str, str]:
             if settings.has_masks
         }
     )
+    texts[FORMATS] = _version(config.formats)
     texts[NOTIFY] = ", ".join(f"{name} ({config.notify[name].kind})" for name in sorted(config.notify)) or "empty"
 
     switches = {  # only whether they are set: paths may differ, and the hash is secret

@@ -5,6 +5,7 @@ written `_`, and upper and lower case are the same.
 """
 
 import functools
+import json
 import os
 import re
 from collections.abc import Mapping
@@ -128,6 +129,13 @@ def tables_in(path: Path) -> dict[str, object]:
     except tomli.TOMLDecodeError as error:
         line = re.sub(r"(://|(?:token|password)\s*=).*", rf"\1{HIDDEN}", error.doc.split("\n")[error.lineno - 1])
         raise ConfigError(f"{path} is not valid TOML: {error}: {line[:SHOWN_CHARACTERS]!r}") from error
+
+
+def as_toml(value: object) -> str:
+    """The value of a key as a file has it."""
+    if isinstance(value, dict):
+        return "{ " + ", ".join(f"{as_toml(key)} = {as_toml(inner)}" for key, inner in value.items()) + " }"
+    return json.dumps(value, ensure_ascii=False)
 
 
 def variable_of(table: str, key: str) -> str:

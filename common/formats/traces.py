@@ -9,12 +9,15 @@ next are divided into *blocks* (see `blocks`), and `_OpenEntry` decides whether 
 - Any other text continues a dated line, unless it reports something more severe.
 
 The last two are guesses, so a drop query is tested on each of an entry's `doubtful_parts`.
+
+A line that fits a line format is a header, too. A format with the key `start` replaces all these rules.
 """
 
 import enum
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from itertools import repeat
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from common.formats.blocks import (
     HELD_LINES,
@@ -27,8 +30,10 @@ from common.formats.blocks import (
     starts_trace,
 )
 from common.formats.colours import ESCAPE, without_colours
+from common.formats.lines.catalog import FormatCatalog, marked_formats
+from common.formats.lines.matching import LineFit, LineFormat
 from common.formats.plain import SQL
-from common.formats.prefixes import split_prefix
+from common.formats.prefixes import is_unmistakable, split_prefix
 from common.formats.timestamps import Timestamps, starts_with_timestamp
 from common.regex import lazy_regex
 
@@ -47,6 +52,18 @@ class LogEntry(NamedTuple):
     time_ns: int | None = None
 
 
+class FormatsOfLines(Protocol):
+    """What a joiner needs of `facade.ingest.parsing.choice.FormatChoice`."""
+
+    @property
+    def catalog(self) -> FormatCatalog: ...
+
+    @property
+    def is_active(self) -> bool: ...
+
+    def of_line(self, line: str) -> LineFormat | None: ...
+
+
 class _FirstLine(enum.Enum):
     """What the first of the waiting lines is."""
 
@@ -54,6 +71,7 @@ class _FirstLine(enum.Enum):
     LEVELLED = enum.auto()
     RECORD = enum.auto()  # it has its own fields, and perhaps its own time among them
     PLAIN = enum.auto()  # it is no header
+    START = enum.auto()  # it matches the `start` of its format, so all lines continue it until the next such line
 
 
 class _Severity(enum.IntEnum):
@@ -64,6 +82,7 @@ class _Severity(enum.IntEnum):
 
 
 _SEVERITIES = {"": _Severity.NONE, "warn": _Severity.WARNING, "error": _Severity.ERROR, "fatal": _Severity.ERROR}
+_ANY_ZONE = Timestamps()  # for where it matters only whether a time is readable
 _START_CHARACTERS = 300  # of a line are matched, which bounds the time that a pattern takes
 _END_CHARACTERS = 40  # of a longer line are matched too, because they show whether it is finished
 
@@ -99,6 +118,7 @@ class EntryJoiner:
         time_of_record: the time of a line of JSON or logfmt, in nanoseconds since 1970, if it has one.
         level_of: derives the level of a line.
         entry_bytes: a longer entry is split between lines.
+        formats: the line formats that may apply.
 
     Attributes:
         time_ns: the time of the latest dated line, which undated ones get.
@@ -110,11 +130,14 @@ class EntryJoiner:
         time_of_record: Callable[[str], int | None] = lambda _: None,
         level_of: LevelOf = lambda text, _: "error" if _ERROR_WORD.search(text) else "",
         entry_bytes: int = ENTRY_BYTES,
+        formats: FormatsOfLines | None = None,
     ) -> None:
+        self._catalog = formats.catalog if formats else None
+        self._format_of = formats.of_line if formats and formats.is_active else None
         self._entry_bytes = entry_bytes
         self._timestamps = timestamps
         self._time_of_record = time_of_record
-        self._level_of = level_of
+        self._level_of = partial(_level_by_format, self._format_of, level_of) if self._format_of else level_of
         self.time_ns: int | None = None
         self._record = ""  # the latest record, whose time is read only if an undated line follows
 
@@ -138,6 +161,8 @@ class EntryJoiner:
             if _DOTNET.match(start):  # a time in the lines below is a value
                 return
             time_ns = self._timestamps.leading(start) if self._timestamps else None
+            if not time_ns and (fit := self._automatic_fit(line)):
+                time_ns = fit.time_ns
             if time_ns or _RECORD.match(start) or shows_time(start):
                 self.time_ns = time_ns or self._time_of_record(line)
                 if self.time_ns:  # a rotation may have cut the first entry
@@ -162,6 +187,8 @@ class EntryJoiner:
                 self._append(line, size)
             return []
 
+        if self._format_of and (described := self._add_described(line, size, self._format_of(line))) is not None:
+            return described
         start = _start(line)
         if self._lines and DOTNET_INDENT in line and self._is_text_of_dotnet(line):
             self._last_block().keep(len(self._lines))
@@ -183,7 +210,11 @@ class EntryJoiner:
         while self._blocks and self._blocks[-1].held:
             entries += self._end_block()
         lines = self._lines
-        if self._blocks:
+        if lines and self._head is _FirstLine.START:
+            while not lines[-1].strip():
+                lines.pop()
+            texts = ["\n".join(lines)]
+        elif self._blocks:
             groups = _grouped(self._blocks, self._level_of, is_dated=self._head is _FirstLine.DATED)
             texts = ["\n".join(lines[group[0].start : group[-1].stop]) for group in groups]
         else:
@@ -201,6 +232,42 @@ class EntryJoiner:
     def forget_time(self) -> None:
         """Give undated lines no time until the next dated line."""
         self.time_ns, self._record = None, ""
+
+    def _add_described(self, line: str, size: int, chosen: LineFormat | None) -> list[LogEntry] | None:
+        """Take a line by the format that was chosen for it; None if that leaves it to the usual rules."""
+        timestamps = self._timestamps or _ANY_ZONE
+        is_started = bool(self._lines) and self._head is _FirstLine.START
+        only_line_above = self._lines[0] if is_started and len(self._lines) == 1 else ""
+        if chosen and chosen.starts_record(line, only_line_above):
+            return self._add_header(line, size, _FirstLine.START, chosen.fit(line, timestamps))
+        if is_started:
+            if _sender(line) not in ({}, _sender(self._lines[0])):
+                return self.flush() + self.add(line)
+            self._append(line, size)
+            return []
+        fit = chosen.fit(line, timestamps) if chosen and chosen.has_pattern else None
+        # A pattern without a time may be so loose that it fits the lines of a stack trace.
+        if not fit or (not fit.time_ns and self._may_be_in_trace(_start(line))):
+            return None
+        return self._add_header(line, size, _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED, fit)
+
+    def _may_be_in_trace(self, start: str) -> bool:
+        return start[:1].isspace() or starts_trace(start) or bool(self._blocks and self._blocks[-1].has_stack)
+
+    def _automatic_fit(self, line: str) -> LineFit | None:
+        return self._catalog.automatic_fit(line, self._timestamps or _ANY_ZONE) if self._catalog else None
+
+    def _add_header(self, line: str, size: int, head: _FirstLine, fit: LineFit | None) -> list[LogEntry]:
+        """Begin an entry with a line that a format knows."""
+        entries = self.flush()
+        if self._timestamps:
+            leading_ns = self._timestamps.leading(line)
+            has_better_time = fit and fit.time_ns and not (fit.has_prefix and leading_ns)
+            time_ns = fit.time_ns if fit and has_better_time else leading_ns
+            if time_ns or shows_time(line):
+                self.time_ns, self._record = time_ns, ""
+        self._begin(line, size, head)
+        return entries
 
     def _add_text(self, line: str, start: str, size: int) -> list[LogEntry]:
         """Take a line that may be a header. `start` is its `_start`, and `size` its bytes."""
@@ -232,6 +299,9 @@ class EntryJoiner:
 
         service, text = _split_service(start)
         is_levelled = bool(_LEVELLED.match(text))
+        # Without a timestamp at its start, the line of a built-in format would continue a dated line above it.
+        if not is_levelled and not text[:1].isspace() and marked_formats(start) and (fit := self._automatic_fit(line)):
+            return self._add_header(line, size, _FirstLine.PLAIN, fit)
         if self._lines and not is_levelled:
             block = self._last_block()
             if self._head is _FirstLine.DATED and not self._service:  # this is rather the row of a table
@@ -334,11 +404,11 @@ def are_undated_texts(lines: list[str]) -> bool:
     return not any(map(shows_time, filter(_MAY_SHOW_TIME.search, starts)))
 
 
-def doubtful_parts(text: str, level_of: LevelOf) -> list[str]:
+def doubtful_parts(text: str, level_of: LevelOf, *, is_logged: bool = False) -> list[str]:
     """The parts of an entry that different code may have printed; only the text itself if it is certainly one.
 
     A line of a log is joined with what follows it by a guess, here or in a shipper. A text that does not begin like
-    such a line has been logged as one message.
+    such a line has been logged as one message. `is_logged` says that a line format has recognised its first line.
     """
     lines = text.split("\n")
     texts = [_split_service(_start(line))[1] for line in lines]
@@ -355,7 +425,8 @@ def doubtful_parts(text: str, level_of: LevelOf) -> list[str]:
         has_stack = True
     if len(blocks) == 1:
         return [text]
-    if not shows_time(lines[0]) and not (has_stack and severity > _Severity.NONE):
+    has_trace = has_stack or (is_logged and any(block.author is Author.CRASH for block in blocks))
+    if not shows_time(lines[0]) and not (has_trace and (is_logged or severity > _Severity.NONE)):
         return [text]
     if severity >= _Severity.WARNING and blocks[1].author in (Author.LOGGER, Author.PRINT):
         blocks[0].stop = blocks.pop(1).stop  # the first line has announced this trace
@@ -378,6 +449,25 @@ def from_logged_line(text: str) -> str:
         return text
     lines = (split_prefix(line)[0].strip() for line in rest.split("\n", 2)[:2])
     return next((line for line in lines if not line.startswith("=> ")), text)
+
+
+def _level_by_format(
+    format_of: Callable[[str], LineFormat | None], level_of: LevelOf, line: str, fields: Mapping[str, object]
+) -> str:
+    """Like `level_of`, but a line that fits its format has the level that this finds."""
+    chosen = format_of(line)
+    fit = chosen.fit(line, _ANY_ZONE) if chosen else None
+    if not fit:
+        return level_of(line, fields)
+    written = fit.values.get(fit.format.description.level_field or "level", "")
+    return level_of(line, {"level": fit.format.level_for(written) or written})
+
+
+def _sender(line: str) -> dict[str, str]:
+    """The names in an unmistakable prefix of syslog or Docker Compose."""
+    start = _start(line)
+    prefix = split_prefix(start)[1] if is_unmistakable(start) else {}
+    return {name: prefix[name] for name in ("host", "program", "container") if name in prefix}
 
 
 def _continues_dotnet(first: str, line: str) -> bool:

@@ -69,7 +69,7 @@ from facade.api.schema import (
 )
 from facade.api.session import SESSION_ROUTE
 from facade.api.tokens import TOKEN_IN_PATHS, TOKEN_ROUTES
-from facade.api.write import collect, elastic, ingest, loki, messages, otlp, upload
+from facade.api.write import collect, elastic, formats, ingest, loki, messages, otlp, upload
 from facade.coding import JSON, NDJSON, PROTOBUF, TEXT
 from facade.ingest.protocols.chunks import CollectRequest
 from facade.status.schema import ClusterStatus, RequestRateHistory
@@ -100,7 +100,8 @@ _Extras = Annotated[str, Meta(pattern=f"^({_EXTRA}(,{_EXTRA})*)?$")]
 _MULTILINE = {"multiline": (bool, "Join the lines of a stack trace, which a shipper sends one by one")}
 _PUSHED_TIME = {"time": (Literal["auto", "sender"], "`sender` keeps each pushed time, whatever time its line has")}
 _PUSHED_LABELS = {"labels": (Literal["stream", "fields"], "With `fields`, LogQL needs no parser for these lines")}
-_PARSE = {"parse": (Literal["auto", "none"], "`none` stores each line verbatim, without the fields that it holds")}
+_LineFormat = Annotated[str, Meta(examples=["auto", "haproxy"])]
+_PARSE = {"parse": (_LineFormat, "`auto`, the name of a line format, or `none` to store each line verbatim")}
 _Name = Annotated[str, Meta(max_length=NAME_CHARACTERS)]
 _Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=Limits().batch_messages)]
 _NewLines = Annotated[NewRecord, Meta(description="One such object in each line")]
@@ -615,6 +616,11 @@ ROUTES: Mapping[str, Route] = {
         ),
         get=Operation(ingest.get, Scope.WRITE),  # only for Python's HTTPHandler
     ),
+    "/v1/formats": Route(
+        get=Operation(
+            formats.get, Scope.WRITE, "listFormats", "The configured line formats", {200: {JSON: formats.FormatList}}
+        ),
+    ),
     "/v1/collect": Route(
         in_history=True,
         offers_basic=True,
@@ -630,6 +636,7 @@ ROUTES: Mapping[str, Route] = {
                 "field.NAME": (str, "Adds the field NAME to each record that lacks it"),
                 "tz": (str, "The zone of times without an offset, such as Europe/Berlin; by default UTC"),
                 "since": (_Moment, "Leaves out the backlog from before this time"),
+                "parse": (_LineFormat, "The name of a line format"),
                 **_DROP,
                 **_INTO_TOPIC,
             },

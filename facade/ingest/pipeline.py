@@ -99,6 +99,7 @@ class IngestPipeline:
         for section in request.sections(storable_ns, masker):
             reader = self._reader(storable_ns)
             reader.hosts = section.hosts
+            reader.header_format = section.header_format
             shared = masker.masked_shared(section.fields) if masker else section.fields
             divider = Divider(self._maker.limits, shared, self._filter.defaults, self._filter.drops_whole)
 
@@ -115,7 +116,7 @@ class IngestPipeline:
     def _reader(self, storable_ns: StorableTimes) -> BatchReader:
         options = self._options
         reader_type = PushReader if options.keeps_streams else BatchReader
-        return reader_type(self._maker.limits, options.timestamps, storable_ns, options.default_fields)
+        return reader_type(self._maker.limits, options.timestamps, storable_ns, options.default_fields, options.formats)
 
     def _encoded(self, items: Iterable[Item]) -> Iterator[EncodedBatch | RequestError | None]:
         notes = LayoutWriter() if self._options.keeps_streams else NoteWriter()

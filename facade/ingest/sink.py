@@ -19,6 +19,7 @@ from typing import Self, TypeVar
 
 from msgspec import Struct, field
 
+from common.formats.lines.catalog import FormatCatalog, marked_formats, builtins
 from common import ids
 from common.errors import OutcomeUnknownError, ServiceError, TooLargeError
 from common.protocol.messages import PAGE_MESSAGES
@@ -83,7 +84,10 @@ class Producer(Struct, frozen=True):
 class Sink:
     """Stores the uploads of a facade, which share its memory budget. Call it in a greenlet of the scheduler."""
 
-    def __init__(self, client: Client, maker: MessageMaker, filters: Filters | None = None) -> None:
+    def __init__(
+        self, client: Client, maker: MessageMaker, filters: Filters | None = None, formats: FormatCatalog | None = None
+    ) -> None:
+        self.formats = formats or FormatCatalog()
         self._client = client
         self._maker = maker
         self._filters = filters or Filters()
@@ -131,6 +135,10 @@ class Sink:
             with Turns(client.scheduler, client.posts.has_single_posts):
                 yield upload, body_format.parse(data, options, limits)
             self._filters.dropped.update(upload.dropped)  # not after an error, because the request will be repeated
+            if options.formats.unmatched:
+                self.formats.unmatched.update(options.formats.unmatched)
+                if options.counts:
+                    options.counts.unmatched = options.formats.unmatched.total()
         finally:
             memory.release()
             if producer.peer:

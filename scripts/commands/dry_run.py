@@ -3,14 +3,16 @@
 import json
 import os
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import click
 from msgspec.structs import replace
 
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from common import config, ids
 from common.errors import RequestError
+from common.formats.lines.catalog import FormatCatalog
 from common.formats.values import number
 from common.query.dropping import parse_drop
 from common.query.spellings import as_sent
@@ -24,6 +26,8 @@ from facade.ingest.protocols.table import FormatOptions
 from facade.ingest.records import ExactRecord, LogRecord, MemberNames
 from scripts.client.printing import Format
 from scripts.client.records import KEY, MSG, TIME
+from scripts.commands.format_report import FormatReport
+from scripts.commands.parsing import format_choice
 from scripts.shared import output
 
 OUTCOMES = ("stored", "masked", "dropped", "rejected")  # a masked record is stored, too
@@ -58,6 +62,14 @@ class DryRun:
         options = FormatOptions(reads_lines=False, drop=conditions)
         self._pipeline = IngestPipeline(self._maker, filters, options, topic=self._topic)
         self._counts = Counter[str]()
+        self._catalog = FormatCatalog(settings.formats)
+        self._formats: FormatReport | None = None
+
+    def choose_formats(self, name: str | None, fields: Mapping[str, str]) -> FormatChoice:
+        """The line formats of the configuration. From now on, each result says which one has read its record."""
+        choice = format_choice(self._catalog, name, fields)
+        self._formats = FormatReport(choice)
+        return choice
 
     def store(
         self, lines: Iterable[bytes], *, are_records: bool = False, **_retries: object
@@ -82,6 +94,8 @@ class DryRun:
         click.echo(f"dry run, nothing is sent: {summary}", err=True)
         what = "has these settings for" if self._has_filters else "drops and masks nothing in"
         click.echo(f"note: {self._file} {what} the topic {shown_name(self._topic)}", err=True)
+        for note in self._formats.notes() if self._formats else ():
+            click.echo(f"note: {note}", err=True)
 
     def _result(self, record: LogRecord | ExactRecord) -> dict[str, Any]:
         message, is_masked, is_dropped = self._pipeline.message(replace(record, key=""))
@@ -102,4 +116,6 @@ class DryRun:
         result = {"outcome": "rejected"} | result
         result.pop("id", None)  # no message will have it
         self._counts[result["outcome"]] += 1
+        if self._formats and "msg" in result:
+            result |= self._formats.explain(result["msg"], result.get("fields", {}))
         return result

@@ -5,24 +5,49 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from copy import copy
 from typing import Any
 
+from msgspec import convert
+
 from common import times
 from common.errors import RequestError
 from common.formats.decoding import text_lines
+from common.formats.lines.catalog import FormatCatalog
+from common.formats.lines.description import Description
+from common.formats.lines.matching import LineFormat
 from common.formats.timestamps import Timestamps
 from common.formats.values import merged
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.maker import FUTURE_MS
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.lines import LineReader
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.protocols.inference import Inference
 from facade.ingest.protocols.logfile import LineCounts, LogFile
 from facade.ingest.records import Dated, DecodedBatch, Item, LogRecord
 from scripts.api import ApiError
+from scripts.client.client import Client, connection_of
+from scripts.client.errors import RefusedError
 from scripts.client.keys import new_key
 from scripts.client.records import KEY, MSG, TIME
 from scripts.client.sending import Destination
 
 STALE_S = 60  # when following, undated lines get the time of the last dated line for this long after it was read
+
+
+def formats_of_server(client: Client) -> FormatCatalog:
+    """The formats by which the server would read the lines."""
+    try:
+        answer, _ = connection_of(client).answer("GET", "/v1/formats")
+    except RefusedError:  # An earlier release has none. Any other refusal comes again with the first record.
+        return FormatCatalog()
+    return FormatCatalog(convert(answer.get("formats", {}), dict[str, Description]))
+
+
+def format_choice(catalog: FormatCatalog, name: str | None, fields: Mapping[str, str]) -> FormatChoice:
+    """The choice for the options --format and --field; raises ApiError."""
+    try:
+        return FormatChoice(catalog, catalog.named(name) if name else None).within(fields)
+    except RequestError as error:
+        raise ApiError(f"--format: {error}") from error
 
 
 class ParsingSender:
@@ -33,21 +58,32 @@ class ParsingSender:
         fields: for each record that lacks them.
         zone: that of times without an offset.
         may_repeat: requests may be retried, so records need keys.
+        formats: chooses the line format of each record.
 
     Attributes:
         counts: the lines of all inputs that could not be read fully.
     """
 
-    def __init__(self, client: Destination, fields: Mapping[str, str], zone: times.Zone, *, may_repeat: bool) -> None:
+    def __init__(
+        self,
+        client: Destination,
+        fields: Mapping[str, str],
+        zone: times.Zone,
+        *,
+        may_repeat: bool,
+        formats: FormatChoice = AUTOMATIC,
+    ) -> None:
         self._client = client
         self._fields = fields
-        self._inference = Inference(Timestamps(zone))
+        self._inference = Inference(Timestamps(zone), formats=formats)
+        self._header_format: LineFormat | None = None  # see LineReader
         self._may_repeat = may_repeat
         self.counts = LineCounts()
 
     def send(self, chunks: Iterable[bytes], has_paused: Callable[[], bool]) -> Iterator[dict[str, Any]]:
         """Yield the result of each record. The last one waits for a stack trace until the input `has_paused`."""
         file = LogFile(self._inference, self.counts, gathers=False)
+        self._header_format = None
         latest = None  # the time in the last dated line
         dated_at = time.monotonic()  # when that line was read
         try:
@@ -72,6 +108,8 @@ class ParsingSender:
             yield f"{count} {'line has' if count == 1 else 'lines have'} no readable time, and got the time of arrival"
         if count := self.counts.broken_json:
             yield f"{count} {'line is' if count == 1 else 'lines are'} broken JSON, and stored as text"
+        for name, count in self._inference.formats.unmatched.items():
+            yield f"{count} {'record does' if count == 1 else 'records do'} not fit the format {name}"
 
     def _store(self, inferred: Iterable[Item]) -> Iterator[dict[str, Any]]:
         """Read the lines of records for times and fields, store the records, and yield a result for each item.
@@ -79,7 +117,9 @@ class ParsingSender:
         An item that is no record is an error, and its result has that error as `message`.
         """
         storable_ns = range(1, time.time_ns() + FUTURE_MS * 1_000_000)
-        reader = LineReader(self._inference.timestamps, storable_ns, defaults=self._fields)
+        formats = self._inference.formats
+        reader = LineReader(self._inference.timestamps, storable_ns, defaults=self._fields, formats=formats)
+        reader.header_format = self._header_format
         records: list[Item] = []
         unread: dict[int, LogRecord] = {}  # by index: the originals of records that took the time in their line
         for item in inferred:
@@ -91,14 +131,15 @@ class ParsingSender:
                     unread[len(records)] = before
             if item:
                 records += item.records() if isinstance(item, DecodedBatch) else [item]
+        self._header_format = reader.header_format
         results = self._results([record for record in records if isinstance(record, LogRecord)], storable_ns)
         for index, record in enumerate(records):
             result = next(results) if isinstance(record, LogRecord) else {"message": str(record)}
             if index in unread and "id" not in result:
                 # The time in the line may be older than retention, which only the server knows. So the record is sent
                 # again with the shipper's time: with the empty range, the reader accepts no time from the line.
-                shipped = LineReader(self._inference.timestamps, range(0), defaults=self._fields).read(unread[index])
-                (result,) = self._results([shipped], storable_ns)
+                reader = LineReader(self._inference.timestamps, range(0), defaults=self._fields, formats=formats)
+                (result,) = self._results([reader.read(unread[index])], storable_ns)
             yield result
         yield from results  # raises the error of a batch that was not confirmed
 

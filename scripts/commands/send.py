@@ -6,7 +6,7 @@ import select
 import shlex
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import IO, Any
 
@@ -16,7 +16,7 @@ from common import files, times
 from common.times import zone_of
 from common.topics import DEFAULT
 from scripts.api import ApiError, field_options, stored
-from scripts.client.client import BATCH_MESSAGES
+from scripts.client.client import BATCH_MESSAGES, Client
 from scripts.client.printing import Format
 from scripts.client.sending import LINE_BYTES, Destination
 from scripts.commands.terminal import NAME, Duration, Terminal, form_option, write_topic_option
@@ -44,6 +44,7 @@ Store = Callable[[Iterable[bytes], Callable[[], bool]], Results]  # takes chunks
     is_flag=True,
     help="Turn JSON and CSV into fields and a timestamp into the time, and join stack traces. TEXTS may be files.",
 )
+@click.option("--format", "format_name", metavar="NAME", help="Parse by this line format; see `threefold formats`.")
 @click.option(
     "--tz",
     type=zone_of,
@@ -66,11 +67,13 @@ def send(
     fields: tuple[str, ...],
     *,
     parse: bool = False,
+    format_name: str | None = None,
     tz: times.Zone | None = None,
     dry_run: bool = False,
     drop: tuple[str, ...] = (),
 ) -> None:
     """Store each of TEXTS as a message. Without TEXTS, or with `-`, store each line of stdin as it arrives."""
+    parse = parse or bool(format_name)
     if tz and not parse:
         raise click.UsageError("--tz needs --parse")
     if drop and not dry_run:
@@ -82,9 +85,11 @@ def send(
         from scripts.commands.dry_run import DryRun  # noqa: PLC0415 (slow to import)
 
         client = DryRun(terminal.topics[0] if terminal.topics else DEFAULT, drop)
+        choose_formats = partial(client.choose_formats)
         show = partial(client.print, form=terminal.form)
     else:
         client = terminal.client(retry_s)
+        choose_formats = partial(_formats_of_server, client)
         show = partial(report.print)
     store_texts = partial(stored, client, fields=shared_fields, may_repeat=retry_s > 0)
 
@@ -95,7 +100,8 @@ def send(
     if parse:
         from scripts.commands.parsing import ParsingSender  # noqa: PLC0415 (slow to import)
 
-        sender = ParsingSender(client, shared_fields, tz or "local", may_repeat=retry_s > 0)
+        formats = choose_formats(format_name, shared_fields)
+        sender = ParsingSender(client, shared_fields, tz or "local", may_repeat=retry_s > 0, formats=formats)
         try:
             show(_parsed(texts, sender.send, report))
         finally:
@@ -107,6 +113,12 @@ def send(
         if all(map(os.path.isfile, texts)):  # Path.is_file raises for a long text
             _report_file_name(texts[0], dry_run=dry_run)
         show(store_texts([os.fsencode(text) for text in texts]))
+
+
+def _formats_of_server(client: Client, name: str | None, fields: Mapping[str, str]) -> Any:
+    from scripts.commands import parsing  # noqa: PLC0415 (slow to import)
+
+    return parsing.format_choice(parsing.formats_of_server(client), name, fields)
 
 
 def _report_file_name(text: str, *, dry_run: bool) -> None:

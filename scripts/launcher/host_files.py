@@ -93,7 +93,7 @@ def write_config(
         changed = {key: value for key, value in keys.items() if value != unset[key]}
         if changed:
             lines += ["", f"[{heading}]"]
-            lines += (f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in changed.items())
+            lines += (f"{key} = {config.as_toml(value)}" for key, value in changed.items())
     update(folder / CONFIG, "\n".join(lines))
     with contextlib.suppress(OSError):
         (folder / CONFIG).touch()  # `threefold config` compares its time with that of the source

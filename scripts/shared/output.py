@@ -48,6 +48,9 @@ def outcomes(records: Iterable[dict[str, Any]], form: Format) -> None:
     for record in records:
         text = printable(record["message"], sys.stdout) if "message" in record else _FORMATTER.row(record)
         click.echo(f"{record['outcome']:<8} {text}", color=True)
+        if "format" in record and (sys.stdout.isatty() or "unmatched" in record):
+            remarks = (f"{name}: {record[name]}" for name in ("format", "level", "unmatched") if name in record)
+            click.echo(printable(f"{'':<8} {'; '.join(remarks)}", sys.stdout))
 
 
 def _unwrap(message: dict[str, Any]) -> ShownMessage:

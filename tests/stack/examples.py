@@ -45,3 +45,8 @@ def collector_drops():
     """The options `--drop` of `threefold collect`."""
     words = shlex.split(blocks("docs/collect.md", "## Leaving out noise and history", "sh")[0])
     return [f"--drop={words[index + 1]}" for index, word in enumerate(words) if word == "--drop"]
+
+
+def line_format(service):
+    """The TOML of the manual's format, for another service."""
+    return blocks("docs/formats.md", "## Describe a format", "toml")[0].replace("shop", service)

@@ -11,7 +11,7 @@ from common.hostport import split
 from scripts.launcher.ports import free_addresses
 from tests.support.selection.requirements import SHIPPERS
 
-SERVICES = ("api", "backup", "billing", "cart", "nginx", "shop")
+SERVICES = ("api", "backup", "billing", "cart", "nginx", "shop", "till")
 SECRETS = ("hunter2", "k7Qx91mZ", "tok-5f2a9c1e77", "4111 1111 1111 1111")
 REFUSED_ORDERS = 110  # The manual's rules fire above 100.
 GUNICORN = (sys.executable, "-m", "gunicorn", "--no-control-socket", "shop:application()", "--bind")
@@ -167,6 +167,11 @@ REQUESTS = [
     *[("/api/orders?customer=acme", 503)] * REFUSED_ORDERS,
     ("/healthz", 200),
 ]
+
+
+@scene(Incident("till", "drawer is stuck"), Incident("till", "paper is low", level="warn"))
+def till_logs_in_a_format_of_its_own(machine):
+    machine.run("till", "sh", "till.sh")
 
 
 @scene()

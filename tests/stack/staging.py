@@ -19,7 +19,10 @@ def running_stack(folder):
     """A `Stack` whose host has stored the output of all scenes. Notifications may still be on their way."""
     with Receiver() as receiver:
         settings = f"{examples.destination(receiver.url)}[topics.{FILTERED}]\n{examples.topic_filters()}"
-        with running_host(folder, settings) as host, Client(commands.url(host)) as client:
+        with (
+            running_host(folder, settings + examples.line_format("till")) as host,
+            Client(commands.url(host)) as client,
+        ):
             stack = Stack(folder, host, client, receiver)
             stack.add_rules()
             stack.play(*SCENES)

@@ -109,3 +109,8 @@ def test_the_manuals_masks_hide_every_secret(stack, way):
         assert [] == [record for record in masked if secret in f"{record.text} {record.fields}"]
     with_secret = [record for record in clear if any(secret in record.text for secret in SECRETS)]
     assert len(with_secret) == sum("[masked]" in record.text for record in masked)
+
+
+@pytest.mark.parametrize("way", ALL_WAYS)
+def test_the_manuals_format_gives_its_fields(stack, way):
+    assert {"ann": 2, "bob": 1} == dict(stack.rows(f"way={way} threefold.format=till | stats count() by user"))

@@ -135,6 +135,7 @@ class MemorySystem:
         subscriptions=None,
         destinations=None,
         filters=None,
+        formats=None,
         loki_prefer_collector=False,
     ):
         """An HTTP client of a new facade in front of the nodes; for the arguments see `facade.app.create_app`.
@@ -154,7 +155,7 @@ class MemorySystem:
                 cluster_tokens=cluster_tokens,
                 origins=origins,
                 maker=maker,
-                sink=Sink(self.client, maker or MessageMaker(), filters),
+                sink=Sink(self.client, maker or MessageMaker(), filters, formats),
                 topics=config.Config(topics=declared).all_topics,
                 destinations=destinations,
                 loki_prefer_collector=loki_prefer_collector,

@@ -14,7 +14,7 @@ from common.formats.lines.time_layouts import LayoutTimestamps, TimeLayout
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.prefixes import NO_HOSTS, Hosts, program_lines
 from common.formats.templates import regexp_expression, template_expression
-from common.formats.timestamps import Timestamps, is_exact
+from common.formats.timestamps import Timestamps
 
 INSTRUCTIONS = 3_000  # limit on the size of a compiled expression, by which the time for each character grows
 ZONES = 16  # limit on the readers of times that a format keeps
@@ -42,14 +42,14 @@ class LineFit(NamedTuple):
     Attributes:
         values: the text of each name that has one, except for the time.
         time_ns: nanoseconds since 1970, if the line has a time.
-        is_exact: the line or the format gives the zone of that time.
+        written_time: that time as the line spells it.
         has_prefix: the format's line stands behind a prefix, such as syslog's.
     """
 
     format: "LineFormat"
     values: dict[str, str]
     time_ns: int | None
-    is_exact: bool
+    written_time: str
     has_prefix: bool
 
 
@@ -89,7 +89,7 @@ class LineFormat:
                 written = self._pop_time(values)
                 time_ns = self.timestamps(timestamps).of_value(written) if written else None
                 if time_ns or not written:
-                    return LineFit(self, values, time_ns, self.knows_zone or is_exact(written), line != text)
+                    return LineFit(self, values, time_ns, written, line != text)
         return None
 
     def why_unmatched(self, text: str) -> str:

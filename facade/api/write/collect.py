@@ -29,14 +29,14 @@ class CollectResult(Struct, frozen=True):
 def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store the complete entries of each chunk. After a 503, the same request stores the rest."""
     params = other_parameters(services.topics, request, repeatable="drop")
-    query.refuse_unknown(params, ("field.NAME", "tz", "drop", "since"))
+    query.refuse_unknown(params, ("field.NAME", "tz", "drop", "since", "parse"))
     since_ns = query.ms_of(params["since"], "since", None) * NS_PER_MS if "since" in params else 0
     options = FormatOptions(
         default_fields=added_fields(request),
         timestamps=timestamps_of(params),
         drop=drop_conditions(services, request),
     )
-    chunks = Format(lambda body, *_: ChunkReader(body, options.timestamps, options.default_fields, since_ns))
+    chunks = Format(lambda body, given, _: ChunkReader(body, given.timestamps, given.default_fields, since_ns, given.formats))
     earlier_records = 0  # in the batches before the current one
     stored = 0
     differing = 0

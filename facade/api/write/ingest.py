@@ -36,6 +36,7 @@ class IngestCount(Struct, frozen=True):
     undated: Annotated[int, Meta(description="Number of lines that got the time of arrival")] | UnsetType = UNSET
     broken_json: Annotated[int, Meta(description="Number of invalid JSON lines, stored as text")] | UnsetType = UNSET
     dropped: DroppedCount | UnsetType = UNSET
+    unmatched: Annotated[int, Meta(description="Number of records that do not fit their format")] | UnsetType = UNSET
 
 
 def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -131,6 +132,10 @@ def _respond(request: falcon.Request, response: falcon.Response, batch: BatchOut
             error_type = TooLargeError if isinstance(batch.outcomes[index], TooLargeError) else RequestError
             raise error_type(f"nothing is stored; {count.message}")
     count = msgspec.structs.replace(  # the response leaves out a number that is 0
-        count, undated=lines.undated or UNSET, broken_json=lines.broken_json or UNSET, dropped=batch.dropped or UNSET
+        count,
+        undated=lines.undated or UNSET,
+        broken_json=lines.broken_json or UNSET,
+        dropped=batch.dropped or UNSET,
+        unmatched=lines.unmatched or UNSET,
     )
     response.data = msgspec.json.encode(count)

@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager
 from typing import TypeVar
 
 import falcon
+from msgspec.structs import replace
 
 from common.errors import CostlyQueryError, OverrunError, RequestError, UnavailableError
 from common.query.cost import TimeBudget
@@ -13,6 +14,7 @@ from common.query.tree import Condition
 from common.topics import MOST_DROP_QUERIES, shown_name
 from facade.api import query, topics
 from facade.api.services import Services
+from facade.ingest.parsing.choice import FormatChoice
 from facade.ingest.protocols.table import Format, FormatOptions
 from facade.ingest.records import Item
 from facade.ingest.sending.batch import BatchOutcome
@@ -41,7 +43,9 @@ def store_batch(
 ) -> BatchOutcome:
     """`Sink.store` for a request. The default options are its Content-Type and its `parse` parameter."""
     options = options or FormatOptions(request.content_type, reads_lines(request))
-    batch = services.sink.store(body_format, _body(request), _producer(services, request), options)
+    batch = services.sink.store(
+        body_format, _body(request), _producer(services, request), _with_formats(services, request, options)
+    )
     set_headers(response, batch)
     return batch
 
@@ -51,14 +55,16 @@ def open_upload_with_random_keys(
 ) -> AbstractContextManager[tuple[Upload, T]]:
     """`Sink.open` with keys that all tokens share, so that a retry with a new token is still a replay."""
     producer = Producer("", _TopicChoice(services.topics, request).topic, request.context.timing)
-    return services.sink.open(body_format, _body(request), producer, options)
+    return services.sink.open(body_format, _body(request), producer, _with_formats(services, request, options))
 
 
 def open_upload(
     services: Services, request: falcon.Request, body_format: Format[T], options: FormatOptions
 ) -> AbstractContextManager[tuple[Upload, T]]:
     """`Sink.open` for a request."""
-    return services.sink.open(body_format, _body(request), _producer(services, request), options)
+    return services.sink.open(
+        body_format, _body(request), _producer(services, request), _with_formats(services, request, options)
+    )
 
 
 def set_headers(response: falcon.Response, batch: BatchOutcome) -> None:
@@ -92,10 +98,8 @@ def drop_conditions(services: Services, request: falcon.Request) -> tuple[Condit
 
 
 def reads_lines(request: falcon.Request) -> bool:
-    """False if the lines of a POST are to be stored verbatim; raises RequestError."""
-    if (value := request.params.get("parse", "auto")) not in ("auto", "none"):
-        raise RequestError(f"parse must be auto, or none to store lines verbatim, not {str(value)[:40]!r}")
-    return value == "auto"
+    """False if the lines of a POST are to be stored verbatim."""
+    return request.params.get("parse") != "none"
 
 
 def joins_lines(request: falcon.Request) -> bool | None:
@@ -118,6 +122,19 @@ def other_parameters(declared: Collection[str], request: falcon.Request, *, repe
     if "topic" in params:
         topics.resolve(declared, request, params.pop("topic"))
     return params
+
+
+def _with_formats(services: Services, request: falcon.Request, options: FormatOptions) -> FormatOptions:
+    """The options with the configured line formats, and the one that `parse` names; raises RequestError."""
+    catalog = services.sink.formats
+    name = str(request.params.get("parse", "auto"))
+    if not options.reads_lines or (name == "auto" and not catalog.configured):
+        return options
+    try:
+        named = None if name == "auto" else catalog.named(name)
+    except RequestError as error:
+        raise RequestError(f"parse must be auto, or none to store lines verbatim, or name a format: {error}") from error
+    return replace(options, formats=FormatChoice(catalog, named).within(options.default_fields))
 
 
 def _body(request: falcon.Request) -> Body:

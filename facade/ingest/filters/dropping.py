@@ -2,11 +2,12 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import groupby
+from itertools import dropwhile, groupby
 
 from msgspec import Struct
 
 from common.errors import CostlyQueryError, OverrunError
+from common.formats.lines.description import FORMAT_FIELD
 from common.formats.traces import doubtful_parts
 from common.query.cost import INLINE_WORK, TimeBudget, cost_of
 from common.query.levels import level_of
@@ -55,7 +56,7 @@ class Dropper:
         """
         if not self._finds(text, fields):
             return False
-        first, *others = doubtful_parts(text, level_of) if "\n" in text else [text]
+        first, *others = doubtful_parts(text, level_of, is_logged=FORMAT_FIELD in fields) if "\n" in text else [text]
         if others:
             fields_of_source = _without_those_of(first, fields)
             if not self._finds(first, fields) or not all(self._finds(part, fields_of_source) for part in others):
@@ -105,4 +106,7 @@ def _without_those_of(line: str, fields: str) -> str:
     of_line = set(LineReader().read(LogRecord(line, {})).fields)
     if "PRIORITY" in decoded:  # an entry of the journal gets the level in its text as a field
         of_line.add("level")
+    if FORMAT_FIELD in decoded:  # The format's fields follow this one, and then those of the source.
+        later_names = dropwhile(FORMAT_FIELD.__ne__, decoded)
+        of_line.update(name for name in later_names if name in ("level", "levelname") or str(decoded[name]) in line)
     return json_of({name: value for name, value in decoded.items() if name not in of_line})

@@ -14,6 +14,9 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from common.formats.lines.description import FORMAT_FIELD, Description
+from common.formats.lines.builtin import access, iis, logfmt
+from itertools import dropwhile
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.values import unique
 from common.protocol.search import NAME_CHARACTERS
@@ -34,11 +37,9 @@ from facade.ingest.turns import checkpoint
 
 FIELDS_PER_CHECKPOINT = 32
 
-# The fields that a line has at a position instead of behind their names, as in access logs and prefixes.
-_UNNAMED = (
-    *("vhost", "client", "user", "method", "path", "referer", "agent", "request_id", "upstream"),
-    *("host", "program", "pid", "container"),
-)
+# The fields that a line has at a position instead of behind their names, as in access logs and prefixes. Those
+# of other line formats follow FORMAT_FIELD in their record.
+_UNNAMED = (*access.TEXT_FIELDS, "host", "program", "pid", "container")
 
 
 class Masker:
@@ -192,6 +193,7 @@ class _Search:
         self._found: list[str] = []  # the values to be masked; each search for edits adds to them
         self._edits: dict[tuple[str, str], list[Edit]] = {}  # by name and value
         self._edits_by_text: dict[str, list[Edit]] = {}  # the results of `_all_edits`
+        self._of_format = {name for members in objects for name in dropwhile(FORMAT_FIELD.__ne__, members)}
         self._value_fields = {field for members in objects for field in _value_fields_of_pairs(masks, members)}
         for members in objects:
             for name, value in _paced(leaves_of(members)):
@@ -246,7 +248,7 @@ class _Search:
         if not text or not (masks.names.has(name) or name in self._value_fields or masks.match_member(name, value)):
             return self._edits_of(name, text)
         is_unnamed = name.removeprefix("prefix.").removesuffix("_extracted") in _UNNAMED or not masks.names.has(name)
-        self._found.append(UnnamedValue(text) if is_unnamed else text)
+        self._found.append(UnnamedValue(text) if is_unnamed or name in self._of_format else text)
         if text.startswith(("[", "{")):
             masks.edits(text, self._found, name)  # finds its elements
         self._edits[name, text] = [Edit(0, len(text), 0)]

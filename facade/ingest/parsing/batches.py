@@ -42,6 +42,7 @@ from facade.ingest.columns import (
 from facade.ingest.encoding.fields import FieldEncoder, FlatRecords, encoders
 from facade.ingest.jsontext import DecodedLines, json_in
 from facade.ingest.members import leaves_of
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.lines import (
     ANY_TIME,
     LEVEL_HINTS,
@@ -102,8 +103,9 @@ class BatchReader(LineReader):
         timestamps: Timestamps | None = None,
         storable_ns: Container[int] = ANY_TIME,
         defaults: Mapping[str, Any] = NO_FIELDS,
+        formats: FormatChoice = AUTOMATIC,
     ) -> None:
-        super().__init__(timestamps, storable_ns, limits.fields, defaults)
+        super().__init__(timestamps, storable_ns, limits.fields, defaults, formats)
         self._limits = limits
         self._defaults = defaults
         self._shared = NO_FIELDS  # the shared fields of the previous batch
@@ -136,7 +138,8 @@ class BatchReader(LineReader):
         if Reading.VERBATIM in batch.readings:
             with_readings = zip(batch.texts, batch.readings, strict=True)
             texts_to_parse = ["" if reading is Reading.VERBATIM else text for text, reading in with_readings]
-        if len(texts_to_parse) < SHORTEST_BATCH:
+        may_have_format = self.header_format or self._formats.may_apply(batch.shared, batch.fields, batch.texts)
+        if may_have_format or len(texts_to_parse) < SHORTEST_BATCH:
             self._read_singly(batch, dict(enumerate(batch.records())))
         else:
             are_json = list(map(str.startswith, texts_to_parse, repeat('{"')))
@@ -477,6 +480,8 @@ def _unfinished_rows(batch: ParsedBatch, texts: list[str], names: set[str], spec
         rows.update(rows_where(map(not_, batch.times)))
     for name in names.intersection(_NAMES_TO_COMPLETE):
         rows.update(rows_with(fields, name))
+    if AUTOMATIC.catalog.of_members(names):
+        rows.update(rows_where(map(AUTOMATIC.catalog.of_members, map(dict.keys, fields))))
     if "status" in names and str in set(map(type, map(dict.get, fields, repeat("status")))):  # Datadog's level
         rows.update(rows_where(map(may_have_level, fields)))
     if SERILOG_TIME not in batch.time_fields:

@@ -5,7 +5,8 @@ whose text may be a line again, and at last an access line or logfmt. An outer f
 contradicts it is named NAME_extracted. Only a prefix yields to the line behind it, and its field is then named
 prefix.NAME. Colours are skipped.
 
-The `name=value` pairs at the end of the innermost text come last; see `pairs`.
+The `name=value` pairs at the end of the innermost text come last; see `pairs`. A built-in line format whose mark
+that text has then adds its fields. A format that the user has chosen (`choice`) reads the innermost layer alone.
 
 The outermost layer supplies the time, unless it is a shipper, which only knows when it read the line. An inner time
 then replaces it, provided that it has a usual name and an offset, and can be stored. The time that loses is a field.
@@ -20,18 +21,25 @@ from typing import Any
 
 from common.config import Limits
 from common.formats.colours import ESCAPE, without_colours
+from common.formats.lines.builtin import access, iis
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
+from common.formats.lines.catalog import marked_formats
+from common.formats.lines.description import FORMAT_FIELD
+from common.formats.lines.matching import LineFit, LineFormat
 from common.formats.plain import pairs_at_end
 from common.formats.prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmistakable, names_host
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
+from common.formats.values import merged
 from common.formats.wrappers import (
     BUSINESS_TIME_NAMES,
+    CRI,
     JSON,
     LOGFMT,
     LOGFMT_TIME_NAMES,
     PLAIN,
     TIME_NAMES,
+    Layer,
     layers,
     pop_logfmt_text,
 )
@@ -43,6 +51,8 @@ from common.regex import lazy_regex
 from facade.ingest.encoding.fields import FEWEST_ROWS
 from facade.ingest.jsontext import json_in
 from facade.ingest.members import leaves_of, name_beside
+from facade.ingest.parsing import described
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.pairs import PairReader, pairs_in
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.records import NO_FIELDS, Dated, LogRecord, ParsedBatch, Reading, line_of, pop_member
@@ -51,13 +61,14 @@ from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
 ANY_TIME = range(1, 2**63)
 SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record says nothing more, and is not stored
 HEADER_CHARACTERS = 40  # The priority and the time of syslog are within so many characters at the start of a line.
+ZONE_NS = 15 * 3_600 * 10**9  # No zone is so far from UTC.
 FEW_LEVELS = 4  # Objects are searched for dotted names down to this depth.
 SERILOG_TIME = "@t"  # The name of the time in Serilog's compact format, which leaves out the level Information.
 
 _MAY_HAVE_FIELDS = lazy_regex(
     r"(?![A-Za-z]++ [A-Za-z])"  # rules out most sentences at once
     rf"{PREFIX.pattern}(?(priority)|(?(stamp)|(?(container)|(?:\s*+\{{|{STARTS_WITH_PAIR.pattern}|stdout |stderr ))))"
-    r'|[^"]*+(?:(?<=\] )"|""\ \[)'
+    rf"|{access.UP_TO_MARK}"
     rf"|(?=[<\d]|... [ \d])(?![^ ]++ ++(?:INFO|DEBUG|WARN|WARNING|ERROR) ){WITHOUT_COLON.pattern}",
     re.ASCII,
 )
@@ -77,9 +88,11 @@ class LineReader:
         storable_ns: the times that are neither older than retention nor in the future.
         most_fields: the limit on the fields of a message.
         defaults: the fields that the sender gives to each record that lacks them.
+        formats: chooses the line format of a record.
 
     Attributes:
         hosts: the machines that prefixes have named so far. They are recognised even in a prefix without a colon.
+        header_format: that of the lines below the last `#Fields:`.
     """
 
     keeps_precise_times = False  # whether a shipper's time stays if the time in the line only rounds it
@@ -90,7 +103,11 @@ class LineReader:
         storable_ns: Container[int] = ANY_TIME,
         most_fields: int = Limits().fields,
         defaults: Mapping[str, Any] = NO_FIELDS,
+        formats: FormatChoice = AUTOMATIC,
     ) -> None:
+        self._formats = formats
+        self._chosen: LineFormat | None = None  # for the current record
+        self.header_format: LineFormat | None = None
         self._timestamps = timestamps or Timestamps()
         self._storable_ns = storable_ns
         self._most_fields = most_fields
@@ -129,9 +146,9 @@ class LineReader:
         """
         if ESCAPE in line:
             return None
-        access = access_line(line) if '] "' in line else None
-        if access:
-            fields, logged = access
+        request = access_line(line) if access.MARK in line else None
+        if request:
+            fields, logged = request
             time = logged if type(logged) is int else as_time(logged, self._timestamps)
             is_simple = time and not may_have_level(fields) and JOB not in fields
             return (fields, time, "time") if is_simple else None
@@ -152,16 +169,94 @@ class LineReader:
 
     def read(self, record: LogRecord) -> LogRecord:
         """Give a record the fields, the level and the time that its line holds. Returns the same record."""
+        chosen = self._formats.of_record(record, self.hosts) if self._formats.is_active else None
+        if not chosen or record.text.isspace():
+            self._read_by_guesses(record)
+            return record
+        usual = self._timestamps
+        self._chosen, self._timestamps = chosen, chosen.timestamps(usual)
+        try:
+            fits = self._read_by_pattern(record, chosen) if chosen.has_pattern else self._read_corrected(record, chosen)
+        finally:
+            self._chosen, self._timestamps = None, usual
+        if not fits:
+            self._formats.unmatched[chosen.name] += 1
+            if chosen.has_pattern:
+                self._read_by_guesses(record)
+        return record
+
+    def _read_by_guesses(self, record: LogRecord) -> str:
+        """Read a record whose format nobody has chosen, and return its innermost text."""
         text = record.text
         has_job_of_line = record.has_job_of_line or JOB not in record.fields  # any `job` added below is the line's
         free_text = "" if record.reading is Reading.VERBATIM else text
+        is_plain = True
         if free_text and self._has_layers(free_text):
-            text, free_text = self._take_layers(record)
+            all_layers = layers(text, json_in, self.hosts, skips_colours=True)
+            is_plain = all_layers[-1].syntax is PLAIN
+            text, free_text = self._take_layers(record, all_layers)
             if len(record.text) > CHECKPOINT_CHARACTERS:
                 checkpoint()
         pairs = pairs_in(free_text) if "=" in free_text else {}
         self.complete(record, text, pairs, has_job_of_line=has_job_of_line)
-        return record
+        if is_plain and free_text and (self.header_format or marked_formats(text)) and (fit := self._fit(text, None)):
+            self._add_automatic(record, fit, pairs)
+        return text
+
+    def _read_by_pattern(self, record: LogRecord, chosen: LineFormat) -> bool:
+        """Read the wrappers of a record, and the text inside them by a format. If that fails, nothing is changed."""
+        all_layers = layers(record.text, json_in, self.hosts, skips_colours=True)
+        wrappers = [layer for layer in all_layers if layer.syntax in (CRI, JSON) and layer.message]
+        fit = self._fit(wrappers[-1].message if wrappers else record.text, chosen)
+        if not fit:
+            return False
+        has_job_of_line = record.has_job_of_line or JOB not in record.fields
+        fields = described.named_fields(fit)
+        prefix = all_layers[-1].prefix if fit.has_prefix else {}
+        text, _ = self._take_layers(record, [*wrappers, Layer(PLAIN, prefix, "", fields, "")])
+        self._add(record, {FORMAT_FIELD: chosen.name, **fields})
+        self._replaced.clear()
+        self._take_time(record, fit.time_ns, fit.written_time, Dated.LOGGED)
+        self._add_replaced_times(record, self._replaced)
+        self.complete(record, text, described.inner_fields(fit), has_job_of_line=has_job_of_line)
+        return True
+
+    def _read_corrected(self, record: LogRecord, chosen: LineFormat) -> bool:
+        """Read a record by a format that has no pattern. False if the layout of its time has found none."""
+        text = self._read_by_guesses(record)
+        self._add(record, {FORMAT_FIELD: record.fields.get(FORMAT_FIELD, chosen.name)})
+        self._add(record, described.typed_fields(chosen.extras_in(without_colours(text))))
+        described.correct_level(record, chosen)
+        if chosen.description.time and not record.time:
+            record.fields = {name: value for name, value in record.fields.items() if name != FORMAT_FIELD}
+            return False
+        return True
+
+    def _fit(self, text: str, chosen: LineFormat | None) -> LineFit | None:
+        """Parse a text by the columns of a header above it, or else by the chosen format, or else by its mark."""
+        checkpoint()
+        header_format = self.header_format
+        fit = None
+        if header_format and (not chosen or chosen.name == header_format.name):
+            fit = header_format.fit(text, self._timestamps, self.hosts)
+        if not fit:
+            parse = chosen.fit if chosen else self._formats.catalog.automatic_fit
+            fit = parse(text, self._timestamps, self.hosts)
+        if fit and text.startswith(iis.HEADER):
+            self.header_format = iis.HeaderFormat(fit.format, text)
+        return fit
+
+    def _add_automatic(self, record: LogRecord, fit: LineFit, pairs: Mapping[str, Any]) -> None:
+        """Add the result of a built-in format to a record that has its `pairs`. The sender's time and level stand."""
+        is_guessed = record.dated is Dated.GUESSED and not (fit.has_prefix and self._timestamps.leading(record.text))
+        if fit.time_ns and (is_guessed or not record.time):
+            record.time, record.dated = fit.time_ns, Dated.LOGGED
+        named = described.named_fields(fit)
+        level = named.pop("level", None)
+        fields = {
+            name: value for name, value in merged(named, described.inner_fields(fit)).items() if name not in pairs
+        }
+        self._pairs.read_of_format(record, fit.format.name, level, fields)
 
     def _has_layers(self, text: str) -> bool:
         """False if a text has no colours and no prefix, and is neither JSON, logfmt nor an access line."""
@@ -187,8 +282,10 @@ class LineReader:
             }
         if pairs or JOB in record.fields:
             self._pairs.read(record, pairs, has_job_of_line=has_job_of_line)
+        if not self._chosen and (of_members := self._formats.catalog.of_members(record.fields.keys())):
+            described.correct_level(record, of_members)
 
-    def _take_layers(self, record: LogRecord) -> tuple[str, str]:  # noqa: C901, PLR0912 (more calls would be slower)
+    def _take_layers(self, record: LogRecord, all_layers: list[Layer]) -> tuple[str, str]:  # noqa: C901, PLR0912 (for speed)
         """Give a record the fields and the time of each layer of its line. That may also replace its text.
 
         Returns:
@@ -196,14 +293,14 @@ class LineReader:
         """
         line = text = record.text
         self._replaced.clear()
-        for layer in layers(line, json_in, self.hosts, skips_colours=True):
+        for layer in all_layers:
             syntax = layer.syntax
-            access = access_line(layer.source.partition("\n")[0]) if syntax is PLAIN else None
-            if access:
-                members, logged_time = access
+            request = access_line(layer.source.partition("\n")[0]) if syntax is PLAIN else None
+            if request:
+                members, logged_time = request
             else:
                 members = layer.members
-            is_free_text = syntax is PLAIN and not access
+            is_free_text = syntax is PLAIN and not request
             if layer.prefix:
                 _resolve_prefix_conflicts(layer.prefix, members)
                 self._take_prefix(record, layer.prefix, without_colours(text), is_before_text=is_free_text)
@@ -218,7 +315,7 @@ class LineReader:
                     elif record.reading is Reading.DOCKER:  # an object without a text is stored compactly
                         record.text = line_of(json_in(line))
                 self._take_members(record, members, TIME_NAMES)
-            elif access:
+            elif request:
                 time = logged_time if type(logged_time) is int else as_time(logged_time, self._timestamps)
                 self._take_time(record, time, logged_time, Dated.LOGGED)
                 self._add(record, members)
@@ -271,6 +368,8 @@ class LineReader:
 
     def _take_members(self, record: LogRecord, members: dict[str, Any], time_names: tuple[str, ...]) -> None:
         """Give a record the time among the members of a layer if that is the better one, and the others as fields."""
+        if self._chosen and self._chosen.description.time_field:
+            time_names = (self._chosen.description.time_field, *time_names)
         names, time, written = time_in(members, self._timestamps, time_names)
         if names:
             # A name such as `date` may as well date an invoice. It counts only if there is no other time, not even
@@ -299,6 +398,8 @@ class LineReader:
         """
         if not time or (record.time and record.dated is Dated.LOGGED):  # that of the application or its runtime stands
             return False
+        if self._chosen and (self._chosen.knows_zone or _is_beyond_zones(time, record.time)):
+            written = ns_of(time)  # it counts as exact
         if self._syslog_line and not is_exact(written):  # the time of syslog may be the better one, so it is needed now
             self._take_syslog_time(record)
         if record.time and record.dated is Dated.SHIPPED:
@@ -344,6 +445,11 @@ class LineReader:
         if labels and len(record.fields) + len(labels) > self._most_fields:
             # The encoder drops the last fields, so the labels are put first.
             record.fields = {**labels, **record.fields}
+
+
+def _is_beyond_zones(time: object, other: object) -> bool:
+    """True if two times differ by more than an unknown zone explains, as when a shipper reads an old file."""
+    return bool(other) and abs(ns_of(time) - ns_of(other)) > ZONE_NS
 
 
 def may_have_layers(text: str) -> bool:

@@ -9,6 +9,7 @@ from functools import lru_cache
 from types import NoneType
 from typing import Any
 
+from common.formats.lines.description import FORMAT_FIELD
 from common.formats.plain import pairs_at_end
 from common.formats.traces import from_logged_line
 from common.formats.values import unique
@@ -59,6 +60,16 @@ class PairReader:
             misleading = (*misleading, JOB)
         if misleading:
             self._note_sources(record, misleading)
+
+    def read_of_format(self, record: LogRecord, name: str, level: object, fields: dict[str, Any]) -> None:
+        """Add the fields of a format that applies by itself, like pairs, and its level unless the sender gave one."""
+        known = _flat(self._defaults, record.shared, record.fields)
+        added: dict[str, object] = {FORMAT_FIELD: name}
+        if level and "level" not in known and "level" not in record.fields and not stated_by(known).is_final:
+            added["level"] = level
+        if len(known) + len(added) <= self._most_fields:
+            record.fields = {**record.fields, **added}
+            self.read(record, fields, has_job_of_line=JOB in fields and JOB not in known)
 
     def _take_pairs(self, record: LogRecord, pairs: dict[str, Any]) -> tuple[str, ...]:
         """Add pairs to the fields. Returns the added names that might pass for a service or a host."""

@@ -8,7 +8,9 @@ A *batch* holds records as lists, and a *row* is the index of one. A text needs 
 from itertools import compress, filterfalse
 
 from common.formats.colours import ESCAPE
+from common.formats.lines.builtin import access, logfmt
 from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
+from common.formats.lines.catalog import marked_formats
 from common.formats.prefixes import WITHOUT_COLON
 from common.formats.wrappers import LOGFMT_TIME_NAMES, PLAIN, layers
 from common.regex import lazy_regex
@@ -20,8 +22,8 @@ from facade.ingest.records import DecodedBatch, LogRecord
 from facade.ingest.turns import checkpoint
 
 # How a text starts if it has a prefix, or is JSON or logfmt: with a pair, a container's name, a priority or a time.
-_MAY_START_LAYER = lazy_regex(r"[^ =]*+(?:=| +\|)|[<{@\s]|\d{4}[-/]|[A-Z][a-z]{2} [ \d]")
-_MARKS_OF_LAYERS = (ESCAPE, '] "', '"" [')  # anywhere in a text: of colours, and of access lines
+_MAY_START_LAYER = lazy_regex(rf"[^ {logfmt.MARK}]*+(?:{logfmt.MARK}| +\|)|[<{{@\s]|\d{{4}}[-/]|[A-Z][a-z]{{2}} [ \d]")
+_MARKS_OF_LAYERS = (ESCAPE, *access.FIRST_QUOTE_MARKS)  # anywhere in a text: of colours, and of access lines
 _READ_IN_LOGFMT = frozenset(("msg", "message", "status", *LOGFMT_TIME_NAMES))
 
 
@@ -33,7 +35,7 @@ class SpecialRows:
 
     Attributes:
         maybe_layered: the rows whose texts may have a prefix or another layer, apart from plain logfmt.
-        layered: those of them that `LineReader` would search for layers.
+        layered: those of them that `LineReader` would search for layers, and those with the mark of a line format.
         pairs: by row, the pairs of a text that is not layered. They end the text, or all of it is plain logfmt.
         logfmt: the rows whose texts are plain logfmt.
         originals: by row, the unchanged records that may have to be read singly.
@@ -46,7 +48,7 @@ class SpecialRows:
         self.encoded_apart: set[int] = set()
         self.pairs: dict[int, Members] = {}
         self.originals: dict[int, LogRecord] = {}
-        joined = "".join(texts)
+        joined = "\n".join(texts)
         for mark in _MARKS_OF_LAYERS:
             if mark[0] in joined and mark[-1] in joined and mark in joined:  # one character is found much faster
                 self.maybe_layered.update(rows_with(texts, mark))
@@ -55,6 +57,9 @@ class SpecialRows:
             self._add_start(row, texts[row])
         self.layered = {row for row in self.maybe_layered if may_have_layers(texts[row])}
         self.maybe_layered -= {row for row in self.maybe_layered - self.layered if _is_only_text(texts[row])}
+        if marks := marked_formats(joined):
+            are_marked = texts if "iis" in marks else map(marked_formats, texts)  # rows below a header have no mark
+            self.layered.update(set(rows_where(are_marked)) - self.logfmt)
         if "=" in joined:
             self._add_pairs(texts)
 
@@ -91,7 +96,7 @@ class SpecialRows:
 def _is_only_text(text: str) -> bool:
     """True if a suspected text has no layers. That also holds inside JSON, whose message is always searched."""
     checkpoint()
-    if '] "' in text or WITHOUT_COLON.match(text):  # a prefix without a colon depends on the known hosts
+    if access.MARK in text or WITHOUT_COLON.match(text):  # a prefix without a colon depends on the known hosts
         return False
     layer = layers(text, json_in)[0]
     if layer.syntax is not PLAIN or layer.prefix:

@@ -52,7 +52,7 @@ def parse(
         yield from _counted([inference.of_object(urlencoded.record_in(form))], counts)
     elif _is_arrays(body):
         lists = LENIENT.array_in_lists(body)
-        for values in joined(lists) if joins else lists:
+        for values in joined(lists, inference.formats) if joins else lists:
             yield from _counted(inference.of_array(values), counts)
     elif _is_objects(body, media_type):
         yield from _counted(_of_objects(body, inference), counts)

@@ -24,8 +24,11 @@ from typing import Annotated, Any, Literal, NamedTuple
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from common.formats.lines.matching import LineFit, LineFormat
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from common.errors import RequestError, TooLargeError
 from common.formats.decoding import lines_within, text_lines
+from common.formats.lines.builtin import iis
 from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
 from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, LogEntry
@@ -37,7 +40,6 @@ from facade.ingest.filters.masking import Masker
 from facade.ingest.jsontext import json_in
 from facade.ingest.parsing.lines import LineReader
 from facade.ingest.protocols.containers import DOCKER_PIECE, INTERLEAVED_LINES
-from facade.ingest.protocols.delimited import Table
 from facade.ingest.protocols.inference import Inference
 from facade.ingest.protocols.journal import join_entries
 from facade.ingest.protocols.logfile import LineCounts, LogFile
@@ -133,6 +135,7 @@ class ChunkSection(NamedTuple):
         records: they have their keys, so a key does not depend on masks or drop queries.
         fields: their shared fields.
         hosts: the machines that their prefixes may name.
+        header_format: see LineReader.
         dater: decides about their old times.
         divided: divides them into parts, whose numbers may continue those of the previous chunk.
     """
@@ -140,6 +143,7 @@ class ChunkSection(NamedTuple):
     records: Iterator[LogRecord | DecodedBatch]
     fields: Mapping[str, str]
     hosts: Hosts
+    header_format: LineFormat | None
     dater: ChunkDater
     divided: Callable[[Iterator[ParsedBatch], Divider], Iterator[ParsedBatch]]
 
@@ -152,9 +156,10 @@ class ChunkReader:
         timestamps: reads times without an offset or a year.
         defaults: fields for the records that lack them.
         since_ns: backlog from before this time is left out.
+        formats: chooses the line format of each record.
     """
 
-    def __init__(self, body: bytes, timestamps: Timestamps, defaults: Mapping[str, Any], since_ns: int = 0) -> None:
+    def __init__(self, body: bytes, timestamps: Timestamps, defaults: Mapping[str, Any], since_ns: int = 0, formats: FormatChoice = AUTOMATIC) -> None:
         if len(body) > BODY_BYTES:
             raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
         try:
@@ -164,7 +169,7 @@ class ChunkReader:
         self._chunks = request.chunks
         self._defaults = defaults
         self._since_ns = since_ns
-        self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False)
+        self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False, formats=formats)
 
         # The key of a record is a series, which is the same for the whole request, and the record's number. The series
         # is a hash, so that somebody who can read stored keys cannot send a request that takes keys of the same series.
@@ -206,7 +211,8 @@ class ChunkReader:
             """Yield the section of some records, of which the first `backlog_records` are backlog."""
             dater = ChunkDater(storable, backlog_records, is_history=chunk.is_history, since_ns=self._since_ns)
             records = self._with_keys(items, chunk.fields)
-            yield ChunkSection(records, chunk.fields, hosts, dater, partial(self._divided, file, result))
+            header_format = file.header_format() if file else None
+            yield ChunkSection(records, chunk.fields, hosts, header_format, dater, partial(self._divided, file, result))
             began_in_history = chunk.backlog and backlog_records and chunk.is_history
             if began_in_history and not dater.is_history:
                 result.ends_history = True
@@ -241,7 +247,9 @@ class ChunkReader:
             value = json_in(text)
             texts.append(text)
             objects.append(value if isinstance(value, dict) else None)
-        joined = join_entries(objects, is_open=chunk.end == "open", entry_bytes=BODY_BYTES)
+        joined = join_entries(
+            objects, is_open=chunk.end == "open", entry_bytes=BODY_BYTES, formats=self._inference.formats
+        )
         result.left = joined.left or UNSET
 
         items: list[Item] = []
@@ -288,7 +296,7 @@ class _GrowingFile:
 
     def __init__(self, chunk: FileChunk, inference: Inference) -> None:
         self._chunk = chunk
-        self._inference = inference
+        self._inference = inference = inference.within(chunk.fields)
 
         # The head tells the encoding and the line ends.
         head = (chunk.head or chunk.data)[:ENTRY_BYTES]
@@ -305,7 +313,7 @@ class _GrowingFile:
         # It also tells whether the file is CSV. A header below other lines is rather something that a program has
         # printed into its log, unless the name of the file says otherwise.
         first_lines = self._lines(head) if chunk.is_first else self._head
-        header = Table.find(first_lines, inference.timestamps, ("", ""))
+        header = inference.find_table(first_lines)
         self._is_table = False
         if header:
             header_index, _ = header
@@ -325,6 +333,15 @@ class _GrowingFile:
         named = list(map(certain_host, lines))
         hosts.names.update(filter(None, named))
         hosts.is_syslog = any(named[:1]) or bool(_SYSLOG_NAME.search(self._chunk.fields.get(PATH, "")[-255:]))
+
+    def header_format(self) -> LineFormat | None:
+        """The format of a W3C log, with the columns that the start of the file names."""
+        header = next((line for line in reversed(self._head) if line.startswith(iis.HEADER)), "")
+        if not header:
+            return None
+        reader = LineReader(formats=self._inference.formats)
+        reader.read(LogRecord(header, {}))
+        return reader.header_format
 
     def backlog_end(self, taken: int) -> int:
         """How many of the first `taken` bytes are lines whose start was not seen arriving."""
@@ -350,7 +367,8 @@ class _GrowingFile:
         end = self._chunk.end
         if end == "close":
             return len(data)
-        if not self._is_table and not self._utf_16 and not self._ends_with_cr and _ends_with_json(data):
+        is_usual = not (self._is_table or self._utf_16 or self._ends_with_cr or self._inference.formats.chosen)
+        if is_usual and _ends_with_json(data):
             return data.rindex(b"\n") + 1  # nothing continues a line of JSON, so no parsing is needed
         offsets = self._line_offsets()
         if end == "pause":
@@ -476,7 +494,7 @@ class _GrowingFile:
 
     def _context_start(self, offsets: list[int]) -> int:
         """The index of the line from which parsing is enough to find the last entry. 0 is always right, but slow."""
-        if self._table_head or self._utf_16:
+        if self._table_head or self._utf_16 or self._inference.formats.chosen:
             return 0
         data = self._chunk.data
         near_end = max(0, len(offsets) - 2 * FLAT_LINES)  # a longer entry has indented lines

@@ -12,6 +12,7 @@ from typing import Any
 from common import times
 from common.formats.traces import ENTRY_BYTES, are_headers, are_undated_texts
 from facade.ingest.columns import samples_of
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.protocols.streams import StreamJoiner, is_json_line
 from facade.ingest.records import line_of
 
@@ -50,9 +51,9 @@ def cri_lines(texts: list[str]) -> list[Line | None]:
     return list(map(cri_line, texts))
 
 
-def joined(lists: Iterable[list[Any]]) -> Iterator[list[Any]]:
+def joined(lists: Iterable[list[Any]], formats: FormatChoice = AUTOMATIC) -> Iterator[list[Any]]:
     """The same lists of values, with the lines of containers joined."""
-    lines = ContainerLines()
+    lines = ContainerLines(formats=formats)
     yield from map(lines.add_all, lists)
     yield lines.end()
 
@@ -60,8 +61,9 @@ def joined(lists: Iterable[list[Any]]) -> Iterator[list[Any]]:
 class ContainerLines:
     """Takes JSON values, and returns those that are complete. Only lines of containers are changed."""
 
-    def __init__(self, entry_bytes: int = ENTRY_BYTES) -> None:
-        self._joiner = StreamJoiner[Any](_time_ns, entry_bytes, INTERLEAVED_LINES)
+    def __init__(self, entry_bytes: int = ENTRY_BYTES, formats: FormatChoice = AUTOMATIC) -> None:
+        self._formats = formats
+        self._joiner = StreamJoiner[Any](_time_ns, entry_bytes, INTERLEAVED_LINES, formats.within)
 
     @property
     def waiting_lines(self) -> int:
@@ -105,6 +107,8 @@ class ContainerLines:
             return len(values)
         texts: list[Any] = list(map(dict.get, values, repeat("log")))
         if not names.isdisjoint(("message", "msg")) or set(map(type, texts)) != {str}:
+            return 0
+        if self._formats.may_apply({}, values, ()):
             return 0
         may_have_pieces = not names.isdisjoint(("logtag", "_p", _PIECE)) or max(map(len, texts)) >= DOCKER_PIECE // 4
         if (may_have_pieces and any(map(_is_piece, values, texts))) or not self._begin_entries(texts):

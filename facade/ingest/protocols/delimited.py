@@ -5,10 +5,11 @@ The `csv` module cannot wait for the rest of a row, and one stray quote makes it
 
 import re
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from typing import Self
 
+from common.formats.lines.time_layouts import LayoutTimestamps
 from common.formats.timestamps import EARLIEST_NS, ZONE_NAMES, Timestamps, is_exact, says_more, starts_with_timestamp
 from common.query.levels import NAMES, level_fields, level_of
 
@@ -48,12 +49,16 @@ class Table:
         separator: one of SEPARATORS.
         timestamps: reads the times.
         named: the columns with the text and the time, if the user has named them.
+
+    Attributes:
+        timestamps_of: if it is set, it chooses the reader of a row's time by its cells, which may name a service.
     """
 
     def __init__(self, header: str, separator: str, timestamps: Timestamps, named: tuple[str, str]) -> None:
         self._header = header
         self._separator = separator
         self._timestamps = timestamps
+        self.timestamps_of: Callable[[dict[str, str]], Timestamps] | None = None
         mark = re.escape(separator)
         self._cell = re.compile(rf'{_QUOTED}" *+(?={mark}|\Z)|([^{mark}]*+)')  # group 1 if it is quoted, else group 2
         # An atomic group, because before Python 3.11.5 `(...)*+` keeps the characters of a repetition that fails.
@@ -141,19 +146,23 @@ class Table:
             if not rows or self._ends_in_quotes(lines[0]):
                 return True  # the first time has not been read yet
             # Unquoted separators in a text may have moved the time to a later cell.
-            return any(_TIME.search(cell) for row in rows for cell in row[self._time :])
+            return any(self._is_time(cell) for row in rows for cell in row[self._time :])
 
         # With fewer of the usual names, the first row must be complete and confirm the header.
         if not rows or len(rows[0]) < len(self._names):
             return False
         first_row = rows[0]
         if self._time is not None:
-            return bool(_TIME.search(first_row[self._time]))
+            return self._is_time(first_row[self._time])
         if self._level is None:
             fields = dict(zip(self._names, first_row, strict=False))
         else:
             fields = {"level": first_row[self._level]}
         return self._text is not None and bool(level_of("", fields))
+
+    def _is_time(self, cell: str) -> bool:
+        has_layout = isinstance(self._timestamps, LayoutTimestamps) and self._timestamps.of_value(cell)
+        return bool(has_layout or _TIME.search(cell))
 
     def _is_plain_row(self, line: str) -> bool:
         """True if a line is a row of its own, provided that quotes mean nothing in this file."""
@@ -250,7 +259,10 @@ class Table:
             is_abbreviation = "/" not in zone and " " not in zone
             written += f" {zone.upper() if is_abbreviation else zone}"
 
-        time_ns = self._timestamps.of_value(written, EARLIEST_NS)
+        timestamps = self._timestamps
+        if self.timestamps_of:
+            timestamps = self.timestamps_of({name: values.get(column, "") for column, name in enumerate(self._names)})
+        time_ns = timestamps.of_value(written, EARLIEST_NS)
         if time_ns and not says_more(written) and time_ns <= time.time_ns():
             for column in columns:
                 del values[column]

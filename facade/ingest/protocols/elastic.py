@@ -37,7 +37,8 @@ class BulkRequest:
         actions: those that have been read so far.
     """
 
-    def __init__(self, body: bytes, default_index: str) -> None:
+    def __init__(self, body: bytes, default_index: str, inference: Inference = _INFERENCE) -> None:
+        self._inference = inference
         self._body = jsontext.as_utf8(body, "")
         self._index = default_index
         self.actions: list[BulkAction] = []
@@ -61,17 +62,19 @@ class BulkRequest:
             if document is None:
                 raise RequestError('the last action lacks its line with a document, such as {"message":"disk full"}')
             if action.name in ("index", "create"):
-                yield parse_document(document, action.target, action.id)
+                yield parse_document(document, action.target, action.id, self._inference)
             else:
                 yield action.target, RequestError(f"{action.name} is not supported; use index or create")
         if not self.actions:
             raise RequestError(f"the body is empty; expected a line like {EXAMPLE}, then a line with a document")
 
 
-def parse_document(document: bytes, index: str, document_id: str) -> tuple[str, Item]:
+def parse_document(
+    document: bytes, index: str, document_id: str, inference: Inference = _INFERENCE
+) -> tuple[str, Item]:
     """The index and the item of a document. Its id, if it has one, becomes an idempotency key within the index."""
     try:
-        record = _INFERENCE.of_object(LENIENT.decode(document))
+        record = inference.of_object(LENIENT.decode(document))
     except RequestError as error:
         return index, error
     if isinstance(record, LogRecord):

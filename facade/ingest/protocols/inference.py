@@ -5,8 +5,8 @@ consecutive records as one list for each attribute, and a *row* is an index into
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import lru_cache, reduce
 from itertools import groupby
 from operator import getitem, not_
@@ -21,6 +21,8 @@ from common.query.levels import level_fields
 from common.query.sources import JOB, may_be_label
 from facade.ingest.columns import rows_where, rows_with, texts_in, times_in
 from facade.ingest.jsontext import SAFE_BYTES, json_in
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
+from facade.ingest.protocols.delimited import Table
 from facade.ingest.records import (
     LEVEL_NAMES,
     NO_FIELDS,
@@ -59,6 +61,7 @@ class Inference:
         msg_field, time_field: the members with the text and the time, if the user has named them; as in MemberNames.
         has_batches: a line may be a batch or a request. If not, each entry is one record, and none is an error.
         may_be_shipped: a shipper may have written the objects, so that `job` or `host` may be its label.
+        formats: the format of a record may say where its time is, and how it is written.
     """
 
     timestamps: Timestamps = field(default_factory=Timestamps)
@@ -66,6 +69,25 @@ class Inference:
     time_field: str = ""
     has_batches: bool = True
     may_be_shipped: bool = True
+    formats: FormatChoice = AUTOMATIC
+
+    def within(self, fields: Mapping[str, Any]) -> "Inference":
+        """The same for the lines that all have some fields, with the times of their format."""
+        formats = self.formats.within(fields)
+        return (
+            replace(self, formats=formats, timestamps=formats.timestamps(self.timestamps)) if formats.chosen else self
+        )
+
+    def find_table(self, lines: Sequence[str]) -> tuple[int, Table] | None:
+        """The index of the header among the first lines of a file, and its table; None for any other log."""
+        chosen = self.formats.chosen
+        if chosen and chosen.has_pattern:
+            return None
+        time_field = self.time_field or (chosen.description.time_field if chosen else "")
+        header = Table.find(lines, self.timestamps, (self.msg_field, time_field))
+        if header and self.formats.is_active and not chosen:
+            header[1].timestamps_of = lambda cells: self.within(cells).timestamps
+        return header
 
     def of_entries(self, entries: Iterable[LogEntry]) -> Iterator[Inferred]:
         """The records of the entries of a log file; a line that only resembles JSON is text."""
@@ -106,7 +128,8 @@ class Inference:
         allows_batches = not may_be_nested and not time_may_be_text
         for kind, group in groupby(values, type):
             same_kind = list(group)
-            if kind is dict and len(same_kind) >= SHORTEST_BATCH and allows_batches:
+            is_batch = kind is dict and len(same_kind) >= SHORTEST_BATCH and allows_batches
+            if is_batch and not self.formats.may_apply(NO_FIELDS, same_kind, ()):
                 yield from self._of_objects(same_kind)
             else:
                 for value in same_kind:
@@ -307,10 +330,16 @@ class Inference:
 
     def _time(self, members: dict[str, Any]) -> tuple[tuple[str, ...], object, object]:
         """As `time_in`, but a member that the user has named is the time, whatever it holds."""
+        timestamps = self.timestamps
+        names: tuple[str, ...] = wrappers.TIME_NAMES
+        if self.formats.is_active and (chosen := self.formats.of_fields(members)):
+            timestamps = chosen.timestamps(timestamps)
+            if chosen.description.time_field:
+                names = (chosen.description.time_field, *names)
         if self.time_field:
             given = pop_member(members.copy(), self.time_field)
-            return (self.time_field,), as_time(given, self.timestamps) or given, given
-        return time_in(members, self.timestamps)
+            return (self.time_field,), as_time(given, timestamps) or given, given
+        return time_in(members, timestamps, names)
 
 
 def _hoist(objects: list[dict[str, Any]]) -> Iterator[int]:

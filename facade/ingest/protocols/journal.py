@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from common.formats.traces import ENTRY_BYTES
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.protocols.streams import PAUSE_NS, StreamJoiner
 from facade.ingest.turns import checkpoint
 
@@ -21,13 +22,17 @@ class JoinedEntries(NamedTuple):
     left: list[int]
 
 
-def join_entries(values: Sequence[Any], *, is_open: bool, entry_bytes: int = ENTRY_BYTES) -> JoinedEntries:
+def join_entries(
+    values: Sequence[Any], *, is_open: bool, entry_bytes: int = ENTRY_BYTES, formats: FormatChoice = AUTOMATIC
+) -> JoinedEntries:
     """Join the printed lines among JSON values that belong together, and keep all other values as they are.
 
     If the input `is_open`, more values may follow. The lines of an entry that they might continue are then left out,
     and their indexes returned, so that they can be sent again.
     """
-    joiner = StreamJoiner[int](lambda index: _time_ns(values[index]), entry_bytes)
+    joiner = StreamJoiner[int](
+        lambda index: _time_ns(values[index]), entry_bytes, formats_of=lambda index: formats.within(values[index])
+    )
     for index, value in enumerate(values):
         checkpoint()
         if text := _printed_line(value):

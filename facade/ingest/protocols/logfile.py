@@ -15,6 +15,7 @@ from typing import Any
 
 from common import times
 from common.formats.blocks import is_unfinished
+from common.formats.lines.builtin import access
 from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
 from common.query.levels import level_of
 from facade.ingest.columns import rows_where
@@ -40,10 +41,12 @@ class LineCounts:
     Attributes:
         undated: they get the time of their arrival.
         broken_json: they start like JSON, and are stored as text.
+        unmatched: they do not fit the format that was chosen for them.
     """
 
     undated: int = 0
     broken_json: int = 0
+    unmatched: int = 0
 
 
 class LogFile:
@@ -71,15 +74,15 @@ class LogFile:
         may_be_table: bool = True,
         entry_bytes: int = ENTRY_BYTES,
     ) -> None:
-        self._inference = inference
+        self._inference = inference = inference.within({})
         self._counts = counts
         self._joins_containers = joins_containers
         text_column = "message" if inference.msg_field else ""  # a table renames the columns of the text and the time
         self._row_inference = replace(inference, msg_field=text_column, time_field="", may_be_shipped=False)
-        self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of, entry_bytes)
+        self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of, entry_bytes, inference.formats)
         self._reader = LineReader(inference.timestamps)
-        self._containers = ContainerLines(entry_bytes)
-        self._gathers = gathers
+        self._containers = ContainerLines(entry_bytes, inference.formats)
+        self._gathers = gathers and not inference.formats.chosen
         self._may_be_table = may_be_table
         self._table: Table | None = None
         self._has_started = False
@@ -130,8 +133,7 @@ class LogFile:
         inference = self._inference
         if not self._has_started:
             self._has_started = True
-            named = (inference.msg_field, inference.time_field)
-            header = Table.find(lines, inference.timestamps, named) if self._may_be_table else None
+            header = inference.find_table(lines) if self._may_be_table else None
             if header:
                 header_index, self._table = header
                 # A title above the header is a record of its own.
@@ -173,7 +175,7 @@ class LogFile:
                 formats[row] = _WRAPPED if _is_wrapped(lines[row]) else _JSON
         if _CRI in formats:  # `in_batches` takes some lines with a prefix for access lines
             formats = [
-                None if line_format is _CRI and (" std" not in line[20:40] or '] "' in line) else line_format
+                None if line_format is _CRI and (" std" not in line[20:40] or access.MARK in line) else line_format
                 for line_format, line in zip(formats, lines, strict=True)
             ]
         return formats
@@ -204,6 +206,9 @@ class LogFile:
         yield from self._inference.of_values(self._containers.add_all(values))
 
     def _of_texts(self, lines: list[str]) -> Iterator[Item]:
+        if self._inference.formats.may_apply({}, (), lines):
+            yield from self._of_log(lines)
+            return
         for part in self._reader.in_batches(lines) if lines else ():
             if isinstance(part, DecodedBatch):
                 yield from self._inference.of_entries(self._joiner.flush())

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, are_headers
 from common.query.levels import level_of
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.records import line_of
 
 PAUSE_NS = 10**9  # an entry is printed at once, so a line that comes later is not part of it
@@ -49,10 +50,11 @@ class _QueuedLine(Joined[T]):
 class _OpenStream(Generic[T]):
     """The lines of one stream that a further line may change."""
 
-    def __init__(self, time_of: Callable[[T], int], entry_bytes: int) -> None:
+    def __init__(self, time_of: Callable[[T], int], entry_bytes: int, formats: FormatChoice) -> None:
+        self._has_start = bool(formats.chosen and formats.chosen.description.start)
         self._time_of = time_of
         self._entry_bytes = entry_bytes
-        self._joiner = EntryJoiner(None, level_of=level_of, entry_bytes=entry_bytes)
+        self._joiner = EntryJoiner(None, level_of=level_of, entry_bytes=entry_bytes, formats=formats)
         self._lines: deque[_QueuedLine[T]] = deque()  # those in the joiner, except blank ones
         self._first_piece: _QueuedLine[T] | None = None  # of an unfinished line
         self._pieces: list[str] = []
@@ -108,7 +110,7 @@ class _OpenStream(Generic[T]):
             self._add_line(line, line_of(line.text))
 
     def _add_line(self, line: _QueuedLine[T], text: str) -> None:
-        if "\n" in text or is_json_line(text):  # the first has been joined by its sender
+        if "\n" in text or (is_json_line(text) and not self._has_start):  # the first has been joined by its sender
             self.pause()
             line.is_complete = True
             return
@@ -144,11 +146,17 @@ class StreamJoiner(Generic[T]):
         time_of: the time of a line's source in nanoseconds since 1970; 0 if it has none.
         entry_bytes: a longer entry is split between lines.
         interleaved_lines: an entry ends after more consecutive lines of other streams.
+        formats_of: the line formats for the stream of a source.
     """
 
     def __init__(
-        self, time_of: Callable[[T], int], entry_bytes: int = ENTRY_BYTES, interleaved_lines: float = math.inf
+        self,
+        time_of: Callable[[T], int],
+        entry_bytes: int = ENTRY_BYTES,
+        interleaved_lines: float = math.inf,
+        formats_of: Callable[[T], FormatChoice] = lambda _: AUTOMATIC,
     ) -> None:
+        self._formats_of = formats_of
         self._time_of = time_of
         self._entry_bytes = entry_bytes
         self._interleaved_lines = interleaved_lines
@@ -173,7 +181,7 @@ class StreamJoiner(Generic[T]):
     def add(self, source: T, key: Hashable, text: str, *, is_piece: bool = False) -> None:
         """Take the next line of the stream `key`. If it `is_piece`, the stream's next text continues the same line."""
         stream = self._streams.pop(key, None) or self._unfinished.pop(key, None)
-        stream = self._streams[key] = stream or _OpenStream(self._time_of, self._entry_bytes)
+        stream = self._streams[key] = stream or _OpenStream(self._time_of, self._entry_bytes, self._formats_of(source))
         stream.add(self._queued(source, len(text)), text, is_piece=is_piece)
         if len(self._streams) > 1:
             silent_key, silent = next(iter(self._streams.items()))

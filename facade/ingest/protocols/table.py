@@ -6,6 +6,7 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Struct, field
 
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from common.config import Limits
 from common.formats.timestamps import Timestamps
 from common.query.tree import Condition
@@ -32,6 +33,7 @@ class FormatOptions(Struct, frozen=True):
         keeps_streams: LogQL sees a pushed line as Loki would, and not as the text and fields of any other record.
             Only Loki's formats allow it.
         joins_lines: the lines of an entry, which a shipper sends one by one, are joined. None: the format decides.
+        formats: chooses the line format of each record.
         counts: the format adds the lines that it could not read fully.
         drop: the records that meet one of these conditions are dropped, beside those that the topic drops.
     """
@@ -48,6 +50,7 @@ class FormatOptions(Struct, frozen=True):
     keeps_streams: bool = False
     drop: tuple[Condition, ...] = ()
     joins_lines: bool | None = None
+    formats: FormatChoice = AUTOMATIC
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +72,7 @@ class Format(Generic[T_co]):
 def _detect(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[Item]:
     member_names = options.member_names or MemberNames("")
     parse = auto.parse if options.reads_lines else auto.parse_none
-    inference = Inference(options.timestamps, member_names.msg_field, member_names.time_field)
+    inference = Inference(options.timestamps, member_names.msg_field, member_names.time_field, formats=options.formats)
     return parse(options.content_type, inference, body, options.counts)
 
 
@@ -80,14 +83,14 @@ def _pushed(items: Iterator[Item], options: FormatOptions) -> Iterator[Item]:
         items = loki.with_senders_times(items)
     if not options.joins_lines:  # Loki itself joins nothing
         return items
-    return tailed.joined(items, batch_type=DecodedStream if options.keeps_streams else DecodedBatch)
+    return tailed.joined(items, batch_type=DecodedStream if options.keeps_streams else DecodedBatch, formats=options.formats)
 
 
 def _otlp(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[Item]:
     items = otlp.parse(options.content_type, body)
     if options.joins_lines is None and options.reads_lines:
-        return tailed.joined(items, tailed.is_line_of_file)
-    return tailed.joined(items) if options.joins_lines else items
+        return tailed.joined(items, tailed.is_line_of_file, formats=options.formats)
+    return tailed.joined(items, formats=options.formats) if options.joins_lines else items
 
 
 DETECTED = Format(_detect)  # a log file, CSV, JSON of any structure, or a form
@@ -98,5 +101,11 @@ LOKI_PROTOBUF = Format(lambda body, options, _: _pushed(loki.parse_protobuf(body
 MESSAGE = Format(lambda body, options, limits: native.parse_legacy(options.content_type, body, limits), is_single=True)
 MESSAGES = Format(lambda body, options, limits: native.parse(options.content_type, body, limits, options.member_names))
 # Items with their indexes, for `Upload.store_indexed`.
-ELASTIC_BULK = Format(lambda body, options, _: elastic.BulkRequest(body, options.index))
-ELASTIC_DOCUMENT = Format(lambda body, options, _: [elastic.parse_document(body, options.index, options.document_id)])
+ELASTIC_BULK = Format(
+    lambda body, options, _: elastic.BulkRequest(body, options.index, Inference(formats=options.formats))
+)
+ELASTIC_DOCUMENT = Format(
+    lambda body, options, _: [
+        elastic.parse_document(body, options.index, options.document_id, Inference(formats=options.formats))
+    ]
+)

@@ -6,6 +6,7 @@ A *stream* is the lines of one request that have the same labels and attributes.
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.protocols.streams import StreamJoiner
 from facade.ingest.records import DecodedBatch, Item, LogRecord, Reading, gathered
@@ -25,10 +26,14 @@ def is_line_of_file(fields: Mapping[str, Any]) -> bool:
 
 
 def joined(
-    items: Iterable[Item], is_line: IsLine = lambda _: True, batch_type: type[DecodedBatch] = DecodedBatch
+    items: Iterable[Item], is_line: IsLine = lambda _: True, batch_type: type[DecodedBatch] = DecodedBatch, formats: FormatChoice = AUTOMATIC
 ) -> Iterator[Item]:
     """The same items, in which the lines of each entry are one record."""
-    joiner = StreamJoiner[Any](lambda record: max(ns_of(record.time), 0), interleaved_lines=INTERLEAVED_LINES)
+    joiner = StreamJoiner[Any](
+        lambda record: max(ns_of(record.time), 0),
+        interleaved_lines=INTERLEAVED_LINES,
+        formats_of=lambda record: formats.within(record.shared).within(record.fields),
+    )
     shared: Mapping[str, Any] | None = None
     labels = ""  # `shared` as a key
     for item in items:

@@ -15,6 +15,7 @@ from typing import Any
 
 from common.config import Limits
 from common.formats.colours import ESCAPE
+from common.formats.lines.builtin import access
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.prefixes import WITHOUT_COLON
 from common.formats.timestamps import CLOCK_NAMES
@@ -184,7 +185,7 @@ def _is_misread(retry: Message, stored: Message, encoder: FieldEncoder) -> bool:
 
     # What only the stored message has must have a name that the text can give.
     names_of_line = {name for name, _ in fields_of_line}
-    if '] "' in text:  # it may have been taken for an access line
+    if access.MARK in text:  # it may have been taken for an access line
         names_of_line |= {"method", "path", "status", "bytes"}
     agreed_names = {name for name, _ in retry_fields & stored_fields}
     for name, value in stored_fields - retry_fields:

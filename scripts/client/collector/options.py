@@ -56,6 +56,7 @@ OPTIONS = (
     Option("--state", "DIR", "Folder for the positions; by default ~/.local/state/threefold-collect."),
     Option("--field", "NAME=VALUE", "Add this field to each record that lacks it.", is_repeated=True),
     Option("--tz", "ZONE", "The zone of times without an offset, such as Europe/Berlin; by default local."),
+    Option("--format", "NAME", "Read the lines by this format: a built-in one, or one of the server's [formats]."),
     Option("--topic", "NAME", "Store in this topic; by default the token's first one, else `default`."),
     Option("--once", "", "Store what is there, and end."),
 )
@@ -83,6 +84,7 @@ class Settings:
     since: str | None = None
     heartbeat: str | None = None
     keep_deleted: str | None = None
+    format: str | None = None
 
     def __post_init__(self) -> None:
         texts = (*self.patterns, *map(str.strip, self.drop), *vars(self).values())
@@ -185,7 +187,10 @@ class Settings:
 
     def source_query(self) -> str:
         """The query string for the collected records."""
-        return "&".join([self.query(), *(urlencode({"drop": text}) for text in self.drop)])
+        parameters = [{"drop": text} for text in self.drop]
+        if self.format:
+            parameters.append({"parse": self.format})
+        return "&".join([self.query(), *map(urlencode, parameters)])
 
 
 def is_path(exclusion: str) -> bool:

@@ -68,6 +68,7 @@ def keep_queries_valid(_context, case, _kwargs):
     if case.meta and case.meta.generation.mode.is_positive and case.query:
         valid = {"q": "level>=warn OR -disk", "tz": "Europe/Berlin", "topic": "default", "step": "1h30m"}
         valid["drop"] = "path=/healthz"
+        valid["parse"] = "haproxy"
         case.query.update({name: valid[name] for name in valid.keys() & case.query.keys()})
         if case.query.keys() & {"percentiles", "bins", "sort"}:
             case.query["of"] = "took_ms"

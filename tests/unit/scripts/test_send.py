@@ -190,3 +190,21 @@ def test_a_dry_run_shows_the_fields_and_says_whether_its_topic_filters(tmp_path,
     ended = threefold(*arguments, THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
     assert [{"user": "ada"}] == [result["fields"] for result in objects(ended.stdout)]
     assert has_filters != ("masks nothing" in ended.stderr)
+
+
+def test_a_dry_run_names_the_format_of_each_record_and_suggests_one(tmp_path):
+    (tmp_path / "config.toml").write_text('[formats.shop]\npattern = "<level>;<msg>"')
+    arguments = ["send", "--dry-run", "--format", "shop", "-o", "ndjson", "E;no stock", "GET /pay 503 3.5 ms - 12"]
+    ended = threefold(*arguments, THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
+    fitting, other = objects(ended.stdout)
+    assert {"format": "shop", "level": "error"}.items() <= fitting.items()
+    assert other["unmatched"].startswith("shop: ")
+    assert "--format morgan" in ended.stderr
+
+
+def test_formats_are_listed_and_shown_as_valid_tables(tmp_path):
+    table = threefold("formats", "redis").stdout.replace("[formats.redis]", '[formats.cache]\nservices = ["kv"]')
+    (tmp_path / "config.toml").write_text(table)
+    ended = threefold("formats", "-o", "ndjson", THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
+    applies = {row["name"]: row["applies"] for row in objects(ended.stdout)}
+    assert {"cache": "to kv", "redis": "by itself", "mysql-slow": "by name"}.items() <= applies.items()

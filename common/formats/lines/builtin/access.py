@@ -15,6 +15,7 @@ _EMPTY_USER = '"" ['  # as Apache writes it before the time
 # A closer test, from the start of a line: its first quote belongs to one of these marks.
 FIRST_QUOTE_MARKS = (MARK, _EMPTY_USER)
 UP_TO_MARK = rf'[^"]*+(?:"(?<={re.escape(MARK)})|{re.escape(_EMPTY_USER)})'
+TEXT_FIELDS = ("vhost", "client", "user", "method", "path", "referer", "agent", "request_id", "upstream")  # for masks
 
 DESCRIPTION = BuiltinDescription(
     summary="the common, combined and vhost access logs of nginx, Apache and others; Django, Envoy and Istio",

@@ -35,9 +35,11 @@ DESCRIPTION = BuiltinDescription(
     summary="IIS, CloudFront and other W3C logs: the columns of `#Fields:`, or else the default ones of IIS",
     mark=r"#Software: |#Version: 1\.|#Date: \d|#Fields: |:\d\d [\da-f]*[.:][\da-f.:%]+ [A-Z]+ /\S* \S+ \d+ ",
     regexp=(
-        r"^(?P<time>\d{4}-\d\d-\d\d [\d:]{8}) (?P<server>\S+) (?P<method>[A-Z_-]+) (?P<path>\S+) (?P<query>\S+) "
-        r"(?P<port>\d+) (?P<user>\S+) (?P<client>[\da-f]*[.:]\S+) (?P<agent>\S+) (?:(?P<referer>\D\S*) )?"
-        r"(?P<status>\d{3}) (?P<substatus>\d+) (?P<win32_status>\d+) (?P<duration_ms>\d+)\s*$",
+        (
+            r"^(?P<time>\d{4}-\d\d-\d\d [\d:]{8}) (?P<server>\S+) (?P<method>[A-Z_-]+) (?P<path>\S+) (?P<query>\S+) "
+            r"(?P<port>\d+) (?P<user>\S+) (?P<client>[\da-f]*[.:]\S+) (?P<agent>\S+) (?:(?P<referer>\D\S*) )?"
+            r"(?P<status>\d{3}) (?P<substatus>\d+) (?P<win32_status>\d+) (?P<duration_ms>\d+)\s*$"
+        ),
         r"^#(?:Date: (?P<time>.*)|Software: |Version: |Fields: )",
     ),
     tz="UTC",

@@ -1,0 +1,20 @@
+"""`/v1/formats`: the configured line formats, for `threefold send --parse`, which parses before it sends."""
+
+from typing import Annotated
+
+import falcon
+import msgspec
+from msgspec import Meta, Struct
+
+from common.formats.lines.description import Description
+from facade.api.services import Services
+
+
+class FormatList(Struct, frozen=True):
+    """The response to `GET /v1/formats`."""
+
+    formats: Annotated[dict[str, Description], Meta(description="The tables of `[formats]` by name")]
+
+
+def get(services: Services, _request: falcon.Request, response: falcon.Response) -> None:
+    response.data = msgspec.json.encode(FormatList(dict(services.sink.formats.configured)))

@@ -1,0 +1,81 @@
+"""Chooses the line format of a record: the one that its upload names, or else that of its service.
+
+A record may name several services, such as that of its container and one in its JSON. The outermost with a format wins.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from common.formats.colours import without_colours
+from common.formats.lines.catalog import FormatCatalog
+from common.formats.lines.matching import LineFormat
+from common.formats.prefixes import Hosts, split_prefix
+from common.formats.timestamps import Timestamps
+from common.formats.wrappers import layers
+from common.query import sources
+from common.query.tree import Builtin
+from facade.ingest.jsontext import json_in
+from facade.ingest.members import leaves_of
+from facade.ingest.records import LogRecord
+
+_SERVICE_FIELDS = frozenset(sources.FIELDS[Builtin.SERVICE])
+_SERVICE_MEMBERS = _SERVICE_FIELDS | {name.partition(".")[0] for name in _SERVICE_FIELDS}  # also before flattening
+
+
+@dataclass(frozen=True, slots=True)
+class FormatChoice:
+    """The formats for the lines of an upload, or of one of its sources.
+
+    Attributes:
+        chosen: the format of all these lines, if it is known.
+        unmatched: by format, the number of the upload's records that did not fit it.
+        is_active: a format may be chosen for some line. Otherwise only built-in ones apply, by their marks.
+    """
+
+    catalog: FormatCatalog
+    chosen: LineFormat | None = None
+    unmatched: Counter[str] = field(default_factory=Counter)
+    is_active: bool = field(init=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "is_active", bool(self.chosen) or self.catalog.has_services)
+
+    def within(self, fields: Mapping[str, Any]) -> "FormatChoice":
+        """The choice for the lines that all have some fields, such as those of a file or a stream."""
+        chosen = self.of_fields(fields)
+        return self if chosen is self.chosen else replace(self, chosen=chosen)
+
+    def of_fields(self, fields: Mapping[str, Any]) -> LineFormat | None:
+        if self.chosen or not self.is_active or _SERVICE_MEMBERS.isdisjoint(fields):
+            return self.chosen
+        names = {name: str(value) for name, value in leaves_of(fields) if name in _SERVICE_FIELDS}
+        return next(map(self.catalog.of_service, sources.source_of(Builtin.SERVICE, "", names).values()), None)
+
+    def of_line(self, line: str) -> LineFormat | None:
+        """The format of a line whose prefix may name its service."""
+        if self.chosen or not self.catalog.may_name_service(line):
+            return self.chosen
+        return self.of_fields(split_prefix(without_colours(line))[1])
+
+    def of_record(self, record: LogRecord, hosts: Hosts) -> LineFormat | None:
+        """The format of a record that has not been read."""
+        chosen = self.of_fields(record.shared) or self.of_fields(record.fields)
+        if not chosen and self.catalog.may_name_service(record.text):
+            for layer in layers(record.text, json_in, hosts, skips_colours=True):
+                chosen = chosen or self.of_fields(layer.prefix) or self.of_fields(layer.members)
+        return chosen
+
+    def may_apply(self, shared: Mapping[str, Any], fields: Iterable[Mapping[str, Any]], texts: Iterable[str]) -> bool:
+        """False if `of_record` has no format for any record of a batch."""
+        if not self.is_active:
+            return False
+        return any(map(self.of_fields, (shared, *fields))) or self.catalog.may_name_service("\n".join(texts))
+
+    def timestamps(self, usual: Timestamps) -> Timestamps:
+        """The reader of these lines' times, given that of the upload."""
+        return self.chosen.timestamps(usual) if self.chosen else usual
+
+
+AUTOMATIC = FormatChoice(FormatCatalog())  # chooses no format, and so counts nothing

@@ -1,0 +1,77 @@
+"""Turns what a line format has found into the fields and the level of a record."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from common.formats.lines.description import FORMAT_FIELD
+from common.formats.lines.matching import LineFit, LineFormat
+from common.formats.plain import pairs_among_words, typed
+from common.query.level_fields import NAMES, may_state, spelling
+from common.query.text import EXTRACTED
+from facade.ingest.jsontext import json_in
+from facade.ingest.members import leaves_of
+from facade.ingest.parsing.pairs import pairs_in
+from facade.ingest.records import LogRecord
+
+_CONTAINERS = ("msg", "message", "pairs", "json")  # These names give no field themselves, but what they hold does.
+
+
+def named_fields(fit: LineFit) -> dict[str, Any]:
+    """The fields that a format names, with its level."""
+    fields = typed_fields(fit.values)
+    if level := _level_in(fit.format, fit.values):
+        fields["level"] = level
+    return fields
+
+
+def inner_fields(fit: LineFit) -> dict[str, Any]:
+    """The fields that a line names itself: in <pairs>, in <json>, and at the end of <msg>."""
+    values = fit.values
+    fields = pairs_in(values.get("msg") or values.get("message", ""))
+    if "pairs" in values:
+        for name, value in pairs_among_words(values["pairs"]).items():
+            field = typed(name, value[:-1]) if isinstance(value, str) and value.endswith(",") else value
+            if field != "":
+                fields[name] = field
+    if "json" in values and isinstance(members := json_in(values["json"]), dict):
+        fields.update(leaves_of(members))
+    return fields
+
+
+def typed_fields(values: Mapping[str, str]) -> dict[str, Any]:
+    """Captured texts as fields. Logs write `-` for no value."""
+    return {name: typed(name, text) for name, text in values.items() if text != "-" and name not in _CONTAINERS}
+
+
+def correct_level(record: LogRecord, line_format: LineFormat) -> None:
+    """Note a format without a pattern in a record that was read as usual, and add the level that it gives.
+
+    The original value stays, because the text of JSON or CSV has no copy of it. `levelname` outranks `level`.
+    """
+    known = dict(leaves_of(record.shared)) | dict(leaves_of(record.fields))
+    added: dict[str, Any] = {FORMAT_FIELD: line_format.name}
+    if level := _level_in(line_format, known):
+        if known.get("levelname", level) != level:
+            added["levelname" + EXTRACTED] = known["levelname"]
+        is_taken = "levelname" in known or "level" in known or "level" in record.fields
+        added["levelname" if is_taken else "level"] = level
+    record.fields = {**record.fields, **added}
+
+
+def _level_in(line_format: LineFormat, fields: Mapping[str, Any]) -> str:
+    """The level that the keys `levels` and `level_field` give some fields; "" for none."""
+    level_field = line_format.description.level_field
+    if not level_field and not line_format.description.levels:
+        return ""
+    names = [level_field] if level_field else [name for name in fields if may_state(name) and not _is_of_carrier(name)]
+    if line_format.reads_status:
+        names.insert(0, "status")
+    for name in filter(fields.__contains__, names):
+        if level := line_format.level_for(fields[name]):
+            return level
+    return NAMES.get(spelling(str(fields.get(level_field, ""))[:40]), "")
+
+
+def _is_of_carrier(name: str) -> bool:
+    """True for the levels of syslog, the journal and OTLP, whose numbers are not those of the program."""
+    return name in ("syslog.severity", "PRIORITY", "severity_number")

@@ -1,0 +1,59 @@
+"""`threefold formats`: lists the line formats, or shows one."""
+
+import json
+import os
+from pathlib import Path
+
+import click
+import msgspec
+
+from common import config
+from common.errors import RequestError
+from common.formats.lines.catalog import FormatCatalog, builtins
+from common.formats.lines.description import BuiltinDescription, Description
+from scripts.client.printing import FORMATS, Format
+from scripts.shared import output
+
+
+@click.command()
+@click.argument("name", required=False)
+@config.config_option
+@click.option("-o", "--output", "form", type=click.Choice(FORMATS), help="Output format of the list.")
+@click.pass_context
+def main(context: click.Context, name: str | None, path: Path, form: Format | None) -> None:
+    """List the line formats of the configuration and the built-in ones. With NAME, show its keys and examples."""
+    catalog = FormatCatalog(config.load(path, os.environ).formats)
+    if name:
+        try:
+            _show(name, catalog.named(name).description)
+        except RequestError as error:
+            raise click.UsageError(str(error)) from error
+        return
+    listed = [_row(known, catalog.named(known).description) for known in {**catalog.configured, **builtins()}]
+    match form or context.find_root().params.get("form"):
+        case "json":
+            click.echo(json.dumps(listed))
+        case "ndjson":
+            click.echo("\n".join(map(json.dumps, listed)))
+        case _:
+            output.rows(listed[0], [list(row.values()) for row in listed])
+
+
+def _row(name: str, description: Description) -> dict[str, str]:
+    builtin = builtins().get(name)
+    applies = "by itself" if builtin and (builtin.mark or builtin.members) else "by name"
+    if description.services:
+        applies = f"to {', '.join(description.services)}"
+    summary = description.summary if isinstance(description, BuiltinDescription) else "from the configuration"
+    return {"name": name, "applies": applies, "summary": summary}
+
+
+def _show(name: str, description: Description) -> None:
+    """Print a table that can be pasted into a configuration, with the examples as comments."""
+    click.echo(f"[formats.{name}]")
+    for key, value in msgspec.to_builtins(description).items():
+        if value and key in Description.__struct_fields__:
+            click.echo(f"{key} = {config.as_toml(value)}")
+    for example in description.examples if isinstance(description, BuiltinDescription) else ():
+        click.echo("\n# " + example.text.replace("\n", "\n# "))
+        click.echo(f"# gives {' '.join(f'{field}={json.dumps(value)}' for field, value in example.fields.items())}")
