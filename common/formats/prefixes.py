@@ -150,7 +150,14 @@ def program_lines(line: str, hosts: Hosts = NO_HOSTS) -> list[str]:
         return [line, rest] if fields else [line]
     time = _TIME_AT_END.search(line, 0, len(line) - len(rest))
     inner = [line[time.start() :], rest] if time else [rest]
+    if "container" in fields and "syslog.severity" in fields and (match := PREFIX.match(line)):
+        inner.insert(0, line[match.start("container") :])  # behind syslog's prefix, `word | ` is rather a column
     return [*inner, line] if "stream" in fields or is_unmistakable(line, hosts) else [line, *inner]
+
+
+def sender_fields(prefix: dict[str, str]) -> dict[str, str]:
+    """The fields of a prefix, without a first column of the line that has passed for the name of a container."""
+    return {name: value for name, value in prefix.items() if name != "container" or "syslog.severity" not in prefix}
 
 
 def names_in(line: str) -> tuple[str | None, str | None]:

@@ -19,9 +19,9 @@ from typing import Self, TypeVar
 
 from msgspec import Struct, field
 
-from common.formats.lines.catalog import FormatCatalog, marked_formats, builtins
 from common import ids
 from common.errors import OutcomeUnknownError, ServiceError, TooLargeError
+from common.formats.lines.catalog import FormatCatalog
 from common.protocol.messages import PAGE_MESSAGES
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing

@@ -9,7 +9,6 @@ from typing import Any
 import click
 from msgspec.structs import replace
 
-from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from common import config, ids
 from common.errors import RequestError
 from common.formats.lines.catalog import FormatCatalog
@@ -20,6 +19,7 @@ from common.topics import shown_name, stored_name
 from facade.coding import JSON
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.filters.topic import Filters
+from facade.ingest.parsing.choice import FormatChoice
 from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocols import native
 from facade.ingest.protocols.table import FormatOptions

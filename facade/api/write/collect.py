@@ -36,7 +36,9 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
         timestamps=timestamps_of(params),
         drop=drop_conditions(services, request),
     )
-    chunks = Format(lambda body, given, _: ChunkReader(body, given.timestamps, given.default_fields, since_ns, given.formats))
+    chunks = Format(
+        lambda body, given, _: ChunkReader(body, given.timestamps, given.default_fields, since_ns, given.formats)
+    )
     earlier_records = 0  # in the batches before the current one
     stored = 0
     differing = 0

@@ -10,13 +10,13 @@ import hashlib
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
+from itertools import dropwhile
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from common.formats.lines.description import FORMAT_FIELD, Description
-from common.formats.lines.builtin import access, iis, logfmt
-from itertools import dropwhile
+from common.formats.lines.builtin import access
+from common.formats.lines.description import FORMAT_FIELD
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.values import unique
 from common.protocol.search import NAME_CHARACTERS

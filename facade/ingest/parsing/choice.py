@@ -11,7 +11,7 @@ from typing import Any
 from common.formats.colours import without_colours
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.matching import LineFormat
-from common.formats.prefixes import Hosts, split_prefix
+from common.formats.prefixes import Hosts, sender_fields, split_prefix
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import layers
 from common.query import sources
@@ -57,14 +57,14 @@ class FormatChoice:
         """The format of a line whose prefix may name its service."""
         if self.chosen or not self.catalog.may_name_service(line):
             return self.chosen
-        return self.of_fields(split_prefix(without_colours(line))[1])
+        return self.of_fields(sender_fields(split_prefix(without_colours(line))[1]))
 
     def of_record(self, record: LogRecord, hosts: Hosts) -> LineFormat | None:
         """The format of a record that has not been read."""
         chosen = self.of_fields(record.shared) or self.of_fields(record.fields)
         if not chosen and self.catalog.may_name_service(record.text):
             for layer in layers(record.text, json_in, hosts, skips_colours=True):
-                chosen = chosen or self.of_fields(layer.prefix) or self.of_fields(layer.members)
+                chosen = chosen or self.of_fields(sender_fields(layer.prefix)) or self.of_fields(layer.members)
         return chosen
 
     def may_apply(self, shared: Mapping[str, Any], fields: Iterable[Mapping[str, Any]], texts: Iterable[str]) -> bool:

@@ -28,7 +28,7 @@ from common.formats.lines.catalog import marked_formats
 from common.formats.lines.description import FORMAT_FIELD
 from common.formats.lines.matching import LineFit, LineFormat
 from common.formats.plain import pairs_at_end
-from common.formats.prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmistakable, names_host
+from common.formats.prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmistakable, names_host, sender_fields
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
 from common.formats.values import merged
 from common.formats.wrappers import (
@@ -212,7 +212,7 @@ class LineReader:
             return False
         has_job_of_line = record.has_job_of_line or JOB not in record.fields
         fields = described.named_fields(fit)
-        prefix = all_layers[-1].prefix if fit.has_prefix else {}
+        prefix = sender_fields(all_layers[-1].prefix) if fit.has_prefix else {}
         text, _ = self._take_layers(record, [*wrappers, Layer(PLAIN, prefix, "", fields, "")])
         self._add(record, {FORMAT_FIELD: chosen.name, **fields})
         self._replaced.clear()

@@ -24,11 +24,10 @@ from typing import Annotated, Any, Literal, NamedTuple
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from common.formats.lines.matching import LineFit, LineFormat
-from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from common.errors import RequestError, TooLargeError
 from common.formats.decoding import lines_within, text_lines
 from common.formats.lines.builtin import iis
+from common.formats.lines.matching import LineFormat
 from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
 from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, LogEntry
@@ -38,6 +37,7 @@ from facade.ingest.encoding.maker import StorableTimes
 from facade.ingest.encoding.parts import CutRecord, Divider, word_end
 from facade.ingest.filters.masking import Masker
 from facade.ingest.jsontext import json_in
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.lines import LineReader
 from facade.ingest.protocols.containers import DOCKER_PIECE, INTERLEAVED_LINES
 from facade.ingest.protocols.inference import Inference
@@ -159,7 +159,14 @@ class ChunkReader:
         formats: chooses the line format of each record.
     """
 
-    def __init__(self, body: bytes, timestamps: Timestamps, defaults: Mapping[str, Any], since_ns: int = 0, formats: FormatChoice = AUTOMATIC) -> None:
+    def __init__(
+        self,
+        body: bytes,
+        timestamps: Timestamps,
+        defaults: Mapping[str, Any],
+        since_ns: int = 0,
+        formats: FormatChoice = AUTOMATIC,
+    ) -> None:
         if len(body) > BODY_BYTES:
             raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
         try:

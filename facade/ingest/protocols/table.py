@@ -6,11 +6,11 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Struct, field
 
-from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from common.config import Limits
 from common.formats.timestamps import Timestamps
 from common.query.tree import Condition
 from facade.ingest.loki.records import DecodedStream
+from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.protocols import auto, elastic, loki, native, otlp, tailed
 from facade.ingest.protocols.inference import Inference
 from facade.ingest.protocols.logfile import LineCounts
@@ -83,7 +83,9 @@ def _pushed(items: Iterator[Item], options: FormatOptions) -> Iterator[Item]:
         items = loki.with_senders_times(items)
     if not options.joins_lines:  # Loki itself joins nothing
         return items
-    return tailed.joined(items, batch_type=DecodedStream if options.keeps_streams else DecodedBatch, formats=options.formats)
+    return tailed.joined(
+        items, batch_type=DecodedStream if options.keeps_streams else DecodedBatch, formats=options.formats
+    )
 
 
 def _otlp(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[Item]:

@@ -26,7 +26,10 @@ def is_line_of_file(fields: Mapping[str, Any]) -> bool:
 
 
 def joined(
-    items: Iterable[Item], is_line: IsLine = lambda _: True, batch_type: type[DecodedBatch] = DecodedBatch, formats: FormatChoice = AUTOMATIC
+    items: Iterable[Item],
+    is_line: IsLine = lambda _: True,
+    batch_type: type[DecodedBatch] = DecodedBatch,
+    formats: FormatChoice = AUTOMATIC,
 ) -> Iterator[Item]:
     """The same items, in which the lines of each entry are one record."""
     joiner = StreamJoiner[Any](

@@ -24,7 +24,7 @@ from tests.support.manual import blocks
 WRITTEN = "2025-11-04T08:00:00Z"  # the time in the examples
 SENT = "2025-11-06T12:00:00Z"  # that of wrappers and shippers
 SENT_NS = times.ns_of_text(SENT)
-BATCH = 20  # so many records are read by column
+BATCH = 25  # so many records are read by column
 HEADINGS = ("## Describe a format", "## Keys", "## Records of several lines", "## Built-in formats")
 MANUAL = "".join(blocks("docs/formats.md", heading, "toml")[0] for heading in HEADINGS)
 SHOP = "04/11/2025 08:00:00 | E | ann | card declined"
@@ -82,7 +82,7 @@ class Doors:
     def __init__(self, system, toml="", **filters):
         self.catalog = catalog_of(toml)
         self.http = system.http(formats=self.catalog, filters=Filters({"": FilterSettings(**filters)}))
-        self._seen = set()
+        self._position = ""
 
     def store(self, route, texts, name=None):
         """The messages that some records become."""
@@ -101,10 +101,9 @@ class Doors:
         return response.json if response.text else None
 
     def news(self):
-        messages = self.http.simulate_get("/v1/messages?with=level&limit=1000").json["messages"]
-        news = [message for message in messages if message["id"] not in self._seen]
-        self._seen.update(message["id"] for message in news)
-        return news
+        page = self.http.simulate_get(f"/v1/messages?with=level&limit=1000&since={self._position}").json
+        self._position = page["position"]
+        return sorted(page["messages"], key=lambda message: message["id"])
 
     def check(self, example, name=None, routes=ROUTES):
         for route in routes:
@@ -150,8 +149,10 @@ def test_each_example_is_right_on_every_route_alone_and_in_batches(system, name,
         (MANUAL.partition('"shop-*"]')[2], f"{SHOP}\n{TRACE}", "error", {"user": "ann"}),
         ('pattern = "<time> <level> <n> <msg>"', "2025-11-04 08:00:00,000 WARN   7 x a=1", "warn", {"n": 7, "a": 1}),
         (
-            ('pattern = "<user> | <time> <code> <msg>"\ntime = "%y%m%d %I:%M %p"\ntz = "Europe/Berlin"\n'
-            'level_field = "code"\nlevels = { 5xx = "error" }'),
+            (
+                'pattern = "<user> | <time> <code> <msg>"\ntime = "%y%m%d %I:%M %p"\ntz = "Europe/Berlin"\n'
+                'level_field = "code"\nlevels = { 5xx = "error" }'
+            ),
             "ann | 251104 9:00 AM 503 INFO",
             "error",
             {"user": "ann", "code": 503},
