@@ -10,7 +10,7 @@ import msgspec
 from common import config
 from common.errors import RequestError
 from common.formats.lines.catalog import FormatCatalog, builtins
-from common.formats.lines.description import BuiltinDescription, Description
+from common.formats.lines.description import BuiltinDescription, FormatDescription
 from scripts.client.printing import FORMATS, Format
 from scripts.shared import output
 
@@ -39,7 +39,7 @@ def main(context: click.Context, name: str | None, path: Path, form: Format | No
             output.rows(listed[0], [list(row.values()) for row in listed])
 
 
-def _row(name: str, description: Description) -> dict[str, str]:
+def _row(name: str, description: FormatDescription) -> dict[str, str]:
     builtin = builtins().get(name)
     applies = "by itself" if builtin and (builtin.mark or builtin.members) else "by name"
     if description.services:
@@ -48,11 +48,11 @@ def _row(name: str, description: Description) -> dict[str, str]:
     return {"name": name, "applies": applies, "summary": summary}
 
 
-def _show(name: str, description: Description) -> None:
+def _show(name: str, description: FormatDescription) -> None:
     """Print a table that can be pasted into a configuration, with the examples as comments."""
     click.echo(f"[formats.{name}]")
     for key, value in msgspec.to_builtins(description).items():
-        if value and key in Description.__struct_fields__:
+        if value and key in FormatDescription.__struct_fields__:
             click.echo(f"{key} = {config.as_toml(value)}")
     for example in description.examples if isinstance(description, BuiltinDescription) else ():
         click.echo("\n# " + example.text.replace("\n", "\n# "))

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal, TypeVar
 from msgspec import Meta, Struct, field
 from msgspec.structs import fields
 
-from common.formats.lines.description import Description
+from common.formats.lines.description import FormatDescription
 from common.hostport import Address, Addresses, HostNames, Origins, local_url, split
 from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES
 from common.topics import (
@@ -442,7 +442,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     topics: dict[str, DeclaredTopic] = {}
     notify: dict[str, NotifySettings] = {}
     roles: dict[str, RoleSettings] = {}
-    formats: dict[str, Description] = {}
+    formats: dict[str, FormatDescription] = {}
 
     @property
     def logs_writes(self) -> bool:
@@ -478,7 +478,7 @@ NAMED_TABLES: dict[str, type[Struct]] = {
     "topics": DeclaredTopic,
     "notify": NotifySettings,
     "roles": RoleSettings,
-    "formats": Description,
+    "formats": FormatDescription,
 }
 SECRET_KEYS = ("url", "heartbeat_url", "secret_sha256", "admin_token")  # of the tables in `is_secret`
 TABLES = {table.encode_name: table.type for table in fields(Config) if table.name not in NAMED_TABLES}

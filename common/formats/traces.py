@@ -31,7 +31,7 @@ from common.formats.blocks import (
 )
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.lines.catalog import FormatCatalog, marked_formats
-from common.formats.lines.matching import LineFit, LineFormat
+from common.formats.lines.matching import CompiledFormat, LineFit
 from common.formats.plain import SQL
 from common.formats.prefixes import is_unmistakable, split_prefix
 from common.formats.timestamps import Timestamps, starts_with_timestamp
@@ -61,7 +61,7 @@ class FormatsOfLines(Protocol):
     @property
     def is_active(self) -> bool: ...
 
-    def of_line(self, line: str) -> LineFormat | None: ...
+    def of_line(self, line: str) -> CompiledFormat | None: ...
 
 
 class _FirstLine(enum.Enum):
@@ -233,7 +233,7 @@ class EntryJoiner:
         """Give undated lines no time until the next dated line."""
         self.time_ns, self._record = None, ""
 
-    def _add_described(self, line: str, size: int, chosen: LineFormat | None) -> list[LogEntry] | None:
+    def _add_described(self, line: str, size: int, chosen: CompiledFormat | None) -> list[LogEntry] | None:
         """Take a line by the format that was chosen for it; None if that leaves it to the usual rules."""
         timestamps = self._timestamps or _ANY_ZONE
         is_started = bool(self._lines) and self._head is _FirstLine.START
@@ -452,7 +452,7 @@ def from_logged_line(text: str) -> str:
 
 
 def _level_by_format(
-    format_of: Callable[[str], LineFormat | None], level_of: LevelOf, line: str, fields: Mapping[str, object]
+    format_of: Callable[[str], CompiledFormat | None], level_of: LevelOf, line: str, fields: Mapping[str, object]
 ) -> str:
     """Like `level_of`, but a line that fits its format has the level that this finds."""
     chosen = format_of(line)

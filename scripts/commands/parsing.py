@@ -3,6 +3,9 @@
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from copy import copy
+from dataclasses import replace
+from functools import cache
+from itertools import chain
 from typing import Any
 
 from msgspec import convert
@@ -11,8 +14,8 @@ from common import times
 from common.errors import RequestError
 from common.formats.decoding import text_lines
 from common.formats.lines.catalog import FormatCatalog
-from common.formats.lines.description import Description
-from common.formats.lines.matching import LineFormat
+from common.formats.lines.description import FormatDescription
+from common.formats.lines.matching import CompiledFormat
 from common.formats.timestamps import Timestamps
 from common.formats.values import merged
 from facade.ingest.encoding.fields import json_of
@@ -39,7 +42,7 @@ def formats_of_server(client: Client) -> FormatCatalog:
         answer, _ = connection_of(client).answer("GET", "/v1/formats")
     except RefusedError:  # An earlier release has none. Any other refusal comes again with the first record.
         return FormatCatalog()
-    return FormatCatalog(convert(answer.get("formats", {}), dict[str, Description]))
+    return FormatCatalog(convert(answer.get("formats", {}), dict[str, FormatDescription]))
 
 
 def format_choice(catalog: FormatCatalog, name: str | None, fields: Mapping[str, str]) -> FormatChoice:
@@ -58,7 +61,7 @@ class ParsingSender:
         fields: for each record that lacks them.
         zone: that of times without an offset.
         may_repeat: requests may be retried, so records need keys.
-        formats: chooses the line format of each record.
+        formats: returns the choice of line formats. It may ask a server, so it is called only when a line has come.
 
     Attributes:
         counts: the lines of all inputs that could not be read fully.
@@ -71,23 +74,28 @@ class ParsingSender:
         zone: times.Zone,
         *,
         may_repeat: bool,
-        formats: FormatChoice = AUTOMATIC,
+        formats: Callable[[], FormatChoice] = lambda: AUTOMATIC,
     ) -> None:
         self._client = client
         self._fields = fields
-        self._inference = Inference(Timestamps(zone), formats=formats)
-        self._header_format: LineFormat | None = None  # see LineReader
+        self._inference = Inference(Timestamps(zone))
+        self._formats = cache(formats)
+        self._header_format: CompiledFormat | None = None  # see LineReader
         self._may_repeat = may_repeat
         self.counts = LineCounts()
 
     def send(self, chunks: Iterable[bytes], has_paused: Callable[[], bool]) -> Iterator[dict[str, Any]]:
         """Yield the result of each record. The last one waits for a stack trace until the input `has_paused`."""
+        remaining = iter(chunks)
+        if (first := next(filter(None, remaining), None)) is None:
+            return
+        self._inference = replace(self._inference, formats=self._formats())
         file = LogFile(self._inference, self.counts, gathers=False)
         self._header_format = None
         latest = None  # the time in the last dated line
         dated_at = time.monotonic()  # when that line was read
         try:
-            for number, lines in enumerate(text_lines(chunks)):
+            for number, lines in enumerate(text_lines(chain([first], remaining))):
                 if not number and lines[0].strip() in ("{", "["):
                     raise ApiError("the input is indented JSON: pass it through `jq -c`, or post it to /v1/ingest")
                 if latest and time.monotonic() - dated_at > STALE_S:

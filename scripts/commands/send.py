@@ -100,7 +100,7 @@ def send(
     if parse:
         from scripts.commands.parsing import ParsingSender  # noqa: PLC0415 (slow to import)
 
-        formats = choose_formats(format_name, shared_fields)
+        formats = partial(choose_formats, format_name, shared_fields)
         sender = ParsingSender(client, shared_fields, tz or "local", may_repeat=retry_s > 0, formats=formats)
         try:
             show(_parsed(texts, sender.send, report))

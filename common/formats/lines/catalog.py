@@ -16,8 +16,8 @@ import tomli
 from common.errors import ConfigError, RequestError, suggestion
 from common.formats.colours import without_colours
 from common.formats.lines import builtin
-from common.formats.lines.description import BuiltinDescription, Description
-from common.formats.lines.matching import LineFit, LineFormat, located
+from common.formats.lines.description import BuiltinDescription, FormatDescription
+from common.formats.lines.matching import CompiledFormat, LineFit, located
 from common.formats.prefixes import NO_HOSTS, Hosts
 from common.formats.timestamps import Timestamps
 
@@ -34,12 +34,12 @@ class FormatCatalog:
         unmatched: by format, the number of records since the start that it was chosen for but did not fit.
     """
 
-    def __init__(self, configured: Mapping[str, Description] | None = None) -> None:
+    def __init__(self, configured: Mapping[str, FormatDescription] | None = None) -> None:
         self.configured = configured or {}
-        self._formats: dict[str, LineFormat] = {}
+        self._formats: dict[str, CompiledFormat] = {}
         for name, description in self.configured.items():
             try:
-                self._formats[name] = LineFormat(name, _with_base(name, description))
+                self._formats[name] = CompiledFormat(name, _with_base(name, description))
             except ValueError as error:
                 raise ConfigError(f"[formats.{name}] {error}") from error
         # An exact name comes before any with a star.
@@ -50,7 +50,7 @@ class FormatCatalog:
         self.has_services = bool(rules)
         self.unmatched = Counter(dict.fromkeys(self.configured, 0))
 
-    def named(self, name: str) -> LineFormat:
+    def named(self, name: str) -> CompiledFormat:
         """The format with a name; raises RequestError."""
         if name in self._formats:
             return self._formats[name]
@@ -58,7 +58,7 @@ class FormatCatalog:
             raise RequestError(f"unknown format {name[:40]!r}; {suggestion(name[:40], [*self._formats, *builtins()])}")
         return _builtin_format(name)
 
-    def of_service(self, service: str) -> LineFormat | None:
+    def of_service(self, service: str) -> CompiledFormat | None:
         return self._cached_format(service[:SERVICE_CHARACTERS])
 
     def may_name_service(self, text: str) -> bool:
@@ -72,19 +72,19 @@ class FormatCatalog:
                 return fit
         return None
 
-    def of_members(self, names: Set[str]) -> LineFormat | None:
+    def of_members(self, names: Set[str]) -> CompiledFormat | None:
         """The built-in format of a JSON object with these members."""
         for rarest, members, name in _member_marks():
             if rarest in names and names >= members:
                 return self._automatic(name)
         return None
 
-    def _automatic(self, name: str) -> LineFormat:
+    def _automatic(self, name: str) -> CompiledFormat:
         """A table with the name of a built-in format changes it everywhere, unless the table lists services."""
         is_limited = name in self.configured and self.configured[name].services
         return _builtin_format(name) if is_limited else self.named(name)
 
-    def _first_format(self, service: str) -> LineFormat | None:
+    def _first_format(self, service: str) -> CompiledFormat | None:
         names = (name for glob, name in self._rules if fnmatch.fnmatchcase(service.lower(), glob))
         return next(map(self.named, names), None)
 
@@ -114,8 +114,8 @@ def builtins() -> dict[str, BuiltinDescription]:
 
 
 @functools.cache
-def _builtin_format(name: str) -> LineFormat:
-    return LineFormat(name, builtins()[name])
+def _builtin_format(name: str) -> CompiledFormat:
+    return CompiledFormat(name, builtins()[name])
 
 
 @functools.cache
@@ -136,7 +136,7 @@ def _member_marks() -> list[tuple[str, frozenset[str], str]]:
     return [(kind.members[0], frozenset(kind.members), name) for name, kind in builtins().items() if kind.members]
 
 
-def _with_base(name: str, description: Description) -> Description:
+def _with_base(name: str, description: FormatDescription) -> FormatDescription:
     """A description with the keys that it inherits. By default its base is the built-in format of the same name."""
     has_pattern = description.pattern or description.regexp
     if not description.base and (has_pattern or name not in builtins()):

@@ -11,7 +11,7 @@ _Expressions = Annotated[
 ]
 
 
-class Description(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class FormatDescription(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A [line format](formats.md) of your own, or changes to a built-in one."""
 
     services: Annotated[
@@ -45,7 +45,7 @@ class FormatExample(Struct, frozen=True, forbid_unknown_fields=True):
     level: str = ""
 
 
-class BuiltinDescription(Description, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class BuiltinDescription(FormatDescription, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A format that we ship. It applies by itself if it has a `mark` or `members`, and otherwise needs its name.
 
     Attributes:

@@ -9,7 +9,7 @@ import re2
 
 from common import times
 from common.formats.colours import without_colours
-from common.formats.lines.description import Description
+from common.formats.lines.description import FormatDescription
 from common.formats.lines.time_layouts import LayoutTimestamps, TimeLayout
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.prefixes import NO_HOSTS, Hosts, program_lines
@@ -46,14 +46,14 @@ class LineFit(NamedTuple):
         has_prefix: the format's line stands behind a prefix, such as syslog's.
     """
 
-    format: "LineFormat"
+    format: "CompiledFormat"
     values: dict[str, str]
     time_ns: int | None
     written_time: str
     has_prefix: bool
 
 
-class LineFormat:
+class CompiledFormat:
     """A compiled description. Raises ValueError with the key, what is wrong with it, and an example.
 
     Attributes:
@@ -62,7 +62,7 @@ class LineFormat:
         reads_status: its `levels` are meant for an HTTP status.
     """
 
-    def __init__(self, name: str, description: Description) -> None:
+    def __init__(self, name: str, description: FormatDescription) -> None:
         self.name = name
         self.description = description
         with located("tz", description.tz):

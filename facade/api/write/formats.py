@@ -6,14 +6,14 @@ import falcon
 import msgspec
 from msgspec import Meta, Struct
 
-from common.formats.lines.description import Description
+from common.formats.lines.description import FormatDescription
 from facade.api.services import Services
 
 
 class FormatList(Struct, frozen=True):
     """The response to `GET /v1/formats`."""
 
-    formats: Annotated[dict[str, Description], Meta(description="The tables of `[formats]` by name")]
+    formats: Annotated[dict[str, FormatDescription], Meta(description="The tables of `[formats]` by name")]
 
 
 def get(services: Services, _request: falcon.Request, response: falcon.Response) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 
 from common.formats.colours import without_colours
 from common.formats.lines.catalog import FormatCatalog
-from common.formats.lines.matching import LineFormat
+from common.formats.lines.matching import CompiledFormat
 from common.formats.prefixes import Hosts, sender_fields, split_prefix
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import layers
@@ -35,7 +35,7 @@ class FormatChoice:
     """
 
     catalog: FormatCatalog
-    chosen: LineFormat | None = None
+    chosen: CompiledFormat | None = None
     unmatched: Counter[str] = field(default_factory=Counter)
     is_active: bool = field(init=False)
 
@@ -47,19 +47,19 @@ class FormatChoice:
         chosen = self.of_fields(fields)
         return self if chosen is self.chosen else replace(self, chosen=chosen)
 
-    def of_fields(self, fields: Mapping[str, Any]) -> LineFormat | None:
+    def of_fields(self, fields: Mapping[str, Any]) -> CompiledFormat | None:
         if self.chosen or not self.is_active or _SERVICE_MEMBERS.isdisjoint(fields):
             return self.chosen
         names = {name: str(value) for name, value in leaves_of(fields) if name in _SERVICE_FIELDS}
         return next(map(self.catalog.of_service, sources.source_of(Builtin.SERVICE, "", names).values()), None)
 
-    def of_line(self, line: str) -> LineFormat | None:
+    def of_line(self, line: str) -> CompiledFormat | None:
         """The format of a line whose prefix may name its service."""
         if self.chosen or not self.catalog.may_name_service(line):
             return self.chosen
         return self.of_fields(sender_fields(split_prefix(without_colours(line))[1]))
 
-    def of_record(self, record: LogRecord, hosts: Hosts) -> LineFormat | None:
+    def of_record(self, record: LogRecord, hosts: Hosts) -> CompiledFormat | None:
         """The format of a record that has not been read."""
         chosen = self.of_fields(record.shared) or self.of_fields(record.fields)
         if not chosen and self.catalog.may_name_service(record.text):

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from common.formats.lines.description import FORMAT_FIELD
-from common.formats.lines.matching import LineFit, LineFormat
+from common.formats.lines.matching import CompiledFormat, LineFit
 from common.formats.plain import pairs_among_words, typed
 from common.query.level_fields import NAMES, may_state, spelling
 from common.query.text import EXTRACTED
@@ -43,7 +43,7 @@ def typed_fields(values: Mapping[str, str]) -> dict[str, Any]:
     return {name: typed(name, text) for name, text in values.items() if text != "-" and name not in _CONTAINERS}
 
 
-def correct_level(record: LogRecord, line_format: LineFormat) -> None:
+def correct_level(record: LogRecord, line_format: CompiledFormat) -> None:
     """Note a format without a pattern in a record that was read as usual, and add the level that it gives.
 
     The original value stays, because the text of JSON or CSV has no copy of it. `levelname` outranks `level`.
@@ -58,7 +58,7 @@ def correct_level(record: LogRecord, line_format: LineFormat) -> None:
     record.fields = {**record.fields, **added}
 
 
-def _level_in(line_format: LineFormat, fields: Mapping[str, Any]) -> str:
+def _level_in(line_format: CompiledFormat, fields: Mapping[str, Any]) -> str:
     """The level that the keys `levels` and `level_field` give some fields; "" for none."""
     level_field = line_format.description.level_field
     if not level_field and not line_format.description.levels:

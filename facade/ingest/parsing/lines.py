@@ -26,7 +26,7 @@ from common.formats.lines.builtin.access import access_line
 from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
 from common.formats.lines.catalog import marked_formats
 from common.formats.lines.description import FORMAT_FIELD
-from common.formats.lines.matching import LineFit, LineFormat
+from common.formats.lines.matching import CompiledFormat, LineFit
 from common.formats.plain import pairs_at_end
 from common.formats.prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmistakable, names_host, sender_fields
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
@@ -106,8 +106,8 @@ class LineReader:
         formats: FormatChoice = AUTOMATIC,
     ) -> None:
         self._formats = formats
-        self._chosen: LineFormat | None = None  # for the current record
-        self.header_format: LineFormat | None = None
+        self._chosen: CompiledFormat | None = None  # for the current record
+        self.header_format: CompiledFormat | None = None
         self._timestamps = timestamps or Timestamps()
         self._storable_ns = storable_ns
         self._most_fields = most_fields
@@ -203,7 +203,7 @@ class LineReader:
             self._add_automatic(record, fit, pairs)
         return text
 
-    def _read_by_pattern(self, record: LogRecord, chosen: LineFormat) -> bool:
+    def _read_by_pattern(self, record: LogRecord, chosen: CompiledFormat) -> bool:
         """Read the wrappers of a record, and the text inside them by a format. If that fails, nothing is changed."""
         all_layers = layers(record.text, json_in, self.hosts, skips_colours=True)
         wrappers = [layer for layer in all_layers if layer.syntax in (CRI, JSON) and layer.message]
@@ -221,7 +221,7 @@ class LineReader:
         self.complete(record, text, described.inner_fields(fit), has_job_of_line=has_job_of_line)
         return True
 
-    def _read_corrected(self, record: LogRecord, chosen: LineFormat) -> bool:
+    def _read_corrected(self, record: LogRecord, chosen: CompiledFormat) -> bool:
         """Read a record by a format that has no pattern. False if the layout of its time has found none."""
         text = self._read_by_guesses(record)
         self._add(record, {FORMAT_FIELD: record.fields.get(FORMAT_FIELD, chosen.name)})
@@ -232,7 +232,7 @@ class LineReader:
             return False
         return True
 
-    def _fit(self, text: str, chosen: LineFormat | None) -> LineFit | None:
+    def _fit(self, text: str, chosen: CompiledFormat | None) -> LineFit | None:
         """Parse a text by the columns of a header above it, or else by the chosen format, or else by its mark."""
         checkpoint()
         header_format = self.header_format

@@ -27,7 +27,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from common.errors import RequestError, TooLargeError
 from common.formats.decoding import lines_within, text_lines
 from common.formats.lines.builtin import iis
-from common.formats.lines.matching import LineFormat
+from common.formats.lines.matching import CompiledFormat
 from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
 from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, LogEntry
@@ -143,7 +143,7 @@ class ChunkSection(NamedTuple):
     records: Iterator[LogRecord | DecodedBatch]
     fields: Mapping[str, str]
     hosts: Hosts
-    header_format: LineFormat | None
+    header_format: CompiledFormat | None
     dater: ChunkDater
     divided: Callable[[Iterator[ParsedBatch], Divider], Iterator[ParsedBatch]]
 
@@ -341,7 +341,7 @@ class _GrowingFile:
         hosts.names.update(filter(None, named))
         hosts.is_syslog = any(named[:1]) or bool(_SYSLOG_NAME.search(self._chunk.fields.get(PATH, "")[-255:]))
 
-    def header_format(self) -> LineFormat | None:
+    def header_format(self) -> CompiledFormat | None:
         """The format of a W3C log, with the columns that the start of the file names."""
         header = next((line for line in reversed(self._head) if line.startswith(iis.HEADER)), "")
         if not header:

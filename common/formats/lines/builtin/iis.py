@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from common.formats.lines.description import BuiltinDescription, FormatExample
-from common.formats.lines.matching import LineFormat
+from common.formats.lines.matching import CompiledFormat
 
 HEADER = "#Fields: "
 COLUMNS = 100  # limit on those of a header
@@ -53,10 +53,10 @@ DESCRIPTION = BuiltinDescription(
 )
 
 
-class HeaderFormat(LineFormat):
+class HeaderFormat(CompiledFormat):
     """The format `iis` for the lines below a header."""
 
-    def __init__(self, iis: LineFormat, header: str) -> None:
+    def __init__(self, iis: CompiledFormat, header: str) -> None:
         vars(self).update(vars(iis))
         columns = header.partition("\n")[0].removeprefix(HEADER).split(maxsplit=COLUMNS)
         names = _NAMES | {"time-taken": "duration_s"} if "x-edge-location" in columns else _NAMES  # of CloudFront

@@ -5,6 +5,7 @@ import json
 import time
 import tomllib
 from datetime import UTC
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -87,7 +88,7 @@ class Doors:
     def store(self, route, texts, name=None):
         """The messages that some records become."""
         if route == "send":
-            formats = format_choice(self.catalog, name, {"service": "shop"})
+            formats = partial(format_choice, self.catalog, name, {"service": "shop"})
             sender = ParsingSender(SimpleNamespace(store=self._send), {}, UTC, may_repeat=False, formats=formats)
             list(sender.send(["\n".join([*texts, ""]).encode()], lambda: False))
         else:
@@ -101,8 +102,8 @@ class Doors:
         return response.json if response.text else None
 
     def news(self):
-        page = self.http.simulate_get(f"/v1/messages?with=level&limit=1000&since={self._position}").json
-        self._position = page["position"]
+        page = self.http.simulate_get(f"/v1/messages?with=level&limit=1000&position={self._position}").json
+        self._position = page["next"]
         return sorted(page["messages"], key=lambda message: message["id"])
 
     def check(self, example, name=None, routes=ROUTES):
