@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from scripts.api import ApiError
 from scripts.client import UnavailableError
+from scripts.client.errors import RefusedError
 from scripts.client.sending import LINE_BYTES
 from scripts.commands import send
 from scripts.commands.parsing import ParsingSender
@@ -19,10 +20,11 @@ from tests.support.waiting import ManualClock
 from tests.unit.scripts.fakes import run_scripted, scripted_client
 
 STORED = {"id": "an id", "time": "a time"}
+NO_FORMATS = {"formats": {}}
 
 
 def sent(ended):
-    return [json.loads(line) for request in ended.requests for line in request.body.splitlines()]
+    return [json.loads(line) for request in ended.requests if request.body for line in request.body.splitlines()]
 
 
 @pytest.mark.parametrize(
@@ -47,10 +49,11 @@ def test_a_large_file_on_a_terminal_ends_with_the_number_that_is_stored(
 @pytest.mark.parametrize("parse", [[], ["--parse"]])
 @pytest.mark.parametrize("retry", [[], ["--retry", "1m"]])
 def test_messages_get_keys_and_may_be_repeated_only_with_retry(parse, retry):
-    ended = run_scripted(send.send, [*parse, *retry, "a line"], {"results": [STORED]})
+    formats = [NO_FORMATS] if parse else []
+    ended = run_scripted(send.send, [*parse, *retry, "a line"], *formats, {"results": [STORED]})
     [message] = sent(ended)
     assert bool(retry) == bool(message.get("_key" if parse else "key"))
-    assert bool(retry) == ended.requests[0].options["may_repeat"]
+    assert bool(retry) == ended.requests[-1].options["may_repeat"]
 
 
 def test_a_line_that_is_too_long_is_not_sent_and_keeps_its_number():
@@ -80,7 +83,9 @@ def test_the_name_of_a_file_is_a_text_with_a_note_and_a_missing_file_is_not_pars
 
 def test_a_parsed_line_keeps_its_own_fields_and_a_future_time_as_a_field():
     line = json.dumps({"msg": "a", "time": "2099-01-01T00:00:00Z", "env": "own", "_key": "k"})
-    ended = run_scripted(send.send, ["--parse", "--field", "env=given", "--field", "b=c", line], {"results": [STORED]})
+    ended = run_scripted(
+        send.send, ["--parse", "--field", "env=given", "--field", "b=c", line], NO_FORMATS, {"results": [STORED]}
+    )
     [record] = sent(ended)
     assert record.items() >= {"env": "own", "b": "c", "time": "2099-01-01T00:00:00Z", "extra._key": "k"}.items()
     assert record["_time"] is None
@@ -208,3 +213,12 @@ def test_formats_are_listed_and_shown_as_valid_tables(tmp_path):
     ended = threefold("formats", "-o", "ndjson", THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
     applies = {row["name"]: row["applies"] for row in objects(ended.stdout)}
     assert {"cache": "to kv", "redis": "by itself", "mysql-slow": "by name"}.items() <= applies.items()
+
+
+@pytest.mark.parametrize(
+    ("formats", "user"),
+    [({"formats": {"shop": {"services": ["shop"], "pattern": ["<user> paid"]}}}, "ann"), (RefusedError(404, ""), None)],
+)
+def test_lines_are_parsed_by_the_formats_of_the_server_if_it_has_any(formats, user):
+    ended = run_scripted(send.send, ["--parse", "--field", "service=shop", "ann paid"], formats, {"results": [STORED]})
+    assert [user] == [record.get("user") for record in sent(ended)]
