@@ -228,6 +228,12 @@ class DecodedLines:
                 self.objects.append(members or {})
 
 
+def regular_object(line: str) -> dict[str, Any]:
+    """The members of a line that starts with `{`; none unless it is written as encoders write them."""
+    decoded = DecodedLines([line])
+    return decoded.objects[0] if all(decoded.separators()) else {}
+
+
 def _separator_of(line: str, compact: str) -> str:
     """The separator with which an encoder writes `line`, given the same value as compact JSON; "" if none does."""
     if line == compact:

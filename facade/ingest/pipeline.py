@@ -8,7 +8,8 @@ Masking follows parsing, because it needs the fields that a line holds. It prece
 could no longer be recognised. Dropping comes last, so a drop query sees what a search would see, and cannot be used to
 guess a masked value.
 
-The steps are generators, which hold a few hundred records at a time.
+The steps are generators, which hold a few hundred records at a time. In a topic without masks, `loki.shortcut` does
+parsing and encoding at once for the short streams of a push.
 """
 
 from collections.abc import Iterable, Iterator
@@ -23,6 +24,7 @@ from facade.ingest.filters.dropping import Dropped, Offload
 from facade.ingest.filters.topic import Filters
 from facade.ingest.loki.layouts import LayoutWriter
 from facade.ingest.loki.reader import PushReader
+from facade.ingest.loki.shortcut import PushShortcut
 from facade.ingest.parsing.batches import BatchReader
 from facade.ingest.protocols.chunks import ChunkReader
 from facade.ingest.protocols.table import FormatOptions
@@ -115,7 +117,10 @@ class IngestPipeline:
 
     def _reader(self, storable_ns: StorableTimes) -> BatchReader:
         options = self._options
-        reader_type = PushReader if options.keeps_streams else BatchReader
+        reader_type = BatchReader
+        if options.keeps_streams:
+            # The shortcut encodes a line as soon as it has parsed it, so no step may come between these two.
+            reader_type = PushReader if self._filter.masker or options.default_fields else PushShortcut
         return reader_type(self._maker.limits, options.timestamps, storable_ns, options.default_fields, options.formats)
 
     def _encoded(self, items: Iterable[Item]) -> Iterator[EncodedBatch | RequestError | None]:

@@ -146,9 +146,13 @@ class DecodedBatch(Struct, gc=False):
         return batch
 
     def records(self) -> Iterator[LogRecord]:
+        return map(LogRecord, *self._columns())
+
+    def _columns(self) -> tuple[Iterable[Any], ...]:
+        """A column for each attribute of LogRecord, in their order."""
         first = self.texts, self.fields, self.times, self.time_fields, self.keys
         last = self.readings, self.dated, self.nearby_times, self.have_job_of_line
-        return map(LogRecord, *first, repeat(self.shared), *last)
+        return (*first, repeat(self.shared), *last)
 
     def record(self, row: int) -> LogRecord:
         return LogRecord(
@@ -224,8 +228,23 @@ class ExactBatch(Struct, gc=False):
     keys: list[str]
 
 
+class FinalBatch(Struct, gc=False):
+    """Consecutive records that lack only their ids: their times can be stored, and their fields are encoded."""
+
+    times_ns: list[int] = []
+    texts: list[str] = []
+    fields: list[str] = []
+    characters: int = 0  # of all fields
+
+    def add(self, time_ns: int, text: str, fields: str) -> None:
+        self.times_ns.append(time_ns)
+        self.texts.append(text)
+        self.fields.append(fields)
+        self.characters += len(fields)
+
+
 # An error rejects only its record; None is a blank line.
-Item = LogRecord | DecodedBatch | ExactRecord | ExactBatch | RequestError | None
+Item = LogRecord | DecodedBatch | ExactRecord | ExactBatch | FinalBatch | RequestError | None
 
 
 @dataclass(frozen=True, slots=True)

@@ -113,6 +113,8 @@ class FieldEncoder:
     def encode_one(self, text: str, members: Mapping[str, object]) -> tuple[str, str]:
         """The same for one record, which is repaired if it needs that."""
         checkpoint()
+        if fields := self.encode_small(text, members):
+            return text, fields
         with suppress(ValueError):
             return text, self._ordinary([text], [members])[0]
         limits = self._limits

@@ -29,6 +29,7 @@ from facade.ingest.records import (
     DecodedBatch,
     ExactBatch,
     ExactRecord,
+    FinalBatch,
     Item,
     LogRecord,
     ParsedBatch,
@@ -193,6 +194,9 @@ class MessageMaker:
                 yield from self._of_list(group, upload)
             elif isinstance(group, DecodedBatch):
                 yield from self._of_batch(group.as_parsed(), upload)
+            elif isinstance(group, FinalBatch):
+                message_ids = self._record_ids[topic].ids_at(group.times_ns, self._now_ms())
+                yield EncodedBatch(message_ids, group.texts, group.fields, [""] * len(message_ids), topic)
             elif isinstance(group, ExactBatch):
                 message_ids = [*islice(new_ids, len(group.texts))]
                 keys = _keys(group.keys, client, topic)
@@ -291,10 +295,7 @@ def _one_by_one(
     characters = 0
     for count, record in enumerate(records, 1):
         encoder = upload.encoder(record.shared)
-        text = record.text
-        fields = encoder.encode_small(text, record.fields)
-        if not fields:
-            text, fields = encoder.encode_one(text, record.fields)
+        text, fields = encoder.encode_one(record.text, record.fields)
         text, fields = with_notes(record, text, fields, times_ns[count - 1])
         texts.append(text)
         all_fields.append(fields)
@@ -308,10 +309,12 @@ def _one_by_one(
             characters = 0
 
 
-def _groups(items: Iterable[Item]) -> Iterator[DecodedBatch | ExactBatch | list[LogRecord] | tuple[Any, ...]]:
+def _groups(
+    items: Iterable[Item],
+) -> Iterator[DecodedBatch | ExactBatch | FinalBatch | list[LogRecord] | tuple[Any, ...]]:
     """The records in batches and lists, and short tuples of the other consecutive items that have the same type."""
     for kind, same_kind in groupby(cast("Iterable[Any]", in_lists(items)), type):
-        if issubclass(kind, (list, DecodedBatch, ExactBatch)):
+        if issubclass(kind, (list, DecodedBatch, ExactBatch, FinalBatch)):
             yield from same_kind
         elif kind is ExactRecord:
             for exact in slices(same_kind):

@@ -77,7 +77,7 @@ class LayoutWriter(NoteWriter):
 
     def __init__(self) -> None:
         self._labels: Mapping[str, Any] | None = None  # those of the previous record
-        self._stream: _Stream
+        self._stream: StreamLabels
 
     def batch_of(self, records: list[LogRecord]) -> ParsedStream:
         return DecodedStream.of(records).as_parsed()
@@ -107,7 +107,7 @@ class LayoutWriter(NoteWriter):
         return self._stream.noted(push, text, fields, time_ns)
 
 
-class _Stream:
+class StreamLabels:
     """The labels of a stream, as the first half of a layout.
 
     Attributes:
@@ -157,7 +157,7 @@ class _Stream:
         return notes.encode_labels(*_fitting(self._texts, _metadata_of(push)))
 
 
-_streams = LabelCache(_Stream)
+_streams = LabelCache(StreamLabels)
 
 
 class _Filling:
@@ -167,7 +167,7 @@ class _Filling:
         line_part: the second half of a layout.
     """
 
-    def __init__(self, skeleton: "_Skeleton", holes: Sequence[Hole | Clock]) -> None:
+    def __init__(self, skeleton: "LineSkeleton", holes: Sequence[Hole | Clock]) -> None:
         """Prepare the checks of `take`. `skeleton` is the text around the values, and `holes` says where each is."""
         self.line_part = notes.encode_line(skeleton.literals, holes)
         # These are indexes into the values of a line.
@@ -214,7 +214,7 @@ class _Filling:
         return "\n".join([values[index] for index in self._in_remainder]) if self._in_remainder else None
 
 
-class _Skeleton:
+class LineSkeleton:
     """What the JSON lines of one logger have in common.
 
     Attributes:
@@ -272,7 +272,7 @@ class _Skeleton:
         return filling
 
 
-def _noted_by_signature(batch: ParsedStream, stream: _Stream) -> list[str]:
+def _noted_by_signature(batch: ParsedStream, stream: StreamLabels) -> list[str]:
     """The encoded fields of each record with its notes; "" for a line that must be examined by itself.
 
     Records with the same signature, clock and labels have the same layout. It is made once, from the first of them.
@@ -349,7 +349,7 @@ def _known_line_part(batch: ParsedStream, row: int, time_hole: Hole | Clock, lab
 
 def _line_part_of_signature(batch: ParsedStream, row: int, signature: LineSignature, time_hole: Hole | Clock) -> str:
     """The second half of the layout of all lines with the signature of this one; "" if it depends on their values."""
-    skeleton, values = _split(batch.pushes[row].line)
+    skeleton, values = split_line(batch.pushes[row].line)
     if not skeleton or skeleton.has_fixed_values:
         return ""
     if JsonType.ARRAY in skeleton.kinds and signature.separator != ",":  # a field has no blanks between the items
@@ -374,7 +374,7 @@ def _line_part(line: str, time_ns: int | None, text: str, encoded: str) -> tuple
     `time_ns` is the time that the record's id will have, if a clock may rely on it. `text` and `encoded` are what is
     stored, the latter from `with_commas`.
     """
-    skeleton, values = _split(line)
+    skeleton, values = split_line(line)
     if not skeleton:
         return _plain_note(line, text)
 
@@ -393,7 +393,7 @@ def _line_part(line: str, time_ns: int | None, text: str, encoded: str) -> tuple
     return filling.line_part, filling.remainder(values)
 
 
-def _split(line: str) -> tuple[_Skeleton | None, list[str]]:
+def split_line(line: str) -> tuple[LineSkeleton | None, list[str]]:
     """The skeleton of a line, and its values; None unless it is a regular JSON object."""
     if not line.lstrip().startswith("{"):
         return None, []
@@ -416,13 +416,13 @@ def _plain_note(line: str, text: str) -> tuple[str, str | None]:
     return "$r", line
 
 
-def _skeleton(parts: tuple[str, ...]) -> _Skeleton | None:
+def _skeleton(parts: tuple[str, ...]) -> LineSkeleton | None:
     """`parts` alternate between a text and the end of a key. None if the line is no regular JSON."""
     checkpoint()
     literals = [text + key_end for text, key_end in zip(parts[::2], (*parts[1::2], ""), strict=True)]
     if (members := notes.sample_members(literals)) is None:
         return None
-    return _Skeleton(literals, members)
+    return LineSkeleton(literals, members)
 
 
 _cached_skeleton = functools.lru_cache(maxsize=512)(_skeleton)
@@ -514,7 +514,7 @@ def _keep_order(label: tuple[str, str]) -> tuple[bool, int]:
 
 def _of_truncated_values(line: str, text: str, fields: str) -> tuple[str, str | None] | None:
     """Like `_line_part`, but a long value may be the truncated one that is stored; None if that is not enough."""
-    skeleton, values = _split(line)
+    skeleton, values = split_line(line)
     if not skeleton:
         return None
     encoded, decoded = with_commas(fields), fields_of(fields)

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple, Self
 from msgspec import Struct, field
 from msgspec.structs import astuple
 
-from facade.ingest.records import DecodedBatch, LogRecord, ParsedBatch
+from facade.ingest.records import NO_FIELDS, DecodedBatch, LogRecord, ParsedBatch
 
 
 class Push(Struct, frozen=True, gc=False):
@@ -39,10 +39,10 @@ class LineSignature(NamedTuple):
     names: tuple[str, ...]
 
 
-class PushedRecord(LogRecord, kw_only=True, gc=False):
+class PushedRecord(LogRecord, gc=False):
     """A record, and what was pushed for it."""
 
-    push: Push
+    push: Push = Push("", NO_FIELDS, NO_FIELDS)
 
     def join(self, entry: str) -> None:
         self.text = entry
@@ -64,7 +64,7 @@ class DecodedStream(DecodedBatch, gc=False):
         return batch
 
     def records(self) -> Iterator[PushedRecord]:
-        return map(_with_push, super().records(), self.pushes)
+        return map(PushedRecord, *self._columns(), self.pushes)
 
     def as_parsed(self) -> "ParsedStream":
         batch = ParsedStream(*astuple(self)[:-1])
@@ -89,8 +89,4 @@ class ParsedStream(ParsedBatch, gc=False):
     line_times: list[Any] = field(default_factory=list)
 
     def records(self) -> Iterator[PushedRecord]:
-        return map(_with_push, super().records(), self.pushes)
-
-
-def _with_push(record: LogRecord, push: Push) -> PushedRecord:
-    return PushedRecord(*astuple(record), push=push)
+        return map(PushedRecord, *self._columns(), self.pushes)

@@ -71,7 +71,7 @@ from facade.ingest.turns import checkpoint
 
 COPIED_CHARACTERS = 1_048_576  # limit on the copies of shared fields; `maker` encodes a larger batch in steps
 
-_NAMES_TO_COMPLETE = (*LEVEL_HINTS, *HIDDEN, JOB, "threefold")  # the members of an object `threefold` may be hidden
+NAMES_TO_COMPLETE = (*LEVEL_HINTS, *HIDDEN, JOB, "threefold")  # the members of an object `threefold` may be hidden
 
 ReplacedTime = tuple[str, object]  # the time that a shipper has given a record, with the name of its field
 
@@ -465,7 +465,7 @@ def _stored_texts(batch: ParsedBatch, texts: MemberColumn, messages: list[str], 
 
 @lru_cache(maxsize=1_024)
 def _is_plain_name(name: str) -> bool:
-    return not has_special_meaning(name) and name not in _NAMES_TO_COMPLETE
+    return not has_special_meaning(name) and name not in NAMES_TO_COMPLETE
 
 
 def _unfinished_rows(batch: ParsedBatch, texts: list[str], names: set[str], special: SpecialRows) -> set[int]:
@@ -478,7 +478,7 @@ def _unfinished_rows(batch: ParsedBatch, texts: list[str], names: set[str], spec
     rows = set[int]()
     if not all(batch.times):
         rows.update(rows_where(map(not_, batch.times)))
-    for name in names.intersection(_NAMES_TO_COMPLETE):
+    for name in names.intersection(NAMES_TO_COMPLETE):
         rows.update(rows_with(fields, name))
     if AUTOMATIC.catalog.of_members(names):
         rows.update(rows_where(map(AUTOMATIC.catalog.of_members, map(dict.keys, fields))))

@@ -420,11 +420,7 @@ class LineReader:
 
     def _is_rounding(self, record: LogRecord, time: object) -> bool:
         """True if the record's own time stays, because this one equals it but has fewer digits."""
-        if not self.keeps_precise_times:
-            return False
-        time_ns = ns_of(time)
-        unit_ns = _UNITS_NS[math.gcd(time_ns, 10**9)]  # as in `are_roundings`
-        return -unit_ns // 2 <= ns_of(record.time) - time_ns < unit_ns
+        return self.keeps_precise_times and is_rounding(ns_of(time), ns_of(record.time))
 
     def _add(self, record: LogRecord, members: dict[str, Any]) -> None:
         """Add the members of a line to the fields. One that contradicts a field or a label is named NAME_extracted."""
@@ -455,6 +451,12 @@ def _is_beyond_zones(time: object, other: object) -> bool:
 def may_have_layers(text: str) -> bool:
     """False if `LineReader` finds no layers in a text, whichever hosts it knows."""
     return ESCAPE in text or bool(_MAY_HAVE_FIELDS.match(text))
+
+
+def is_rounding(time_ns: int, precise_ns: int) -> bool:
+    """`are_roundings` for one time."""
+    unit_ns = _UNITS_NS[math.gcd(time_ns, 10**9)]
+    return -unit_ns // 2 <= precise_ns - time_ns < unit_ns
 
 
 def are_roundings(times_ns: list[int], delays_ns: list[int]) -> list[bool]:

@@ -93,6 +93,11 @@ class SpecialRows:
                 self.maybe_layered.add(row)
 
 
+def may_be_layered(text: str) -> bool:
+    """False if a text has no layers, even inside JSON. SpecialRows applies the same tests to a column."""
+    return bool(_MAY_START_LAYER.match(text)) or any(map(text.__contains__, _MARKS_OF_LAYERS))
+
+
 def _is_only_text(text: str) -> bool:
     """True if a suspected text has no layers. That also holds inside JSON, whose message is always searched."""
     checkpoint()

@@ -20,6 +20,7 @@ from facade.ingest.loki.records import DecodedStream, Push, PushedRecord
 from facade.ingest.names import object_of
 from facade.ingest.protocols import protobuf
 from facade.ingest.records import (
+    SHORTEST_BATCH,
     TOO_MANY_VALUES,
     VALUES,
     Dated,
@@ -37,7 +38,6 @@ EXAMPLE = '{"streams":[{"stream":{"app":"web"},"values":[["1795507200000000000",
 LABELS_CHARACTERS = 1_048_576  # limit on the labels of one stream
 LONG_STEP_BYTES = 131_072  # limit on the entries of one batch while no other request waits
 WHOLE_BYTES = 1_500_000  # the entries of a shorter stream are decoded in one call, which takes up to 50 MB for a moment
-SHORTEST_STREAM = 24  # Fewer entries are converted faster one by one than as a batch.
 
 T = TypeVar("T")
 Labels = Mapping[str, Any]  # Later requests get the same object, so it must not be modified.
@@ -136,7 +136,7 @@ def _protobuf_labels(data: bytes) -> Labels:
 
 def _of_entries(entries: jsontext.Raw, labels: Labels) -> Iterator[Item]:
     pairs = _plain_entries(entries)
-    if len(pairs) >= SHORTEST_STREAM:
+    if len(pairs) >= SHORTEST_BATCH:
         for some in _slices(pairs, entries):
             times, lines = map(list, zip(*some, strict=True))
             yield _batch(times, lines, [{}] * len(lines), labels)
@@ -224,7 +224,7 @@ def _slices(entries: Sequence[T], raw: jsontext.Raw) -> Iterator[Sequence[T]]:
 
 
 def _items(times: list[Any], lines: list[str], metadata: list[Any], labels: Labels) -> Iterable[Item]:
-    if len(lines) < SHORTEST_STREAM:
+    if len(lines) < SHORTEST_BATCH:
         return map(_record, times, lines, metadata, repeat(labels))
     return [_batch(times, lines, metadata, labels)]
 

@@ -14,6 +14,7 @@ from facade.client.posts import Acknowledgement
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.filters.topic import Filters
 from facade.ingest.loki import layouts
+from facade.ingest.loki.reader import PushReader
 from facade.ingest.parsing import batches
 from facade.ingest.protocols import chunks, inference, logfile
 from tests.bench.load import loggers
@@ -28,6 +29,11 @@ SETTINGS = (
     ({"limits": Limits(fields=16, fields_bytes=1_024, message_bytes=512)}, FilterSettings()),
     ({}, FilterSettings(drop=("café",), mask_fields=("password", "req", "pod"), mask_patterns=(r"t\d",))),
 )
+
+
+@pytest.fixture(autouse=True)
+def _without_shortcut(monkeypatch):
+    monkeypatch.setattr("facade.ingest.pipeline.PushShortcut", PushReader)
 
 
 def sent_messages(system):

@@ -146,7 +146,7 @@ def test_a_stream_of_protobuf_may_be_empty_and_an_entry_has_a_limit_on_its_metad
 
 @pytest.mark.parametrize(("limit", "value"), [("SLICE_ITEMS", 2), ("LONG_STEP_BYTES", 70)])
 def test_a_batch_has_limits_on_its_entries_and_on_their_bytes(monkeypatch, limit, value):
-    monkeypatch.setattr(loki, "SHORTEST_STREAM", 2)
+    monkeypatch.setattr(loki, "SHORTEST_BATCH", 2)
     monkeypatch.setattr(loki, limit, value)
     body = json.dumps({"streams": [{"stream": {}, "values": [[NS, line] for line in "abcd"]}]}).encode()
 

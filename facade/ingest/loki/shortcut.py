@@ -1,0 +1,259 @@
+"""Parses and encodes the short streams of a push in one loop, because shippers send a few lines each of many streams.
+
+The steps for a batch have a fixed cost that a few lines cannot repay, and those for a single record must consider every
+special case. A simple line (see `parsing.simple`) takes a fraction of the time here. The result is always that of the
+general steps, which get every other line. What depends only on a stream's labels, or on the skeleton of a JSON line
+(`templates`), is kept between requests.
+"""
+
+import functools
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
+from typing import Any
+
+from common.config import Limits
+from common.durations import NS_PER_MS
+from common.formats.timestamps import is_exact
+from common.formats.wrappers import as_unicode
+from common.protocol.content import canonical
+from common.query.loki import clocks
+from common.query.loki.clocks import Clock
+from common.query.loki.notes import compact, escaped
+from common.query.text import LAYOUT
+from common.times import SINCE_S
+from facade.ingest.caches import LabelCache
+from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder
+from facade.ingest.encoding.maker import SHARED_CHARACTERS
+from facade.ingest.encoding.notes import member_start, with_commas
+from facade.ingest.loki.layouts import SAFE_CHARACTERS, StreamLabels
+from facade.ingest.loki.reader import PushReader
+from facade.ingest.loki.records import DecodedStream, Push, PushedRecord
+from facade.ingest.loki.templates import template_of
+from facade.ingest.parsing.lines import SAME_TIME_NS, is_rounding, may_have_layers
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.parsing.simple import are_simple, simple_members
+from facade.ingest.records import SHORTEST_BATCH, Dated, FinalBatch, Item, Reading
+from facade.ingest.turns import checkpoint
+
+LONG_STREAM = 100  # So many lines of any JSON, or of plain text, are converted as fast by column.
+LINE_CHARACTERS = 4_096  # A longer line is left to the general steps, which let other requests run meanwhile.
+STEP_LINES = 16  # So many simple lines are converted between two checkpoints.
+SIMPLE_PER_GENERAL = 8  # A batch with fewer simple lines for each other one is converted faster by column.
+
+_SPLIT, _SHIPPED = Reading.SPLIT, Dated.SHIPPED  # looking them up for each line is slow
+# Most loggers write RFC 3339 with milliseconds.
+_IN_MILLISECONDS = re.compile(r"(20\d\d-\d\d-\d\dT\d\d:\d\d):([0-5]\d)\.(\d{3})(Z|[-+][01]\d:[0-5]\d)", re.ASCII)
+
+
+class _KnownStream:
+    """What the lines of a stream have in common.
+
+    Attributes:
+        members: its labels as encoded fields, each behind a comma.
+        layout_start: what follows them in a line without metadata, up to the second half of the layout.
+        line_characters, fields_characters, free_fields: the limits for a simple line. They are 0 for unusual labels.
+    """
+
+    def __init__(self, limits: Limits, labels: Mapping[str, Any]) -> None:
+        self.encoder = FieldEncoder(limits, labels)
+        self.labels = StreamLabels(labels)
+        self.members = with_commas(self.encoder.shared_json)[:-1]
+        self.layout_start = self.layout_start_of(self.members, Push("", labels, {}))
+        self.line_characters = self.fields_characters = self.free_fields = 0
+        if _are_texts(labels) and (not labels or self.encoder.shared_json == canonical(labels)):
+            # A character has at most four bytes.
+            self.line_characters = min(limits.message_bytes // 4, LINE_CHARACTERS)
+            self.fields_characters = min(limits.fields_bytes // 4, SAFE_CHARACTERS)
+            self.free_fields = limits.fields - len(labels) - 1  # one is for a replaced time
+
+    def layout_start_of(self, members: str, push: Push) -> str:
+        return f',"{LAYOUT}":"{escaped(self.labels.labels_part(members + ",", push))}'
+
+
+@functools.lru_cache(maxsize=1)  # the limits of a facade do not change
+def _known_streams(limits: Limits) -> tuple[LabelCache[_KnownStream], FieldEncoder]:
+    """The streams by their labels, and an encoder that adds no labels."""
+    return LabelCache(functools.partial(_KnownStream, limits)), FieldEncoder(limits)
+
+
+class PushShortcut(PushReader):
+    """A reader that also encodes, so nothing may change its records afterwards. It applies no default fields."""
+
+    def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
+        """The same items, parsed. Most records of short streams come as a FinalBatch."""
+        streams, self._bare_encoder = _known_streams(self._limits)
+        self._final = FinalBatch()
+        labels = None
+        for item in items:
+            if not isinstance(item, (PushedRecord, DecodedStream)):  # an error
+                yield from self._after_final(item)
+                continue
+            if item.shared is not labels:
+                labels = item.shared
+                stream = streams.get(labels)
+            if isinstance(item, DecodedStream):
+                yield from self._of_batch(item, stream)
+            elif not self._add_simple(item, stream):
+                yield from self._of_other(item, stream)
+            if self._final.characters > SHARED_CHARACTERS:
+                yield from self._after_final()
+        yield from self._after_final()
+
+    def _after_final(self, *items: Item) -> Iterator[Item]:
+        """Yield the records that are finished so far, and then some items."""
+        if self._final.texts:
+            yield self._final
+            self._final = FinalBatch()
+        yield from items
+
+    def _of_batch(self, batch: DecodedStream, stream: _KnownStream) -> Iterator[Item]:
+        """Convert a batch record by record for as long as that is faster, and its rest by column."""
+        count = len(batch.texts)
+        if _is_faster_by_column(batch):
+            yield from self._after_final(self.read_batch(batch))
+            return
+        others = 0
+        for row, record in enumerate(batch.records()):
+            if not row % STEP_LINES:
+                checkpoint()
+            if self._add_simple(record, stream):
+                continue
+            others += 1
+            if others * SIMPLE_PER_GENERAL > row and count - row >= SHORTEST_BATCH:
+                yield from self._after_final(self.read_batch(batch.between(row, count)))
+                return
+            yield from self._of_other(record, stream)
+
+    def _of_other(self, record: PushedRecord, stream: _KnownStream) -> Iterator[Item]:
+        """Convert a record by the general steps. One whose time cannot be stored is left to the maker."""
+        time_ns = ns_of(self.read(record).time)
+        if time_ns in self._storable_ns:
+            text, fields = stream.encoder.encode_one(record.text, record.fields)
+            self._final.add(time_ns, *stream.labels.noted(record.push, text, fields, time_ns))
+        else:
+            yield from self._after_final(record)
+
+    def _add_simple(self, record: PushedRecord, stream: _KnownStream) -> bool:  # noqa: C901, PLR0911, PLR0912 (for speed)
+        """Convert a record if it is simple, and return whether it was. The record itself is not changed."""
+        line = record.push.line
+        labels = record.shared
+        if record.reading is not _SPLIT or len(line) > stream.line_characters or line[0].isspace():
+            return False
+        if not line.isascii() and as_unicode(line) is not line:
+            return False
+        if self.header_format or (self._formats.is_active and self._formats.of_record(record, self.hosts)):
+            return False
+
+        # Parse. `members` are encoded fields, each behind a comma.
+        names: AbstractSet[str]
+        if line[0] == "{":
+            template, values = template_of(line)
+            if not template or not (filled := template.filled(values)):
+                return False
+            text, members, written_time = filled
+            names = template.names
+        else:
+            template = None
+            text = record.text
+            if not (parsed := simple_members(text)):
+                return False
+            fields, written_time = parsed
+            names = fields.keys()
+            members = f",{self._bare_encoder.encode_small('', fields)[1:-1]}" if fields else ""
+            if members == ",":  # a field needs repair
+                return False
+
+        # Put the metadata first, and leave out what only repeats a label.
+        if record.fields or not names.isdisjoint(labels):
+            beside_labels = self._beside_labels(record, names, members)
+            if beside_labels is None:
+                return False
+            members = beside_labels
+            names = names | record.fields.keys()
+
+        # Choose the time, as `LineReader._take_time` does.
+        time_ns = ns_of(record.time)
+        clock = None
+        if written_time is not None:
+            line_ns, clock = self._time_of(written_time)
+            if line_ns <= 0 or time_ns <= 0:
+                return False
+            if not is_rounding(line_ns, time_ns):
+                name = record.time_field
+                if record.dated is not _SHIPPED or not (clock or is_exact(written_time)):
+                    return False
+                if abs(line_ns - time_ns) >= SAME_TIME_NS:
+                    is_taken = name in labels or (name in names and not (template and template.time_name == name))
+                    if is_taken or type(record.time) not in (str, int):
+                        return False
+                    members += f',"{name}":{compact(record.time)}'
+                time_ns = line_ns
+            elif not 0 <= time_ns - line_ns < NS_PER_MS:
+                clock = None
+
+        # Add the labels and the notes.
+        members += stream.members
+        if time_ns not in self._storable_ns or len(names) > stream.free_fields or "threefold." in members:
+            return False
+        layout_start = stream.layout_start_of(members, record.push) if record.fields else stream.layout_start
+        if template:
+            notes_end = template.notes_end(values, time_ns, clock)
+        else:
+            notes_end = '$t"}' if line == text else f'$t{escaped(line[len(text) :])}"}}'
+        encoded = f"{members}{layout_start}{notes_end}"
+        if len(encoded) > stream.fields_characters:
+            return False
+        self._final.add(time_ns, text, "{" + encoded[1:])
+        return True
+
+    def _beside_labels(self, record: PushedRecord, names: AbstractSet[str], members: str) -> str | None:
+        """The metadata, and the members that repeat neither that nor a label. None if that is not simple."""
+        metadata = record.fields
+        start = ""
+        if metadata:
+            encoded = self._bare_encoder.encode_small("", metadata)
+            is_simple = _are_texts(metadata) and are_simple({**dict.fromkeys(names), **metadata})
+            if not encoded or not is_simple or not metadata.keys().isdisjoint(record.shared):
+                return None
+            start = f",{encoded[1:-1]}"
+        outer = {**record.shared, **metadata}
+        for name in names & outer.keys():
+            repetition = member_start(name) + compact(outer[name])
+            if repetition not in members:
+                return None
+            members = members.replace(repetition, "")
+        return start + members
+
+    def _time_of(self, written: Any) -> tuple[int, Clock | None]:
+        """A time in nanoseconds, or 0 unless it is RFC 3339 or a number; and its clock, if that is obvious."""
+        if type(written) is not str:
+            time_ns = ns_of(written)
+            return (time_ns if time_ns >= SINCE_S * 10**9 else 0), None  # a smaller number is rather a duration
+        if match := _IN_MILLISECONDS.fullmatch(written):
+            minute, seconds, milliseconds, zone = match.groups()
+            minute_ns, clock = _minute(minute, zone)
+            return (minute_ns + int(seconds + milliseconds) * NS_PER_MS if minute_ns else 0), clock
+        return (ns_of(written) if self._timestamps.is_usual(written) else 0), None
+
+
+@functools.lru_cache(maxsize=256)
+def _minute(minute: str, zone: str) -> tuple[int, Clock | None]:
+    """The start of a minute in nanoseconds, and the clock of its milliseconds; 0 for one that does not exist."""
+    start = f"{minute}:00.000{zone}"
+    start_ns = ns_of(start)
+    found = clocks.find(start, start_ns) if start_ns > 0 else None
+    return (start_ns, found[0]) if found else (0, None)
+
+
+def _is_faster_by_column(batch: DecodedStream) -> bool:
+    """An estimate from the first line. The result is the same either way."""
+    first = batch.texts[0]
+    if not first.startswith("{"):  # logfmt and access lines are parsed one by one in any case
+        return len(batch.texts) >= LONG_STREAM and not may_have_layers(first)
+    is_cheap = not batch.fields[0] and _IN_MILLISECONDS.search(first)  # metadata and other times double the cost
+    return len(batch.texts) >= (LONG_STREAM if is_cheap else FEWEST_ROWS)
+
+
+def _are_texts(labels: Mapping[str, Any]) -> bool:
+    return all(type(value) is str for value in labels.values())

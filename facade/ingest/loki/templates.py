@@ -1,0 +1,140 @@
+"""Converts a simple JSON line without decoding it, by copying its values into the *template* of its skeleton.
+
+    line      {"time":"2026-11-24T08:00:00.123Z","msg":"paid","order":{"id":7}}
+    skeleton  {"time":"…","msg":"…","order":{"id":…}}
+    template  ,"order.id":%s
+
+That is exact for values that are spelled as fields store them. A line with any other value, such as an array or a
+needless escape, has no template. Templates are kept between requests, and all streams share them.
+"""
+
+import re
+from itertools import compress
+from typing import Any
+
+from msgspec.json import decode
+
+from common.formats.values import Numeral, number
+from common.formats.wrappers import TIME_NAMES, text_name
+from common.protocol.search import NAME_CHARACTERS
+from common.query.loki import clocks, notes
+from common.query.loki.clocks import Clock
+from common.query.loki.notes import Hole
+from common.query.loki.parsers import JsonType
+from common.query.text import REMAINDER
+from facade.ingest.caches import ENTRY_CHARACTERS, BoundedCache
+from facade.ingest.columns import Members
+from facade.ingest.encoding.fields import by_record
+from facade.ingest.jsontext import regular_object
+from facade.ingest.loki.layouts import LineSkeleton, split_line
+from facade.ingest.parsing.simple import SPECIAL_TIME_NAMES, are_simple, is_simple_text
+from facade.ingest.records import line_of
+
+MOST_VALUES = 64  # limit on the values of a line, and so on the memory of a template
+MOST_CLOCKS = 8  # limit on the layouts that a template keeps
+
+_CHARACTERS = r'[^"\\\x00-\x1f]*+'
+_STRING = rf'{_CHARACTERS}(?:(?=")|(?:\\["\\nrt]{_CHARACTERS})+(?="))'
+_SCALAR = r"(?:-?[1-9][0-9]{0,19}+|0|-0(?=\.))(?:\.[0-9]{1,20}+|)|true|false"
+_split = re.compile(rf'(": ?+"?+)((?<="){_STRING}|(?<!")(?:{_SCALAR}))').split  # as in `layouts`, but stricter
+
+
+class LineTemplate:
+    """How the JSON lines with one skeleton are stored. Raises ValueError if the names of a sample are not simple.
+
+    Attributes:
+        names: those of the members and of the fields.
+        time_name: the member with the time, or "".
+    """
+
+    def __init__(self, skeleton: LineSkeleton, sample: Members) -> None:
+        names = skeleton.names
+        time_name = next(filter(sample.__contains__, TIME_NAMES), "")
+        has_valid_names = all(0 < len(name) <= NAME_CHARACTERS and name[0] != "," for name in names)
+        if not has_valid_names or skeleton.has_fixed_values or names != [*by_record([sample]).rows[0]]:
+            raise ValueError("the fields are not those of the line")
+        if time_name in SPECIAL_TIME_NAMES or not are_simple(dict.fromkeys(sample)):
+            raise ValueError("a member has a special meaning")
+        self.time_name = time_name
+        self.names = frozenset((*names, *sample))
+        self._literals = skeleton.literals
+
+        # These are indexes into the values of a line.
+        self._text = names.index(text_name(sample))
+        self._time = names.index(time_name) if time_name else None
+        self._status = names.index("status") if type(sample.get("status")) is str else None
+        self._are_fields = [index not in (self._text, self._time) for index in range(len(names))]
+        in_fields = list(compress(range(len(names)), self._are_fields))
+        self._scalars = [index for index in in_fields if skeleton.kinds[index] is not JsonType.STRING]
+        self._has_numeric_time = type(sample.get(time_name)) is not str
+
+        marker = "\1"  # It stands for a value while % is escaped. JSON never has it unescaped in a name.
+        members = "".join(skeleton.member(index, marker).removesuffix(",") for index in in_fields)
+        self._members = members.replace("%", "%%").replace(marker, "%s")
+        self._line_parts: dict[Hole | Clock, str] = {}  # by the hole of the time
+
+    def filled(self, values: list[str]) -> tuple[str, str, Any] | None:
+        """The text, the fields (each behind a comma) and the written time of a line; None if a value is not simple."""
+        text = values[self._text]
+        if "\\" in text:
+            text = decode(f'"{text}"')
+        if not is_simple_text(text):
+            return None
+        if self._status is not None and not are_simple({"status": values[self._status]}):
+            return None
+        for index in self._scalars:
+            if "." in values[index] and type(number(values[index])) is Numeral:  # its spelling needs a note
+                return None
+        time = None
+        if self._time is not None:
+            time = decode(values[self._time]) if self._has_numeric_time else values[self._time]
+        return text, self._members % tuple(compress(values, self._are_fields)), time
+
+    def notes_end(self, values: list[str], time_ns: int, clock: Clock | None) -> str:
+        """The encoded fields from the second half of the layout on. `clock` spells the whole time, if one is known."""
+        hole = clock or Hole.REMAINDER
+        rest = ""
+        if not clock and self._time is not None:
+            hole, rest = clocks.find(values[self._time], time_ns) or (hole, values[self._time])
+        line_part = self._line_parts.get(hole) or self._line_part(hole)
+        return f'{line_part}","{REMAINDER}":"{rest}"}}' if rest else f'{line_part}"}}'  # a time needs no escapes
+
+    def _line_part(self, time_hole: Hole | Clock) -> str:
+        holes = [Hole.FIELD if is_field else time_hole for is_field in self._are_fields]
+        holes[self._text] = Hole.TEXT
+        line_part = notes.escaped(notes.encode_line(self._literals, holes))
+        if len(self._line_parts) < MOST_CLOCKS:
+            self._line_parts[time_hole] = line_part
+        return line_part
+
+
+_templates = BoundedCache[str, LineTemplate | bool]()  # False: the lines with this skeleton have none
+
+
+def template_of(line: str) -> tuple[LineTemplate | None, list[str]]:
+    """The template of a line that starts with `{`, and its values.
+
+    The first line with a skeleton gets none. So a stream whose skeletons never repeat is left to the general steps.
+    """
+    parts = _split(line, MOST_VALUES)  # in threes: a text, the end of a key, and a value
+    values = parts[2::3]
+    del parts[2::3]
+    key = "\0".join(parts)
+    template = _templates.get(key) if "\0" not in line else False
+    if template is None:
+        _learn(line, key, values)
+    return (template if type(template) is LineTemplate else None), values
+
+
+def _learn(line: str, key: str, values: list[str]) -> None:
+    characters = 4 * len(key)  # a template has each name several times
+    if characters > ENTRY_CHARACTERS or "[" in key:
+        return
+    skeleton, all_values = split_line(line)
+    if not skeleton or all_values != values:  # the key has a value, so it will hardly come again
+        return
+    try:
+        template: LineTemplate | bool = LineTemplate(skeleton, regular_object(line_of(line)))
+    except ValueError:
+        template = False
+    _templates.put(key, template, characters)

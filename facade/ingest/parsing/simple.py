@@ -1,0 +1,63 @@
+"""Recognises the lines with which `lines.LineReader` would do nothing special, so that a shortcut may convert them.
+
+A line is *simple* if it has one layer without a prefix (a JSON object, logfmt, an access line or plain text), if its
+text holds no further fields, and if no member has a special meaning. Most lines of containers are simple.
+"""
+
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Any
+
+from common.formats.colours import ESCAPE
+from common.formats.lines.builtin import access, logfmt
+from common.formats.lines.catalog import marked_formats
+from common.formats.prefixes import split_prefix
+from common.formats.wrappers import BUSINESS_TIME_NAMES, HOISTED_NAMES, LOGFMT_TIME_NAMES, pop_logfmt_text
+from facade.ingest.columns import Members
+from facade.ingest.parsing.batches import NAMES_TO_COMPLETE
+from facade.ingest.parsing.choice import AUTOMATIC
+from facade.ingest.parsing.lines import SERILOG_TIME, may_have_layers, may_have_level
+from facade.ingest.parsing.pairs import pairs_in
+from facade.ingest.parsing.special_rows import may_be_layered
+
+SPECIAL_TIME_NAMES = BUSINESS_TIME_NAMES | {SERILOG_TIME}
+_SPECIAL_NAMES = frozenset((*NAMES_TO_COMPLETE, *HOISTED_NAMES))
+
+
+def simple_members(line: str) -> tuple[Members, Any] | None:
+    """The fields of a simple line that is not JSON, and its time as it is written, if any. None for any other line."""
+    if ESCAPE in line:
+        return None
+    is_one_line = "\n" not in line
+
+    if is_one_line and logfmt.MARK in line and (pairs := logfmt.logfmt_line(line)):
+        message = pop_logfmt_text(pairs)
+        time_name = next(filter(pairs.get, LOGFMT_TIME_NAMES), "")
+        time = pairs.pop(time_name, None)
+        is_special = time_name in SPECIAL_TIME_NAMES or ("=" in message and pairs_in(message))
+        return (pairs, time) if not is_special and are_simple(pairs) else None
+
+    if is_one_line and access.MARK in line and (request := access.access_line(line)):
+        fields, time = request
+        has_prefix = split_prefix(line)[0] is not line
+        return request if type(time) is int and not has_prefix and are_simple(fields) else None
+
+    return None if may_have_layers(line) or _holds_fields(line) else ({}, None)
+
+
+@lru_cache(maxsize=512)  # programs repeat their texts
+def is_simple_text(text: str) -> bool:
+    """True if the text inside a JSON line is stored as it is, and gives no fields."""
+    return bool(text) and not (text[-1].isspace() or may_be_layered(text) or _holds_fields(text))
+
+
+def are_simple(fields: Mapping[str, Any]) -> bool:
+    """True if no field has a special meaning. That depends only on the names, and on the value of `status`."""
+    if not _SPECIAL_NAMES.isdisjoint(fields) or (type(fields.get("status")) is str and may_have_level(fields)):
+        return False
+    return not AUTOMATIC.catalog.of_members(fields.keys())
+
+
+def _holds_fields(text: str) -> bool:
+    """True if a text without layers ends with pairs, or has the mark of a line format."""
+    return bool(("=" in text and pairs_in(text)) or marked_formats(text))
