@@ -22,6 +22,7 @@ from facade.ingest.records import (
     DecodedBatch,
     ExactBatch,
     ExactRecord,
+    FinalBatch,
     Item,
     LogRecord,
     MemberNames,
@@ -87,7 +88,7 @@ def parse(
     # The body is one object, or several that follow each other. Its first two items tell which.
     items = _items(dialect.values(body), most, limits, member_names)
     first, *more = itertools.islice(items, 2)
-    if more or first is None or isinstance(first, DecodedBatch | ExactBatch):
+    if more or first is None or isinstance(first, DecodedBatch | ExactBatch | FinalBatch):
         return itertools.chain([first], more, items)
     _within(body, limits.batch_bytes if member_names else limits.body_bytes)
     if isinstance(first, RequestError):
