@@ -92,7 +92,7 @@ def pairs_among_words(text: str) -> dict[str, Any]:
 
 def typed(name: str, text: str) -> str | int | float:
     """The value of a field: a number if the text would be one in a pair."""
-    number = _NUMBER.fullmatch(text)
+    number = text[-1:].isdigit() and _NUMBER.fullmatch(text)
     if not number:
         return text
     if not number["fraction"]:

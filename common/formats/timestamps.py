@@ -20,6 +20,7 @@ from common.regex import lazy_regex
 EARLIEST_NS = 10**17  # 1973; an earlier time comes from a clock that was never set
 AHEAD_NS = 86_400 * 10**9  # a time without a year may be this far ahead, because its zone may be wrong
 MONTHS = 12
+CACHED_MINUTES = 8  # A line may have its time in two notations, such as syslog's and its own.
 LONGEST_MINUTE_NS = 61 * 10**9  # with a leap second
 
 _MONTH = "(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
@@ -96,8 +97,7 @@ class Timestamps:
         # Consecutive lines often share their timestamp, or at least its minute, so the latest of each is cached.
         self._last_written = ""
         self._last_ns = 0
-        self._minute = ("", zone)
-        self._minute_ns = 0
+        self._minutes_ns: dict[tuple[str, times.Zone], int] = {}
 
     def leading(self, line: str) -> int | None:
         """Nanoseconds since 1970 of the timestamp that starts a line; None if it has none, or an ambiguous one."""
@@ -147,13 +147,14 @@ class Timestamps:
         if within_minute_ns >= LONGEST_MINUTE_NS:
             raise ValueError("no minute has this second")
         minute = f"{_date_in(match)} {clock[:5]}"
-        if (minute, zone) != self._minute:
-            if "{}" in minute:  # it has no year
-                self._minute_ns = self._in_latest_year(minute, zone)
-            else:
-                self._minute_ns = times.ns_of_text(minute, zone)
-            self._minute = minute, zone
-        return self._minute_ns + within_minute_ns
+        minute_ns = self._minutes_ns.get((minute, zone))
+        if minute_ns is None:
+            has_year = "{}" not in minute
+            minute_ns = times.ns_of_text(minute, zone) if has_year else self._in_latest_year(minute, zone)
+            if len(self._minutes_ns) >= CACHED_MINUTES:
+                self._minutes_ns.clear()
+            self._minutes_ns[minute, zone] = minute_ns
+        return minute_ns + within_minute_ns
 
     def _in_latest_year(self, template: str, zone: times.Zone) -> int:
         """The latest time that is not in the future; `{}` in the template stands for the year."""

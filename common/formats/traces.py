@@ -30,7 +30,7 @@ from common.formats.blocks import (
     starts_trace,
 )
 from common.formats.colours import ESCAPE, without_colours
-from common.formats.lines.catalog import FormatCatalog, marked_formats
+from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.matching import CompiledFormat, LineFit
 from common.formats.plain import SQL
 from common.formats.prefixes import is_unmistakable, split_prefix
@@ -122,6 +122,7 @@ class EntryJoiner:
 
     Attributes:
         time_ns: the time of the latest dated line, which undated ones get.
+        may_have_marks: False if the caller knows that the next lines have no mark of a line format, which saves time.
     """
 
     def __init__(
@@ -138,6 +139,7 @@ class EntryJoiner:
         self._timestamps = timestamps
         self._time_of_record = time_of_record
         self._level_of = partial(_level_by_format, self._format_of, level_of) if self._format_of else level_of
+        self.may_have_marks = True
         self.time_ns: int | None = None
         self._record = ""  # the latest record, whose time is read only if an undated line follows
 
@@ -300,7 +302,7 @@ class EntryJoiner:
         service, text = _split_service(start)
         is_levelled = bool(_LEVELLED.match(text))
         # Without a timestamp at its start, the line of a built-in format would continue a dated line above it.
-        if not is_levelled and not text[:1].isspace() and marked_formats(start) and (fit := self._automatic_fit(line)):
+        if self.may_have_marks and not is_levelled and not text[:1].isspace() and (fit := self._automatic_fit(line)):
             return self._add_header(line, size, _FirstLine.PLAIN, fit)
         if self._lines and not is_levelled:
             block = self._last_block()

@@ -14,7 +14,7 @@ import re2
 import tomli
 
 from common.errors import ConfigError, RequestError, suggestion
-from common.formats.colours import without_colours
+from common.formats.colours import ESCAPE, without_colours
 from common.formats.lines import builtin
 from common.formats.lines.description import BuiltinDescription, FormatDescription
 from common.formats.lines.matching import CompiledFormat, LineFit, located
@@ -92,7 +92,7 @@ class FormatCatalog:
 def marked_formats(text: str) -> list[str]:
     """The pre-filter: the built-in formats whose marks a text has. It takes one pass, however many there are."""
     marks, names = _marks()
-    indexes = marks.Match(without_colours(text).encode(errors="replace"))
+    indexes = marks.Match((without_colours(text) if ESCAPE in text else text).encode("utf-8", "replace"))
     return [names[index] for index in sorted(indexes)] if indexes else []
 
 

@@ -5,6 +5,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 FORMAT_FIELD = "threefold.format"  # names the format that has read a record, and precedes the fields that it has given
+FEWEST_MEMBERS = 4  # Fewer names are no unmistakable mark.
 
 _Expressions = Annotated[
     tuple[Annotated[str, Meta(min_length=1, max_length=4_000)], ...], Meta(max_length=32, extra={"verbatim": True})
@@ -58,4 +59,4 @@ class BuiltinDescription(FormatDescription, frozen=True, kw_only=True, forbid_un
     summary: str
     examples: Annotated[tuple[FormatExample, ...], Meta(min_length=1)]
     mark: str = ""
-    members: tuple[str, ...] = ()
+    members: Annotated[tuple[str, ...], Meta(min_length=FEWEST_MEMBERS)] = ()

@@ -168,12 +168,13 @@ class _Capturing:
 
     def values_in(self, text: str) -> dict[str, str] | None:
         """The text of each group, without padding; None if there is no match."""
-        match = self._regex.search(_encoded(text if self._spans_lines else text.partition("\n")[0].rstrip("\r")))
+        data = _encoded(text if self._spans_lines else text.partition("\n")[0].rstrip("\r"))
+        match = self._regex.search(data)
         if not match:
             return None
         values: dict[str, str] = {}
-        for name, group in zip(self._names, match.groups(), strict=True):
-            if group and (value := group.decode().strip()):
+        for name, (start, end) in zip(self._names, match._spans[1:], strict=True):  # `groups` is slower than the search
+            if start < end and (value := data[start:end].decode().strip()):
                 values[name] = f"{values[name]} {value}" if name == "pairs" and name in values else value
         return values
 

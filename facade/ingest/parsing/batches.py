@@ -359,6 +359,7 @@ class BatchReader(LineReader):
         for row, pairs in plain_pairs.items():
             batch.fields[row] = {**batch.fields[row], **pairs}
         singles = {row: record for row, record in special.originals.items() if row not in plain_pairs}
+        self._unmarked = special.unmarked
         self._read_singly(batch, singles)
 
         encoder = self._encoder_of(batch)

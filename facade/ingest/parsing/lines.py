@@ -25,11 +25,11 @@ from common.formats.lines.builtin import access, iis
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
 from common.formats.lines.catalog import marked_formats
-from common.formats.lines.description import FORMAT_FIELD
+from common.formats.lines.description import FEWEST_MEMBERS, FORMAT_FIELD
 from common.formats.lines.matching import CompiledFormat, LineFit
 from common.formats.plain import pairs_at_end
 from common.formats.prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmistakable, names_host, sender_fields
-from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
+from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, starts_with_timestamp, time_in
 from common.formats.values import merged
 from common.formats.wrappers import (
     BUSINESS_TIME_NAMES,
@@ -106,6 +106,7 @@ class LineReader:
         formats: FormatChoice = AUTOMATIC,
     ) -> None:
         self._formats = formats
+        self._unmarked: Container[str] = ()  # texts in which a search of their whole batch has found no format's mark
         self._chosen: CompiledFormat | None = None  # for the current record
         self.header_format: CompiledFormat | None = None
         self._timestamps = timestamps or Timestamps()
@@ -199,8 +200,10 @@ class LineReader:
                 checkpoint()
         pairs = pairs_in(free_text) if "=" in free_text else {}
         self.complete(record, text, pairs, has_job_of_line=has_job_of_line)
-        if is_plain and free_text and (self.header_format or marked_formats(text)) and (fit := self._fit(text, None)):
-            self._add_automatic(record, fit, pairs)
+        if is_plain and free_text:
+            may_fit = self.header_format or (text not in self._unmarked and marked_formats(text))
+            if may_fit and (fit := self._fit(text, None)):
+                self._add_automatic(record, fit, pairs)
         return text
 
     def _read_by_pattern(self, record: LogRecord, chosen: CompiledFormat) -> bool:
@@ -248,7 +251,7 @@ class LineReader:
 
     def _add_automatic(self, record: LogRecord, fit: LineFit, pairs: Mapping[str, Any]) -> None:
         """Add the result of a built-in format to a record that has its `pairs`. The sender's time and level stand."""
-        is_guessed = record.dated is Dated.GUESSED and not (fit.has_prefix and self._timestamps.leading(record.text))
+        is_guessed = record.dated is Dated.GUESSED and not (fit.has_prefix and starts_with_timestamp(record.text))
         if fit.time_ns and (is_guessed or not record.time):
             record.time, record.dated = fit.time_ns, Dated.LOGGED
         named = described.named_fields(fit)
@@ -282,7 +285,11 @@ class LineReader:
             }
         if pairs or JOB in record.fields:
             self._pairs.read(record, pairs, has_job_of_line=has_job_of_line)
-        if not self._chosen and (of_members := self._formats.catalog.of_members(record.fields.keys())):
+        if (
+            len(record.fields) >= FEWEST_MEMBERS
+            and not self._chosen
+            and (of_members := self._formats.catalog.of_members(record.fields.keys()))
+        ):
             described.correct_level(record, of_members)
 
     def _take_layers(self, record: LogRecord, all_layers: list[Layer]) -> tuple[str, str]:  # noqa: C901, PLR0912 (for speed)

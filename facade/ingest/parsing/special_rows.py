@@ -36,6 +36,7 @@ class SpecialRows:
     Attributes:
         maybe_layered: the rows whose texts may have a prefix or another layer, apart from plain logfmt.
         layered: those of them that `LineReader` would search for layers, and those with the mark of a line format.
+        unmarked: texts of those rows that certainly have no such mark.
         pairs: by row, the pairs of a text that is not layered. They end the text, or all of it is plain logfmt.
         logfmt: the rows whose texts are plain logfmt.
         originals: by row, the unchanged records that may have to be read singly.
@@ -60,6 +61,7 @@ class SpecialRows:
         if marks := marked_formats(joined):
             are_marked = texts if "iis" in marks else map(marked_formats, texts)  # rows below a header have no mark
             self.layered.update(set(rows_where(are_marked)) - self.logfmt)
+        self.unmarked = set() if marks else set(map(texts.__getitem__, self.layered))
         if "=" in joined:
             self._add_pairs(texts)
 

@@ -16,6 +16,7 @@ from typing import Any
 from common import times
 from common.formats.blocks import is_unfinished
 from common.formats.lines.builtin import access
+from common.formats.lines.catalog import marked_formats
 from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
 from common.query.levels import level_of
 from facade.ingest.columns import rows_where
@@ -218,6 +219,7 @@ class LogFile:
 
     def _of_log(self, lines: list[str]) -> Iterator[Item]:
         """The records of any lines, which are taken one by one."""
+        self._joiner.may_have_marks = bool(marked_formats("\n".join(lines)))
         remaining = iter(lines)
         while True:
             wrapped: list[object] = []
