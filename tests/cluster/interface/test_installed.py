@@ -20,6 +20,7 @@ from tests.support.collector import collecting
 LONGEST_S = 120
 NEEDED = {  # beside modules
     "common/default.toml",
+    "common/formats/lines/builtin/redis.toml",
     "facade/page/index.html",
     "facade/page/vendor/preact.module.js",
     "nodes/hazelcast/member.yaml",

@@ -139,9 +139,10 @@ def builtin_examples():
 @pytest.mark.parametrize(("name", "example"), list(builtin_examples()))
 def test_each_example_is_right_on_every_route_alone_and_in_batches(system, name, example, routes):
     doors = Doors(system)
-    doors.check(example, name, routes)
     if builtins()[name].mark or builtins()[name].members:
         doors.check(example, None, routes)
+        routes = routes[:1]  # no pre-filter stands before a named format
+    doors.check(example, name, routes)
 
 
 @pytest.mark.parametrize(
