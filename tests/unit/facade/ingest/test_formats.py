@@ -17,6 +17,7 @@ from common.formats.lines.description import FormatExample
 from common.query.loki import json_lines
 from common.topics import FilterSettings
 from facade.ingest.filters.topic import Filters
+from scripts.client.collector.plan import plan_of
 from scripts.client.records import KEY, MSG, TIME
 from scripts.commands.parsing import ParsingSender, format_choice
 from tests.support.filtering import JSON, collect_body, encoded
@@ -203,6 +204,14 @@ def test_an_unknown_zone_does_not_shift_a_shippers_time(system, tz, day, expecte
     doors = Doors(system, f'[formats.shop]\npattern = "<time> <msg>"\ntz = "{tz}"')
     (message,) = doors.store("loki", [f"2025-11-0{day} 08:00:00 paid"], "shop")
     assert message["time"].startswith(f"2025-11-{expected}")
+
+
+def test_a_source_of_the_collector_names_its_format(system, tmp_path):
+    (tmp_path / "sources.toml").write_text('[[source]]\npatterns = ["a.log"]\nformat = "shop"')
+    (source,) = plan_of({"sources": str(tmp_path / "sources.toml")}).sources.values()
+    doors = Doors(system, MANUAL)
+    doors.post(f"/v1/collect?{source.source_query()}", collect_body(SHOP.encode()))
+    assert ["ann"] == [message["fields"]["user"] for message in doors.news()]
 
 
 def test_a_header_names_the_columns_also_in_later_chunks(system):
