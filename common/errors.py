@@ -200,11 +200,15 @@ class RequestError(ThreefoldError):
 
 
 class QueryError(RequestError):
-    """Raised when a query is not understood; `position` is the number of characters before the mistake."""
+    """Raised when a query is not understood; `position` is the number of characters before the mistake.
 
-    def __init__(self, message: str, position: int) -> None:
+    `advice` has further members for the response, such as `suggestion`.
+    """
+
+    def __init__(self, message: str, position: int, advice: dict[str, object] | None = None) -> None:
         super().__init__(message)
         self.position = position
+        self.advice = advice or {}
 
 
 class CostlyQueryError(RequestError):

@@ -254,7 +254,7 @@ class SearchParser(PipelineParser):
     def _hint(self, position: int, /) -> str:
         if self._pipe == _FIRST_STAGE_OF_SEARCH and re.search(r"\|\s*stats\s", self._query[:position]):
             return "The stage stats works only in threefold query and /v1/table."  # it was taken as a word
-        return super()._hint(position)
+        return ""
 
 
 class _TableParser(PipelineParser):
@@ -270,13 +270,12 @@ class _TableParser(PipelineParser):
         self._whole_pipeline()
         self._name_columns()
         search = plan.combined([StagedQuery(EVERYTHING, tuple(self._searched))])
-        table = Plan(tuple(self._planned), step_ms or 1, tz)
+        step_ms = self.own_step or step_ms
+        table = Plan(tuple(self._planned), step_ms or 1, tz if step_ms else "")
         return TableQuery(search, table, tuple(self._filters), self._search_text())
 
     def _name_columns(self) -> None:
         """A table of messages without `fields` shows their times, what its stages name, and their texts."""
-        if not self._planned:
-            self.fail("a table needs a stage stats, sort, limit or fields", EXAMPLE)
         if self.has_step and not self.schema.is_grouped:
             self.fail("a step groups the rows of stats, which this query lacks", EXAMPLE)
         if not self.schema.is_open:  # A stage has already fixed the columns.

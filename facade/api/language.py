@@ -1,4 +1,4 @@
-"""`/v1/outline`, `/v1/completions` and `/v1/language`: what an editor needs to know about queries. They ask no node."""
+"""`/v1/outline`, `/v1/completions` and `/v1/language`: what an editor needs to know about queries."""
 
 from typing import Annotated
 
@@ -11,6 +11,7 @@ from common.query.completion import complete
 from common.query.outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query
+from facade.api.read import suggestions
 from facade.api.services import Services
 
 
@@ -33,7 +34,9 @@ class Language(Struct, frozen=True):
 
 
 def get_outline(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    json_body.answer(response, outline(_query_of(request), has_topics=services.has_topics))
+    text = _query_of(request)
+    with suggestions.correcting(services, {"q": text}, request.context.must_end, reads_stages=True):
+        json_body.answer(response, outline(text, has_topics=services.has_topics))
 
 
 def get_completions(services: Services, request: falcon.Request, response: falcon.Response) -> None:

@@ -157,7 +157,7 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
     """Answer one of our own errors with its HTTP status."""
     more: dict[str, object] = {"uuid": error.message_id} if isinstance(error, OutcomeUnknownError) else {}
     if isinstance(error, QueryError):
-        more["position"] = error.position
+        more |= {"position": error.position, **error.advice}
     status = problem.status_of(error)
     if _is_logged(request, error):
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR:

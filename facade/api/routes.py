@@ -29,13 +29,14 @@ from facade.api.loki.routes import LOKI_IN_PATHS, LOKI_ROUTES
 from facade.api.page import PAGES
 from facade.api.query import EXTRAS, LIMIT
 from facade.api.read import handlers as read
-from facade.api.read import table
+from facade.api.read import suggestions, table
 from facade.api.read.compare import Comparison, Reference, compare_messages
 from facade.api.read.counts import PERCENTILES, SORT
 from facade.api.read.feed import WAIT_S
 from facade.api.route import TOPICS, ErrorFormat, Named, Operation, Route
 from facade.api.schema import (
     EVENTS,
+    Advised,
     BatchResults,
     ClientLimits,
     Counts,
@@ -304,6 +305,17 @@ ROUTES: Mapping[str, Route] = {
             {200: {JSON: QueryOutline}},
             (400, 414),
             query={"q": (_SELECTION["q"][0], "A search or a table query"), **_UNUSED_TOPICS},
+        ),
+    ),
+    "/v1/suggestion": Route(
+        get=Operation(
+            suggestions.get,
+            Scope.READ,
+            "getSuggestion",
+            "The corrected form of a typed query, whether that is valid or not",
+            {200: {JSON: Advised}},
+            (400, 414),
+            query={name: _SELECTION[name] for name in ("q", "from", "to")} | TOPICS,
         ),
     ),
     "/v1/completions": Route(

@@ -127,7 +127,21 @@ class MessageBody(Struct, frozen=True):
     service: Annotated[str, Meta(description="For `with=service`: its `@service`, if any")] | UnsetType = UNSET
 
 
-class MessagePage(Struct, frozen=True):
+class Advised(Struct, frozen=True, kw_only=True):
+    """What an answer or a syntax error says about a query that was probably meant otherwise."""
+
+    hint: Hint | UnsetType = UNSET
+    suggestion: Annotated[str, Meta(description="The last `q` with all its corrections")] | UnsetType = UNSET
+    suggested_parameters: (
+        Annotated[dict[str, str], Meta(description="What changes with it: `by`, `group`, `of` or `from`")] | UnsetType
+    ) = UNSET
+    suggestion_is_table: Annotated[bool, Meta(description="The suggestion is for /v1/table")] | UnsetType = UNSET
+    run_suggestion: (
+        Annotated[bool, Meta(description="It may replace what a person has typed; else only offer it")] | UnsetType
+    ) = UNSET
+
+
+class MessagePage(Advised, frozen=True):
     """A page of messages in the requested order."""
 
     messages: Annotated[list[MessageBody], Meta(description="At most `limit` messages, with about 1 MiB of text")]
@@ -137,7 +151,6 @@ class MessagePage(Struct, frozen=True):
     ]
     more: Annotated[bool, Meta(description="With `position`: false if everything was read")] | UnsetType = UNSET
     truncated: Truncated | UnsetType = UNSET
-    hint: Hint | UnsetType = UNSET
     unmatched: Unmatched | UnsetType = UNSET
 
 
@@ -188,7 +201,7 @@ class CountedStep(Struct, frozen=True):
     ) = UNSET
 
 
-class Counts(Struct, frozen=True):
+class Counts(Advised, frozen=True):
     """The number of messages in each step of time that has any."""
 
     step: Annotated[str, Meta(description="Length of a step")]
@@ -196,7 +209,6 @@ class Counts(Struct, frozen=True):
     next: Annotated[
         str | None, Meta(description="Cursor to continue from, for `after`; null if everything was counted")
     ]
-    hint: Hint | UnsetType = UNSET
     unmatched: Unmatched | UnsetType = UNSET
     sort: Annotated[str, Meta(description="The statistic by which the groups are sorted")] | UnsetType = UNSET
     skipped: Annotated[dict[str, int], Meta(description="For `of`: values that were no numbers")] | UnsetType = UNSET
@@ -213,7 +225,7 @@ class TableRequest(Struct, frozen=True, rename={"since": "from", "until": "to"})
     topic: Annotated[str | list[str], Meta(description="Only these topics", examples=["default"])] | UnsetType = UNSET
 
 
-class TableBody(Struct, frozen=True, kw_only=True):
+class TableBody(Advised, frozen=True, kw_only=True):
     """The whole answer to a table query."""
 
     columns: Annotated[list[str], Meta(description="Names of the columns")]
@@ -221,7 +233,6 @@ class TableBody(Struct, frozen=True, kw_only=True):
     skipped: Annotated[dict[str, int], Meta(description="By column: values that were no numbers")] | UnsetType = UNSET
     approximate: Annotated[list[str], Meta(description="Columns that may not be exact")] | UnsetType = UNSET
     unmatched: Unmatched | UnsetType = UNSET
-    hint: Hint | UnsetType = UNSET
     # Last, so that the encoded rows of a node can be appended.
     rows: Annotated[list[list[str | float | None]], Meta(description="A cell for each column; null if it is absent")]
 
@@ -243,13 +254,12 @@ class ListedField(Struct, frozen=True):
     approximate: Annotated[bool, Meta(description="Counts may be too low, and a frequent value may be missing")]
 
 
-class FieldList(Struct, frozen=True):
+class FieldList(Advised, frozen=True):
     """The fields of the matching messages."""
 
     messages: Annotated[int, Meta(description="Number of matching messages that were examined")]
     fields: Annotated[list[ListedField], Meta(description="At most 200 fields, the most frequent first")]
     approximate: Annotated[bool, Meta(description="Older messages or rare fields were left out")]
-    hint: Hint | UnsetType = UNSET
     unmatched: Unmatched | UnsetType = UNSET
 
 
@@ -282,7 +292,7 @@ class Trend(Struct, frozen=True, rename={"start": "from"}):
     step_s: Annotated[int, Meta(description="Length of a step in seconds")]
 
 
-class PatternList(Struct, frozen=True):
+class PatternList(Advised, frozen=True):
     """The kinds of the matching messages."""
 
     messages: Annotated[int, Meta(description="Number of matches that were examined, with `new_since` since then")]
@@ -292,7 +302,6 @@ class PatternList(Struct, frozen=True):
     approximate: Annotated[bool, Meta(description="The answer is partial; `note` says how")]
     note: Annotated[str, Meta(description="What was left out, in a sentence for people")] | UnsetType = UNSET
     unmatched: Unmatched | UnsetType = UNSET
-    hint: Hint | UnsetType = UNSET
 
 
 class TopicEntry(Struct, frozen=True):
@@ -385,7 +394,7 @@ class ClientLimits(Limits, frozen=True, kw_only=True):
     streams: Annotated[int, Meta(description="Maximum number of open streams; one more gets 503")]
 
 
-class Problem(Struct, frozen=True):
+class Problem(Advised, frozen=True):
     """The body of an error response (RFC 9457). Those of `/facade` have `status: "failure"` and no `detail`."""
 
     type: Annotated[str, Meta(description="URI of the error type; `about:blank` if the HTTP status is enough")]

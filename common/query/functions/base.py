@@ -176,7 +176,7 @@ class AggregateFunction(Function):
 
     Attributes:
         aliases: further names that queries may use.
-        foreign_names: what other tools call it. They are refused, with this function's example.
+        foreign_names: what other tools call it. They are refused, and a suggestion has this name instead.
         needs_value: False if it may be written with empty parentheses.
         reads_numbers: its values are read as numbers. Otherwise they are passed as they are.
         without_values: its result for a group that has no values.

@@ -25,7 +25,7 @@ class Stage(PlanNode, frozen=True):
     Attributes:
         keyword: the word after the `|`, in lower case; "" if only other stages or programs make this one.
         aliases: further keywords.
-        foreign_names: what other tools call it. They are refused, with this stage's example.
+        foreign_names: what other tools call it. They are refused, and a suggestion has this name instead.
         usage: how it is written, such as `limit N`.
         summary: what it does, for the manual's table.
         example: a table query that uses it. Tests run it on sample messages; see tests/unit/common/query.

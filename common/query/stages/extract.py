@@ -33,7 +33,7 @@ class Extract(RowStage, frozen=True):
     """
 
     keyword = "extract"
-    foreign_names = ("parse",)
+    foreign_names = ("parse", "pattern")
     usage = 'extract "TEMPLATE" from NAME'
     summary = "makes a field of each `<name>` in the template"
     example = '| extract "took <ms>ms" | stats mean(ms)'

@@ -12,10 +12,12 @@ from common.query.functions.base import AggregateFunction
 from common.query.rows import WholeTable
 from common.query.schema import COLUMNS, TIME, Schema, SortKey
 from common.query.stages.base import Stage, TableStage
+from common.query.steps import EXAMPLES, parse_step
 from common.query.syntax.stages import StageParser
 from common.query.tree import EVERYTHING, Condition, Subject
 
 DIMENSIONS = 16  # limit on the dimensions that a user may write, besides TIME
+_BIN_EXAMPLE = "| stats count() by bin(1m), host"
 
 
 class Stats(TableStage, frozen=True):
@@ -38,23 +40,7 @@ class Stats(TableStage, frozen=True):
     def parse(cls, parser: StageParser) -> None:
         """Parse `AGGREGATES by DIMENSIONS`. If the question has a step of time, it may add a dimension for that."""
         aggregates = parser.listed(lambda: _parse_aggregate(parser))
-        start = parser.position
-        by = parser.bracketed(parser.named_value) if parser.keyword("by") else ()
-        others = [dimension for dimension in by if dimension.value.source != TIME]
-        if len(others) > DIMENSIONS or len(by) > DIMENSIONS + 1:
-            parser.fail(f"stats groups by at most {DIMENSIONS} dimensions", cls.example, start)
-        names_time = len(others) < len(by)
-        if names_time:
-            parser.need_step(f"grouping by {TIME}", start)
-            if not parser.schema.is_grouped:  # the query takes care of its steps, so that it can also combine them
-                parser.repeats_for_steps = False
-        elif parser.repeats_for_steps:  # The stage is computed for each step, so it must also group by the steps.
-            name = parser.schema.step_column or TIME
-            if name not in parser.schema.columns:
-                parser.fail(
-                    f"with a step, the earlier stages must keep {TIME}", "| fields @time, took | stats max(took)", start
-                )
-            by = (Dimension(name, Value(name)), *by)
+        by = parse_dimensions(parser, needs_by=True)
         parser.add(cls(aggregates, by))
 
     def reads(self) -> Sequence[Subject]:
@@ -125,12 +111,58 @@ def makes_steps(dimension: Dimension, schema: Schema) -> bool:
     return dimension.value == Value(TIME) and not schema.is_grouped
 
 
+def parse_dimensions(parser: StageParser, *, needs_by: bool) -> tuple[Dimension, ...]:
+    """Consume the list after `by` if there is one. The result also has the dimension for a step of the question."""
+    start = parser.position
+    is_listed = parser.keyword("by") or not needs_by
+    by = parser.bracketed(lambda: _parse_dimension(parser)) if is_listed else ()
+    others = [dimension for dimension in by if dimension.value.source != TIME]
+    if len(others) > DIMENSIONS or len(by) > DIMENSIONS + 1:
+        parser.fail(f"stats groups by at most {DIMENSIONS} dimensions", Stats.example, start)
+    names_time = len(others) < len(by)
+    if names_time:
+        parser.need_step(f"grouping by {TIME}", start)
+        if not parser.schema.is_grouped:  # the query takes care of its steps, so that it can also combine them
+            parser.repeats_for_steps = False
+    elif parser.repeats_for_steps:  # The stage is computed for each step, so it must also group by the steps.
+        name = parser.schema.step_column or TIME
+        if name not in parser.schema.columns:
+            parser.fail(
+                f"with a step, the earlier stages must keep {TIME}", "| fields @time, took | stats max(took)", start
+            )
+        by = (Dimension(name, Value(name)), *by)
+    return by
+
+
+def _parse_dimension(parser: StageParser) -> Dimension:
+    """Consume a value, or `bin(1m)`, which is TIME with its own step."""
+    start = parser.position
+    step = parser.take(r"(?i:bin)\(\s*([^()]*)\)") if parser.schema.is_open else None
+    if not step:
+        return parser.named_value()
+    if parser.own_step:
+        parser.fail("a query has only one bin", _BIN_EXAMPLE, start)
+    try:
+        parser.own_step = parse_step(step[1].strip())
+    except ValueError:
+        parser.fail(f"bin takes a step of time, such as {EXAMPLES}", _BIN_EXAMPLE, start)
+    return Dimension(parser.alias(start, TIME), Value(TIME))
+
+
 def _parse_aggregate(parser: StageParser) -> Aggregate:
     start = parser.position
     function, parameter = _parse_function(parser)
     typed = parser.typed_since(start)
     value = None
-    if not parser.take(r"\s*\(\s*(?:[*1]\s*)?\)") and parser.take(r"\s*\(\s*"):
+    # In a table, `distinct(user)` may be a column.
+    opening = r"\s+(?=[^\s)])" + (r"|(?=\()" if parser.schema.is_open else "")
+    if function.name == "count" and parser.take(rf"\s*\(\s*(?i:distinct)(?:{opening})"):
+        function = functions.aggregates()["distinct"]
+        value, *others = parser.bracketed(parser.value)
+        if others:
+            parser.fail("distinct takes one name", function.example, start)
+        parser.close_parenthesis()
+    elif not parser.take(r"\s*\(\s*(?:[*1]\s*)?\)") and parser.take(r"\s*\(\s*"):
         if function.reads_numbers and parser.schema.is_open and parser.take(r"(?=[\w.-]+/)"):
             reason = "a function takes one name; divide with math, or quote a name that has a /"
             parser.fail(reason, "| math took_ms / 1000 as took | stats sum(took)")

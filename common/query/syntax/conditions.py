@@ -14,7 +14,7 @@ import re
 from typing import Any, NoReturn
 
 from common.errors import QueryError
-from common.query import dialects, levels, masking, membership, numbers, quantities, sources
+from common.query import levels, masking, membership, numbers, quantities, sources
 from common.query.dimensions import LEVEL as LEVEL_NAME
 from common.query.dimensions import TOPIC
 from common.query.text import composed, folded
@@ -52,6 +52,9 @@ _NAME = rf"{LETTER}(?:[./-]*{LETTER})*(?={_OPERATOR})"
 KEYWORD_END = r'(?![^\s()"])'
 _WORD_END = r"(?![^\s)])"
 _LOOSE_OPERATOR = rf"(?:{_OPERATOR}|==)(?:{NUMBER})?{_WORD_END}|[!<>]?=[\w\"]"  # as in `status >= 500`
+_SPACE_BEFORE_OPERATOR = rf"\s+(?={_LOOSE_OPERATOR})"
+_SPACED_NAME = rf"{LETTER}(?:[./-]*{LETTER})*+(?={_SPACE_BEFORE_OPERATOR})"
+_FOREIGN_WORDS = ("where", "and", "or", "not")
 _LIST_EXAMPLE = 'host=("web 1", db)'
 _ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backslash stands for itself
 
@@ -70,6 +73,8 @@ class ConditionParser:
         self._query = query
         self._builtins = _BUILTINS | ({TOPIC: Builtin.TOPIC} if has_topics else {})
         self._terms = 0
+        # After a word such as `|` or `where`, `a > 1` stays an error, because the whole would silently find nothing.
+        self._allows_spaces = True
         self._is_in_list = False  # then a comma ends a word
         self._pipe = r"\|"  # what ends a filter
         self._word_end = _WORD_END  # what may follow a value
@@ -125,6 +130,8 @@ class ConditionParser:
             self.fail("an operator follows a field name without a space", "status>=500", start)
         subject: Subject  # A name is `composed` (Unicode form C), so that "é" as one or two code points is one name.
         bare_name = self.take(_NAME)  # It matches only before an operator.
+        if not bare_name and self._allows_spaces:
+            bare_name = self.take(_SPACED_NAME)
         if bare_name:
             subject = self._builtins.get(bare_name[0], composed(bare_name[0]))
         else:
@@ -132,12 +139,11 @@ class ConditionParser:
             if phrase is None:
                 return self._bare_word()
             subject = composed(phrase)
-        operator_match = self.take(_OPERATOR)
-        if not operator_match:  # Then the quotes hold a phrase to search for, and not the name of a field.
+        operator = self._operator(may_be_spaced=bool(bare_name))
+        if not operator:  # Then the quotes hold a phrase to search for, and not the name of a field.
             # Like a bare word, it is found in any text. If it spells a number, it also finds an equal number.
             return numbers.word(folded(str(subject)))
 
-        operator = operator_match[0]
         if self.take(f"(?=[=~<>])|{_WORD_END}"):
             self.fail(f"expected a value after {operator}", 'host=web-1, or "a==b" in quotes to search the text')
         relation = operator.removeprefix("!")
@@ -151,6 +157,18 @@ class ConditionParser:
         if not self.take(self._word_end):
             self.fail("expected a space after the closing quote", r'msg="say \"hello\"" host=web-1')
         return Not(condition) if operator.startswith("!") else condition
+
+    def _operator(self, *, may_be_spaced: bool) -> str:
+        """Consume the operator after a name, with the spaces around it; "" if there is none."""
+        is_spaced = may_be_spaced and self.take(_SPACE_BEFORE_OPERATOR)
+        operator = self.take(f"==|{_OPERATOR}" if is_spaced else _OPERATOR)
+        if not operator:
+            return ""
+        if is_spaced:
+            self.take(rf"\s+(?![\s|]|(?:AND|OR|NOT){KEYWORD_END})")
+        elif operator[0] in RELATIONS and self._allows_spaces:  # `user= root` may be a pasted pair without a value.
+            self.take(r"\s+(?=[0-9])")
+        return operator[0].replace("==", "=")
 
     def _condition(self, subject: Subject, relation: str) -> Condition:
         """Consume what follows an operator: a value, or after `=` a list of values in parentheses."""
@@ -202,6 +220,8 @@ class ConditionParser:
         """
         start = self.position
         word = self._word()
+        if word.startswith("|") or word.lower() in _FOREIGN_WORDS:
+            self._allows_spaces = False
         if word == "*":
             return EVERYTHING
         parts = tuple(folded(part) for part in word.split("*") if part)
@@ -328,4 +348,4 @@ class ConditionParser:
 
     def _hint(self, _position: int, /) -> str:
         """A further sentence for a mistake; "" if there is none."""
-        return dialects.hint(self._query[:QUERY_CHARACTERS])
+        return ""

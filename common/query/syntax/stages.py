@@ -24,6 +24,7 @@ from common.query.expressions import Arithmetic, Constant, Dimension, Formula, L
 from common.query.functions.base import Input, ScalarFunction
 from common.query.schema import NAME_CHARACTERS, NOW, TIME, Kind, Schema, Unit
 from common.query.stages.base import Stage
+from common.query.steps import StepLength
 from common.query.syntax.conditions import DEPTH, LETTER, TERMS, ConditionParser
 from common.query.text import composed
 from common.query.tree import NUMBER, And, Builtin, Compare, Condition, Not, Or, Subject
@@ -58,6 +59,7 @@ class StageParser(ConditionParser, ABC):
         last_stage: the one that was added last.
         example: that of the stage being parsed, for errors.
         has_step: the question has a step of time.
+        own_step: the step that the query names with `bin(…)`, or 0. It replaces that of the question.
         repeats_for_steps: the question has a step, and the query does not name `@time`. Each `stats` then groups by it.
             Another stage spans all steps, as `limit` does, unless it groups by `schema.step_column`, as `total` does.
     """
@@ -68,6 +70,7 @@ class StageParser(ConditionParser, ABC):
         self.last_stage: Stage | None = None
         self.example = ""
         self.has_step = has_step
+        self.own_step: StepLength = 0
         self.repeats_for_steps = has_step
         self._factors = 0
         self._depth = 0
@@ -126,8 +129,8 @@ class StageParser(ConditionParser, ABC):
 
     def need_step(self, what: str, start: int) -> None:
         """Fail unless the question has a step of time."""
-        if not self.has_step:
-            self.fail(f"{what} needs a step", "step=1m, or --step 1m on the command line", start)
+        if not (self.has_step or self.own_step):
+            self.fail(f"{what} needs a step", "by bin(1m), step=1m, or --step 1m on the command line", start)
 
     def subject(self) -> Subject:
         """Consume a name that is read: a column, or on messages a field, `msg`, `level`, `@host` and the like."""

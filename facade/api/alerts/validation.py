@@ -47,6 +47,8 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
     _check_options(body)
     if is_computed:
         question = table.parse({"q": body.query}, has_topics=has_topics)
+        if question.table.plan.step_ms != 1:
+            raise RequestError("a rule computes one table for each window; instead of bin(5m), give it the window 5m")
         by = _table_dimensions(question.table.plan, names(body.by))
         plan = question.request.plan
         search = question.request.search

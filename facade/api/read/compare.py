@@ -8,7 +8,7 @@ from typing import Annotated, Literal, NamedTuple
 
 import falcon
 import msgspec
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from common import ids
@@ -17,8 +17,8 @@ from common.errors import OverloadError, RequestError
 from common.protocol.messages import Page, Read
 from common.telemetry.metrics import Timing
 from facade.api import query
-from facade.api.read import hints
-from facade.api.schema import Hint
+from facade.api.read import hints, suggestions
+from facade.api.schema import Advised
 from facade.api.services import Services
 from facade.client.client import Client
 from facade.client.scans import DividedScan
@@ -65,7 +65,7 @@ class Finding(Struct, frozen=True):
     rate_before: Annotated[_Share | None, Meta(description="The same in the time before, if it had messages")]
 
 
-class Comparison(Struct, frozen=True):
+class Comparison(Advised, frozen=True):
     """What is different about the matches in a time range."""
 
     findings: Annotated[list[Finding], Meta(description="At most `top`, the likeliest cause first")]
@@ -75,7 +75,6 @@ class Comparison(Struct, frozen=True):
     more_findings: Annotated[bool, Meta(description="Weaker findings or candidates were left out")]
     approximate: Annotated[bool, Meta(description="A limit has left something out; `notes` says what")]
     notes: Annotated[list[str], Meta(description="What was left out or assumed, in sentences for people")]
-    hint: Hint | UnsetType = UNSET
 
 
 class CompareQuestion(NamedTuple):
@@ -86,6 +85,7 @@ class CompareQuestion(NamedTuple):
     top: int
 
 
+@suggestions.corrects_errors
 def compare_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     client = services.client
     context = request.context
@@ -98,8 +98,10 @@ def compare_messages(services: Services, request: falcon.Request, response: falc
         answer = compare(client, question, source, context.timing)
     finally:
         client.comparisons.release()
-    hint = hints.for_search(services, question.messages, context.must_end, has_matches=source.total.matches > 0)
-    response.data = msgspec.json.encode(replace(answer, hint=hint or UNSET))
+    advice = hints.advice_for_search(
+        services, question.messages, context.must_end, has_matches=source.total.matches > 0
+    )
+    response.data = msgspec.json.encode(replace(answer, **advice))
 
 
 def parse(parameters: query.Parameters, *, has_topics: bool = False) -> CompareQuestion:

@@ -13,7 +13,7 @@ from common.protocol.position import BEGINNING, NOW, PREFIX
 from common.protocol.search import stages_of
 from facade import coding
 from facade.api import query, responses, schema
-from facade.api.read import counts, events, feed, fields, hints, patterns, unreadable
+from facade.api.read import counts, events, feed, fields, hints, patterns, suggestions, unreadable
 from facade.api.read.presenter import Presenter, message_body
 from facade.api.schema import EVENTS
 from facade.api.services import Services
@@ -30,6 +30,7 @@ def get_logs(services: Services, request: falcon.Request, response: falcon.Respo
     stream(request, response, responses.logs(services.client, scan, first), services.streams if first.next else None)
 
 
+@suggestions.corrects_errors
 def list_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with a page, with all matching messages as NDJSON, or with new ones as server-sent events."""
     last_event_id = request.get_header("Last-Event-ID")
@@ -59,6 +60,7 @@ def get_message(services: Services, request: falcon.Request, response: falcon.Re
     response.cache_control = ["no-store"]  # a cache would go on showing it when it is erased
 
 
+@suggestions.corrects_errors
 def count_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with the counts of each step of time, and with the first hint that applies."""
     context = request.context
@@ -79,28 +81,34 @@ def count_messages(services: Services, request: falcon.Request, response: falcon
         hint = _omission(
             services, request, wanted, has_matches=has_matches, end=answer.next, omits_nothing=scan.omits_nothing
         )
-    response.data = msgspec.json.encode(replace(answer, hint=hint or msgspec.UNSET))
+    lacks_values = _lacks_values(question, answer)
+    advice = _suggestion(
+        services, request, wanted, hint, has_matches=has_matches, end=answer.next, lacks_values=lacks_values
+    )
+    response.data = msgspec.json.encode(replace(answer, **advice))
 
 
+@suggestions.corrects_errors
 def list_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     wanted, survey, top = fields.parse(request.params, has_topics=services.has_topics)
     answer = fields.survey(services.client, survey, top, request.context.timing, request.context.must_end)
-    hint = _hint(services, request, wanted, has_matches=answer.messages > 0)
-    response.data = msgspec.json.encode(replace(answer, hint=hint))
+    advice = _advice(services, request, wanted, has_matches=answer.messages > 0)
+    response.data = msgspec.json.encode(replace(answer, **advice))
 
 
+@suggestions.corrects_errors
 def list_patterns(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     question = patterns.parse(request.params, has_topics=services.has_topics)
     answer = patterns.PatternSearch(services.client, request.context.timing, request.context.must_end).answer(question)
-    hint = _hint(services, request, question.messages, has_matches=answer.messages > 0 or answer.approximate)
-    response.data = msgspec.json.encode(replace(answer, hint=hint))
+    advice = _advice(services, request, question.messages, has_matches=answer.messages > 0 or answer.approximate)
+    response.data = msgspec.json.encode(replace(answer, **advice))
 
 
 def _presenter(services: Services, wanted: query.Query) -> Presenter:
     return Presenter(services.client.scheduler, wanted.extras, wanted.search, services.default_topic)
 
 
-def _hint(
+def _advice(
     services: Services,
     request: falcon.Request,
     wanted: query.Query,
@@ -109,15 +117,51 @@ def _hint(
     end: str | None = None,
     is_readable: bool = False,
     omits_nothing: bool = False,
-) -> str | msgspec.UnsetType:
-    """The hint of a response, about a mistake in the query or else about messages that it leaves out.
+) -> suggestions.Advice:
+    """The hint and suggestion of a response, about a mistake in the query or else about messages that it leaves out.
 
     `end` is the cursor of the next response; None in the last one. `is_readable` and `omits_nothing` say that the nodes
     have already ruled out unreadable values and omissions, which saves a search for them.
     """
     hint = _mistake(services, request, wanted, has_matches=has_matches, end=end, is_readable=is_readable)
     hint = hint or _omission(services, request, wanted, has_matches=has_matches, end=end, omits_nothing=omits_nothing)
-    return hint or msgspec.UNSET
+    return _suggestion(services, request, wanted, hint, has_matches=has_matches, end=end)
+
+
+def _suggestion(
+    services: Services,
+    request: falcon.Request,
+    wanted: query.Query,
+    hint: str,
+    *,
+    has_matches: bool,
+    end: str | None,
+    lacks_values: bool = False,
+) -> suggestions.Advice:
+    """The suggestion with its own hint, or else `hint`. Only the first and the last response look for one."""
+    if _is_in_the_middle(wanted, end):
+        return {"hint": hint} if hint else {}
+    is_partial = end or not {"after", "position", "since"}.isdisjoint(wanted.given)
+    return suggestions.for_answer(
+        services,
+        request.params,
+        hint,
+        request.context.must_end,
+        has_matches=None if is_partial and not has_matches else has_matches,
+        lacks_values=lacks_values,
+    )
+
+
+def _lacks_values(question: counts.Question, answer: schema.Counts) -> bool:
+    """True if no match has a field that they are grouped by, or if some lack one that has a derived form."""
+    messages = sum(step.messages for step in answer.counts)
+    for index, name in enumerate(question.request.by[:1] or question.request.group):
+        groups = (group for step in answer.counts for group in step.groups or ())
+        having = sum(group.messages for group in groups if group.values[index] is not None)
+        having += sum(sum(step.by.values()) for step in answer.counts if step.by)
+        if having < messages and (not having or name in ("service", "host", "level")):
+            return True
+    return False
 
 
 def _mistake(
@@ -213,11 +257,12 @@ def _from_position(
     wanted = query.Query(search=reader.search, given=request.params)
     # Only a reader's first request gets the hints that cost requests to the nodes, because it may poll often.
     if position in (BEGINNING, NOW):
-        hint = _hint(services, request, wanted, has_matches=bool(messages))
+        advice = _advice(services, request, wanted, has_matches=bool(messages))
     else:
-        hint = hints.for_text(wanted) or msgspec.UNSET
+        hint = suggestions.for_spelling(services, query.as_list(request.params.get("q", []))) or hints.for_text(wanted)
+        advice = {"hint": hint} if hint else {}
     unmatched = reader.unmatched if stages_of(reader.search) else msgspec.UNSET
-    answer = schema.MessagePage(messages, following, page.more, page.truncated or msgspec.UNSET, hint, unmatched)
+    answer = schema.MessagePage(messages, following, page.more, page.truncated or msgspec.UNSET, unmatched, **advice)
     response.data = msgspec.json.encode(answer)
 
 
@@ -249,7 +294,7 @@ def _page(services: Services, request: falcon.Request, response: falcon.Response
         page = responses.fill_page(scan, limit, context.must_end) if wanted.search else next(scan)
     response.set_header("X-Logging-Node", page.node)
     messages = list(_presenter(services, wanted).bodies(page.entries))
-    hint = _hint(
+    advice = _advice(
         services,
         request,
         wanted,
@@ -258,7 +303,7 @@ def _page(services: Services, request: falcon.Request, response: falcon.Response
         is_readable=scan.is_readable,
         omits_nothing=scan.omits_nothing,
     )
-    answer = schema.MessagePage(messages, page.next, hint=hint, unmatched=scan.unmatched(page.next))
+    answer = schema.MessagePage(messages, page.next, unmatched=scan.unmatched(page.next), **advice)
     response.data = msgspec.json.encode(answer)
     if page.next:
         response.append_link(f"/v1/messages?{wanted.following(page.next)}", "next")

@@ -16,10 +16,12 @@ from common.errors import RequestError, TooLargeError
 from common.protocol.search import NO_SEARCH, TOO_LONG, TREE_CHARACTERS, Search, staged_of, stages_of
 from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
 from common.query.parser import TableQuery, parse_table
-from common.query.plan import SEARCH_STAGES, StagedQuery, combined
+from common.query.plan import SEARCH_STAGES, StagedQuery, combined, stored_subjects
+from common.query.stages.limit import Limit
+from common.query.stages.where import Where
 from common.query.tree import EVERYTHING
 from facade.api import query, topics
-from facade.api.read import table_hints
+from facade.api.read import suggestions, table_hints
 from facade.api.read.handlers import stream
 from facade.api.responses import CHUNK_BYTES
 from facade.api.schema import TableBody
@@ -69,7 +71,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQue
     step_ms = 0 if step == "all" else query.step(step)
     tz = query.time_zone(given)
     *narrowing, text = query.as_list(parameters.get("q", DEFAULT_QUERY))
-    table = parse_table(text, step_ms=step_ms, tz=tz if step_ms else "", has_topics=has_topics)
+    table = parse_table(text, step_ms=step_ms, tz=tz, has_topics=has_topics)
 
     # Join the search of the other parameters with the part of the last query that selects messages.
     selection = {name: value for name, value in parameters.items() if name not in ("step", "tz")}
@@ -117,8 +119,9 @@ def _parameters_in(body: bytes) -> query.Parameters:
 
 def _answer(services: Services, request: falcon.Request, response: falcon.Response, given: query.Parameters) -> None:
     """Compute the table that the parameters ask for. One page is sent whole, and several are streamed."""
-    question = parse(given, has_topics=services.has_topics)
     context = request.context
+    with suggestions.correcting(services, given, context.must_end, reads_stages=True):
+        question = parse(given, has_topics=services.has_topics)
     if question.table.plan.needs_start and not question.request.after:
         raise RequestError(
             "this query divides by the length of its range; give from, such as 1h, or a step, such as 1m"
@@ -127,7 +130,7 @@ def _answer(services: Services, request: falcon.Request, response: falcon.Respon
         answer = memory.enter_context(tabulate(services.client, question.request, context.timing, context.must_end))
         response.set_header("X-Logging-Node", answer.node)
         response.content_type = falcon.MEDIA_JSON
-        without_rows = _without_rows(services, question, answer, context.must_end)
+        without_rows = _without_rows(services, question, given, answer, context.must_end)
         chunks = _chunks(services, without_rows, answer.pages, memory)
         if len(answer.pages) == 1:
             response.data = b"".join(chunks)
@@ -137,7 +140,7 @@ def _answer(services: Services, request: falcon.Request, response: falcon.Respon
 
 
 def _without_rows(
-    services: Services, question: TableQuestion, answer: Answer, must_end: Callable[[], bool]
+    services: Services, question: TableQuestion, given: query.Parameters, answer: Answer, must_end: Callable[[], bool]
 ) -> TableBody:
     plan = question.table.plan
     columns = list(plan.schema().shown)
@@ -148,8 +151,25 @@ def _without_rows(
         skipped=dict(caveats.skipped) or UNSET,
         approximate=[name for name in columns if name in caveats.approximate] or UNSET,
         unmatched=caveats.unmatched if caveats.unmatched or stages_of(question.request.search) else UNSET,
-        hint=table_hints.for_table(services, question.messages, plan, answer, must_end) or UNSET,
         rows=[],
+        **_advice(services, question, given, answer, must_end),
+    )
+
+
+def _advice(
+    services: Services, question: TableQuestion, given: query.Parameters, answer: Answer, must_end: Callable[[], bool]
+) -> suggestions.Advice:
+    plan = question.table.plan
+    hint = table_hints.for_table(services, question.messages, plan, answer, must_end)
+    step = str(given.get("step") or "all")
+    if not hint and step != "all" and query.step(step) != plan.step_ms:
+        hint = f"The step {step} is ignored, because the query has its own in bin(…)."
+    # A plan that keeps all its rows shows a message without the field as null. Any other may hide it.
+    lacks_values = not {"service", "host"}.isdisjoint(stored_subjects(plan.stages)) and (
+        any(isinstance(stage, Limit | Where) for stage in plan.stages) or b"null" in answer.pages[-1].json_rows()
+    )
+    return suggestions.for_answer(
+        services, given, hint, must_end, has_matches=answer.messages > 0, reads_stages=True, lacks_values=lacks_values
     )
 
 

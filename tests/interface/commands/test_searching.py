@@ -182,7 +182,7 @@ def test_following_without_old_messages_shows_the_hint(log):
     arguments = command(log, "tail", "-f", "-n", "0", "level:error")
     with subprocess.Popen(arguments, cwd=ROOT, stderr=subprocess.PIPE, text=True) as tail:
         try:
-            assert "write level=error" in tail.stderr.readline()
+            assert "colon" in tail.stderr.readline()
         finally:
             tail.kill()
 

@@ -160,7 +160,8 @@ def test_matches_are_found_and_marked_across_colours(shared_get, q, marked):
         ("user=eve", '"user=eve"'),
         ("level>=error", "status>=500"),
         ("error", "status>=500"),
-        *((q, "") for q in ("service=api", "@service=billing", "-service=billing", "user=ev", "level>=info")),
+        *((q, "") for q in ("service=api", "@service=billing", "user=ev", "level>=info")),
+        ("-service=billing", "-@service=billing"),
         *((q, "") for q in ("level>=error OR status>=500", "level>=error @service=api", 'user=eve OR "user=eve"')),
     ],
 )

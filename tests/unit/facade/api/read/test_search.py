@@ -55,6 +55,12 @@ def test_the_documented_queries_find_the_same_in_every_kind_of_read(http, get):
             assert len(found.split()) == get("counts", q=q)["counts"][0]["messages"] == get("fields", q=q)["messages"]
 
 
+def test_the_documented_guesses_get_their_suggestions(get):
+    for guesses, suggestion in table("| typed | suggestion |"):
+        for q in guesses.split("`, `"):
+            assert suggestion == get("messages", q=q)["suggestion"]
+
+
 def test_the_documented_mistakes_and_questions_are_answered(http, get):
     """An error has its position as a member, too."""
     for q, response in table("| query | response |"):
@@ -73,21 +79,12 @@ def test_the_documented_mistakes_and_questions_are_answered(http, get):
 @pytest.mark.parametrize(
     ("q", "advice"),
     [
-        *(("@status:>=500", "status>=500"), ("status:[400 TO 499]", "status>=400"), ('{app="web"}', "braces")),
-        *(("disk or route", "capitals"), ("host:web-*", "host=web-*"), ("msg=disk", "whole text"), ("a |= b", "Pipes")),
-        *(("statusCode:500", "statusCode=500"), ("_msg:disk", "no field name"), ("_time:5m", "from=1h")),
-        *(("status=500,503", "status=(500, 503)"), ("status in (500, 503)", "status=(500, 503)")),
-        *(("host=web-1 host=web-2", "host=(web-1, web-2)"), ("host=web-1&level=error", "by spaces")),
-        *(("status!=2xx", "status!=2*"), ("-host=a,b", "-host=(a, b)"), ("host=a,b,c", "host=(a, b, …)")),
-        *(('host!=ip("10.0.0.0/8")', "write host!=10.0.0.0/8"), ("@shape(host)!=(a,b)", '@shape(host)!="/a/*"')),
-        ("-level:error", "Keep the minus"),
-        *(("status=5xx", "status=5*"), ('host="web-*"', "outside"), ("“disk full”", "straight")),
-        *((r'"C:\temp"', "backslash"), ("exit code -9", '"-9"'), ("Host=web-1", "mean host?")),
-        *(("disk.*full", "regular"), ('a|extract "<b>"', "spaces around"), ("a | extract <b>", "double quotes")),
-        *(("type=TimeoutError", "mean exception.type?"), ("message~disk", "mean msg?")),
+        *(("@shape(host)!=(a,b)", '@shape(host)!="/a/*"'), (r'"C:\temp"', "backslash"), ("exit code -9", '"-9"')),
+        *(("10.0.0.0/8", "=10.0.0.0/8"), ("host=10.0.0.0/33", "10.0.0.0/8"), ("env:prod", "field env")),
+        *(('{app="web"} | line_format "x"', "LogQL"), ("_time:[a,b]", "from=1h")),
     ],
 )
-def test_the_syntax_of_other_tools_gets_a_hint(shared_get, q, advice):
+def test_a_mistake_without_a_single_correction_gets_a_hint(shared_get, q, advice):
     """It says how to write the same here."""
     get = shared_get(RECORDS)
 

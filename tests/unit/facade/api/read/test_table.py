@@ -48,7 +48,7 @@ def test_a_body_means_the_same_as_a_url(http, get, store):
 @pytest.mark.parametrize(
     ("body", "advice"),
     [
-        ("q=", "needs a stage stats"),
+        ("q=|", "expected a stage"),
         (b"\xff", "must be a form"),
         ('{"q": {}}', "must be a form"),
         ('{"topic": []}', "needs a value"),
@@ -109,7 +109,7 @@ def test_steps_can_be_compared_and_combined(get, store):
         ("table", "| stats sum(dur)", "seconds("),
         ("table", "| stats sum(user) if (host=b)", '"ann"'),
         ("table", "| stats sum(seconds(status))", "no unit"),
-        ("table", "| stats count() by Host", "Did you mean host?"),
+        ("table", "| stats count() by Host", "Did you mean @host?"),
         ("table", "| stats sum(status-100)", "math"),
         ("table", "| stats count() by time", "step"),
         ("table", "| stats count() by host, user | where host!=user", "not with that column"),

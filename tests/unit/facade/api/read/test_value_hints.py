@@ -1,11 +1,10 @@
-"""Hints about values that cannot be read, and about queries in other languages."""
+"""Hints about values that cannot be read."""
 
 import asyncio
 import random
 
 import pytest
 
-from common.query import dialects
 from nodes.storage.values import SegmentLimits
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
@@ -44,29 +43,6 @@ def test_a_sum_ignores_blanks_and_names_what_it_leaves_out(get_values):
 
     assert answer["counts"][0]["stats"]["sum"] == 2_400
     assert "250ms" in answer["hint"]
-
-
-@pytest.mark.parametrize(
-    ("q", "ours"),
-    [
-        ('{app="a", env=~"p.*"} |= "x y" != "z" | json | v >= 1s', 'app=a env~"^(p.*)$" "x y" -"z" v>=1s'),
-        ('sum by (app) (rate({app="a"}[5m]))', "| stats count()"),
-        ("select * from logs where app = 'a b' and msg like '%x%';", 'app="a b" "x"'),
-        ("SELECT app, count(*) FROM logs GROUP BY app", "| stats count()"),
-        *(("v between 1 and 5", "v>=1 v<=5"), ("app: a AND v: 1", "app=a AND v=1"), ("10.0.0.0/8", "=10.0.0.0/8")),
-        ("app IS NOT NULL", "app=*"),
-        ("app:(a OR b) AND v:[1 TO *]", "(app=a OR app=b) AND v>=1"),
-        *(("timeout~", "Lucene"), ("v>1.5 GiB", "v>1.5GiB"), ("v=10.0.0.0/33", "10.0.0.0/8")),
-    ],
-)
-def test_another_language_gets_our_form_whether_it_parses_or_not(get_values, q, ours):
-    answer = get_values("messages", q=q)
-    assert ours in answer.get("hint", answer.get("detail"))
-
-
-@pytest.mark.parametrize("q", ['"select * from users"', "value is null", "select failed", "v~a|b^2", 'msg~"a:(b)"'])
-def test_our_own_queries_are_no_other_language(q):
-    assert not dialects.hint(q)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,204 @@
+"""Corrects a first guess at a query, by the table in `rewrites`. What a query matches never depends on this package."""
+
+import functools
+import re
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from common.errors import QueryError
+from common.query import parser, stages
+from common.query.guesses import quotes, rewrites
+from common.query.guesses.draft import Draft, Log
+from common.query.guesses.rewrites import Rewrite
+from common.query.outline import MARK, outline
+from common.query.parts import read_pipeline
+
+CHARACTERS = 1_000  # A longer query is not corrected, because some patterns take quadratic time.
+PASSES = 4  # One rewrite may enable an earlier one, so a condition is rewritten up to this many times.
+
+_PIPE = (
+    r"(?<!\S)\|(?!\|)|(?<!\|)\|(?= |(?:stats|where|sort|limit|top|head|extract|regexp|math|fields) |(?:json|count)\b)"
+)
+_DEFINED_NAME = r'(?i)(?:\bas "?|<(?=[\w.]+>))([\w.]+)'
+_CONDITION_OF_FUNCTION = r"(?i)(?:(?<=\bif \()|(?<=\bif\())((?:[^()]|\([^()]*\))*)"
+_compiled = functools.cache(re.compile)  # The parsers' many patterns would push these out of the cache of `re`.
+
+
+class Suggestion(NamedTuple):
+    """A valid query, the parameters that change with it, and the reasons for its corrections."""
+
+    query: str
+    parameters: Mapping[str, str]
+    sentences: Sequence[str]
+    is_table: bool = False
+
+    @property
+    def hint(self) -> str:
+        changes = "".join(f", with {name}={value}" for name, value in self.parameters.items())
+        return f"{' '.join(dict.fromkeys(self.sentences))} Try: {self.query}{changes}"
+
+
+def corrected(
+    text: str,
+    log: Log | None = None,
+    *,
+    has_topics: bool = False,
+    reads_stages: bool = False,
+    columns: Mapping[str, str] | None = None,
+    other_queries: Sequence[str] = (),
+) -> Suggestion | None:
+    """The query that was probably meant; None if it needs no correction, or if the corrections do not make it valid.
+
+    Args:
+        text: the query, which need not be valid.
+        log: tells which fields and values exist. Without it, only the spelling is corrected.
+        has_topics: see `common.query.parser.parse`.
+        reads_stages: its reader takes stages without the mark of a pipeline, as /v1/table and the page do.
+        columns: the parameters that name fields, such as `by`.
+        other_queries: those of the same request, whose stages may make fields.
+    """
+    if len(text) > CHARACTERS or quotes.revealed(text) != text:
+        return None
+    is_marked = parser.is_pipeline(text)
+    draft = Draft(log or Log(), frozenset(re.findall(_DEFINED_NAME, " ".join([text, *other_queries]))))
+    query = re.sub(r"(?a)\s+", " ", quotes.hidden(text)).strip().removeprefix(MARK)
+    if re.match(r"stats [\w.]+\(", query):
+        query = f"| {query}"
+    query = _rewritten(query, rewrites.WHOLE_QUERY, draft)
+    query = _pipeline(query, draft, has_topics=has_topics, is_plain=not (reads_stages or is_marked))
+    draft.is_on_messages = True
+    for parameter, names in (columns or {}).items():
+        if (meant := _columns(names, draft)) != names:
+            draft.parameters[parameter] = meant
+    if not draft.sentences and (reads_stages or "|" not in query):
+        return None
+    query = (MARK if is_marked else "") + (query or "*")
+    return _validated(query, draft, has_topics=has_topics, reads_stages=reads_stages)
+
+
+def _validated(query: str, draft: Draft, *, has_topics: bool, reads_stages: bool) -> Suggestion | None:
+    """The suggestion for a rewritten query, with the mark that its stages need; None unless it is valid and new."""
+    has_pipes = bool(re.search(_PIPE, query))
+    query = quotes.revealed(query)
+    try:
+        outlined = outline(query, has_topics=has_topics)
+    except QueryError:
+        return None
+    if has_pipes and not outlined.stages:  # Some stage was not understood.
+        return None
+    is_table = outlined.table is not None if reads_stages else outlined.is_computed
+    if is_table and not reads_stages:
+        draft.sentences.append(rewrites.NEEDS_TABLE)
+    elif not is_table and _needs_mark(query, outlined.stored, has_topics=has_topics):
+        query = outlined.stored
+        if not reads_stages:
+            draft.sentences.append(rewrites.NEEDS_MARK)
+    return Suggestion(query, draft.parameters, draft.sentences, is_table) if draft.sentences else None
+
+
+def _pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: bool) -> str:
+    """Correct the first condition and each stage. `is_plain` says that the reader takes a `|` for a word."""
+    first, *others = (part.strip() for part in re.split(_PIPE, query))
+    is_invalid = bool(others and read_pipeline(quotes.revealed(query), has_topics=has_topics).mistake)
+    if is_invalid:
+        respelled = (part if _keyword(part) == "where" else _rewritten(part, rewrites.STAGES, draft) for part in others)
+        others = [stage for part in respelled for stage in part.split(" | ") if stage]
+    draft.made |= frozenset(re.findall(_DEFINED_NAME, " ".join(others)))
+
+    filters = [_condition(first, draft)]
+    later: list[str] = []
+    for stage in others:
+        keyword = _keyword(stage)
+        if not keyword and not later and re.match(r'[-("]|NOT |[\w.@-]+ ?[=~<>!]', stage):
+            filters.append(_condition(re.sub(r"\A\(([^()]*)\)\Z", r"\1", stage), draft))
+        elif keyword in ("", "where"):
+            is_checked = draft.is_on_messages or is_invalid or draft.renamed
+            condition = re.sub(r"\A\w+ ?", "", stage) if keyword else stage
+            later.append(f"{keyword} {_condition(condition, draft)}".strip() if is_checked else stage)
+        elif keyword in ("extract", "regexp"):
+            later.append(stage)
+        else:
+            later.append(_stage(stage, draft))
+            if keyword in ("stats", "top", "fields"):
+                draft.is_on_messages = False
+
+    if len(filters) > 1 and is_plain and not draft.sentences:
+        draft.sentences.append("Conditions stand side by side, without a |.")
+    filters = [condition for condition in filters if condition]
+    if len(filters) > 1:
+        filters = [f"({condition})" if " OR " in condition else condition for condition in filters]
+    return " | ".join([" ".join(filters), *later]).strip()
+
+
+def _keyword(stage: str) -> str:
+    """The keyword of a stage; "" for a filter without one, and for an unknown stage."""
+    word = re.match(r'\w+(?![^\s("])(?! ?[=~<>!])', stage)
+    for keyword, stage_class in stages.by_keyword().items():
+        if word and word[0].lower() in (keyword, *stage_class.aliases):
+            return keyword
+    return ""
+
+
+def _condition(text: str, draft: Draft) -> str:
+    for _ in range(PASSES):
+        # Spaces around an operator are valid. They are removed so that the patterns need not allow for them.
+        before = quotes.hidden(_compiled(rewrites.SPACED_OPERATOR).sub(r"\1\2\3\4", text))
+        text = _rewritten(before, rewrites.CONDITIONS, draft)
+        if text == before:
+            break
+        text = re.sub(r"(?i)\A(?:and )+|(?: and)+\Z| and(?= and )", "", text)  # A term beside it was removed.
+    return text
+
+
+def _stage(text: str, draft: Draft) -> str:
+    """Correct the names in a stage, and the conditions after its `if`s."""
+    pieces = re.split(_CONDITION_OF_FUNCTION, text)
+    pieces[::2] = [_rewritten(piece, rewrites.COLUMNS, draft) for piece in pieces[::2]]
+    if draft.is_on_messages:
+        pieces[1::2] = [_condition(piece, draft) for piece in pieces[1::2]]
+    return "".join(pieces)
+
+
+def _columns(names: str, draft: Draft) -> str:
+    """Correct a parameter such as `by`. Unlike in a stage, `level` is only the stored field there."""
+    meant = []
+    for typed in names.split(","):
+        name = _rewritten(typed, rewrites.COLUMNS, draft) if re.fullmatch(r"[\w.@()]+", typed) else typed
+        if name == "level" and name not in draft.made and draft.finds('level=* -"level"=*'):
+            draft.sentences.append("@level finds more, because messages state their level in several ways.")
+            name = "@level"
+        if name != typed and name in ("msg", "@time"):  # These are no dimensions.
+            draft.sentences.pop()
+            name = typed
+        meant.append(name)
+    return ",".join(meant)
+
+
+def _rewritten(text: str, rows: Sequence[Rewrite], draft: Draft) -> str:
+    for row in rows:
+        result = _compiled(row.pattern).sub(functools.partial(_replacement, row, draft), text)
+        if result != text:
+            text = re.sub(" +", " ", quotes.hidden(result)).strip()
+    return text
+
+
+def _replacement(row: Rewrite, draft: Draft, match: re.Match[str]) -> str:
+    typed = match[0]
+    if row.unless_found:
+        name = re.split("[!=]", typed)[0]
+        if (draft.is_on_messages and name in draft.made) or draft.finds(typed.replace("!=", "=")):
+            return typed
+    meant = match.expand(row.replacement) if isinstance(row.replacement, str) else row.replacement(match, draft)
+    if meant is None or meant == typed:
+        return typed
+    if draft.is_on_messages or typed not in draft.renamed:  # Otherwise an earlier stage has explained it.
+        draft.sentences.append(quotes.revealed(row.sentence.format(typed=typed, meant=meant)))
+    return meant
+
+
+def _needs_mark(query: str, stored: str, *, has_topics: bool) -> bool:
+    """True if a search would read a query otherwise than its stored form."""
+    try:
+        return parser.parse(query, has_topics=has_topics) != parser.parse(stored, has_topics=has_topics)
+    except QueryError:
+        return True

@@ -1,0 +1,121 @@
+"""What the name of a field tells: which existing field it may stand for, and the unit of its numbers."""
+
+import re
+from collections.abc import Sequence
+from typing import NamedTuple
+
+# What other tools call the parts of a message that have a fixed name here.
+BUILTINS = {
+    "msg": "msg message _msg _raw text line body content",
+    "level": "level severity loglevel log.level lvl levelname detected_level severity_text",
+    "@service": "service service.name svc app app.name application job container container.name source sourcetype unit"
+    " program compose_service",
+    "@host": "host host.name server instance node machine",
+    "@time": "time timestamp ts",
+}
+_SYNONYMS = (
+    "status status_code http.status http.status_code http.response.status_code res.statusCode response_code code",
+    "path url uri endpoint route request_uri request_path url.path http.url http.path http.url_details.path uri_path",
+    "method verb http.method request_method http.request.method",
+    "client ip client_ip remote_addr remote_ip src_ip source.ip network.client.ip",
+    "user_agent agent http_user_agent ua",
+    "user username",
+    "bytes size body_bytes_sent bytes_sent response_size",
+    "duration latency took elapsed response_time request_time dur rt",
+)
+SHORTEST_TYPO = 4  # Shorter names that differ in one letter, such as pid and uid, are different words.
+
+
+class NamedUnit(NamedTuple):
+    """A unit: its key in `quantities.READERS`, its seconds or bytes, and the names that state it, split into words."""
+
+    kind: str
+    size: float
+    names: str
+
+
+# The page's charts know the same names. nginx logs seconds, and Elastic's event.duration has nanoseconds.
+UNITS = (
+    NamedUnit("duration", 1e-9, r" ns$|\bnano(?:s|seconds)$|^event duration$"),
+    NamedUnit("duration", 1e-6, r" us$|\b(?:usecs?|micros|microseconds)$"),
+    NamedUnit("duration", 1e-3, r"\b(?:ms|msecs?|millis|milliseconds)$"),
+    NamedUnit("duration", 1, r" s$|\b(?:secs?|seconds)$|^(?:request|upstream \w+) time$"),
+    NamedUnit("size", 1e3, r"\bkb$"),
+    NamedUnit("size", 1e6, r"\bmb$"),
+    NamedUnit("size", 1e9, r"\bgb$"),
+)
+
+
+def unit_in(name: str) -> NamedUnit | None:
+    """The unit that a name states, as took_ms does. Bytes need none, because a plain number is a size already."""
+    words = _words(name)
+    if "per" in words:
+        return None
+    return next((unit for unit in UNITS if re.search(unit.names, " ".join(words))), None)
+
+
+def builtin_for(name: str) -> str:
+    """The key of BUILTINS that a name stands for in other tools; else ""."""
+    return _BUILTIN_BY_LETTERS.get(_letters(name), "")
+
+
+def similar(name: str, known: Sequence[str]) -> str:
+    """The builtin, or the first of the `known` fields, that was probably meant by a name that no message has; or ""."""
+    if builtin := builtin_for(name):
+        return builtin
+    candidates = [other for other in ("level", "@service", "@host", *known) if other != name]
+    for is_similar in (_is_respelled, _is_nested, _is_synonym, _is_mistyped):
+        for other in candidates:
+            if is_similar(name, other):
+                return other
+    return ""
+
+
+def _is_respelled(name: str, other: str) -> bool:
+    """True also for took and took_ms."""
+    return _letters(name) in (_letters(other), _stem(other))
+
+
+def _is_nested(name: str, other: str) -> bool:
+    """True for status and http.status, in either order."""
+    shorter, longer = sorted((name.lower().lstrip("@"), other.lower()), key=len)
+    return longer.endswith(f".{shorter}")
+
+
+def _is_synonym(name: str, other: str) -> bool:
+    if unit_in(name) not in (None, unit_in(other)):  # The typed number would get another meaning.
+        return False
+    stems = {_stem(name), _stem(other)}
+    return len(stems) == 1 or any(stems <= group for group in _SYNONYM_LETTERS)
+
+
+def _is_mistyped(name: str, other: str) -> bool:
+    """True if one letter after the first is missing, added, wrong, or swapped with the next."""
+    typed, meant = _letters(name), _letters(other)
+    if len(meant) < SHORTEST_TYPO or typed[:1] != meant[0] or unit_in(name) not in (None, unit_in(other)):
+        return False
+    while typed and typed[:1] == meant[:1]:
+        typed, meant = typed[1:], meant[1:]
+    if typed[:1].isdigit() or meant[:1].isdigit():
+        return False
+    swapped = typed[1:2] + typed[:1] + typed[2:]
+    return meant in (typed[1:], swapped) or meant[1:] in (typed, typed[1:])
+
+
+def _words(name: str) -> list[str]:
+    return re.findall(r"[^\W_]+", re.sub(r"([a-z\d])([A-Z])", r"\1 \2", name).lower())
+
+
+def _letters(name: str) -> str:
+    return "".join(_words(name))
+
+
+def _stem(name: str) -> str:
+    """The letters of a name without a unit at its end."""
+    words = _words(name)
+    has_suffix = len(words) > 1 and unit_in(f"x_{words[-1]}")
+    return "".join(words[:-1] if has_suffix else words)
+
+
+_BUILTIN_BY_LETTERS = {_letters(name): builtin for builtin, names in BUILTINS.items() for name in names.split()}
+_SYNONYM_LETTERS = [set(map(_letters, group.split())) for group in _SYNONYMS]

@@ -1,0 +1,39 @@
+"""Hides quoted texts and regular expressions from the patterns of rewrites, because they are meant as they are.
+
+A hidden ASCII character is moved to a private plane of Unicode, where it is neither a letter, a blank nor an operator.
+"""
+
+import json
+import re
+
+_PLANE = 0xF0000
+_HIDE = {code: _PLANE + code for code in range(128)}
+_REVEAL = {moved: code for code, moved in _HIDE.items()}
+_LITERAL = re.compile(r'(?s)(")((?:[^"\\]|\\.)*+)(")|(\w!?~)([^\s")`\'](?:\S*[^\s)])?)()')
+
+
+def hidden(text: str) -> str:
+    def hide(match: re.Match[str]) -> str:
+        opening, content, closing = (group for group in match.groups() if group is not None)
+        return opening + content.translate(_HIDE) + closing
+
+    return _LITERAL.sub(hide, text)
+
+
+def revealed(text: str) -> str:
+    return text.translate(_REVEAL)
+
+
+def content(value: str) -> str:
+    """A typed value without its quotes. Its escapes stay."""
+    return revealed(value.removeprefix('"').removesuffix('"'))
+
+
+def phrase(text: str) -> str:
+    """A text in quotes."""
+    return json.dumps(revealed(text), ensure_ascii=False)
+
+
+def regex(pattern: str) -> str:
+    """A regular expression in quotes. Unlike in a phrase, backslashes are not doubled."""
+    return '"' + re.sub(r'(?<!\\)"', r'\\"', revealed(pattern)) + '"'

@@ -1,0 +1,36 @@
+"""The stage `top`."""
+
+from common.query.expressions import Aggregate
+from common.query.schema import SortKey
+from common.query.stages.limit import Limit, LimitBy
+from common.query.stages.sort import Sort
+from common.query.stages.stats import Stats, parse_dimensions
+from common.query.stages.where import Where
+from common.query.syntax.stages import StageParser
+from common.query.tree import EVERYTHING, And, Contains
+
+ROWS = 10  # without a number
+
+
+class Top(Stats, frozen=True):
+    """Stands for `stats`, `where`, `sort` and `limit`. A plan has only those, so nodes of earlier releases run it."""
+
+    keyword = "top"
+    usage = "top N NAME, …"
+    summary = "lists the most frequent values with their `count`, by default 10, and leaves out rows without a value"
+    example = "| top 3 path"
+    continuations = "a comma"
+
+    @classmethod
+    def parse(cls, parser: StageParser) -> None:
+        number = parser.take(r"([0-9]{1,12})(?![^\s|])\s*")
+        rows = int(number[1]) if number else ROWS
+        if parser.schema.is_grouped:  # Each group would count once, which looks like a ranking, but is none.
+            parser.fail("top counts messages; after stats, use sort and limit", "| sort n desc | limit 10")
+        by = parse_dimensions(parser, needs_by=False)
+        parser.add(Stats((Aggregate("count", "count", None, EVERYTHING, ""),), by))
+        step = parser.schema.step_column
+        parser.add(Where(And(tuple(Contains(dimension.name, "") for dimension in by if dimension.name != step))))
+        most_frequent = SortKey("count", descending=True)
+        parser.add(Sort((SortKey(step), most_frequent) if step else (most_frequent,)))
+        parser.add(LimitBy(rows, (step,)) if step else Limit(rows))

@@ -1,0 +1,176 @@
+"""A first guess gets one corrected query, which is valid and needs no further correction."""
+
+import math
+import re
+
+import pytest
+
+from common.query.guesses import names, rewrites
+from facade.api.read import lookups
+from scripts.launcher.processes import ROOT
+
+RECORDS = [
+    {"_msg": "GET /a", "app": "nginx", "hostname": "web-1", "path": "/a", "status": 502, "request_time": 1.5},
+    {"_msg": "GET /a", "app": "nginx", "path": "/a", "status": 200, "client": "10.0.0.1", "class": "2xx"},
+    {
+        "_msg": "done",
+        "service": "api",
+        "level": "info",
+        "path": "/api/pay",
+        "took_ms": 1200,
+        "user": "ann",
+        "dur": "2s",
+    },
+    {"_msg": "ERROR disk full, timeout", "app": "api", "user": "bob"},
+    {"_msg": "connection not found at db:5432 for rhost=10.0.0.7 (user:ann, exit code -9", "app": "shop"},
+]
+ROWS = [*rewrites.WHOLE_QUERY, *rewrites.STAGES, *rewrites.CONDITIONS, *rewrites.COLUMNS]
+GUESSES = r"""
+service:nginx @http.status_code:>=500 ⇒ @service=nginx status>=500
+source:api status:(error OR warn) ⇒ @service=api level=(error, warn)
+-level:info host:web-* ⇒ -level=info @host=web-*
+status:[500 TO 599] AND NOT path:\/a ⇒ (status>=500 status<=599) AND NOT path=/a
+status:(4xx OR 5xx) ⇒ status=(4*, 5*)
+message:"disk full" and level: error ⇒ "disk full" AND level=error
+path:pay @duration_ms:>1s ⇒ path=*pay* took_ms>1000
+level:error db:5432 ⇒ level=error db:5432
+service!=api ⇒ @service!=api
+levl>=error ⇒ level>=error
+request_time > 500ms ⇒ request_time>0.5
+staus = 5xx or level = 'error' ⇒ status=5* OR level="error"
+status not in (200, 404) ⇒ status!=(200, 404)
+no such file or directory ⇒ "no such file or directory"
+timeout not cron ⇒ timeout NOT cron
+level>=error | where took > 500 ⇒ > level>=error | where took_ms>500
+{job="nginx"} != "x" |~ `\d+` | json | status >= 500 ⇒ @service=nginx -"x" msg~"\d+" status>=500
+{service_name=~".+"} | detected_level=~"error|fatal" ⇒ level=(error, fatal)
+sum by (service) (count_over_time({level="error"}[1h])) ⇒ level=error | stats count() as count by @service
+topk(3, sum(rate({app="a"} | json [5m])) by (path)) ⇒ app=a | stats rate() as rate by path | sort rate desc | limit 3
+quantile_over_time(0.95, {app="api"} | unwrap took_ms [5m]) ⇒ app=api | stats p95(took_ms) as value by bin(5m)
+_time:5m | stats by (_time:1m) count() n | sort by (n desc) ⇒ | stats count() as n by bin(1m) | sort by (n desc)
+index=main sourcetype=nginx | stats count by uri | head ⇒ @service=nginx | stats count by path | limit 10
+| stats count if (5xx) by service | sort service ⇒ | stats count if (status=5*) by @service | sort @service
+disk | table _time host message ⇒ disk | fields @time, @host, msg
+select * from logs where message like '%disk%' order by ts desc limit 5; ⇒ "disk" | sort @time desc | limit 5
+SELECT user, COUNT(*) n FROM logs GROUP BY user HAVING count(*) > 1 ⇒ | stats COUNT(*) as n by user | where n > 1
+select date_trunc('hour', ts) as h, avg(took_ms) from logs group by 1 ⇒ | stats avg(took_ms) by bin(1hour) as h
+select distinct path from logs ⇒ | stats count() as count by path
+(user:ann, exit ⇒ "(user:ann, exit"
+exit code -9 ⇒ "exit code -9"
+"""
+
+
+@pytest.fixture
+def get(shared_get, monkeypatch):
+    monkeypatch.setattr(lookups, "CHECK_S", math.inf)
+    monkeypatch.setattr(lookups, "PROBE_S", math.inf)
+    return shared_get(RECORDS)
+
+
+def assert_is_corrected(get, typed, meant):
+    answer = get("suggestion", q=typed)
+    assert meant.removeprefix("> ") == answer.get("suggestion", "").removeprefix("> ")
+    route = "table" if answer.get("suggestion_is_table") else "messages"
+    again = get(route, q=answer["suggestion"], **answer.get("suggested_parameters", {}))
+    assert not again.keys() & {"suggestion", "detail"}, again
+    return answer
+
+
+@pytest.mark.parametrize("row", ROWS, ids=lambda row: row.example[0])
+def test_each_rewrite_corrects_its_example(get, row):
+    answer = assert_is_corrected(get, *row.example)
+    assert all(words in answer["hint"] for words in re.split(r"\{\w+\}", row.sentence))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("guess", GUESSES.strip().splitlines())
+def test_a_guess_gets_all_its_corrections_at_once(get, guess):
+    typed, meant = guess.split(" ⇒ ")
+    assert assert_is_corrected(get, typed, meant)["run_suggestion"]
+    assert get("messages", q=typed)["suggestion"].endswith(meant)
+
+
+@pytest.mark.parametrize("route", ["messages", "counts", "fields", "table"])
+@pytest.mark.parametrize("q", ["staus:502", "staus==502"])
+def test_answers_and_syntax_errors_have_the_suggestion(get, route, q):
+    answer = get(route, q=q)
+    assert "status=502" == answer["suggestion"]
+    assert answer["run_suggestion"]
+
+
+def test_a_search_is_told_how_to_get_its_stages(get):
+    assert "> done | where took_ms>5" == get("messages", q="done | where took_ms>5")["suggestion"]
+    assert get("messages", q="done | stats count()")["suggestion_is_table"]
+
+
+@pytest.mark.parametrize(
+    ("name", "typed", "meant"),
+    [
+        ("by", "service", "@service"),
+        ("by", "level", "@level"),
+        ("group", "pth,host", "path,@host"),
+        ("of", "took", "took_ms"),
+    ],
+)
+def test_the_fields_of_a_count_are_corrected(get, name, typed, meant):
+    assert {name: meant} == get("counts", **{name: typed})["suggested_parameters"]
+    assert "suggestion" not in get("counts", **{name: meant})
+
+
+@pytest.mark.parametrize("q", ["connection not found", "db:5432", "user:ann"])
+def test_a_pasted_text_that_finds_its_line_is_not_replaced(get, q):
+    answer = get("messages", q=q)
+    [message] = answer["messages"]
+    for page in (answer, get("suggestion", q=q), get("messages", q=q, after=message["id"])):
+        assert "run_suggestion" not in page
+
+
+@pytest.mark.parametrize(
+    "q",
+    [
+        *(
+            '"level:error or x"',
+            "class=2xx",
+            "msg=done",
+            "app=api",
+            "dur>1s",
+            "value is null",
+            "msg~a|b:c",
+            "status = 1",
+        ),
+        *('| extract "<staus> " | staus=1', "| stats count() as n by path | where n == 1", "http://a/b", "nothing=1"),
+    ],
+)
+def test_a_query_that_may_mean_what_it_says_has_no_suggestion(get, q):
+    assert {} == get("suggestion", q=q)
+
+
+def test_a_field_that_only_another_time_has_is_no_typo(shared_get):
+    get = shared_get([{"users": 1}, {"user": 1}])
+    assert "suggestion" not in get("messages", q="users=1", **{"from": "2026-01-01T00:00:00.001Z"})
+
+
+@pytest.mark.parametrize(
+    ("q", "rows"),
+    [
+        ("status >= 500 path == /a | stats count()", [[1]]),
+        ("| top 1 user", [["ann", 1]]),
+        ("| top by (path)", [["/a", 2], ["/api/pay", 1]]),
+        ("| stats count(distinct path)", [[2]]),
+        ("| stats count() by bin(4ms)", [["2026-01-01T00:00:00.000Z", 4], ["2026-01-01T00:00:00.004Z", 1]]),
+        ("done", [["2026-01-01T00:00:00.002Z", "done"]]),
+    ],
+)
+def test_a_form_with_a_plain_meaning_needs_no_suggestion(get, q, rows):
+    answer = get("table", q=q)
+    assert rows == answer["rows"]
+    assert "suggestion" not in answer
+
+
+def test_a_step_beside_bin_is_reported_as_ignored(get):
+    assert "ignored" in get("table", q="| stats count() by bin(1m)", step="1h")["hint"]
+
+
+def test_suggestions_and_charts_know_the_same_units():
+    charted = re.findall(r"size: (\S+), names: /(.*)/", (ROOT / "facade/page/chart/quantities.js").read_text())
+    assert [(unit.size, unit.names) for unit in names.UNITS] == [(float(size), text) for size, text in charted[:-1]]
