@@ -2,7 +2,7 @@
 
 A founder with an empty data folder may have lost its disk, so the silence of its peers does not prove that there is no
 log. Therefore each new host says that it is waiting, at its metrics port, which is unused until its processes start.
-That answer needs no key: it only ends the founder's wait before the timeout.
+That answer needs no key: it only lets the founder start, as it would without --founder.
 """
 
 import http.client

@@ -29,6 +29,7 @@ ASK_S = 2.0  # timeout of a request to another host
 PAUSE_S = 0.25  # between two attempts
 FOUND_S = 2.0  # how long a host that can start without its peers looks for them first
 JOIN_S = 60.0  # how long a new host waits for any of its peers
+FOUNDER_S = 480.0  # wait of a founder for any peer; Kubernetes may pause for 300 s before it restarts one
 SETTLE_S = 5.0  # how long a removal waits for hosts that are out of sync; a fenced one is back within seconds
 LEAVE_S = 120.0  # how long it waits for the removed host to stop
 
@@ -232,7 +233,7 @@ class HostsClient:
         """The rosters of the running peers of a new host; none if it is the founder, and should found the cluster.
 
         Raises:
-            FatalError: no peer answers, and this host is not the founder.
+            FatalError: no peer answers.
         """
         if this_host != founder:
             with founding.waiting_for(founder, this_host):
@@ -243,16 +244,23 @@ class HostsClient:
                 "check that `threefold serve` runs there with the same --secrets, and start this host again"
             )
 
-        log.info("asking whether --peers have a cluster, before founding one", peers=peers, timeout_s=JOIN_S)
-        ends_s = self._clock() + JOIN_S
-        while not all(_ask_each(peers, partial(founding.is_waiting_for, founder)).values()):
+        log.info("asking whether --peers have a cluster, before founding one", peers=peers, timeout_s=FOUNDER_S)
+        began_s = self._clock()
+        while (waited_s := self._clock() - began_s) < FOUNDER_S:
+            are_waiting = _ask_each(peers, partial(founding.is_waiting_for, founder)).values()
+            if all(are_waiting):
+                return {}
             if answers := self._rosters(peers, is_strict=True):
                 return answers
-            if self._clock() >= ends_s:
+            if any(are_waiting) and waited_s >= JOIN_S:  # Two empty hosts are a new cluster, not one lost disk.
                 log.warning("founding a cluster although some peers are silent; if they have a log, it merges later")
-                break
+                return {}
             self._sleep(PAUSE_S)
-        return {}
+        raise FatalError(
+            f"no answer from {', '.join(peers)} within {FOUNDER_S:.0f} s, and they may have the log: start one of "
+            "them, and let this host reach its ports, also that of the metrics. To start alone with an empty log, "
+            "remove --founder and THREEFOLD_FOUNDER"
+        )
 
     def _profiles_with_id(self, hosts: Iterable[str]) -> dict[str, Profile]:
         """Like `profiles`, but waits until one of them has a cluster id.

@@ -42,6 +42,17 @@ def test_no_other_host_founds_a_cluster_but_each_restarts_alone(hosts):
     assert stored == Peers().client.enter(hosts[1], hosts, stored, founder=hosts[0])
 
 
+def test_a_founder_that_reaches_nobody_does_not_start_with_an_empty_log(hosts):
+    peers = Peers()
+
+    def sleep(_seconds):
+        peers.clock.now_s += JOIN_S
+
+    client = HostsClient(peers, "logs", clock=peers.clock, sleep=sleep)
+    with pytest.raises(FatalError, match="may have the log"):
+        client.enter(hosts[0], hosts, None, founder=hosts[0])
+
+
 def test_the_founder_starts_at_once_only_if_all_others_wait_for_it(hosts):
     founder, peers = hosts[0], Peers()
 
