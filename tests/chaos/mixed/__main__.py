@@ -40,6 +40,7 @@ ACTIVITIES = {
     "imports": (Client.import_lines, 12.0),
     "erasures": (Client.erase, 0.8),
     "compact": (Client.compact, 90.0),
+    "backups": (Client.back_up, 15.0),
     "history": (Client.browse, 0.3),
     "newest": (Client.read_newest, 0.5),
     "counts": (Client.count, 0.7),
@@ -61,13 +62,16 @@ CONSUMERS = ("consumer", "audit-consumer", "debug-consumer")
 FAULTS = {
     "outage": Faults.outage,
     "kill-uploader": Faults.kill_uploader,
+    "damage-database": Faults.damage_database,
     "kill2": Faults.kill2,
+    "damage-segment": Faults.damage_segment,
     "typo": Faults.mistype,
     "kill-expiring": Faults.kill_expiring,
     "kill": Faults.kill,
     "kill-in-outage": Faults.kill_in_outage,
 }
 OPTIONAL = ("topics", *ACTIVITIES, *FAULTS)
+MIN_FAULTS = 3  # A run has these even on a slow machine.
 CALM_S = (1.0, 5.0)  # between two faults
 FINAL_S = 90.0  # for each of the final checks to succeed
 
@@ -85,10 +89,9 @@ def run(stage, ledger, seed, seconds, without, say):
         if not (operator.load_history() and operator.compact()):
             return
         rules, notifications = {} if "alerts" in without else RULES, Notifications(ledger, stage.receiver)
-        if not all(operator.put_rule(name, rule) for name, rule in rules.items()):
-            return
         searches = [] if "searches" in without else [KEPT_SEARCH]
-        if not all(map(operator.save_search, searches)):
+        has_rules = all(operator.put_rule(name, rule) for name, rule in rules.items())
+        if not (has_rules and all(map(operator.save_search, searches))):
             return
         first_entry = rules and _oldest_alert_entry(stage)
         stage.bucket.latency_s = LATENCY_S
@@ -96,9 +99,9 @@ def run(stage, ledger, seed, seconds, without, say):
         with _running(stage, ledger, seed, [name for name in ACTIVITIES if name not in without]) as clients:
             ends_s, names = time.monotonic() + seconds, [name for name in FAULTS if name not in without]
             faults = Faults(stage, ledger, chance, ends_s)
-            for name in _rounds(names, chance):
+            for done, name in enumerate(_rounds(names, chance)):
                 time.sleep(chance.uniform(*CALM_S))
-                if not faults.await_archiver() or time.monotonic() > ends_s:
+                if not faults.await_archiver() or (done >= MIN_FAULTS and time.monotonic() > ends_s):
                     break
                 if name:
                     say(name)
@@ -114,8 +117,9 @@ def run(stage, ledger, seed, seconds, without, say):
         if not any(operator.compact() for _ in range(TRIES)):
             ledger.violate("unavailable", "the log cannot be compacted")
         _compare_replicas(ledger, faults)
-        say("restore")
-        _restore(stage, ledger, operator, rules, searches)
+        for label, commands in _restores(stage, ledger, seed):
+            say(label)
+            _restore(stage, ledger, operator, rules, searches, label, commands)
         notifications.judge_lines()
 
 
@@ -206,13 +210,23 @@ def _compare_replicas(ledger, faults):
         ledger.note(f"expired in {entry.topic}")
 
 
-def _restore(stage, ledger, reader, rules, searches):
-    """Lose every disk, and judge the log that the bucket alone restores. It was compacted, so nothing may be lost."""
+def _restores(stage, ledger, seed):
+    """The label and the commands of each restore. The log was compacted into the bucket, so none may lose anything."""
+    wipe = ("cluster", "wipe", "--yes")
+    yield "restore", [wipe, ("restore", stage.bucket.url)]
+    if ledger.tally["backup"]:
+        verifications = [("backup", "--verify", folder) for folder in (stage.backup, stage.full_backup)]
+        replace = ("restore", stage.backup if seed % 2 else stage.full_backup, "--replace")
+        yield "restore of a backup", [*verifications, (*wipe, "2", "3"), replace]
+
+
+def _restore(stage, ledger, reader, rules, searches, label, commands):
+    """Stop the cluster, run the commands of a restore, start it, and judge its log."""
     with stage.failover.active():
         stage.cluster.end()
-        for words in (("cluster", "wipe", "--yes"), ("restore", stage.bucket.url)):
+        for words in commands:
             if (ended := stage.command(*words)).returncode:
-                ledger.violate("error", f"{' '.join(words)}: {ended.stderr.strip()[-300:]}")
+                ledger.violate("error", f"{' '.join(words)}: {ended.stderr.strip()[-1_000:]}")
                 return
         stage.cluster.up(quiet)
         _finally(ledger, "the restored log cannot be read", lambda: reader.read_pages(Query(), ALL_PAGES))
@@ -220,11 +234,11 @@ def _restore(stage, ledger, reader, rules, searches):
             _finally(ledger, "the restored log lacks alert rules", partial(reader.has_rules, rules))
         for name in searches:
             _finally(ledger, "the restored log lacks a saved search", partial(reader.has_search, name))
-    ledger.note("restore")
+    ledger.note(label)
 
 
 @click.command()
-@click.option("--seconds", default=180.0, show_default=True, help="Duration of the load; a fault is always completed.")
+@click.option("--seconds", default=180.0, show_default=True, help="Duration of the load; at least three whole faults.")
 @click.option("--seed", default=1, show_default=True, help="Seed of the random choices.")
 @click.option("--checkout", help="Folder or commit whose code the cluster runs; by default this checkout.")
 @click.option("--without", default="", help=f"What to leave out, with commas: {', '.join(OPTIONAL)}.")

@@ -16,6 +16,7 @@ from tests.chaos.mixed.stage import (
     DEBUG_BYTES,
     LIMIT_BYTES,
     NOISE,
+    RECOVERY_S,
     SCRATCH,
     SCRATCH_BYTES,
     SEGMENT_RECORDS,
@@ -243,7 +244,15 @@ class Client:
 
     def compact(self):
         """Run `cluster compact`; True if it succeeded."""
-        return self._run("cluster", "compact")
+        return self._run("cluster compact")
+
+    def back_up(self):
+        """Update both backups. A run that a fault has spoilt is repeated, so that both end up whole."""
+        for arguments in ([self._stage.backup], [self._stage.full_backup, "--full"]):
+            for _ in range(TRIES):
+                if self._run("backup", *arguments):
+                    break
+                time.sleep(RECOVERY_S)
 
     # Alerts
 
@@ -440,13 +449,13 @@ class Client:
             self._ledger.violate("error", description)
         return None
 
-    def _run(self, *words, given=""):
+    def _run(self, command, *arguments, given=""):
         began_s = time.monotonic()
-        ended = self._stage.command(*words, given=given)
+        ended = self._stage.command(*command.split(), *arguments, given=given)
         if ended.returncode:
-            self._failed(f"{' '.join(words)}: {ended.stderr.strip()[-300:]}", began_s, is_new=False)
+            self._failed(f"{command}: {ended.stderr.strip()[-1_000:]}", began_s, is_new=False)
         else:
-            self._ledger.note(" ".join(words))
+            self._ledger.note(command)
         return not ended.returncode
 
     def _failed(self, description, began_s, *, is_new):

@@ -15,6 +15,8 @@ from common.protocol.admin import Inspect, Report
 from common.query.spellings import as_sent
 from common.rpc.client import ask
 from common.topics import shown_name
+from nodes.storage.db.files import segments_of
+from nodes.storage.db.pages import PAGE_BYTES
 from scripts.launcher import processes
 from tests.chaos import convergence
 from tests.chaos.checker import Query
@@ -29,6 +31,7 @@ HOLD_S = 2.0  # for which the bucket may delay a request; less than a node waits
 DRAIN_S, COMMIT_S = 0.2, 1.0  # wait for the posts in flight; for the next commit of a node
 RECENT_MS = 30_000  # the part of the log that is read from a node after its restart
 LIMIT_S = 30.0  # within which a node that is in sync must know the limit in force
+DAMAGED_BYTES = 16  # of a segment
 ARCHIVER_S = 60.0  # within which the archiver must write to a working bucket
 
 
@@ -58,6 +61,30 @@ class Faults:
         """Kill two nodes at once."""
         with self._restarting(victims := self._chance.sample(NODES, 2)):
             self._stage.cluster.kill(victims)
+
+    def damage_database(self):
+        """Kill one node, delete its SQLite file or overwrite most of it, and repair it while the others serve."""
+        with self._restarting(victims := [self._chance.choice(NODES)]):
+            self._stage.cluster.kill(victims)
+            journal = self._stage.cluster.journal(victims[0])
+            if self._chance.random() < 0.25:
+                journal.unlink()
+            else:  # A single page might be unused, or have a newer version in the write-ahead log.
+                _overwrite(journal, self._chance.choice([0, PAGE_BYTES]), journal.stat().st_size)
+            self._repair(victims[0])
+
+    def damage_segment(self):
+        """Kill one node, delete one of its segments or overwrite some bytes, and repair it while the others serve."""
+        with self._restarting(victims := [self._chance.choice(NODES)]):
+            self._stage.cluster.kill(victims)
+            if files := sorted(segments_of(self._stage.cluster.journal(victims[0])).rglob("*.parquet")):
+                file = self._chance.choice(files)
+                if self._chance.random() < 0.25:
+                    file.unlink()
+                else:
+                    start = self._chance.randrange(file.stat().st_size - DAMAGED_BYTES)
+                    _overwrite(file, start, start + DAMAGED_BYTES)
+            self._repair(victims[0])
 
     def mistype(self):
         """Run one node for some seconds with a hundredth of `retention_gb`. The limit of the others stays in force."""
@@ -130,6 +157,16 @@ class Faults:
             after = page.next
         return message_ids
 
+    def _repair(self, number):
+        """Run `threefold repair`. It must succeed without a loss, or leave a segment to the node's next start."""
+        ended = self._stage.command("repair", "--node", str(number), "--yes")
+        if ended.returncode == 0 and "lost:" not in ended.stdout:
+            self._ledger.note("repairs", "repaired" in ended.stdout)
+        elif "fetches them from its peers" in ended.stderr:
+            self._ledger.note("repairs left to peers")
+        else:
+            self._ledger.violate("unrepaired", f"node {number}: {ended.stdout[-1_000:]}{ended.stderr[-500:]}")
+
     def _limit_at(self, number):
         """The size limit of `default` that a node reports as the one in force; None if it does not answer."""
         with suppress(PeerError):
@@ -182,6 +219,12 @@ class Faults:
             convergence.converge(self._stage.cluster)
         for number in victims:
             self.read_replica(number, from_ms)
+
+
+def _overwrite(path, start, end):
+    with path.open("r+b") as file:
+        file.seek(start)
+        file.write(b"\xa5" * (end - start))
 
 
 @contextmanager

@@ -63,6 +63,7 @@ class Stage:
 
     Attributes:
         topics: those that all clients use.
+        backup, full_backup: the folders of two backups.
         has_filters: the checkout knows FILTERS.
         overrides: NAME=VALUE for the environment of the processes that start.
         outage, failover: when the bucket is away, and when nodes are dead or not yet in sync again.
@@ -80,6 +81,7 @@ class Stage:
         self.bucket, self._checkout, self.overrides = bucket, checkout, ()
         self.topics = (DEFAULT, AUDIT, DEBUG) if has_topics else (DEFAULT,)
         self.has_filters = (checkout / "facade/ingest/filters").is_dir()
+        self.backup, self.full_backup = str(folder / "backup"), str(folder / "full-backup")
         own_python = checkout / ".venv/bin/python"
         self._python = str(own_python if own_python.exists() else Path(sys.executable))
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "THREEFOLD_"))}

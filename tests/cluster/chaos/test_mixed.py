@@ -9,7 +9,7 @@ from tests.support.processes import run_program
 EXPECTED = (
     *("erasures", "refused erasures", "bulk erasures", "keyed retries", "counts", "reads by id", "pages by position"),
     *("outage", "expired in default", "expired in debug", "restore", "notifications", "compacted alerts"),
-    *("saved searches", "sets of runs"),
+    *("saved searches", "sets of runs", "damage-database", "backup", "restore of a backup"),
 )
 
 
@@ -17,8 +17,8 @@ EXPECTED = (
 def test_history_that_moves_breaks_no_promise(tmp_path):
     """Clients write, read and erase while history moves to a slow bucket and expires, the bucket fails, and nodes die.
 
-    Every answer is right, alerts count every match, the nodes agree, and the bucket restores the log without the erased
-    messages.
+    Every answer is right, alerts count every match, the nodes agree, also a repaired one, and both the bucket and a
+    backup restore the log without the erased messages.
     """
     report = tmp_path / "report.json"
     ended = run_program("tests.chaos.mixed", "--seconds", "40", "--report", str(report), timeout_s=500)
