@@ -170,6 +170,7 @@ class RuleReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         firing: the number of its groups that are above their threshold, absent, or in a cooldown.
+        last_matched_ms: the time of the newest match that has arrived for its present query; 0 if none is known.
         lag_s, behind: for how long it has not been at the end of the log, and by how many records.
         pending, failed: its deliveries that are being retried after an error, and those that were given up.
         hidden_pending, hidden_failed: how many of them are about its earlier topics; a limited token may not see these.
@@ -183,6 +184,7 @@ class RuleReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     name: RuleName
     firing: int = 0
     last_fired_ms: Timestamp = 0
+    last_matched_ms: Timestamp = 0
     lag_s: float = 0.0
     behind: int = 0
     pending: int = 0

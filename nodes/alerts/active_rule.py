@@ -53,6 +53,7 @@ class ActiveRule:
     version: str = ""
     missed_ms: int = 0
     last_fired_ms: int = 0
+    last_matched_ms: int = 0
     read_s: float = field(default_factory=loop_time)
     is_current: bool = False
     behind: int = 0
@@ -77,7 +78,15 @@ class ActiveRule:
             condition = condition_of(entry, rule, ConditionState(), entry.made_ms or now_ms)
             return cls(condition, entry.position, entry.position)
         condition = condition_of(entry, rule, msgspec.json.decode(stored.state, type=ConditionState), now_ms)
-        return cls(condition, stored.position, stored.position, stored.version, stored.missed_ms, stored.last_fired_ms)
+        return cls(
+            condition,
+            stored.position,
+            stored.position,
+            stored.version,
+            stored.missed_ms,
+            stored.last_fired_ms,
+            stored.last_matched_ms,
+        )
 
     @property
     def entry(self) -> RuleEntry:
@@ -130,6 +139,8 @@ class ActiveRule:
         self.also = ()  # the new position includes them
         if result.tallies:
             self.has_new_matches = True
+            newest_ms = max(self.last_matched_ms, *(tally.last_ms for tally in result.tallies))
+            self.last_matched_ms = min(newest_ms, now_ms)  # a sender's clock may be ahead
         if result.truncated:
             log.warning("retention has removed records before an alert rule read them", rule=self.entry.name)
             if abs(now_ms - self.missed_ms) >= 1_000 * CHECKPOINT_S:  # so that repeated losses cause few commits
@@ -208,6 +219,8 @@ class ActiveRule:
         rule = replace(entry.rule or last, notify=last.notify, cooldown_ms=last.cooldown_ms)
         if self.rule.topics != last.topics:
             self.last_fired_ms = self.missed_ms = 0  # a token that may see the rule now must not learn them
+        if (self.rule.query, self.rule.topics) != (rule.query, rule.topics):
+            self.last_matched_ms = 0  # the new query has yet to show that it can match
 
         if self.condition.state.condition != condition_id(entry, rule):  # the state no longer fits the rule
             self.stop_query()
@@ -242,4 +255,5 @@ class ActiveRule:
             state=msgspec.Raw(state),
             missed_ms=self.missed_ms,
             last_fired_ms=self.last_fired_ms,
+            last_matched_ms=self.last_matched_ms,
         )

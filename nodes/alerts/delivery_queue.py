@@ -18,8 +18,9 @@ from common.client.log import loop_time
 from common.errors import DeliveryError, FailureScope
 from common.notifier import Notifier
 from common.pacing import TokenBucket
+from common.protocol.alert_rules import RuleKind
 from common.protocol.messages import REASON_CHARACTERS
-from common.protocol.notifications import Occasion
+from common.protocol.notifications import Notification, Occasion
 from nodes.alerts.backlog import QueuedDelivery, RuleBacklog, until_first_end
 from nodes.alerts.courier import Courier
 from nodes.alerts.deliveries import StoredDelivery, Subject
@@ -137,7 +138,7 @@ class DeliveryQueue:
                 continue
             due = self._next_probe() if self._pause.needs_probe else self._next_turn()
             if due:
-                await self._attempt(self._summarised(due))
+                await self._attempt(self._summarised(self._without_repeats(due)))
             has_resent = self._wait_s() <= 0 and await self._resend()
             if not (due or has_resent):
                 await self._sleep(POLL_S)
@@ -222,8 +223,34 @@ class DeliveryQueue:
             return ()  # the end is no longer true, so the alert stays open
         return until_first_end(queued)
 
+    def _without_repeats(self, due: Sequence[QueuedDelivery]) -> list[QueuedDelivery]:
+        """Drop the further windows of the bursts that people know of. The end of a burst counts their matches."""
+        kept = []
+        for waiting in due:
+            if self._is_repeat(waiting.delivery):
+                self.drop(waiting.delivery)
+            else:
+                kept.append(waiting)
+        return kept
+
+    def _is_repeat(self, delivery: StoredDelivery) -> bool:
+        announced = self._announced_burst(delivery)
+        if not announced:
+            return False
+        # Each window puts off the rule's own reminder, so a window takes its place.
+        rule = self._courier.find_rule(delivery)
+        return not (rule and 0 < rule.remind_ms <= abs(delivery.notification.made_ms - announced.made_ms))
+
+    def _announced_burst(self, delivery: StoredDelivery) -> Notification | None:
+        """What people were last told of a threshold's burst, if the delivery only reports a further window of it."""
+        notification = delivery.notification
+        is_window = notification.kind is RuleKind.ABOVE and notification.occasion is Occasion.FIRING
+        return self._ledger.announcement(delivery) if is_window and self._limits.is_for_people else None
+
     def _summarised(self, due: Sequence[QueuedDelivery]) -> list[Dispatch]:
         """The messages for the next request: the first one, and in a flood those that can go with it."""
+        if not due:
+            return []
         first = due[0]
         batch = [first]
         flood, most = self._limits.flood, self._limits.batch
@@ -283,7 +310,10 @@ class DeliveryQueue:
         if self._limits.is_keyed_by_values and source.is_state:
             with contextlib.suppress(DeliveryError):  # without a rule, the request fails for the same reason
                 self._ledger.pin_labels(source, self._courier.rule(source))
-        return replace(source, notification=dispatch.notification or source.notification)
+        notification = dispatch.notification or source.notification
+        if self._announced_burst(source):
+            notification = replace(notification, occasion=Occasion.REMINDER)
+        return replace(source, notification=notification)
 
     async def _request(self, deliveries: Sequence[StoredDelivery]) -> str:
         self._revision = self._courier.revision(self._destination)

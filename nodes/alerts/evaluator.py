@@ -50,6 +50,7 @@ from nodes.alerts.destinations import Destinations
 from nodes.alerts.erased_groups import erased_values
 from nodes.alerts.outbox import Outbox
 from nodes.alerts.reception import Reception
+from nodes.alerts.source_search import SourceSearch
 from nodes.alerts.store import AlertStore
 
 log = structlog.get_logger()
@@ -89,6 +90,7 @@ class RuleEvaluator:
         self._arrivals = Arrivals(client)
         self._reception = Reception(discovery)
         self._tables = Tables(client, self._table_rest_s)
+        self._source_search = SourceSearch(self._tables, QUERY_WAIT_S)
         self._rules: dict[str, ActiveRule] = {}
         self._is_topic_read = False
         self._version = ""  # of this round
@@ -127,6 +129,7 @@ class RuleEvaluator:
 
     async def close(self, *, saves: bool) -> None:
         """Stop. If it `saves`, it stores what is done, so that its successor does not repeat it."""
+        self._source_search.stop()
         for active in self._rules.values():
             active.stop_query()
             active.store_s = -math.inf
@@ -162,6 +165,7 @@ class RuleEvaluator:
             name=active.entry.name,
             firing=len(firing),
             last_fired_ms=active.last_fired_ms,
+            last_matched_ms=0 if active.later else active.last_matched_ms,
             lag_s=round(active.lag_s, 3),
             behind=active.behind,
             missed_ms=active.missed_ms,
@@ -353,6 +357,7 @@ class RuleEvaluator:
             pause_s = max(ERASED_PACER.rest_s(loop_time() - began_s), len(held) / ERASED_RATE)
             self._erasure_check_s = loop_time() + pause_s
 
+        erased_groups -= await self._source_search.spare(erased_groups, self._rules, self._now_ms())
         self.outbox.forget(erased_groups)
         for message_ids in erased_quotes.values():
             self.outbox.forget_texts(message_ids)

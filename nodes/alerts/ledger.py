@@ -135,6 +135,13 @@ class Ledger:
         """True if a destination may believe that a group fires."""
         return any(delivery.is_firing for delivery in self._last_heard(destination, subject))
 
+    def announcement(self, delivery: StoredDelivery) -> Notification | None:
+        """The notification from which a delivery's destination knows for certain that its group fires."""
+        heard = self._last_heard(delivery.destination, delivery.subject)
+        if heard and all(told.is_firing and told.origin == delivery.origin for told in heard):
+            return heard[0].notification
+        return None
+
     def reopened(self, destination: str, deliveries: Sequence[StoredDelivery]) -> set[str]:
         """The keys of the alerts that were opened at a destination after the oldest erased one of `deliveries`.
 

@@ -36,7 +36,7 @@ class RuleProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
         origin: that of its RuleEntry.
         entry: the version of the RuleEntry that applies at the position.
         version: from `AlertStore.next_version`.
-        missed_ms, last_fired_ms: as in RuleReport.
+        missed_ms, last_fired_ms, last_matched_ms: as in RuleReport.
     """
 
     name: str
@@ -47,6 +47,7 @@ class RuleProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
     state: Raw
     missed_ms: int = 0
     last_fired_ms: int = 0
+    last_matched_ms: int = 0
 
     @property
     def rank(self) -> tuple[str, str]:

@@ -145,7 +145,7 @@ def _fills_gap(group: GroupState, rule: Rule, steps: Span) -> bool:
 
 
 def _reports_each_window(rule: Rule) -> bool:
-    """A threshold whose windows do not overlap reports the count of each."""
+    """A threshold whose windows do not overlap reports the count of each. `delivery_queue.py` spares people that."""
     return rule.kind is RuleKind.ABOVE and not (rule.every_ms or rule.for_ms)
 
 

@@ -42,6 +42,7 @@ class DeliveryLimits(NamedTuple):
         pauses: by status, the pauses that its service asks for instead of the usual ones.
         is_pager: it keeps an alert for each group, so it is told the present state instead of every change.
         is_keyed_by_values: it identifies an alert by the labels of the rule and the values of the group.
+        is_for_people: it is told of a threshold's burst once, instead of the count of each window.
     """
 
     burst: int = 1
@@ -52,6 +53,7 @@ class DeliveryLimits(NamedTuple):
     pauses: Mapping[int, Backoff] = {}
     is_pager: bool = False
     is_keyed_by_values: bool = False
+    is_for_people: bool = False
 
     @property
     def rate(self) -> RateLimit:
@@ -91,20 +93,20 @@ SERVICES = {
     "slack": Service(
         chats.slack,
         chats.SLACK.fitting,
-        DeliveryLimits(interval_s=1.0, pauses=_REVOKED),
+        DeliveryLimits(interval_s=1.0, pauses=_REVOKED, is_for_people=True),
         misconfigured="invalid_token|_not_found|action_prohibited|_denied",
     ),
     # A workflow may post 25 times in 5 minutes, 28 KB each. Every line of a card adds some 70 bytes.
     "teams": Service(
         chats.teams,
         chats.PLAIN.fitting,
-        DeliveryLimits(burst=8, interval_s=18.0, batch=100, pauses=_THROTTLED | _REVOKED),
+        DeliveryLimits(burst=8, interval_s=18.0, batch=100, pauses=_THROTTLED | _REVOKED, is_for_people=True),
         misconfigured="TriggerIsNotEnabled|ApiVersion",
     ),
     "telegram": Service(
         chats.telegram,
         chats.PLAIN.fitting,
-        DeliveryLimits(interval_s=3.0, pauses=_REVOKED),  # 20 a minute in a group
+        DeliveryLimits(interval_s=3.0, pauses=_REVOKED, is_for_people=True),  # 20 a minute in a group
         misconfigured="chat|blocked|rights|PEER_ID|TOPIC_CLOSED",
         has_bearer=False,
     ),
@@ -112,19 +114,28 @@ SERVICES = {
     "discord": Service(
         chats.discord,
         chats.DISCORD.fitting,
-        DeliveryLimits(burst=4, interval_s=2.4, pauses=_REVOKED | {HTTPStatus.NOT_FOUND: Backoff(300.0, 3_600.0)}),
+        DeliveryLimits(
+            burst=4,
+            interval_s=2.4,
+            pauses=_REVOKED | {HTTPStatus.NOT_FOUND: Backoff(300.0, 3_600.0)},
+            is_for_people=True,
+        ),
         misconfigured="channel|thread|webhook",
     ),
     # By default 60 at once, shared with other clients at the same address. ntfy.sh bans one that goes on after 429.
     "ntfy": Service(
         chats.ntfy,
         chats.PLAIN.fitting,
-        DeliveryLimits(burst=50, interval_s=5.0, pauses={HTTPStatus.TOO_MANY_REQUESTS: Backoff(10.0, 900.0)}),
+        DeliveryLimits(
+            burst=50, interval_s=5.0, pauses={HTTPStatus.TOO_MANY_REQUESTS: Backoff(10.0, 900.0)}, is_for_people=True
+        ),
         misconfigured="topic|JSON",
     ),
     # Exchange Online accepts 30 a minute. Servers lock an account after repeated wrong passwords.
     "email": Service(
-        None, mail.LAYOUT.fitting, DeliveryLimits(burst=10, interval_s=3.0, pauses={mail.WRONG_LOGIN: _UNTIL_REPAIRED})
+        None,
+        mail.LAYOUT.fitting,
+        DeliveryLimits(burst=10, interval_s=3.0, pauses={mail.WRONG_LOGIN: _UNTIL_REPAIRED}, is_for_people=True),
     ),
     # 120 a minute for one key; after 429, PagerDuty asks for a pause of minutes. An event opens or ends one alert.
     "pagerduty": Service(

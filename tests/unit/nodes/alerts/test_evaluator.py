@@ -13,6 +13,7 @@ from common.protocol.tables import Tabulate, Tabulated
 from nodes.alerts.active_rule import CHANGE_ATTEMPTS
 from nodes.alerts.conditions.tables import Tables
 from nodes.alerts.courier import DEFECT
+from nodes.alerts.destinations.services import SERVICES
 from nodes.alerts.evaluator import RuleEvaluator
 from nodes.alerts.service import POLICY
 from tests.support.alert_log import BROKEN
@@ -485,3 +486,61 @@ async def test_erasures_are_looked_for_every_five_seconds():
         await sleep(5)
         await term.rounds()
         assert 2 == term.asked.count(FindErased)
+
+
+@pytest.mark.parametrize(("age_ms", "table_s"), [(0, 0), pytest.param(48 * HOUR_MS, 2, marks=pytest.mark.slow)])
+@in_virtual_time
+async def test_a_dead_host_fires_until_all_its_lines_are_erased(age_ms, table_s):
+    world = world_with(by="node", absent="1s")
+    older = world.post("boom", node="private", time_ms=START_MS - age_ms)
+    async with evaluating(world) as term:
+        latest = [world.post("boom", node="private") for _ in range(2)]
+        await term.rounds(5)
+        term.table_s = table_s
+        for erased, occasion in ((latest, "firing"), ([older], "unwatched")):
+            world.erase(*erased)
+            for _ in range(3):
+                await sleep(5)
+                await term.rounds(2)
+            assert occasion == world.receivers.received["ops"][-1].notification.occasion
+
+    assert not any("private" in message.msg for message in world.logs["c"].between(internal=True))
+
+
+@pytest.mark.parametrize(
+    ("kind", "remind", "expected"),
+    [
+        ("slack", None, ["firing", "resolved"]),
+        pytest.param("email", "12s", ["firing", "reminder", "resolved"], marks=pytest.mark.slow),
+        pytest.param("webhook", None, ["firing"] * 4 + ["resolved"], marks=pytest.mark.slow),
+    ],
+)
+@in_virtual_time
+async def test_people_hear_of_each_burst_once_and_a_webhook_of_each_window(kind, remind, expected):
+    async with AlertWorld() as world:
+        world.receivers.pace = SERVICES[kind].limits
+        world.define("r", "boom", above=2, window="5s", remind=remind)
+        await sleep(11)
+        for _burst in range(2):
+            for _window in range(4):
+                world.post("boom", count=3)
+                await sleep(5)
+            await sleep(15)
+
+    assert {"": expected * 2} == world.told("r")
+    assert 12 == world.receivers.received["ops"][-1].notification.count
+
+
+@in_virtual_time
+async def test_the_last_match_survives_a_restart_but_not_another_query():
+    world = world_with(above=5, window="1h")
+    world.post("boom", time_ms=START_MS - 7)
+    async with evaluating(world) as term:
+        assert START_MS - 7 == term.report.last_matched_ms
+        await sleep(60)
+        await term.rounds(2)
+    async with evaluating(world) as term:
+        assert START_MS - 7 == term.report.last_matched_ms
+        world.define("r", "bang", above=5, window="1h")
+        await term.rounds(4)
+        assert 0 == term.report.last_matched_ms

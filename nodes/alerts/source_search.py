@@ -1,0 +1,83 @@
+"""Finds another match for each watched group whose sources were erased.
+
+Erasing one user may remove the last lines of a host. The host's name is still in the log, and its alert must go on.
+"""
+
+import asyncio
+import contextlib
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+
+from common import ids
+from common.errors import CostlyQueryError, TableLimitError, UnavailableError
+from common.protocol.alert_rules import OVERDUE_LOOKBACK_MS, Rule
+from nodes.alerts.active_rule import ActiveRule
+from nodes.alerts.conditions.state import GroupState
+from nodes.alerts.conditions.tables import Tables
+from nodes.alerts.erased_groups import RuleGroup
+
+LOOKBACKS_MS = (3_600_000, OVERDUE_LOOKBACK_MS)  # beyond a rule's duration; the short search finds most groups
+
+_Sources = dict[RuleGroup, tuple[str, ...]]  # the id of a group's newest match, or () if it has none
+
+
+class SourceSearch:
+    """Runs one search at a time beside the rounds, because it may scan a week. A round waits `wait_s` for it."""
+
+    def __init__(self, tables: Tables, wait_s: float) -> None:
+        self._tables = tables
+        self._wait_s = wait_s
+        self._task: asyncio.Task[_Sources] | None = None
+
+    async def spare(self, erased: Iterable[RuleGroup], rules: Mapping[str, ActiveRule], now_ms: int) -> set[RuleGroup]:
+        """Give new sources to erased groups. Returns those that have got one, and those whose search has not ended."""
+        watched = {
+            (name, values): rules[name].condition.groups[values]
+            for name, values in erased
+            if name in rules and rules[name].rule.kind.has_state and values in rules[name].condition.groups
+        }
+        if not watched:
+            self.stop()
+            return set()
+        if not self._task:
+            by_rule = defaultdict[Rule, list[GroupState]](list)
+            for (name, _values), group in watched.items():
+                by_rule[rules[name].rule].append(group)
+            self._task = asyncio.create_task(self._search(by_rule, now_ms))
+        task = self._task
+        await asyncio.wait([task], timeout=self._wait_s)
+
+        spared = set(watched)
+        if task.done():
+            self._task = None
+            for (name, values), sources in task.result().items():
+                if not sources:
+                    spared.discard((name, values))
+                elif (name, values) in watched:
+                    watched[name, values].add_sources(sources)
+                    rules[name].must_store = True
+        return spared
+
+    def stop(self) -> None:
+        if self._task:
+            self._task.cancel()
+            self._task = None
+
+    async def _search(self, by_rule: Mapping[Rule, Sequence[GroupState]], now_ms: int) -> _Sources:
+        sources: _Sources = {}
+        for rule, groups in by_rule.items():
+            with contextlib.suppress(UnavailableError):  # the next check asks again
+                sources |= await self._search_rule(rule, groups, now_ms)
+        return sources
+
+    async def _search_rule(self, rule: Rule, groups: Sequence[GroupState], now_ms: int) -> _Sources:
+        times_ms = [now_ms, *(ids.time_ms(source) for group in groups for source in group.sources)]
+        from_ms = min(times_ms) - max(rule.absent_ms, rule.window_ms)
+        sources: _Sources = {(rule.name, group.group): () for group in groups}
+        with contextlib.suppress(CostlyQueryError, TableLimitError):  # if the log can never tell, the erasure wins
+            for lookback_ms in LOOKBACKS_MS:
+                rows = await self._tables.sizes(rule, (from_ms - lookback_ms, max(times_ms) + 1))
+                sources |= {(name, values): rows[values].ids for name, values in sources if values in rows}
+                if all(sources.values()):
+                    break
+        return sources
