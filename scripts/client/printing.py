@@ -14,16 +14,24 @@ FORMATS: tuple[Format, ...] = ("table", "json", "ndjson")
 # ANSI escape sequences.
 _DIM = "\x1b[2m"
 _BOLD_RED = "\x1b[31m\x1b[1m"
+_CYAN = "\x1b[36m"
+_LEVEL_STYLES = {"fatal": _BOLD_RED, "error": _BOLD_RED, "warn": "\x1b[33m"}
 _RESET = "\x1b[0m"
 _CONTROL = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f]")  # C0 without tab and line feed, DEL, and C1
 
 
 class ShownMessage(NamedTuple):
-    """The parts of a message that are printed. `spans` has the start and end of each match in `text`."""
+    """The parts of a message that are printed. `spans` has the start and end of each match in `text`.
+
+    Only a brief row has a `level` and a `service`, and says what it has `omitted`.
+    """
 
     text: str
     spans: list[tuple[int, int]]
     fields: dict[str, Any]
+    level: str = ""
+    service: str = ""
+    omitted: str = ""
 
 
 def as_stored(message: dict[str, Any]) -> ShownMessage:
@@ -81,6 +89,10 @@ class MessageFormatter:
         shown = self.for_terminal(message) if sys.stdout.isatty() else as_stored(message)
         matches = message.get("matches", {})
         row = styled(message["time"], _DIM) + "  "
+        if shown.level or shown.service:
+            row += styled(f"{shown.level.upper():<5}", _LEVEL_STYLES.get(shown.level, _DIM)) + " "
+        if shown.service:
+            row += styled(f"{shown.service:<8}", _CYAN) + "  "
         copied = 0  # The row has this many characters of the text.
         for start, end in shown.spans:
             row += styled(shown.text[copied:start]) + styled(shown.text[start:end], _BOLD_RED)
@@ -92,9 +104,11 @@ class MessageFormatter:
         for name, value in shown.fields.items():
             # A single word needs no quotes. Any other value is written as JSON, which shows where it ends.
             is_word = isinstance(value, str) and value.isprintable() and " " not in value
-            spelling = value if is_word else self.to_json(value)
+            spelling = value if is_word else self.to_json(value, ensure_ascii=not sys.stdout.isatty())
             style = _BOLD_RED if name in matches.get("fields", ()) else _DIM
             row += styled(f"  {name}={spelling}", style)
+        if shown.omitted:
+            row += styled(f"  ({shown.omitted})", _DIM)
         if matches.get("incomplete"):
             row += styled("  (not fully highlighted)", _DIM)
         return row

@@ -29,6 +29,7 @@ def print_new(
     *,
     limit: int | None = None,
     follow: bool = False,
+    is_brief: bool = False,
     report: Callable[[str, int], object] = lambda _hint, _unmatched: None,
 ) -> bool:
     """Print at most `limit` messages, or `follow` without an end. The file is replaced after each page was written.
@@ -59,7 +60,7 @@ def print_new(
         is_last = remaining == 0 or is_at_end
         if is_last or form != "json":  # A JSON array is printed as a whole.
             # Print first and save second, so that an interruption repeats messages instead of skipping them.
-            output.messages(unprinted, form)
+            output.messages(unprinted, form, is_brief=is_brief)
             unprinted.clear()
             if position != saved_position:
                 _save(file, position)

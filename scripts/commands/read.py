@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import sys
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -12,11 +13,11 @@ from click.core import ParameterSource
 from common.config import expanded
 from common.protocol.position import NOW
 from scripts.client.flags import CONTEXT_MESSAGES
-from scripts.client.printing import Format, cut_note, has_colour
+from scripts.client.printing import Format, cut_note
 from scripts.client.search import Parameters, arriving_context, stored_context
 from scripts.commands import bookmark
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
-from scripts.commands.terminal import Terminal, form_option, read_topics_option
+from scripts.commands.terminal import Terminal, form_option, full_option, read_topics_option
 from scripts.shared import output
 
 FOLLOW_S = 10.0  # for which `tail -f` waits for a server: as long as a restart may take
@@ -51,6 +52,7 @@ position_option = click.option(
     "--order", type=click.Choice(["asc", "desc"]), default="asc", show_default=True, help="Sort order by time."
 )
 @read_topics_option
+@full_option
 @form_option
 @click.pass_obj
 def read(
@@ -74,13 +76,23 @@ def read(
         _refuse_beside_position("--after", "--from", "--to", "--order", "-C")
         # The default limit does not apply here, because each run is meant to catch up with the log.
         most = limit if _is_given("limit") and not everything else None
-        if bookmark.print_new(client, expanded(file), search, terminal.form, limit=most, report=notify_about_query):
+        if bookmark.print_new(
+            client,
+            expanded(file),
+            search,
+            terminal.form,
+            limit=most,
+            report=notify_about_query,
+            is_brief=terminal.is_brief,
+        ):
             notify("note", f"output was cut at the limit of {limit}; run the command again for more")
         return
     with SearchProgress() as progress:
         matches = client.find({**search, **query((), **given)}, None if everything else limit, progress.update)
         messages = stored_context(client.find, matches, context, newest_first=given["order"] == "desc")
-        output.messages(progress.before_each(messages), terminal.form, with_context=context > 0)
+        output.messages(
+            progress.before_each(messages), terminal.form, with_context=context > 0, is_brief=terminal.is_brief
+        )
     notify_about_query(matches.hint, matches.unmatched)
     if matches.has_more():
         notify("note", cut_note(limit))
@@ -94,6 +106,7 @@ def read(
 @position_option
 @context_option
 @read_topics_option
+@full_option
 @form_option
 @click.pass_obj
 def tail(terminal: Terminal, *, search: Parameters, count: int, follow: bool, context: int, file: Path | None) -> None:
@@ -105,7 +118,13 @@ def tail(terminal: Terminal, *, search: Parameters, count: int, follow: bool, co
         _refuse_beside_position("-n", "-C")
         with contextlib.suppress(KeyboardInterrupt):
             bookmark.print_new(
-                terminal.client(FOLLOW_S), expanded(file), search, form, follow=follow, report=notify_about_query
+                terminal.client(FOLLOW_S),
+                expanded(file),
+                search,
+                form,
+                follow=follow,
+                report=notify_about_query,
+                is_brief=terminal.is_brief,
             )
         return
 
@@ -131,7 +150,7 @@ def tail(terminal: Terminal, *, search: Parameters, count: int, follow: bool, co
     shown = {message["id"] for message in newest}
     with contextlib.suppress(KeyboardInterrupt):
         messages = itertools.chain(newest, (message for message in arriving if message["id"] not in shown))
-        output.messages(messages, form, with_context=context > 0)
+        output.messages(messages, form, with_context=context > 0, is_brief=terminal.is_brief)
 
 
 @click.command()
@@ -146,7 +165,7 @@ def get(terminal: Terminal, message_id: str) -> None:
 
 def _highlighted(search: Parameters, form: Format) -> Parameters:
     """The search, which also asks for the positions of matches if they can be shown."""
-    return {**search, "with": "matches"} if "q" in search and form == "table" and has_colour() else search
+    return {**search, "with": "matches"} if "q" in search and form == "table" and sys.stdout.isatty() else search
 
 
 def _is_given(name: str) -> bool:

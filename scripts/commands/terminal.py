@@ -22,12 +22,14 @@ class Terminal:
 
     Attributes:
         topics: the names that `--topic` has given.
+        is_brief: a terminal gets short rows of messages, because `--full` was not given.
     """
 
     def __init__(self, new_client: Callable[[float], Client], form: Format) -> None:
         self.new_client = new_client
         self.form = form
         self.topics: Sequence[str] = ()
+        self.is_brief = True
 
     def client(self, retry_s: float = 0.0) -> Client:
         """A client. It is made when a command needs it: others run without a server, and whatever its URL is."""
@@ -87,6 +89,16 @@ form_option = click.option(
     callback=_set_form,
     expose_value=False,
     help="Output format; may also precede the command.",
+)
+
+
+def _set_full(context: click.Context, _parameter: click.Parameter, is_full: object) -> None:
+    if isinstance(context.obj, Terminal):
+        context.obj.is_brief = not is_full
+
+
+full_option = click.option(
+    "--full", is_flag=True, callback=_set_full, expose_value=False, help="On a terminal, show all lines and fields."
 )
 
 

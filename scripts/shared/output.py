@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import stat
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -20,10 +19,10 @@ from rich.table import Table
 from common.durations import rough_duration
 from common.files import chunks_of
 from common.formats.values import Numeral
-from common.formats.wrappers import TIME_NAMES, unwrapped
 from common.process import discard_output, printable
-from scripts.client.printing import Format, MessageFormatter, ShownMessage, as_stored
+from scripts.client.printing import Format, MessageFormatter
 from scripts.client.sending import failure_text
+from scripts.shared import message_rows
 
 LINE_MESSAGES = 100_000  # messages that are copied between two lines in a log
 SHOWN_MESSAGES = 1_000  # the same between two updates of a bar
@@ -34,9 +33,15 @@ _NODE_COLUMNS = ("address", "state", "in_sync", "term", "served", "errors", "p50
 _TOPIC_COLUMNS = ("topic", "messages", "bytes", "oldest", "retention_days", "retention_gb", "erasable")
 
 
-def messages(items: Iterable[dict[str, Any]], form: Format, *, with_context: bool = False) -> None:
-    """Print messages as they arrive, but a JSON array only after the last one. `with_context` marks the matches."""
-    for line in _FORMATTER.lines(items, form, with_context=with_context):
+def messages(
+    items: Iterable[dict[str, Any]], form: Format, *, with_context: bool = False, is_brief: bool = False
+) -> None:
+    """Print messages as they arrive, but a JSON array only after the last one. `with_context` marks the matches.
+
+    With `is_brief`, a terminal gets one short row for each message.
+    """
+    formatter = _BRIEF_FORMATTER if is_brief else _FORMATTER
+    for line in formatter.lines(items, form, with_context=with_context):
         click.echo(line, color=True)  # Without `color`, click would strip a message's escape sequences in a pipe.
 
 
@@ -51,32 +56,6 @@ def outcomes(records: Iterable[dict[str, Any]], form: Format) -> None:
         if "format" in record and (sys.stdout.isatty() or "unmatched" in record):
             remarks = (f"{name}: {record[name]}" for name in ("format", "level", "unmatched") if name in record)
             click.echo(printable(f"{'':<8} {'; '.join(remarks)}", sys.stdout))
-
-
-def _unwrap(message: dict[str, Any]) -> ShownMessage:
-    """What a terminal shows of a message whose text may be a wrapper, such as `{"msg": "disk full", "host": "a"}`.
-
-    It shows the inner text, and the wrapper's other properties as fields. The text is unwrapped here, because a server
-    of an earlier release refuses `with=text`.
-    """
-    stored = as_stored(message)
-    text, properties = unwrapped(stored.text)
-    if text == stored.text:
-        return stored
-
-    # The server's spans are offsets in the stored text, so the matched words are located again in the inner text.
-    spans = []
-    matched_words = {stored.text[start:end] for start, end in stored.spans}
-    if matched_words:
-        longest_first = sorted(matched_words, key=len, reverse=True)
-        pattern = "|".join(map(re.escape, longest_first))
-        spans = [match.span() for match in re.finditer(pattern, text)]
-
-    # A property such as `http` is shown already if it was stored as fields such as `http.status`.
-    shown_names = {*stored.fields, *(name.partition(".")[0] for name in stored.fields)}
-    hidden_names = shown_names.union(TIME_NAMES)
-    further = {name: value for name, value in properties.items() if name not in hidden_names and value is not None}
-    return ShownMessage(text, spans, stored.fields | further)
 
 
 def listing(document: dict[str, Any], member: str, form: Format) -> None:
@@ -267,7 +246,8 @@ def _json(value: Any, *, ensure_ascii: bool = True) -> str:
     return json.dumps(value, ensure_ascii=ensure_ascii)
 
 
-_FORMATTER = MessageFormatter(to_json=_json, for_terminal=_unwrap)
+_FORMATTER = MessageFormatter(to_json=_json, for_terminal=message_rows.whole)
+_BRIEF_FORMATTER = MessageFormatter(to_json=_json, for_terminal=message_rows.brief)
 
 
 # How far a command is

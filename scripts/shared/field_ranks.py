@@ -1,0 +1,58 @@
+"""The order of the fields in a row at a terminal. A test keeps its patterns equal to those of `ranking.js`."""
+
+import enum
+import re
+
+LONG_CHARACTERS = 48  # A longer value, such as a user agent, would push the other fields out of sight.
+
+
+class FieldRank(enum.IntEnum):
+    """The places in a row. A row always shows the fields before ORDINARY."""
+
+    PATH = enum.auto()
+    STATUS = enum.auto()
+    DURATION = enum.auto()
+    ERROR = enum.auto()
+    MATCHED = enum.auto()
+    ORDINARY = enum.auto()
+    BULKY = enum.auto()
+    ORIGIN = enum.auto()  # it says where a message was written or collected, and not what happened
+
+
+# Names are compared as words, so "status code" also stands for statusCode and status_code.
+ORIGIN_NAMES = (
+    r"^(?:kubernetes|k8s|docker|container|pod|cloud|syslog|systemd|host|hostname|pid|stream|logger|caller|thread)\b",
+    r"^(?:resource|collector|prefix|agent|ecs) ",
+    r"^(?:log )?(?:file|filename|origin|offset|iostream|logger|syslog)\b",
+)
+KEY_FIELDS = (  # each with the patterns of its name and of its value
+    (
+        FieldRank.PATH,
+        r"\b(?:path|uri|url|target|request|resource)(?: full| original| stem)?$",
+        r"^(?:[A-Z]+ )?(?:\/|https?:)(?!.*\.log$)",
+    ),
+    (FieldRank.PATH, r"\b(?:route|endpoint|g?rpc method)$", "."),
+    (FieldRank.STATUS, r"\b(?:status|status ?code|grpc code)$", r"^.{1,20}$"),
+    (FieldRank.STATUS, r"\b(?:code|response)$", r"^[1-5]\d\d$"),
+    (FieldRank.DURATION, r"\b(?:duration|dur|elapsed|latency|took|rt|responsetime|time taken)\b", r"^\d"),
+    (
+        FieldRank.DURATION,
+        r"^(?!.*\b(?:timeout|limit|max|per)\b).*(?: time| us| ns| secs?| seconds|\bms|\bmillis)$",
+        r"^\d{1,9}(?!\d|[-:/])",
+    ),
+    (FieldRank.ERROR, r"^(?:err|error|exception)(?: message)?$", r"^(?!null$|false$)."),
+)
+OPAQUE_ID = r"^(?=.*\d)(?=.*[a-z])(?:[\da-f-]{16,}|[\da-z]{24,})$"
+
+
+def rank_of(name: str, value: str) -> FieldRank:
+    """The rank that the name and the value of a field suggest."""
+    words = re.sub(r"[\W_]+|(?<=[a-z\d])(?=[A-Z])", " ", name).strip().lower()
+    if any(re.search(names, words) for names in ORIGIN_NAMES):
+        return FieldRank.ORIGIN
+    for rank, names, values in KEY_FIELDS:
+        if re.search(names, words) and re.search(values, value):
+            return rank
+    if len(value) > LONG_CHARACTERS or re.search(OPAQUE_ID, value, re.IGNORECASE):
+        return FieldRank.BULKY
+    return FieldRank.ORDINARY

@@ -1,0 +1,76 @@
+"""A terminal shows a message in one short row, as the web page does."""
+
+import json
+
+import pytest
+
+from facade.api.page import FOLDER
+from scripts.commands.read import read, tail
+from scripts.shared import field_ranks, output
+from tests.unit.scripts.screens import run_on_screen
+
+STACK = "Error: card declined" + "\n    at charge (/app/src/payments.js:41:11)" * 15
+PINO = {
+    "id": "a",
+    "time": "t",
+    "msg": "charge failed",
+    "fields": {"level": 50, "pid": 7, "err.message": "card declined", "err.stack": STACK, "order": 12}
+    | {"res.statusCode": 502, "req.url": "/pay", "collector.service": "payments"},
+}
+TRACE = (
+    '2026-01-05 08:00:00,123 ERROR job failed\nTraceback (most recent call last):\n  File "a.py", line 1\nKeyError: 5'
+)
+ACCESS = {"user": "ada", "status": 200}
+
+
+@pytest.mark.parametrize(
+    ("message", "row"),
+    [
+        (
+            PINO,
+            (
+                'ERROR payments charge failed req.url=/pay res.statusCode=502 err.message="card declined" order=12 pid=7 '
+                "(+1 field)"
+            ),
+        ),
+        ({"msg": TRACE}, "ERROR job failed … KeyError: 5 (+3 lines)"),
+        ({"msg": "one\ntwo", "matches": {"msg": [[4, 7]]}}, "two (+1 line)"),
+        ({"msg": "x" * 900 + " end", "matches": {"msg": [[901, 904]]}}, f"…{'x' * 19} end"),
+        (
+            {"msg": "x" * 200, "fields": {"a": 1, "b": "c"}, "matches": {"fields": {"b": []}}},
+            "x" * 200 + " b=c (+1 field)",
+        ),
+        ({"msg": json.dumps(ACCESS), "fields": ACCESS}, "status=200 user=ada"),
+        ({"msg": '{"a":1}', "fields": {"level": "basement"}}, '{"a":1} level=basement'),
+        ({"msg": "\x1b[32mok\x9b", "fields": {"service": "a\x07"}}, r"a\x07 ok\x9b"),
+    ],
+)
+def test_a_row_has_the_level_the_service_and_what_tells_most(capsys, monkeypatch, message, row):
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    monkeypatch.setenv("NO_COLOR", "1")
+    monkeypatch.setenv("COLUMNS", "80")
+    output.messages([{"time": "t", **message}], "table", is_brief=True)
+
+    assert ["t", *row.split()] == capsys.readouterr().out.split()
+
+
+@pytest.mark.parametrize("command", [read, tail])
+def test_full_shows_what_a_row_leaves_out(command):
+    page = {"messages": [PINO], "next": None}
+
+    assert "payments.js" not in run_on_screen(command, [], page).stdout
+    assert 15 == run_on_screen(command, ["--full"], page).stdout.count("payments.js")
+
+
+def test_a_pipe_gets_everything(capsys):
+    output.messages([PINO], "table", is_brief=True)
+
+    assert capsys.readouterr().out.startswith("t  charge failed  level=50  pid=7")
+
+
+def test_the_page_ranks_fields_by_the_same_patterns():
+    script = (FOLDER / "log/ranking.js").read_text()
+    of_keys = [pattern for _rank, *patterns in field_ranks.KEY_FIELDS for pattern in patterns]
+
+    for pattern in (*of_keys, *field_ranks.ORIGIN_NAMES, field_ranks.OPAQUE_ID):
+        assert f"/{pattern}/" in script
