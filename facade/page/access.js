@@ -10,6 +10,7 @@ const GATEWAY = [502, 503, 504]; // HTTP statuses of a proxy that cannot reach t
 const NEEDS_PROXY_SIGN_IN = 511; // HTTP status; not final, because the user may sign in in another tab
 const NO_ANSWER = "The server does not answer. Check that it is running, and your connection.";
 const INTERCEPTED = "A proxy wants you to sign in. Reload the page.";
+const CLOCK_MS = 2000; // a smaller difference from the server's clock is ignored: its header Date has whole seconds
 const PART = 500; // events that are decoded at once
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|:\s*(-?\d[\d.eE+-]*)/g; // in JSON; only numbers that are values of members
 
@@ -25,6 +26,18 @@ export class Refused extends Error {
 /** True if a retry is useless: the request is invalid, or the token is missing or not accepted. */
 export function isFinal(error) {
   return FINAL.includes(error.status);
+}
+
+let clockOffsetMs = 0;
+
+/** The present by the server's clock, because the browser's may be wrong. */
+export const serverNow = () => Date.now() + clockOffsetMs;
+
+/** Learn the server's clock from a response to a request that was sent at `sentMs`. */
+function noteClock(answer, sentMs) {
+  const offsetMs = Date.parse(answer.headers.get("Date")) - sentMs;
+  if (Number.isNaN(offsetMs) || Date.now() - sentMs > CLOCK_MS) return; // a slow response tells too little
+  clockOffsetMs = Math.abs(offsetMs) > CLOCK_MS ? offsetMs : 0;
 }
 
 /** Who is signed in, as /v1/session describes it; empty until `loadSession` has succeeded. */
@@ -141,10 +154,12 @@ export function decoded(text) {
 
 /** Send a request and return its successful response; throws Refused with the message of the problem document. */
 export async function ask(url, options) {
+  const sentMs = Date.now();
   const answer = await fetch(url, options).catch(async (error) => {
     if (error.name === "TypeError") await requireSignIn(); // a redirect to another site fails like a lost connection
     throw ["TypeError", "TimeoutError"].includes(error.name) ? new Error(NO_ANSWER) : error;
   });
+  noteClock(answer, sentMs);
   if (suggestsSignOut(answer)) await requireSignIn();
   if (answer.status === 401) session.name = null; // the cookie has expired, or its token was revoked
   if (answer.ok) return answer;

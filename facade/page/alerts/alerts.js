@@ -4,7 +4,7 @@ import { isLocked } from "./access.js";
 import { Badge, Dialog, html, Navigation, useTitle } from "./elements.js";
 import { moment, number, visible } from "./format.js";
 import { useStoredOutline } from "./outline.js";
-import { usePolled } from "./refresh.js";
+import { NO_SEARCHES, usePolled } from "./refresh.js";
 import { RuleForm } from "./ruleform.js";
 import { change, NoDestinations, Pairs, Seen } from "./rules.js";
 import { groupTerm, nameTerm, SOURCES, withTerms } from "./search.js";
@@ -62,16 +62,16 @@ function Deliveries({ deliveries }) {
   );
 }
 
-/** The list has only the evaluator's warning. GET /v1/alerts/NAME also searches for unreadable values and stopped groups. */
+/** The list has only the evaluator's warning. GET /v1/alerts/NAME also searches for mistakes and stopped groups. */
 function Warning({ rule, onRetire }) {
   const [checked, , refresh] = usePolled(`v1/alerts/${rule.name}`, CHECK_MS);
-  const warning = rule.warning ?? checked?.warning;
+  const warning = checked?.warning?.includes(rule.warning ?? "") ? checked.warning : rule.warning;
   return html`${warning && html`<p class="notice"><bdi>${visible(warning)}</bdi></p>`}
     ${checked?.stopped && html`<${Seen} title="Already stopped" ...${checked.stopped} onRetire=${(group) => onRetire(group).then(refresh)} />`}`;
 }
 
 /** A rule with its groups and history. It is asked for often, so the server must not search the log for warnings. */
-const useDetails = (rule) => usePolled(`v1/alerts/${rule.name}`, undefined, { Prefer: "return=minimal" });
+const useDetails = (rule) => usePolled(`v1/alerts/${rule.name}`, undefined, NO_SEARCHES);
 
 function History({ rule }) {
   const [answer, error] = useDetails(rule);
@@ -156,6 +156,7 @@ function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
     !isEvaluated || state === "unknown"
       ? []
       : [
+          ["last matched", rule.last_matched ? moment(rule.last_matched, true) : "not yet"],
           ["last fired", rule.last_fired ? moment(rule.last_fired, true) : "never"],
           ["lag", rule.lag_s >= 1 ? `${number(Math.round(rule.lag_s))} s, ${number(rule.behind)} records` : "none"],
           [
@@ -176,7 +177,7 @@ function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
     </p>
     <dl>${facts.map(([what, text, isWrong]) => html`<div key=${what}><dt>${what}</dt><dd class=${isWrong ? "wrong" : ""}>${text}</dd></div>`)}</dl>
     ${isEvaluated && rule.error && html`<p class="notice"><bdi>${visible(rule.error)}</bdi></p>`}
-    <${Warning} key=${`${conditionOf(rule)} ${rule.query}`} rule=${rule} onRetire=${retire} />
+    <${Warning} key=${`${conditionOf(rule)} ${rule.query} ${Boolean(rule.last_matched)} ${Boolean(rule.last_fired)}`} rule=${rule} onRetire=${retire} />
     ${rule.missed && html`<p class="notice">Retention removed records before this rule saw them, last on ${moment(rule.missed)}.</p>`}
     <div class="actions">
       <button type="button" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>History</button>
@@ -196,7 +197,7 @@ function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
 }
 
 export function AlertsView() {
-  const [answer, error, refresh] = usePolled("v1/alerts");
+  const [answer, error, refresh] = usePolled("v1/alerts", undefined, NO_SEARCHES);
   const cluster = useCluster();
   useTitle("Alerts");
   const heading = useRef(null);

@@ -1,14 +1,14 @@
 // Names the alerts that fire, above the messages.
 import { html } from "./elements.js";
 import { number } from "./format.js";
-import { usePolled } from "./refresh.js";
+import { NO_SEARCHES, usePolled } from "./refresh.js";
 
 const POLL_MS = 10000;
 const NAMED = 4; // rules; the others are counted
 const SEVERITIES = ["info", "warning", null, "error", "critical"];
 
 export function Firing() {
-  const [answer, error] = usePolled("v1/alerts", POLL_MS);
+  const [answer, error] = usePolled("v1/alerts", POLL_MS, NO_SEARCHES);
   const rules = (answer?.alerts ?? [])
     .filter(({ state }) => state === "firing")
     .sort((a, b) => SEVERITIES.indexOf(b.severity) - SEVERITIES.indexOf(a.severity));

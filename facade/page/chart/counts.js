@@ -1,5 +1,5 @@
 // Counts the messages of a view by level and step of time. Times are milliseconds since 1970.
-import { jsonOf } from "./access.js";
+import { jsonOf, serverNow } from "./access.js";
 import { durationMs } from "./durations.js";
 import { timeOf, zoneOffset } from "./format.js";
 import { LEVELS, NO_LEVEL } from "./levels.js";
@@ -66,6 +66,7 @@ export class Counts {
     this.changed = changed;
     this.scale = null; // until the range is known
     this.until = 0;
+    this.now = 0; // up to when the chart shows silence; 0 if it ends in the past
     this.stored = new Map(); // numbers by level, by the begin of their step
     this.streamed = new Map(); // the same from `until` on
     this.before = new Map(); // one step with the messages before the scale, which the chart leaves out
@@ -98,6 +99,15 @@ export class Counts {
     await next.start();
     Object.assign(this, next, { changed: this.changed });
     this.changed();
+  }
+
+  /** Move the end of a live chart to the present, so that silence shows as empty steps. */
+  tick() {
+    const { scale, now: earlier } = this;
+    if (!earlier || !this.done) return;
+    this.now = serverNow();
+    if (this.now > scale.to && !scale.covers(this.now)) this.start();
+    else if (scale.beginOf(this.now - 1) !== scale.beginOf(earlier - 1)) this.changed();
   }
 
   /** Count messages that have arrived. */
@@ -134,7 +144,7 @@ export class Counts {
   /** All steps, also empty ones, each with its `time` and a number for each level. */
   bars() {
     const { scale, stored, streamed } = this;
-    const last = Math.max(scale.to - 1, ...streamed.keys());
+    const last = Math.max(scale.to - 1, this.now - 1, ...streamed.keys());
     const bars = [];
     for (let time = scale.beginOf(scale.from); time <= last; time += scale.length) {
       const numbers = LEVELS.map((level) => [
@@ -169,7 +179,7 @@ export class Counts {
     this.isCounting = false;
   }
 
-  /** Forget all counts and choose the scale. Without a range, it covers the recent matches up to the end of the log. */
+  /** Forget all counts and choose the scale. Without a range, it covers the recent matches up to now. */
   async reset() {
     Object.assign(this, { scale: null, done: false, error: "", progress: 0, unmatched: 0, early: [] });
     for (const collection of [this.before, this.stored, this.streamed, this.seen]) collection.clear();
@@ -182,7 +192,10 @@ export class Counts {
         ? { first: this.oldest }
         : await recentSpan(get, this.view, this.oldest, this.until - 1);
     const isNearEnd = to && (from || chartsAll || !newest || isNear(this.until, Date.parse(to)));
-    const end = span.end ?? (isNearEnd ? Date.parse(to) : Math.max(this.until, from || !newest ? Date.now() : 0));
+    // A log that has only an old import would be squeezed into one bar.
+    const endsNow = !to && !span.end && (from || !newest || isNear(this.until, serverNow()));
+    this.now = endsNow ? serverNow() : 0;
+    const end = span.end ?? (isNearEnd ? Date.parse(to) : Math.max(this.until, this.now));
     const begin = Math.max(from ? span.first : Math.min(span.first ?? end, end - SHORTEST_MS), 0);
     if (begin > (this.oldest ?? begin)) await this.countBefore(begin, this.oldest);
     this.scale = new Scale(begin, end, this.view.step);

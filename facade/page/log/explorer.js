@@ -4,6 +4,7 @@ import { isLocked } from "./access.js";
 import { Chart } from "./chart.js";
 import { Comparison } from "./compare.js";
 import { Context } from "./context.js";
+import { Correction, useCorrection } from "./correction.js";
 import { Counts } from "./counts.js";
 import { Downloads } from "./download.js";
 import { Dialog, html, Navigation, useRedraw, useTitle } from "./elements.js";
@@ -16,7 +17,7 @@ import { Unmatched } from "./graph.js";
 import { Help, useKeys } from "./keys.js";
 import { Legend } from "./levels.js";
 import { List } from "./list.js";
-import { loadOutline, outlined, useOutline } from "./outline.js";
+import { outlined, useOutline } from "./outline.js";
 import { Patterns } from "./patterns.js";
 import { Range } from "./range.js";
 import { caveatsOf, useTable } from "./rows.js";
@@ -26,12 +27,14 @@ import { QueryError, SearchBox, Syntax } from "./searchbox.js";
 import { linkedName } from "./searches.js";
 import { Connect, Send } from "./send.js";
 import { Account, SignIn } from "./signin.js";
+import { ServerErrors, withoutStatusNote } from "./statuses.js";
 import { TableView } from "./table.js";
 import { TopicSelector, useTopics } from "./topics.js";
 import { useView } from "./view.js";
 
 const NARROW = matchMedia("(max-width: 50rem)"); // as in style.css: the field list covers the messages
 const LIST = { patterns: false, compare: false }; // the display without another view
+const TICK_MS = 1000; // how often a live chart moves its end to the present
 const NO_FIELDS_KEY = "threefold-fields-off"; // in the local storage
 
 /** The feed and the counts of a view. Counting starts after the first page, and again when the stream was broken. */
@@ -43,6 +46,11 @@ function useMessages(view) {
   useLayoutEffect(() => {
     if (feed.loaded) counts.start();
   }, [counts, feed.loaded, Math.max(feed.connections, 1)]);
+  useLayoutEffect(() => {
+    if (!feed.connected) return undefined; // without the stream, empty steps would not mean silence
+    const timer = setInterval(() => counts.tick(), TICK_MS);
+    return () => clearInterval(timer);
+  }, [counts, feed.connected]);
   return [feed, counts];
 }
 
@@ -76,7 +84,7 @@ function Failure({ message, isRetried }) {
 const startsWithFields = () => !NARROW.matches && !localStorage.getItem(NO_FIELDS_KEY);
 
 /** The chart, legend, fields and list of one view; `go` changes the view and its display. */
-function Results({ topics, feed, counts, display, top, go }) {
+function Results({ topics, feed, counts, display, hasOffer, top, go }) {
   const { view } = feed;
   const [hasFields, setHasFields] = useState(startsWithFields);
   const [context, setContext] = useState(null); // the message whose context is shown
@@ -122,18 +130,21 @@ function Results({ topics, feed, counts, display, top, go }) {
   }
   const actions = { onTerm, onEverywhere, onColumn, onContext: setContext, onAnyTime: () => go({ range: "" }) };
   const showMessages = (terms) => go({ ...LIST, search: withTerm(view.outline.places.search, terms) });
+  const shownHint = (hint) => (hasOffer ? "" : withoutStatusNote(hint)); // buttons stand for the rest
   function pane() {
     if (display.compare)
       return html`<${Comparison} counts=${counts} against=${display.against} go=${go} onChoose=${showMessages} />`;
     if (display.patterns)
-      return html`<${Patterns} counts=${counts} onlyNew=${display.onlyNew} hint=${feed.hint} onChoose=${(changes) => go({ ...LIST, ...changes })} />`;
+      return html`<${Patterns} counts=${counts} onlyNew=${display.onlyNew} hint=${shownHint(feed.hint)} onChoose=${(changes) => go({ ...LIST, ...changes })} />`;
     if (table)
-      return html`<${TableView} key=${view.search} counts=${counts} table=${table} display=${display} go=${go} onChoose=${showMessages} />`;
-    return html`<${List} feed=${feed} top=${top} columns=${display.columns} isCovered=${Boolean(context)} actions=${actions} />`;
+      return html`<${TableView} key=${view.search} counts=${counts} table=${table} display=${display} go=${go} shownHint=${shownHint} onChoose=${showMessages} />`;
+    return html`<${List} feed=${feed} hint=${shownHint(feed.hint)} top=${top} columns=${display.columns} isCovered=${Boolean(context)} actions=${actions} />`;
   }
   // The chart still shows the table's numbers while another pane takes the place of the table and its caveats.
   const hasHiddenTable = table?.answer && (display.patterns || display.compare);
-  const notices = [view.outline.hint, ...(hasHiddenTable ? caveatsOf(table.answer) : [])].filter(Boolean);
+  const notices = [shownHint(view.outline.hint), ...(hasHiddenTable ? caveatsOf(table.answer, shownHint) : [])].filter(
+    Boolean,
+  );
   if (hasFailed) return html`<${Failure} message=${feed.error} isRetried=${!feed.refused} />`;
   return html`
     <${Chart} counts=${counts} table=${table} hasTopics=${topics.length > 0} fields=${summary.answer?.fields ?? []} display=${display} go=${go} onTerm=${onTerm}>
@@ -143,6 +154,7 @@ function Results({ topics, feed, counts, display, top, go }) {
       <button type="button" class="toggle" aria-pressed=${hasFields} onClick=${toggleFields}>Fields</button>
       <${Switch} view=${view} isTable=${Boolean(table)} display=${display} go=${go} />
       <${Total} counts=${counts} />
+      <${ServerErrors} hint=${feed.hint} view=${view} go=${go} />
       <${Legend} counts=${counts} levels=${view.levels} onLevels=${(levels) => go({ levels })} />
     </div>
     <${Unmatched} counts=${counts} table=${table} />
@@ -201,6 +213,7 @@ function InvalidLink({ view, go }) {
 /** `state` is the word that says how the cluster is. */
 export function Explorer({ state }) {
   const [view, display, go] = useView();
+  const [search, correction] = useCorrection(view, go);
   const outline = useOutline(view.search);
   const [feed, counts] = useMessages(useMemo(() => outlined(view, outline), [view, outline]));
   const mistake = outline.error ?? { message: feed.error, position: feed.errorPosition };
@@ -216,12 +229,6 @@ export function Explorer({ state }) {
     if (!feed.paused && !feed.held) return feed.pause(true);
     feed.pause(false);
     return top.current?.();
-  }
-  async function search(text) {
-    // A new table replaces the patterns and the comparison, which would hide it.
-    const isCovered = display.patterns || display.compare;
-    const typed = isCovered ? await loadOutline(text).catch(() => null) : null;
-    go({ search: text, ...(typed?.table && LIST) });
   }
   useTitle(visible(linkedName() || view.search), view.levels.join(", "), visible(view.topic));
   useKeys({
@@ -240,7 +247,7 @@ export function Explorer({ state }) {
     }
     if (outline.error && isLocked(outline.error)) return html`<${SignIn} error=${outline.error.message} />`;
     if (outline.error) return html`<${Failure} message=${outline.error.message} isRetried=${outline.isPending} />`;
-    return html`<${Results} topics=${topics} feed=${feed} counts=${counts} display=${display} top=${top} go=${go} />`;
+    return html`<${Results} topics=${topics} feed=${feed} counts=${counts} display=${display} hasOffer=${Boolean(correction?.offer)} top=${top} go=${go} />`;
   }
   return html`
     <header>
@@ -265,6 +272,7 @@ export function Explorer({ state }) {
     <main class="log">
       <${Firing} />
       ${feed.truncated && html`<p class="notice" role="alert">Retention removed some messages before this page could show them.</p>`}
+      ${correction && html`<${Correction} correction=${correction} go=${go} />`}
       ${content()}
     </main>
     <${Dialog} dialog=${sending} title="Send a message"><${Send} topic=${view.topic} /><//>

@@ -97,7 +97,7 @@ function End({ feed, onAnyTime }) {
  * `top` is a reference through which the caller scrolls to the first message. Nothing moves while it `isCovered`.
  * `actions` has onTerm(term, exclude), onEverywhere(field), and optionally onColumn(name), onContext(message), onAnyTime().
  */
-export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions }) {
+export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, actions }) {
   const { onContext, onColumn, onAnyTime } = actions;
   const box = useRef(null);
   const [seen, setSeen] = useState({ top: 0, height: 800, row: 26 });
@@ -216,7 +216,7 @@ export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions 
   const tabbed = rows.some((row) => row?.id === current) ? current : rows.find((row) => row?.time)?.id; // Tab goes there
   const day = pages.between(first, first + 1)[0];
   return html`<div class="listed" style=${{ ...widths, ...serviceWidths }}>
-    ${feed.hint && html`<p class="notice hint" role="status">${feed.hint}</p>`}
+    ${hint && html`<p class="notice hint" role="status">${hint}</p>`}
     <${Headings} columns=${columns} onColumn=${onColumn} />
     <div class="list ${feed.loaded ? "" : "stale"}" ref=${box} onScroll=${measure} aria-busy=${feed.loading}>
       <p class="day">${day ? day.day || dayOf(day.time) : " "}</p>

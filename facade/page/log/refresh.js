@@ -5,6 +5,7 @@ import { isFinal, jsonOf } from "./access.js";
 const REFRESH_MS = 2000; // shortest pause before new messages are included
 const TIMEOUT_MS = 15000; // of a polled request
 const REST = 20; // the pause is at least so many times as long as the request took
+export const NO_SEARCHES = { Prefer: "return=minimal" }; // the server then does not search the log for warnings of rules
 
 /**
  * Calls `load` with a function that requests a URL: after the bars, and again when the matches change.

@@ -124,14 +124,14 @@ export function useView() {
     addEventListener("popstate", back);
     return () => removeEventListener("popstate", back);
   }, []);
-  function go(changes) {
+  function go(changes, { replaces = "expanded" in changes } = {}) {
     const keepsView = Object.keys(changes).every((name) => name in display);
     const noTime =
       changes.from || changes.to || changes.range !== undefined
         ? { range: "", from: "", to: "", chartsAll: false }
         : {};
     const url = write({ ...view, ...display, ...(!keepsView && { id: "" }), ...noTime, ...changes });
-    history["expanded" in changes ? "replaceState" : "pushState"](null, "", url);
+    history[replaces ? "replaceState" : "pushState"](null, "", url);
     setState({ ...read(), ...(keepsView && { view }) });
   }
   return [view, display, go];

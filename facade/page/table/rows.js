@@ -51,9 +51,9 @@ export function cellTerm({ source }, value) {
 }
 
 /** The caveats of a table as sentences. `unmatched` has a notice of its own, which the list of messages shares. */
-export function caveatsOf({ hint, skipped = {}, approximate, since }) {
+export function caveatsOf({ hint, skipped = {}, approximate, since }, shownHint = (text) => text) {
   return [
-    hint,
+    shownHint(hint),
     ...Object.entries(skipped).map(
       ([column, count]) => `${column} skipped values that are not numbers: ${number(count)}.`,
     ),

@@ -6,7 +6,7 @@ import { caveatsOf, cellTerm, loadRows } from "./rows.js";
 import { Value } from "./text.js";
 
 /** `table` is the result of `useTable`. `limit` and `onChoose`, which gets the term of a clicked value, are optional. */
-export function TableView({ counts, table, display: { sort }, go, limit, onChoose }) {
+export function TableView({ counts, table, display: { sort }, go, limit, shownHint, onChoose }) {
   const order = table.answer?.columns.includes(sort?.column) ? sort : null;
   const sorted = useAnswer(counts, order ? JSON.stringify(order) : "", (get) => loadRows(get, counts, order));
   const { answer, error } = order && sorted.counts === counts ? sorted : table;
@@ -16,7 +16,7 @@ export function TableView({ counts, table, display: { sort }, go, limit, onChoos
   const { columns, is_grouped: isGrouped } = answer.outline;
   const isOneGroup = isGrouped && rows.length === 1 && !columns.some((column) => column.is_dimension);
   return html`<div class="result" role="group" aria-label="Result" tabindex="0" aria-busy=${Boolean(order) && sorted.stale}>
-    ${caveatsOf(answer).map((text) => html`<p class="notice hint">${visible(text)}</p>`)}
+    ${caveatsOf(answer, shownHint).map((text) => html`<p class="notice hint">${visible(text)}</p>`)}
     ${
       isOneGroup
         ? html`<${Numbers} names=${answer.columns} values=${rows[0].map((value, at) => shown(columns[at], value))} />`

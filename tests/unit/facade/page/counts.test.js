@@ -189,3 +189,21 @@ test("the chart ends after the last match if all matches lie before a long gap",
 
   assert.equal(scale.to, Date.parse(matches[0].time) + 1);
 });
+
+test("a live chart ends now and goes on in silence, unless the log has only an old import", async () => {
+  serveLog([messageAt(-180)]);
+  const counts = await counted();
+  assert.equal(counts.scale.to, NOON);
+  await passTime(60000);
+  counts.tick();
+  assert.equal(counts.bars().at(-1).time, NOON + 60000);
+  await passTime(3600000);
+  counts.tick();
+  await passTime();
+  assert.equal(counts.scale.step, "1m");
+
+  serveLog([messageAt(-100 * DAY)]);
+  const old = await counted();
+  old.tick();
+  assert.equal(old.bars().at(-1).other, 1);
+});
