@@ -131,6 +131,7 @@ _INTO_TOPIC: Named = {
     "topic": (Annotated[str, Meta(examples=["default"])], "Store in this topic, which must be declared"),
 }
 _TENANT: Named = {upload.TENANT_HEADER: (str, "Without `topic`: store in this topic if it is declared")}
+_RULE_HEADERS = {"Prefer": (str, f"`{alerts.MINIMAL}` leaves out the warnings that need a search of the log")}
 _RULE_TOPICS: Named = {"topic": (TOPICS["topic"][0], "Only rules that read no other topics than these")}
 _UNUSED_TOPICS: Named = {"topic": (TOPICS["topic"][0], "Changes nothing, because no message is read")}
 _SAVED_TOPICS: Named = {"topic": (TOPICS["topic"][0], "Only searches that read no other topics than these")}
@@ -503,6 +504,7 @@ ROUTES: Mapping[str, Route] = {
             "The alert rules with their states, and the destinations",
             {200: {JSON: AlertList}},
             (400, 503),
+            headers=_RULE_HEADERS,
             query=_RULE_TOPICS,
         ),
     ),
@@ -515,7 +517,7 @@ ROUTES: Mapping[str, Route] = {
             {200: {JSON: Alert}},
             (400, 404, 503),
             query=_RULE_TOPICS,
-            headers={"Prefer": (str, f"`{alerts.MINIMAL}` leaves out the warnings that need a search of the log")},
+            headers=_RULE_HEADERS,
         ),
         put=Operation(
             alerts.put,

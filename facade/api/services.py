@@ -7,9 +7,11 @@ from msgspec import UNSET, UnsetType
 
 from common.config import TopicSettings
 from common.config.schema import LOKI_LABELS
+from common.protocol.alert_rules import Rule
 from common.query.loki.origins import Origin
 from common.topics import DEFAULT, Topics
 from facade.api.responses import MakeDocument, StreamSemaphore
+from facade.api.schema import Advised
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
 from facade.client.client import Client
@@ -32,6 +34,7 @@ class Services:
         topics: the settings of the declared topics by their stored names, beginning with "" for `default`.
         destinations: the kinds of the configured destinations of alerts, by name.
         seen_fields: for hints: by the topics of a client and the name of a field, the id of a message that has it.
+        rule_advice: when each alert rule was last checked for mistakes, by the monotonic clock, and the result.
     """
 
     client: Client
@@ -44,6 +47,7 @@ class Services:
     check_interval_s: float
     topics: Mapping[str, TopicSettings]
     seen_fields: dict[tuple[Topics, str], str] = field(default_factory=dict)
+    rule_advice: dict[Rule, tuple[float, Advised]] = field(default_factory=dict)
     destinations: Mapping[str, str] = field(default_factory=dict)
     access: Access = field(default_factory=Access)
     loki_labels: tuple[str, ...] = LOKI_LABELS

@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from common import files
+from common.durations import rough_duration
 from common.errors import suggestion
 from common.process import printable
 from common.query.dimensions import VALUE_CHARACTERS
@@ -114,7 +115,10 @@ def list_rules(terminal: Terminal) -> None:
     listed = client.alerts()
     if terminal.form == "table":
         _add_stopped(client, listed)
-        output.rows(_COLUMNS, [[_one_line(cell) for cell in _cells(alert)] for alert in listed])
+        if sys.stdout.isatty():
+            _print_for_people(listed)
+        else:
+            output.rows(_COLUMNS, [[_one_line(cell) for cell in _cells(alert)] for alert in listed])
     else:
         output.listing({"alerts": listed}, "alerts", terminal.form)
 
@@ -131,7 +135,9 @@ def show(terminal: Terminal, name: str) -> None:
         return
     facts = dict(zip(_COLUMNS, _cells(alert), strict=True))
     facts |= {"labels": _pairs_text(alert.get("labels", {})), "runbook": alert.get("runbook", "")}
-    facts |= {key.replace("_", " "): alert.get(key, "") for key in ("changed", "changed_by", "muted_by")}
+    facts |= {
+        key.replace("_", " "): alert.get(key, "") for key in ("last_matched", "changed", "changed_by", "muted_by")
+    }
     lines = [f"{fact}: {text}" for fact, text in facts.items() if text]
     groups = alert.get("groups", [])
     lines += (f"firing since {row['since'] or '-'}  {_pairs_text(row['group'] | row['values'])}" for row in groups)
@@ -234,6 +240,29 @@ def apply(terminal: Terminal, file: Path, *, prune: bool, dry_run: bool) -> None
             output.listing({"changes": changes, "dry_run": dry_run}, "changes", terminal.form)
     if others and not prune:
         notify("note", f"not in {file}, and kept without --prune: {', '.join(others)}")
+
+
+def _print_for_people(listed: list[dict[str, Any]]) -> None:
+    """The list with the last matches. Problems follow it, so that a suggested query can be copied in one piece."""
+    rows = []
+    notes = []
+    for alert in listed:
+        name, state, query, fires, destinations, _fired, problems = map(_one_line, _cells(alert))
+        if problems != "-":
+            state += " (!)"
+            notes.append(f"(!) {name}: {problems}")
+        rows.append(
+            [name, state, query, fires, destinations, _ago(alert.get("last_matched")), _ago(alert["last_fired"])]
+        )
+    output.rows(("name", "state", "query", "fires", "notify", "last matched", "last fired"), rows)
+    for note in notes:
+        click.echo(note)
+
+
+def _ago(moment: str | None) -> str:
+    if not moment:
+        return "-"
+    return f"{rough_duration(max(time.time() - datetime.fromisoformat(moment).timestamp(), 0))} ago"
 
 
 def _add_stopped(client: Client, listed: list[dict[str, Any]]) -> None:

@@ -32,7 +32,8 @@ Limit = Annotated[int, Field(ge=1, le=1_000, description="The most entries to li
 
 _NARROW = "Narrow the query or the time range, or raise `limit`."
 _RULE_PROPERTIES = (
-    *("name", "state", "firing", "last_fired", "muted_until", "muted_groups", "error", "warning"),
+    *("name", "state", "firing", "last_fired", "last_matched", "muted_until", "muted_groups"),
+    *("error", "warning", "suggestion"),
     *("query", "topic", "above", "window", "absent", "new", "for", "delay", "severity", "labels", "runbook"),
 )
 
@@ -247,14 +248,18 @@ class Tools:
         ).render()
 
     def alerts(self, *, name: Annotated[str, Field(description="Only this rule, with more groups.")] = "") -> str:
-        """List the alert rules that fire now, also muted ones, and then those whose state is unknown or has an error.
+        """List the alert rules that fire now, also muted ones, and then those with an error, a warning or no state.
 
         `firing` is the number of a rule's groups that fire. Pass its `query` to `search`, or with `stats` to `table`.
         """
         if name:
             return self._groups_of_rule(name).render()
         rules = self._client.alerts()
-        notable = [rule for rule in rules if rule["firing"] or rule["error"] or rule["state"] == "unknown"]
+        notable = [
+            rule
+            for rule in rules
+            if rule["firing"] or rule["error"] or rule.get("warning") or rule["state"] == "unknown"
+        ]
         notable.sort(key=lambda rule: not rule["firing"])  # The firing rules come first.
         listed = [self._client.alert(rule["name"]) for rule in notable[:RULES]]  # Only this request has the groups.
         firing_rules = [rule for rule in rules if rule["firing"]]

@@ -25,7 +25,7 @@ from common.protocol.tables import Answer, Tabulated
 from common.telemetry.metrics import Timing
 from common.topics import is_within
 from facade.api import json_body, query, topics
-from facade.api.alerts import entries, preview, validation, views
+from facade.api.alerts import entries, mistakes, preview, validation, views
 from facade.api.alerts.schema import (
     Alert,
     AlertDestination,
@@ -39,7 +39,8 @@ from facade.api.alerts.schema import (
 )
 from facade.api.alerts.senders import Senders, WatchFacts
 from facade.api.alerts.warnings import recent_warning
-from facade.api.read import hints, omissions, table, table_hints
+from facade.api.read import hints, omissions, suggestions, table, table_hints
+from facade.api.schema import Advised
 from facade.api.services import Services
 from facade.client import alerts, objects
 from facade.client.client import Client
@@ -70,6 +71,10 @@ def list_all(services: Services, request: falcon.Request, response: falcon.Respo
         for name, entry in services.client.scheduler.paced(sorted(stored.entries.items()))
         if entry.rule and is_within(entry.rule.topics, services.client.topics)
     ]
+    if request.get_header("Prefer") != MINIMAL:
+        unproven = [stored.entries[alert.name].rule for alert in listed if mistakes.is_unproven(alert)]
+        advice = mistakes.check_all(services, [*filter(None, unproven)], request.context.must_end)
+        listed = [_with_advice(alert, advice.get(alert.name, Advised())) for alert in listed]
     destinations = [AlertDestination(name, kind) for name, kind in services.destinations.items()]
     json_body.answer(response, AlertList(listed, destinations, address))
 
@@ -83,7 +88,7 @@ def get(services: Services, request: falcon.Request, response: falcon.Response, 
     alert = replace(alert, retired_groups=retired or msgspec.UNSET)
     if request.get_header("Prefer") != MINIMAL:  # The following warnings cost searches of the log.
         warning = recent_warning(services.within(rule.topics), rule, request.context.must_end)
-        alert = _with_warning(alert, warning or _omission(services, request, rule))
+        alert = _checked(services, request, alert, rule, warning)
         if rule.kind is RuleKind.ABSENT:
             senders = _senders(services, request, entry, rule, stored, report=report)
             stopped = senders.stopped()
@@ -126,9 +131,9 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
             objects.write(client, RULES, entry, timing)
             log.info("alert rule stored", rule=name, change=change, client=request.context.client)
 
-    report = None if change == "created" or is_dry_run else alerts.report(client, name)
+    report = None if change == "created" or (is_dry_run and change == "changed") else alerts.report(client, name)
     alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=views.state_of(report, name))
-    alert = _with_warning(alert, _omission(services, request, rule))
+    alert = _checked(services, request, alert, rule)
     if rule.kind is RuleKind.ABSENT and change != "unchanged":
         # Warn of senders that have already stopped. That needs the state of the old rule, even in a dry run.
         old_report = report
@@ -212,7 +217,11 @@ def show_preview(services: Services, request: falcon.Request, response: falcon.R
     # The rule's query gets the hints that it would get as a table or as a search.
     within = services.within(rule.topics)
     must_end = request.context.must_end
-    if rule.plan:
+    advice = mistakes.check(services, rule, must_end)
+    answer = replace(answer, suggestion=advice.suggestion)
+    if advice.suggestion:
+        hint = advice.hint
+    elif rule.plan:
         question = table.parse({"q": rule.query}, has_topics=services.has_topics)
         counted = Answer([Tabulated(rows=b"[]", messages=answer.matches)])
         hint = table_hints.for_table(within, question.messages, question.table.plan, counted, must_end)
@@ -247,6 +256,18 @@ def _senders(
     return Senders(services.client, rule, watch, request.context.timing, request.context.must_end)
 
 
+def _checked(services: Services, request: falcon.Request, alert: Alert, rule: Rule, warning: str = "") -> Alert:
+    """A rule with its suggestion, or else with `warning`, or else with any other hint about its query."""
+    advice = mistakes.check(services, rule, request.context.must_end) if mistakes.is_unproven(alert) else Advised()
+    if advice.suggestion:
+        return _with_advice(alert, advice)
+    return _with_warning(alert, warning or advice.hint or _omission(services, request, rule))
+
+
+def _with_advice(alert: Alert, advice: Advised) -> Alert:
+    return _with_warning(replace(alert, suggestion=advice.suggestion), advice.hint or "")
+
+
 def _with_warning(alert: Alert, warning: str) -> Alert:
     return replace(alert, warning=f"{alert.warning or ''} {warning}".strip() or msgspec.UNSET)
 
@@ -261,7 +282,8 @@ def _rule(services: Services, request: falcon.Request, name: str) -> Rule:
     rule_topics = services.client.topics
     if body.topic is not None:
         rule_topics = topics.named_in_body(services, request, validation.names(body.topic) or [""])
-    rule = validation.rule(name, body, rule_topics, has_topics=services.has_topics)
+    with suggestions.correcting(services.within(rule_topics), {"q": body.query}, request.context.must_end):
+        rule = validation.rule(name, body, rule_topics, has_topics=services.has_topics)
     if len(msgspec.json.encode(rule)) > RULE_BYTES:
         raise RequestError(f"the rule takes over {RULE_BYTES:,} bytes, which is the limit; shorten the query")
     return rule

@@ -17,6 +17,7 @@ GroupRequest = Annotated[
     dict[str, Scalar | None], Meta(description="A value for each dimension of `by`", examples=[{"host": "web-1"}])
 ]
 CaveatText = Annotated[str, Meta(description="What its table has skipped or approximated, in words")]
+SuggestedQuery = Annotated[str, Meta(description="The query that was probably meant, ready to store")]
 SkippedValues = Annotated[
     dict[str, int], Meta(description="By column: values that were no numbers, in the last window")
 ]
@@ -161,6 +162,7 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     muted_groups: Annotated[list[AlertMute], Meta(description="The groups that have a mute of their own")]
     firing: Annotated[int, Meta(description="The number of its groups that fire")]
     last_fired: Annotated[str | None, Meta(description="When it last fired")]
+    last_matched: Annotated[str | None, Meta(description="The time of the newest match since it has had this query")]
     lag_s: Annotated[float, Meta(description="For how many seconds it has not been at the end of the log")]
     behind: Annotated[int, Meta(description="The records that it has not read; 0 for a token that is limited")]
     pending: Annotated[int, Meta(description="Its deliveries that are being retried")]
@@ -168,6 +170,7 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     missed: Annotated[str | None, Meta(description="When retention last removed records that it had not read")]
     error: Annotated[str | None, Meta(description="Why it is not evaluated, or why a delivery is pending")]
     warning: Annotated[str, Meta(description="What may keep it quiet by mistake, in words")] | UnsetType = UNSET
+    suggestion: SuggestedQuery | UnsetType = UNSET
     skipped: SkippedValues | UnsetType = UNSET
     approximate: Annotated[list[str], Meta(description="The columns that may not be exact")] | UnsetType = UNSET
     unmatched: Annotated[int, Meta(description="The messages that did not fit a stage")] | UnsetType = UNSET
@@ -224,3 +227,4 @@ class AlertPreview(Struct, frozen=True, rename={"since": "from", "until": "to", 
     senders: Annotated[AlertSenders, Meta(description="With `absent`: the groups that it watches")] | UnsetType = UNSET
     hint: Hint | UnsetType = UNSET
     warning: CaveatText | UnsetType = UNSET
+    suggestion: SuggestedQuery | UnsetType = UNSET

@@ -84,6 +84,7 @@ def alert(
         muted_groups=muted_groups,
         firing=state.firing,
         last_fired=_time(state.last_fired_ms),
+        last_matched=_time(state.last_matched_ms) if state.revision == entry.revision else None,
         lag_s=state.lag_s,
         behind=state.behind,
         pending=state.pending,

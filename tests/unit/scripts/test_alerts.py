@@ -19,6 +19,7 @@ from tests.support.commands import objects, table
 from tests.support.facade import MemorySystem
 from tests.support.servers import serving_http
 from tests.unit.scripts.fakes import run_scripted, scripted_client
+from tests.unit.scripts.screens import run_on_screen
 
 RULE = 'query = "x"\nnotify = ["ops"]\n'
 
@@ -434,3 +435,12 @@ def test_all_mistakes_of_a_file_are_named_and_a_refusal_is_their_cause(tmp_path)
     assert "[alerts.a] 401" in str(error)
     assert "[alerts.b/c]" in str(error)
     assert refusal is error.__cause__
+
+
+def test_a_terminal_gets_the_last_match_and_each_warning_in_one_piece():
+    warning = "Try: > level>=error | where provider=northpay"
+    rule = QUIET | {"last_matched": ids.text_of_ms(ids.now_ms() - 300_000), "warning": warning}
+    shown = run_on_screen(alerts_command, ["list"], {"alerts": [rule]}).stdout
+
+    assert "5 min" in shown
+    assert warning in shown

@@ -924,3 +924,34 @@ def test_a_rule_is_shown_although_the_search_for_its_warnings_fails(api, monkeyp
         monkeypatch.setattr(warnings, "DividedScan", Mock(side_effect=error))
 
         assert 200 == api("GET", "/a").status_code
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [("staus>=500", "status>=500"), ("failed | where status=502", "> failed | where status=502"), ("zebra=1", None)],
+)
+def test_a_mistaken_rule_has_a_warning_everywhere_until_it_matches(api, typed, meant):
+    def shown():
+        rule = RULE | {"query": typed}
+        stored = [api("PUT", path, rule).json for path in ("/a?dry_run=true", "/a")]
+        return [*stored, api("GET", "/a").json, *api("GET").json["alerts"]]
+
+    message = {"msg": "failed", "fields": {"status": 502}}
+    api.http.simulate_post("/v1/messages", json=message, headers={"Authorization": "Bearer root"})
+    for alert in shown():
+        assert typed == alert["query"]
+        assert meant == alert.get("suggestion")
+        assert (meant or "zebra") in alert["warning"]
+
+    api.evaluator.rules = [RuleReport(name="a", last_matched_ms=4, revision=api.entries()["a"].revision)]
+    for alert in shown():
+        assert ids.text_of_ms(4) == alert["last_matched"]
+        assert "warning" not in alert
+
+
+def test_the_list_checks_a_rule_that_another_facade_has_stored(api):
+    api("PUT", "/a", RULE | {"query": "level:error"})
+    other = api.system.http(destinations=DESTINATIONS)
+
+    assert "warning" not in other.simulate_get("/v1/alerts", headers={"Prefer": "return=minimal"}).json["alerts"][0]
+    assert "level=error" == other.simulate_get("/v1/alerts").json["alerts"][0]["suggestion"]
