@@ -54,12 +54,16 @@ def check_all(services: Services, rules: Sequence[Rule], must_end: Callable[[], 
 
 
 def _advice(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Advised:
-    suggestion = suggestions.for_rule(services, rule.query, must_end, by=rule.by, is_table=bool(rule.plan))
+    log = StoredLog(services, query.Query(), must_end)
+    is_empty = log.finds("*") is False  # every field is missing then
+    by = () if is_empty else rule.by
+    suggestion = suggestions.for_rule(services, rule.query, must_end, by=by, is_table=bool(rule.plan))
     if suggestion:
-        log = StoredLog(services, query.Query(), must_end)
         if not suggestion.parameters and log.finds(quotes.phrase(rule.query)) and log.finds(rule.query):
             return Advised()  # it is a piece of a real line, such as `connection not found`
         return Advised(hint=suggestion.hint, suggestion=suggestion.query)
+    if is_empty:
+        return Advised()
     search = upgraded_search(rule.search)
     if rule.plan:
         hint = table_hints.for_missing_field(services, query.Query(search=search), decoded_plan(rule.plan), must_end)

@@ -44,8 +44,8 @@ export function useCorrection(view, go) {
     const mayBeWords = outline.typed !== text;
     const answer = mayBeWords ? await askAbout("messages", text, view, { limit: 1, order: "desc" }) : {};
     if (typed.current !== text || latest.current.view !== view) return; // the user has gone on
-    if (answer.messages?.length) {
-      setCorrection(answer.suggestion ? { search: outline.typed, offer: answer } : null);
+    if (answer.messages?.length && !answer.run_suggestion) {
+      setCorrection({ search: outline.typed, offer: { ...answer, suggestion: answer.suggestion ?? outline.stored } });
       latest.current.go({ search: outline.typed });
     } else if (answer.suggestion && answer.suggestion !== text) {
       run(answer, text, outline.typed);

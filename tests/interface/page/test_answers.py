@@ -184,7 +184,7 @@ def test_an_old_file_does_not_stretch_the_chart(strict_page, log):
     expect(live(strict_page)).to_have_text("Live")
     post_at(log, (OLD + timedelta(minutes=1), {"msg": "FATAL ancient, imported later"}))
     expect(strict_page.locator(".omitted")).to_contain_text("251 older messages")
-    strict_page.get_by_role("button", name="Include").click()
+    strict_page.get_by_role("button", name="Include", exact=True).click()
     strict_page.reload()
     expect(chart).to_have_attribute("aria-label", old_year)
     strict_page.go_back()
@@ -198,8 +198,9 @@ def test_an_old_file_does_not_stretch_the_chart(strict_page, log):
 def test_a_split_adds_up_and_keeps_values_as_text(strict_page, log):
     """Further values and messages without one are a series too. The keyboard reads a step, and zooms in."""
     values = ["<b>x</b>"] * 4 + ["__proto__"] * 3 + ['a "b" | c'] * 2 + [f"v{at}" for at in range(9)]
-    post(log, {"msg": "divided"}, *({"msg": "divided", "fields": {"part": value}} for value in values))
-    strict_page.goto(url(log, q="divided", by="part"))
+    sent = datetime.now(UTC)
+    post_at(log, (sent, {"msg": "divided"}), *((sent, {"msg": "divided", "part": value}) for value in values))
+    strict_page.goto(url(log, q="divided", by="part", to=(sent + timedelta(milliseconds=1)).isoformat()))
     expect(series(strict_page)).to_contain_text(["<b>x</b> 4", "__proto__ 3", 'a "b" | c 2', "all others 5"])
     strict_page.locator(".plot").press("End")
     expect(strict_page.locator(".tip")).to_contain_text("4 <b>x</b>")
@@ -270,7 +271,7 @@ def test_a_hint_is_shown_beside_results(strict_page, log):
     """One alternative finds something, while the other is written for another tool."""
     strict_page.goto(url(log, q="declined OR level:error"))
     expect(texts(strict_page)).to_have_text(["card declined"])
-    expect(strict_page.locator(".hint")).to_contain_text("level=error")
+    expect(strict_page.locator(".correction")).to_contain_text("declined OR level=error")
 
 
 def test_refusals_and_partial_answers_are_shown(page, log):

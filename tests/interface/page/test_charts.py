@@ -12,6 +12,7 @@ from tests.support.page import CHROMIUM, assert_accessible_and_fits, downloaded,
 pytestmark = pytest.mark.needs(CHROMIUM)
 START = datetime.now(UTC).replace(second=0, microsecond=0) - timedelta(minutes=90)
 MINUTES, INCIDENT, LEAK = 80, 60, 30
+END = (START + timedelta(minutes=MINUTES)).isoformat()  # without it, a chart ends now
 CUSTOMERS = ["acme", "globex", "hooli", "initech", "<b>umbrella</b>"]
 PHONE = {"width": 390, "height": 800}
 
@@ -55,7 +56,7 @@ def column(page, number):
 def test_whose_error_rate_rose_and_for_how_many_users(strict_page, log):
     """Three steps: drag over the rise, ask what is different, compare the error rates."""
     page = strict_page
-    page.goto(url(log, q="checkout"))
+    page.goto(url(log, q="checkout", to=END))
     box = page.locator(".bars[aria-busy=false] .plot").bounding_box()
     page.mouse.move(box["x"] + box["width"] * 0.76, box["y"] + 20)
     page.mouse.down()
@@ -115,7 +116,7 @@ def test_stats_give_a_table_and_a_chart_of_its_rows(strict_page, log):
     page = strict_page
     page.set_viewport_size(PHONE)
     query = "checkout | where user=* | stats count() as n, count() if (level=error) as bad by customer"
-    page.goto(url(log, q=f"{query} | math bad / n as rate | where n>500 | sort rate desc | limit 2"))
+    page.goto(url(log, q=f"{query} | math bad / n as rate | where n>500 | sort rate desc | limit 2", to=END))
     expect(column(page, 1)).to_have_text(["globex", "initech"])
     page.get_by_label("Chart", exact=True).select_option("n")
     page.get_by_label("Step", exact=True).select_option("30s")

@@ -29,8 +29,8 @@ ACCESS = {"user": "ada", "status": 200}
         (
             PINO,
             (
-                'ERROR payments charge failed req.url=/pay res.statusCode=502 err.message="card declined" order=12 pid=7 '
-                "(+1 field)"
+                'ERROR payments charge failed req.url=/pay res.statusCode=502 err.message="card declined" '
+                "order=12 pid=7 (+1 field)"
             ),
         ),
         ({"msg": TRACE}, "ERROR job failed … KeyError: 5 (+3 lines)"),

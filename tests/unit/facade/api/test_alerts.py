@@ -328,8 +328,8 @@ def test_the_preview_warns_of_grouping_by_a_field_that_no_message_has(api, monke
     monkeypatch.setattr(preview, "DAY_MS", 2 * MINUTE_MS)
     api.system.store([Message(ids.first_id(ids.now_ms() - MINUTE_MS), "took 5ms", '{"host":"a"}')])
     cases = [
-        ({"by": ["host", "Host"]}, "No message has a field Host. Did you mean @host? Grouping"),
-        ({"by": "hots", "query": ""}, "No message has a field hots. Did you mean @host? Grouping"),
+        ({"by": ["host", "Host"]}, "No message has a field Host. Did you mean @host?"),
+        ({"by": "hots", "query": ""}, "No message has a field hots. Did you mean @host?"),
         ({"by": "@shape(path)"}, "No message has a field path."),
         ({"by": "host", "topic": "audit"}, "No message has a field host."),
         ({"by": "hots", "query": "app=web"}, "No message has a field app."),
