@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, downloaded, post_at, search, texts, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, downloaded, post_at, texts, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 START = datetime.now(UTC).replace(second=0, microsecond=0) - timedelta(minutes=90)
@@ -148,5 +148,5 @@ def test_a_table_reports_skipped_values_and_mistakes(page, log):
     page.goto(url(log, q="stats count(customer), sum(customer)"))
     expect(page.locator(".numbers dd").first).to_have_text("5,000")
     expect(page.locator(".result")).to_contain_text("not numbers: 5,000")
-    search(page, "| stats median(serial)")
+    page.goto(url(log, q="| stats median(serial)"))  # a link is not corrected
     expect(page.locator(".problem").get_by_role("alert")).to_contain_text("p50(")

@@ -109,7 +109,7 @@ def test_for_delay_and_new_mean_the_same_as_options_and_in_a_file(run, tmp_path)
 @pytest.mark.usefixtures("client")
 @pytest.mark.parametrize(
     ("query", "hint"),
-    [("service:billing", "write service=billing"), ("sevice=billing", "No message has a field sevice"), ("disk", "")],
+    [("service:billing", "Try: @service=billing"), ("sevice=billing", "No message has a field sevice"), ("disk", "")],
 )
 def test_add_warns_of_a_query_that_looks_mistyped(run, query, hint):
     """Otherwise its silence would look like good news."""
