@@ -19,6 +19,7 @@ from .errors import Error, HintWarning, RefusedError, TruncatedWarning, Unavaila
 from .handler import Handler, configuration, exits, sender
 from .messages import Message, Sent
 from .search import Results
+from .suggestions import Suggestion
 from .summaries import Bin, Counts, Field, Fields, Group, Pattern, Patterns, Step
 from .tables import Table
 
@@ -41,6 +42,7 @@ __all__ = [
     "Results",
     "Sent",
     "Step",
+    "Suggestion",
     "Table",
     "TruncatedWarning",
     "UnavailableError",

@@ -5,6 +5,8 @@ from dataclasses import dataclass, fields
 from datetime import datetime
 from typing import Any, Self
 
+from .suggestions import NO_SUGGESTION, Suggestion
+
 FINDINGS = 10  # by default
 COMPARISON_TIMEOUT_S = 120.0  # a comparison takes several scans
 
@@ -57,7 +59,7 @@ class Comparison:
         more_findings: weaker findings or candidates were left out.
         approximate: a limit has left something out.
         notes: what was left out or assumed.
-        hint: as in `Results`.
+        hint, suggestion: as in `Results`.
     """
 
     findings: Sequence[Finding]
@@ -68,6 +70,7 @@ class Comparison:
     approximate: bool
     notes: Sequence[str]
     hint: str
+    suggestion: Suggestion = NO_SUGGESTION
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -81,6 +84,7 @@ class Comparison:
             approximate=document["approximate"],
             notes=document["notes"],
             hint=document.get("hint", ""),
+            suggestion=Suggestion.of(document),
         )
 
 

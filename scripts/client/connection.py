@@ -24,6 +24,7 @@ from urllib3 import exceptions
 from . import patience
 from .backoff import Backoff
 from .errors import BrokenStreamError, Error, HttpsRequiredError, RefusedError, UnavailableError
+from .suggestions import Suggestion
 
 __all__ = ["Connection", "Error", "RefusedError", "UnavailableError", "checked_url"]
 
@@ -344,7 +345,7 @@ def _document(response: urllib3.BaseHTTPResponse, parse_float: Callable[[str], o
     if "X-Https-Required" in response.headers:
         raise RefusedError(status, reason) from HttpsRequiredError()
     if not is_success and status not in AGAIN:
-        raise RefusedError(status, reason, document.get("position"))
+        raise RefusedError(status, reason, document.get("position"), Suggestion.of(document))
     try:
         retry_after_s = urllib3.Retry().get_retry_after(response) or 0.0
     except (exceptions.InvalidHeader, ValueError, OverflowError):

@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from typing import Any
 
+from .suggestions import NO_SUGGESTION, Suggestion
+
 
 class Error(Exception):
     """The base class of the client's errors. All of them can be pickled, so they pass between processes.
@@ -26,12 +28,16 @@ class RefusedError(Error):
     Attributes:
         status: the HTTP status.
         position: for a syntax error, its index in the query; else None.
+        suggestion: for a syntax error, the corrected query, if the server has one.
     """
 
-    def __init__(self, status: int, reason: str, position: int | None = None) -> None:
+    def __init__(
+        self, status: int, reason: str, position: int | None = None, suggestion: Suggestion = NO_SUGGESTION
+    ) -> None:
         super().__init__(f"{status}: {reason}")
         self.status = status
         self.position = position
+        self.suggestion = suggestion
 
 
 class UnavailableError(Error):

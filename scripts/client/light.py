@@ -16,11 +16,12 @@ from .client import Client, connection_of
 from .collector.options import OPTIONS
 from .collector.plan import plan_of
 from .durations import typed_ns
-from .errors import Error
+from .errors import Error, RefusedError
 from .flags import CONTEXT_MESSAGES, field_values, filter_parameters
 from .printing import FORMATS, MessageFormatter, cut_note, escaped, has_colour
 from .search import Time, stored_context, time_parameters
-from .sending import LINE_BYTES, failure_text, store_lines
+from .sending import LINE_BYTES, failure_text, file_name_note, store_lines
+from .suggestions import Option, Suggestion, command_line, corrected_arguments, reasons
 
 DAYS_AGO = {"today": 0, "yesterday": 1}
 
@@ -44,6 +45,8 @@ def send(options: argparse.Namespace) -> int:
     batches: Iterable[list[bytes]] = [[os.fsencode(text) for text in options.texts]]
     if options.texts in ([], ["-"]):
         batches = _lines_of_stdin()
+    elif note := file_name_note(options.texts):
+        _report(note)
 
     sent = 0
     failed = 0
@@ -69,8 +72,15 @@ def add_read_options(parser: argparse.ArgumentParser) -> None:
     add("words", nargs="*", default=[], metavar="QUERY", help="Quote it, such as '\"disk full\" level>=warn'.")
     add("--contains", metavar="TEXT", action="append", default=[], help="The text contains TEXT.")
     add("--field", metavar="NAME=VALUE", action="append", default=[], help="A field has this value.")
-    add("--from", dest="since", metavar="TIME", default="", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
-    add("--to", dest="until", metavar="TIME", default="", help="Only messages before this time.")
+    add(
+        "--from",
+        "--since",
+        dest="since",
+        metavar="TIME",
+        default="",
+        help="Only messages from 1h ago, 14:30 or 2026-11-24 on.",
+    )
+    add("--to", "--until", dest="until", metavar="TIME", default="", help="Only messages before this time.")
     add("--limit", metavar="N", type=_count, default=100, help="Maximum number; by default 100.")
     add("--all", action="store_true", help="Print all, without a limit.")
     add("--order", choices=("asc", "desc"), default="asc", help="Sort order by time; by default asc.")
@@ -80,7 +90,22 @@ def add_read_options(parser: argparse.ArgumentParser) -> None:
 
 
 def read(options: argparse.Namespace) -> int:
-    """Print the messages that match the options."""
+    """Print the messages that match the options. A terminal gets those of a suggestion instead of none."""
+    try:
+        return _read(options, may_correct=True)
+    except RefusedError as error:
+        if not error.suggestion:
+            raise
+        reason = reasons(str(error), error.suggestion)
+        if not _can_run(error.suggestion):
+            _report(f"threefold: {reason}")
+            _offer(options, error.suggestion)
+            return 1
+        _report(f"hint: {reason}")
+        return _read_corrected(options, error.suggestion)
+
+
+def _read(options: argparse.Namespace, *, may_correct: bool) -> int:
     with _checking_usage():
         parameters = dict(filter_parameters(" ".join(options.words), options.contains, options.field))
         parameters |= time_parameters(_local_time(options.since), _local_time(options.until))
@@ -97,10 +122,50 @@ def read(options: argparse.Namespace) -> int:
             if not _print(line):
                 return 0
         if matches.hint:
-            _report(f"hint: {matches.hint}")
+            _report(f"hint: {reasons(matches.hint, matches.suggestion)}")
+        if matches.suggestion:
+            if may_correct and not matches.count and _can_run(matches.suggestion):
+                return _read_corrected(options, matches.suggestion)
+            _offer(options, matches.suggestion)
         if matches.has_more():
             _report(f"note: {cut_note(options.limit)}")
     return 0
+
+
+def _can_run(suggestion: Suggestion) -> bool:
+    return sys.stdout.isatty() and not suggestion.is_table
+
+
+def _read_corrected(options: argparse.Namespace, suggestion: Suggestion) -> int:
+    _report(f"running: {_corrected_command(options, suggestion)}")
+    options.words = [suggestion]
+    options.since = suggestion.parameters.get("from", options.since)
+    return _read(options, may_correct=False)
+
+
+def _offer(options: argparse.Namespace, suggestion: Suggestion) -> None:
+    _report(f"try: {_corrected_command(options, suggestion)}")
+    if suggestion.is_table:
+        _report("note: the light client has no command query; use the web UI, or the package threefold")
+
+
+def _corrected_command(options: argparse.Namespace, suggestion: Suggestion) -> str:
+    """The command that runs a suggestion, with the options that differ from their defaults."""
+    defaults = argparse.ArgumentParser()
+    add_read_options(defaults)
+    shared_with_query = ("contains", "field", "since", "until", "topic", "output", "url", "ca_file")
+    given: list[Option] = []
+    for key, value in vars(options).items():
+        if (
+            key == "words"
+            or value == defaults.get_default(key)
+            or (suggestion.is_table and key not in shared_with_query)
+        ):
+            continue
+        name = {"since": "--from", "until": "--to"}.get(key, f"--{key.replace('_', '-')}")
+        values = value if isinstance(value, list) else [value]
+        given += [(name,) if item is True else (name, str(item)) for item in values]
+    return command_line(["query" if suggestion.is_table else "read", *corrected_arguments(suggestion, given)])
 
 
 def add_collect_options(parser: argparse.ArgumentParser) -> None:

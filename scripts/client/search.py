@@ -17,6 +17,7 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 
 from .connection import Connection
 from .messages import Message, Value, field_value
+from .suggestions import NO_SUGGESTION, Suggestion
 
 PAGE_MESSAGES = 1_000  # the server's limit on one page
 
@@ -35,6 +36,7 @@ class Search(Iterator[dict[str, Any]]):
         count: the number of messages in the pages that have been read.
         cursor: the `after` that continues behind these pages; None at the end.
         hint: the server's warning about the query, if it has one.
+        suggestion: the corrected query, if it has one.
         unmatched: the number of messages that did not fit an `extract` or `regexp` stage, in the same pages.
     """
 
@@ -44,6 +46,7 @@ class Search(Iterator[dict[str, Any]]):
         self.count = 0
         self.cursor: str | None = None
         self.hint = ""
+        self.suggestion = NO_SUGGESTION
         self.unmatched = 0
         self._connection = connection
         self._next: Parameters | None = parameters  # of the next page; None at the end
@@ -72,6 +75,9 @@ class Search(Iterator[dict[str, Any]]):
     def _read(self, limit: float, on_progress: OnProgress | None) -> Generator[dict[str, Any], None, None]:
         while self._next is not None and self.count < limit:
             page, self._next = self._page(self._next, int(min(limit - self.count, PAGE_MESSAGES)))
+            if "suggestion" in page and not self.suggestion:
+                self.suggestion = Suggestion.of(page)
+                self.hint = ""  # That of this page explains the suggestion.
             self.hint = self.hint or page.get("hint", "")
             self.unmatched += page.get("unmatched", 0)
             yield from page["messages"]
@@ -102,6 +108,11 @@ class Results(Iterator[Message]):
     def hint(self) -> str:
         """Why the query may not mean what was intended, if the server can tell; else ""."""
         return self._search.hint if self._search else ""
+
+    @property
+    def suggestion(self) -> Suggestion:
+        """The query that was probably meant; else ""."""
+        return self._search.suggestion if self._search else NO_SUGGESTION
 
     @property
     def unmatched(self) -> int:

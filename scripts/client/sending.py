@@ -1,6 +1,9 @@
 """Stores lines as messages, for `threefold send` in the full program and in the light client."""
 
 import json
+import os
+import re
+import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
@@ -56,6 +59,15 @@ def store_lines(
     # The server answers only for the valid lines, so the errors of the others are put back between its results.
     for error in errors:
         yield {"message": error} if error else next(results)
+
+
+def file_name_note(texts: Sequence[str]) -> str:
+    """What `send` prints if its texts are the names of files, whose lines were probably meant; else ""."""
+    # Unlike this function, Path.is_file raises for a long text.
+    if not all(os.path.isfile(text) or re.fullmatch(r"\S+\.log", text) for text in texts):  # noqa: PTH113
+        return ""
+    advice = f"to store the lines of the file: threefold send < {shlex.quote(texts[0])}"
+    return f"note: the text {texts[0]!r} is stored; {advice}"
 
 
 def failure_text(index: int, reason: str) -> str:

@@ -9,6 +9,7 @@ from typing import Any, Self
 
 from .connection import Connection
 from .search import OnProgress, Parameters, following, path_of, time_of
+from .suggestions import NO_SUGGESTION, PROPERTIES, Suggestion
 
 COUNT_TIMEOUT_S = 60.0  # the percentiles of one step need a scan of all its messages
 WHOLE_RANGE = "all"  # as a step
@@ -79,6 +80,7 @@ class Counts:
 
     Attributes:
         hint: why the query may not mean what was intended, if the server can tell.
+        suggestion: the query that was probably meant; else "".
         unmatched: the number of messages that did not fit an `extract` or `regexp` stage.
         skipped: under the name of the field `of`, the number of its values that are no numbers.
     """
@@ -88,6 +90,7 @@ class Counts:
     hint: str
     unmatched: int = 0
     skipped: Mapping[str, int] = dataclasses.field(default_factory=dict)
+    suggestion: Suggestion = NO_SUGGESTION
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -116,7 +119,14 @@ class Counts:
             for step in document["counts"]
         ]
         messages = sum(step.messages for step in steps)
-        return cls(messages, steps, document.get("hint", ""), document.get("unmatched", 0), document.get("skipped", {}))
+        return cls(
+            messages,
+            steps,
+            document.get("hint", ""),
+            document.get("unmatched", 0),
+            document.get("skipped", {}),
+            Suggestion.of(document),
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +146,7 @@ class Fields:
         messages: the number of matches that were examined.
         fields: by name, the most frequent first.
         approximate: only the newest matches or the most frequent names are covered.
-        hint, unmatched: as in Counts.
+        hint, suggestion, unmatched: as in Counts.
     """
 
     messages: int
@@ -144,6 +154,7 @@ class Fields:
     approximate: bool
     hint: str
     unmatched: int = 0
+    suggestion: Suggestion = NO_SUGGESTION
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -162,6 +173,7 @@ class Fields:
             document.get("approximate", False),
             document.get("hint", ""),
             document.get("unmatched", 0),
+            Suggestion.of(document),
         )
 
 
@@ -204,8 +216,8 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
         # A later part may have no matches or no numbers although an earlier one had. Its hint would then mislead.
         is_first_part = remaining is parameters
         has_results = any("stats" in step or "of" not in parameters for step in part["counts"])
-        if "hint" in part and (is_first_part or has_results):
-            notes.setdefault("hint", part["hint"])
+        if "hint" not in notes and (is_first_part or has_results):
+            notes |= {name: part[name] for name in PROPERTIES if name in part}
         if "unmatched" in part:
             notes["unmatched"] = notes.get("unmatched", 0) + part["unmatched"]
         if "skipped" in part:
@@ -214,7 +226,7 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
         if remaining and on_progress:
             on_progress(sum(step["messages"] for step in steps.values()), time_of(part["next"]))
     if steps:  # If anything has matched, only a hint that was accepted above counts.
-        part.pop("hint", None)
+        part = {name: value for name, value in part.items() if name not in PROPERTIES}
     return part | notes | {"counts": list(steps.values())}
 
 
@@ -277,6 +289,7 @@ class Patterns:
         approximate: the answer is partial.
         note: what was left out, if it is partial.
         hint: why nothing matched, if the server can tell.
+        suggestion: the query that was probably meant; else "".
         unmatched: the messages that did not fit an `extract` or `regexp` stage.
     """
 
@@ -289,6 +302,7 @@ class Patterns:
     note: str
     hint: str
     unmatched: int
+    suggestion: Suggestion = NO_SUGGESTION
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -317,4 +331,5 @@ class Patterns:
             note=document.get("note", ""),
             hint=document.get("hint", ""),
             unmatched=document.get("unmatched", 0),
+            suggestion=Suggestion.of(document),
         )

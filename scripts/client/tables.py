@@ -4,6 +4,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from .suggestions import NO_SUGGESTION, Suggestion
+
 TABLE_TIMEOUT_S = 3_600.0  # a server sends nothing until a node has read the whole range
 
 Cell = str | int | float | None
@@ -19,7 +21,7 @@ class Table:
         messages: the number of messages that the search has selected.
         skipped: by column, the number of values that could not be read as numbers.
         approximate: the columns that come from an approximate percentile, or from numbers of 2**53 and more.
-        hint, unmatched: as in `Results`.
+        hint, suggestion, unmatched: as in `Results`.
     """
 
     columns: list[str]
@@ -29,10 +31,12 @@ class Table:
     approximate: list[str] = field(default_factory=list)
     hint: str = ""
     unmatched: int = 0
+    suggestion: Suggestion = NO_SUGGESTION
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> "Table":
         """The table in a response of `/v1/table`."""
+        document = {**document, "suggestion": Suggestion.of(document)}
         return cls(**{name: value for name, value in document.items() if name in cls.__dataclass_fields__})
 
     def __iter__(self) -> Iterator[dict[str, Cell]]:

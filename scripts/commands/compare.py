@@ -8,7 +8,8 @@ from rich.table import Column, Table
 from common.process import printable
 from scripts.client.comparisons import FINDINGS, Comparison, Period
 from scripts.client.search import Parameters
-from scripts.commands.search import SearchCommand, SearchProgress, notify, query
+from scripts.commands import corrections
+from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
 
@@ -36,6 +37,8 @@ def compare(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
     with SearchProgress():
         document = terminal.client().find_comparison({**search, **query((), top=str(top), **given)})
     comparison = Comparison.of(document)
+    if not (comparison.range and comparison.range.matches):
+        corrections.run_instead(comparison.suggestion, comparison.hint)
     if terminal.form != "table":
         output.listing(document, "findings", terminal.form)
     else:
@@ -46,7 +49,7 @@ def compare(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
             _print(comparison)
         else:
             notify("note", "nothing stands out beyond chance")
-    notify("hint", comparison.hint)
+    notify_about_query(comparison.hint, 0, comparison.suggestion)
     for note in comparison.notes:
         notify("note", note)
     if comparison.more_findings:

@@ -22,6 +22,7 @@ from common.times import zone_of
 from scripts.client import Counts, Fields, Step
 from scripts.client.search import Parameters
 from scripts.client.summaries import GROUPS, VALUES, WHOLE_RANGE, count_parameters
+from scripts.commands import corrections
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.shifts import groups_of, onset, shifts
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
@@ -59,6 +60,8 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
     with SearchProgress() as progress:
         document = terminal.client().find_counts(parameters, progress.update)
     counts = Counts.of(document)
+    if not counts.messages:
+        corrections.run_instead(counts.suggestion, counts.hint)
 
     dimensions = []  # what the messages are grouped by
     if given["by"]:
@@ -78,7 +81,7 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
         click.echo(counts.messages)
 
     # The rest are notes on stderr about what the numbers leave out, or why they may mislead.
-    notify_about_query(counts.hint, counts.unmatched)
+    notify_about_query(counts.hint, counts.unmatched, counts.suggestion)
     if any(step.more_values for step in counts.steps):
         chosen = f"values with the highest {document['sort']}" if "sort" in document else "most frequent values"
         notify("note", f"only the {top} {chosen} are listed; --top raises the limit")
@@ -105,6 +108,8 @@ def fields(terminal: Terminal, /, search: Parameters, top: int, **given: str | N
     with SearchProgress():
         document = terminal.client().find_fields({**search, **query((), top=str(top), **given)})
     summary = Fields.of(document)
+    if not summary.messages:
+        corrections.run_instead(summary.suggestion, summary.hint)
     if terminal.form == "table":
         cells = []
         for name, field in summary.fields.items():
@@ -115,7 +120,7 @@ def fields(terminal: Terminal, /, search: Parameters, top: int, **given: str | N
         output.rows(("field", "messages", "top values"), cells)
     else:
         output.listing(document, "fields", terminal.form)
-    notify_about_query(summary.hint, summary.unmatched)
+    notify_about_query(summary.hint, summary.unmatched, summary.suggestion)
     if summary.approximate:
         notify("note", f"approximate: these are the most frequent fields of the newest {summary.messages:,} matches")
 
@@ -233,6 +238,8 @@ def _report_groups(steps: Sequence[Step], dimensions: Sequence[str]) -> None:
     has_more = any(step.more_values for step in steps)  # than --top allows
     for index, name in enumerate(dimensions):
         values = {value for group in groups if (value := group.values[index])}
+        if "," in name:
+            notify("note", f"--by takes the first of these fields that a message has; for all, use --group {name}")
         if not values and not has_more:
             notify("note", f"no matching message has a value for {name}; `threefold fields` lists the fields")
         elif has_more and is_field(name) and any("/*" in skeleton_of(value) for value in values):

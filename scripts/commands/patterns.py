@@ -12,6 +12,7 @@ from common.process import printable
 from scripts.client import Patterns
 from scripts.client.search import Parameters
 from scripts.client.summaries import PATTERNS
+from scripts.commands import corrections
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
@@ -34,11 +35,13 @@ def patterns(terminal: Terminal, /, search: Parameters, top: int, *, queries: bo
     with SearchProgress():
         document = terminal.client().find_patterns({**search, **query((), top=str(top), **given)})
     summary = Patterns.of(document)
+    if not summary.messages:
+        corrections.run_instead(summary.suggestion, summary.hint)
     if terminal.form == "table":
         _print(summary, with_queries=queries)
     else:
         output.listing(document, "patterns", terminal.form)
-    notify_about_query(summary.hint, summary.unmatched)
+    notify_about_query(summary.hint, summary.unmatched, summary.suggestion)
     if given["new_since"] and summary.messages and not summary.patterns:
         notify("note", f"none of {summary.messages:,} messages is of a new kind; numbers and paths are not compared")
     elif given["new_since"] and not summary.messages:

@@ -14,9 +14,18 @@ from common.config import expanded
 from common.protocol.position import NOW
 from scripts.client.flags import CONTEXT_MESSAGES
 from scripts.client.printing import Format, cut_note
-from scripts.client.search import Parameters, arriving_context, stored_context
-from scripts.commands import bookmark
-from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
+from scripts.client.search import PAGE_MESSAGES, Parameters, arriving_context, stored_context
+from scripts.client.suggestions import Suggestion
+from scripts.commands import bookmark, corrections
+from scripts.commands.search import (
+    SearchCommand,
+    SearchProgress,
+    from_option,
+    notify,
+    notify_about_query,
+    query,
+    to_option,
+)
 from scripts.commands.terminal import Terminal, form_option, full_option, read_topics_option
 from scripts.shared import output
 
@@ -37,7 +46,7 @@ position_option = click.option(
     "file",
     metavar="FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Only messages that arrived since the last run; FILE stores the position.",
+    help="Only messages that arrived since the last run; FILE stores the position. --since 15m is --from 15m.",
 )
 
 
@@ -47,7 +56,8 @@ position_option = click.option(
 @click.option("--after", help="Only messages after the one with this id.")
 @position_option
 @context_option
-@time_options
+@from_option()
+@to_option
 @click.option(
     "--order", type=click.Choice(["asc", "desc"]), default="asc", show_default=True, help="Sort order by time."
 )
@@ -93,7 +103,9 @@ def read(
         output.messages(
             progress.before_each(messages), terminal.form, with_context=context > 0, is_brief=terminal.is_brief
         )
-    notify_about_query(matches.hint, matches.unmatched)
+    if not matches.count:
+        corrections.run_instead(matches.suggestion, matches.hint)
+    notify_about_query(matches.hint, matches.unmatched, matches.suggestion)
     if matches.has_more():
         notify("note", cut_note(limit))
 
@@ -105,17 +117,27 @@ def read(
 @click.option("-f", "--follow", is_flag=True, help="Print new messages as they arrive, until Ctrl-C.")
 @position_option
 @context_option
+@from_option()
 @read_topics_option
 @full_option
 @form_option
 @click.pass_obj
-def tail(terminal: Terminal, *, search: Parameters, count: int, follow: bool, context: int, file: Path | None) -> None:
+def tail(
+    terminal: Terminal,
+    *,
+    search: Parameters,
+    count: int,
+    follow: bool,
+    context: int,
+    file: Path | None,
+    since: str | None = None,
+) -> None:
     """Print the newest messages that match QUERY. With -f, also print new ones as they arrive."""
     search = _highlighted(search, terminal.form)
     # A JSON array would never end.
     form: Format = "ndjson" if follow and terminal.form == "json" else terminal.form
     if file:
-        _refuse_beside_position("-n", "-C")
+        _refuse_beside_position("-n", "-C", "--from")
         with contextlib.suppress(KeyboardInterrupt):
             bookmark.print_new(
                 terminal.client(FOLLOW_S),
@@ -131,15 +153,27 @@ def tail(terminal: Terminal, *, search: Parameters, count: int, follow: bool, co
     client = terminal.client()
     # The position is taken before the search, which may take long, so that nothing that arrives meanwhile is missed.
     position = client.position() if follow else ""
+    wants_whole_range = since and not _is_given("count")
+    if wants_whole_range:
+        count = PAGE_MESSAGES
     limit = count if follow else max(count, 1)  # Without -f, even `-n 0` sends a request, which checks the query.
     with SearchProgress() as progress:
-        matches = client.find({"order": "desc", **search}, limit, progress.update)
+        matches = client.find({"order": "desc", **search, **query(since=since)}, limit, progress.update)
         oldest_first = list(matches)[:count][::-1]
         newest = list(stored_context(client.find, oldest_first, context, newest_first=False))
+    if not matches.count:
+        corrections.run_instead(matches.suggestion, matches.hint)
     hint = matches.hint
+    suggestion = matches.suggestion
     if limit == 0 and search.get("q"):  # No request was sent, so the hint about the query needs one of its own.
-        hint = client.page_since(NOW, search).get("hint", "")
-    notify_about_query(hint, matches.unmatched)
+        page = client.page_since(NOW, search)
+        hint = page.get("hint", "")
+        suggestion = Suggestion.of(page)
+        if page.get("run_suggestion"):
+            corrections.run_instead(suggestion, hint)
+    notify_about_query(hint, matches.unmatched, suggestion)
+    if wants_whole_range and matches.has_more():
+        notify("note", f"these are the newest {count:,} matches; `read --all` prints all")
 
     arriving: Iterable[dict[str, Any]] = ()
     if follow and context:

@@ -1,5 +1,6 @@
 """What the commands that search share: their arguments, and reports of progress, hints and syntax errors."""
 
+import os
 import re
 import sys
 import time
@@ -17,6 +18,8 @@ from scripts.api import ApiError
 from scripts.client import RefusedError
 from scripts.client.flags import filter_parameters
 from scripts.client.printing import FORMATS
+from scripts.client.suggestions import NO_SUGGESTION, Option, Suggestion, reasons
+from scripts.commands import corrections
 
 EXCERPT = 35  # characters that are shown on each side of a syntax error
 _SHORT_OPTIONS = re.compile(rf"-f?([A-Za-z]\d*|o(csv|{'|'.join(FORMATS)}))")  # also unknown ones, such as grep's -A5
@@ -54,7 +57,43 @@ class QueryCommand(click.Command):
                     options.append(value)
             else:
                 words.append(argument)
-        return super().parse_args(ctx, [*options, "--", *words])
+        named = self._named(options, takes_value)
+        ctx.meta[corrections.OPTIONS] = named
+        rest = super().parse_args(ctx, [*(word for option in named for word in option), "--", *words])
+        self._report_repeats(named)
+        return rest
+
+    def _named(self, arguments: Sequence[str], takes_value: set[str]) -> list[Option]:
+        """The options in some arguments, each under its first name and with its value apart."""
+        first_names = {name: option.opts[0] for option in self.params for name in option.opts}
+        named: list[Option] = []
+        remaining = iter(arguments)
+        for argument in remaining:
+            if argument.startswith("--"):
+                name, has_value, value = argument.partition("=")
+            else:
+                letters = argument[1:]
+                if letters[0] == "f" and letters[1:]:  # as in `-fn5`
+                    named.append(("-f",))
+                    letters = letters[1:]
+                name = f"-{letters[0]}"
+                has_value = value = letters[1:]
+            if name not in takes_value:
+                named.append((argument if has_value else name,))
+                continue
+            value = value if has_value else next(remaining, "")
+            is_time = name == "--since" and "--from" in takes_value and _is_time(value)
+            named.append(("--from" if is_time else first_names[name], value))
+        return named
+
+    def _report_repeats(self, named: Sequence[Option]) -> None:
+        """Say that only the last value of a repeated option counts. Others are often overridden on purpose."""
+        for option in self.params:
+            name = option.opts[0]
+            values = list(dict.fromkeys(given[-1] for given in reversed(named) if given[0] == name))[::-1]
+            if len(values) > 1 and not option.multiple and name not in ("-o", "--token", "--data", "--ca-file"):
+                advice = f"; for all of them, use --group {','.join(values)}" if name in ("--by", "--group") else ""
+                notify("note", f"{name} {values[0]} is ignored, because only the last {name} counts{advice}")
 
 
 class SearchCommand(QueryCommand):
@@ -77,6 +116,16 @@ class SearchCommand(QueryCommand):
         super().__init__(name, params=[*search_params, *params], epilog=example, **settings)
 
     def invoke(self, ctx: click.Context) -> Any:
+        """Run the command, or else its corrected form."""
+        try:
+            return self._invoke_as_typed(ctx)
+        except corrections.CorrectionError as correction:
+            suggestion = correction.suggestion
+            notify("hint", reasons(str(correction), suggestion))
+        notify("running", corrections.text_of(suggestion))
+        return corrections.run(suggestion)
+
+    def _invoke_as_typed(self, ctx: click.Context) -> Any:
         """Run the command, and point at the position of a syntax error."""
         text = " ".join(ctx.params.pop("words"))
         with api.own_errors():
@@ -86,16 +135,36 @@ class SearchCommand(QueryCommand):
         except RefusedError as error:
             if error.position is None:
                 raise
+            corrections.run_instead(error.suggestion, str(error))
             line = re.sub(r"\s", " ", text)
             before, after = line[: error.position][-EXCERPT:], line[error.position :][:EXCERPT]
-            raise ApiError(f"{error}\n  {before}{after}\n  {' ' * cell_len(before)}^") from error
+            lines = [reasons(str(error), error.suggestion), f"  {before}{after}", f"  {' ' * cell_len(before)}^"]
+            if error.suggestion:
+                lines.append(f"try: {corrections.text_of(error.suggestion)}")
+            raise ApiError("\n".join(lines)) from error
+
+
+def _is_time(text: str) -> bool:
+    """True if the value of `--since` is a time. For `read` and `tail`, it may also be a position file, which wins."""
+    try:
+        times.ns_of_typed(text, time.time_ns(), "local")
+    except (ValueError, OverflowError):
+        return False
+    return text != "now" and not os.path.exists(text)  # noqa: PTH110 (Path.exists raises for a long text)
+
+
+def from_option(*aliases: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    return click.option(
+        "--from", *aliases, "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on."
+    )
+
+
+to_option = click.option("--to", "--until", "until", metavar="TIME", help="Only messages before this time.")
 
 
 def time_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add `--from` and `--to` to a command."""
-    since = click.option("--from", "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
-    until = click.option("--to", "until", metavar="TIME", help="Only messages before this time.")
-    return since(until(command))
+    """Add `--from` and `--to` to a command, which are also called `--since` and `--until`."""
+    return from_option("--since")(to_option(command))
 
 
 def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
@@ -151,9 +220,11 @@ def notify(kind: str, text: str) -> None:
         click.secho(f"{kind}: {printable(text, sys.stderr)}", fg="yellow", err=True)
 
 
-def notify_about_query(hint: str, unmatched: int) -> None:
-    """Print the hint of a response, and how many messages did not fit a stage."""
-    notify("hint", hint)
+def notify_about_query(hint: str, unmatched: int, suggestion: Suggestion = NO_SUGGESTION) -> None:
+    """Print the hint of a response, the corrected command, and how many messages did not fit a stage."""
+    notify("hint", reasons(hint, suggestion))
+    if suggestion:
+        notify("try", corrections.text_of(suggestion))
     if unmatched:
         messages = "message" if unmatched == 1 else "messages"
         notify("note", f"{unmatched:,} {messages} did not fit the pattern of extract or regexp")

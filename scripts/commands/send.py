@@ -18,7 +18,7 @@ from common.topics import DEFAULT
 from scripts.api import ApiError, field_options, stored
 from scripts.client.client import BATCH_MESSAGES, Client
 from scripts.client.printing import Format
-from scripts.client.sending import LINE_BYTES, Destination
+from scripts.client.sending import LINE_BYTES, Destination, file_name_note
 from scripts.commands.terminal import NAME, Duration, Terminal, form_option, write_topic_option
 from scripts.shared import load, output
 
@@ -110,8 +110,7 @@ def send(
     elif texts in ((), ("-",)):
         show(report.of_file(sys.stdin, store_lines))
     else:
-        if all(map(os.path.isfile, texts)):  # Path.is_file raises for a long text
-            _report_file_name(texts[0], dry_run=dry_run)
+        _report_file_names(texts, dry_run=dry_run)
         show(store_texts([os.fsencode(text) for text in texts]))
 
 
@@ -121,12 +120,12 @@ def _formats_of_server(client: Client, name: str | None, fields: Mapping[str, st
     return parsing.format_choice(parsing.formats_of_server(client), name, fields)
 
 
-def _report_file_name(text: str, *, dry_run: bool) -> None:
-    """Say that a text names a file, whose lines were probably meant. A dry run raises click.UsageError."""
-    if dry_run:
-        raise click.UsageError(f"to try the lines of the file: {NAME} send --dry-run --parse {shlex.quote(text)}")
-    hint = f"to store the lines of the file: {NAME} send < {shlex.quote(text)}"
-    click.echo(f"note: the text {text!r} is stored; {hint}", err=True)
+def _report_file_names(texts: tuple[str, ...], *, dry_run: bool) -> None:
+    """Say if the texts name files, whose lines were probably meant. A dry run raises click.UsageError."""
+    if dry_run and all(map(os.path.isfile, texts)):  # Path.is_file raises for a long text
+        raise click.UsageError(f"to try the lines of the file: {NAME} send --dry-run --parse {shlex.quote(texts[0])}")
+    if not dry_run and (note := file_name_note(texts)):
+        click.echo(note, err=True)
 
 
 class _Report:

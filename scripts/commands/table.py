@@ -12,6 +12,7 @@ from scripts.client import Table
 from scripts.client.printing import FORMATS
 from scripts.client.search import Parameters
 from scripts.client.tables import Cell
+from scripts.commands import corrections
 from scripts.commands.count import cell, local_zone, notify_about_values
 from scripts.commands.search import SearchCommand, SearchProgress, notify_about_query, query
 from scripts.commands.terminal import Terminal, read_topics_option
@@ -49,6 +50,8 @@ def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str |
     with SearchProgress():
         document = terminal.client().find_table({**search, **query((), tz=tz or local_zone(), **given)})
     result = Table.of(document)
+    if not (result.messages and result.rows):
+        corrections.run_instead(result.suggestion, result.hint)
     match form or terminal.form:
         case "json":
             output.record(document, "json")
@@ -63,7 +66,7 @@ def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str |
             sys.stdout.write("\t".join(map(cell, result.columns)) + "\n")
             sys.stdout.writelines("\t".join(map(_exact, row)) + "\n" for row in result.rows)
     sys.stdout.flush()
-    notify_about_query(result.hint, result.unmatched)
+    notify_about_query(result.hint, result.unmatched, result.suggestion)
     notify_about_values(result.skipped, result.approximate)
 
 

@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 from pydantic import Field
 
 from common import ids, times
+from common.errors import QueryError
 from common.query import reference, steps
 from common.query.parser import parse_table
 from scripts.client import Client
@@ -85,7 +86,7 @@ class Tools:
         return ToolResult(
             name="messages",
             items=messages,
-            details=_given(hint=search.hint, unmatched=search.unmatched),
+            details=_advice(search) | _given(unmatched=search.unmatched),
             link=self._link(selection),
             has_more=bool(left_out) or search.has_more(),
             advice="More may match: repeat the call with `next` as `after`.",
@@ -110,7 +111,7 @@ class Tools:
             search = self._client.find(selection | {"order": order, "after": message["id"]}, lines)
             side = search.within(SEARCH_S)
             neighbours += ({"offset": sign * distance} | _message(found) for distance, found in enumerate(side, 1))
-            details |= _given(hint=search.hint)
+            details |= _advice(search)
             left_out += _unsearched(search, lines)
         return ToolResult(
             name="neighbours",
@@ -174,11 +175,18 @@ class Tools:
         `min(@time)` tells when something began. After a timeout, narrow the search or the time range.
         """
         step = "" if step == WHOLE_RANGE else step
-        parse_table(query, step_ms=1 if step else 0)  # so that errors are about the query as it was typed
         selection = _selection(query, since, until, topic) | _given(step=step)
+        try:
+            parse_table(query, step_ms=1 if step else 0)
+        except QueryError:
+            self._client.find_table(selection, timeout_s=TABLE_S)  # Its error has a suggestion for the typed query.
+            raise
         limited = f"{query} | limit {limit + 1}"  # one more row reveals that the table goes on
         response = self._client.find_table(selection | _given(tz=tz) | {"q": limited}, timeout_s=TABLE_S)
         rows = response.pop("rows")
+        if suggested := response.get("suggestion"):
+            response["suggestion"] = suggested.removesuffix(f"| limit {limit + 1}").strip()
+            response["hint"] = response["hint"].replace(suggested, response["suggestion"])
         return ToolResult(
             name="rows",
             items=rows[:limit],
@@ -303,6 +311,16 @@ def _time(argument: str, text: str) -> str:
         return ids.text_of_ms(max(-(-typed_ns // 10**6), 0))
     except (ValueError, OverflowError) as error:
         raise ValueError(f"{argument} must be a time such as 1h (ago) or 2026-11-24T08:00Z, not {text!r}") from error
+
+
+def _advice(search: Search) -> Json:
+    suggestion = search.suggestion
+    return _given(
+        hint=search.hint,
+        suggestion=str(suggestion),
+        suggested_parameters=suggestion.parameters,
+        suggestion_is_table=suggestion.is_table,
+    )
 
 
 def _unsearched(search: Search, limit: int) -> list[str]:

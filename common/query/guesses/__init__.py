@@ -8,7 +8,7 @@ from typing import NamedTuple
 from common.errors import QueryError
 from common.query import parser, stages
 from common.query.guesses import quotes, rewrites
-from common.query.guesses.draft import Draft, Log
+from common.query.guesses.draft import Draft, LogFacts
 from common.query.guesses.rewrites import Rewrite
 from common.query.outline import MARK, outline
 from common.query.parts import read_pipeline
@@ -24,7 +24,7 @@ _CONDITION_OF_FUNCTION = r"(?i)(?:(?<=\bif \()|(?<=\bif\())((?:[^()]|\([^()]*\))
 _compiled = functools.cache(re.compile)  # The parsers' many patterns would push these out of the cache of `re`.
 
 
-class Suggestion(NamedTuple):
+class CorrectedQuery(NamedTuple):
     """A valid query, the parameters that change with it, and the reasons for its corrections."""
 
     query: str
@@ -40,13 +40,13 @@ class Suggestion(NamedTuple):
 
 def corrected(
     text: str,
-    log: Log | None = None,
+    log: LogFacts | None = None,
     *,
     has_topics: bool = False,
     reads_stages: bool = False,
     columns: Mapping[str, str] | None = None,
     other_queries: Sequence[str] = (),
-) -> Suggestion | None:
+) -> CorrectedQuery | None:
     """The query that was probably meant; None if it needs no correction, or if the corrections do not make it valid.
 
     Args:
@@ -60,7 +60,7 @@ def corrected(
     if len(text) > CHARACTERS or quotes.revealed(text) != text:
         return None
     is_marked = parser.is_pipeline(text)
-    draft = Draft(log or Log(), frozenset(re.findall(_DEFINED_NAME, " ".join([text, *other_queries]))))
+    draft = Draft(log or LogFacts(), frozenset(re.findall(_DEFINED_NAME, " ".join([text, *other_queries]))))
     query = re.sub(r"(?a)\s+", " ", quotes.hidden(text)).strip().removeprefix(MARK)
     if re.match(r"stats [\w.]+\(", query):
         query = f"| {query}"
@@ -76,7 +76,7 @@ def corrected(
     return _validated(query, draft, has_topics=has_topics, reads_stages=reads_stages)
 
 
-def _validated(query: str, draft: Draft, *, has_topics: bool, reads_stages: bool) -> Suggestion | None:
+def _validated(query: str, draft: Draft, *, has_topics: bool, reads_stages: bool) -> CorrectedQuery | None:
     """The suggestion for a rewritten query, with the mark that its stages need; None unless it is valid and new."""
     has_pipes = bool(re.search(_PIPE, query))
     query = quotes.revealed(query)
@@ -93,7 +93,7 @@ def _validated(query: str, draft: Draft, *, has_topics: bool, reads_stages: bool
         query = outlined.stored
         if not reads_stages:
             draft.sentences.append(rewrites.NEEDS_MARK)
-    return Suggestion(query, draft.parameters, draft.sentences, is_table) if draft.sentences else None
+    return CorrectedQuery(query, draft.parameters, draft.sentences, is_table) if draft.sentences else None
 
 
 def _pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: bool) -> str:

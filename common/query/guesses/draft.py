@@ -8,7 +8,7 @@ from common.query.guesses import names, quotes
 _ALWAYS_KNOWN = (*names.BUILTINS, "@level", "@topic", "@pattern")
 
 
-class Log:
+class LogFacts:
     """Answers questions about the stored messages. None means unknown, and this base class knows nothing."""
 
     def has_field(self, _name: str, /) -> bool | None:
@@ -34,7 +34,7 @@ class Draft:
         sentences: one for each correction.
     """
 
-    log: Log
+    log: LogFacts
     made: frozenset[str] = frozenset()
     is_on_messages: bool = True
     renamed: dict[str, str] = field(default_factory=dict)

@@ -8,7 +8,7 @@ from dataclasses import replace
 from common.errors import RequestError, ServiceError
 from common.protocol.messages import Page, Survey, Surveyed
 from common.protocol.search import Search
-from common.query.guesses.draft import Log
+from common.query.guesses.draft import LogFacts
 from common.query.text import NOTES
 from common.query.tree import Contains
 from facade.api import query
@@ -20,7 +20,7 @@ PROBE_S = 0.5  # A search whose answer is not essential leaves the rest of that 
 SEEN_FIELDS = 1_000  # A facade remembers one message for each of at most this many fields.
 
 
-class StoredLog(Log):
+class StoredLog(LogFacts):
     """The messages in the time range of `whole`. An answer is None if no node gives it in time."""
 
     def __init__(self, services: Services, whole: query.Query, must_end: Callable[[], bool]) -> None:

@@ -14,7 +14,7 @@ import falcon
 
 from common.errors import QueryError
 from common.query import guesses
-from common.query.guesses import Suggestion, quotes
+from common.query.guesses import CorrectedQuery, quotes
 from common.query.outline import outline
 from facade.api import json_body, query
 from facade.api.read.lookups import StoredLog, range_of
@@ -80,7 +80,7 @@ def for_spelling(services: Services, texts: Sequence[str]) -> str:
 
 def for_rule(
     services: Services, text: str, must_end: Callable[[], bool], *, by: Sequence[str] = (), is_table: bool = False
-) -> Suggestion | None:
+) -> CorrectedQuery | None:
     """The correction of a rule's query and its `by`, in the form to store. The query need not be valid."""
     correct = functools.partial(guesses.corrected, text, has_topics=services.has_topics, reads_stages=is_table)
     log = StoredLog(services, query.Query(), must_end)
@@ -144,7 +144,7 @@ def _advice(
     # A pasted piece of a line may be invalid, or may miss its own line, as `exit code -9` does.
     may_miss_itself = not has_matches and re.search(r'[=<>~()"]|(?<!\S)-|NOT|AND|OR', text)
     if may_miss_itself and not _is_phrase(text) and log.finds(phrase) and not log.finds(search):
-        quoted = correct(phrase) or Suggestion(phrase, {}, ())
+        quoted = correct(phrase) or CorrectedQuery(phrase, {}, ())
         suggestion = quoted._replace(sentences=["Messages have this in their text, so quote it.", *quoted.sentences])
     if not suggestion:
         return {}

@@ -125,7 +125,7 @@ def test_a_file_keeps_the_position_between_commands(embedded_cluster, client, tm
     file.write_text("notes")
     assert 1 == run(embedded_cluster, *read).returncode
     assert "notes" == file.read_text()
-    assert "--from 1h" in run(embedded_cluster, "read", "--since", "1h").stderr
+    assert "--from 1h" in run(embedded_cluster, "read", "--position-file", "1h").stderr
     assert "echo now" in run(embedded_cluster, "read", "--since", "now").stderr
     assert 2 == run(embedded_cluster, *read, "--order", "desc").returncode
 

@@ -193,6 +193,11 @@ def test_only_firing_rules_are_listed(agent, client):
     assert len(agent.ask("alerts", name="hot")["data"]["groups"]) == 12
 
 
+def test_a_suggestion_is_passed_on(agent):
+    assert "a OR b" == agent.ask("search", query="a or b")["data"]["suggestion"]
+    assert "a OR b | stats count()" == agent.ask("table", query="a or b | stats count()")["data"]["suggestion"]
+
+
 def test_a_hint_is_passed_on(agent):
     assert "servce" in agent.ask("search", query="servce=shop", since=None)["data"]["hint"]
 

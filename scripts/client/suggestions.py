@@ -1,0 +1,60 @@
+"""The corrected query that a server adds to an answer or to a syntax error."""
+
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+from typing import Any, Self
+
+PROPERTIES = ("hint", "suggestion", "suggested_parameters", "suggestion_is_table", "run_suggestion")
+
+Option = tuple[str, ...]  # of a command line: its name, and its value if it has one
+
+
+class Suggestion(str):
+    """A query that is ready to run; "" if the server has suggested none.
+
+    Attributes:
+        parameters: the URL parameters that change with it: `by`, `group`, `of` or `from`.
+        is_table: it is a query for `Client.table`.
+    """
+
+    parameters: Mapping[str, str] = {}
+    is_table = False
+
+    @classmethod
+    def of(cls, document: Mapping[str, Any]) -> Self:
+        """The suggestion in a response."""
+        suggestion = cls(document.get("suggestion", ""))
+        suggestion.parameters = document.get("suggested_parameters", {})
+        suggestion.is_table = document.get("suggestion_is_table", False)
+        return suggestion
+
+
+NO_SUGGESTION = Suggestion()
+
+
+def reasons(hint: str, suggestion: Suggestion) -> str:
+    """A hint or an error without the suggestion at its end, for a program that shows that in its own way."""
+    return hint.partition(f" Try: {suggestion}")[0] if suggestion else hint
+
+
+def corrected_arguments(suggestion: Suggestion, options: Sequence[Option]) -> list[str]:
+    """What follows the name of a command that runs a suggestion."""
+    changed = {f"--{name}": value for name, value in suggestion.parameters.items()}
+    kept = [option for option in options if option[0] not in changed]
+    words = [word for option in (*kept, *changed.items()) for word in option]
+    if suggestion == "*":
+        return words
+    return [*words, "--", str(suggestion)] if suggestion.startswith("-") else [str(suggestion), *words]
+
+
+def command_line(arguments: Sequence[str]) -> str:
+    """A command to paste into a shell. It has no token, because stderr often ends up in a log."""
+    shown = list(arguments)
+    while "--token" in shown[:-1]:
+        place = shown.index("--token")
+        del shown[place : place + 2]
+    for place, word in enumerate(shown[:-1]):
+        if word == "--url":
+            shown[place + 1] = re.sub(r"[^\s/]*@", "", shown[place + 1])
+    return shlex.join(["threefold", *shown])

@@ -1,0 +1,111 @@
+"""Both programs print the corrected command, and run it only for a person who would otherwise get nothing."""
+
+import shlex
+import sys
+
+import pytest
+
+from scripts import cli
+from scripts.api import ApiError
+from scripts.client import Client, RefusedError
+from scripts.client import __main__ as light
+
+
+def full(arguments):
+    try:
+        return cli.main(arguments, standalone_mode=False) or 0
+    except ApiError as error:
+        sys.stderr.write(f"{error}\n")
+        return 1
+
+
+both_programs = pytest.mark.parametrize("program", [full, light.main])
+
+
+@pytest.fixture
+def run(shop, capsys, monkeypatch):
+    def invoke(line, program=full, *, at_terminal=False, code=0):
+        monkeypatch.setenv("NO_COLOR", "1")
+        monkeypatch.setattr(sys.stdout, "isatty", lambda: at_terminal)
+        assert code == program(["--url", shop, *shlex.split(line)])
+        return capsys.readouterr()
+
+    return invoke
+
+
+@both_programs
+@pytest.mark.parametrize(("query", "code"), [("level:error", 0), ("level==error", 1)])
+def test_a_pipe_gets_the_literal_answer_and_a_terminal_the_corrected_one(run, program, query, code):
+    line = f"read {query} --field=host=a --token secret"
+    piped = run(line, program, code=code)
+    assert "payment" not in piped.out
+    assert "secret" not in piped.err
+
+    pasted = run(piped.err.partition("try: threefold ")[2], program)
+    shown = run(line, program, at_terminal=True)
+    assert "running: threefold" in shown.err
+    for printed in (pasted.out, shown.out):
+        assert "payment 10" in printed
+        assert "payment 9" not in printed
+
+
+@both_programs
+def test_a_query_with_matches_is_only_offered_its_correction(run, program):
+    shown = run("read -- -level:error", program, at_terminal=True)
+    assert "payment 9" in shown.out
+    assert "payment" not in run(shown.err.partition("try: threefold ")[2], program).out
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("count level:error --by hots", "@host"),
+        ("tail level:error -n1 --topic default", "payment 11"),
+        ("fields level:error", "took"),
+        ("patterns level:error", "payment"),
+        ("query 'level:error | stats sum(tok)'", "300"),
+        ("read 'payment | stats sum(took)' --limit 5", "300"),
+    ],
+)
+def test_each_command_runs_its_correction(run, line, expected):
+    assert expected in run(line, at_terminal=True).out
+
+
+def test_neither_an_erasure_nor_a_saved_position_follows_a_guess(run, tmp_path):
+    for line in (f"read level==error --position-file {tmp_path}/saved", "erase level==error --yes"):
+        assert "running" not in run(line, at_terminal=True, code=1).err
+    assert [] == list(tmp_path.iterdir())
+    assert "3\n" == run("count level=error").out
+
+
+@pytest.mark.parametrize(("name", "program"), [("read", full), ("tail", full), ("fields", full), ("read", light.main)])
+def test_since_takes_a_time(run, name, program):
+    assert "error" in run(f"{name} -o json --since 2024-01-01T00:11Z", program).out
+    assert "error" not in run(f"{name} -o json --since 15m", program).out
+
+
+def test_a_position_file_wins_over_a_time_of_the_same_spelling(run, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "15m").write_text("now")
+    run("read --since 15m")
+    assert "now" != (tmp_path / "15m").read_text()
+
+
+@pytest.mark.parametrize("options", ["--by host --by took", "--by host,took"])
+def test_count_says_that_it_uses_one_of_two_fields(run, options):
+    assert "--group host,took" in run(f"count {options}").err
+
+
+@both_programs
+def test_send_says_that_it_stores_the_name_of_a_file(run, program):
+    assert "send < app.log" in run("send app.log --topic other", program).err
+
+
+def test_the_client_passes_a_suggestion_on(shop):
+    with Client(shop) as client:
+        for ask in (client.count, client.fields, client.patterns, client.table, client.compare):
+            assert "level=error" == ask("level:error").suggestion
+        with pytest.raises(RefusedError) as refusal:
+            client.count("level==error _time:5m")
+    assert "level=error" == refusal.value.suggestion
+    assert {"from": "5m"} == refusal.value.suggestion.parameters
