@@ -1,7 +1,7 @@
 """The stage `extract`, which makes fields from a text. Its template becomes one RE2 expression, as `regexp` has it."""
 
 from collections.abc import Callable, Sequence
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 from msgspec import Meta
 
@@ -33,7 +33,7 @@ class Extract(RowStage, frozen=True):
     """
 
     keyword = "extract"
-    foreign_names = ("parse", "pattern")
+    foreign_names: ClassVar[tuple[str, ...]] = ("parse", "pattern")
     usage = 'extract "TEMPLATE" from NAME'
     summary = "makes a field of each `<name>` in the template"
     example = '| extract "took <ms>ms" | stats mean(ms)'
