@@ -11,10 +11,14 @@ FILE = "last-backup.json"
 
 
 class LastBackup(msgspec.Struct, frozen=True):
-    """The absolute folder of a backup, and when it began, in milliseconds since 1970."""
+    """The absolute folder of a backup, and when it began, in milliseconds since 1970.
+
+    `full_folder` is that of the last `backup --full`, or "". Only that one can replace lost objects.
+    """
 
     folder: str
     time_ms: Since
+    full_folder: str = ""
 
 
 def read(data: Path) -> LastBackup | None:

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from nodes.storage.repair import RepairReport
 
 PEER_S = 10.0  # timeout for one answer of a peer
+ROOM_ADVICE = "Free space for two copies of the SQLite file and of the damaged files, and repeat this command"
 SHOWN_LINES = 10  # of each kind; an emptied bucket has thousands of missing objects
 
 
@@ -102,7 +103,7 @@ def main(
                 _confirm(command)
             aside = plan.apply()
         click.echo(f"repaired {journal}; now start the host")
-        click.echo(f"the old files are in {aside}, which no erasure reaches: delete it when you need them no more")
+        click.echo(f"the old files are in {aside}, which no erasure reaches: delete it when you no longer need them")
         if without_peers:
             click.echo("when all hosts run, `threefold cluster verify` copies whatever another one still has")
         return True
@@ -111,7 +112,8 @@ def main(
         try:
             results = [asyncio.run(repair(cluster, number)) for number in _stopped_nodes(cluster, node)]
         except (StoreError, PeerError, OSError, sqlite3.Error) as error:
-            raise FatalError(f"cannot repair {cluster.folder}: {error}. The repair is safe to repeat") from error
+            advice = ROOM_ADVICE if backup.is_disk_full(error) else "The repair is safe to repeat"
+            raise FatalError(f"cannot repair {cluster.folder}: {error}. {advice}") from error
     if not all(results):
         sys.exit(1)
 
@@ -143,15 +145,20 @@ def _peers(cluster: Cluster, address: str) -> list[str]:
 
 
 def _backups(data: Path, named: Sequence[str]) -> list[Path]:
-    """The databases of the named backups and of the last one, each followed by that of its partial update."""
+    """The databases of the named backups, the last one and the last full one, each followed by its partial update."""
     folders = [expanded(folder).resolve() for folder in named]
     for folder in folders:
         if not any((folder / name).is_file() for name in (backup.DATABASE, backup.PARTIAL)):
             raise FatalError(f"{folder} has no {backup.DATABASE}: expected a folder made by `threefold backup FOLDER`")
     if last := last_backup.read(data):
-        folders.append(Path(last.folder))
-        if not (folders[-1] / backup.DATABASE).is_file():
-            click.echo(f"warning: the last backup is no longer in {last.folder}: mount it, or use --from", err=True)
+        for folder in map(Path, dict.fromkeys([last.folder, last.full_folder or last.folder])):
+            if os.access(folder / backup.DATABASE, os.R_OK):
+                folders.append(folder)
+            else:
+                click.echo(
+                    f"warning: cannot read the backup in {folder}: mount it, allow this user to read it, or use --from",
+                    err=True,
+                )
     databases = (folder / name for folder in folders for name in (backup.DATABASE, backup.PARTIAL))
     return [database for database in dict.fromkeys(databases) if database.is_file()]
 

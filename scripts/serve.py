@@ -359,8 +359,11 @@ def _enter(
     shared = shared_settings(settings)
     journal = folder / journal_name(ports_of(this_host).node)
     if stored and len(stored.active) == 1 and backup.has_vanished(journal):  # No peer would fill an empty log.
-        repair = f"threefold repair --data {shlex.quote(str(folder))}"
-        raise FatalError(f"{journal} is missing or empty: put the file back, or run `{repair}`")
+        option = f"--data {shlex.quote(str(folder))}"
+        raise FatalError(
+            f"{journal} is missing or empty: put the file back, or run `threefold repair {option}`. "
+            f"If you meant to delete the whole log, run `threefold cluster wipe {option}`"
+        )
     journal_id, journal_hosts = _origin_of(journal)
     if key:  # The requests below need the keys of every host that they may go to.
         stored_hosts = [entry.address for entry in stored.entries] if stored else []

@@ -61,11 +61,11 @@ class RestoreCommand:
             if self._needs_bucket and not self._is_bucket:
                 advice += f". If the bucket is lost or damaged, run {self._again('--partial')}"
             raise FatalError(f"{failure}: {error}. {advice}") from error
-        except OSError as error:
-            raise FatalError(
-                f"{failure}: {error}. Free space or correct the permissions, and run {self._again()}"
-            ) from error
-        except (StoreError, sqlite3.Error) as error:
+        except (OSError, StoreError, sqlite3.Error) as error:
+            if backup.is_disk_full(error):
+                raise FatalError(f"{failure}: {error}. Free some space, and run {self._again()}") from error
+            if isinstance(error, OSError):
+                raise FatalError(f"{failure}: {error}. Correct that, and run {self._again()}") from error
             if "--partial" in self._flags and not self._is_bucket and is_damage(error):
                 self._restore_unchecked(error)
             advice = f"Use another backup, or take what is intact with {self._again('--partial')}"
@@ -97,7 +97,7 @@ class RestoreCommand:
         try:
             outcome = backups.restore(source, self._journal, options)
         except FatalError as error:  # the lock of the journal
-            raise FatalError(f"{error}. Stop that node, and run {self._again()}") from error
+            raise FatalError(f"{error}. When that has ended, run {self._again()}") from error
         journal = self._journal.resolve()
         merges = "--merge" in self._flags
         # The configured archive is this cluster's own, even if it has got a new id after the loss of all disks.

@@ -1,6 +1,5 @@
 """Chooses the journal to back up, and says what its backup has."""
 
-import errno
 import itertools
 import os
 import sqlite3
@@ -10,10 +9,21 @@ from pathlib import Path
 import click
 
 from common import last_backup, memory
+from common.config import data_folder
 from common.errors import FatalError, StoreError
 from nodes.storage import backups
 from nodes.storage.maintenance import backup
-from scripts.backups.advice import ARCHIVE_ADVICE, Commands, is_damage, lost_messages, note, quoted, show_gaps, warn
+from scripts.backups.advice import (
+    ARCHIVE_ADVICE,
+    Commands,
+    is_damage,
+    lost_messages,
+    note,
+    quoted,
+    show_gaps,
+    warn,
+)
+from scripts.launcher import ports
 from scripts.launcher.cluster import Cluster
 
 
@@ -24,6 +34,7 @@ def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
         settings = cluster.settings
         numbers = range(1, len(settings.service_ips.logging_service) + 1) if node is None else [node]
         ready = {cluster.journal(number).resolve() for number in numbers if cluster.is_ready(number)}
+        running = ready | {cluster.journal(number).resolve() for number in numbers if _is_running(cluster, number)}
         distinct_files = dict.fromkeys(cluster.journal(number).resolve() for number in numbers)
         journals = [file for file in distinct_files if file.is_file()]
     if not journals:
@@ -36,6 +47,8 @@ def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
     outcomes = {}
     for journal in candidates:  # The first one that can be copied whole is enough.
         try:
+            if journal not in running:  # A log that is being written may look damaged.
+                backup.check_log(journal)
             outcomes[journal] = backups.save(
                 journal, folder, settings.archive.url, full=full, memory=memory.shares(settings)
             )
@@ -56,10 +69,23 @@ def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
     for failure in failures:
         warn(failure)
     _report(saved, journal, folder, settings.archive.url, command)
+    _remember(journal.parent, folder.resolve(), saved.time_ms, full=full)
+
+
+def _is_running(cluster: Cluster, number: int) -> bool:
+    """True if a node runs, ready or not. From another container, only the lock of the folder shows that."""
+    address = cluster.settings.service_ips.logging_service[number - 1]
+    return data_folder.is_running(cluster.folder) or not ports.is_free(address)
+
+
+def _remember(data: Path, folder: Path, time_ms: int, *, full: bool) -> None:
+    """Note a whole backup in the data folder, for the status and for a repair."""
+    previous = last_backup.read(data)
+    full_folder = previous.full_folder if previous else ""
     try:
-        last_backup.write(journal.parent, last_backup.LastBackup(str(folder.resolve()), saved.time_ms))
+        last_backup.write(data, last_backup.LastBackup(str(folder), time_ms, str(folder) if full else full_folder))
     except OSError as error:
-        warn(f"the status will not show this backup: cannot write to {journal.parent}: {error.strerror}")
+        warn(f"the status will not show this backup: cannot write to {data}: {error.strerror}")
 
 
 def _report(saved: backups.Saved, journal: Path, folder: Path, url: str, command: Commands) -> None:
@@ -103,8 +129,9 @@ def _with_advice(error: Exception, folder: Path, command: Commands, *, full: boo
         return f"{error}: {command('backup', next(itertools.filterfalse(os.path.exists, others)), *flags)}"
     if isinstance(error, backups.ArchiveError):
         return f"{error}. {ARCHIVE_ADVICE}, and run {again}"
-    if isinstance(error, OSError) and error.errno == errno.ENOSPC:
-        return f"the backup does not fit into {folder}: {error.strerror}. Free some space there, and run {again}"
+    if backup.is_disk_full(error):
+        reason = error.strerror if isinstance(error, OSError) else error
+        return f"the backup does not fit into {folder}: {reason}. Free some space there, and run {again}"
     if is_damage(error):
         sources = ["--from", str(folder)] if (folder / backup.DATABASE).exists() else []
         return f"{error}. Nothing was saved or deleted. Stop the host, and run {command('repair', *sources)}"

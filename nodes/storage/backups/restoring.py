@@ -21,9 +21,9 @@ from common.topics import is_internal
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.restore import restore_journal
 from nodes.storage.backups import drafts, sources
-from nodes.storage.db import tables
+from nodes.storage.db import reserve, tables
 from nodes.storage.db.connections import exclusive
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.files import STAGING, segments_of
 from nodes.storage.db.folder import Folder
 from nodes.storage.engine import StorageEngine
 from nodes.storage.log.reader import Log
@@ -80,8 +80,8 @@ def restore(source: Path | str, journal: Path, options: RestoreOptions) -> Resto
     """Make a closed journal from the database of a backup, or from the URL of a bucket. The source is only read."""
     target = journal.resolve()
     target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    staging = Path(f"{target}{backup.STAGING}")
-    with exclusive(target):
+    staging = Path(f"{target}{STAGING}")
+    with exclusive(target), reserve.borrowed(target):
         shutil.rmtree(staging, ignore_errors=True)  # of a command that was killed
         staging.mkdir(mode=0o700)
         try:
@@ -103,7 +103,7 @@ def restore_unchecked(source: Path, journal: Path) -> None:
     target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     saved = Folder(segments_of(source.with_name(backup.DATABASE)))
     sizes = saved.sizes() | saved.sizes(f"{HISTORY}/")
-    with exclusive(target):
+    with exclusive(target), reserve.borrowed(target):
         backup.require_room(target.parent, source.stat().st_size + sum(sizes.values()))
         kept_erasures.save(journal)
         _set_aside(target)

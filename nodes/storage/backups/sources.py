@@ -16,8 +16,10 @@ from nodes.storage.db import tables
 from nodes.storage.db.files import segments_of
 from nodes.storage.engine import StorageEngine
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import contents
+from nodes.storage.maintenance import backup, contents
 from nodes.storage.values import covers
+
+ATTEMPTS = 4  # Each downloads only the objects that are new, so it is less likely to meet another change.
 
 
 class ArchiveError(StoreError):
@@ -43,8 +45,31 @@ class CheckedDraft(NamedTuple):
 async def join(draft: Path, bucket: Bucket, *, tolerates_loss: bool) -> CheckedDraft:
     """Check a draft against the bucket, which is only read. If that is newer, make a second draft that has both.
 
-    With `tolerates_loss`, a draft that cannot continue from the bucket stays as it is.
+    With `tolerates_loss`, a draft that cannot continue from the bucket stays as it is. A serving host may replace
+    objects meanwhile, so a failed check is repeated if the bucket has got a new manifest.
     """
+    verified = set[str]()
+    for _ in range(ATTEMPTS - 1):
+        numbers = _manifest_numbers(bucket)
+        try:
+            joined = await _join_once(draft, bucket, verified, tolerates_loss=tolerates_loss)
+        except ArchiveError:
+            if _manifest_numbers(bucket) == numbers:
+                raise
+        else:
+            if not joined.unreadable or _manifest_numbers(bucket) == numbers:
+                return joined
+    return await _join_once(draft, bucket, verified, tolerates_loss=tolerates_loss)
+
+
+def _manifest_numbers(bucket: Bucket) -> list[int]:
+    try:
+        return manifest.numbers(bucket)
+    except StoreError as error:
+        raise ArchiveError(str(error)) from error
+
+
+async def _join_once(draft: Path, bucket: Bucket, verified: set[str], *, tolerates_loss: bool) -> CheckedDraft:
     held = contents.manifest_of(draft)
     with drafts.opened(draft, segments_of(draft), bucket) as saved:
         engine = saved.engine
@@ -56,17 +81,18 @@ async def join(draft: Path, bucket: Bucket, *, tolerates_loss: bool) -> CheckedD
             manifest.check_owner(bucket, archive, held.cluster_id.text, held.vector)
             erasures = [record for record in archive.removals if record.term == ERASURE]
             if not await _has_moved_on(engine, bucket, archive, held):
-                return CheckedDraft(draft, None, await _unreadable(engine, bucket, held.objects), erasures)
+                return CheckedDraft(draft, None, await _unreadable(engine, bucket, held.objects, verified), erasures)
 
             continued = draft.with_name("continued.sqlite")
+            backup.remove(continued)  # An earlier attempt may have left it.
             try:
                 head = await _continue(saved, bucket, continued)
             except DamagedError:
                 if not tolerates_loss:
                     raise
-                return CheckedDraft(draft, None, await _unreadable(engine, bucket, held.objects), erasures)
+                return CheckedDraft(draft, None, await _unreadable(engine, bucket, held.objects, verified), erasures)
             objects = contents.manifest_of(continued).objects
-            return CheckedDraft(continued, head, await _unreadable(engine, bucket, objects), erasures)
+            return CheckedDraft(continued, head, await _unreadable(engine, bucket, objects, verified), erasures)
         except StoreError as error:
             raise ArchiveError(str(error)) from error
 
@@ -113,17 +139,20 @@ async def _continue(saved: SqliteJournal, bucket: Bucket, path: Path) -> Head:
     return head
 
 
-async def _unreadable(engine: StorageEngine, bucket: Bucket, names: Iterable[str]) -> dict[str, str]:
-    """Download and verify objects, a few at a time; returns a sentence for each that is missing or damaged."""
+async def _unreadable(
+    engine: StorageEngine, bucket: Bucket, names: Iterable[str], verified: set[str]
+) -> dict[str, str]:
+    """Download the objects that `verified` lacks, and add them; returns a sentence for each unreadable one."""
     reasons = {}
 
     def check(name: str) -> None:
         try:
             manifest.download(bucket, name)
+            verified.add(name)
         except DamagedError as error:
             reasons[name] = f"the object {error}"
 
-    checks = [partial(check, name) for name in names]
+    checks = [partial(check, name) for name in names if name not in verified]
     for start in range(0, len(checks), copies.AT_ONCE):
         await copies.all_of(engine, checks[start : start + copies.AT_ONCE])
     return reasons

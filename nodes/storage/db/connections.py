@@ -263,7 +263,9 @@ def exclusive(path: Path) -> Iterator[None]:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
-            raise FatalError(f"cannot use {path} as a journal: another logging node uses it") from error
+            raise FatalError(
+                f"cannot use {path} as a journal: another logging node uses it, or a repair or restore"
+            ) from error
         yield
 
 

@@ -23,6 +23,8 @@ from nodes.storage.db.connections import (
 )
 from nodes.storage.db.folder import Folder
 
+STAGING = ".restore"  # the suffix of the folder in which a restore prepares a journal
+REPAIRING = ".repair"  # the same for a repair
 WRITER_CACHE_KB = 8_000  # holds the index pages that a commit of random keys changes, so that each is written once
 READERS = 4  # connections for short reads, so that one which decodes many segments holds up no other
 SCANNERS = 2  # for scans; each may take a core
@@ -39,7 +41,7 @@ def segments_of(path: Path) -> Path:
 
 def approval_of(path: Path) -> Path:
     """The file that exists while `threefold repair` exchanges the files of a journal."""
-    return Path(f"{path.resolve()}.repair", "approved")
+    return Path(f"{path.resolve()}{REPAIRING}", "approved")
 
 
 class Files:
@@ -70,6 +72,9 @@ class Files:
         is_empty = not self.path.exists() or not self.path.stat().st_size
         if is_empty and pages.has_commits(self.path):  # SQLite would delete the log.
             raise UnusableError("it is missing or empty, but its write-ahead log has messages")
+        if not is_empty:  # A killed repair or restore leaves a copy of the log, which no erasure would reach.
+            for suffix in (REPAIRING, STAGING):
+                shutil.rmtree(f"{self.path}{suffix}", ignore_errors=True)
         self.log = stack.enter_context(contextlib.closing(WriteAheadLog(self.path)))
         self._stack = stack
         self.writer = self._connect(read_only=False)

@@ -27,6 +27,12 @@ def reserve_of(journal: Path) -> Path:
     return journal.with_name(f"reserve-{journal.stem}")
 
 
+def borrowed(journal: Path) -> contextlib.AbstractContextManager[None]:
+    """Lend the reserve of a locked journal, if it has one, to a command that must also work on a full disk."""
+    path = reserve_of(journal)
+    return Reserve(path if path.exists() else None).lent()
+
+
 class Reserve:
     """A file whose space is lent to writes that fail on a full disk, and taken back as soon as they end.
 

@@ -22,9 +22,10 @@ from common.cluster.ids import ClusterId, are_of_different_families
 from common.errors import DamagedError, StoreError
 from common.files import flush_folder
 from common.protocol.identity import Certainty
-from nodes.storage.db import schema, tables
-from nodes.storage.db.connections import exclusive, snapshot
-from nodes.storage.db.files import segments_of
+from nodes.storage.db import pages, schema, tables
+from nodes.storage.db.connections import exclusive, is_full, snapshot
+from nodes.storage.db.files import REPAIRING, segments_of
+from nodes.storage.db.files import STAGING as STAGING  # noqa: PLC0414 (part of the interface)
 from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import reserve_of
 from nodes.storage.maintenance import contents, kept_erasures
@@ -36,24 +37,14 @@ from nodes.storage.segments import catalog
 
 DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot
 PARTIAL = "partial.sqlite"  # the database of a partial backup beside an earlier backup, whose segments it shares
-STAGING = ".restore"  # the suffix of the folder in which a restore prepares a journal
 NO_LABEL = BackupLabel()
 EMBEDDED_FILES = (EMBEDDED, EMBEDDED + ADOPTED)  # the names of the database of 0.0.1, which a node adopts at its start
 LATE_SEGMENTS = 8  # This many may be copied inside the read transaction, during which the write-ahead log grows.
 ATTEMPTS = 50  # A copy tries this often to get all listed segments before the node merges or rewrites one of them.
 VERIFIED_BYTES = 500_000_000  # Each update verifies this much of the segments that a backup already has.
 VERIFIED = "verified"  # In a larger backup, this file has the name of the last segment that was verified.
-SUFFIXES = (
-    "",
-    "-wal",
-    "-shm",
-    ".lock",
-    ".outdated",
-    ".draft",
-    ".segments",
-    ".snapshots",
-    ".repair",
-)  # of a journal's files
+# The suffixes of a journal's files and folders.
+SUFFIXES = ("", "-wal", "-shm", ".lock", ".outdated", ".draft", ".segments", ".snapshots", REPAIRING)
 
 
 class PartialError(StoreError):
@@ -98,6 +89,12 @@ def has_vanished(journal: Path) -> bool:
     """True if a database is missing or empty, although a node has used it and no wipe has removed its other files."""
     was_used = reserve_of(journal).exists() and Path(f"{journal}.lock").exists()
     return was_used and not (journal.exists() and journal.stat().st_size)
+
+
+def check_log(journal: Path) -> None:
+    """Raise DamagedError if a copy of a closed journal would lack the commits behind damage in its write-ahead log."""
+    if pages.is_log_damaged(journal.resolve()):
+        raise DamagedError("its write-ahead log is damaged")
 
 
 def must_be_converted(path: Path) -> bool:
@@ -269,6 +266,11 @@ def require_room(folder: Path, needed_bytes: int) -> None:
     if usage.total and usage.free < needed_bytes:
         sizes = f"it needs {needed_bytes / 1e6:,.1f} MB, but only {usage.free / 1e6:,.1f} MB are free"
         raise OSError(errno.ENOSPC, sizes)
+
+
+def is_disk_full(error: BaseException | None) -> bool:
+    """True if an error, or one of its causes, is a write that had no room."""
+    return error is not None and (is_full(error) or is_disk_full(error.__cause__))
 
 
 def read_segment(folder: Path, name: str) -> bytes:

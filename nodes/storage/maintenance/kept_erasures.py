@@ -19,7 +19,7 @@ from common.files import flush_folder, write_flushed
 from common.protocol.content import content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
 from common.protocol.replication import InSyncSet, Record
-from nodes.storage.db import checksums, schema
+from nodes.storage.db import checksums, pages, schema
 from nodes.storage.db.connections import UnusableError, snapshot, suspecting_damage
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.folder import Folder
@@ -57,7 +57,7 @@ def save(journal: Path) -> bool:
         return False
     content = bytearray()
     saved_ids = set[str]()
-    is_complete = True
+    is_complete = not pages.is_log_damaged(journal.resolve())  # SQLite ignores the commits behind the damage.
     try:
         for page in _pages_in_journal(journal):
             line = msgspec.json.encode(page)

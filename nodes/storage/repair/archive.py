@@ -36,6 +36,7 @@ class ArchiveRepair:
         self._cluster = draft.engine.cluster_name
         self._archive = ArchiveManifest(cluster=self._cluster, head=Head())  # the sum of all manifests
         self._rebuilt: ArchiveManifest | None = None  # the journal's copy of that, if manifests are lost
+        self._latest: ArchiveManifest | None = None  # a later sum, if a peer has changed the bucket since
         self._copied: list[str] = []  # the lost objects of which the draft has a copy
         self.emptied: set[int] = set()
 
@@ -58,7 +59,8 @@ class ArchiveRepair:
         for start in range(0, len(self._archive.slots), copies.AT_ONCE):
             batch = self._archive.slots[start : start + copies.AT_ONCE]
             verdicts = await copies.all_of(draft.engine, [partial(is_intact, slot.name) for slot in batch])
-            for slot in (slot for slot, verdict in zip(batch, verdicts, strict=True) if not verdict):
+            suspects = [slot for slot, verdict in zip(batch, verdicts, strict=True) if not verdict]
+            for slot in await self._still_listed(suspects):
                 state = "damaged" if slot.name in present else "missing"
                 self._report.damage.append(f"{bucket.url}/{slot.name} is {state}")
                 if draft.folder.has(slot.name) or segments.copy_from_backup(draft, slot.name, backups, self._report):
@@ -109,6 +111,16 @@ class ArchiveRepair:
             emptied = [Slot(number, None) for number in sorted(self.emptied)]
             if not manifest.commit(bucket, replace(self._archive, head=head, slots=emptied, removals=[], twins={})):
                 raise StoreError(f"another node has changed {bucket.url} meanwhile: repeat this command")
+
+    async def _still_listed(self, suspects: list[Slot]) -> list[Slot]:
+        """Leave out the objects that a serving peer has replaced since the manifests were read."""
+        if not suspects or self._rebuilt:
+            return suspects
+        self._latest = self._latest or self._archive
+        if not self._is_lost(self._latest.head.number + 1):
+            self._latest = await copies.read_sum(self._draft.engine, self._bucket, manifest.numbers(self._bucket)[-1])
+        listed = {slot.name for slot in self._latest.slots}
+        return [slot for slot in suspects if slot.name in listed]
 
     async def _read_manifests(self, known: ArchiveManifest) -> None:
         bucket, number = self._bucket, known.head.number

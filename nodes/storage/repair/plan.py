@@ -11,7 +11,7 @@ from typing import NamedTuple
 from common.errors import FatalError, StoreError
 from common.memory import ROOMY, MemoryShares
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.db import pages, schema
+from nodes.storage.db import pages, reserve, schema
 from nodes.storage.db.connections import exclusive, is_damage, is_full, reason_of
 from nodes.storage.db.files import approval_of, segments_of
 from nodes.storage.journal import SqliteJournal
@@ -52,7 +52,7 @@ async def planned(
         StoreError, OSError, sqlite3.Error: a source cannot be read, or the draft cannot be written.
     """
     journal = journal.resolve()
-    with exclusive(journal):
+    with exclusive(journal), reserve.borrowed(journal):
         if approval_of(journal).exists():
             drafts.install(journal)
         plan = RepairPlan(journal, cluster, address, available, memory)

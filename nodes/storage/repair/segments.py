@@ -1,7 +1,7 @@
 """Replaces the damaged segments of a draft by whatever the sources have of their messages."""
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from common import ids
 from nodes.storage.log.salvage import Salvage
@@ -69,9 +69,9 @@ async def replace(
         for entry, data in sources.intact_files(draft.original, unlisted):
             yield from sources.messages_of(entry.segment, data)
 
-    candidates: dict[str, Iterable[Stored]] = {"the intact parts of this host's files": on_this_host()}
-    candidates |= {f"the backup in {backup.path.parent}": sources.backed_up(backup, is_needed) for backup in backups}
-    for source, stored in candidates.items():
+    candidates = [("the intact parts of this host's files", on_this_host())]
+    candidates += [(f"the backup in {backup.path.parent}", sources.backed_up(backup, is_needed)) for backup in backups]
+    for source, stored in candidates:
         if missing and (recovered := await draft.absorb(filter(belongs, stored))):
             missing -= recovered
             report.remedies.append(f"{recovered.total():,} records come from {source}")

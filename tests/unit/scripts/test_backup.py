@@ -18,14 +18,16 @@ from common.config import data_folder
 from common.errors import FatalError
 from common.protocol.identity import Certainty
 from common.protocol.notifications import RESTORE_MARKER
-from nodes.storage.archive import ArchiveLimits, Archiver, ArchiveRole, Bucket
+from nodes.storage.archive import ArchiveLimits, Archiver, ArchiveRole, Bucket, copies
 from nodes.storage.db.files import segments_of
+from nodes.storage.db.reserve import Reserve, reserve_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup, kept_erasures
 from scripts.launcher import host_files
 from scripts.launcher.cluster import Cluster
 from scripts.launcher.restored import choose_folder
 from tests.support.commands import threefold
+from tests.support.disks import fill, flip_bit, small_disk
 from tests.support.nodes.journals import (
     commit_own,
     execute,
@@ -394,7 +396,7 @@ def test_a_host_does_not_start_empty_after_an_interrupted_restore(host, monkeypa
 
 
 @slow
-@pytest.mark.parametrize(("fault", "left"), [("bucket", 18), ("database", 18)])
+@pytest.mark.parametrize(("fault", "left"), [("segment", 13), ("bucket", 18), ("database", 18)])
 def test_the_named_commands_lead_from_a_faulty_backup_to_a_readable_log_on_a_new_disk(host, fault, left):
     host.work(lambda journal: journal.cluster.store_cluster_id(ClusterId("a" * 24, Certainty.FINAL)))
     host.run("backup", host.backup)
@@ -414,3 +416,92 @@ def test_the_named_commands_lead_from_a_faulty_backup_to_a_readable_log_on_a_new
     said = host.run("restore", host.backup, "--partial", code=1)
     said = host.paste(said.replace("threefold repair", "threefold repair --yes"), "repair")
     assert left == len(host.read()), said
+
+
+@slow
+def test_no_command_takes_a_damaged_write_ahead_log_for_a_shorter_one(host):
+    async def erase_until_killed(journal):
+        for entry in ENTRIES[:3]:
+            await commit_own(journal, await journal.plan_erasure(entry.id))
+        return files_in(host.data)
+
+    host.run("backup", host.backup)
+    for file, content in host.work(erase_until_killed).items():
+        file.write_bytes(content)
+    flip_bit(next(host.data.glob("*-wal")), 1_000)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Cluster, "is_ready", lambda _cluster, _number: False)
+        assert "threefold repair" in host.run("backup", host.backup, code=1)
+    assert "erasures of the previous log cannot be read" in host.run("restore", host.backup, "--replace")
+
+
+@pytest.mark.parametrize("suffix", [".repair", ".restore"])
+def test_a_start_removes_the_copy_that_a_killed_command_has_left(host, suffix):
+    draft = shutil.copytree(segments_of(host.journal), f"{host.journal}{suffix}")
+    assert ENTRIES[:10] == host.read()
+    assert draft not in map(str, host.data.iterdir())
+
+
+@slow
+@pytest.mark.needs("mount", "root")
+@pytest.mark.parametrize("command", [("repair", "--yes", "--from"), ("restore", "--replace")])
+def test_recovery_on_a_full_disk_uses_the_reserve_or_asks_for_space(host, command):
+    host.run("backup", host.backup)
+    flip(next(segments_of(host.journal).iterdir()))
+    original = host.data.rename(host.data.with_name("original"))
+    with small_disk(host.data) as disk:
+        shutil.copytree(original, disk, dirs_exist_ok=True)
+        fill(disk)
+        assert re.search("Free (some )?space", host.run(*command, host.backup, code=1))
+        (disk / "other").unlink()
+        Reserve(reserve_of(host.journal)).refill()
+        fill(disk)
+
+        host.run(*command, host.backup)
+
+        assert reserve_of(host.journal).stat().st_size > 5_000_000
+        (disk / "other").unlink()
+        assert ENTRIES[:10] == host.read()
+
+
+@slow
+@pytest.mark.parametrize("command", [("repair", "--dry-run", "--from"), ("backup", "--verify")])
+def test_an_object_that_a_serving_host_replaces_during_the_check_is_no_damage(host, tmp_path, monkeypatch, command):
+    host.upload()
+    host.run("backup", host.backup)
+    earlier = {
+        folder: shutil.copytree(folder, tmp_path / "earlier" / folder.name) for folder in (host.data, host.bucket)
+    }
+    host.erase(ENTRIES[0])
+    host.work(lambda journal: journal.maintenance.compact())
+    host.upload()
+    later = host.bucket.rename(tmp_path / "later")
+    shutil.rmtree(host.data)
+    for folder, copy in earlier.items():
+        copy.rename(folder)
+    assert not all((later / "history" / file.name).exists() for file in host.bucket.glob("history/*"))
+    read_sum = copies.read_sum
+
+    async def read_and_move_on(*arguments):
+        archive = await read_sum(*arguments)
+        if later.exists():
+            shutil.rmtree(host.bucket)
+            later.rename(host.bucket)
+        return archive
+
+    monkeypatch.setattr(copies, "read_sum", read_and_move_on)
+    host.run(*command, host.backup)
+    assert not later.exists()
+
+
+@slow
+def test_a_repair_finds_the_last_full_backup_behind_a_later_ordinary_one(host):
+    host.upload()
+    host.run("backup", host.backup.with_name("weekly"), "--full")
+    host.run("backup", host.backup)
+    shutil.rmtree(host.bucket)
+    host.bucket.mkdir()
+
+    assert "no message is lost" in host.run("repair", "--yes")
+    assert ENTRIES[:10] == host.read()
