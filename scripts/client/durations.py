@@ -97,3 +97,11 @@ def text_of_ms(milliseconds: int) -> str:
         if count and not remainder:
             return f"{count}{unit}"
     return f"{milliseconds / 1_000:.3f}".rstrip("0").rstrip(".") + "s"
+
+
+def rough_duration(seconds: float) -> str:
+    """A duration in the largest unit of which it has at least two."""
+    for unit, unit_s in (("days", 86_400), ("hours", 3_600), ("minutes", 60)):
+        if seconds >= 2 * unit_s:
+            return f"{seconds / unit_s:.0f} {unit}"
+    return f"{seconds:.0f} seconds"
