@@ -24,11 +24,15 @@ _AFTER_LEVEL = lazy_regex(
 _AT_START = lazy_regex(rf"(?:\A|\]:? |\d:\d\d\S*+ ){_PACKAGE}")  # of the message, which follows any tag or time
 
 _CLASS = lazy_regex(r"[A-Z]\w*(?:Service|Controller|Handler|Manager|Provider|Filter|Validator|Client|Job|Worker)\b")
+# A long word with a letter and a digit, such as a generated password, but not a duration or a pair.
+_SECRET = lazy_regex(r"(?![\d.]++\w?s\b|[a-z_]++=\w|HTTP/)(?=\S{0,99}\d)(?=\S{0,99}[A-Za-z])\S{8}")
 _SENTENCE = lazy_regex(r"(?:[A-Z]{2,5}|[^\W\d_][^\W\d_A-Z]*+(?:'t)?|\d{1,3})[,:]? (?![\w.-]++(?:=|: \S++$))[\w\"'/]")
 
 
 def ends_path(name: re.Match[str]) -> bool:
     """True for a match of a name with its sign as in `POST /oauth/token: 502`, but not as in `https://token:x@host`."""
+    if _SECRET.match(name.string, name.end()):  # Vault and AWS name their secrets by paths
+        return False
     return name[0].endswith(" ") and "=" not in name[0] and bool(_PATH.search(_before(name)))
 
 

@@ -22,6 +22,8 @@ HARMLESS = [
     "ERROR in password_reset: Exception on /login",
     "WARN [main] auth.token: token expired",
     "PasswordResetService: timeout",
+    "INFO POST /oauth/token: 1234.56ms",
+    "INFO POST /oauth/token: status=502",
 ]
 DUMPS = [
     'array(1) {\n  ["password"]=>\n  string(10) "ä" }plum7"\n}',
@@ -61,6 +63,7 @@ def test_mask_fields_makes_no_exceptions(system):
         "GET /login?token=plum7",
         "GET /login/token=plum7",
         "clone https://x-access-token:plum7@example.org",
+        "INFO /prod/db/password: plum7Xy9",
         "user/password: ada/plum7",
         '{"msg":"bad key plum7tart","api_key":"plum7tart"}',
         "GET /reset/plum7 failed for plum7",
