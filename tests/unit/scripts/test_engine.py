@@ -29,7 +29,7 @@ class Machine:
         if not self.has_java:
             raise FatalError("no Java")
 
-    def enter(self, settings, _folder, peers, stored, _key):
+    def enter(self, settings, _folder, peers, stored, _key, **_):
         own = settings.serve.host
         return (stored or Roster(own)).merged(HostEntry(host) for host in (own, *peers))
 
