@@ -26,6 +26,8 @@ _AT_START = lazy_regex(rf"(?:\A|\]:? |\d:\d\d\S*+ ){_PACKAGE}")  # of the messag
 _CLASS = lazy_regex(r"[A-Z]\w*(?:Service|Controller|Handler|Manager|Provider|Filter|Validator|Client|Job|Worker)\b")
 # A long word with a letter and a digit, such as a generated password, but not a duration or a pair.
 _SECRET = lazy_regex(r"(?![\d.]++\w?s\b|[a-z_]++=\w|HTTP/)(?=\S{0,99}\d)(?=\S{0,99}[A-Za-z])\S{8}")
+# A single word with a digit, or a word with its source or its owner. But `waiting for` begins a sentence.
+_VALUE = lazy_regex(r"(?m)[^\s\d]*+\d\S*+$|\S++(?<!ing|.ed) (?:from (?:env|the env|vault|file|config)|for user)")
 _SENTENCE = lazy_regex(r"(?:[A-Z]{2,5}|[^\W\d_][^\W\d_A-Z]*+(?:'t)?|\d{1,3})[,:]? (?![\w.-]++(?:=|: \S++$))[\w\"'/]")
 
 
@@ -42,6 +44,8 @@ def names_logger(name: re.Match[str], *, ends_with_key: bool) -> bool:
     A name that `ends_with_key`, such as `db.password`, is likelier to have a secret, so it needs more evidence.
     """
     if name["quote"] or (name["sign"] or "").strip() != ":":
+        return False
+    if _VALUE.match(name.string, name.end()):
         return False
     before = _before(name)
     after_level = _AFTER_LEVEL.search(before)
