@@ -186,8 +186,8 @@ def test_the_bucket_alone_restores_the_cluster_without_erased_messages(archived,
     eventually(lambda: texts == texts_in_bucket(), timeout_s=WAIT_S, pause=lambda: time.sleep(2))
     archived.kill(NODES)
     runbook = (ROOT / "docs" / "archive.md").read_text().partition("## Restore")[2]
-    wipe, restore = (shlex.split(line) for line in re.findall(r"^\$ threefold (.*)", runbook, re.MULTILINE))
-    operate(archived, *wipe)
+    (restore,) = (shlex.split(line) for line in re.findall(r"^\$ threefold (.*)", runbook, re.MULTILINE))
+    operate(archived, "cluster", "wipe", "--yes")
     printed = operate(archived, *restore)
     archived.start(NODES, quiet)
 
