@@ -79,10 +79,11 @@ def test_a_crash_after_a_pause_stays_next_to_the_line_before_it(host, marked):
     with subprocess.Popen(arguments, cwd=ROOT, stdin=pipe, stderr=pipe, bufsize=0) as sender:
         sender.stdin.write(f"{TIME} up\n".encode())
         eventually(lambda: read(host, marked))
-        notes = sender.communicate(b'panic: x\n\nmain.main()\n{"broken\n01/02/2026 08:00 a\n')[1].decode()
+        crash = "panic: x\n\ngoroutine 1 [running]:\nmain.main()"
+        notes = sender.communicate(crash.encode() + b'\n{"broken\n01/02/2026 08:00 a\n')[1].decode()
 
     times = {message["msg"]: message["time"] for message in read(host, marked)}
-    assert TIME == times["panic: x\n\nmain.main()"]
+    assert TIME == times[crash]
     assert "1 line has no readable time" in notes
     assert "1 line is broken JSON" in notes
 
