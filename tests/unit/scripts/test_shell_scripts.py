@@ -217,13 +217,21 @@ def test_many_large_lines_are_sent_in_parts(serve):
 EVIL = "red \x1b[31m title \x1b]0;owned\x07 clear \x1b[2J c1 \x9b31m tab\tline\nend\r\x7f"
 
 
-def test_terminal_commands_in_messages_are_shown_and_not_carried_out(serve):
-    """On a terminal they are escaped; in a pipe the text is as it was stored."""
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        (["--full"], "\\x1b[31m title \\x1b]0;owned\\x07 clear \\x1b[2J c1 \\x9b31m tab\tline"),
+        ([], "red  title \\x1b]0;owned\\x07 clear  c1 \\x9b31m tab\tline"),
+    ],
+    ids=["full", "short"],
+)
+def test_terminal_commands_in_messages_are_shown_and_not_carried_out(serve, options, expected):
+    """On a terminal they are escaped or left out; in a pipe the text is as it was stored."""
     address = serve(Store(EVIL))
     ours, theirs = pty.openpty()
     with os.fdopen(ours, "rb", buffering=0) as terminal:
         environ = os.environ | {"FACADE_URL": f"http://{address}", "NO_COLOR": "1", "TERM": "dumb"}
-        subprocess.run([THREEFOLD, "read"], stdout=theirs, env=environ, check=True, timeout=60)
+        subprocess.run([THREEFOLD, "read", *options], stdout=theirs, env=environ, check=True, timeout=60)
         os.close(theirs)
         printed = b""
         while part := _read(terminal):
@@ -231,7 +239,7 @@ def test_terminal_commands_in_messages_are_shown_and_not_carried_out(serve):
     piped = shell('"$threefold" read', address)
 
     shown = printed.decode().partition("Z")[2].replace("\x1b[0m", "")
-    assert "\\x1b[31m title \\x1b]0;owned\\x07 clear \\x1b[2J c1 \\x9b31m tab\tline" in shown
+    assert expected in shown
     assert not {"\x1b", "\x07", "\x9b", "\x7f"} & set(shown)
     assert piped.stdout.decode().endswith(f"  {EVIL}\n")
 
