@@ -12,10 +12,11 @@ from typing import Any
 
 import falcon
 
-from common.errors import QueryError
+from common.errors import QueryError, RequestError
 from common.query import guesses
 from common.query.guesses import CorrectedQuery, quotes
 from common.query.outline import outline
+from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query
 from facade.api.read.lookups import StoredLog, range_of
 from facade.api.schema import Advised
@@ -34,6 +35,8 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
     query.refuse_unknown(request.params, ("q", "from", "to", query.TOPIC))
     query.options(request.params)
     text = query.single({"q": request.params.get("q", "")})["q"]
+    if len(text) > QUERY_CHARACTERS:
+        raise RequestError(f"a query has at most {QUERY_CHARACTERS} characters, and this one has {len(text)}")
     must_end = request.context.must_end
     has_matches = None
     try:

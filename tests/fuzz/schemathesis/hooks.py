@@ -79,13 +79,13 @@ def keep_queries_valid(_context, case, _kwargs):
 
 @schemathesis.hook("before_call")
 def keep_tables_valid(_context, case, _kwargs):
-    """A table needs `stats`. A facade takes more bodies than the description has, so a negative case gets a wrong q."""
+    """A facade takes more bodies than the description has, so a negative case gets a wrong q."""
     if case.operation.path != "/v1/table" or not case.meta:
         return
     valid = {"q": "disk | stats count() by host", "from": "2h", "to": "now", "step": "5m", "tz": "UTC"}
     if not case.meta.generation.mode.is_positive:
         if case.operation.method.lower() == "post":
-            case.query = {**(case.query or {}), "q": "no stats"}
+            case.query = {**(case.query or {}), "q": "| stats ("}
     elif isinstance(case.body, dict):
         case.body = {name: valid[name] for name in valid.keys() & case.body.keys()}
     elif "q" in (case.query or {}):
