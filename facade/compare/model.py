@@ -24,9 +24,9 @@ class FindingKind(enum.StrEnum):
 
     RISEN = "risen"  # its messages match more often than before, and that rose more than elsewhere
     NEW = "new"  # it hardly occurred before, and its messages match more often than the rest
-    HIGHER = "higher"  # its messages match more often than the rest; the time before is not considered
+    HIGHER = "higher"  # its messages match more often than the rest; earlier rates are not compared
     GROWN = "grown"  # it has a larger share of the messages than before; there are no other messages
-    SYMPTOM = "symptom"  # it occurs mostly in matches, so it describes them
+    SYMPTOM = "symptom"  # it has always occurred mostly in matches, so it describes them
 
 
 class Trait(NamedTuple):
@@ -81,7 +81,10 @@ class Model:
         if self.against is Against.BEFORE:
             return FindingKind.GROWN
         if self.against is Against.OTHERS:
-            return FindingKind.SYMPTOM if self._mostly_matches(counts.recent) else FindingKind.HIGHER
+            # A time with too few matches for a comparison of rates still tells which values were common and healthy.
+            was_healthy = not (self._mostly_matches(counts.earlier) or self.is_new(counts))
+            is_symptom = self._mostly_matches(counts.recent) and not was_healthy
+            return FindingKind.SYMPTOM if is_symptom else FindingKind.HIGHER
         if self._mostly_matches(counts.recent) and self._mostly_matches(counts.earlier):
             return FindingKind.SYMPTOM
         return FindingKind.NEW if self.is_new(counts) else FindingKind.RISEN

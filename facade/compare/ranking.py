@@ -5,7 +5,7 @@ matches divided by its other messages, and a *score* is the evidence that these 
 groups would raise false alarms, so each p-value is multiplied by a number of *trials*.
 
 `Ranking.findings` screens every value, breaks the most promising ones (the *suspects*) down into pairs, verifies the
-best candidates over time, and drops those that only *echo* a better one.
+best candidates over time, drops those that only *echo* a better one, and merges those that have the same messages.
 """
 
 import itertools
@@ -30,7 +30,7 @@ from facade.compare.model import (
 )
 from facade.compare.sample import FEW_VALUES, FieldCounts, MessageSample
 from facade.compare.statistics import CLEAR, NOTABLE, MatchCounts, Split, excess_score, odds, p_value, rise_score
-from facade.compare.terms import is_measurement
+from facade.compare.terms import is_measurement, naming_rank
 
 FALSE_ALARMS = 0.01  # This is the chance that a comparison of unchanged data names anything.
 CANDIDATES = 24  # At most this many single values are examined closely, and as many pairs.
@@ -44,6 +44,8 @@ OBVIOUS = 60.0  # A group with this standing cannot have looked ordinary before 
 NEW_TRIALS = 4  # Each new value counts as only this many trials. They are few, and likelier causes than others.
 NESTED = 0.9  # A value lies within another if this share of its messages has both.
 NARROW = 0.3  # A value can tell where a new one has appeared only if it has at most this share of all messages.
+LINES_OF_FAILURE = 5  # One failure is assumed to log at most this many matches in one service.
+SAME = 0.95  # Two findings are merged if they share this much of the matches, and of all messages, of each.
 RIVAL = 0.8  # A value with this share of the evidence of a finding may as well be the cause.
 
 
@@ -60,6 +62,7 @@ class Candidate:
         support: evidence beyond `score`, which only affects the order.
         describes: it says what the matches look like, not where they come from. A status code is an example.
         is_new_pair: its two values have not occurred together before.
+        aliases: the groups of the findings that were merged into it.
     """
 
     group: Group
@@ -74,6 +77,7 @@ class Candidate:
     support: float = 0.0
     describes: bool = False
     is_new_pair: bool = False
+    aliases: tuple[Group, ...] = ()
 
     @property
     def first_value(self) -> Trait:
@@ -136,7 +140,7 @@ class Ranking:
             candidates = self._broken_down(candidates)
         if not candidates:
             return []
-        return self._without_echoes(self._verified(candidates))
+        return self._merged(self._without_echoes(self._verified(candidates)))
 
     def _screen(self, name: str) -> Iterator[Candidate]:
         """Make a candidate of each value of a field that has enough matches."""
@@ -478,7 +482,7 @@ class Ranking:
         findings: list[Candidate] = []
         while pending:
             # Accept the best candidate, or the part of it in which its rise lies, and any equally good explanations.
-            best = self._narrowed(pending.pop(0), findings)
+            best = self._detail(pending[0], pending[1:]) or self._narrowed(pending.pop(0), findings)
             pending = [candidate for candidate in pending if candidate is not best]
             rivals = [candidate for candidate in pending if _is_rival(candidate, best)]
             findings += [best, *rivals]
@@ -494,6 +498,54 @@ class Ranking:
             pending = [candidate for candidate in pending if candidate.score >= CLEAR * candidate.dispersion]
             pending.sort(key=self._order)
         return findings + symptoms
+
+    def _merged(self, findings: Sequence[Candidate]) -> list[Candidate]:
+        """One finding for each set of messages, in the place of its best finding and under its most telling name."""
+        sets: list[list[Candidate]] = []
+        for finding in self._paced(findings):
+            for members in sets:
+                if self._have_same_messages(members[0].group, finding.group):
+                    members.append(finding)
+                    break
+            else:
+                sets.append([finding])
+        merged = []
+        for members in sets:
+            first, *others = sorted(members, key=lambda member: (member.describes, naming_rank(member.group)))
+            merged.append(replace(first, aliases=tuple(other.group for other in others)))
+        return merged
+
+    def _have_same_messages(self, first: Group, second: Group) -> bool:
+        """The time before counts too, which keeps a provider that now always fails apart from the text of its error."""
+        messages = self._model.messages
+        smaller, larger = sorted(map(self._sample.counts, (first, second)), key=lambda counts: counts.matches)
+        if smaller.matches < SAME * larger.matches:
+            return False  # This spares most pairs a pass over their rows.
+        shared = self._sample.counts(first + second)
+        return all(
+            shared.matches >= SAME * counts.matches and messages(shared.pooled) >= SAME * messages(counts.pooled)
+            for counts in (smaller, larger)
+        )
+
+    def _detail(self, wide: Candidate, others: Sequence[Candidate]) -> Candidate | None:
+        """A part of a group that has less evidence only because some of the group's matches lack its field.
+
+        A failed payment logs a line with the provider, and a stack trace without it. The provider is still a better
+        answer than the service, if the service is healthy with all other providers.
+        """
+        for part in self._paced(others):
+            name = part.first_value.field
+            if name not in self._small_fields or part.counts.matches * LINES_OF_FAILURE < wide.counts.matches:
+                continue
+            without_field = self._sample.strata(wide.group, name).get(None, MatchCounts())
+            if without_field.matches < FEWEST_MATCHES:
+                continue
+            shared = self._sample.counts(wide.group + part.group)
+            siblings = wide.counts - without_field - shared
+            is_nested = shared.matches >= NESTED * part.counts.matches
+            if is_nested and excess_score(shared.recent, siblings.recent, FAR_MORE) > NOTABLE:
+                return part
+        return None
 
     def _narrowed(self, wide: Candidate, listed: Sequence[Candidate]) -> Candidate:
         """The part of a group in which its rise lies, such as one customer of a region; or else the group."""

@@ -22,6 +22,7 @@ _TIME = re.compile(r"\d{4}[-/]\d\d[-/]\d\d[T ]\d\d|(?<![\w:])\d\d:\d\d(?::\d\d)?
 _CLOCK_NAME = re.compile(
     r"(?i)(?:^|[\W_])(?:ts|timestamp|epoch|uptime|date|day|hour|minute|second|at)(?:_m?s)?$|^time$"
 )
+_BODY_SIZE_NAME = re.compile(r"(?i)content.?length$|bytes.sent$|^bytes$")  # No setting has such a name.
 _MEASUREMENT_NAME = re.compile(
     r"(?i:took|elapsed|duration|latency|bytes|(?:dur|size|length|time|seconds|_[mun]?s)$)|Ms$"
 )
@@ -60,7 +61,16 @@ def is_clock(name: str, values: Collection[str]) -> bool:
 
 def is_measurement(name: str, values: int) -> bool:
     """True if a field with some number of values is a duration or a size. Errors change these, so they are no cause."""
+    if _BODY_SIZE_NAME.search(name):
+        return True
     return values > SETTING_VALUES and bool(_MEASUREMENT_NAME.search(name))
+
+
+def naming_rank(group: Group) -> int:
+    """Orders the groups that select the same messages: a name tells more than a pattern, and that more than a size."""
+    if any(_MEASUREMENT_NAME.search(value.field) for value in group):
+        return 2
+    return 1 if group[0].field == PATTERN else 0
 
 
 def _term(value: Trait) -> str:

@@ -23,6 +23,7 @@ class Finding:
         matches: the number of its matches in the range.
         share, share_others, share_before: its share of the matches, of the other messages, and of the earlier matches.
         rate, rate_before: the share of its messages that match, in the range and before. A share of nothing is None.
+        aliases: the terms of other findings that cover nearly the same messages.
     """
 
     field: str
@@ -36,6 +37,7 @@ class Finding:
     share_before: float | None
     rate: float
     rate_before: float | None
+    aliases: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +78,7 @@ class Comparison:
     def of(cls, document: Mapping[str, Any]) -> Self:
         """Convert a response of `GET /v1/compare`."""
         return cls(
-            findings=[Finding(*(listed[field.name] for field in fields(Finding))) for listed in document["findings"]],
+            findings=[_finding(listed) for listed in document["findings"]],
             against=document["against"],
             range=_period(document["range"]),
             before=_period(document["before"]),
@@ -86,6 +88,11 @@ class Comparison:
             hint=document.get("hint", ""),
             suggestion=Suggestion.of(document),
         )
+
+
+def _finding(listed: Mapping[str, Any]) -> Finding:
+    """A server of an earlier release sends no `aliases`."""
+    return Finding(**{field.name: listed[field.name] for field in fields(Finding) if field.name in listed})
 
 
 def _period(listed: Mapping[str, Any] | None) -> Period | None:

@@ -64,11 +64,16 @@ def _print(comparison: Comparison) -> None:
         rows.append([printable(finding.query, sys.stdout), finding.kind, str(finding.matches), *map(_percent, shares)])
     if not sys.stdout.isatty():
         output.rows(["finding", "kind", *NUMBERS], rows)
+        for finding in comparison.findings:
+            if finding.aliases:
+                notify("note", f"{finding.query} has the same messages as {', '.join(finding.aliases)}")
         return
     numbers = (Column(name.replace(" ", "\n"), justify="right", no_wrap=True) for name in NUMBERS)
     table = Table(Column("finding", overflow="fold"), Column("kind", no_wrap=True), *numbers, box=None, pad_edge=False)
-    for row in rows:
+    for finding, row in zip(comparison.findings, rows, strict=True):
         table.add_row(*row)
+        for alias in finding.aliases:
+            table.add_row(f"  also {printable(alias, sys.stdout)}", style="dim")
     output.PlainConsole().print(table)
 
 

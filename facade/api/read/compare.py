@@ -63,6 +63,7 @@ class Finding(Struct, frozen=True):
     share_before: Annotated[_Share | None, Meta(description="Its share of the matches in the time before, if any")]
     rate: Annotated[_Share, Meta(description="The share of its messages in the range that match")]
     rate_before: Annotated[_Share | None, Meta(description="The same in the time before, if it had messages")]
+    aliases: Annotated[list[str], Meta(description="The terms of other findings that cover nearly the same messages")]
 
 
 class Comparison(Advised, frozen=True):
@@ -123,7 +124,7 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
     periods = _periods(client, question, timing)
     source.measure(periods)
     against = _against(source.total, source.shares())
-    if against is Against.OTHERS:
+    if against is Against.OTHERS and source.total.earlier_others < FEWEST_EARLIER:
         source.forget_earlier()
 
     total = source.total
@@ -264,6 +265,7 @@ def _finding(candidate: Candidate, counts: MatchCounts, model: Model, speller: t
         share_before=_share(counts.earlier_matches, total.earlier_matches),
         rate=_share(counts.matches, sum(counts.recent)) or 0.0,
         rate_before=_share(counts.earlier_matches, sum(counts.earlier)),
+        aliases=[speller.query(group) for group in candidate.aliases],
     )
 
 

@@ -49,6 +49,7 @@ function Finding({ counts, range, finding, isFirst, onChoose }) {
     <div>
       <button type="button" title="Show these messages" onClick=${() => onChoose(finding.query)}><bdi>${visible(finding.query)}</bdi></button>
       <p><b>${number(finding.matches)}</b> messages. ${explanationOf(finding)}</p>
+      ${finding.aliases?.length > 0 && html`<p>The same messages: <bdi>${visible(finding.aliases.join(", "))}</bdi></p>`}
     </div>
     <dl class="shares">
       ${shares.map(([name, share]) => html`<div><dt>${name}</dt><dd style=${{ "--share": `${100 * share}%` }}>${percent(share)}</dd></div>`)}

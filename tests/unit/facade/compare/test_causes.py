@@ -67,13 +67,14 @@ def test_two_independent_causes_are_both_named_and_the_stronger_one_first():
     assert causes(period(), recent) == ["customer=h", "customer=a"]
 
 
-def test_two_names_for_the_same_messages_are_both_listed():
+def test_two_names_for_the_same_messages_are_one_finding():
     def with_id(record):
         return record | {"id": record["customer"].upper()}
 
-    recent = period(failing(0.7, customer="a"), change=with_id)
+    cause, _symptom = findings(period(change=with_id), period(failing(0.7, customer="a"), change=with_id))
 
-    assert causes(period(change=with_id), recent) == ["customer=a", "id=A"]
+    assert cause.group == (("customer", "a"),)
+    assert cause.aliases == ((("id", "A"),),)
 
 
 def test_a_pair_is_named_if_only_its_messages_fail():
@@ -189,12 +190,14 @@ def test_the_text_of_the_errors_describes_them_but_is_no_cause():
     assert causes(period(change=with_text), recent) == ["customer=a"]
 
 
-def test_without_a_query_a_grown_pattern_is_a_cause_and_so_is_each_value_that_has_grown_with_it():
+def test_without_a_query_a_grown_pattern_is_named_and_so_is_each_value_that_has_grown_with_it():
     recent = period(size=lambda record: 300 if record["customer"] == "a" else 60, change=with_text)
 
-    named = causes(period(change=with_text), recent, Against.BEFORE)
+    customer, region = findings(period(change=with_text), recent, Against.BEFORE)
 
-    assert named == ["customer=a", "@pattern=quota", "region=east"]
+    assert customer.group == (("customer", "a"),)
+    assert customer.aliases == ((("@pattern", "quota"),),)
+    assert region.group == (("region", "east"),)
 
 
 def test_a_value_is_not_named_if_all_values_of_its_field_vary_as_much():

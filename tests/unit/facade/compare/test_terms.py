@@ -40,6 +40,7 @@ def test_a_clock_is_known_by_its_name_or_by_all_its_values():
 def test_a_duration_with_few_values_may_be_a_setting():
     assert terms.is_measurement("took_ms", terms.SETTING_VALUES + 1)
     assert not terms.is_measurement("took_ms", terms.SETTING_VALUES)
+    assert terms.is_measurement("res.headers.content-length", 3)
     assert not terms.is_measurement("customer", 1_000)
 
 

@@ -85,8 +85,9 @@ def test_each_reference_works_alone(get):
 def test_extracted_fields_are_compared_and_limits_are_reported(get, monkeypatch):
     """The other messages get the fields of a stage too."""
     monkeypatch.setattr(counting, "MOST_FORMS", 3)
-    answer = get("compare", q='level>=error | extract " for <tenant>"', top=2, **SINCE)
-    assert set(queries(answer)) == {"customer=acme version=2", "tenant=acme version=2"}
+    answer = get("compare", q='level>=error | extract " for <tenant>"', top=1, **SINCE)
+    [finding] = answer["findings"]
+    assert {finding["query"], *finding["aliases"]} == {"customer=acme version=2", "tenant=acme version=2"}
     assert answer["more_findings"] is True
     assert answer["approximate"] is True
     assert "rarer patterns" in " ".join(answer["notes"])
@@ -97,6 +98,28 @@ def test_unchanged_data_has_no_findings(store, get):
     """Although one customer, the status and a pattern have always gone with errors."""
     store((record(number, has_incident=False) for number in range(2 * SIZE)), every_ms=1_000)
     assert get("compare", q="level>=error", **SINCE)["findings"] == get("compare", **SINCE)["findings"] == []
+
+
+def test_a_provider_that_begins_to_fail_completely_in_a_healthy_system_is_the_cause(store, get):
+    records = []
+    for number in range(240):
+        provider = ("northpay", "cardly", "walletx")[number % 3]
+        charge = {"service": "shop", "logger": "shop", "provider": provider, "content-length": 34 + len(provider)}
+        if number >= 180 and provider == "northpay":
+            charge |= {"_msg": "charge failed", "level": "error", "status": 502}
+            records += [{"_msg": "Exception on /pay", "level": "error", "service": "shop", "logger": "shop"}] * 2
+        records += [charge, *[{"service": "web"}] * 3]
+    store(records, every_ms=1_000)
+
+    answer = get("compare", q="level>=error", **{"from": ids.text_of_ms(BEGIN_MS + 720_000)})
+
+    assert [(finding["kind"], finding["query"], *finding["aliases"]) for finding in answer["findings"]] == [
+        ("higher", "provider=northpay", "content-length=42"),
+        ("higher", "service=shop", "logger=shop"),
+        ("symptom", '@pattern="exception on <#>"'),
+        ("symptom", "status=502", '@pattern="charge failed"'),
+    ]
+    assert answer["findings"][0]["rate_before"] == 0
 
 
 def test_values_that_a_query_cannot_tell_apart_are_one(store, get):
@@ -222,7 +245,7 @@ def test_a_range_with_too_many_messages_is_shortened_to_its_newest_part(store, g
 
 
 def test_findings_beyond_top_are_announced(store, get):
-    store([{"level": "error", "host": "bad", "zone": "z"}, *stretch(3, 0)] * 30)
+    store([{"level": "error", "host": "worse"}, *stretch(30, 1)] * 9)
 
     assert get("compare", q="level>=error", top=1)["more_findings"] is True
     assert get("compare", q="level>=error", top=2)["more_findings"] is False
@@ -235,7 +258,7 @@ def test_the_others_get_extracted_fields_too_and_a_searched_field_is_no_finding(
 
     findings = get("compare", q='code=500 | extract "for <tenant>"')["findings"]
 
-    assert {finding["field"] for finding in findings} == {"tenant", "@pattern"}
+    assert {finding["field"] for finding in findings} == {"tenant"}
     assert {finding["share_others"] for finding in findings} == {0.2}
 
 
@@ -256,7 +279,7 @@ def test_a_steep_rise_from_hardly_any_matches_is_compared_only_with_the_others(s
     answer = get("compare", q="level>=error", **{"from": ids.text_of_ms(BEGIN_MS + 100)})
 
     assert answer["against"] == "others"
-    assert answer["before"] is None
+    assert answer["before"]["matches"] == 0
 
 
 def test_a_comparison_is_refused_while_too_many_others_wait(system, http, monkeypatch):
