@@ -19,6 +19,7 @@ DERIVED = {LEVEL: Builtin.LEVEL, TOPIC: Builtin.TOPIC, **SUBJECTS}  # the term's
 NOTE_OF: dict[Subject, str] = {Builtin.SERVICE: SERVICE_NOTE, Builtin.HOST: HOST_NOTE}
 # The values by which a note says that there is no name, whatever the other fields say. The first one is Loki's.
 DENIALS = {SERVICE_NOTE: "unknown_service", HOST_NOTE: "-"}
+HANDLER_HOST = "handler.host"  # Our handler for Python's `logging` adds this field.
 JOB = "job"  # inside a line, it names a service only if it is no id and nothing else names one
 
 # The first usable field counts. The application knows best, then what runs it, then what has shipped its log.
@@ -56,6 +57,7 @@ FIELDS: dict[Subject, tuple[str, ...]] = {
         *("kubernetes.pod_node_name", "host.name", "host.hostname", "host_name", "hostname", "HOSTNAME", "Hostname"),
         *("host", "HOST", "Host", "fromhost", "node_name", "nodename", "MachineName", "Computer", "instance"),
         "collector.host",
+        HANDLER_HOST,
     ),
 }
 

@@ -3,12 +3,16 @@
 import itertools
 import json
 import logging
+import re
+import socket
 from collections.abc import Mapping
 from typing import Any
 
 from .keys import new_key
 
 MSG, TIME, KEY = "_msg", "_time", "_key"  # the members of a line that are not fields
+# These names are the handler's own, so that they never take the place of a program's `host` or `error`.
+HOST, EXCEPTION_TYPE = "handler.host", "handler.exception_type"
 LONGEST = 100_000  # characters of a text that are sent: a server keeps 65,536 bytes, and marks the text as cut
 GAP = "[...]"  # replaces the middle of a longer text
 FIELDS = 1_000  # limit on the fields that are sent: a server keeps 128, and counts the others
@@ -16,6 +20,11 @@ NAME_CHARACTERS = 128  # a server keeps no more of a name
 VALUE_COST = 20  # characters that each value counts for beside its text, so that LONGEST also limits their number
 DEPTH = 16  # limit on nested containers
 INTEGER_BITS = 14_000  # Python refuses to write over 4,300 decimal digits
+# A line of syslog names its own host, which a server reads only if no field names one.
+_SYSLOG_HEADER = re.compile(
+    r"<\d+>|(?:[A-Z][a-z]{2} [ \d]?\d |\d{4}-\d\d-\d\dT)[\d:.Z+-]+ "
+    r"(?!(?i:debug|info|warning|error|critical) )[\w.-]+ [\w./@-]+(?:\[\d+\]|:)"
+)
 _STANDARD = frozenset(vars(logging.LogRecord("", 0, "", 0, "", (), None))) | {"message", "asctime"}
 
 
@@ -34,10 +43,14 @@ def line_of(record: logging.LogRecord, text: str, fields: Mapping[str, object]) 
         for name, value in vars(record).copy().items()
         if name not in _STANDARD and value is not None
     }
-    members = itertools.islice({**standard, **fields, **extra}.items(), FIELDS)
+    members = {**standard, **fields, **extra}
+    if not _SYSLOG_HEADER.match(text):
+        members.setdefault(HOST, socket.gethostname())  # It comes last, because a server keeps the first fields.
+    if exception_type := _exception_type(record):
+        members.setdefault(EXCEPTION_TYPE, exception_type)
     line = {}
     room = 4 * LONGEST  # The characters left for all values. A line thus stays far below the limit on a request.
-    for name, value in members:
+    for name, value in itertools.islice(members.items(), FIELDS):
         # One value gets at most LONGEST of them, and a few even when the room is used up.
         share = max(min(room, LONGEST), NAME_CHARACTERS)
         converter = _Converter(share)
@@ -52,6 +65,18 @@ def text_of(value: object) -> str:
         return value.decode("utf-8", "replace") if isinstance(value, bytes | bytearray) else str(value)
     except Exception:
         return f"<unprintable {type(value).__name__}>"
+
+
+def _exception_type(record: logging.LogRecord) -> str:
+    """The class of the logged exception as a traceback names it, such as `sqlite3.OperationalError`; or ""."""
+    kind: object = record.exc_info[0] if isinstance(record.exc_info, tuple) and record.exc_info else None
+    if not isinstance(kind, type):
+        kind = type(record.msg)  # as in `log.error(error)`
+    if not issubclass(kind, BaseException):
+        return ""
+    if kind.__module__ in ("builtins", "__main__"):
+        return kind.__qualname__
+    return f"{kind.__module__}.{kind.__qualname__}"
 
 
 class _Converter:

@@ -22,7 +22,7 @@ class FieldRank(enum.IntEnum):
 # Names are compared as words, so "status code" also stands for statusCode and status_code.
 ORIGIN_NAMES = (
     r"^(?:kubernetes|k8s|docker|container|pod|cloud|syslog|systemd|host|hostname|pid|stream|logger|caller|thread)\b",
-    r"^(?:resource|collector|prefix|agent|ecs) ",
+    r"^(?:resource|collector|handler|prefix|agent|ecs) ",
     r"^(?:log )?(?:file|filename|origin|offset|iostream|logger|syslog)\b",
 )
 KEY_FIELDS = (  # each with the patterns of its name and of its value

@@ -7,7 +7,7 @@ these labels are derived in each query. That also serves the records of earlier 
 import enum
 from collections.abc import Collection, Mapping
 
-from common.query.sources import COLLECTOR_HOST, SERVICE_NAME, UNKNOWN_SERVICE
+from common.query.sources import COLLECTOR_HOST, HANDLER_HOST, SERVICE_NAME, UNKNOWN_SERVICE
 from common.query.text import EXTRACTED
 from common.query.tree import Builtin, Contains, Subject
 
@@ -23,7 +23,7 @@ COLLECTED = {
 }
 DERIVED_LABELS = frozenset((SERVICE_NAME, *COLLECTED, *(name + EXTRACTED for name in COLLECTED)))
 
-_OTLP_HOST = "resource.host.name"
+_SENDER_HOSTS = ("resource.host.name", HANDLER_HOST)  # of programs that send their records themselves
 _OF_SYSLOG = ("program", "syslog.facility")  # Beside one of these, the field `host` is the sender in a syslog prefix.
 
 
@@ -45,11 +45,11 @@ def inputs(name: str, origin: Origin, fields: Collection[str]) -> list[Subject]:
     if name not in COLLECTED:
         return []
     if name == HOST and origin is Origin.FALLBACK:
-        marks = [field for field in (COLLECTOR_HOST, _OTLP_HOST) if field in fields]
+        marks = [field for field in (COLLECTOR_HOST, *_SENDER_HOSTS) if field in fields]
         return [*marks, Builtin.HOST] if marks else []
     wanted = [COLLECTOR_HOST, name, *COLLECTED[name]] if COLLECTOR_HOST in fields else []
     if name == HOST:
-        wanted += [_OTLP_HOST, *_OF_SYSLOG] if wanted else [_OTLP_HOST]
+        wanted += [*_SENDER_HOSTS, *_OF_SYSLOG] if wanted else _SENDER_HOSTS
     return [field for field in wanted if field in fields]
 
 
@@ -64,9 +64,10 @@ def value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) ->
         return own or (values.get(displaced, "") if is_displaced else "")
     if origin is Origin.HIDING:
         return "" if _collected(name, values) else own
+    sender = next(filter(None, map(values.get, _SENDER_HOSTS)), "") if name == HOST else ""
     if origin is Origin.PREFERRED:
-        return _collected(name, values) or own or (values.get(_OTLP_HOST, "") if name == HOST else "")
-    if name == HOST and (values.get(COLLECTOR_HOST) or values.get(_OTLP_HOST)):
+        return _collected(name, values) or own or sender
+    if name == HOST and (values.get(COLLECTOR_HOST) or sender):
         return own or values.get(Builtin.HOST, "")
     return own or _collected(name, values)
 

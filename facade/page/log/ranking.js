@@ -15,7 +15,7 @@ const OPAQUE_ID = /^(?=.*\d)(?=.*[a-z])(?:[\da-f-]{16,}|[\da-z]{24,})$/i;
 // An origin says where a message was written or collected, and not what happened.
 const ORIGIN_NAMES = [
   /^(?:kubernetes|k8s|docker|container|pod|cloud|syslog|systemd|host|hostname|pid|stream|logger|caller|thread)\b/,
-  /^(?:resource|collector|prefix|agent|ecs) /,
+  /^(?:resource|collector|handler|prefix|agent|ecs) /,
   /^(?:log )?(?:file|filename|origin|offset|iostream|logger|syslog)\b/,
 ];
 const URL_PATH = /^(?:[A-Z]+ )?(?:\/|https?:)(?!.*\.log$)/; // Some shippers call the path of the log file `path`.

@@ -26,7 +26,7 @@ SECRETS = frozenset({"api_key", "auth", "credentials", "headers", "password"})  
 
 
 class Handler(logging.Handler):
-    """Stores log records as messages, with the fields `level`, `logger` and those in `extra`.
+    """Stores log records as messages, with the fields `level`, `logger`, `handler.host` and those in `extra`.
 
         logging.getLogger().addHandler(threefold.Handler("http://localhost:5000"))
 

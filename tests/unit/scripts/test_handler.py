@@ -6,6 +6,7 @@ import json
 import logging
 import math
 import queue
+import socket
 import threading
 from contextlib import closing
 from decimal import Decimal
@@ -13,6 +14,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from common.query.sources import source_of
+from common.query.tree import Builtin
 from scripts.client import Client, Handler, RefusedError, UnavailableError
 from scripts.client import handler as handler_module
 from scripts.client.backoff import Backoff
@@ -54,8 +57,29 @@ def test_arguments_are_parameters_and_not_fields(facade, level):
 
     ((headers, (record,)),) = facade.requests
     assert "Bearer sesame" == headers["Authorization"]
-    fields = {name: value for name, value in record.items() if not name.startswith("_")}
+    fields = {name: value for name, value in record.items() if not name.startswith(("_", "handler."))}
     assert {"level": "error", "logger": "shop", "url": "/", "service": "a"} == fields
+
+
+def test_a_record_has_its_machine_unless_the_program_names_a_host(facade, handler):
+    logger_of(handler).warning("2026-11-24T08:00:00 WARNING shop: disk full")
+    logger_of(handler).warning("disk full", extra={"instance": "db-1"})
+    logger_of(handler).warning("Nov 24 08:00:00 gate sshd[7]: disk full")
+    handler.flush()
+
+    hosts = [source_of(Builtin.HOST, record["_msg"], record) for record in facade.records]
+    assert [{"handler.host": socket.gethostname()}, {"instance": "db-1"}, {Builtin.TEXT: "gate"}] == hosts
+
+
+def test_a_record_has_the_type_of_its_exception(facade, handler):
+    log = logger_of(handler).error
+    log("failed", exc_info=KeyError("price"))
+    log(json.JSONDecodeError("no value", "", 0))
+    log("failed without an exception", exc_info=True)
+    handler.flush()
+
+    types = [record.get("handler.exception_type") for record in facade.records]
+    assert ["KeyError", "json.decoder.JSONDecodeError", None] == types
 
 
 def test_wrong_arguments_fail_at_once(facade):

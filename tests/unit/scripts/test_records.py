@@ -29,7 +29,7 @@ def test_numbers_and_none_keep_their_types_unless_an_integer_is_too_long_for_pyt
 
 
 def test_the_attributes_that_logging_sets_are_no_fields():
-    assert {"_msg", "_time", "_key", "level", "logger"} == stored().keys()
+    assert {"_msg", "_time", "_key", "level", "logger", "handler.host"} == stored().keys()
 
 
 def test_containers_end_at_a_depth_of_sixteen():

@@ -156,3 +156,11 @@ def test_a_push_may_make_its_fields_labels(http):
     assert series(http, 'count_over_time({app="web"} | status!="200" [1m])') == [
         ({"app": "web", "service_name": "web"}, 1)
     ]
+
+
+def test_the_label_host_joins_collected_lines_and_records_of_the_python_handler(http):
+    collect(http, ["started"])
+    record = {"msg": "failed", "at": 1_700_000_000, "handler.host": "node"}
+    http.simulate_post("/v1/messages?msg_field=msg&time_field=at", json=[record])
+
+    assert series(http, 'sum by (host) (count_over_time({host="node"}[1m]))') == [({"host": "node"}, 2)]
