@@ -17,6 +17,7 @@ from common.rpc.client import SingleTransport
 from scripts.prepare import prepare
 from tests.support.clusters import restore, running_cluster
 from tests.support.selection import suites
+from tests.support.selection.cases import mark_unsampled_as_slow
 from tests.support.selection.costs import Costs
 from tests.support.selection.groups import GroupScheduling, NetworkLock, engines_of, sort_key
 from tests.support.selection.requirements import MissingRequirements
@@ -86,6 +87,7 @@ def pytest_make_collect_report(collector):
 def pytest_collection_modifyitems(config, items):
     """Leave out tests of another suite and those that this machine cannot run, and put the longest groups first."""
     if suite := config.getoption("suite"):
+        mark_unsampled_as_slow(items)
         items[:] = [item for item in items if suites.suite_of(item) == suite]
     items[:] = missing.select(items)
     if hasattr(config, "workeroutput"):

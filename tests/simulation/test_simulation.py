@@ -9,6 +9,7 @@ SEEDS = range(24, 30)  # each storage (seed % 3) twice, and each segment size (s
 REPLAYED = 25  # has an archive
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", [203, 207])
 def test_a_few_seeds_break_no_promise(seed):
     """The quick form of the next test: with topics, and with segments."""

@@ -65,6 +65,7 @@ def test_a_post_to_the_only_node_waits_for_its_slow_disk_and_is_stored_once():
     assert stored + 1 == sum(simulation.nodes[A].core.replica.vector.values())
 
 
+@pytest.mark.slow
 def test_a_post_to_the_only_node_ends_at_the_deadline_if_its_disk_hangs():
     simulation = single_node()
     simulation.nodes[A].disk.slow_s = 1_000.0
@@ -74,6 +75,7 @@ def test_a_post_to_the_only_node_ends_at_the_deadline_if_its_disk_hangs():
     assert ["info"] == [write.outcome for write in simulation.history.writes if write.text == "hung"]
 
 
+@pytest.mark.slow
 def test_the_only_node_goes_on_serving_between_short_standstills():
     """Each of them would end before a registry could confirm that the node is still in sync."""
     simulation = single_node()
@@ -86,6 +88,7 @@ def test_the_only_node_goes_on_serving_between_short_standstills():
     assert "registry" in core.why_stuck(core.replica.now_s + 2.0)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("hung", [A, B, C])
 def test_a_post_leaves_a_node_whose_disk_hangs(hung):
     simulation = started()
@@ -104,6 +107,7 @@ def test_a_table_is_pending_like_any_read(monkeypatch):
     assert [7] == computations
 
 
+@pytest.mark.slow
 def test_a_client_that_polls_for_its_table_gets_no_pages_until_it_is_computed(monkeypatch):
     """A facade of 0.4.0 does so, with a new ticket for each request."""
     computations = slow_tables(monkeypatch)
@@ -116,6 +120,7 @@ def test_a_client_that_polls_for_its_table_gets_no_pages_until_it_is_computed(mo
     assert [7] == computations
 
 
+@pytest.mark.slow
 def test_a_read_that_waits_for_the_bucket_claims_no_progress():
     """So its client gives up at the deadline while the bucket is away."""
     simulation = started()

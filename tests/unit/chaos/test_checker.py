@@ -53,6 +53,7 @@ def without(texts, *places):
     return [text for place, text in enumerate(texts) if place not in {index % len(texts) for index in places}]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("places", [(0,), (15,), (-1,), (0, 1, 2), (-3, -2, -1), (10, 20, 30)])
 def test_lost_messages_are_counted_at_any_place(places):
     """A lost beginning, middle or end of the acknowledged messages is counted."""

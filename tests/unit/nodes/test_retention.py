@@ -132,6 +132,7 @@ def test_a_node_learns_the_limit_of_a_dead_host_from_its_peer():
         assert ["20 days", "2 days"] == late.disk.tables.texts == witness.disk.tables.texts
 
 
+@pytest.mark.slow
 def test_confirmations_let_the_last_host_remove_by_age_and_reach_a_host_that_returns():
     """The host that returns has missed the confirmation for the other one, and must not undo it."""
     with ending_all():

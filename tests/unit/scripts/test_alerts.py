@@ -78,6 +78,7 @@ def test_a_rule_is_added_listed_muted_and_removed(run, client):
     assert [1, 1, 0, 1] == [run("remove", name)[0] for name in ("a/mute", "..", "a", "a")]
 
 
+@pytest.mark.slow
 def test_a_computed_rule_is_previewed_and_its_groups_are_muted_and_retired(run, client):
     options = "--window 10m --every 1m --notify ops --severity error --label team=a=b --remind 1h"
     assert " to now  n=0" in run("add", "a", "no | stats count() as n\n  | where n<1", *options.split())[1]
@@ -92,6 +93,7 @@ def test_a_computed_rule_is_previewed_and_its_groups_are_muted_and_retired(run, 
     assert [0, 1, 2] == [run("retire", "a", *given)[0] for given in (group, group[:2], ())]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("client")
 def test_for_delay_and_new_mean_the_same_as_options_and_in_a_file(run, tmp_path):
     options = "--notify ops --above 0 --window 1m --for 5m --delay 2m"
@@ -120,6 +122,7 @@ def test_add_warns_of_a_query_that_looks_mistyped(run, query, hint):
     assert hint in error
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("client")
 def test_add_names_the_jobs_that_an_absence_watches_and_those_that_have_stopped(run):
     printed = run("add", "a", "finished", "--absent", "26h", "--by", "job", "--notify", "ops")[1]

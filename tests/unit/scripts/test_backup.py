@@ -136,6 +136,7 @@ def files_in(folder):
     return {file: file.read_bytes() for file in folder.rglob("*") if file.is_file()}
 
 
+@pytest.mark.slow
 def test_a_refused_restore_names_the_one_that_sets_the_log_aside_and_keeps_erasures(host):
     host.run("backup", host.backup)
     assert str(host.backup) == last_backup.read(host.data).folder
@@ -436,6 +437,7 @@ def test_no_command_takes_a_damaged_write_ahead_log_for_a_shorter_one(host):
     assert "erasures of the previous log cannot be read" in host.run("restore", host.backup, "--replace")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("suffix", [".repair", ".restore"])
 def test_a_start_removes_the_copy_that_a_killed_command_has_left(host, suffix):
     draft = shutil.copytree(segments_of(host.journal), f"{host.journal}{suffix}")

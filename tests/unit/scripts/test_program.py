@@ -12,6 +12,7 @@ from scripts.launcher.processes import ROOT
 FULL, LIGHT = (tomllib.loads((folder / "pyproject.toml").read_text()) for folder in (ROOT, ROOT / "scripts/client"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("installation", ["full", "light", pytest.param("editable", marks=pytest.mark.slow)])
 def test_the_program_runs_what_is_installed_and_not_the_packages_of_an_application(tmp_path, installation):
     site, application = tmp_path / "site", tmp_path / "application"

@@ -95,6 +95,7 @@ def test_no_command_acts_on_an_older_folder_than_that_of_the_host(machine, name)
     assert str(journal) in machine.run(f"backup copy --data {journal.parent}")[1]
 
 
+@pytest.mark.slow
 def test_a_running_host_is_named_although_another_folder_is_newer(machine):
     """`--data` was forgotten."""
     folder = machine.host("elsewhere")
@@ -133,6 +134,7 @@ def test_a_stopped_host_gets_the_command_that_starts_it(machine):
     assert [] == list(folder.glob("journal*"))
 
 
+@pytest.mark.slow
 def test_cluster_up_keeps_its_commands_if_it_ran_last(machine):
     """They name its folder."""
     folder, journal = machine.host("data/serve"), machine.launched(at_s=2**32)
@@ -227,6 +229,7 @@ def test_tokens_and_config_find_the_running_host(machine, name):
             assert str(broken) in text, text
 
 
+@pytest.mark.slow
 def test_tokens_does_not_guess_between_the_files_of_hosts(machine):
     """`--data` decides, in any position."""
     one, two = (machine.host(name, tokens=machine.folder / f"{name}.toml") for name in ("one", "two"))
@@ -249,6 +252,7 @@ def test_a_stopped_host_does_not_keep_tokens_from_the_file_of_the_configuration(
     assert {"config.toml", "tokens.toml"} == {file.name for file in machine.folder.glob("*.toml")}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "has_secrets", "expected"),
     [("other.toml", True, "next.tokens"), ("config.toml", False, "next.tokens"), ("config.toml", True, "host.tokens")],
@@ -266,6 +270,7 @@ def test_another_or_an_edited_configuration_is_not_taken_for_that_of_the_host(ma
     assert [expected] == [file.name for file in machine.folder.glob("*.tokens")]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", ["data/serve", "elsewhere"])
 def test_tokens_finds_the_host_after_its_configuration_was_linked_to_a_new_version(machine, name):
     """Deployment tools update a file in this way."""
@@ -301,6 +306,7 @@ def test_a_restore_may_name_a_new_folder(machine, monkeypatch):
     assert str(machine.folder / "new") == config.load(machine.config, os.environ).storage.directory
 
 
+@pytest.mark.slow
 def test_the_configuration_of_two_running_hosts_is_not_taken_for_that_of_either(machine):
     one, two = machine.host("one"), machine.host("two")
     with host_files.locked(one), host_files.locked(two):

@@ -47,6 +47,7 @@ def run(tmp_path):
         signal.signal(number, handler)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("line", "text"),
     [
@@ -101,6 +102,7 @@ def debian(monkeypatch):
     monkeypatch.setattr(reachability, "resolve", partial(reachability.resolve, resolver=Resolver(lookup)))
 
 
+@pytest.mark.sampled
 @pytest.mark.usefixtures("debian")
 @pytest.mark.parametrize(
     "options",

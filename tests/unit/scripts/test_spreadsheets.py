@@ -63,6 +63,7 @@ def test_our_own_names_stay_as_they_are_in_the_header_and_nowhere_else():
     assert ["'@time"] == row
 
 
+@pytest.mark.slow
 @pytest.mark.needs("node")
 def test_the_page_has_the_same_rule():
     texts = [*EXAMPLES, *TEXTS, *(f"a{text}=" for text in TEXTS)]

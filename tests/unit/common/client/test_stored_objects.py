@@ -192,6 +192,7 @@ async def test_texts_are_appended_in_batches_of_limited_bytes_and_counted_once_s
     assert 11 == topic.written
 
 
+@pytest.mark.slow
 async def test_a_page_that_could_not_be_used_is_read_again():
     client = AsyncMock(**{"ask.return_value": page_of("text", 1)})
     topic = CompactedTopic("_alerts", client, now_ms=lambda: 1)

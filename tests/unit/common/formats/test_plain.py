@@ -126,6 +126,7 @@ def test_the_shortcut_for_simple_pairs_finds_what_the_general_search_finds(count
     assert list(map(pairs_at_end, lines)) == quick
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("piece", ["a=1,", "a=[,", "(a=1) ", ",a", '5" ', "a=',"])
 def test_the_pairs_of_a_long_line_take_linear_time(piece):
     start = time.process_time()

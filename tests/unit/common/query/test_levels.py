@@ -72,6 +72,7 @@ def test_a_field_takes_precedence_over_the_text(fields, level):
     assert level == level_of("DEBUG text", fields) == in_a_scan("DEBUG text", fields)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("text", "level"),
     [

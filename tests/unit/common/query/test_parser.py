@@ -68,6 +68,7 @@ def test_a_mistake_has_a_position_and_an_example(query, position):
     assert position == raised.value.position
 
 
+@pytest.mark.slow
 def test_random_texts_are_parsed_or_refused():
     """A short run of the fuzzer."""
     outcome = queries.run(count=80, seed=1)

@@ -74,6 +74,7 @@ def test_a_table_that_fails_is_exhausted_only_if_its_request_has_ended(system):
         hosts_of(tables_of(system, rule()), 1, 0)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("members", "is_approximate"),
     [
@@ -153,6 +154,7 @@ def replayed(system, **members):
     return new_kinds.replay(tables_of(system, watched), watched, NOW - 230 * MINUTE, NOW)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("minutes", "fired", "matches"),
     [([230], [230], 1), ([280, 229], [], 1), ([229, 180, 130], [229], 3), ([229, 30], [229, 30], 2), ([0], [], 0)],
@@ -215,6 +217,7 @@ def test_a_group_that_is_not_watched_has_stopped_only_when_it_is_overdue(system)
     assert "search" not in stopped.warning
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("others_age_ms", "caveat"), [(100 * HOUR, "searched for a return"), (280 * HOUR, "cut short")]
 )
@@ -229,6 +232,7 @@ def test_a_search_that_ends_early_names_the_groups_that_it_has_found(system, mon
     assert caveat in stopped.warning
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("watch_age_ms", "match_age_ms", "is_warned"),
     [

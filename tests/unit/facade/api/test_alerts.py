@@ -195,6 +195,7 @@ def test_an_invalid_rule_is_refused_with_the_reason(api):
 NEW_OPTIONS = [{"new": "30d"}, {"absent": "1h", "delay": "5m", "query": ""}, COMPUTED | {"for": "5m"}]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("members", NEW_OPTIONS)
 def test_an_outdated_evaluator_can_neither_ignore_nor_drop_new_options(api, members):
     """It copies only the members that it knows, and fails on a search that it cannot decode."""
@@ -323,6 +324,7 @@ def test_the_preview_lists_the_kinds_that_were_new_in_the_last_day(api):
     assert "by takes up to 3" in api("POST", "/a/preview", {"query": "x", "new": "2d", "by": "a,b,c,d"}).text
 
 
+@pytest.mark.slow
 def test_the_preview_warns_of_grouping_by_a_field_that_no_message_has(api, monkeypatch):
     """Computed and extracted dimensions need no field, and a hint about the query comes first."""
     monkeypatch.setattr(preview, "DAY_MS", 2 * MINUTE_MS)
@@ -373,6 +375,7 @@ def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fire
     assert [(ids.text_of_ms(edge_ms + 86_000), None, {"host": "a"}, {})] == firings(absent="30s")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("rule", "expected"),
     [
@@ -425,6 +428,7 @@ def test_the_preview_of_a_computed_rule_agrees_with_a_table_for_each_window(api,
         assert all(firing["group"] | firing["values"] in rows for firing in active if firing["from"] == end)
 
 
+@pytest.mark.slow
 def test_a_computed_rule_is_returned_as_it_can_be_stored_again(api):
     """A quoted `stats` is text."""
     on_call = {"severity": "critical", "labels": {"team": "pay"}, "runbook": "https://wiki.example/a", "remind": "4h"}
@@ -440,6 +444,7 @@ def test_a_computed_rule_is_returned_as_it_can_be_stored_again(api):
     assert "any" == api("PUT", "/b", RULE | {"query": '"a | stats count()"'}).json["kind"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_few_ranges")
 def test_one_group_is_muted_or_retired_until_the_dimensions_change(api):
     api("PUT", "/a", RULE | {"absent": "1m", "by": "host,port"})
@@ -481,6 +486,7 @@ def hosts_in(listed):
 ABSENCE = {"query": "alive", "notify": "ops", "absent": "26h", "by": "host"}
 
 
+@pytest.mark.slow
 def test_the_preview_of_an_absence_names_what_it_watches_and_what_has_stopped(api, monkeypatch):
     beat(api, well=1, slow=25, dead=72, last_week=190, forgotten=200, quarterly=1_000)
 
@@ -503,6 +509,7 @@ def test_the_preview_of_an_absence_names_what_it_watches_and_what_has_stopped(ap
     assert ["slow"] == hosts_in(cut_short["watched"])
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_few_ranges")
 def test_a_group_that_had_stopped_is_a_warning_until_it_returns_or_is_retired(api, monkeypatch):
     beat(api, well=1, returning=50, gone=60, dead=72)
@@ -529,6 +536,7 @@ def test_a_search_that_is_cut_short_calls_no_healthy_group_stopped(api, monkeypa
     assert api("PUT", "/a", ABSENCE).json["warning"].startswith("The search for stopped groups was cut short")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_few_ranges")
 def test_a_group_that_fires_stays_watched_when_its_rule_changes(api):
     beat(api, dead=72)
@@ -583,6 +591,7 @@ def test_a_rule_names_who_changed_and_who_muted_it(api):
     assert "root" == api("PUT", "/logins", rule | {"query": "logout"}).json["changed_by"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("topic", ["audit", "default"])
 @pytest.mark.usefixtures("_few_ranges")
 def test_readers_of_its_topics_learn_who_muted_or_retired_a_group_and_who_removed_a_rule(api, topic):
@@ -602,6 +611,7 @@ def test_readers_of_its_topics_learn_who_muted_or_retired_a_group_and_who_remove
     assert bool(authors) == ("root removed it" in removed["detail"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "rule",
     [
@@ -855,6 +865,7 @@ def test_a_preview_leaves_out_a_notification_whose_cooldown_has_not_ended(api):
     assert answer["approximate"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "stages",
     [
@@ -926,6 +937,7 @@ def test_a_rule_is_shown_although_the_search_for_its_warnings_fails(api, monkeyp
         assert 200 == api("GET", "/a").status_code
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("typed", "meant"),
     [("staus>=500", "status>=500"), ("failed | where status=502", "> failed | where status=502"), ("zebra=1", None)],

@@ -122,6 +122,7 @@ def test_a_confirmation_does_not_cover_another_request_or_a_backfill(log):
     assert list(range(10)) == log.left()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("request_", "left"),
     [
@@ -278,6 +279,7 @@ def shop(log):
     return log
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "expected"),
     [
@@ -505,6 +507,7 @@ def test_an_erasure_is_refused_while_no_stream_is_free(log):
     assert 8 == len(log.left())
 
 
+@pytest.mark.slow
 def test_q_is_another_name_of_the_query_and_exactly_the_limit_may_match(log, monkeypatch):
     monkeypatch.setattr(erasures, "MOST_MESSAGES", 7)
     response = log.system.http().simulate_post("/v1/erasures", json={"q": "user=ada", "confirm": True})

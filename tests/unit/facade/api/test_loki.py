@@ -74,6 +74,7 @@ def test_paging_by_the_times_of_lines_returns_each_once(system, http, direction)
         assert [text] == texts(get(http, "query_range", query=WEB, start=time_ns, end=int(time_ns) + 1))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "bound",
     [
@@ -95,6 +96,7 @@ def test_a_form_adds_to_the_url(filled):
     assert 415 == filled.simulate_post(url, json={"query": WEB}).status_code
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "given", "named"),
     [
@@ -139,6 +141,7 @@ def test_tenants_are_topics_once_any_is_declared(filled, http):
     assert "no topic 'fake'" in jobs(filled, "audit|fake")["message"]
 
 
+@pytest.mark.slow
 def test_an_answer_spans_pages(system, http):
     stored = [f"{number} {'é' * 150}" for number in range(1_100)]
     system.store([message(1_000 * number, text, job="web") for number, text in enumerate(stored)])
@@ -146,6 +149,7 @@ def test_an_answer_spans_pages(system, http):
     assert stored[:-1_051:-1] == texts(get(http, "query_range", query=WEB, limit=1_050))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("module", "limit", "path", "query"),
     [
@@ -215,6 +219,7 @@ def push(http, values, parameters=""):
     assert 204 == http.simulate_post(f"/loki/api/v1/push?{parameters}", json=body).status_code
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("written", "parameters", "after_ns"),
     [
@@ -242,6 +247,7 @@ def test_a_pushed_stream_is_one_series_whatever_its_lines_say(http):
     assert ["job", "service_name"] == get(http, "labels").json["data"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "has_warning"),
     [
@@ -274,6 +280,7 @@ def test_a_count_skips_a_value_that_is_no_number_also_in_a_line_with_another_err
     assert "1" == count('| logfmt | took > 1s | __error__!=""')
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("path", ["/v1/messages", "/v1/ingest"])
 @pytest.mark.parametrize("fields", [{"threefold.layout": "job;;forged"}, {"threefold.layout": "two columns", "n": 1}])
 def test_a_record_of_another_route_cannot_pass_for_a_pushed_one(http, path, fields):
@@ -368,6 +375,7 @@ def test_a_missing_parser_is_reported_once_for_all_parts_of_a_query(http):
     assert len(get(http, "query_range", query=f"{part} + {part}", step=60).json["warnings"]) == 1
 
 
+@pytest.mark.slow
 def test_pushed_series_lose_their_empty_labels_only_by_without(http):
     push(http, [(10**9, '{"a":"","n":1}')])
 
@@ -437,6 +445,7 @@ def test_a_tail_begins_with_the_newest_lines_in_the_order_of_time(filled, monkey
     assert first.get("encodingFlags", [""]) == [flags]
 
 
+@pytest.mark.slow
 def test_the_fields_of_a_sample_count_as_memory_once_for_each_value(system, http, monkeypatch):
     counted = []
     monkeypatch.setattr(LogqlMemory, "add", lambda _, size_bytes: counted.append(size_bytes))

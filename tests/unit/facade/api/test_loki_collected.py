@@ -51,6 +51,7 @@ def series(http, query):
     return [(item["metric"], int(item["value"][1])) for item in get(http, "query", query=query)["data"]["result"]]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("copies", [1, 16], ids=["one by one", "in columns"])
 def test_a_line_filter_finds_what_the_program_wrote(http, copies):
     collect(http, LINES * copies)
@@ -64,6 +65,7 @@ def test_a_line_filter_finds_what_the_program_wrote(http, copies):
         assert series(http, f'sum(count_over_time({{pod="cart-0"}} {stages} [1m]))') == [({}, copies)], stages
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("prefers", "namespaces", "displaced", "hosts"),
     [(False, ["own", "prod"], [], ["gate", "node", "shop.example"]), (True, ["prod"], ["own"], ["gate", "node"])],
@@ -79,6 +81,7 @@ def test_a_lines_own_field_wins_unless_the_collector_is_preferred(system, prefer
     assert get(http, "label/service_name/values")["data"] == ["cart"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("copies", [1, 16], ids=["one by one", "in columns"])
 def test_every_stage_reads_the_json_line_if_the_collector_is_preferred(system, copies):
     http = system.http(loki_prefer_collector=True)
@@ -127,6 +130,7 @@ def test_variables_and_volumes_have_the_collectors_labels(http):
     assert volume["metric"] == {"pod": "cart-0"}
 
 
+@pytest.mark.slow
 def test_a_query_warns_of_what_it_cannot_see(http):
     push(http)
     collect(http, LINES)

@@ -77,6 +77,7 @@ def test_the_size_of_a_query(shop):
     assert {0} == set(get(shop, "index/stats", query='{app="none"}').values())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("given", "expected"),
     [

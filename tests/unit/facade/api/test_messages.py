@@ -138,6 +138,7 @@ def test_head_is_get_without_the_body(http):
     assert "" == response.text
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("count", [PAGE_MESSAGES - 1, PAGE_MESSAGES, PAGE_MESSAGES + 1, 3 * PAGE_MESSAGES + 7])
 def test_a_long_log_is_read_page_by_page_whole_and_in_order(system, http, count):
     """The JSON is complete for any number of messages, also at the edges of a page."""
@@ -283,6 +284,7 @@ def test_a_message_is_missing_if_a_listed_node_does_not_have_it(system, http):
     assert 503 == http.simulate_get(f"/v1/messages/{UNKNOWN_ID}").status_code
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "headers", "message"),
     [

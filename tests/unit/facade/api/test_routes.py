@@ -57,12 +57,14 @@ def test_shippers_are_asked_for_a_password(system, path, tmp_path):
     assert "Basic" not in http.simulate_post(path, headers={"Accept-Language": "en"}).headers["WWW-Authenticate"]
 
 
+@pytest.mark.sampled
 def test_pages_of_other_sites_store_nothing(http, send):
     """Browsers send forms and text without asking first."""
     assert 403 == send(http, Origin="https://other.example")
     assert [] == stored(http)
 
 
+@pytest.mark.sampled
 def test_an_outage_is_a_503(system, http, send):
     """Shippers retry it."""
     for node in NODES:
@@ -71,6 +73,7 @@ def test_an_outage_is_a_503(system, http, send):
     assert 503 == send(http)
 
 
+@pytest.mark.sampled
 def test_requests_count_in_the_history(system, http, send):
     """The page draws its chart from these samples."""
     send(http)

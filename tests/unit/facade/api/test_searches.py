@@ -30,6 +30,7 @@ def test_a_search_is_saved_replaced_and_removed(http, name):
     assert [] == http.simulate_get("/v1/searches").json["searches"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "body", "named"),
     [

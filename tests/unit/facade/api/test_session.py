@@ -202,6 +202,7 @@ def test_a_reader_saves_a_search_that_only_its_owner_and_admins_of_its_topics_ma
     assert [200, 204] == [send(method, PROXIED).status_code for method in ("PUT", "DELETE")]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("query", ["", "?position=now"])
 @pytest.mark.parametrize(("via", "ends"), [("proxy", True), ("cookie", True), ("token", False)])
 def test_only_the_streams_of_browsers_end_after_some_minutes(system, file, clock, signed_in, query, via, ends):

@@ -227,6 +227,7 @@ def test_a_token_of_the_file_cannot_be_added_to_the_cluster(server):
     assert 400 == server.add("root", "root")
 
 
+@pytest.mark.slow
 def test_the_number_of_valid_tokens_is_limited(server, monkeypatch):
     monkeypatch.setattr(token_routes, "MOST_TOKENS", 3)
     assert 201 == server.add("third", "third")

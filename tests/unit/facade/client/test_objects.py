@@ -115,6 +115,7 @@ def test_the_copies_of_concurrent_compactions_cause_no_further_one(client):
     assert 10 == len(stored(client))
 
 
+@pytest.mark.slow
 def test_a_write_succeeds_although_its_compaction_fails(client, monkeypatch):
     """The next write makes up for it."""
     monkeypatch.setattr(ForgettingNode, "refusal", failure(Code.STARTING, "it is joining"))

@@ -217,6 +217,7 @@ def test_a_record_from_the_future_is_refused_alone(system):
     assert "" == system.client.posts.refusal
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("dead", [pytest.param((), marks=pytest.mark.slow), NODES[1:2]])
 @pytest.mark.parametrize("ahead", [[0], [999], [0, 1, 500, 998, 999], range(1_000)])
 def test_a_batch_loses_only_its_records_from_the_future(system, ahead, dead):

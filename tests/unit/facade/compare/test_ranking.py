@@ -47,6 +47,7 @@ def test_two_wide_values_do_not_stand_for_the_customer_in_which_they_meet(versio
     assert findings(*periods)[0].group == (("customer", VICTIM),)
 
 
+@pytest.mark.slow
 def test_durations_and_echoes_do_not_displace_a_cause_without_a_start():
     """Errors are slow, so many single durations have high rates."""
     _, records = requests(1, 10_000, "customer", rate=0.05)

@@ -39,6 +39,7 @@ def handler_form(template, *arguments, **more):
     return urlencode(vars(record) | {"created": 1763971200.0} | more)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "content_type",
     [pytest.param(MEDIA_TYPE, marks=pytest.mark.slow), pytest.param("application/json", marks=pytest.mark.slow), None],
@@ -68,6 +69,7 @@ def test_json_is_recognised_in_every_layout(http, body, content_type):
     assert [("Grüße", TIME, {"n": 1}), ("b", TIME, {"n": 2})] == stored(http)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "save",
     [
@@ -130,6 +132,7 @@ def test_unusual_names_may_be_nested(http):
     assert [("a", TIME, {"msg": "other"})] == stored(http)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("other", [12.5, 150_000_000, True, "08:15", "1960-01-01", "1985-01-01", "202601020815"])
 def test_a_value_that_is_no_timestamp_stays_a_field(http, other):
     """The next member with a usual name has the time."""
@@ -154,6 +157,7 @@ def test_an_event_without_a_text_is_not_a_blank_line(http, data):
     assert {"stored": 1} == post(http, json.dumps({"message": "", **origin, **data})).json
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("count", [1, 10])
 @pytest.mark.parametrize(
     "event",
@@ -206,6 +210,7 @@ def test_a_503_says_how_much_is_stored():
     assert f"{CHUNK_MESSAGES} records are stored" in response.json["detail"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("body", "text"),
     [
@@ -251,6 +256,7 @@ def test_rejected_records_are_counted(system):
     assert {"stored": 0} == post(http, '{"logs":[]}').json
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("body", "query", "content_type", "status", "hint"),
     [

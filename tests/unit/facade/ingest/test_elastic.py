@@ -82,6 +82,7 @@ def test_single_documents_and_types_are_accepted(http, rest):
     assert [("a", TIME, {"_index": "logs"})] == stored(http)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "path", ["", "/", "/_license", "/_xpack", "/_nodes/ingest", "/_cluster/health", "/_cat/health"]
 )
@@ -92,6 +93,7 @@ def test_the_checks_of_shippers_succeed(http, path):
         assert "Elasticsearch" == response.headers["X-Elastic-Product"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "call",
     [
@@ -122,6 +124,7 @@ def test_a_bulk_path_may_end_with_a_slash(http, path):
     assert [("a", TIME, {"_index": "logs"})] == stored(http)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "path",
     [
@@ -187,6 +190,7 @@ def test_a_repeated_chunk_of_fluent_bit_is_a_success(http):
     assert 1 == len(stored(http))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("agent", "confirmed_parts", "status", "item_statuses"),
     [

@@ -130,6 +130,7 @@ def filtering(system, **settings):
     return system.http(filters=Filters({"": FilterSettings(**settings)}))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("scene", SCENES)
 @pytest.mark.parametrize("way", WAYS)
 def test_every_way_gives_the_same_records(http, way, scene):
@@ -139,6 +140,7 @@ def test_every_way_gives_the_same_records(http, way, scene):
     assert sorted(expected) == sorted(stored(http, WAYS[way](lines_of(text for text, _ in expected))))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_container", [False, True])
 def test_the_records_do_not_depend_on_where_the_chunks_end(http, is_container):
     """In the container, both streams print the same, and their lines are interleaved."""
@@ -161,6 +163,7 @@ def test_the_records_do_not_depend_on_where_the_chunks_end(http, is_container):
     assert sorted(texts) == sorted(text for text, _ in records)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("way", WAYS)
 def test_a_drop_takes_only_what_certainly_belongs_to_its_line(system, way):
     http = filtering(system, drop=("level=debug", "path=/healthz", "noise"))
@@ -188,6 +191,7 @@ def test_a_drop_takes_a_message_that_was_logged_as_one_and_all_of_a_service(syst
     assert [] == stored(filtering(system, drop=("level=debug", "@service=noisy")), ("/v1/messages", message))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("way", WAYS)
 def test_a_value_is_masked_in_an_object_of_several_lines(system, way):
     value = {"user": {"id": 7, "token": ["hunter2"]}}

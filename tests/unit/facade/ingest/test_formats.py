@@ -136,6 +136,7 @@ def builtin_examples():
             yield pytest.param(name, example, id=f"{name}-{number}")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("routes", [("loki",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
 @pytest.mark.parametrize(("name", "example"), list(builtin_examples()))
 def test_each_example_is_right_on_every_route_alone_and_in_batches(system, name, example, routes):
@@ -146,6 +147,7 @@ def test_each_example_is_right_on_every_route_alone_and_in_batches(system, name,
     doors.check(example, name, routes)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("keys", "text", "level", "fields"),
     [
@@ -279,6 +281,7 @@ def test_a_drop_does_not_take_a_trace_for_the_fields_of_the_line_above(system, q
     assert TRACE in message["msg"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("setting", ["mask_keys", "mask_fields"])
 def test_a_masked_field_of_a_pattern_is_hidden_in_the_text(system, setting):
     doors = Doors(system, '[formats.shop]\npattern = "<user> <password> <msg>"', **{setting: ("password",)})

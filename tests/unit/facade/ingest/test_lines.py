@@ -186,6 +186,7 @@ def many_samples():
     return [sample(rng, START + timedelta(seconds=number)) for number in range(3_000)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("send", [_by_file, _by_command])
 @pytest.mark.parametrize("start", ["192.0.2.1", "ts="])
 def test_a_long_file_of_one_format_is_read_as_its_single_lines(http, many_samples, send, start):
@@ -221,6 +222,7 @@ def test_with_service_names_the_service_whatever_its_field_is_called(http):
     assert "service" not in nameless
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("send", [_by_file, _by_fluent_bit, _by_filebeat, _by_loki, _by_otlp])
 def test_parse_none_stores_lines_verbatim(http, send):
     """They get neither fields nor a time from their text."""
@@ -263,6 +265,7 @@ def test_a_doubtful_time_does_not_replace_that_of_the_shipper(system, members):
     assert [("a", READ_AT, None, members)] == meanings(http)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("members", "level"),
     [
@@ -325,6 +328,7 @@ def test_nested_members_join_those_of_the_shipper(http):
     assert {"log.offset": 1, "n": "1", "log.level": "warn", "log.offset_extracted": 2} == stored(http)[0][2]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("document", "text", "fields"),
     [
@@ -368,6 +372,7 @@ def test_the_text_of_an_application_does_not_set_the_time(http, send):
     assert [AT] == [time for _, time, _ in stored(http)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("line", "level", "fields"),
     [
@@ -397,6 +402,7 @@ def test_what_precedes_the_fields_of_a_line(http, line, level, fields):
     assert [AT, level, fields] == meaning
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("send", [_by_file, _by_loki])
 @pytest.mark.parametrize(
     ("members", "fields"),
@@ -415,6 +421,7 @@ def test_a_member_that_holds_more_than_a_time_remains_a_field(http, send, member
     assert fields == meanings(http)[0][3]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_batch", [False, True])
 @pytest.mark.parametrize(
     ("outer", "inner", "fields"),
@@ -481,6 +488,7 @@ def test_a_doubtful_time_does_not_replace_that_of_syslog(http):
     assert [READ_AT] * 2 == [time for _, time, _ in stored(http)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("written", ["2099-11-24T08:00:00Z", "2025-13-45T08:00:00Z", "24-Nov-2025 08:00:00 CST"])
 def test_a_time_that_is_not_used_is_kept_and_counted(http, written):
     """That holds in every format."""

@@ -105,6 +105,7 @@ def test_lines_above_the_first_time_get_that_time(http):
     assert ("\tat a\n\tat b", TIME, {}) == stored(http)[0]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", ["line", "\tGrüße " * 30, "x" * 1_000])
 def test_endless_undated_lines_are_stored_in_order_without_loss(http, line):
     """Those without indentation are messages of their own."""
@@ -147,6 +148,7 @@ def test_an_old_time_can_be_forgotten():
     assert crash.time is None
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "saved",
     [
@@ -241,6 +243,7 @@ def test_stdout_does_not_split_a_trace_on_stderr(http, trace):
     assert [trace, *["tick"] * 15 * len(lines), "a", "b", "c"] == texts(http)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("trace", [CRASHES["go"][1], f"{TIME} ERROR no\n\njava.io.IOException: x\n\tat A.b(A.java:1)"])
 @pytest.mark.parametrize("form", ["cri", "docker", "fluent bit"])
 def test_a_trace_of_a_container_is_one_message(http, trace, form):
@@ -293,6 +296,7 @@ def test_quotes_in_different_rows_or_cells_are_no_pair(http, separator):
     assert ['"cut', "disk full", '27"', '"a', "one\n\tat two\nthree"] == texts(http)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("before", [[], [RECORDS["text"]], ["Building..."]])
 @pytest.mark.parametrize("in_container", [False, True])
 def test_an_entry_of_dotnet_is_one_record_with_its_level(http, before, in_container):

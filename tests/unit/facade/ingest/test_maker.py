@@ -225,6 +225,7 @@ def test_a_key_in_the_header_may_have_quotes():
     assert "k" == native.key_of('"k"', "k", Limits())
 
 
+@pytest.mark.slow
 def test_ids_of_batches_are_unique_ordered_and_compressible():
     """Also with single posts between the batches, and at two facades that get records of the same times."""
     first, second = MessageMaker(), MessageMaker()

@@ -49,6 +49,7 @@ def test_mask_fields_makes_no_exceptions(system):
     assert all("[masked]" in text for text, _ in stored(system, HARMLESS, mask_fields=EXAMPLE["mask_keys"]))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "line",
     [

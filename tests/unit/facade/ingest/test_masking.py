@@ -163,6 +163,7 @@ def test_no_route_stores_a_value_wherever_a_line_has_it(system, http, route):
     assert len(stored(http)) == len(HIDING_PLACES)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "body"),
     [

@@ -258,6 +258,7 @@ def test_a_blank_line_of_a_file_is_skipped():
     assert [None] == read(request({"body": {"stringValue": ""}, "attributes": attributes}))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "odd",
     [

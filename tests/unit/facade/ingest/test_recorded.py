@@ -17,6 +17,7 @@ from tests.support.ingest import stored
 RECORDED = json.loads(Path(__file__).with_name("recorded.json").read_text())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", RECORDED)
 def test_a_recorded_request_yields_text_level_and_fields(http, name):
     """The result is the same by each protocol and each compression."""

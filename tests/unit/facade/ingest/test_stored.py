@@ -116,6 +116,7 @@ LINES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", LINES)
 def test_a_line_gives_its_record_by_each_route_alone_and_among_many(http, name):
     line, text, fields = LINES[name]
@@ -169,6 +170,7 @@ PUSHES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", PUSHES)
 def test_a_pushed_line_gives_its_record_alone_and_among_many(http, name):
     line, options, record = PUSHES[name]
@@ -290,6 +292,7 @@ BODIES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", BODIES)
 def test_a_body_gives_its_records(http, name):
     path, body, expected = BODIES[name]

@@ -61,6 +61,7 @@ def ask():
         yield ask
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("stage", ["", '| label_format took="{{.took}} "'], ids=["table", "lines"])
 @pytest.mark.parametrize(
     ("step_ms", "range_ms"), [(10_000, 10_000), (7_855, 31_000), pytest.param(20_000, 3_000, marks=pytest.mark.slow)]
@@ -202,6 +203,7 @@ def test_an_instant_has_nanoseconds(ask, late_ns, lines):
     assert lines == series.points[0][1]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("index", ["current", "of 0.4.0", "none"])
 def test_only_a_line_precisely_on_a_minute_belongs_to_the_minute_before(monkeypatch, index):
     late_ns = [0, 500, 60 * 10**9 - 500, 60 * 10**9, 60 * 10**9, 60 * 10**9 + 500, 120 * 10**9]
@@ -230,6 +232,7 @@ def test_whole_minutes_are_counted_without_reading_rows(ask, monkeypatch, query)
     assert len(ask(query, Grid.covering(START_MS, END_MS + 120_000, 60_000))) == 2
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("module", "limit"),
     [(evaluation, "SERIES"), (ranges, "INNER_SERIES"), (lines, "FORMATTED_LINES"), (sliding, "WINDOW_SAMPLES")],
@@ -249,6 +252,7 @@ def test_the_work_of_the_facade_ends_with_the_request(ask, monkeypatch):
         ask("vector(1)", MINUTES, must_end=lambda: True)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "query",
     [
@@ -295,6 +299,7 @@ def test_lines_between_two_windows_count_for_neither(ask):
     assert [count for _, count in series.points] == [1, 3, 3, 2]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("aggregation", "function", "join"), [("max", "count", max), ("max", "min", max), ("sum", "avg", sum)]
 )
@@ -383,6 +388,7 @@ def test_a_table_that_is_too_long_for_the_nodes_is_refused(ask, monkeypatch):
         ask('rate({app="web"}[1m])')
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "names"),
     [

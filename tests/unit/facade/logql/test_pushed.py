@@ -75,6 +75,7 @@ def test_values_that_are_stored_anyway_are_not_stored_again():
     assert "threefold.remainder" not in second.fields
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("limits", [Limits(), Limits(message_bytes=20, fields=3, fields_bytes=300)])
 @pytest.mark.parametrize("rounds", quick_only([5], [5, 15]))
 def test_any_line_comes_back_byte_for_byte(limits, rounds):
@@ -118,6 +119,7 @@ def test_a_line_beyond_the_limits_keeps_its_labels_and_its_members():
     assert entry.line.endswith('the cause"}')
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "is_found"),
     [
@@ -178,6 +180,7 @@ def test_columns_give_the_same_as_single_lines(monkeypatch, count):
     check_columns_against_single_lines(1, count, monkeypatch)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("written", "remainder"),
     [
@@ -227,6 +230,7 @@ def test_a_capture_may_have_the_escapes_of_the_line():
     assert found(r'{app="shop"} | regexp `:"(?P<m>.*)"` | m=`one\ntwo`', pushed([r'{"msg":"one\ntwo"}']))
 
 
+@pytest.mark.slow
 def test_more_layouts_than_the_cache_keeps_are_read_in_slices(monkeypatch):
     monkeypatch.setattr("common.query.loki.notes.CACHED_LAYOUTS", 4)
     monkeypatch.setattr(records, "SLICE_ROWS", 3)
@@ -235,6 +239,7 @@ def test_more_layouts_than_the_cache_keeps_are_read_in_slices(monkeypatch):
     assert lines[4:] == [line.text for line in found('{app="shop"} |= `"n":` | json | n >= 4', pushed(lines))]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("end", ["", "\n", "é"])
 @pytest.mark.parametrize("name", ["stack", "log"])
 def test_a_line_that_is_too_long_only_loses_a_marked_middle(name, end):

@@ -37,6 +37,7 @@ def ask():
         yield ask
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "expected"),
     [

@@ -90,6 +90,7 @@ def test_the_old_pair_stays_until_both_files_are_replaced(tmp_path, logged):
     assert [] == files.warnings
 
 
+@pytest.mark.slow
 def test_a_swapped_link_is_followed(tmp_path):
     """Kubernetes replaces a link to a folder. `serve` passes the paths on unresolved."""
     old, new = issue(tmp_path / "old"), issue(tmp_path / "new")

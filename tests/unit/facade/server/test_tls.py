@@ -182,6 +182,7 @@ def test_a_damaged_record_ends_only_its_connection(serving, logged):
     assert ["TLS connection failed"] == [line["event"] for line in logged]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("sent_bytes", [0, 1, 100, None])
 def test_a_handshake_has_the_time_of_a_request_head(serving, sent_bytes):
     """Silent clients, and those that send slowly or stop halfway, are disconnected; an idle one may stay."""

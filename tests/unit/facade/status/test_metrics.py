@@ -76,6 +76,7 @@ PROMETHEUS_3 = (
 )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("accept", "media_type"),
     [

@@ -183,6 +183,7 @@ async def test_no_match_is_lost_in_changes_splits_and_kills(seed, monkeypatch):
         assert posted == set(reported(world))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("before", "ahead_ms", "fired"), [(2, 0, []), (4, 0, [4]), (4, 60_000, [13])])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
@@ -221,6 +222,7 @@ async def test_a_content_names_the_query_and_topics_of_its_matches():
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_threshold_that_is_changed_back_fires_again():

@@ -124,6 +124,7 @@ def test_a_new_kind_comes_with_its_example_its_cause_and_a_link_to_its_messages(
     assert "payments: Took 5 ms (new kind of message, @service=shop)" == headline([content])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("kind", "limit"), [("webhook", 131_072), ("alertmanager", 8_000), ("ntfy", 4_096)])
 def test_a_flood_of_new_kinds_is_one_message_within_the_limit_of_its_service(receiver, kind, limit):
     contents = [new_kind("boom", f"kind {number} {'é' * 300}") for number in range(200)]
@@ -179,6 +180,7 @@ def test_each_service_gets_the_whole_notification(receiver, kind):
     assert all(part in text for part in ("[warning]", "team=billing", "https://wiki.example/a"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("text", quick_only(QUICK_TEXTS, TEXTS), ids=range(len(TEXTS)))
 def test_log_text_stays_text_and_fits(receiver, text):
     """No text makes a mention, markup, a line or a header, or exceeds a limit of a service."""
@@ -210,6 +212,7 @@ def test_log_text_stays_text_and_fits(receiver, text):
     assert not re.search("<[!@h]|@here|@all", values)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("text", quick_only(QUICK_TEXTS, TEXTS), ids=range(len(TEXTS)))
 def test_log_text_cannot_leave_its_block_in_a_chat(receiver, text):
     teams, telegram, discord = (delivered(receiver, kind, largest(text)) for kind in ("teams", "telegram", "discord"))
@@ -230,6 +233,7 @@ def test_log_text_cannot_leave_its_block_in_a_chat(receiver, text):
     assert {"parse": []} == discord.json["allowed_mentions"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", [*CHATS, "webhook", "alertmanager"])
 def test_summaries_name_500_groups_within_the_rate_of_the_service(receiver, kind):
     destinations = service_at(receiver, kind)
@@ -278,6 +282,7 @@ def test_pagerduty_gets_a_flood_of_matches_as_one_event(receiver):
     assert 500 == event["payload"]["custom_details"]["description"].count("host=web-")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("kind", "status", "body", "reason", "scope", "wait_s"),
     [

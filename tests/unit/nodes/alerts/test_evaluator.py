@@ -156,6 +156,7 @@ async def test_matches_within_a_second_of_a_notification_share_the_next_one():
     assert [1, 2] == [content.notification.count for content in world.receivers.received["ops"]]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("jump_ms", [HOUR_MS, -HOUR_MS])
 @pytest.mark.parametrize("is_taken_over", [False, True])
 @in_virtual_time
@@ -238,6 +239,7 @@ async def test_a_round_that_cannot_match_shows_as_lag_and_the_next_one_makes_up_
         assert Match not in term.asked, "an idle log is not searched"
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_rule_that_gets_other_topics_shows_nothing_of_the_earlier_ones_while_it_finishes_them():
     world = AlertWorld()
@@ -462,6 +464,7 @@ async def test_only_an_orderly_stop_stores_the_time_of_a_rule(saves):
     assert saves == (before != world.logs["c"].end())
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_erasure_of_a_group_spares_the_same_values_in_another_rule_that_has_lost_a_group_too():
     world = world_with(by="user", above=0, window="1h")

@@ -126,6 +126,7 @@ async def test_an_evaluator_with_a_wrong_clock_reports_just_what_happens(wrong, 
         assert {"": ["firing", "resolved"]} == world.told("errors")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_restore_is_announced_once_in_spite_of_an_outage_a_restart_and_a_shared_folder(tmp_path):
     marker = tmp_path / "restored"

@@ -197,6 +197,7 @@ async def test_an_import_reports_nothing_but_teaches_and_a_late_record_is_report
         assert ["boom, late"] == told(world)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("digests", [0, 100])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
@@ -272,6 +273,7 @@ async def test_no_erased_text_is_sent_or_stays_stored():
         assert not any(word in stored + repr(world.report("r")) for word in ("mallory", "trudy", "acme"))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_after_an_upgrade_that_changes_the_forms_the_log_tells_what_is_old(monkeypatch):

@@ -229,6 +229,7 @@ async def test_a_state_that_always_gets_an_internal_error_does_not_hold_back_its
         assert 1 == report(outbox).failed
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("outage_s", quick_only([1.5, 8.5, 15.5], [1.5, 7.5, 8.5, 15.5, 25]))
 @in_virtual_time
 async def test_an_outage_with_internal_errors_loses_no_firing(outage_s):
@@ -374,6 +375,7 @@ async def test_a_run_of_refusals_pauses_new_notifications_too(kind, status):
         assert report(outbox).error == "ops: no"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("scope", [FailureScope.MESSAGE, FailureScope.UNKNOWN])
 @in_virtual_time
 async def test_good_messages_behind_a_run_of_bad_ones_wait_for_one_pause(scope):
@@ -814,6 +816,7 @@ async def test_a_notification_of_an_earlier_rule_is_worded_by_it_but_goes_to_the
     assert [query] == [content.rule.query for content in world.receivers.received["ops"]]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_unwatched_group_is_reported_up_to_the_present_and_without_its_count():
     world = world_with_rule(**ABSENT)

@@ -443,6 +443,7 @@ async def test_a_backlog_is_read_once_although_a_rule_queries_the_log(monkeypatc
         assert {1} == set(map(len, positions))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_match_is_paced_by_the_time_that_it_really_takes(monkeypatch):
@@ -491,6 +492,7 @@ async def test_any_node_sends_a_test_of_a_new_rule():
         assert Code.UNKNOWN_NAME == (await world.services["b"].send_test("r")).code
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_evaluation_starts_again_after_a_defect_and_after_a_restore(monkeypatch):
     """Both times it starts from the topic, so no match is lost."""
@@ -661,6 +663,7 @@ async def test_erased_values_leave_the_history_and_the_topic(kind, is_taken_over
         assert not any("ada!" in message.msg for message in world.logs["c"].between(internal=True))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("stats", "is_taken_over"),
     [

@@ -198,6 +198,7 @@ async def test_a_rule_lags_only_for_as_long_as_its_window_has_been_due(monkeypat
         assert 3 < world.report("r").lag_s < 7
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_import_and_a_straggler_do_not_hold_up_an_end():

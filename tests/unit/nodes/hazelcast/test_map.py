@@ -268,6 +268,7 @@ async def test_an_idle_feeder_is_woken_by_an_arrival_and_by_a_removal():
         assert {} == node.client.texts
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_flood_takes_little_of_the_feeder_and_is_caught_up_by_skipping():
     """Messages that would be evicted again are never put, and the map stays near its budget."""

@@ -63,6 +63,7 @@ def test_partitions_keep_equal_keys_together(monkeypatch, texts, way):
         assert expected == {(row["a"], row["b"]): row["n"] for row in groups.merged().to_pylist()}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("rounds", [1, repeats.ROUNDS])
 @pytest.mark.parametrize("form", quick_only(ID_FORMS[1::2], ID_FORMS))
 def test_rare_repeats_among_ids_are_merged(monkeypatch, form, rounds):

@@ -83,6 +83,7 @@ async def test_match_agrees_with_reading_by_position(seed, monkeypatch):
                 assert Counter((fields_of(found.fields).get("host"),) for found in set(messages)) <= counts_of(results)
 
 
+@pytest.mark.slow
 async def test_watches_that_reach_the_end_get_one_short_position():
     """Wherever they began, so that they share the next pass; an idle log leaves it as it is."""
     node, positions = Node(), [""]
@@ -325,6 +326,7 @@ async def test_a_slow_watch_goes_on_in_shorter_chunks_and_counts_each_match_once
     assert slow.next == plain.next
 
 
+@pytest.mark.slow
 async def test_a_message_that_a_search_has_no_time_for_counts_as_a_match(monkeypatch):
     """A false alarm is better than a rule that is stuck."""
     monkeypatch.setattr(matching, "SHARED_S", -1)

@@ -54,6 +54,7 @@ def messages_with(values):
     return [Message(ids.new_id(), f"got {value}", canonical({"v": value})) for value in values]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("query", FINDS)
 def test_all_evaluators_agree(query):
     messages = messages_with(VALUES)
@@ -67,6 +68,7 @@ def test_all_evaluators_agree(query):
         assert shared.matches(search)[1].to_pylist() == expected
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("others", [0, 40, pytest.param(1_500, marks=pytest.mark.slow)])
 async def test_an_index_skips_no_match(tmp_path, others):
     """It knows all values of a field with few, and hashes those of a field with many."""

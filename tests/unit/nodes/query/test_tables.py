@@ -36,6 +36,7 @@ def _small_slices(monkeypatch):
     monkeypatch.setattr(listing, "WAITING_ROWS", 0)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "rows"),
     [
@@ -140,6 +141,7 @@ def test_a_cell_that_a_comparison_cannot_read_is_reported_if_it_costs_a_row(quer
     assert bool(table_of(query).caveats.unreadable) == is_reported
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "approximate"),
     [

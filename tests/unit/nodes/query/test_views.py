@@ -201,6 +201,7 @@ async def test_a_position_passes_many_origins_with_only_other_topics(journal):
         assert (with_topics(sorted(messages)) == found) if topic == "audit" else (len(pages), found) == (1, [])
 
 
+@pytest.mark.slow
 async def test_a_lost_file_fails_only_the_reads_of_its_topic(journal, tmp_path):
     """Whether the request or its search leaves that topic out."""
     rng = random.Random(0)

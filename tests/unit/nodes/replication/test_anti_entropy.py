@@ -199,6 +199,7 @@ async def test_internal_records_are_compared_but_not_counted():
         assert before.digest != after.digest
 
 
+@pytest.mark.slow
 async def test_a_replica_that_does_not_answer_is_skipped():
     """The journals of the other replicas are compared all the same."""
     with serving_registry() as registry:

@@ -4,6 +4,8 @@ import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
+import pytest
+
 from common.ids import last_id
 from common.protocol.messages import Code
 from common.protocol.replication import Record
@@ -66,6 +68,7 @@ async def test_a_node_serves_only_the_records_that_it_has_received():
     assert Code.BEHIND is (await repair.answer(FetchRecords(origin=1, after=5, upto=9))).code
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_peer_reads_only_the_ids_and_the_topic_of_the_damaged_segment():
     """So its own damage elsewhere does not hold up the repair."""

@@ -68,6 +68,7 @@ async def test_a_joiner_gets_the_log_but_not_the_identity_of_its_source(tmp_path
         assert copy.name not in (source.name, joiner.name)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", quick_only(["lacks records", "damaged"], ["lacks records", "damaged", "missing"]))
 async def test_a_failed_transfer_leaves_the_journal_as_it_was(tmp_path, fault, logged):
     """Above all, records that only the joiner has are never dropped."""
@@ -99,6 +100,7 @@ async def test_packed_erasures_are_copied(tmp_path):
         assert {ENTRIES[0].id} == copy.erased
 
 
+@pytest.mark.slow
 async def test_snapshots_are_limited_and_removed_when_unread(tmp_path):
     """They take space and keep erased texts. Only their own files can be read."""
     async with offered(tmp_path) as (_, source, _):

@@ -157,6 +157,7 @@ def test_the_journal_of_an_earlier_version_is_backed_up(paths, name):
     assert manifest == backup.restore(folder, path.with_name("other.sqlite"))
 
 
+@pytest.mark.slow
 def test_the_commands_choose_a_journal_and_overwrite_nothing(tmp_path):
     """Of stopped nodes, the one with the most records is saved; a restore that cannot be whole leaves no journal."""
     write_config(config := tmp_path / "config.toml")
@@ -188,6 +189,7 @@ def test_the_commands_choose_a_journal_and_overwrite_nothing(tmp_path):
         assert [False, True] == [cluster.journal(number).exists() for number in (1, 2)]
 
 
+@pytest.mark.slow
 async def test_the_runs_of_a_large_backup_take_turns_to_verify_it(paths, monkeypatch):
     """Each run reads a fixed amount, so rot is repaired within one round. A changed size is noticed at once."""
     monkeypatch.setattr(backup, "VERIFIED_BYTES", 1)
@@ -247,6 +249,7 @@ async def test_a_backup_is_not_replaced_by_another_cluster_or_by_damaged_message
     assert [] == list(folder.glob("*.draft"))
 
 
+@pytest.mark.slow
 async def test_a_restored_journal_gets_a_new_name_and_keeps_only_an_in_sync_set_of_its_own(paths):
     path, folder = paths
     backed_up, latest = (InSyncSet(term, (Member("b:1", ORIGIN, 1, listed=True),)) for term in (1, 2))
@@ -341,6 +344,7 @@ async def test_a_restore_removes_the_write_ahead_log_of_a_deleted_journal(paths)
     assert not left.exists()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("cluster_id", "holder"), [("first", "own:1"), ("second", "source:1")])
 def test_a_replaced_journal_keeps_the_holder_of_its_cluster_id_only_with_that_id(tmp_path, cluster_id, holder):
     path, draft = tmp_path / "node.sqlite", tmp_path / "draft.sqlite"
@@ -408,6 +412,7 @@ async def test_a_backup_is_one_file_that_is_restored_into_a_new_private_folder_u
     assert not other.exists()
 
 
+@pytest.mark.slow
 async def test_an_update_replaces_a_deleted_segment_before_its_turn_to_be_verified(paths, monkeypatch):
     monkeypatch.setattr(backup, "VERIFIED_BYTES", 0)
     path, folder = paths

@@ -115,6 +115,7 @@ async def test_a_twin_of_a_higher_term_replaces_its_message_also_within_a_batch(
     assert sent(11, keyed(A), B) == await journal.load(11, 0, 2)
 
 
+@pytest.mark.sampled
 @in_rows_and_files
 async def test_a_key_joins_neither_another_text_nor_the_same_one_on_the_next_day(tier):
     """A sealed message stays in its file then."""
@@ -163,6 +164,7 @@ async def test_a_batch_from_a_clock_that_is_days_ahead_makes_no_key_expire(tier)
 # Erasures
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("tier", ["rows", "blocks"])
 @pytest.mark.parametrize("is_erasure_first", [False, True])
 async def test_a_message_and_its_erasure_may_come_in_one_commit(tier, is_erasure_first):
@@ -201,6 +203,7 @@ async def test_an_erased_key_may_be_used_for_the_same_text_on_the_next_day():
     await check_shows(journal, [NEXT_DAY])
 
 
+@pytest.mark.sampled
 @in_each_tier
 async def test_an_erasure_reaches_a_twin_that_its_maker_did_not_know(tier):
     """The twin's record becomes an erasure, so that other replicas learn its id."""
@@ -216,6 +219,7 @@ async def test_an_erasure_reaches_a_twin_that_its_maker_did_not_know(tier):
     assert not journal.maintenance.unannounced
 
 
+@pytest.mark.sampled
 @in_rows_and_files
 @pytest.mark.parametrize("erased", [A, TWIN], ids=["message", "twin"])
 async def test_an_erasure_without_the_key_removes_a_merged_message_under_both_ids(tier, erased):

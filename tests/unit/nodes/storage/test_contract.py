@@ -216,6 +216,7 @@ async def test_an_idempotency_key_belongs_to_its_first_message(journal):
     assert ["key"] == [record.key for record in (await journal.load(ONE, 0, 1)).records]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("order", list(itertools.permutations([(1, 1), (2, 2), (1, 3)])))
 @pytest.mark.parametrize("at_once", [False, pytest.param(True, marks=pytest.mark.slow)])
 async def test_of_two_messages_with_one_key_the_higher_term_stays(journal, order, *, at_once):
@@ -372,6 +373,7 @@ def test_a_checksum_depends_on_id_and_text():
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("fields", ["{bad", "[]", "5", '{"a": {"b": [1, null]}}', "[" * 5_000])
 async def test_fields_of_a_broken_peer_do_no_harm(journal, fields):
     """A record is stored as it came; a search does not find its fields."""

@@ -181,6 +181,7 @@ def test_a_segment_expires_unread_only_if_each_of_its_origins_is_covered(second,
     assert covers_all == pending.covers_all(cutoffs, entry(5, 9, topic="app"), SPANS)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("decision", "reaches"),
     [

@@ -78,6 +78,7 @@ async def test_repeated_text_does_not_inflate_the_messages_beside_it(repeats):
     assert "" == await journal.find_excess("app", 125_000, seals=True)
 
 
+@pytest.mark.slow
 async def test_erased_messages_stop_counting_at_once():
     """They are few and large, and their file is not rewritten yet."""
     journal, message_ids = await sealed([1] * 50 + [20_000] * 4)
@@ -185,6 +186,7 @@ async def test_the_keys_of_old_messages_in_a_run_do_not_count_against_newer_ones
     assert 27_000 < await bytes_left_of_a_set(keyed + [("ok", {}, "")] * 300, 30_000) <= 30_000
 
 
+@pytest.mark.slow
 async def test_the_fields_of_a_run_count_with_the_sizes_of_their_columns():
     """The flags take much space as JSON, and little in columns. The rare fields have no column."""
     chance = random.Random(1)
@@ -222,6 +224,7 @@ async def test_default_spares_its_newest_minute_only_up_to_the_bytes_of_a_segmen
     assert is_spared == (until < entries[0].id)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("young", "is_spared"),
     [
@@ -249,6 +252,7 @@ async def test_the_files_of_other_topics_do_not_count_against_a_limit():
     assert ids.previous(id_of(20)) == await journal.find_excess("app", 1_999, 500, seals=False)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("kept", "tolerated"), [(1, 0), (4, 0), (7, 0), (7, 2)])
 async def test_of_unsealed_messages_as_many_stay_as_fit(kept, tolerated):
     """Nothing is removed while the excess is within the tolerance."""

@@ -173,6 +173,7 @@ async def test_a_long_catalog_is_checked_before_its_damage_can_reach_other_repli
     assert journal.health.broken.is_set()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "damage",
     [

@@ -325,6 +325,7 @@ def as_in_0_3_0():
         yield
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("has_shapes", [False, True])
 @pytest.mark.parametrize("release", [as_in_0_4_0, nullcontext])
 async def test_an_index_prunes_no_match_among_colours_and_still_prunes_other_parts(release, has_shapes, monkeypatch):
@@ -350,6 +351,7 @@ async def test_an_index_prunes_no_match_among_colours_and_still_prunes_other_par
     assert [False, True] == await journal.engine.in_background(parts_left)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("count", "most_bytes"), [(1, 200), (40, 200), (500, 1_500), (500, 200_000)])
 def test_filters_have_every_substring_within_their_size(count, most_bytes):
     """A word may begin and end anywhere in a number, an address or an id."""
@@ -768,6 +770,7 @@ async def test_an_erased_value_leaves_the_index(journal, tmp_path):
     ).fetchall()
 
 
+@pytest.mark.slow
 async def test_a_file_of_an_earlier_release_gains_an_index(tmp_path):
     path, sizes = tmp_path / "journal.sqlite", SegmentLimits(segment_rows=300)
     messages = [Message(ids.new_id(), f"{number} {'needle' if number == 400 else 'hay'}") for number in range(900)]

@@ -87,6 +87,7 @@ def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips):
     assert [] == [row for row in missed if "sqlite_sequence" not in row]  # a higher arrival number does no harm
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "damage",
     [

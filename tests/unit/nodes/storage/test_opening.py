@@ -128,6 +128,7 @@ async def test_what_an_earlier_version_removed_does_not_return_by_itself(path, d
 # The file that all nodes shared with the embedded engine of db34e4d
 
 
+@pytest.mark.slow
 async def test_one_node_adopts_the_messages_of_the_embedded_engine(path):
     """Nodes that start at once: one has them all, the others get them by replication; a later start changes nothing."""
     unpack("db34e4d-embedded", path.parent / "messages.sqlite")
@@ -177,6 +178,7 @@ async def test_a_journal_with_messages_adopts_what_it_lacks(path):
         assert imported == (await messages_in(journal))[:100]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", ["in use", "another cluster", "an empty file", "damaged", "no journal of its format"])
 def test_messages_that_cannot_be_adopted_are_left_where_they_are(path, logged, fault):
     """A start that would show an empty log fails with the cure; another cluster's messages are none of its own."""

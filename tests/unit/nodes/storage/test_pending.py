@@ -44,6 +44,7 @@ def one_row_at_a_time(monkeypatch):
     monkeypatch.setattr(retention, "EXPIRE_MESSAGES", 1)
 
 
+@pytest.mark.sampled
 @in_each_tier
 @pytest.mark.usefixtures("one_row_at_a_time")
 async def test_every_read_applies_a_pending_cutoff(tier):
@@ -98,6 +99,7 @@ async def test_counts_within_an_hour_leave_out_a_sealed_message_whose_erasure_is
     assert [4] == [record.sequence for record in (await journal.load(11, 2, 4)).records]
 
 
+@pytest.mark.sampled
 @in_each_tier
 @pytest.mark.usefixtures("one_row_at_a_time")
 @pytest.mark.parametrize("origin", [11, 12], ids=["same origin", "other origin"])
@@ -133,6 +135,7 @@ async def test_a_twin_is_shown_under_its_own_id_once_its_message_has_expired(tie
     await check_settles_to(journal, [twin])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("in_one_commit", [False, True])
 async def test_cutoffs_that_come_before_their_records_each_remove_what_they_cover(restarts, in_one_commit):

@@ -146,6 +146,7 @@ async def test_an_erasure_by_either_id_removes_the_message_everywhere(erased_ms,
         assert knows_both != bool(journal.maintenance.unannounced)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", [MemoryJournal, SealingJournal])
 @pytest.mark.parametrize("order", [1, -1])
 async def test_a_replica_that_drops_an_erased_twin_passes_on_its_id(kind, order):

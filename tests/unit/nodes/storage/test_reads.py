@@ -22,6 +22,7 @@ def joined(lists):
     return sorted(itertools.chain.from_iterable(lists))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("indexed_rows", [1, 100], ids=["with an index", "without"])
 async def test_any_range_of_a_file_with_parts_beside_blocks_and_rows_is_read_exactly(monkeypatch, indexed_rows):
     """Its bounds are exclusive, also where they are the first or last id of a part or a row group."""

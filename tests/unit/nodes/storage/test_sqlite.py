@@ -199,6 +199,7 @@ async def test_a_check_finds_damage_anywhere(path, damage, reason):
         assert journal.health.broken.is_set()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_start")
 async def test_a_check_is_not_misled_by_what_is_removed_meanwhile(path):
     """Retention, and a message that takes the key of another one, change the sums of hours that are being read."""

@@ -44,6 +44,7 @@ def all_but(topic):
     return sorted(6 * [other or "default" for other in TOPICS if other != topic])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("tier", ["rows", "blocks", "files"])
 @pytest.mark.parametrize("topic", [pytest.param("", marks=pytest.mark.slow), "debug"])
 async def test_a_cutoff_leaves_the_other_topics(tier, topic):
@@ -91,6 +92,7 @@ async def test_a_cutoff_replaces_only_earlier_ones_of_its_topic():
     assert [] == await texts(journal)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("tier", ["rows", "blocks", "files"])
 async def test_a_plan_weighs_and_touches_only_its_topic(tier):
     """The catalog entries of the other topics stay as they are."""
@@ -117,6 +119,7 @@ async def test_the_last_release_can_still_insert_cutoffs_and_aliases(tmp_path):
         assert [("",)] == connection.execute("SELECT topic FROM cutoffs").fetchall()
 
 
+@pytest.mark.slow
 async def test_only_the_keys_of_removed_messages_are_forgotten_early():
     """The oldest go first, and only as far as they take too much room."""
     journal, ranges = new_journal("files"), []

@@ -27,6 +27,7 @@ def stored_numbers(machine):
     return sorted(int(text.split()[-1]) for text in machine.texts())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize(
     ("name", "compress"),
@@ -51,6 +52,7 @@ def test_unread_lines_are_found_in_a_copy_of_any_name(machine, name, compress, r
     assert [] == machine.reports()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("first", "later", "expected", "doubts"),
     [

@@ -61,6 +61,7 @@ SAMPLES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("encoding", "newline"),
     [
@@ -96,6 +97,7 @@ def test_requests_shrink_to_the_limit_of_the_facade(machine, compress):
     assert sorted(DATED * 30) == machine.texts()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", [f"{TIME} INFO up", f'{{"time":"{TIME}","msg":"up"}}', f"time={TIME} msg=up"])
 def test_a_crash_long_after_the_last_line_is_one_record(machine, line):
     crash = "panic: boom\n\ngoroutine 1 [running]:\nmain.main()\n\t/src/main.go:9 +0x1d\nexit status 2"
@@ -229,6 +231,7 @@ def with_retention(machine):
     machine.http = machine.system.http(maker=MessageMaker(retention_days=30))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("before", [None, "", f"{OLD_ROW}1\n"], ids=["new file", "empty file", "old file"])
 def test_a_line_that_was_seen_arriving_is_stored_now_and_keeps_an_old_time(machine, before):
     """Only the backlog is history, even if both are in one request, after a restart, or with a lost answer."""
@@ -391,6 +394,7 @@ def test_a_trace_is_whole_if_the_unfinished_line_after_it_starts_an_entry(machin
     assert is_cut == ("cut" in post_chunk(machine, f"{TIME} ERROR no\n\tat a.B.c(B.java:1)\n{last}", end="limit"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "hosts"),
     [
@@ -417,6 +421,7 @@ def test_the_text_of_a_dotnet_entry_gives_its_pairs(machine, prefix):
     assert 1 == len(machine.texts("level=error buyer=eve more"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "rest",
     [" word" * 120_000, f"\n\tat {'a' * 990}(A.java:1)" * 90, f"\n\tat {'a' * 990}(A.java:1)" * 600],
@@ -469,6 +474,7 @@ def test_a_line_is_never_a_batch_a_request_or_a_late_header(machine):
     assert [] == machine.losses()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", quick_only(["msg", "error"], ["msg", "stack_trace", "error"]))
 def test_a_value_that_does_not_fit_is_stored_once_in_parts(machine, name):
     """Each part has the level and the small fields."""

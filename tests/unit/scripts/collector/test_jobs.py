@@ -112,6 +112,7 @@ def copy_and_truncate(path, name="job.log.1"):
     os.truncate(path, 0)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("write", "kind"),
     [
@@ -207,6 +208,7 @@ MOVES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("output", [STEPS, pytest.param(timed(0, 1), marks=pytest.mark.slow)], ids=["plain", "timed"])
 @pytest.mark.parametrize("move", MOVES)
 def test_a_file_that_is_not_written_again_is_stored_once(collect, tmp_path, move, output):

@@ -73,6 +73,7 @@ def test_entries_that_move_to_another_file_are_stored_once(machine):
     assert not reports(machine)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("following", "levels"),
     [
@@ -151,6 +152,7 @@ def test_interleaved_traces_stay_whole_through_small_batches_and_kills(machine, 
     assert sorted(texts * 3) == machine.texts()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("entries", "texts"),
     [

@@ -201,6 +201,7 @@ def test_without_a_query_and_a_start_the_newest_quarter_is_compared_with_the_tim
     assert "are the selection" in " ".join(answer["notes"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("earlier", "against"), [(19, "others"), (20, "both")])
 def test_the_time_before_counts_only_with_twenty_messages(store, get, earlier, against):
     store(stretch(earlier, 5) + stretch(20, 5))
@@ -224,6 +225,7 @@ def test_a_finding_has_the_rate_at_which_its_messages_match(store, get):
     assert finding["rate_before"] is None
 
 
+@pytest.mark.slow
 def test_paths_that_hardly_repeat_are_compared_by_their_skeletons(store, get):
     store(
         {"level": "info", "path": f"/items/{number}"} if number % 5 else {"level": "error", "path": f"/pay/{number}"}
@@ -244,6 +246,7 @@ def test_a_range_with_too_many_messages_is_shortened_to_its_newest_part(store, g
     assert answer["range"]["from"] in " ".join(answer["notes"])
 
 
+@pytest.mark.slow
 def test_findings_beyond_top_are_announced(store, get):
     store([{"level": "error", "host": "worse"}, *stretch(30, 1)] * 9)
 
@@ -295,6 +298,7 @@ def test_patterns_that_a_limit_leaves_out_make_a_comparison_approximate(store, g
     assert get("compare", q="code=1")["approximate"] is True
 
 
+@pytest.mark.slow
 def test_a_finding_has_its_earlier_rate_and_the_searched_level_is_no_finding(store, get):
     def hosts(errors):
         bad = [{"host": "bad", "level": "error" if number < errors else "info"} for number in range(5)]
@@ -311,6 +315,7 @@ def test_a_finding_has_its_earlier_rate_and_the_searched_level_is_no_finding(sto
     assert "hint" not in answer
 
 
+@pytest.mark.slow
 def test_a_rise_without_a_cause_is_noted(store, get):
     store([{"code": code} for code in [1, 0, 0, 0] * 20 + [1, 1, 1, 0] * 20])
 

@@ -63,6 +63,7 @@ def test_a_slow_search_is_not_resumed_when_its_client_has_left():
     assert len(system.attempts()) > 10
 
 
+@pytest.mark.slow
 def test_the_time_for_compiling_is_shared_by_the_queries_of_a_request():
     """The facade compiles patterns in its only thread. One query is always parsed."""
     assert query.search({"q": COSTLY_QUERY}, parse_s=0.0)

@@ -26,6 +26,7 @@ def answers(system, seconds=3, **params):
         yield answer.counts
 
 
+@pytest.mark.slow
 def test_the_most_frequent_value_is_first_although_it_comes_last(store, get):
     """One client sends 5,000 of 11,000 messages, after 6,000 others."""
     store({"client": f"c{number}" if number < 6_000 else "flood"} for number in range(11_000))
@@ -65,6 +66,7 @@ def test_statistics_of_few_numbers_are_exact(store, get):
     assert "took" in get("counts", of="took")["hint"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_scans")
 def test_a_slow_step_with_statistics_is_never_split(system, store):
     """Its percentiles are within 1 %. If it takes too long, the request fails instead of describing a part."""
@@ -82,6 +84,7 @@ def test_a_slow_step_with_statistics_is_never_split(system, store):
         list(answers(system, 3_700, of="n"))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_scans")
 def test_partial_answers_add_up_and_say_what_they_lack(system, store):
     """Top values of a step that is split between answers are marked, and so is an unfinished field list."""
@@ -110,6 +113,7 @@ def test_a_field_list_says_that_rare_names_are_left_out(store, get):
     assert answer["fields"][0].items() >= {"name": "host", "messages": 500, "approximate": False}.items()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("tz", "step", "begin", "hours"),
     [

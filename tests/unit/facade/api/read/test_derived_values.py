@@ -66,6 +66,7 @@ def test_a_rule_of_0_3_0_finds_numbers(q, monkeypatch):
     assert upgraded_search(stored) == upgraded_search(current) == current
 
 
+@pytest.mark.slow
 def test_a_word_finds_the_numbers_that_equal_it(store, get, found):
     """A part of a number is no match, and strings are never compared by value."""
     values = [48213377, "48213377", 482133770, 48213377.0, 19.9, "19.90", "19.9", -5, 7, 1e-07, 2.0**53, 0.0]

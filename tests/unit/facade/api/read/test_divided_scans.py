@@ -339,6 +339,7 @@ def test_steps_that_are_cut_anywhere_are_listed_once_and_whole(get, network, jou
     assert sum(bool(request.before) for _, request in network.scans) > 3
 
 
+@pytest.mark.slow
 def test_a_short_count_of_many_values_stays_exact(system, network, journal_of):
     """Two replies would each lack some values, so it is asked again in one piece."""
     journal = journal_of(ordered_batches(1, 4_200, lambda number: {"client": number % 2_100}))
@@ -352,6 +353,7 @@ def test_a_short_count_of_many_values_stays_exact(system, network, journal_of):
     assert not bool(step.approximate)
 
 
+@pytest.mark.slow
 def test_a_node_finishes_a_step_of_many_values_in_overtime(system, network, journal_of, monkeypatch):
     """Each snapshot is given up after one window, and threads read its batches."""
     journal = journal_of(ordered_batches(3, 300, lambda number: {"client": number % 450}))

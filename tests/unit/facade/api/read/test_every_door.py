@@ -89,6 +89,7 @@ async def rule_result(records, q):
     return Result(dict(group.values)["result"], bool(skipped), is_approximate), skipped
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", quick_only(range(4), range(10)))
 def test_a_question_has_one_answer(system, http, get, seed):
     chance = random.Random(seed)

@@ -65,6 +65,7 @@ def test_counts_have_the_statistics_of_a_table(request, system, get, *, step, gr
         assert table(f"took>0 {unlisted}")[place] == counted["rest"]["stats"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("window", ["5m", pytest.param("10m", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("stage", ["", '| label_format took="{{.took}} "'], ids=["table", "lines"])
 def test_logql_has_the_statistics_of_a_table(system, http, get, stage, window):
@@ -78,6 +79,7 @@ def test_logql_has_the_statistics_of_a_table(system, http, get, stage, window):
         assert warning.startswith('The column took skips values, such as "3.000, 0.020')
 
 
+@pytest.mark.slow
 def test_a_long_sum_is_marked_at_every_door(system, http, get):
     store_values(system, [1 / 3, 1.5])
 

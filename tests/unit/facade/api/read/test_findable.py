@@ -37,6 +37,7 @@ def names(get, by="@service"):
     return dict(get("table", q=f"| stats count() by {by}")["rows"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "line",
     [
@@ -77,6 +78,7 @@ def test_pairs_change_nothing_that_the_line_or_its_sender_says(http, get):
     assert not any(name.startswith("threefold.") for name in message["fields"])
 
 
+@pytest.mark.slow
 def test_the_job_of_a_line_names_a_service_if_it_is_no_id_and_no_label_does(system, http, get, store):
     lines = ["level=info job=4711", "done job=backup", '{"msg":"done","job":"mail"}', f"{ACCESS} job=7"]
     ingest(http, *lines)
@@ -103,6 +105,7 @@ def test_the_job_of_a_posted_object_names_a_service_unless_it_is_an_id(http, get
     assert {None: 12, **dict.fromkeys(labels, 2)} == names(get)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("count", [1, 60])
 @pytest.mark.parametrize(("query", "service"), [("", "mail"), ("field.collector.service=worker", "worker")])
 def test_the_job_of_a_line_in_any_format_yields_to_the_path_of_its_file(http, get, count, query, service):
@@ -117,6 +120,7 @@ def test_the_job_of_a_line_in_any_format_yields_to_the_path_of_its_file(http, ge
     assert {service: 7 * count} == names(get)
 
 
+@pytest.mark.slow
 def test_coloured_values_are_computed_and_name_the_same_service(system, get, store):
     values = {"took": "70", "wait": "2s", "size": "1kB", "service": "shop", "host": "web"}
     store([values, {name: f"{RED}{value}{RESET}" for name, value in values.items()}])
@@ -151,6 +155,7 @@ def test_matches_are_found_and_marked_across_colours(shared_get, q, marked):
     assert [] == get("messages", q="31m")["messages"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "hint"),
     [

@@ -107,6 +107,7 @@ def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get
     assert search or any("<*>" in kind["query"] for kind in answer["patterns"])
 
 
+@pytest.mark.slow
 def test_nodes_and_facades_compute_the_same_forms():
     """A follower sees what a search finds, and a query spells each form."""
     texts = [text for seed in range(10) for text in odd_texts(random.Random(seed), 30)]
@@ -116,6 +117,7 @@ def test_nodes_and_facades_compute_the_same_forms():
     assert found == [masking.parsed(masking.spelled(form)) for form in found]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("text", "pattern"),
     [
@@ -161,6 +163,7 @@ def test_similar_texts_are_one_pattern_with_a_level_and_a_trend(store, get):
     assert answer["approximate"] is False
 
 
+@pytest.mark.slow
 def test_counts_group_by_the_same_patterns_in_every_step(store, get):
     """Also in a later response, which has only one of the names, and with statistics."""
     store(({"_msg": f"User {name} left", "ms": 2} for name in NAMES[:6]), every_ms=1_000)
@@ -222,6 +225,7 @@ def test_a_node_ends_a_reply_before_it_drops_a_form(system, store, monkeypatch):
     assert second.next is None
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_scans")
 def test_an_answer_says_what_it_has_left_out(system, store):
     """Time runs out in the range, in the history, and for the examples."""
@@ -316,6 +320,7 @@ def test_a_history_of_too_many_texts_still_knows_the_recent_ones_and_says_what_i
     assert answer["approximate"] is True
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "search",
     [

@@ -47,6 +47,7 @@ def test_without_fields_a_list_shows_what_its_stages_name(get, store):
     assert [["2026-01-01T00:00:00.002Z", "100", 200, "b", "ERROR failed"]] == answer["rows"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "expected"),
     [
@@ -122,6 +123,7 @@ def test_the_top_paths_of_each_host(rows, store):
     assert [] == rows("| limit 0 by host") == rows("nothing | limit 1 by host")
 
 
+@pytest.mark.slow
 def test_the_share_of_each_group(get, rows, store):
     store(REQUESTS, every_ms=400)
     q = "| stats count() as n by host | math n / total(n) as share"
@@ -143,6 +145,7 @@ def test_the_values_of_each_group(rows, store):
     assert [["[1,2,3]"]] == rows("| stats count() as n by host | stats values(n)")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("offset", [0, 10**9, 10**15])
 def test_the_spread_of_large_numbers(rows, store, offset):
     store([{"host": "a", "x": offset + number} for number in (2, 4, 4, 4, 5, 5, 7, 9)] + [{"host": "b", "x": 1}, {}])
@@ -214,6 +217,7 @@ def test_balanced_accounts_have_no_balance(get, store):
     assert "approximate" not in answer
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("numbers", "total", "is_exact"),
     [
@@ -268,6 +272,7 @@ def test_a_field_in_a_list(get, rows, store):
         assert "web 1" in get("messages", q=q)["message"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "ending",
     [
@@ -341,6 +346,7 @@ def test_a_query_that_only_looks_right_is_explained(shared_get, q, advice):
     assert advice in answer.get("message", "") + answer.get("hint", "")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("value", [0.1, 0.7, 0.0007, 1.23456789e-9, 123456789012.345])
 def test_the_mean_of_equal_numbers_is_that_number(get, rows, store, value):
     store([{"x": value}] * 3 + [{"x": "none", "host": "b"}])
@@ -377,6 +383,7 @@ def test_a_mean_of_large_numbers_that_cancel_is_marked(get, store):
     assert "mean" in get("counts", step="all", of="x")["counts"][0]["approximate_stats"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("route", ["messages", "table"])
 @pytest.mark.parametrize("q", ["> host=b| took=100", "> host=b|took>1", "> host=b|fields host"])
 def test_a_pipe_without_a_space_before_it_is_explained(shared_get, route, q):

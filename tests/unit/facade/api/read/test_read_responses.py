@@ -93,6 +93,7 @@ def test_every_kind_of_read_selects_by_a_declared_topic(system):
     assert get("compare")["range"]["matches"] == 1
 
 
+@pytest.mark.slow
 def test_every_summary_warns_of_a_missing_field(store, get):
     store([{"host": "a"}])
 

@@ -60,6 +60,7 @@ def at(seconds):
     return ids.text_of_ms(BEGIN_MS + 1_000 * seconds)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("params", "counts"),
     [
@@ -149,6 +150,7 @@ def test_among_new_patterns_a_rare_error_is_chosen_before_frequent_chatter(patte
     assert [pattern["messages"] for pattern in patterns(new_since=at(60))["patterns"]] == [2, 1]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("params", "advice"),
     [
@@ -169,6 +171,7 @@ def test_a_likely_mistake_gets_its_hint(get, params, advice):
     assert advice in get("messages", **params)["hint"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "params",
     [

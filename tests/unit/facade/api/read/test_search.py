@@ -55,6 +55,7 @@ def test_the_documented_queries_find_the_same_in_every_kind_of_read(http, get):
             assert len(found.split()) == get("counts", q=q)["counts"][0]["messages"] == get("fields", q=q)["messages"]
 
 
+@pytest.mark.slow
 def test_the_documented_guesses_get_their_suggestions(get):
     for guesses, suggestion in table("| typed | suggestion |"):
         for q in guesses.split("`, `"):
@@ -76,6 +77,7 @@ def test_the_documented_mistakes_and_questions_are_answered(http, get):
         )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "advice"),
     [
@@ -102,6 +104,7 @@ def test_a_hint_judges_the_whole_range_and_nothing_else(get):
     assert "field host" in get("messages", q="host=db", **{"from": last["time"]})["hint"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "advice"),
     [

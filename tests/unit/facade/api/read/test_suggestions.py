@@ -76,6 +76,7 @@ def assert_is_corrected(get, typed, meant):
     return answer
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.example[0])
 def test_each_rewrite_corrects_its_example(get, row):
     answer = assert_is_corrected(get, *row.example)
@@ -90,6 +91,7 @@ def test_a_guess_gets_all_its_corrections_at_once(get, guess):
     assert get("messages", q=typed)["suggestion"].endswith(meant)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("route", ["messages", "counts", "fields", "table"])
 @pytest.mark.parametrize("q", ["staus:502", "staus==502"])
 def test_answers_and_syntax_errors_have_the_suggestion(get, route, q):
@@ -103,6 +105,7 @@ def test_a_search_is_told_how_to_get_its_stages(get):
     assert get("messages", q="done | stats count()")["suggestion_is_table"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "typed", "meant"),
     [
@@ -117,6 +120,7 @@ def test_the_fields_of_a_count_are_corrected(get, name, typed, meant):
     assert "suggestion" not in get("counts", **{name: meant})
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("q", ["connection not found", "db:5432", "user:ann"])
 def test_a_pasted_text_that_finds_its_line_is_not_replaced(get, q):
     answer = get("messages", q=q)
@@ -125,6 +129,7 @@ def test_a_pasted_text_that_finds_its_line_is_not_replaced(get, q):
         assert "run_suggestion" not in page
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "q",
     [

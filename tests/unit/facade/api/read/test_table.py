@@ -45,6 +45,7 @@ def test_a_body_means_the_same_as_a_url(http, get, store):
         assert expected == http.simulate_post("/v1/table", body=body).json
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("body", "advice"),
     [
@@ -78,6 +79,7 @@ def test_a_table_over_a_limit_is_refused_with_advice(get, store):
     assert "fewer columns" in answer["message"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "formula",
     [
@@ -103,6 +105,7 @@ def test_steps_can_be_compared_and_combined(get, store):
     assert [["2026-01-01T00:00:00.004Z", 1]] == later["rows"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "q", "advice"),
     [
@@ -146,6 +149,7 @@ def test_a_small_table_does_not_wait_for_others(get, store, monkeypatch):
     assert [[3]] == get("table", q=COUNT)["rows"]
 
 
+@pytest.mark.slow
 def test_a_table_of_many_megabytes_is_one_answer(system, get, store):
     """Also if its node dies between two pages."""
     texts = [f"{number:03} {'é' * 20_000}" for number in range(70)]

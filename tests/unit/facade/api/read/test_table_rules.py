@@ -81,6 +81,7 @@ def test_a_formula_computes_each_row(table, formula, cells):
     assert [cell for [cell] in table(f"| math {formula} as x | fields x")["rows"]] == cells
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "rows"),
     [

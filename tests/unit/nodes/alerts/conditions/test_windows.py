@@ -200,6 +200,7 @@ async def test_a_group_is_forgotten_a_day_after_its_burst():
     assert DB not in rule.condition.groups
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_noticed", [True, False], ids=["by this evaluator", "before a takeover"])
 @in_virtual_time
 async def test_after_the_clock_was_set_back_a_burst_ends_and_new_ones_fire(is_noticed):
@@ -233,6 +234,7 @@ async def test_a_group_that_receivers_know_but_the_state_lacks_is_resolved():
     assert ["resolved"] == await rule.at(after(1))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "members"),
     [

@@ -110,6 +110,7 @@ def test_threads_do_not_wait_for_each_other(bucket, s3):
         assert [b"1"] * 16 == list(threads.map(lambda _: bucket.get("a", timeout_s=90), range(16)))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("variable", "value", "flaw"),
     [
@@ -162,6 +163,7 @@ def test_half_of_a_key_pair_names_the_other_half(bucket):
         assert "AWS_SECRET_ACCESS_KEY is not set" in error_of(bucket.get, "a")
 
 
+@pytest.mark.slow
 def test_a_panic_of_obstore_is_a_store_error(bucket):
     """The address passes the validation, and obstore cannot parse it."""
     with pytest.MonkeyPatch.context() as patch:
@@ -189,6 +191,7 @@ def test_unusual_but_valid_settings_work(s3):
     assert {"a", "my logs/2026/a"} == s3.objects.keys()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "fault",
     [
@@ -240,6 +243,7 @@ def test_a_silent_store_times_out(bucket, s3):
     assert "does not answer in time" in bucket.failure
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "faults",
     [
@@ -286,6 +290,7 @@ def test_the_probe_detects_a_store_that_overwrites(bucket, s3):
     assert "refuses the credentials" in error_of(bucket.probe)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("code", ["InvalidRequest", "MissingContentMD5"])
 def test_a_bucket_with_object_lock_gets_checksums(bucket, s3, code):
     """Only the first put is sent twice."""
@@ -311,6 +316,7 @@ def test_a_store_without_checksums_and_bulk_deletes_works(bucket, s3):
     assert {} == s3.objects
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("operation", quick_only(["get", "create"], OPERATIONS))
 @pytest.mark.parametrize(
     ("fault", "cause"),

@@ -72,6 +72,7 @@ def lost(report):
     return sum(loss.messages for loss in report.losses)
 
 
+@pytest.mark.slow
 async def test_a_backup_from_before_a_merge_brings_back_no_removed_message(node):
     host = node("a")
     kept = await fill(host)
@@ -141,6 +142,7 @@ async def test_commits_behind_damage_in_the_write_ahead_log_are_not_dropped(node
     assert entries == await served(host)
 
 
+@pytest.mark.slow
 async def test_a_node_with_peers_keeps_only_what_they_lack_and_claims_nothing_else(node):
     host = node("a")
     kept = await fill(host)

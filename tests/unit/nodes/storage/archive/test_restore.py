@@ -44,6 +44,7 @@ async def test_a_restore_needs_a_manifest_and_leaves_only_a_private_folder_witho
     assert 0o700 == path.parent.stat().st_mode & 0o777
 
 
+@pytest.mark.slow
 async def test_a_restore_shows_only_the_later_copy_of_a_message_and_only_the_original_of_a_twin(memory_node, tmp_path):
     """B and E got keys after their upload, each in an upload of its own. C turned out to repeat A."""
     original = C._replace(id=A.id)
@@ -60,6 +61,7 @@ async def test_a_restore_shows_only_the_later_copy_of_a_message_and_only_the_ori
     assert "b" == (await journal.load(12, 1, 2)).records[0].key
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_damaged", [False, True])
 async def test_a_spooled_message_replaces_its_copy_in_an_object_even_in_a_damaged_one(
     memory_node, bucket, tmp_path, is_damaged

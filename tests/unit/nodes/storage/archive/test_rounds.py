@@ -173,6 +173,7 @@ async def test_the_objects_of_an_internal_topic_stay_while_a_node_is_away(memory
     assert [] == objects(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_restore_has_spooled_messages_and_applies_erasures_that_no_object_shows_yet(memory_node, tmp_path):
     """A quiet topic beside a full segment gets no object. The restore needs all objects."""
     entries = messages(22)

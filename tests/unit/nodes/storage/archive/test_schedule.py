@@ -188,6 +188,7 @@ async def test_a_round_uploads_only_records_that_have_settled_and_a_flush_all(me
     assert {11: 3} == jobs.upload.await_args.args[0]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("age_s", "is_due"), [(INTERVAL_S - 1, False), (INTERVAL_S, True), (-INTERVAL_S, True)], ids=str
 )
@@ -200,6 +201,7 @@ async def test_an_upload_is_due_after_the_interval_also_if_the_clock_was_set_bac
     assert expected == [call.kwargs for call in jobs.upload.await_args_list]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("messages", "local_bytes", "options"),
     [

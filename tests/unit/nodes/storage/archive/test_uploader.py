@@ -190,6 +190,7 @@ async def test_a_slot_that_is_held_up_stops_merges_in_its_topic_and_rewrites_in_
     assert is_rewritten == await jobs.rewrite()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("topic", "obstacle", "is_replaced"),
     [("", "lost", False), ("", "peer", True), ("_alerts", "peer", False), ("_alerts", "", True)],

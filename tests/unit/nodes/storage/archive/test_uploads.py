@@ -184,6 +184,7 @@ async def test_an_upload_of_a_node_that_is_not_in_sync_does_not_claim_to_be_comp
     assert 0 == (await first.head()).until_ms
 
 
+@pytest.mark.slow
 async def test_one_expired_message_among_many_leaves_the_bucket_within_an_hour(memory_node, tmp_path):
     first = await uploader(memory_node, ENTRIES[:10])
     await expire(first.journal, A.id)
@@ -337,6 +338,7 @@ async def with_spool(memory_node, quiet):
     return first
 
 
+@pytest.mark.slow
 async def test_an_erased_message_leaves_the_spool_and_the_others_get_an_object_when_they_are_overdue(
     memory_node, tmp_path
 ):
@@ -391,6 +393,7 @@ async def test_the_cutoff_of_a_compaction_reaches_the_bucket_together_with_its_c
 # Restores
 
 
+@pytest.mark.slow
 async def test_a_restore_has_the_later_upload_of_each_message_and_merges_twins_again(memory_node, tmp_path):
     """D got a key after its upload, and E was merged into a lower id. The first two objects only touch at D."""
     twin = E._replace(id=C.id)

@@ -73,6 +73,7 @@ async def test_a_journal_that_does_not_seal_has_rows(path):
     assert "3" == meta(path)["format"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("earlier", ["row", "block", "segment", "same commit", "same batch", "erased"])
 @pytest.mark.parametrize("neighbours", [0, 150])
 async def test_a_known_id_is_not_stored_again(earlier, neighbours):
@@ -164,6 +165,7 @@ async def test_an_erased_text_leaves_the_files(path, job):
         assert not any(secret.msg.encode() in file.read_bytes() for file in path.parent.glob("*") if file.is_file())
 
 
+@pytest.mark.slow
 async def test_retention_by_size_removes_only_what_is_too_much(path):
     """An expired row counts as free although its block still has it."""
     with sealing(path, SegmentLimits()) as journal:
@@ -173,6 +175,7 @@ async def test_retention_by_size_removes_only_what_is_too_much(path):
         assert 0 == await expire(journal, ABOVE_ALL, above_bytes=11_000)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("damage", ["UPDATE blocks SET packed = zeroblob(length(packed))", "DELETE FROM blocks"])
 async def test_damage_is_found(path, tmp_path, damage):
     """By a read, at the next start, and by a backup."""
@@ -201,6 +204,7 @@ async def test_a_backup_has_the_blocks(path, tmp_path):
         assert 11 == journal.last_arrival()
 
 
+@pytest.mark.slow
 async def test_a_journal_from_before_blocks_gets_their_table(path):
     """It keeps its segments, and is not taken for one of an earlier release."""
     with sealing(path, SIZES) as journal:

@@ -24,6 +24,7 @@ def names(segments):
     return [segment.name for segment in segments]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("others", [0, FEW_TOPICS], ids=["few", "many"])
 @pytest.mark.parametrize("chosen", [("app",), ("", "app")])
 async def test_a_filter_selects_exactly_its_topics_however_many_they_are(chosen, others):
@@ -76,6 +77,7 @@ async def test_the_other_runs_of_a_set_are_not_those_of_another_set():
     assert [sibling] == catalog.other_runs(sql, run, Tier.FILE)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("cutoff", "is_reached"),
     [

@@ -74,6 +74,7 @@ async def by_level(journal):
     return dict((await Scanner(journal).scan(Count(step_ms=ALL_MS, by_level=True))).steps[0].values)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("changed", "indexed_rows", "rules"),
     [
@@ -97,6 +98,7 @@ async def test_stored_levels_are_corrected(changed, indexed_rows, rules):
         assert [message.msg for message in page.entries] == [row[0] for row in rows if row[3] == level]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("rules", [0, 1, 3])
 @pytest.mark.parametrize("doubtful", [[], [("battery level=3", {}, None, None)]])
 async def test_unchanged_levels_are_still_counted_without_rows(doubtful, rules, monkeypatch):

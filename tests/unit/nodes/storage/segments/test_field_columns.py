@@ -43,6 +43,7 @@ def as_read(rng, columns):
     return pa.record_batch(encoded | plain)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(12))
 def test_fields_come_back_exactly_after_any_change_of_columns(seed, monkeypatch):
     """Also from a slice or a selection of the rows, whose dictionaries have unused values."""

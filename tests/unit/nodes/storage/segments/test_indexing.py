@@ -35,6 +35,7 @@ def files(monkeypatch):
     return files
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("segment", "indexes", "is_rewritten"),
     [

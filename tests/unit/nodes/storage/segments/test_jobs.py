@@ -132,6 +132,7 @@ async def test_batches_do_not_wait_for_a_sealer_that_fails(monkeypatch):
     assert 1 == asyncio.get_running_loop().time()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("batches", "limits", "lengths"),
     [
@@ -175,6 +176,7 @@ async def test_sealing_one_topic_leaves_the_others():
     assert not await journal.engine.sealer.seal("app")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("job", "for_readers"),
     [

@@ -182,6 +182,7 @@ async def test_a_trickle_of_erasures_does_not_keep_a_large_merge_from_ending(pat
         assert ALL[3:120] == await everything(journal)
 
 
+@pytest.mark.slow
 async def test_a_compaction_leaves_what_arrives_meanwhile(path, monkeypatch):
     """Here a segment is sealed after each of its merges."""
     with sealing(path, LARGE) as journal:

@@ -119,6 +119,7 @@ async def test_the_jobs_of_an_idle_journal_sleep():
         assert (size := await journal.size()).sealed_messages == size.messages == 3 * ROWS + 41
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_damage_anywhere_in_a_long_log_is_found(monkeypatch):
     """A missing, a truncated and an altered file. A stray one is deleted, but only when no file is missing."""

@@ -80,6 +80,7 @@ async def test_compact_examines_the_whole_catalog_at_once():
     assert not planner.has_unseen
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("new", range(4))
 async def test_a_new_segment_is_merged_with_its_neighbours_on_both_sides(monkeypatch, new):
     monkeypatch.setattr(merge_planner, "MARGIN", 3)

@@ -18,6 +18,7 @@ def contents_of(texts, **options):
     return pages.plain_contents(memoryview(file.getvalue())[start:end])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("version", ["1.0", "2.0"])
 @pytest.mark.parametrize("count", [1, 300])
 @pytest.mark.parametrize("encoding", ["PLAIN", "DELTA_LENGTH_BYTE_ARRAY"])

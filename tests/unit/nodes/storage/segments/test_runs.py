@@ -180,6 +180,7 @@ async def test_a_field_moves_between_the_overflow_and_a_column(path):
         await assert_whole(journal, sorted(entries + late))
 
 
+@pytest.mark.slow
 async def test_an_erasure_rewrites_one_run_which_stays_in_its_set(path):
     with sealing(path, SIZES) as journal:
         await compacted(journal, UNEVEN)

@@ -62,6 +62,7 @@ async def test_counts_and_digests_are_the_same_before_and_after_removals_reach_t
         await journal.engine.compactor.settle()
 
 
+@pytest.mark.slow
 async def test_a_missing_file_holds_up_only_its_own_erasures():
     """An erased text leaves the other file, although the missing one overlaps it and may have that id, too."""
     journal, (older, _) = await with_two_files([*ENTRIES[:3], ENTRIES[8], *ENTRIES[4:8]])
@@ -90,6 +91,7 @@ async def test_retention_cannot_divide_a_missing_file_but_passes_it():
     assert [] == list(journal.repairs.damaged)
 
 
+@pytest.mark.slow
 async def test_a_repair_needs_all_records_and_adds_no_erased_expired_or_repeated_message():
     """The repeated message has arrived while its file was missing."""
     journal, (older, _) = await with_two_files()
@@ -135,6 +137,7 @@ async def test_a_large_segment_has_a_run_for_each_service_or_else_pod_and_each_c
     assert 8 == sum(run.messages for run in repaired)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_few_expired_messages_leave_their_file_within_an_hour_and_many_at_once():
     with running() as journal:
@@ -151,6 +154,7 @@ async def test_a_few_expired_messages_leave_their_file_within_an_hour_and_many_a
         assert 3 == min(numbers_in_files(journal))
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_rewrite_that_fails_is_reported_until_it_succeeds():
     with running() as journal:
