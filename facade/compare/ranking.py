@@ -533,7 +533,7 @@ class Ranking:
         A failed payment logs a line with the provider, and a stack trace without it. The provider is still a better
         answer than the service, if the service is healthy with all other providers.
         """
-        for part in self._paced(others):
+        for part in others:
             name = part.first_value.field
             if name not in self._small_fields or part.counts.matches * LINES_OF_FAILURE < wide.counts.matches:
                 continue
