@@ -566,7 +566,8 @@ class _OpenEntry:
             return is_adjacent and self._severity is _Severity.ERROR
         if self._severity >= _Severity.WARNING:
             return True
-        is_logged = self._is_dated or self._severity is _Severity.LOW
+        is_logfmt = _LOGFMT.match(self.blocks[0].first_line)  # such a logger would put the trace into a pair
+        is_logged = self._is_dated or (self._severity is _Severity.LOW and not is_logfmt)
         return is_logged and is_adjacent and author is Author.LOGGER
 
 

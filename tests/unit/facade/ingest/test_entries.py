@@ -72,6 +72,8 @@ SCENES = {  # the records of an output, with their levels
         (f"payment failed: {NODE}", "error"),
         (f"{INFO}\nplain", "info"),
         ("Error: no main class", "error"),
+        ("level=info polls=7", "info"),
+        (CAUGHT, "error"),
         ("GET /healthz 200 1.2 ms", None),
         ("loaded {\n  token: {\n    ttl: 60\n  }\n}", None),
         ("plain", None),
