@@ -1,72 +1,127 @@
-"""Finds the root cause in a stack trace: the error from which the others followed. Pure."""
+"""Says what an error is: the root cause in a message, from which its other exceptions followed. Pure.
 
-from collections.abc import Mapping
+Only the texts that have a CLUE count, and the fields that `is_clue` or `is_companion` names. So a scan can skip most
+messages and columns (`nodes.query.errors`).
+"""
+
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
 
 from common.formats.colours import without_colours
-from common.formats.wrappers import unwrapped
+from common.formats.exceptions import printed, structured, wording
+from common.formats.exceptions.frames import innermost_of_application
+from common.formats.exceptions.printed import Raised
+from common.formats.wrappers import as_unicode, unwrapped
 from common.regex import lazy_regex
 
 CAUSE_CHARACTERS = 300
-STACK_FIELDS = (  # where structured loggers put a stack trace
-    "exception.stacktrace",
-    "error.stack_trace",
-    "error.stack",
-    "err.stack",
-    "stack_trace",
-    "stacktrace",
-    "stack",
-    "traceback",
-    "exc_info",
-    "exception",
-    "Exception",
-    "@x",
+ERROR_FIELDS = ("error", "err", "error.message", "err.message", "exception.message")  # the first that exists counts
+# For RE2 too. It finds the same in a text in lower case, and in the shape of that text, which has 0 for "2e".
+CLUE = (
+    r'\n|\\n|[a-z0-9_.:\\]error|0rror|xception|panic|(?:runtime|fatal) error|\.php|:in |^\[["{]|^\s*at '
+    r"|column|relation|no such|undefined|attribute|property|constraint"
 )
 
-# Python prints the cause first, and each error below its frames. In a group of errors, "| " precedes each line.
-_PYTHON = lazy_regex(
-    r'(?m)^(?P<margin>(?: ++\| )?)  File "[^\n]*+\n(?:(?P=margin) [^\n]*+\n)*+'
-    r"(?:(?P=margin)(?!ExceptionGroup)(?P<error>\w[^\n]*+))?"  # optional, so that a truncated trace is read only once
-)
-# Java, Node.js, pino and .NET print the cause last. An indented "Caused by" belongs to a suppressed error.
-_CHAINED = lazy_regex(r"(?m)(?:^[Cc]aused by: |^[ \t]*+\[cause\]: |---> )(.+?)(?= ---> |$)")
-_FRAME = lazy_regex(r"\n[ \t]++at \S")
-_ERROR_LINE = lazy_regex(r"(?m)^[ \t]*+([\w.$]{0,200}(?:Exception|Error)\b[^\n]*+)")
-_PANIC = lazy_regex(r"(?m)^((?:panic|fatal error): [^\n]++)|http: panic serving \S++ ([^\n]++)")  # of Go
+_CLUE = lazy_regex(CLUE)
+_MESSAGE_FIELDS = ("panic", *ERROR_FIELDS)
+_ESCAPES = (("\\r", ""), ("\\n", "\n"), ("\\t", "\t"), ('\\"', '"'))
+
+
+class RootCause(NamedTuple):
+    """The exception behind an error. It has a type or a frame, and any other part may be empty.
+
+    Attributes:
+        line: the type and the message, as they were printed.
+        frame: the innermost one of the application, without its line number and its release's folder.
+        trace: the text that has the frames.
+    """
+
+    type: str
+    message: str
+    line: str
+    frame: str
+    trace: str
+
+    @property
+    def summary(self) -> str:
+        """One line for people."""
+        return f"{self.line} at {self.frame}".lstrip() if self.frame else self.line
+
+    @property
+    def kind(self) -> str:
+        """What all occurrences of one bug have in common, whatever their values are; "" without a type."""
+        if not self.type:
+            return ""
+        place = f"{self.type} at {self.frame}" if self.frame else self.type
+        detail = self.names(per_frame=True) or wording.gist_of(self.message)
+        return f"{place}: {detail}" if detail else place
+
+    def names(self, *, per_frame: bool) -> str:
+        """The names in the message. A doubtful key counts as one, unless the frame tells errors apart anyway."""
+        key = wording.missing_key(self.line)
+        if not key:
+            return wording.names_in(self.message)
+        is_name = wording.is_literal(key, self.trace)
+        if is_name is None:
+            is_name = not (per_frame and self.frame)
+        return key if is_name else ""
+
+
+def root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
+    """The root cause in the text of a message, or else in its fields; None if it has no exception."""
+    text, members = unwrapped(text) if has_clue(text) else ("", {})
+    values = dict(structured.flattened({**members, **fields}))
+    clues = {name: value for name, value in values.items() if has_clue(value)}
+    texts = [without_colours(value) for value in (text, *map(clues.get, structured.causes_first(clues))) if value]
+
+    # An exception and its causes may have a trace each, and a logger may add that of its own call.
+    traces = [(raised, trace) for trace in texts if (raised := _with_frames(trace))]
+    traces.sort(key=lambda found: not found[0].type)
+    root, trace = traces[0] if traces else (Raised(), "")
+    frames = [frame for raised, _ in traces for frame in raised.frames]
+
+    if not (root.type and root.line):
+        named = structured.declared_in(values) or next(filter(None, map(printed.mentioned_in, texts)), None)
+        if named:
+            root = named._replace(type=root.type or named.type)
+            frames[:0] = named.frames
+        elif not frames:
+            return None
+        elif not root.line:
+            message = next(filter(None, map(values.get, _MESSAGE_FIELDS)), "").partition("\n")[0]
+            root = root._replace(message=message, line=message or root.type)
+
+    parts = root.type, root.message, root.line, innermost_of_application(frames)
+    name, message, line, frame = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
+    return RootCause(name, message, line, frame, trace)
 
 
 def cause_of(text: str, fields: Mapping[str, object]) -> str:
-    """The root cause in the text of a message, or else in one of its fields; "" if it has no stack trace."""
-    traces = (trace for trace in map(fields.get, STACK_FIELDS) if isinstance(trace, str))
-    return cause_in_text(text) or next(filter(None, map(cause_in_trace, traces)), "")
+    """The line of the root cause; "" if there is none."""
+    cause = root_cause(text, fields)
+    return cause.line if cause else ""
 
 
-def cause_in_text(text: str) -> str:
-    """The root cause in the text of a message, which may have a wrapper."""
-    return cause_in_trace(unwrapped(text)[0])
+def has_clue(text: str) -> bool:
+    """False for a text that says nothing about an exception, nor names an attribute or a column."""
+    return "\n" in text or bool(_CLUE.search(text.lower()))
 
 
-def cause_in_trace(trace: str) -> str:
-    return _cause_in(without_colours(trace)).strip()[:CAUSE_CHARACTERS] if "\n" in trace else ""
+def is_clue(field: str) -> bool:
+    """True if a field counts whatever its value is."""
+    return structured.declares_type(field)
 
 
-def _cause_in(trace: str) -> str:
-    """The line with the root cause, by the conventions of Python, then of Java and its like, then of Go; or ""."""
-    for frames in _PYTHON.finditer(trace):
-        if frames["error"]:
-            return frames["error"]
-    causes = _CHAINED.findall(trace)
-    if causes:
-        return str(causes[-1])
-    first_frame = _FRAME.search(trace)
-    if first_frame:
-        # The message of an error may have several lines, so the line above the first frame is only the second choice.
-        head = trace[: first_frame.start()]
-        errors = _ERROR_LINE.findall(head)
-        if errors:
-            return str(errors[-1])
-        return head.rpartition("\n")[2]
-    panic = _PANIC.search(trace)
-    if not panic:
-        return ""
-    of_program, of_http_handler = panic.groups()
-    return of_program or of_http_handler
+def is_companion(field: str, clues: Collection[str]) -> bool:
+    """True if a field may complete an exception that is in the text, or in some fields with clues."""
+    owner, _ = structured.member_of(field)
+    return field in _MESSAGE_FIELDS or (owner, "type") in map(structured.member_of, clues)
+
+
+def _with_frames(text: str) -> Raised | None:
+    raised = (structured.in_array(text) if text.startswith(('["', "[{")) else None) or printed.in_trace(text)
+    if raised or "\\n" not in text:
+        return raised
+    for escaped, character in _ESCAPES:  # a logger has appended JSON to its line
+        text = text.replace(escaped, character)
+    return printed.in_trace(text)

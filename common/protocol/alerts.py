@@ -74,11 +74,15 @@ class Match(WireMessage, frozen=True, kw_only=True):
 
     Attributes:
         session, ticket: as in Read.
+        errors: as in Count.
     """
+
+    ADDED = ("errors",)
 
     watches: Annotated[tuple[Watch, ...], Meta(min_length=1, max_length=WATCHES)]
     session: Vector = ()
     ticket: Ticket = 0
+    errors: bool = False
 
 
 class Matched(WireReply, frozen=True, kw_only=True):

@@ -56,6 +56,7 @@ from common.protocol.messages import (
     Appended,
     Arrived,
     Code,
+    Count,
     Deregister,
     Describe,
     Description,
@@ -185,6 +186,8 @@ _LISTS_WITH_TOPICS = {
     for kind in ADDED_DEFAULTS
 }
 _REQUESTS_WITH_WIRE = {kind for kind in get_args(Request) if "wire" in kind.__struct_fields__}
+_GROUPING = {Count, Match, Tabulate}
+_EARLIER_KINDS = r'"\u0000form"'  # the dimension by which 0.5.0's rules for new kinds group
 # Releases before 0.3.0 refuse every request of a cluster with these words, and send no cause.
 _UNKNOWN_CLUSTER_ID = re.compile(r"\w+: Object contains unknown field `cluster_id`")
 
@@ -215,6 +218,8 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
         force_setattr(framed, "wire", WIRE)
     for name in _LISTS_WITH_TOPICS.get(kind, ()):  # programs that know no topics expect the shorter list
         force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])
+    if kind in _GROUPING and "@error(" in _dimensions_in(message):
+        force_setattr(framed, "errors", True)
     for name, default in ADDED_DEFAULTS.get(kind, {}).items():
         if getattr(framed, name) == default:
             force_setattr(framed, name, UNSET)
@@ -223,7 +228,20 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
 
 def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
     """The request in a frame and its request context; raises InvalidMessageError for any other bytes."""
-    return _decode(_request_decoder, frame, REQUEST_BYTES, _REQUEST_TYPES)
+    request, context = _decode(_request_decoder, frame, REQUEST_BYTES, _REQUEST_TYPES)
+    if type(request) in _GROUPING and _EARLIER_KINDS in _dimensions_in(request):
+        raise InvalidMessageError("the kinds of messages have changed since 0.5.0; ask a node of that release")
+    return request, context
+
+
+def _dimensions_in(request: object) -> str:
+    """A JSON text that has all dimensions of one of _GROUPING."""
+    match request:
+        case Count():
+            return msgspec.json.encode(request.group).decode()
+        case Match():
+            return msgspec.json.encode([watch.by for watch in request.watches]).decode()
+    return request.plan if isinstance(request, Tabulate) else ""
 
 
 def decode_reply(frame: bytes) -> Reply:

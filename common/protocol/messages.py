@@ -343,6 +343,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
         sort: the statistic of `of` that chooses the `top` values; "" for their frequency.
         bins: the reply has histograms of `of` for this many bins; 0 for none.
         final: lets a node leave out the points that the sender will not need. It changes no result.
+        errors: it groups by `@error(…)`. The codec sets this, so that a node without that dimension refuses it.
     """
 
     ADDED = (
@@ -359,6 +360,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
         "bins",
         "topics",
         "final",
+        "errors",
     )
     newest_first: ClassVar[bool] = False
 
@@ -373,6 +375,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
     sort: Annotated[str, Meta(pattern=rf"^({STATISTIC})?\Z")] = ""
     bins: Annotated[int, Meta(ge=0, le=MOST_BINS)] = 0
     final: FinalSteps | None = None
+    errors: bool = False
 
     @property
     def is_grouped(self) -> bool:

@@ -14,14 +14,14 @@ from common.query.loki.origins import Origin
 from common.query.loki.parsers import sanitised
 from common.query.sources import SERVICE_LABELS, SERVICE_NAME, UNKNOWN_SERVICE
 from common.query.text import NOTES, SERVICE_NAME_NOTE, FieldValue, as_text, composed
-from common.query.tree import LABEL_MARK, Builtin, Subject
+from common.query.tree import ERROR_DIMENSIONS, LABEL_MARK, Builtin, Subject
 
 LABEL_NAME = "[A-Za-z_][A-Za-z0-9_]{0,127}"
 NO_NAME = "no label"  # no field gives a label of this name
 DETECTED_LEVEL = "detected_level"
 DEFAULTS = {SERVICE_NAME: UNKNOWN_SERVICE, DETECTED_LEVEL: "unknown"}
 
-_OF_TEXT = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.JSON_LINE)
+_OF_TEXT = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.JSON_LINE, *ERROR_DIMENSIONS)
 _SUBJECT = re.compile(
     rf"{LABEL_MARK}({'|'.join(Origin)})(|line|json|logfmt|rebuilt|error):(\w*):([^\0]*)\0?(.*)", re.DOTALL
 )

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import re2
 
+from common.formats.causes import ERROR_FIELDS
 from common.formats.colours import COLOUR_IN_PATTERN
 from common.formats.wrappers import SHAPE_OF_CRI_PREFIX, SHAPES_BEFORE_MESSAGE
 from common.query.text import FieldValue, as_text, folded
@@ -21,7 +22,6 @@ VALUE, ANY_WORD = "0", "1"
 MARKS = {VALUE: "<#>", ANY_WORD: "<*>"}  # how queries spell them
 READ_CHARACTERS = 1_000  # of a message, without its wrapper and its stack frames, decide its form
 FORM_CHARACTERS = 400
-ERROR_FIELDS = ("error", "err", "error.message", "err.message", "exception.message")  # the first that exists counts
 
 _BEFORE_CAUSE = "  "  # no form has two blanks in a row
 _DELIMITERS = r""" ,;:=|"'()\[\]{}<>"""

@@ -11,7 +11,7 @@ from functools import cached_property
 
 from common.formats import colours
 from common.formats.wrappers import unwrapped
-from common.query import sources, tree
+from common.query import error_kinds, sources, tree
 from common.query.labels import Label, is_in_line, label_of, labels_of
 from common.query.levels import level_of
 from common.query.loki import json_lines, notes, origins
@@ -158,6 +158,8 @@ class DecodedMessage:
         """
         is_colourless = not self._has_colours
         for term in terms:
+            if term.subject in tree.ERROR_DIMENSIONS:  # A derived value has no place in the message.
+                continue
             values = self._tested_by(term)
             if term.subject in sources.FIELDS:
                 # For `@service` and `@host`, the field that has given the name is marked as a whole.
@@ -263,7 +265,7 @@ class DecodedMessage:
         texts = self._texts.values()
         return joined.lower() if (joined := "\n".join(texts)).isascii() else "\n".join(map(self._folded, texts))
 
-    def values_of(self, subject: Subject) -> dict[Subject, str]:
+    def values_of(self, subject: Subject) -> dict[Subject, str]:  # noqa: PLR0911 (one for each kind)
         """The values that a term with this subject tests, by where they are stored."""
         match subject:
             case Builtin.TEXT | Builtin.JSON_LINE:
@@ -276,6 +278,9 @@ class DecodedMessage:
                 return sources.source_of(subject, self._text, self.fields)
             case Builtin.ANY_TEXT | Builtin.ANY_VALUE:
                 return self._texts
+            case Builtin():
+                value = error_kinds.part_of(tree.ERROR_DIMENSIONS[subject], self._text, self.fields)
+                return {} if value is None else {subject: value}
             case _:
                 return self._values_named(subject)
 

@@ -11,10 +11,11 @@ from common.formats.colours import without_colours
 from common.formats.prefixes import names_in
 from common.query.dimensions import LEVEL, TOPIC
 from common.query.text import HOST_NOTE, SERVICE_NOTE, FieldValue, as_text
-from common.query.tree import Builtin, Subject
+from common.query.tree import ERROR_SUBJECTS, Builtin, Subject
 
 SUBJECTS = {"@service": Builtin.SERVICE, "@host": Builtin.HOST}
-DERIVED = {LEVEL: Builtin.LEVEL, TOPIC: Builtin.TOPIC, **SUBJECTS}  # the term's subject for each of these dimensions
+# The subject of a term for each of these dimensions
+DERIVED = {LEVEL: Builtin.LEVEL, TOPIC: Builtin.TOPIC, **SUBJECTS, **ERROR_SUBJECTS}
 
 NOTE_OF: dict[Subject, str] = {Builtin.SERVICE: SERVICE_NOTE, Builtin.HOST: HOST_NOTE}
 # The values by which a note says that there is no name, whatever the other fields say. The first one is Loki's.

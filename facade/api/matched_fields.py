@@ -12,7 +12,7 @@ from common.protocol.search import Search, search_cost, staged_of
 from common.query import sources
 from common.query.message import DecodedMessage
 from common.query.message_row import matched_subjects
-from common.query.tree import Builtin, Subject
+from common.query.tree import ERROR_DIMENSIONS, Builtin, Subject
 from facade.api.schema import FieldMatches
 from facade.ingest.turns import Turns, checkpoint
 from facade.offload import offloaded
@@ -25,6 +25,7 @@ _NAMES: dict[Subject, str] = {
     Builtin.TEXT: "msg",
     Builtin.LEVEL: "level",
     Builtin.TOPIC: "@topic",
+    **ERROR_DIMENSIONS,
     **{subject: name for name, subject in sources.SUBJECTS.items()},
 }
 

@@ -8,9 +8,12 @@ import pyarrow.compute as pc
 from common.query.arrow import strings
 from common.query.dimensions import (
     END,
+    ERROR_PARTS,
     ESCAPES,
-    FORM_WITH_CAUSE,
+    KIND,
+    KIND_PER_FRAME,
     LEVEL,
+    OF_ERRORS,
     PATTERN,
     PRESENT,
     TEXT,
@@ -20,7 +23,7 @@ from common.query.dimensions import (
     skeleton_field,
 )
 from common.query.labels import may_read_text
-from nodes.query import grouping, masking, staged
+from nodes.query import errors, grouping, masking, staged
 from nodes.query.reducers import aggregates
 from nodes.storage.batch import Batch, columns_named
 
@@ -35,7 +38,7 @@ def cost_of(dimensions: Sequence[str]) -> int:
 def reads_texts(dimensions: Sequence[str]) -> bool:
     """True if any of the dimensions is computed from the texts."""
     return any(
-        skeleton_field(name) == TEXT or name in (PATTERN, FORM_WITH_CAUSE) or may_read_text(name) for name in dimensions
+        skeleton_field(name) == TEXT or name in (PATTERN, *OF_ERRORS) or may_read_text(name) for name in dimensions
     )
 
 
@@ -57,8 +60,10 @@ def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     skeleton_source = skeleton_field(dimension)
     if dimension == PATTERN:
         return masking.of_batch(batch, mask)
-    if dimension == FORM_WITH_CAUSE:
-        return masking.with_causes(batch, mask)
+    if dimension in ERROR_PARTS:
+        return errors.part(batch, dimension, mask)
+    if dimension in (KIND, KIND_PER_FRAME):
+        return errors.kinds(batch, mask, per_frame=dimension == KIND_PER_FRAME)
     if dimension == LEVEL:
         columns = [batch.levels()]
     elif dimension == TOPIC:

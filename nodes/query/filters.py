@@ -27,7 +27,7 @@ from common.query.loki import required
 from common.query.loki.readings import Asked, decode_reading
 from common.query.text import LAYOUT, NOTES, composed
 from common.query.tree import Builtin
-from nodes.query import colours, json_lines, masking, parsing_terms, pruning, sources, substrings
+from nodes.query import colours, errors, json_lines, masking, parsing_terms, pruning, sources, substrings
 from nodes.query.pushed import subjects as pushed_subjects
 from nodes.storage.batch import Batch, spellings_of
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
@@ -100,6 +100,9 @@ class Evaluator:
             return self._test_numbers(term, wanted)
         if isinstance(term, tree.Regex) and term.subject is Builtin.JSON_LINE:
             return self._test_json_lines(term, wanted)
+        if term.subject in tree.ERROR_DIMENSIONS:
+            values = errors.part(self._batch, tree.ERROR_DIMENSIONS[term.subject], wanted)
+            return _spread(self._test_column(term, values), wanted)
         if self._index:
             if self._fields is self._batch and pruning.all_pass(term, self._index):
                 return wanted
@@ -383,7 +386,7 @@ def _effort_of(term: tree.Term) -> _TermEffort:
     if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
         is_word = isinstance(term, tree.Contains) and not _is_verbatim(term)  # Shapes cannot decide a number.
         return _TermEffort.WORD if is_word else _TermEffort.OTHER
-    may_need_texts = term.subject in (Builtin.SERVICE, Builtin.HOST)
+    may_need_texts = term.subject in (Builtin.SERVICE, Builtin.HOST, *tree.ERROR_DIMENSIONS)
     return _TermEffort.SIMPLE_FIELD if pruning.is_cheap(term) and not may_need_texts else _TermEffort.OTHER
 
 

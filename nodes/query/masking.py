@@ -6,11 +6,12 @@ so each is masked once, and no text is read.
 """
 
 from collections.abc import Callable
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.formats import causes
+from common.formats.causes import ERROR_FIELDS
 from common.query import masking
 from common.query.arrow import strings
 from nodes.query.staged import StagedBatch
@@ -20,8 +21,6 @@ from nodes.storage.index import shapes_of
 SLICE_BYTES = 500_000  # Shapes are computed for so many bytes of text at once, because that holds the interpreter lock.
 CACHE_BYTES = 8_000_000  # The _FormCache is emptied when it exceeds this size.
 ENTRY_BYTES = 150  # It needs this much for each shape, besides the characters.
-
-_LINE_BREAK = r"\n|\\n"  # also as a wrapper escapes it
 
 
 class _FormCache:
@@ -58,52 +57,23 @@ def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
     text_forms = _of_stored_texts(stored, mask)
 
     # The form of a message also includes that of its error, which is in the first of the ERROR_FIELDS that it has.
-    error_columns = [column for column in map(stored.field, masking.ERROR_FIELDS) if column is not None]
+    error_columns = [column for column in map(stored.field, ERROR_FIELDS) if column is not None]
     if not error_columns:
         return text_forms
     if mask is not None:
         error_columns = [column.filter(mask) for column in error_columns]
-    errors = pc.coalesce(*(column.cast(pa.string()) for column in error_columns), "")
-    return _joined(text_forms, errors.dictionary_encode(), masking.with_error)
+    errors = pc.coalesce(*(column.cast(pa.string()) for column in error_columns), "").dictionary_encode()
+    return joined(text_forms, of_texts(errors.dictionary).take(errors.indices), masking.with_error)
 
 
-def with_causes(batch: Batch, mask: pa.Array) -> pa.Array:
-    """Like `of_batch`, with the root cause of each message, as `causes.cause_of` finds it."""
-    forms = of_batch(batch, mask)
-    stored = batch.stored if isinstance(batch, StagedBatch) else batch
-    cause_columns = []
-    shapes = stored.shapes()  # they spare reading the texts, if none has several lines
-    if shapes is None or pc.match_substring_regex(shapes.dictionary, _LINE_BREAK).true_count:
-        cause_columns.append(_causes(stored.texts_where(mask), causes.cause_in_text))
-    stacks = [column for column in map(stored.field, causes.STACK_FIELDS) if column is not None]
-    cause_columns += (_causes(stack.filter(mask).cast(pa.string()), causes.cause_in_trace) for stack in stacks)
-    if all(column.null_count == len(column) for column in cause_columns):
-        return forms
-    return _joined(forms, pc.coalesce(*cause_columns, "").dictionary_encode(), masking.with_cause)
-
-
-def _causes(texts: pa.Array, cause_in: Callable[[str], str]) -> pa.Array:
-    """The cause in each text, or null. Python reads only one text of each shape, because they give the same form."""
-    has_lines = pc.match_substring_regex(texts, _LINE_BREAK).fill_null(fill_value=False)
-    result = pa.nulls(len(texts), pa.string())
-    if not has_lines.true_count:
-        return result
-    traces = texts.filter(has_lines)
-    shapes = _shapes(traces).indices.dictionary_encode()
-    examples = traces.take(pc.index_in(shapes.dictionary, shapes.dictionary_decode()))
-    cause_by_shape = pa.array([cause_in(example.as_py()) or None for example in examples], pa.string())
-    return pc.replace_with_mask(result, has_lines, cause_by_shape.take(shapes.indices))
-
-
-def _joined(forms: pa.Array, texts: pa.Array, join: Callable[[str, str], str]) -> pa.Array:
-    """Each form joined with the form of its text. All are dictionary arrays."""
-    others = of_texts(texts.dictionary).take(texts.indices)
-    # Each pair of a form and another form becomes one number, so that Python joins only the distinct pairs.
+def joined(forms: pa.Array, others: pa.Array, join: Callable[[str, Any], str]) -> pa.Array:
+    """Each form joined with another value. All are dictionary arrays."""
+    # Each pair becomes one number, so that Python joins only the distinct pairs.
     size = len(others.dictionary)
     pairs = pc.add(pc.multiply(forms.indices, pa.scalar(size, pa.int64())), others.indices).dictionary_encode()
     starts, ends = forms.dictionary.to_pylist(), others.dictionary.to_pylist()
-    joined = [join(starts[pair // size], ends[pair % size]) for pair in pairs.dictionary.to_pylist()]
-    return pa.array(joined, pa.string()).dictionary_encode().take(pairs.indices)
+    texts = [join(starts[pair // size], ends[pair % size]) for pair in pairs.dictionary.to_pylist()]
+    return pa.array(texts, pa.string()).dictionary_encode().take(pairs.indices)
 
 
 def _of_stored_texts(batch: Batch, mask: pa.Array | None) -> pa.Array:
@@ -117,7 +87,7 @@ def _of_stored_texts(batch: Batch, mask: pa.Array | None) -> pa.Array:
 
 def of_texts(texts: pa.Array) -> pa.Array:
     """The form of each text, as a dictionary array. `texts` must not be empty."""
-    shapes = _shapes(texts)
+    shapes = shapes_of_texts(texts)
     return _of_shapes(shapes.dictionary).take(shapes.indices)
 
 
@@ -127,7 +97,7 @@ def fitting(distinct: pa.Array, template: str) -> pa.Array:
     return pc.equal(distinct, template)
 
 
-def _shapes(texts: pa.Array) -> pa.Array:
+def shapes_of_texts(texts: pa.Array) -> pa.Array:
     return pa.concat_arrays([shapes_of(strings.folded(some)) for some in strings.slices(texts, SLICE_BYTES)])
 
 

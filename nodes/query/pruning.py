@@ -151,6 +151,8 @@ def may_pass(term: tree.Term, part: PartIndex) -> bool:  # noqa: PLR0911 (one fo
     subject = term.subject
     if isinstance(term, tree.IsNumber):
         return bool(columns_for(term, part))
+    if subject in tree.ERROR_DIMENSIONS:
+        return True
     if subject is Builtin.JSON_LINE:
         fields = labels.fields_in(part)
         return fields is None or may_match(loki_required.for_json_line(term, tuple(fields)), part)

@@ -219,9 +219,9 @@ class PartIndex:
         """The joined shapes of a column; None if they are unknown."""
         return self._all_shapes().get(column)
 
-    def may_have_shape(self, pattern: str) -> bool:
-        """False if no text has a shape that matches an RE2 pattern."""
-        joined = self.shapes(TEXT_COLUMN)
+    def may_have_shape(self, pattern: str, column: str = TEXT_COLUMN) -> bool:
+        """False if no text in a column has a shape that matches an RE2 pattern."""
+        joined = self.shapes(column)
         return joined is None or bool(pc.match_substring_regex(shapes.split(joined), pattern).true_count)
 
     def text_shapes(self) -> pa.Array | None:

@@ -627,6 +627,7 @@ class Client:
         window: Duration | None = None,
         absent: Duration | None = None,
         new: Duration | None = None,
+        per_frame: bool | None = None,
         every: Duration | None = None,
         for_: Duration | None = None,
         delay: Duration | None = None,
@@ -649,6 +650,7 @@ class Client:
             window: the length of these windows.
             absent: fire when nothing has matched for this time.
             new: fire once for each kind of message that has not occurred for this time.
+            per_frame: with `new`, an exception is known by its type and its function, and not by the text around it.
             every: a window ends this often; by default, windows do not overlap.
             for_: with a window, fire only when the condition has lasted this long, and resolve as long after its end.
             delay: with a window or `absent`, how late records may arrive.
@@ -665,7 +667,7 @@ class Client:
             ValueError: the name is not valid.
         """
         rule = {"query": query, "notify": notify, "by": by, "cooldown": cooldown, "topic": topic}
-        condition = {"above": above, "window": window, "absent": absent, "new": new}
+        condition = {"above": above, "window": window, "absent": absent, "new": new, "per_frame": per_frame or None}
         timing = {"every": every, "for": for_, "delay": delay}
         on_call = {"remind": remind, "severity": severity, "labels": labels, "runbook": runbook}
         parameters = self._topics | ({"dry_run": "true"} if dry_run else {})

@@ -35,7 +35,8 @@ _NARROW = "Narrow the query or the time range, or raise `limit`."
 _RULE_PROPERTIES = (
     *("name", "state", "firing", "last_fired", "last_matched", "muted_until", "muted_groups"),
     *("error", "warning", "suggestion"),
-    *("query", "topic", "above", "window", "absent", "new", "for", "delay", "severity", "labels", "runbook"),
+    *("query", "topic", "above", "window", "absent", "new", "per_frame", "for", "delay"),
+    *("severity", "labels", "runbook"),
 )
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from common.query import levels
+from common.query.dimensions import ERROR_NAME
 from common.query.guesses import languages, quotes, terms
 from common.query.guesses.draft import Draft
 
@@ -67,6 +68,12 @@ WHOLE_QUERY = (
         r'\A[^"]*(?<![^\s=:])"[^"|]+\Z',
         r'\g<0>"',
         "A quote must be closed.",
+    ),
+    Rewrite(
+        ("@error(type)=KeyError", "@error(type) = KeyError"),
+        rf"{_START}({ERROR_NAME})(?:(!?[=~])|:)(?=[^\s=])",
+        lambda match, _: f"{match[1]} {match[2] or '='} ",
+        "After @error(…), put blanks around the operator. Without them, the whole is a word.",
     ),
     Rewrite(
         ("SELECT path, count(*) FROM logs GROUP BY 1", "| stats count(*) as count by path"),

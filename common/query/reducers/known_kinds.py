@@ -2,16 +2,17 @@
 
 A kind is a template of `templates.merged`, as in the Patterns view. It is new if none of its forms has occurred within
 the duration before it. So "user eve left" is not new after "user <*> left" has occurred with other names.
-Unlike that view, it also tells forms apart by their cause, because "unhandled exception" stands for any error.
+Unlike that view, it also tells forms apart by their errors (`error_kinds`): "unhandled exception" stands for any.
 """
 
 import heapq
 import itertools
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from common.query import dimensions, masking
+from common.query import dimensions
+from common.query.error_kinds import BEFORE_NAMES, BEFORE_SIGNATURE
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.plan import Plan
 from common.query.reducers import templates
@@ -24,6 +25,7 @@ KEPT_SHARE = 0.9  # the share of MOST_FORMS that stays when the limit is reached
 COMPARED_FORMS = 1_000  # limit on the known forms of one punctuation that are merged at once, which bounds the time
 TEMPLATE_FORMS = 50  # forms that are enough to stand for a template, so that endless names fill no memory
 THINNING_FORMS = 250  # further forms of one punctuation after which those beyond TEMPLATE_FORMS are dropped
+OPEN_NAMES = 50  # An error that is known with so many names has values there, so a further one is not new.
 
 _Group = tuple[str | None, ...]
 _Scope = tuple[_Group, str]
@@ -31,17 +33,32 @@ _Family = tuple[_Scope, str]
 
 
 class GroupForm(NamedTuple):
-    """A form with its cause (`masking.with_cause`) in one group."""
+    """A form with its cause (`masking.with_cause`) in one group, and the signature of its error."""
 
     group: _Group
     form: str
+    signature: str = ""
+
+    @classmethod
+    def of(cls, values: _Group) -> "GroupForm":
+        """The inverse of `values`."""
+        text = values[-1] if values else None
+        form, _, signature = (text or "").partition(BEFORE_SIGNATURE)
+        return cls(values[:-1], form, signature)
+
+    @property
+    def values(self) -> _Group:
+        """A value for each of `dimensions_of`."""
+        return (*self.group, f"{self.form}{BEFORE_SIGNATURE}{self.signature}" if self.signature else self.form)
 
     @property
     def scope(self) -> _Scope:
-        """Its group, and the class of its cause, such as "nosuchkey". Forms of different scopes are never merged."""
-        _, cause = masking.split_cause(self.form)
-        name = cause.partition(":")[0].strip()
-        return self.group, "" if " " in name else name
+        """Forms of different scopes are never merged."""
+        return self.group, self.signature
+
+    @property
+    def unnamed_family(self) -> _Family:
+        return self._replace(signature=self.signature.partition(BEFORE_NAMES)[0]).family
 
     @property
     def family(self) -> _Family:
@@ -72,13 +89,19 @@ class FormRow(NamedTuple):
     def of(cls, cells: Sequence[Cell]) -> "FormRow":
         *values, form, messages, first_ms, last_ms = cells
         group = tuple(None if value is None else str(value) for value in values)
-        key = GroupForm(group, str(form or ""))
+        key = GroupForm.of((*group, str(form or "")))
         return cls(key, int(messages or 0), int(first_ms or 0), int(last_ms or 0))
 
 
-def forms_plan(by: Sequence[str]) -> Plan:
+def dimensions_of(by: Sequence[str], *, per_frame: bool) -> tuple[str, ...]:
+    """What a rule groups by."""
+    return (*by, dimensions.KIND_PER_FRAME if per_frame else dimensions.KIND)
+
+
+def forms_plan(by: Sequence[str], *, per_frame: bool) -> Plan:
     """The table of the forms in each group."""
-    named = tuple(Dimension(f"by{index}", Value(name)) for index, name in enumerate((*by, dimensions.FORM_WITH_CAUSE)))
+    names = dimensions_of(by, per_frame=per_frame)
+    named = tuple(Dimension(f"by{index}", Value(name)) for index, name in enumerate(names))
     columns = Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))
     as_numbers = Math("first", Value("first")), Math("last", Value("last"))
     return Plan((Stats(columns, named), *as_numbers))
@@ -98,6 +121,7 @@ class KnownKinds:
         self._duration_ms = duration_ms
         self._families: dict[_Family, dict[GroupForm, None]] = {}  # in the order of their addition
         self._added: dict[_Family, int] = {}  # to each family, since it was thinned
+        self._names = Counter[_Family]()  # for each error without its names, the number of its families
 
     def has(self, key: GroupForm, time_ms: int) -> bool:
         """True if a form has occurred within the duration before a time, or after that time."""
@@ -110,6 +134,8 @@ class KnownKinds:
             return
         family = key.family
         self.last_ms[key] = time_ms
+        if family not in self._families:
+            self._names[key.unnamed_family] += 1
         self._families.setdefault(family, {})[key] = None
         self._added[family] = self._added.get(family, 0) + 1
         if self._added[family] >= THINNING_FORMS:
@@ -129,7 +155,7 @@ class KnownKinds:
         """The new kinds among some forms, each with the time at which it has occurred now. The earliest is first."""
         unseen = defaultdict(list)
         for key, time_ms in first_ms.items():
-            if not self.has(key, time_ms):
+            if not self.has(key, time_ms) and self._names[key.unnamed_family] < OPEN_NAMES:
                 unseen[key.family].append(key)
         kinds: list[MessageKind] = []
         for family, keys in unseen.items():
@@ -170,6 +196,9 @@ class KnownKinds:
             del self.last_ms[key], self._families[family][key]
             if not self._families[family]:
                 del self._families[family], self._added[family]
+                self._names[key.unnamed_family] -= 1
+                if not self._names[key.unnamed_family]:
+                    del self._names[key.unnamed_family]
 
 
 def _merged(keys: Iterable[GroupForm]) -> Iterator[tuple[str, list[GroupForm]]]:

@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
+from common.formats.exceptions.wording import TROUBLE
 from common.query.levels import LEVELS, WARN
 from common.query.masking import ANY_WORD, VALUE, split
 
@@ -23,10 +24,7 @@ USUAL_GROWTH = 2  # It is reported anyway if it is more than this many times as 
 
 Paced = Callable[[Iterable[Any]], Iterable[Any]]  # lets other work run between items
 
-_TROUBLE = re.compile(
-    "error|exception|fail|fatal|panic|warn|refus|denied|reject|time[d_-]*out|invalid|corrupt|abort|crash|deadlock"
-    "|unavailable|unreachable|exhaust|exceed|overflow|expired|missing|mismatch|forbidden|unauthori|killed|broken"
-)
+_TROUBLE = re.compile(TROUBLE)
 
 
 class Seen(NamedTuple):

@@ -15,10 +15,11 @@ from typing import Any, NoReturn
 
 from common.errors import QueryError
 from common.query import levels, masking, membership, numbers, quantities, sources
+from common.query.dimensions import ERROR_NAME, TOPIC
 from common.query.dimensions import LEVEL as LEVEL_NAME
-from common.query.dimensions import TOPIC
 from common.query.text import composed, folded
 from common.query.tree import (
+    ERROR_SUBJECTS,
     EVERYTHING,
     NUMBER,
     RELATIONS,
@@ -45,7 +46,7 @@ TERMS = 100
 DEPTH = 20  # of parentheses and negations
 
 # In quotes, these are names of fields like any other.
-_BUILTINS = {"msg": Builtin.TEXT, "level": Builtin.LEVEL, **sources.SUBJECTS}
+_BUILTINS = {"msg": Builtin.TEXT, "level": Builtin.LEVEL, **sources.SUBJECTS, **ERROR_SUBJECTS}
 _OPERATOR = "!=|!~|<=|>=|[=~<>]"
 LETTER = r"(?:[0-9A-Za-z_@]|[^\s\x00-\x7f])"
 _NAME = rf"{LETTER}(?:[./-]*{LETTER})*(?={_OPERATOR})"
@@ -53,7 +54,8 @@ KEYWORD_END = r'(?![^\s()"])'
 _WORD_END = r"(?![^\s)])"
 _LOOSE_OPERATOR = rf"(?:{_OPERATOR}|==)(?:{NUMBER})?{_WORD_END}|[!<>]?=[\w\"]"  # as in `status >= 500`
 _SPACE_BEFORE_OPERATOR = rf"\s+(?={_LOOSE_OPERATOR})"
-_SPACED_NAME = rf"{LETTER}(?:[./-]*{LETTER})*+(?={_SPACE_BEFORE_OPERATOR})"
+# `@error(type)` needs the space, because `@error(type)=x` is a valid word.
+_SPACED_NAME = rf"(?:{ERROR_NAME}|{LETTER}(?:[./-]*{LETTER})*+)(?={_SPACE_BEFORE_OPERATOR})"
 _FOREIGN_WORDS = ("where", "and", "or", "not")
 _LIST_EXAMPLE = 'host=("web 1", db)'
 _ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backslash stands for itself

@@ -10,6 +10,7 @@ from common import ids
 from common.protocol.alert_rules import Group, Rule
 from common.protocol.notifications import CAUSE, FLOOD_KINDS, PATTERN
 from common.query import masking
+from common.query.error_kinds import BEFORE_NAMES
 from common.query.reducers.known_kinds import FormRow, KnownKinds, MessageKind, forms_plan
 from facade.api.alerts.bounded import BoundedTables, ExhaustedError, ranges
 from facade.api.alerts.firings import Firing
@@ -39,7 +40,7 @@ def replay(tables: BoundedTables, rule: Rule, from_ms: int, to_ms: int) -> NewKi
     step_ms = max(rule.new_ms, (to_ms - from_ms) // STEPS)
     steps = [(begin_ms, min(begin_ms + step_ms, to_ms)) for begin_ms in range(from_ms, to_ms, step_ms)]
     past_ms = max(from_ms - rule.new_ms, 0)
-    plan = forms_plan(rule.by)
+    plan = forms_plan(rule.by, per_frame=rule.per_frame)
     rows: list[FormRow] = []
     read_ms = to_ms  # Everything from this time on has been read.
     with contextlib.suppress(ExhaustedError):
@@ -80,5 +81,8 @@ def _add_firings(firings: dict[Group, list[Firing]], kinds: Sequence[MessageKind
         return
     for kind in kinds:
         pattern, cause = map(masking.shown, masking.split_cause(kind.template))
+        if not pattern:  # only its exception counts
+            pattern = cause or kind.forms[0].signature.replace(BEFORE_NAMES, "")
+            cause = ""
         firing = Firing(time_ms, time_ms, {PATTERN: pattern, CAUSE: cause} if cause else {PATTERN: pattern})
         firings[kind.group].append(firing)

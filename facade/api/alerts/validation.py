@@ -43,6 +43,8 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
     is_computed = is_stored_table(body.query, is_expected=needs_table, has_topics=has_topics)
     if body.new is not None:
         _check_new(body, is_computed=is_computed)
+    elif body.per_frame:
+        raise RequestError("per_frame says what a new kind is, so it needs new, such as level>=error with new 30d")
     _check_condition(body, is_computed=is_computed)
     _check_options(body)
     if is_computed:
@@ -79,6 +81,7 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
         delay_ms=duration_ms(body.delay, "delay", 0, LATE_MS),
         for_ms=duration_ms(body.lasting, "for", 0, LATE_MS),
         new_ms=duration_ms(body.new, "new", 1_000),
+        per_frame=bool(body.per_frame),
     )
 
 

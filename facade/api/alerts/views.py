@@ -79,6 +79,7 @@ def alert(
         delay=_duration(rule.delay_ms),
         lasting=_duration(rule.for_ms),
         new=_duration(rule.new_ms),
+        per_frame=rule.per_frame,
         state=shown_state,
         muted_until=_time(entry.muted_until_ms) if is_muted else None,
         muted_groups=muted_groups,

@@ -24,7 +24,11 @@ class KindMemory(KnownKinds):
 
     def recognise(self, key: GroupForm) -> None:
         """Make a form known if the predecessor knew it."""
-        if self._inherited and (last_ms := self._inherited.pop(digest(key), 0)):
+        if not self._inherited:
+            return
+        # Release 0.5.0 stored its digests without signatures.
+        last_ms = self._inherited.pop(digest(key), 0) or self._inherited.pop(digest((key.group, key.form)), 0)
+        if last_ms:
             self.add(key, last_ms)
 
     def learn(self, row: FormRow, arrived: MatchRange | None) -> None:

@@ -82,9 +82,9 @@ def _variants(keys: Iterable[GroupForm]) -> Iterator[tuple[str, Collection[Group
     alike = defaultdict(list)
     for key in keys:
         alike[key.scope, _fixed_share(key.form)].append(key.form)
-    for ((group, _), share), forms in alike.items():
+    for ((group, signature), share), forms in alike.items():
         for template, members in templates.merged(forms, fewest=REPORTED_VARIANTS + 1, fixed_share=share):
-            yield template, [GroupForm(group, form) for form in members]
+            yield template, [GroupForm(group, form, signature) for form in members]
 
 
 def _fixed_share(form: str) -> float:

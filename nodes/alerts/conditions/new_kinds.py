@@ -4,9 +4,10 @@
 
 | state     | event                                                       | next state | notification |
 | --------- | ----------------------------------------------------------- | ---------- | ------------ |
-| unknown   | the past of the log has it, or a backfill brings it         | known      |              |
+| unknown   | the past of the log has it, or an old import brings it      | known      |              |
 | unknown   | a match arrives                                             | candidate  |              |
-| candidate | it merges with a known form, or was the end of an import    | known      |              |
+| candidate | it merges with a known form                                 | known      |              |
+| candidate | it was only the end of a backfill                           | unknown    |              |
 | candidate | its kind is new, and no further one has come for a moment   | known      | firing       |
 | known     | it has not occurred for the rule's duration                 | unknown    |              |
 
@@ -23,16 +24,16 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from common import VERSION
-from common.formats.causes import cause_of
+from common.formats.causes import root_cause
 from common.formats.wrappers import unwrapped
 from common.protocol.alert_rules import LATE_MS, Group, Rule, RuleEntry, RuleKind
 from common.protocol.alerts import MatchTally, Watch
 from common.protocol.content import Message
-from common.protocol.notifications import CAUSE, LINES, PATTERN, TEMPLATE, Notification, Occasion
-from common.query import dimensions, masking
+from common.protocol.notifications import CAUSE, ERROR_KIND, FRAME, LINES, PATTERN, TEMPLATE, Notification, Occasion
+from common.query import masking
+from common.query.message import DecodedMessage
 from common.query.reducers import templates
-from common.query.reducers.known_kinds import MOST_FORMS, TEMPLATE_FORMS, GroupForm, MessageKind
-from common.query.text import fields_of
+from common.query.reducers.known_kinds import MOST_FORMS, TEMPLATE_FORMS, GroupForm, MessageKind, dimensions_of
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.kind_memory import KindMemory
 from nodes.alerts.conditions.kind_reports import RecentReports
@@ -45,6 +46,9 @@ NAMED_KINDS = 200  # limit on the kinds that one summary names; it counts the ot
 CANDIDATES = 2_000  # limit on the forms that wait; further kinds are only counted
 IMPORT_MS = 60_000  # late records that arrive within this time of a backfill of their group are part of it ...
 LIVE_MS = 600_000  # ... unless they are at most this old
+# A backfill up to this age may be what a shipper has missed over a long weekend. Nobody has heard of a kind that began
+# in it, so that is reported when it recurs.
+BACKLOG_MS = 5 * 86_400_000
 RELEARN_MS = 30_000  # a successor that has all digests reports after this time, even if it is still reading the log
 ROWS_AT_ONCE = 250  # so many rows of the past are taken in before other work may run
 TOO_MANY_KINDS = f"it remembers only {MOST_FORMS:,} forms of messages, so it may repeat a kind; narrow its query or by"
@@ -72,19 +76,20 @@ class NewKinds(Condition):
     def watch(self, position: str) -> Watch:
         rule = self.rule
         step_ms = min(max(rule.new_ms, 60_000), LATE_MS)  # so that one tally does not span a kind's absence
-        by = (*rule.by, dimensions.FORM_WITH_CAUSE)
+        by = dimensions_of(rule.by, per_frame=rule.per_frame)
         return Watch(position=position, search=rule.search, topics=rule.topics, by=by, step_ms=step_ms, groups=GROUPS)
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         self._set_time(self.observed_ms)
         for tally in tallies:
-            key = _key(tally.group)
+            key = GroupForm.of(tally.group)
             # A time in the future would hide the kind for longer than the duration.
             first_ms, last_ms = min(tally.first_ms, self._now_ms), min(tally.last_ms, self._now_ms)
             self._known.recognise(key)
             if first_ms < self.state.checked_ms - LATE_MS:  # a backfill
                 self._backfilled_ms[key.group] = self._now_ms
-                self._known.add(key, last_ms)
+                if first_ms < self._now_ms - BACKLOG_MS or key in self._known.last_ms:
+                    self._known.add(key, last_ms)
             elif self._known.has(key, first_ms):
                 self._known.add(key, last_ms)
                 continue
@@ -170,7 +175,7 @@ class NewKinds(Condition):
         if self._past.is_read or self._past.is_held:
             return
         for number, row in enumerate(self._past.rows, 1):
-            candidate = self.groups.get(_values(row.key))
+            candidate = self.groups.get(row.key.values)
             self._known.learn(row, candidate.latest if candidate else None)
             if number % ROWS_AT_ONCE == 0:
                 await asyncio.sleep(0)
@@ -181,7 +186,7 @@ class NewKinds(Condition):
     # Candidates
 
     def _candidates(self) -> dict[GroupForm, GroupState]:
-        return {_key(values): group for values, group in self.groups.items() if group.latest}
+        return {GroupForm.of(values): group for values, group in self.groups.items() if group.latest}
 
     def _add_candidate(self, tally: MatchTally) -> None:
         candidate = self._group(tally.group)
@@ -193,13 +198,9 @@ class NewKinds(Condition):
     def _judge(self) -> list[MessageKind]:
         """The new kinds among the candidates. All other candidates become known."""
         now_ms = self._now_ms
+        self._drop_imported()
         candidates = self._candidates()
-        # When each form first occurred. Forms that belong to an import are left out, so they become known quietly.
-        first_ms = {
-            key: min(_matches(candidate).from_ms, candidate.since_ms)
-            for key, candidate in candidates.items()
-            if not self._is_imported(key, candidate)
-        }
+        first_ms = {key: min(_matches(candidate).from_ms, candidate.since_ms) for key, candidate in candidates.items()}
         self._backfilled_ms = {key: at_ms for key, at_ms in self._backfilled_ms.items() if now_ms - at_ms < IMPORT_MS}
         self._reports.expire(now_ms)
 
@@ -212,7 +213,7 @@ class NewKinds(Condition):
             # A few forms stand for the template, and the first one takes over the matches of the others.
             first = candidates[kind.forms[0]]
             for key in kind.forms[TEMPLATE_FORMS:]:
-                first.latest = _joined(first.latest, _matches(self.groups.pop(_values(key))))
+                first.latest = _joined(first.latest, _matches(self.groups.pop(key.values)))
             kinds.append(MessageKind(kind.template, kind.forms[:TEMPLATE_FORMS]))
             room -= len(kinds[-1].forms)
 
@@ -222,21 +223,28 @@ class NewKinds(Condition):
         self.warning = TOO_MANY_KINDS if has_forgotten_early else ""
         return kinds
 
-    def _is_imported(self, key: GroupForm, candidate: GroupState) -> bool:
-        """True for a candidate from the last day of an import."""
-        is_late = _matches(candidate).from_ms < candidate.since_ms - LIVE_MS
-        return is_late and abs(self._backfilled_ms.get(key.group, 0) - candidate.since_ms) < IMPORT_MS
+    def _drop_imported(self) -> None:
+        """Drop the candidates from the last day of a backfill, unless they have begun in it and still go on."""
+        for key, candidate in self._candidates().items():
+            if abs(self._backfilled_ms.get(key.group, 0) - candidate.since_ms) >= IMPORT_MS:
+                continue
+            matches = _matches(candidate)
+            live_ms = candidate.since_ms - LIVE_MS
+            if key in self._known.last_ms and matches.from_ms < live_ms:
+                self._make_known([key])
+            elif matches.to_ms < live_ms:
+                del self.groups[key.values]
 
     def _make_known(self, keys: Iterable[GroupForm]) -> None:
         for key in keys:
-            if candidate := self.groups.pop(_values(key), None):
+            if candidate := self.groups.pop(key.values, None):
                 self._known.add(key, min(_matches(candidate).to_ms - 1, self._now_ms))
 
     def _matches_of(self, kind: MessageKind) -> MatchRange | None:
         """None if all its candidates were erased meanwhile."""
         matches = None
         for key in kind.forms:
-            if candidate := self.groups.get(_values(key)):
+            if candidate := self.groups.get(key.values):
                 matches = _joined(matches, _matches(candidate))
         return matches
 
@@ -252,7 +260,7 @@ class NewKinds(Condition):
             return 0 if self._counted.unnamed else math.inf
         if self._is_last:
             return 0
-        came_ms = [min(self.groups[_values(key)].since_ms for key in kind.forms) for kind in kinds]
+        came_ms = [min(self.groups[key.values].since_ms for key in kind.forms) for kind in kinds]
         # The earlier part of an import may yet show that a kind is old.
         return self._reports.due_ms(came_ms, max(self._backfilled_ms.values(), default=0), self._now_ms)
 
@@ -280,7 +288,7 @@ class NewKinds(Condition):
 
     def _name(self, kind: MessageKind, matches: MatchRange, example: Message) -> None:
         """Make the notification of one kind, and start the cooldown of its group."""
-        texts = _texts(kind, example)
+        texts = _texts(kind, example, per_frame=self.rule.per_frame)
         notification = replace(
             self._notification(matches._replace(ids=(example.id,)), 1),
             group=kind.group,
@@ -319,25 +327,18 @@ class NewKinds(Condition):
         )
 
 
-def _texts(kind: MessageKind, example: Message) -> dict[str, str]:
+def _texts(kind: MessageKind, example: Message, *, per_frame: bool) -> dict[str, str]:
     """What a notification says of a kind. The link needs a pattern of the Patterns view, which has no cause."""
+    message = DecodedMessage(example.msg, example.fields)
     template, _ = masking.split_cause(kind.template)
-    fields = fields_of(example.fields)
-    words = f"{unwrapped(example.msg)[0][: masking.READ_CHARACTERS]} {masking.error_of(fields)}"
+    if not masking.fits(message.form, template):  # kinds mask more than patterns
+        template = message.form
+    words = f"{unwrapped(example.msg)[0][: masking.READ_CHARACTERS]} {masking.error_of(message.fields)}"
     texts = {PATTERN: masking.shown(template, words), TEMPLATE: masking.spelled(template)}
-    if cause := cause_of(example.msg, fields):
-        texts[CAUSE] = cause
+    if cause := root_cause(example.msg, message.fields):
+        details = {CAUSE: cause.line, FRAME: cause.frame, ERROR_KIND: cause.kind} if per_frame else {CAUSE: cause.line}
+        texts |= {name: text for name, text in details.items() if text}
     return texts
-
-
-def _key(values: Group) -> GroupForm:
-    """The inverse of `_values`."""
-    return GroupForm(values[:-1], (values[-1] if values else None) or "")
-
-
-def _values(key: GroupForm) -> Group:
-    """The key of a candidate in `groups`, which is also the group of its tallies."""
-    return (*key.group, key.form)
 
 
 def _matches(candidate: GroupState) -> MatchRange:

@@ -100,7 +100,9 @@ class Tables:
     async def forms(self, rule: Rule, span: Span, limit: int) -> list[FormRow]:
         """Up to `limit` forms of the matches in their groups."""
         async with self._learning:  # a long history takes many tables, so it leaves room for those of other rules
-            answer = await self._table(rule, span, Plan((*forms_plan(rule.by).stages, Limit(limit))))
+            answer = await self._table(
+                rule, span, Plan((*forms_plan(rule.by, per_frame=rule.per_frame).stages, Limit(limit)))
+            )
         return [*map(FormRow.of, answer.rows())]
 
     async def first_message(self, rule: Rule, message_ids: Sequence[str]) -> Message | None:

@@ -8,7 +8,7 @@ from urllib.parse import quote, urlencode
 from common import ids
 from common.errors import QueryError
 from common.protocol.alert_rules import MOST_RULES, RuleKind
-from common.protocol.notifications import TEMPLATE, Occasion
+from common.protocol.notifications import ERROR_KIND, TEMPLATE, Occasion
 from common.query import dimensions, sources
 from common.query.outline import outline
 from common.query.parser import is_pipeline, parse, parse_table
@@ -40,7 +40,10 @@ def search_link(page_url: str, content: NotificationContent) -> str:
     search, field_of = _search_of(rule.query, rule.kind, rule.by)
     group = {field_of[name]: value for name, value in content.group.items() if name in field_of}
     template = new_kinds.text_of(notification, TEMPLATE) if notification.new_kinds else ""
-    if template:
+    error_kind = new_kinds.text_of(notification, ERROR_KIND) if template else ""
+    if error_kind:
+        group["@error(kind)"] = error_kind
+    elif template:
         group[dimensions.PATTERN] = template
 
     # The parameters of four links, from the most exact to the shortest. The first one that fits is taken.
@@ -102,6 +105,8 @@ def _typed(search: str) -> str:
 
 def _term(dimension: str, value: str | None) -> str:
     """The condition for the value of a dimension; "" if there is none."""
+    if dimension in dimensions.ERROR_PARTS:
+        return f"-{dimension} = *" if value is None else f"{dimension} = {_quoted(value)}"
     field = dimensions.skeleton_field(dimension)
     if dimensions.is_field(dimension) and dimension not in sources.SUBJECTS:
         name = _field_name(dimension)

@@ -1,7 +1,7 @@
 """What notifications say about new kinds of messages, and when they go as one summary. Pure."""
 
 from common.protocol.alert_rules import Rule
-from common.protocol.notifications import CAUSE, FLOOD_KINDS, PATTERN, Notification
+from common.protocol.notifications import CAUSE, ERROR_KIND, FLOOD_KINDS, FRAME, PATTERN, Notification
 from common.query import masking
 
 
@@ -22,6 +22,8 @@ def text_of(notification: Notification, name: str) -> str:
 
 
 def entry(notification: Notification) -> str:
-    """A kind in a summary: its pattern, and its cause unless the pattern has that; "" if it is only counted."""
+    """A kind in a summary: its exception, or its pattern with its cause; "" if it is only counted."""
     pattern, cause = text_of(notification, PATTERN), text_of(notification, CAUSE)
+    if text_of(notification, ERROR_KIND):
+        return " at ".join(filter(None, (cause, text_of(notification, FRAME))))
     return pattern if masking.form_of(cause) in masking.form_of(pattern) else f"{pattern} (cause: {cause})"

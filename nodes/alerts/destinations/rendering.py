@@ -13,7 +13,6 @@ from typing import NamedTuple
 import msgspec
 
 from common import ids
-from common.formats.colours import without_colours
 from common.protocol.alert_rules import RuleKind
 from common.protocol.content import Message
 from common.protocol.notifications import CAUSE, LINES, PATTERN, Notification, Occasion
@@ -22,7 +21,7 @@ from common.query.spellings import as_sent
 from common.topics import shown_name
 from nodes.alerts.destinations import new_kinds
 from nodes.alerts.destinations.content import Contents, NotificationContent, combined
-from nodes.alerts.destinations.error_line import error_line
+from nodes.alerts.destinations.error_line import error_line, without_trace
 
 # In bytes of UTF-8
 TITLE_BYTES = 250
@@ -36,6 +35,7 @@ NAME_BYTES = 60  # The limit on a dimension, on the list of topics, and on the v
 SAMPLES_BYTES = 1_000  # what a summary leaves for its lines and their ids, at least
 
 _MAIN_FIELDS = {"level", "status", "error", *itertools.chain(*sources.FIELDS.values())}
+_INDENTED_LINE = re.compile(rb"\\n(?:  |\\t)")  # in the JSON of a field with a stack trace
 _STATES = {
     Occasion.FIRING: "firing",
     Occasion.REMINDER: "still firing",
@@ -89,6 +89,8 @@ class Layout(NamedTuple):
         if len(contents) == 1 or not named:
             # The cause and the pattern come last, but get their room first. Example lines fill the rest.
             texts = {name.capitalize(): new_kinds.text_of(whole.notification, name) for name in (CAUSE, PATTERN)}
+            if texts["Cause"] and whole.lines and texts["Cause"] in without_trace(whole.lines[0]):
+                texts = {}
             details = [f"{caption}: {plain(text, FACT_BYTES, self.escapes)}" for caption, text in texts.items() if text]
             room_bytes -= sum(len(f"{line}\n".encode()) for line in details)
             lines = [*self._samples(whole, room_bytes), *details]
@@ -141,11 +143,11 @@ class Layout(NamedTuple):
     def _samples(self, content: NotificationContent, room: int) -> Iterator[str]:
         """A line for each message: the start of its text, and its main fields.
 
-        If the first one does not begin with its error, as with JSON or a stack trace, that goes before it.
+        If the first one does not begin with its error, as with JSON, that goes before it.
         """
         messages = content.lines[:LINES]
         error = _error(content)
-        if error and error.removesuffix("…") not in plain(without_colours(messages[0].msg), PREVIEW_BYTES):
+        if error and error.removesuffix("…") not in plain(without_trace(messages[0]), PREVIEW_BYTES):
             error = plain(error, ERROR_BYTES, self.escapes)
             room -= len(f"{error}\n".encode())
             yield error
@@ -153,7 +155,7 @@ class Layout(NamedTuple):
             # Each message gets an equal share of the `room` bytes, and its fields at most a third of that.
             share = room // len(messages) - len(" []\n")
             fields = plain(_main_fields(message, content), min(FIELDS_BYTES, share // 3), self.escapes)
-            text = plain(without_colours(message.msg), min(LINE_BYTES, share - len(fields.encode())), self.escapes)
+            text = plain(without_trace(message), min(LINE_BYTES, share - len(fields.encode())), self.escapes)
             yield f"{text} [{fields}]" if fields else text
 
 
@@ -308,7 +310,8 @@ def _main_fields(message: Message, content: NotificationContent) -> str:
     """The fields of a message: first those that the query names, then those about its source and its outcome."""
     fields = msgspec.json.decode(as_sent(message.fields) or "{}", type=dict[str, msgspec.Raw])
     named = set(re.findall(r"[\w.@]+", content.rule.query))
-    names = sorted(fields, key=lambda name: (name not in named, name not in _MAIN_FIELDS))
+    shown = (name for name, value in fields.items() if name in named or not _INDENTED_LINE.search(value))
+    names = sorted(shown, key=lambda name: (name not in named, name not in _MAIN_FIELDS))
     texts = (bytes(fields[name]).decode().removeprefix('"').removesuffix('"') for name in names)
     return _pairs((name, plain(text, NAME_BYTES)) for name, text in zip(names, texts, strict=True))
 

@@ -26,7 +26,7 @@ from common.query.schema import TIME, Kind, SortKey, Timeframe
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.stats import Stats, makes_steps
 from common.query.steps import ALL_MS
-from common.query.tree import EVERYTHING, And, Builtin, Condition, Pattern, Subject
+from common.query.tree import ERROR_DIMENSIONS, EVERYTHING, And, Builtin, Condition, Pattern, Subject
 from nodes.query import dimensions, searching
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer
@@ -168,7 +168,9 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         self.condition_cost += sum(stage.cost() for stage in self.scanned)
         aggregates = len(self._stats.aggregates) if self._stats else len(subjects)
         self.cost = dimensions.cost_of([name for name in names if not is_field(name)]) + aggregates // 8
-        self.reads_texts = dimensions.reads_texts(names) or not subjects.isdisjoint((Builtin.TEXT, Builtin.ANY_TEXT))
+        self.reads_texts = dimensions.reads_texts(names) or not subjects.isdisjoint(
+            (Builtin.TEXT, Builtin.ANY_TEXT, *ERROR_DIMENSIONS)
+        )
 
     def _cube_counters(self, plan: Plan) -> dict[Condition, CubeCounter]:
         """A counter for each condition under which `stats` counts rows; none if cubes cannot answer the table.

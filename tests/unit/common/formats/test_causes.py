@@ -1,10 +1,12 @@
 """The root causes of stack traces."""
 
 import json
+import time
 
 import pytest
 
-from common.formats.causes import CAUSE_CHARACTERS, cause_of
+from common.formats.causes import CAUSE_CHARACTERS, cause_of, root_cause
+from tests.support.exceptions import EXCEPTIONS, node, python
 
 PYTHON = """Request failed
 Traceback (most recent call last):
@@ -58,3 +60,37 @@ def test_the_text_precedes_the_fields_and_a_cause_is_short_and_without_colours()
     assert cause_of(PYTHON, {}) == cause_of(PYTHON, {"stack": JAVA})
     assert "no disk" == cause_of("failed\n\x1b[31mno disk\x1b[0m\n    at f (a.js:1:2)", {})
     assert CAUSE_CHARACTERS == len(cause_of(f"panic: {'x' * 1_000}\n", {}))
+
+
+@pytest.mark.parametrize(("text", "fields", "kind"), EXCEPTIONS)
+def test_the_kind_has_the_type_the_frame_of_the_application_and_no_value(text, fields, kind):
+    cause = root_cause(text, fields)
+
+    assert kind == (cause and cause.kind)
+
+
+@pytest.mark.parametrize(
+    "texts",
+    [
+        [python("KeyError: 'total'", path=f"/srv/{folder}/views.py") for folder in ("shop-1.2", "20261124", "blue")],
+        [python(f"KeyError: '{user}'", source="return users[name]") for user in ("ann", "bob")],
+        [python(f"ValueError: no results for {text}") for text in ("red shoes", "what is not art?")],
+        [python(f"shop.Banned: {user} is not welcome") for user in ("ann", "Bob O'Neil")],
+        [python(f"shop.NoUser: {user}") for user in ("ann", "bob")],
+        [node("Error: no", path=f"/app/main.{digest}.js") for digest in ("3f2a1b9c", "BxK9aQ2z")],
+        [f"a.NoError: no\n\tat a.Pay.lambda$run${number}(Pay.java:{number})" for number in (1, 2)],
+    ],
+)
+def test_other_values_and_another_release_give_the_same_kind(texts):
+    assert 1 == len({root_cause(text, {}).kind for text in texts})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("piece", ["a", "a.", "A: ", " '", "(", " at a", "a:1:in '", "---> ", "A (", " in ", " -- "])
+def test_a_long_text_is_read_in_a_short_time(piece):
+    line = piece * (600 // len(piece))
+    began_s = time.process_time()
+
+    root_cause(f' File ".go:.php:in at \n{line}\n   at {line}\n' * 50, {"error": line * 100})
+
+    assert time.process_time() - began_s < 1

@@ -84,7 +84,7 @@ def test_new_kinds_and_their_forms_begin_with_the_earliest():
 
 
 def test_each_class_of_a_cause_is_a_kind_of_its_own():
-    forms = [GroupForm((), masking.with_cause("the call has failed", f"{name}: gone")) for name in NAMES[:4]]
+    forms = [GroupForm((), masking.with_cause("the call has failed", f"{name}: gone"), name) for name in NAMES[:4]]
     assert len(KnownKinds(100).new_kinds(dict.fromkeys(forms, 0))) == 4
 
 

@@ -379,8 +379,11 @@ def test_a_headline_has_the_error_only_while_there_is_one(content, start):
         ('{"level":50,"err":{"message":"declined"},"msg":"charge failed"}', "charge failed: declined"),
         ('{"level":"error","error":"declined"}', "declined"),
         ('level=error msg="charge failed" err="declined"', "charge failed: declined"),
-        ('Traceback (most recent call last):\n  File "a.py", line 1\n    f()\nKeyError: 7', "KeyError: 7"),
-        ("a.Wrapper: failed\n\tat a.b(C.java:1)\nCaused by: a.Root: full", "a.Wrapper: failed: a.Root: full"),
+        (
+            'Traceback (most recent call last):\n  File "a.py", line 1\n    f()\nKeyError: 7',
+            "KeyError: 7 at a.py:<module>",
+        ),
+        ("a.Wrapper: failed\n\tat a.b(C.java:1)\nCaused by: a.Root: full", "a.Root: full at C.java:b"),
         ("2027-01-15T07:59:59Z ERROR 123 --- [nio-8080-exec-7] c.e.billing.Payments   : declined", "declined"),
         ("[Fri Jan 15 07:59:59.1 2027] [proxy:error] [pid 12:tid 14] [client 10.0.0.9:512] AH1: no", "AH1: no"),
         ("ERROR [worker-17] [card was declined] 402", "ERROR [worker-17] [card was declined] 402"),

@@ -8,11 +8,12 @@ import pytest
 
 from common.protocol.content import Message
 from common.query import masking
-from common.query.reducers.known_kinds import GroupForm, MessageKind
+from common.query.reducers.known_kinds import OPEN_NAMES, GroupForm, MessageKind
 from nodes.alerts.conditions import kind_memory, new_kinds
 from nodes.alerts.conditions.kind_reports import RecentReports
 from nodes.alerts.conditions.tables import Tables
 from tests.support.alert_world import AlertWorld, new_id, now_ms
+from tests.support.exceptions import NO_ATTRIBUTE, NO_PROPERTY, node, python
 from tests.support.virtual_time import in_virtual_time
 
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
@@ -335,3 +336,66 @@ async def test_the_kinds_of_a_mute_are_all_reported_after_it():
         await sleep(4)
 
         assert unrelated(3) == told(world)
+
+
+async def reported_after(known, fresh, **options):
+    """The values of the notifications for some texts, which arrive one after the other."""
+    async with AlertWorld() as world:
+        post_all(world, known, age_ms=HOUR_MS)
+        world.define("r", "*", new="2h", **options)
+        for text in fresh:
+            world.post(text)
+            await sleep(5)
+        return [dict(content.notification.values) for content in world.receivers.received["ops"]]
+
+
+@pytest.mark.parametrize("per_frame", [False, pytest.param(True, marks=pytest.mark.slow)])
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_a_further_name_is_a_new_kind_and_a_further_date_is_not(per_frame):
+    wordings = [python(NO_ATTRIBUTE), node(NO_PROPERTY), python("KeyError: '{0}'", "{0}")]
+    wordings += ['ERROR:  column "{}" does not exist at character 8']
+    known = [wording.format(name) for wording in wordings for name in NAMES] + ["no rates for Monday, 3 March 2026"]
+    fresh = [wording.format("total") for wording in wordings] + ["no rates for Friday, the 1st of May"]
+
+    reported = await reported_after(known, fresh, per_frame=per_frame)
+
+    assert [True] * 4 == ["total" in values["pattern"] for values in reported]
+
+
+@pytest.mark.parametrize(("per_frame", "expected"), [(False, [None, None]), (True, ["cart.py:refund"])])
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_the_option_makes_the_frame_count_instead_of_the_text(per_frame, expected):
+    known = [python("ValueError: no"), 'cannot search for "red shoes"']
+    fresh = [python("ValueError: no", "refund"), f"other words: {known[0]}", 'cannot search for "a b, c"']
+
+    reported = await reported_after(known, fresh, per_frame=per_frame)
+
+    assert expected == [values.get("frame") for values in reported]
+
+
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_endless_names_are_values():
+    texts = [f"KeyError: '{word}'" for word in WORDS[: OPEN_NAMES + 1]]
+
+    assert [] == await reported_after(texts[:-1], texts[-1:])
+
+
+@pytest.mark.parametrize("pause_s", [0, 8])
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_a_kind_that_began_while_its_shipper_was_down_is_reported_when_it_recurs(pause_s):
+    async with AlertWorld() as world:
+        world.define("r", "boom", new="30d")
+        await sleep(3)
+        post_all(world, ["boom, for weeks"], age_ms=20 * DAY_MS)
+        for hours in (60, 30, 2):
+            post_all(world, ["boom, for weeks", "boom since friday", "boom: over"], age_ms=hours * HOUR_MS)
+        await sleep(pause_s)
+        for _ in range(2):
+            post_all(world, ["boom, for weeks", "boom since friday"])
+            await sleep(5)
+
+        assert ["boom since friday"] == told(world)

@@ -6,7 +6,7 @@ from common import ids
 from common.protocol.messages import COUNTED_VALUES, Classify, Count, Read, Sample, Survey
 from common.protocol.samples import SAMPLED_CHARACTERS
 from common.protocol.summaries import FinalSteps
-from common.query.dimensions import FORM_WITH_CAUSE, VALUE_CHARACTERS, values_of
+from common.query.dimensions import KIND, VALUE_CHARACTERS, values_of
 from common.query.levels import LEVELS
 from common.query.reducers.summaries import REST
 from nodes.query.memory import DEFAULT_MEMORY
@@ -377,7 +377,7 @@ def test_messages_with_one_form_are_grouped_by_their_root_cause(where):
     ]
     messages = [message(trace) if where == "text" else message("failed", stack_trace=trace) for trace in traces]
     messages += [message("failed"), message("other\nline")]
-    request = Count(step_ms=1_000, group=(FORM_WITH_CAUSE,), search=search_of("failed"))
+    request = Count(step_ms=1_000, group=(KIND,), search=search_of("failed"))
     forms = [values_of(key)[0] for key, _ in reply_to(request, messages).summaries[0].values]
     assert len(forms) == 3
     assert "failed" in forms

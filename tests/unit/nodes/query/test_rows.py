@@ -4,7 +4,7 @@ import pyarrow as pa
 import pytest
 
 from common.query.cost import TimeBudget
-from common.query.dimensions import FORM_WITH_CAUSE, LEVEL, PATTERN, TOPIC
+from common.query.dimensions import KIND, LEVEL, PATTERN, TOPIC
 from common.query.labels import Label
 from common.query.parser import parse
 from common.query.schema import INTERNAL
@@ -93,7 +93,7 @@ def test_a_field_has_its_values_in_both_compositions_of_its_name():
         ("@shape(path)", False, True),
         ("@shape(msg)", True, True),
         (PATTERN, True, True),
-        (FORM_WITH_CAUSE, True, True),
+        (KIND, True, True),
     ],
 )
 def test_a_dimension_tells_what_it_costs_a_scan(name, reads_texts, is_computed):

@@ -1,0 +1,104 @@
+"""Reads an exception that a logger has divided into fields, such as `thrown.name` and `thrown.message`.
+
+Loggers nest it under any name, so only the last part of a field's name and the look of its value count.
+"""
+
+import functools
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from common.formats.exceptions import printed
+from common.formats.exceptions.frames import Frame
+from common.formats.exceptions.printed import Raised
+from common.regex import lazy_regex
+
+CACHED_NAMES = 2_048
+DEPTH = 8  # limit on the nesting of objects that are flattened
+
+_MEMBER = lazy_regex(
+    r"(?is)(.*?)[._-]?(?:(?P<type>type|class(?:_?name)?|name|kind)|(?P<message>message|msg|value)|(?P<file>file))$"
+)
+_OWNER = lazy_regex(r"(?i)(?<![a-z])(?:err(?:or)?|exc(?:eption)?|throw(?:n|able))(?:\.(?:cause|previous))*$")
+_NESTING = lazy_regex(r"(?i)cause|previous|inner")
+_EXCEPTION_NAME = lazy_regex(printed.EXCEPTION_NAME)
+_CLASS_NAME = lazy_regex(r"(?=[^A-Z]*+[A-Z]|.*\.)(?=.*[a-z])\*?[\w$.:\\<>]{1,200}")  # unlike `timeout` or `ENOENT`
+_PLACE = lazy_regex(r"(\S+\.php):\d+")
+_PATH_NAMES = ("filename", "file", "fileName", "source")
+_FUNCTION_NAMES = ("function", "method", "methodName", "func", "name")
+
+
+@functools.lru_cache(CACHED_NAMES)
+def member_of(name: str) -> tuple[str, str]:
+    """The object that a field belongs to, and its possible role: "type", "message" or "file"; else the name and ""."""
+    match = _MEMBER.match(name)
+    return (match[1], match.lastgroup or "") if match else (name, "")
+
+
+def declares_type(name: str) -> bool:
+    """True for a field such as `exc_type`, whose class need not end in `Error`."""
+    owner, role = member_of(name)
+    return role == "type" and bool(_OWNER.search(owner))
+
+
+def causes_first(fields: Mapping[str, str]) -> list[str]:
+    """The names of the fields, with `err.cause.stack` before `err.stack`, whatever their stored order is."""
+    return sorted(fields, key=lambda name: (-len(_NESTING.findall(name)), name))
+
+
+def declared_in(fields: Mapping[str, str]) -> Raised | None:
+    """The innermost exception whose type has a field of its own."""
+    members = {member_of(name): fields[name] for name in causes_first(fields)}
+    for (owner, role), value in members.items():
+        if role == "type" and (_CLASS_NAME if _OWNER.search(owner) else _EXCEPTION_NAME).fullmatch(value):
+            message = members.get((owner, "message")) or fields.get(owner, "")
+            message = message.partition("\n")[0].removeprefix(f"{value}: ")
+            place = _PLACE.fullmatch(members.get((owner, "file"), ""))  # Monolog leaves it out of the trace
+            frames = [Frame(place[1], "")] if place else []
+            return Raised(value, message, f"{value}: {message}" if message else value, frames)
+    return None
+
+
+def in_array(text: str) -> Raised | None:
+    """What a JSON array says: it has the lines of a trace, or its frames, or structlog's exceptions."""
+    try:
+        items = json.loads(text)
+    except (ValueError, RecursionError):
+        return None
+    if all(isinstance(item, str) for item in items):
+        places = [Frame(place[1], "") for item in items if (place := _PLACE.fullmatch(item))]
+        return Raised(frames=places) if places else printed.in_trace("\n".join(items))
+    if not all(isinstance(item, dict) for item in items):
+        return None
+    if "exc_type" in items[-1]:  # the cause is the last one
+        frames = [frame for item in reversed(items) for frame in _frames(item.get("frames"))]
+        root = declared_in({name: str(items[-1].get(name, "")) for name in ("exc_type", "exc_value")})
+        return (root or Raised())._replace(frames=frames)
+    frames = _frames(items)
+    return Raised(frames=frames) if frames else None
+
+
+def flattened(members: Mapping[str, object], prefix: str = "") -> Iterator[tuple[str, str]]:
+    """The members of nested objects as they would be stored, each as a text."""
+    for name, value in members.items():
+        if isinstance(value, dict):
+            if prefix.count(".") < DEPTH:
+                yield from flattened(value, f"{prefix}{name}.")
+        elif value is not None:
+            yield prefix + name, value if isinstance(value, str) else json.dumps(value, default=str)
+
+
+def _frames(items: Any) -> list[Frame]:
+    """The frames in a list of objects, the innermost first."""
+    frames = []
+    for item in items if isinstance(items, list) else ():
+        if isinstance(item, dict) and not item.keys().isdisjoint(("line", "lineno", "lineNumber")):
+            function = filter(None, (_first(item, ("class", "className")), _first(item, _FUNCTION_NAMES)))
+            if path := _first(item, _PATH_NAMES):
+                frames.append(Frame(path, ".".join(function)))
+    is_python = any(frame.path.endswith(".py") for frame in frames)
+    return frames[::-1] if is_python else frames
+
+
+def _first(item: dict[str, object], names: tuple[str, ...]) -> str:
+    return next((value for value in map(item.get, names) if isinstance(value, str)), "")

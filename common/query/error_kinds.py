@@ -1,0 +1,96 @@
+"""The values that are derived from the root cause of a message: `@error(type)` and its like, and kinds for rules. Pure.
+
+A rule for new kinds groups by a text of two parts. The first is a form (`masking`), which may merge with similar ones.
+The second, the *signature*, must be equal. It has the error's type, the names in its message, and perhaps its frame.
+"""
+
+import functools
+import re
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from common.formats import causes
+from common.formats.exceptions import wording
+from common.query import masking
+from common.query.dimensions import ERROR_PARTS
+from common.query.text import FieldValue, as_text
+from common.regex import lazy_regex
+
+BEFORE_SIGNATURE = "\t"  # no form has a control character
+BEFORE_NAMES = "\n"  # in a signature
+CACHED_FORMS = 4_096
+
+_DATE_WORD = (
+    r"(?:mon|tues|wednes|thurs|fri|satur|sun)day|january|february|march|april|june|july|august|september|october"
+    r"|november|december"
+)
+_SHORT_DATE_WORD = r"mon|tues?|wed|thu|thurs|fri|sat|sun|jan|feb|mar|apr|may|jun|jul|aug|sept?|oct|nov|dec"
+_DATE_PART = rf"(?:0|{_DATE_WORD}|{_SHORT_DATE_WORD}|[ap]m|utc|gmt|bst|[cew]es?t|[ecmp][sd]t)\b"
+_MAY_BE_DATE = lazy_regex(rf"\b{_DATE_PART}(?:\.?,? (?:(?:of|at|the) )?{_DATE_PART})*")
+_IS_DATE = lazy_regex(rf"0|{_DATE_WORD}")  # "may" and "sat" alone are ordinary words
+_QUOTED_VALUE = lazy_regex(rf"(?<=[a-z:=] )(?:{wording.QUOTED})|(?<=\))=\(.*\)")
+_TROUBLE = lazy_regex(wording.TROUBLE)
+
+
+class ErrorMarks(NamedTuple):
+    """What the error in a message adds to its kind.
+
+    Attributes:
+        cause: the line of the root cause, whose form counts; or "".
+        counts_text: the form of the message counts too.
+    """
+
+    signature: str = ""
+    cause: str = ""
+    counts_text: bool = True
+
+
+def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str | None:
+    """The value of one of ERROR_PARTS. As with `@service`, a stored field of that name wins."""
+    if dimension in fields:
+        return as_text(fields[dimension])
+    cause = causes.root_cause(text, fields)
+    return (getattr(cause, ERROR_PARTS[dimension]) or None) if cause else None
+
+
+def marks_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool) -> ErrorMarks:
+    """The marks of a message. `per_frame` is the option of the rule."""
+    cause = causes.root_cause(text, fields)
+    if not (cause and cause.type):  # as in the log of a database
+        texts = filter(causes.has_clue, (text, masking.error_of(fields)))
+        line = " ".join(part[: masking.READ_CHARACTERS].partition("\n")[0] for part in texts)
+        names = wording.missing_key(line) or wording.names_in(line)
+        place = cause.frame if cause and per_frame else ""
+        return ErrorMarks(_signature(place, names), cause.line if cause else "")
+
+    names = cause.names(per_frame=per_frame)
+    if per_frame and cause.frame:
+        return ErrorMarks(_signature(cause.kind.removesuffix(names), names), counts_text=False)
+    return ErrorMarks(_signature(cause.type, names), cause.line, counts_text=not per_frame)
+
+
+def kind_text(form: str, cause_form: str, marks: ErrorMarks, *, per_frame: bool) -> str:
+    """What a rule groups by, given the forms of a message and of `marks.cause`."""
+    form = _without_values(form, per_frame=per_frame) if marks.counts_text else ""
+    form = masking.with_cause(form, _without_values(cause_form, per_frame=per_frame))
+    return f"{form}{BEFORE_SIGNATURE}{marks.signature}" if marks.signature else form
+
+
+def _signature(place: str, names: str) -> str:
+    return f"{place}{BEFORE_NAMES}{names}" if names else place
+
+
+@functools.lru_cache(CACHED_FORMS)
+def _without_values(form: str, *, per_frame: bool) -> str:
+    """Mask more than patterns do, which cannot change because saved queries name them."""
+    form = _MAY_BE_DATE.sub(_masked_date, form)
+    return _QUOTED_VALUE.sub(_masked_quote, form) if per_frame else form
+
+
+def _masked_date(match: re.Match[str]) -> str:
+    return masking.VALUE if _IS_DATE.search(match[0]) else match[0]
+
+
+def _masked_quote(match: re.Match[str]) -> str:
+    """Quotes may also hold the error itself."""
+    return match[0] if _TROUBLE.search(match[0]) else masking.VALUE

@@ -1,0 +1,170 @@
+"""Computes the values of `common.query.error_kinds` for whole batches.
+
+Reading a stack trace in Python is slow, so it is done as seldom as possible. Indexes rule out the columns without
+clues. Of the messages whose texts and fields have the same shapes, only one is read, unless its result has a digit,
+which a shape hides. Traces that differ only in the case of a letter count as equal.
+"""
+
+import functools
+import re
+from collections.abc import Callable, Mapping
+from typing import TypeVar
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.formats import causes
+from common.query import error_kinds
+from common.query.arrow.columns import constant
+from common.query.dimensions import ERROR_PARTS
+from common.query.error_kinds import ErrorMarks
+from nodes.query import masking
+from nodes.query.staged import spread
+from nodes.storage.batch import Batch
+from nodes.storage.index import FIELD
+
+T = TypeVar("T")
+
+_DIGIT = re.compile("[0-9]")
+
+
+def part(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
+    """One of ERROR_PARTS for each selected message, as a dictionary array."""
+    read = functools.partial(error_kinds.part_of, dimension)
+    values, indices = _read_distinct(batch.as_stored(), mask, read, str)
+    return pa.array(values, pa.string()).dictionary_encode().take(indices)
+
+
+def kinds(batch: Batch, mask: pa.Array, *, per_frame: bool) -> pa.Array:
+    """`kind_text` for each selected message, as a dictionary array."""
+    read = functools.partial(error_kinds.marks_of, per_frame=per_frame)
+    marks: list[ErrorMarks]
+    marks, indices = _read_distinct(batch.as_stored(), mask, read, lambda marks: marks.signature)
+    cause_forms = masking.of_texts(pa.array([each.cause for each in marks])).to_pylist() if marks[1:] else [""]
+
+    def join(form: str, index: int) -> str:
+        return error_kinds.kind_text(form, cause_forms[index], marks[index], per_frame=per_frame)
+
+    numbers = pa.DictionaryArray.from_arrays(indices, pa.arange(0, len(marks)))
+    return masking.joined(masking.of_batch(batch, mask), numbers, join)
+
+
+def _read_distinct(
+    batch: Batch, mask: pa.Array, read: Callable[[str, Mapping[str, str]], T], exact_part: Callable[[T], str]
+) -> tuple[list[T], pa.Array]:
+    """The distinct results of `read`, and the index among them for each selected message.
+
+    The first result is that of a message without clues. `exact_part` is the text of a result in which digits matter.
+    """
+    results = {read("", {}): 0}
+    suspects = _Suspects(batch, mask)
+    if not suspects.mask.true_count:
+        return [*results], pa.repeat(pa.scalar(0, pa.int32()), mask.true_count)
+
+    def read_where(wanted: pa.Array) -> pa.Array:
+        values = (read(text, fields) for text, fields in suspects.contents(wanted))
+        return pa.array([results.setdefault(value, len(results)) for value in values], pa.int32())
+
+    groups = suspects.groups()
+    firsts = pc.index_in(pc.unique(groups), groups)
+    is_first = pc.inverse_permutation(firsts, max_index=len(groups) - 1).is_valid()
+    indices = read_where(is_first).take(groups)
+
+    has_digit = pa.array([bool(_DIGIT.search(exact_part(value))) for value in results])
+    is_doubtful = pc.and_not(has_digit.take(indices), is_first)
+    if is_doubtful.true_count:
+        indices = pc.replace_with_mask(indices, is_doubtful, read_where(is_doubtful))
+    return [*results], spread(indices, suspects.mask.filter(mask)).fill_null(0)
+
+
+class _Suspects:
+    """The selected messages of a batch that have a clue in their text or in a field.
+
+    Attributes:
+        mask: selects them in the batch.
+    """
+
+    def __init__(self, batch: Batch, mask: pa.Array) -> None:
+        self._batch = batch
+        self.mask = mask
+        if not mask.true_count:
+            return
+        shapes = batch.shapes()
+        shapes = masking.shapes_of_texts(batch.texts_where(mask)) if shapes is None else shapes.filter(mask)
+        is_suspect = _has_clue(shapes)
+        self._reads_texts = bool(is_suspect.true_count)
+        text_codes = pc.if_else(is_suspect, shapes.indices.cast(pa.int32()), pa.scalar(-1, pa.int32()))
+
+        clues = []
+        for name in _fields_to_examine(batch):
+            if (column := batch.field_where(name, mask)) is not None:
+                has_clue = column.is_valid() if _always_counts(name) else _has_clue(column)
+                if has_clue.true_count:
+                    clues.append(name)
+                    is_suspect = pc.or_(is_suspect, has_clue)
+
+        self.mask = pc.replace_with_mask(mask, mask, is_suspect)
+        self._text_codes = text_codes.filter(is_suspect)
+        self._fields: dict[str, pa.Array] = {}
+        for name in batch.names() if is_suspect.true_count else ():
+            if name in clues or causes.is_companion(name, clues):
+                column = batch.field_where(name, self.mask)
+                if column is not None and column.null_count < len(column):
+                    self._fields[name] = _compact(column)
+
+    def groups(self) -> pa.Array:
+        """A number for each one, which is equal if their shapes are. The numbers first occur in ascending order."""
+        groups = self._text_codes.dictionary_encode().indices
+        for column in self._fields.values():
+            codes = masking.shapes_of_texts(column.dictionary).indices.take(column.indices).fill_null(-1)
+            groups = pc.add(pc.shift_left(groups.cast(pa.int64()), 32), codes).dictionary_encode().indices
+        return groups
+
+    def contents(self, wanted: pa.Array) -> list[tuple[str, dict[str, str]]]:
+        """The text and the fields that count, for some of them."""
+        texts = [""] * wanted.true_count
+        if self._reads_texts:
+            texts = self._batch.texts_where(pc.replace_with_mask(self.mask, self.mask, wanted)).to_pylist()
+        rows: list[dict[str, str]] = [{} for _ in texts]
+        for name, column in self._fields.items():
+            for fields, value in zip(rows, column.filter(wanted).dictionary_decode().to_pylist(), strict=True):
+                if value is not None:
+                    fields[name] = value
+        return list(zip(texts, rows, strict=True))
+
+
+def _fields_to_examine(batch: Batch) -> list[str]:
+    """The fields that may have a clue."""
+    index = batch.index
+
+    def may_have_clue(column: str) -> bool:
+        if not index:
+            return True
+        if column not in index.entry.text_columns:
+            return False
+        return not index.is_proven(f"{column} has no clue", lambda: not index.may_have_shape(causes.CLUE, column))
+
+    names = {name for name in batch.columns if may_have_clue(FIELD + name)}
+    overflow = batch.overflow()
+    names.update(pc.unique(overflow.names.filter(_has_clue(overflow.values))).to_pylist())
+    return sorted(names.union(filter(_always_counts, batch.names())))
+
+
+def _always_counts(field: str) -> bool:
+    return causes.is_clue(field) or field in ERROR_PARTS
+
+
+def _has_clue(column: pa.Array) -> pa.Array:
+    if not len(column):
+        return constant(0, value=False)
+    if isinstance(column, pa.DictionaryArray):
+        column = _compact(column)
+        return _has_clue(column.dictionary).take(column.indices).fill_null(fill_value=False)
+    return pc.match_substring_regex(column, f"(?i){causes.CLUE}").fill_null(fill_value=False)
+
+
+def _compact(column: pa.Array) -> pa.Array:
+    """A column as a dictionary array without unused values."""
+    column = column.dictionary_encode()
+    used = column.indices.dictionary_encode()
+    return pa.DictionaryArray.from_arrays(used.indices, column.dictionary.take(used.dictionary), safe=False)

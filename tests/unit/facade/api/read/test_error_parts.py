@@ -1,0 +1,82 @@
+"""`@error(type)` and its like give the same answers in filters, counts and tables, wherever the messages are stored."""
+
+import asyncio
+from collections import Counter
+
+import msgpack
+import pytest
+
+from common.errors import InvalidMessageError
+from common.protocol import codec
+from common.protocol.content import Message, canonical
+from common.protocol.messages import Count
+from common.protocol.search import Matcher
+from facade.api import query
+from nodes.storage.values import SegmentLimits
+from tests.support.exceptions import EXCEPTIONS, python
+
+RECORDS = [{"_msg": text, **fields} for text, fields, _ in EXCEPTIONS]
+KINDS = Counter(kind for _, _, kind in EXCEPTIONS)
+FEW = [{"_msg": text} for text in (python("KeyError: 7"), python("a.Gone", "get"), "see @error(type)=keyerror")]
+
+
+@pytest.mark.parametrize("is_sealed", [False, True])
+def test_a_table_counts_each_kind(system, store, get, is_sealed):
+    store([record | {"copy": copy} for copy in "abc" for record in RECORDS])
+    if is_sealed:
+        journal = system.tables.journal
+        journal.maintenance.sealing = True
+        journal.engine.sizes = SegmentLimits(group_rows=40, indexed_rows=0)
+        asyncio.run(journal.engine.sealer.seal_all())
+        assert system.tables.folder.files
+
+    rows = get("table", q="copy!=b | stats count() as n by @error(kind)")["rows"]
+    (step,) = get("counts", step="all", q="@error(type) = AttributeError", by="@error(frame)")["counts"]
+
+    assert KINDS + KINDS == dict(rows)
+    assert {"cart.py:pay": 6} == step["by"]
+
+
+@pytest.mark.parametrize(
+    ("search", "expected"),
+    [
+        ("@error(type) = keyerror", [0]),
+        ("@error(type) = *Gone OR see", [1, 2]),
+        ('@error(frame) != "cart.py:pay"', [1, 2]),
+        ("-@error(kind) = *", [2]),
+        ("> failed | where @error(message) ~ ^7", [0]),
+        ("@error(type)=KeyError", [2]),  # a word, as in earlier releases
+    ],
+)
+def test_searches_and_followers_filter_alike(shared_get, search, expected):
+    texts = [record["_msg"] for record in FEW]
+    follower = Matcher(query.search({"q": search}))
+
+    found = shared_get(FEW)("messages", q=search, **{"with": "matches"})["messages"]
+
+    assert expected == [texts.index(message["msg"]) for message in found]
+    assert expected == [place for place, text in enumerate(texts) if follower.matches(Message("", text, canonical({})))]
+
+
+def test_later_stages_use_the_columns(shared_get):
+    get = shared_get(FEW)
+
+    assert [["a.Gone", 1]] == get("table", q="| stats count() by @error(type) | where @error(type)=a.*")["rows"]
+    assert [["cart.py:get"]] == get("table", q="gone | limit 1 | fields @error(frame)")["rows"]
+    assert [[1]] == get("table", q="| stats count() if (@error(type) = KeyError)")["rows"]
+
+
+def test_a_stored_field_of_that_name_keeps_its_groups(shared_get):
+    (step,) = shared_get([{"@error(type)": "mine"}])("counts", step="all", by="@error(type)")["counts"]
+
+    assert {"mine": 1} == step["by"]
+
+
+def test_nodes_of_this_release_and_of_the_previous_one_refuse_to_group_errors_for_each_other():
+    def frame(dimension):
+        return codec.encode(Count(step_ms=1_000, group=(dimension,)))
+
+    assert "errors" in msgpack.unpackb(frame("@error(type)"))
+    assert "errors" not in msgpack.unpackb(frame("host"))
+    with pytest.raises(InvalidMessageError):
+        codec.decode_request(frame("\0form"))
