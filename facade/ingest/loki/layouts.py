@@ -193,19 +193,20 @@ class _Filling:
             members.append(escaped.replace(marker, placeholder))
         self._members_template = "".join(members) + ","
 
-    def take(self, values: list[str], time_ns: int, text: str, encoded: str) -> bool:
-        """True if a line without rare escapes has its values in these same places.
+    def take(self, skeleton: "LineSkeleton", values: list[str], time_ns: int, text: str, encoded: str) -> bool:
+        """True if a search for the values of a line without rare escapes would find them in these same places.
 
         Its time in `values` is then replaced by the digits that the clock cannot restore.
         """
         if not self._is_verifiable or self._members_template.format(*values) not in encoded:
             return False
         for index in self._in_text:
-            if f'"{values[index]}"' != encode(text).decode():
+            if skeleton.hole(index, values[index], text, encoded) is not Hole.TEXT:
                 return False
         if self._clock:
             index, clock = self._clock
-            if (rest := clock.rest_of(values[index], time_ns)) is None:
+            is_stored = skeleton.hole(index, values[index], text, encoded) is not Hole.REMAINDER
+            if is_stored or (rest := clock.rest_of(values[index], time_ns)) is None:
                 return False
             values[index] = rest
         return True
@@ -254,8 +255,8 @@ class LineSkeleton:
         member = self.member(index, value)
         if member in encoded:
             return Hole.FIELD
-        if kind is JsonType.STRING and value.removesuffix("\\n") == notes.escaped(text):
-            return Hole.TEXT if value == notes.escaped(text) else Hole.TEXT_AND_BREAK
+        if kind is JsonType.STRING and value.removesuffix("\\n") == (escaped_text := notes.escaped(text)):
+            return Hole.TEXT if value == escaped_text else Hole.TEXT_AND_BREAK
         if EXTRACTED in encoded:  # the field may be NAME_extracted, because a label has its name
             end_of_name = len(key) - len('":')
             if f"{member[:end_of_name]}{EXTRACTED}{member[end_of_name:]}" in encoded:
@@ -381,7 +382,7 @@ def _line_part(line: str, time_ns: int | None, text: str, encoded: str) -> tuple
     # Verifying the filling of the previous line is faster than searching for each value.
     latest = skeleton.latest
     has_rare_escape = "\\" in line and RARE_ESCAPE.search(line)
-    if latest and time_ns is not None and not has_rare_escape and latest.take(values, time_ns, text, encoded):
+    if latest and time_ns is not None and not has_rare_escape and latest.take(skeleton, values, time_ns, text, encoded):
         return latest.line_part, latest.remainder(values)
 
     holes: list[Hole | Clock] = [skeleton.hole(index, value, text, encoded) for index, value in enumerate(values)]

@@ -88,6 +88,8 @@ class LineTemplate:
         time = None
         if self._time is not None:
             time = decode(values[self._time]) if self._has_numeric_time else values[self._time]
+        if time == text or text.endswith("\\n"):  # `LineSkeleton.hole` would choose other holes
+            return None
         return text, self._members % tuple(compress(values, self._are_fields)), time
 
     def notes_end(self, values: list[str], time_ns: int, clock: Clock | None) -> str:

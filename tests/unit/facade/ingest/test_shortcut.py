@@ -41,6 +41,8 @@ ODD = (
         f"{ACCESS} job=7",
         f"date={TIME} n=1",
         'msg="a n=2" b=1',
+        json.dumps({"time": TIME, "msg": TIME}),
+        json.dumps({"msg": "C:\\n"}),
         '{"msg":"a","status":"error","ddsource":"x"}',
     ),
 )
@@ -64,8 +66,6 @@ def stored(body, limits=None, **options):
 
 @pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 10), marks=pytest.mark.slow)])
 def test_the_shortcut_stores_the_same_bytes_as_the_general_steps(monkeypatch, seeds):
-    # A value that is both a field and the time has two valid layouts, of which `take` prefers the previous line's.
-    monkeypatch.setattr(layouts._Filling, "take", lambda *_: False)
     for seed in seeds:
         choice = random.Random(seed).choice
         outer = (*OUTER, *[{}] * 20) if seed else [{}]
@@ -75,6 +75,7 @@ def test_the_shortcut_stores_the_same_bytes_as_the_general_steps(monkeypatch, se
 
         with monkeypatch.context() as patch:
             patch.setattr(pipeline, "PushShortcut", PushReader)
+            patch.setattr(layouts._Filling, "take", lambda *_: False)
             expected = stored(body, **options)
 
         assert expected == stored(body, **options), f"seed {seed}"
@@ -100,8 +101,18 @@ def test_labels_that_python_takes_for_equal_are_not_confused():
     assert ['{"n":1', '{"n":true', '{"n":1.0', '{"n":"1"'] == [fields.split(",")[0] for *_, fields in stored(body)]
 
 
-def test_a_stream_that_has_its_values_twice_is_refused(http):
-    body = '{"streams":[{"stream":{},"values":0,"values":[["1","a"]]}]}'
+def test_the_layout_does_not_depend_on_the_previous_line():
+    line = json.dumps({"time": TIME, "msg": "paid", "previous": 1})
+    with_time_as_field = push_of([(line, 0, {"time": TIME}, {})])
+    first = stored(with_time_as_field)
+    stored(push_of([(line, 0, {"n": 1}, {})]))
+
+    assert first == stored(with_time_as_field)
+
+
+@pytest.mark.parametrize("repeated", ['"values":0,', '"stream":{"a":"b"},'])
+def test_a_stream_that_has_a_member_twice_is_refused(http, repeated):
+    body = '{"streams":[{' + repeated + '"stream":{},"values":[["1","a"]]}]}'
 
     assert 400 == http.simulate_post("/loki/api/v1/push", body=body, content_type="application/json").status_code
 
