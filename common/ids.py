@@ -18,6 +18,7 @@ HIGHEST_MS = (1 << 48) - 1  # the highest time that an id can carry
 _SECONDS, _MILLISECONDS = [f"{second:02}" for second in range(60)], [f".{ms:03}Z" for ms in range(1_000)]
 LAST_TEXT_MS = 253_402_300_799_999  # the last millisecond of the year 9999
 _LATE_NS, _LATEST = 250_000_000, 4_095  # the unit of lateness in `RecordIds`; over 17 minutes count as 17
+_FEWEST_BY_DIGIT = 16  # Fewer ids are written faster one by one.
 _TEMPLATE = b"tttttttt-tttt-7ttt-eeee-eeeeeeeeeeee "
 _TIME_COLUMNS, _END_COLUMNS = ([index for index, byte in enumerate(_TEMPLATE) if byte == mark] for mark in b"te")
 
@@ -79,6 +80,9 @@ class RecordIds:
 
 def _texts(starts: Sequence[int], ends: Sequence[int]) -> list[str]:
     """The ids with these 60 bits of time and last 64 bits. Each digit is written for all ids at once, which is fast."""
+    if len(starts) < _FEWEST_BY_DIGIT:
+        all_digits = map("%015x%016x".__mod__, zip(starts, ends, strict=True))
+        return [f"{d[:8]}-{d[8:12]}-7{d[12:15]}-{d[15:19]}-{d[19:]}" for d in all_digits]
     texts = bytearray(_TEMPLATE * len(starts))
     for numbers, columns in ((starts, _TIME_COLUMNS), (ends, _END_COLUMNS)):
         digits = bytearray(struct.pack(f">{len(numbers)}Q", *numbers).hex(), "ascii")

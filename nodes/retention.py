@@ -177,9 +177,11 @@ class RetentionJob:
     async def wait_if_behind(self, topics: Iterable[str]) -> None:
         """Wait up to WAIT_S while a topic outgrows its rounds. Called before each batch, this slows a flood down."""
         limited = self._sizes.keys() & topics
+        if not limited:
+            return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S):
-                while limited:
+                while True:
                     seen = self._journal.changes.count
                     await self._note_sizes()
                     self._note_limits(limited)

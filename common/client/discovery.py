@@ -57,6 +57,10 @@ class Discovery:
         self.registries = roster.registries
         self._removed = {address for host in roster.removed for address in host}
 
+    def last_addresses(self, service: str) -> tuple[str, ...]:
+        """What a registry has answered to the last lookup of a service."""
+        return self._last_answers.get(service, ())
+
     def is_only_address(self, service: str, address: str) -> bool:
         """True if the last lookup of a service has found this address and no other."""
         return self._last_answers.get(service) == (address,)

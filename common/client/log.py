@@ -12,7 +12,6 @@ import asyncio
 import itertools
 import math
 import random
-import secrets
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Generic
 
@@ -66,6 +65,7 @@ class RetryPolicy(Struct, frozen=True):
         is_sticky: the node that answered last is tried first, before any lookup.
         stalled_s: a node that has answered PENDING without progress for this long has failed, and the next is tried.
         is_optional: the caller can do without the answer, so even the only node gets just `attempt_timeout_s`.
+        lookup_age_s: until an attempt fails, the addresses may come from a lookup that began up to this long ago.
     """
 
     attempt_timeout_s: float
@@ -74,6 +74,7 @@ class RetryPolicy(Struct, frozen=True):
     is_sticky: bool = False
     stalled_s: float = math.inf
     is_optional: bool = False
+    lookup_age_s: float = 0.0
 
     def pauses(self) -> Iterator[float]:
         """The seconds to wait before each round."""
@@ -143,7 +144,7 @@ class LogClient:
         clock: Callable[[], float] = loop_time,
         sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
         shuffled: Callable[[Sequence[str]], Sequence[str]] = in_random_order,
-        new_ticket: Callable[[], int] = lambda: secrets.randbits(63),
+        new_ticket: Callable[[], int] = lambda: random.getrandbits(63),
         is_abandoned: Callable[[], bool] = lambda: False,
     ) -> None:
         self.shuffled = shuffled
@@ -155,6 +156,7 @@ class LogClient:
         self._is_abandoned = is_abandoned
         self._quarantine = Quarantine(clock)
         self._last_nodes: dict[str, str] = {}  # by service: the node that answered the last attempt
+        self._looked_up_s: dict[str, float] = {}  # by service: when the last lookup began, if it found addresses
         self._refused_ends_s: dict[str, float] = {}  # by node: until when it is the last to be asked to store messages
 
     async def ask(
@@ -257,17 +259,30 @@ class LogClient:
 
     async def _candidates(self, exchange: _Exchange[ReplyType]) -> Sequence[str]:
         """The addresses in the order in which they are tried: `first`, and last those that are likely to fail."""
-        began_s = exchange.timing.clock()
-        try:
-            order = self.shuffled(await self._discovery.addresses(exchange.service))
-        finally:
-            exchange.timing.add("registry", exchange.timing.clock() - began_s)
+        order = self.shuffled(self._recent_addresses(exchange) or await self._look_up(exchange))
         if self._refused_ends_s and isinstance(exchange.request, Append):
             now_s = self._clock()
             order = sorted(order, key=lambda address: self._refused_ends_s.get(address, 0.0) > now_s)
         if exchange.first:
             order = sorted(order, key=lambda address: address != exchange.first)
         return self._discovery.detector.suspects_last(order)
+
+    def _recent_addresses(self, exchange: _Exchange[ReplyType]) -> Sequence[str]:
+        """The addresses of an earlier lookup, if the policy allows them; else none."""
+        age_s = self._clock() - self._looked_up_s.get(exchange.service, -math.inf)
+        if age_s >= exchange.policy.lookup_age_s:
+            return ()
+        return self._discovery.last_addresses(exchange.service)
+
+    async def _look_up(self, exchange: _Exchange[ReplyType]) -> Sequence[str]:
+        now_s = self._clock()
+        began_s = exchange.timing.clock()
+        try:
+            addresses = await self._discovery.addresses(exchange.service)
+        finally:
+            exchange.timing.add("registry", exchange.timing.clock() - began_s)
+        self._looked_up_s[exchange.service] = now_s if addresses else -math.inf
+        return addresses
 
     async def _attempt(self, address: str, exchange: _Exchange[ReplyType]) -> ReplyType | None:
         """Try one node, and update the statistics and the session. Returns None if the next node should be tried."""
@@ -285,6 +300,7 @@ class LogClient:
         except PeerError as error:
             exchange.failures.append(error)
             self._last_nodes.pop(exchange.service, None)
+            self._looked_up_s.pop(exchange.service, None)  # the node may no longer be listed
             discovery.statistics.record(address, timing.clock() - began_s, error.kind)
             if isinstance(error, RefusedError) and error.code == Code.AHEAD:
                 # The node's clock is behind the ids, so for a while it is the last one to be asked to store messages.

@@ -103,14 +103,8 @@ class Packed(Sequence[Message]):
         return packed
 
     def check_fields(self) -> None:
-        """Raise InvalidMessageError unless the fields of each message are a flat object in compact JSON, or empty.
-
-        Unlike the check of a single message, this one tolerates a repeated name, and a number such as 1.50.
-        """
-        distinct = dict.fromkeys(self.columns.fields)  # the messages of one source often have the same fields
-        if not _ORDINARY_FIELDS.fullmatch(b"\xff".join(map(str.encode, distinct))):
-            for fields in filter(None, distinct):
-                check_fields(fields)
+        """See `check_fields_of_batch`."""
+        check_fields_of_batch(self.columns.fields)
 
     def check_keys(self, keys: Sequence[str], topic: str = "") -> None:
         """Raise InvalidMessageError unless each message gets a valid key, and the batch stays within PACKED_BYTES."""
@@ -198,7 +192,9 @@ class Packed(Sequence[Message]):
 
     def _messages(self, rows: slice) -> Iterator[Message]:
         keys, blank = self.keys[rows] or itertools.repeat(""), itertools.repeat("")
-        return map(Message, *[column[rows] for column in self.columns], keys, blank, self._topics[rows])
+        message_ids, texts, fields = self.columns
+        values = zip(message_ids[rows], texts[rows], fields[rows], keys, blank, self._topics[rows], strict=False)
+        return map(tuple.__new__, itertools.repeat(Message), values)  # unlike Message(), this runs no Python code
 
     @property
     def _topics(self) -> Sequence[str]:
@@ -211,6 +207,18 @@ class Packed(Sequence[Message]):
 
     def __hash__(self) -> int:
         return hash(self.data)
+
+
+def check_fields_of_batch(all_fields: Iterable[str]) -> None:
+    """Raise InvalidMessageError unless the fields of each message are a flat object in compact JSON, or empty.
+
+    Unlike the check of a single message, this one tolerates a repeated name, and a number such as 1.50. The caller
+    checks the lengths.
+    """
+    distinct = dict.fromkeys(all_fields)  # the messages of one source often have the same fields
+    if not _ORDINARY_FIELDS.fullmatch(b"\xff".join(map(str.encode, distinct))):
+        for fields in filter(None, distinct):
+            check_fields(fields)
 
 
 def wire_fields(batch: Packed | None) -> dict[str, Any]:

@@ -97,6 +97,9 @@ class RequestPool:
         call.timer = self._loop.call_later(timeout_s, self._time_out, call, timeout_s)
         self._calls += 1
         self._queues[lane].append(call)
+        if self._calls == 1 and self._idle:  # no other request competes for the socket
+            self._transmit(call)
+            return call.reply
         if not self._connected:
             self._loop.call_later(CONNECT_WAIT_S, self._fail_if_unconnected, call)
         self._dispatch()
@@ -165,7 +168,8 @@ class RequestPool:
     def _on_reply(self, channel: Channel, frames: list[bytes]) -> None:
         if call := self._busy.get(channel):  # else its request has timed out
             self._finish(call, frames[0])
-            self._dispatch()
+            if self._calls:
+                self._dispatch()
 
     def _time_out(self, call: _PooledCall, timeout_s: float) -> None:
         if call.channel:

@@ -72,8 +72,10 @@ class Middleware:
         route = self._routes.get(request.path, _NO_ROUTE)
         request.context.route = route
 
-        trace_headers = (request.get_header(name) for name in ("X-Request-ID", "traceparent", "tracestate"))
-        request.context.span = tracing.start_request(f"HTTP {request.method}", *trace_headers)
+        header = request.env.get  # `get_header` raises and catches an exception for each one that is missing
+        request.context.span = tracing.start_request(
+            f"HTTP {request.method}", header("HTTP_X_REQUEST_ID"), header("HTTP_TRACEPARENT"), header("HTTP_TRACESTATE")
+        )
         if context := request_context.current():
             response.set_header("X-Request-ID", context.request_id)
         response.set_headers(problem.SECURITY)
@@ -81,7 +83,7 @@ class Middleware:
         request.context.began_s = time.perf_counter()
         self._metrics.request_began()
 
-        origin = request.get_header("Origin")
+        origin = header("HTTP_ORIGIN")
         if self._origins.others_allowed:
             response.append_header("Vary", "Origin")
         if origin and self._origins.is_allowed(origin):

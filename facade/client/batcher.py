@@ -2,6 +2,8 @@
 
 A batch fills while earlier ones are in flight. It leaves when the loop has nothing else to do: when it has read all
 requests that arrived, and sent all responses that let clients post again. So a lone client does not wait.
+
+While items keep arriving one at a time, each is sent at once by its own greenlet, which saves turns of the loop.
 """
 
 import asyncio
@@ -22,6 +24,8 @@ from facade.scheduler import Scheduler
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
+
+LONE_ITEMS = 4  # After so many items in a row have met no other, the next one does not wait for an idle loop.
 
 
 class BatchLimits(NamedTuple):
@@ -83,7 +87,8 @@ class Batcher(Generic[Item, Result]):
         self._clock = clock
         self._queue: deque[_SharedBatch[Item, Result]] = deque()  # the last one is filling
         # A batch that leaves early displaces the oldest one, so a hung node does not make every later batch wait.
-        self._in_flight: deque[_SharedBatch[Item, Result]] = deque(maxlen=limits.in_flight)
+        self._in_flight: deque[object] = deque(maxlen=limits.in_flight)
+        self._lone_items = 0
         self._is_scheduled = False
 
     def submit(
@@ -97,6 +102,10 @@ class Batcher(Generic[Item, Result]):
         """
         context = request_context.current() or request_context.from_headers(None, None)
         submission = Submission(item, context, self._clock())
+        self._lone_items = 0 if self._queue or self._in_flight else self._lone_items + 1
+        if self._lone_items > LONE_ITEMS and timeout_s is None:  # a greenlet that sends cannot also watch a timeout
+            return self._send_alone(submission, timing)
+
         batch = self._batch_with_room(messages, size_bytes)
         batch.submissions.append(submission)
         batch.messages += messages
@@ -118,6 +127,14 @@ class Batcher(Generic[Item, Result]):
         timing.add("queue", batch.sent_s - submission.began_s)
         timing.include(batch.timing)
         return results[submission]
+
+    def _send_alone(self, submission: Submission[Item], timing: Timing) -> Result:
+        self._in_flight.append(submission)
+        try:
+            (result,) = self._send([submission], timing)
+        finally:
+            self._end_flight(submission)
+        return result
 
     def _results(
         self, batch: _SharedBatch[Item, Result], began_s: float, timeout_s: float | None
@@ -183,6 +200,9 @@ class Batcher(Generic[Item, Result]):
             batch.results.set_result(dict(zip(batch.submissions, results, strict=True)))
         except Exception as error:  # a defect, which each request reports
             batch.results.set_exception(error)
-        if batch in self._in_flight:
-            self._in_flight.remove(batch)
+        self._end_flight(batch)
+
+    def _end_flight(self, sent: object) -> None:
+        if sent in self._in_flight:
+            self._in_flight.remove(sent)
         self._send_when_idle()

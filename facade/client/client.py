@@ -78,7 +78,7 @@ class Client:
     """Appends to the log, scans it, follows it and erases from it; shared by all requests of a facade.
 
     Args:
-        registries: host:port of each registry; one of them is asked before every access.
+        registries: host:port of each registry; one of them is asked before every access, except for batches.
         policy: the time limits of one request.
         memory_bytes: this facade's share of the host's memory.
         reset_after_s: see `Session`.

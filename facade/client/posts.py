@@ -46,6 +46,8 @@ SINGLE_POSTS = BatchLimits(messages=200, in_flight=2, idle_s=0.01)
 SMALL_BATCHES = BatchLimits(messages=2_500, in_flight=1, idle_s=0.025, hold_s=0.1)
 KEYED_BATCHES = SMALL_BATCHES._replace(messages=PAGE_MESSAGES)  # A request has at most PAGE_MESSAGES keys.
 BATCH_SHARE = 0.8  # One attempt with a batch may take this share of the deadline.
+# Batches reuse a lookup for this long, because it costs as much as five lines. A node that is not in sync refuses them.
+LOOKUP_AGE_S = 1.0
 RECENT_S = 0.5  # for this long after a single post, another one is expected
 CLOCKS_MS = 5_000  # clocks that differ by more are wrong: the order of messages of several facades depends on them
 FLOOD_S = 60.0  # how long a topic counts as flooded after a node has said so
@@ -108,6 +110,10 @@ class Posts:
         self._scheduler = scheduler
         self._ask = ask
         self._policy = policy
+        # A slow node keeps a batch, because the next node would repeat the same work. A node that hangs or is cut
+        # off loses it long before this timeout: its connection breaks, or it is no longer listed.
+        batch_timeout_s = max(policy.attempt_timeout_s, BATCH_SHARE * policy.deadline_s)
+        self._batch_policy = structs.replace(policy, attempt_timeout_s=batch_timeout_s, lookup_age_s=LOOKUP_AGE_S)
         self._clock = clock
         self._now_ms = now_ms
         self._refusal = ""
@@ -228,11 +234,13 @@ class Posts:
 
     def _store_small_batches(self, posts: Sequence[Submission[Packed]], timing: Timing) -> list[Iterable[Outcome]]:
         """Send batches as one, in which those of a topic are neighbours. Returns the outcomes of each batch."""
+        if len(posts) == 1:
+            return [self.outcomes_of(posts[0].item, timing, fresh=True)]
         topics = [*dict.fromkeys(post.item.topic for post in posts)]
         ordered = sorted(posts, key=lambda post: topics.index(post.item.topic))
         joined = _joined([post.item for post in ordered])
         outcomes = self.outcomes_of(joined, timing, fresh=True)
-        if len(posts) > 1 and logs.shows_writes():  # the node knows only the first request
+        if logs.shows_writes():  # the node knows only the first request
             log.info("sent together", messages=len(joined), **_log_fields([post.context for post in posts]))
 
         starts = {}  # the index of each post's first message in the joined batch
@@ -290,13 +298,13 @@ class Posts:
         Failed attempts are appended to `failures`. Raises as `LogClient.ask`.
         """
 
-        def ask(attempt_timeout_s: float, progress: Progress) -> Appended:
+        def ask(policy: RetryPolicy, progress: Progress) -> Appended:
             # Time spent in a queue counts against the deadline, but never so much that no attempt is left.
             longest_wait_s = self._policy.deadline_s - self._policy.attempt_timeout_s
             return self._ask(
                 request,
                 Appended,
-                policy=structs.replace(self._policy, attempt_timeout_s=attempt_timeout_s),
+                policy=policy,
                 waited_s=min(progress.stalled_s(began_s), longest_wait_s),
                 progress=progress,
                 failures=failures,
@@ -304,17 +312,14 @@ class Posts:
             )
 
         if request.is_batch:
-            # A slow node keeps a batch, because the next node would repeat the same work. A node that hangs or is cut
-            # off loses it long before this timeout: its connection breaks, or it is no longer listed.
-            timeout_s = max(self._policy.attempt_timeout_s, BATCH_SHARE * self._policy.deadline_s)
             throttle = self._flood_throttle if any(map(self.is_flooded, request.topics_written)) else self._throttle
             try:
                 with throttle.turn(_fullness(request)):
-                    appended = ask(timeout_s, throttle.progress)
+                    appended = ask(self._batch_policy, throttle.progress)
             except TimeoutError as error:
                 raise UnavailableError(LOGGING, "earlier batches still wait for a logging node") from error
         else:
-            appended = ask(self._policy.attempt_timeout_s, self._single_progress)
+            appended = ask(self._policy, self._single_progress)
 
         for topic in appended.flooded:
             self._flood_ends_s[topic] = self._clock() + FLOOD_S
@@ -374,8 +379,6 @@ def _outcomes_from(start: int, batch: Packed, outcomes: Iterable[Outcome]) -> It
 
 def _joined(batches: Sequence[Packed]) -> Packed:
     """The messages of batches that are sorted by topic. None has keys, or all have keys and the same topic."""
-    if len(batches) == 1:
-        return batches[0]
     # Concatenate the batches column by column, with their keys as the last column.
     columns = zip(*((*batch.columns, batch.keys) for batch in batches), strict=True)
     joined = Packed.of(*(list(chain.from_iterable(column)) for column in columns))

@@ -54,16 +54,10 @@ class Throttle:
         Raises:
             TimeoutError: the nodes made no progress for `patience_s`.
         """
-        queued_s = self._clock()
-        batch = _QueuedBatch(size, self._scheduler.event())
-        stalled_s = partial(self.progress.stalled_s, queued_s)
-        self._queue.append(batch)
-        self._admit()
-        # Progress of the batches in flight extends the wait, so check again after each timeout.
-        while not batch.admitted.wait(max(self._patience_s - stalled_s(), 0.0)):
-            if stalled_s() >= self._patience_s:
-                self._queue.remove(batch)
-                raise TimeoutError
+        if self._queue or sum(self._in_flight) >= self._window:
+            self._wait_for_admission(size)
+        else:
+            self._in_flight.append(size)
 
         sent_s = self._clock()
         try:
@@ -74,6 +68,16 @@ class Throttle:
             self._window = min(max(window, SMALLEST_WINDOW), LARGEST_WINDOW)
             self._in_flight.remove(size)
             self._admit()
+
+    def _wait_for_admission(self, size: float) -> None:
+        batch = _QueuedBatch(size, self._scheduler.event())
+        stalled_s = partial(self.progress.stalled_s, self._clock())
+        self._queue.append(batch)
+        # Progress of the batches in flight extends the wait, so check again after each timeout.
+        while not batch.admitted.wait(max(self._patience_s - stalled_s(), 0.0)):
+            if stalled_s() >= self._patience_s:
+                self._queue.remove(batch)
+                raise TimeoutError
 
     def _admit(self) -> None:
         while self._queue and sum(self._in_flight) < self._window:

@@ -11,9 +11,9 @@ from msgspec import structs
 from common import ids
 from common.errors import RefusedError, StoreError
 from common.protocol.codec import Reply
-from common.protocol.content import Message, Vector, VectorEntry, check_fields
+from common.protocol.content import FIELDS_BYTES, Message, Vector, VectorEntry, check_fields
 from common.protocol.messages import Append, Appended, Code, Failure, failure
-from common.protocol.packed import ids_of, wire_fields
+from common.protocol.packed import check_fields_of_batch, ids_of, wire_fields
 from common.telemetry import logs
 from common.telemetry.metrics import ms_since
 from common.topics import URGENT_TOPICS
@@ -170,9 +170,13 @@ def check_all_fields(request: Append) -> None:
     """Raise InvalidMessageError if the fields of a message are not valid."""
     if request.packed:
         request.packed.check_fields()
-    for entry in request.entries:
-        if entry.fields:
-            check_fields(entry.fields)
+    all_fields = [entry.fields for entry in request.entries if entry.fields]
+    # A facade's short batch gets the faster check of its long ones. A character has at most four bytes.
+    if all_fields and request.fresh and request.is_batch and max(map(len, all_fields)) <= FIELDS_BYTES // 4:
+        check_fields_of_batch(all_fields)
+    else:
+        for fields in all_fields:
+            check_fields(fields)
 
 
 def not_stored(finishes: Iterable[FinishAppend]) -> Failure | None:

@@ -138,7 +138,7 @@ def _with_formats(services: Services, request: falcon.Request, options: FormatOp
 
 
 def _body(request: falcon.Request) -> Body:
-    return Body(request.bounded_stream.read, request.content_length or 0, request.get_header("Content-Encoding"))
+    return Body(request.bounded_stream.read, request.content_length or 0, request.env.get("HTTP_CONTENT_ENCODING"))
 
 
 def _producer(services: Services, request: falcon.Request) -> Producer:

@@ -3,7 +3,7 @@
 import math
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import groupby, repeat
+from itertools import chain, groupby, repeat
 from operator import attrgetter, not_
 from typing import Any, TypeVar, cast
 
@@ -72,7 +72,11 @@ class _UsualStream(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     values: msgspec.Raw
 
 
-_decode_stream = msgspec.json.Decoder(_UsualStream).decode
+class _UsualPush(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    streams: list[_UsualStream]
+
+
+_decode_push = msgspec.json.Decoder(_UsualPush).decode
 
 
 def parse_json(body: bytes) -> Iterator[Item]:
@@ -81,25 +85,33 @@ def parse_json(body: bytes) -> Iterator[Item]:
     A stream has its labels in `stream`, and its lines in `values`. Loki's early API, which python-logging-loki uses by
     default, calls them `labels` and `entries`. If a stream has both, both count.
     """
-    streams = jsontext.members(jsontext.as_utf8(body, ""), "streams").get("streams", b"")
+    body = jsontext.as_utf8(body, "")
+    if usual_streams := _usual_streams(body):
+        for stream in usual_streams:
+            checkpoint()
+            yield from _of_entries(memoryview(stream.values), _json_labels(bytes(stream.stream)))
+        return
+    streams = jsontext.members(body, "streams").get("streams", b"")
     if jsontext.kind(streams) != b"[":
         raise RequestError(f"expected a push request like {EXAMPLE}")
     for raw in jsontext.items(streams):
-        labels, lists = _usual_stream(raw) or _any_stream(raw)
+        labels, lists = _any_stream(raw)
         for entries in lists:
             yield from _of_entries(entries, labels)
 
 
-def _usual_stream(raw: jsontext.Raw) -> tuple[Labels, list[jsontext.Raw]] | None:
-    """A shortcut of `_any_stream` for a stream that has only the members `stream` and `values`."""
-    checkpoint()
+def _usual_streams(body: bytes) -> list[_UsualStream]:
+    """The streams of a body that can be decoded at once, if each has only `stream` and `values`; else none."""
+    if len(body) > WHOLE_BYTES:
+        return []
     try:
-        stream = _decode_stream(raw)
+        streams = _decode_push(body).streams
     except (msgspec.MsgspecError, ValueError, RecursionError):
-        return None
-    if len(raw) - len(stream.stream) - len(stream.values) >= len('{"stream":,"values":,"values":0}'):
-        return None  # a name may be repeated, which msgspec does not report
-    return _json_labels(bytes(stream.stream)), [memoryview(stream.values)]
+        return []
+    # msgspec silently keeps only the last value of a repeated name. Each quote outside of the values belongs to a name.
+    values = b"".join(chain.from_iterable(map(msgspec.structs.astuple, streams)))
+    names = (body.count(b'"') - values.count(b'"')) // 2
+    return streams if names == 1 + 2 * len(streams) else []
 
 
 def _any_stream(raw: jsontext.Raw) -> tuple[Labels, list[jsontext.Raw]]:

@@ -325,6 +325,8 @@ async def test_fields_that_are_not_compact_json_are_refused():
             entries = (Message(ids.new_id(), "a", fields),)
             with pytest.raises(InvalidMessageError, match="fields"):
                 await one.node.handle(Append(entries=entries))
+            with pytest.raises(InvalidMessageError, match="fields"):
+                await one.node.handle(Append(entries=(Message(ids.new_id(), "b"), *entries), fresh=True))
             if len(fields) < 100:  # the codec limits the size of a packed one
                 with pytest.raises(InvalidMessageError, match="fields"):
                     await one.node.handle(Append(entries=(), packed=packed_of(entries)))

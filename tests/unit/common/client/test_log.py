@@ -83,6 +83,21 @@ def test_the_pause_between_rounds_doubles_up_to_a_limit():
 
 
 @in_virtual_time
+async def test_a_lookup_is_reused_until_it_is_too_old_or_an_attempt_fails():
+    network = Network("a", RetryPolicy(1.0, 10.0, lookup_age_s=1.0))
+    for _ in range(3):
+        await asyncio.sleep(0.6)
+        await network.read()
+    assert "RaaRa" == network.asked
+
+    network.asked = ""
+    network.listed["R"] = "b"
+    network.faults["a"] = failure(Code.STARTING, "fenced")
+    await network.read()
+    assert "aRb" == network.asked
+
+
+@in_virtual_time
 async def test_each_round_has_a_lookup_and_tries_each_node_once():
     """The error has a node's own explanation rather than the last timeout."""
     network = Network(policy=RetryPolicy(1.0, 10.0, rounds=2))

@@ -8,7 +8,7 @@ from common.client.progress import Progress
 from common.errors import UnavailableError
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
-from facade.client.batcher import Batcher, BatchLimits
+from facade.client.batcher import LONE_ITEMS, Batcher, BatchLimits
 
 
 class SlowSender:
@@ -52,6 +52,17 @@ def test_a_batch_whose_items_were_all_withdrawn_is_not_sent(sender):
     sender.scheduler.sleep(20.0)
     assert withdrawn.exception()
     assert [["sent"]] == sender.sent
+
+
+def test_lone_items_leave_at_once_until_two_meet(sender):
+    def submit_together(items):
+        return sender.scheduler.all(partial(sender.batcher.submit, item, 1, 1, Timing()) for item in items)
+
+    for _ in range(LONE_ITEMS):
+        submit_together("x")
+
+    assert [*"abcdef"] == submit_together("abc") + submit_together("def")
+    assert [["a"], ["b", "c"], ["d", "e", "f"]] == sender.sent[LONE_ITEMS:]
 
 
 def test_the_timeout_counts_from_the_last_progress(sender):
