@@ -24,6 +24,7 @@ from common.protocol.messages import Code, Ping, State, Status
 from common.protocol.transfer import FetchedRecords, FetchRecords
 from common.rpc.client import ask
 from common.topics import is_internal, shown_name
+from common.wording import counted
 from nodes.storage.maintenance import backup
 from scripts.launcher import ports
 from scripts.launcher.cluster import Cluster, journal_name
@@ -94,7 +95,7 @@ def main(
                     and not dry_run
                     and (yes or click.confirm("Upload this host's copies?", err=True))
                 ):
-                    click.echo(f"uploaded {plan.put_back_objects():,} objects again")
+                    click.echo(f"uploaded {counted(plan.put_back_objects(), 'object')} again")
                 raise FatalError(_left_to_peers(command, is_archived=plan.drops_objects))
             if dry_run:
                 click.echo(f"nothing was changed; to repair, run `{command}`")
@@ -207,7 +208,7 @@ def _show(report: "RepairReport") -> None:
         if len(lines) > SHOWN_LINES:
             click.echo(f"{label}: and {len(lines) - SHOWN_LINES:,} more")
     for loss in report.losses:
-        count = f"{'' if loss.is_exact else 'up to '}{loss.messages:,} message{'' if loss.messages == 1 else 's'}"
+        count = f"{'' if loss.is_exact else 'up to '}{counted(loss.messages, 'message')}"
         times = f"from {ids.text_of_ms(loss.first_ms)} to {ids.text_of_ms(loss.last_ms)}"
         click.echo(f"lost: {count} of the topic {shown_name(loss.topic)}, {times}")
     for doubt in report.doubts:

@@ -12,6 +12,7 @@ import click
 from common import config, ids
 from common.errors import DamagedError, FatalError
 from common.topics import is_internal, shown_name
+from common.wording import counted
 from nodes.storage.maintenance import backup
 
 if TYPE_CHECKING:
@@ -66,9 +67,9 @@ def lost_messages(gaps: Sequence["Gap"]) -> int:
 def show_gaps(gaps: Sequence["Gap"]) -> None:
     for gap in gaps[:SHOWN_GAPS]:
         first, last = (ids.text_of_ms(ids.time_ms(bound)) for bound in (gap.first_id, gap.last_id))
-        warn(f"{gap.reason}: {gap.messages:,} messages in {shown_name(gap.topic)}, from {first} to {last}")
+        warn(f"{gap.reason}: {counted(gap.messages, 'message')} in {shown_name(gap.topic)}, from {first} to {last}")
     if others := gaps[SHOWN_GAPS:]:
-        warn(f"{len(others):,} more files with {lost_messages(others):,} messages cannot be read")
+        warn(f"{counted(len(others), 'more file')} with {counted(lost_messages(others), 'message')} cannot be read")
 
 
 def warn(text: str) -> None:

@@ -14,6 +14,7 @@ from common.errors import FatalError, StoreError
 from common.files import write_flushed
 from common.protocol.notifications import RESTORE_MARKER
 from common.topics import shown_name
+from common.wording import counted
 from nodes.storage import backups
 from nodes.storage.maintenance import backup
 from scripts.backups.advice import (
@@ -53,7 +54,7 @@ class RestoreCommand:
             show_gaps(error.gaps)
             lost = lost_messages(error.gaps)
             raise FatalError(
-                f"{failure}: {lost:,} messages cannot be read, because {error}. Nothing was changed. "
+                f"{failure}: {counted(lost, 'message')} cannot be read, because {error}. Nothing was changed. "
                 f"To restore all the rest, run {self._again('--partial')}{self._without_bucket()}"
             ) from error
         except backups.ArchiveError as error:
@@ -203,11 +204,12 @@ class RestoreCommand:
 
     def _report_erasures(self, outcome: backups.Restored) -> None:
         topics = ", ".join(f"{count:,} in {shown_name(topic)}" for topic, count in sorted(outcome.erased.items()))
-        erased = f"{outcome.erased.total():,} messages that were erased after {self._source} was written ({topics})"
+        count = outcome.erased.total()
+        erased = f"{counted(count, 'message')} erased after {self._source} was written ({topics})"
         if outcome.erased and "--replace" in self._flags:
-            click.echo(f"{erased} stay erased")
+            click.echo(f"{erased} will stay erased")
         elif outcome.erased:
-            warn(f"{erased} return. To keep them erased, run {self._again('--replace')} before the start")
+            warn(f"{erased} will return. To prevent that, run {self._again('--replace')} before the start")
         repeat = f"messages that were erased after {self._source} was written may return: erase them again"
         if not outcome.knows_erasures:
             warn(f"some erasures of the previous log cannot be read, so {repeat}")

@@ -11,6 +11,7 @@ import click
 from common import last_backup, memory
 from common.config import data_folder
 from common.errors import FatalError, StoreError
+from common.wording import counted
 from nodes.storage import backups
 from nodes.storage.maintenance import backup
 from scripts.backups.advice import (
@@ -91,25 +92,26 @@ def _remember(data: Path, folder: Path, time_ms: int, *, full: bool) -> None:
 def _report(saved: backups.Saved, journal: Path, folder: Path, url: str, command: Commands) -> None:
     """Say what a backup has. Raises FatalError if it would not restore whole."""
     manifest = saved.manifest
+    if saved.archive_problem and not saved.is_archive_damaged:  # A scheduled backup often has no access to the bucket.
+        warn(
+            f"the backup in {folder} depends on a bucket that could not be checked: {saved.archive_problem}. "
+            f"{ARCHIVE_ADVICE}, and run {quoted('backup', '--verify', folder)}"
+        )
     if saved.gaps:
         show_gaps(saved.gaps)
         intact = manifest.messages - lost_messages(saved.gaps)
         raise FatalError(
-            f"the backup in {folder} is partial: {intact:,} of {manifest.messages:,} messages would restore. "
+            f"the backup in {folder} is partial: {intact:,} of {counted(manifest.messages, 'message')} would restore. "
             "Nothing was deleted from the previous one, not even erased messages. "
             f"Stop the host, run {command('repair', '--from', folder)}, and back up again"
         )
     full_backup = command("backup", folder, "--full")
-    if saved.archive_problem:
-        problem = f"the backup in {folder} depends on a bucket that could not be checked: {saved.archive_problem}"
-        # A scheduled backup needs no access to the bucket, and often has none.
-        has_access = url.startswith("file:") or (url and any(name.startswith("AWS_") for name in os.environ))
-        if has_access:
-            raise FatalError(
-                f"{problem}. {ARCHIVE_ADVICE}. If the bucket has lost data, save what is left with {full_backup}, "
-                f"stop the host, and run {command('repair')}"
-            )
-        warn(f"{problem}. {ARCHIVE_ADVICE}, and run {quoted('backup', '--verify', folder)}")
+    if saved.is_archive_damaged:
+        raise FatalError(
+            f"the backup in {folder} depends on a bucket that has lost data: {saved.archive_problem}. If [archive] url "
+            f"is right, save what is left with {full_backup}, stop the host, and run {command('repair')}"
+        )
+    # Scripts read these lines, so their nouns stay plural for one message, too.
     segments = f"{min(saved.copied, len(manifest.segments)):,} of {len(manifest.segments):,} segments were new"
     click.echo(f"backed up {manifest.messages:,} messages from {journal} to {folder}; {segments}")
     if manifest.archived:

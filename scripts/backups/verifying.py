@@ -8,6 +8,7 @@ import click
 
 from common import config, ids
 from common.errors import FatalError, StoreError
+from common.wording import counted
 from nodes.storage import backups
 from nodes.storage.maintenance import backup
 from scripts.backups.advice import ARCHIVE_ADVICE, Commands, database_in, lost_messages, quoted, show_gaps
@@ -42,10 +43,11 @@ def verify(folder: Path, path: Path) -> None:
         state, advice = ("is partial", mend) if label.is_partial else ("would not restore whole", anew)
         raise FatalError(
             f"the backup in {folder} {state}: it lacks {lost_messages(rehearsed.gaps):,} of "
-            f"{rehearsed.manifest.messages:,} messages. {advice}. If the host is lost, {the_rest} restores the rest"
+            f"{counted(rehearsed.manifest.messages, 'message')}. {advice}. "
+            f"If the host is lost, {the_rest} restores the rest"
         )
     made = f" of {ids.text_of_ms(label.time_ms)}" if label.time_ms else ""
-    verdict = f"the backup{made} would restore {rehearsed.manifest.messages:,} messages"
+    verdict = f"the backup{made} would restore {counted(rehearsed.manifest.messages, 'message')}"
     if (folder / backup.PARTIAL).exists():
         raise FatalError(
             f"the latest backup in {folder} is partial. Before it, {verdict}. {mend}. "

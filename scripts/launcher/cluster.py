@@ -174,7 +174,7 @@ class Cluster:
         Their erasures are kept for a later restore. `warn` is told if that fails.
 
         Raises:
-            FatalError: a node runs, whoever started it, or does not exist; then nothing is removed.
+            FatalError: a node runs or does not exist, or a repair or restore runs; then nothing is removed.
         """
         specs = self._logging(numbers) or self._nodes
         running = [spec.name for spec in specs if self.process(spec) or not ports.is_free(spec.address)]
@@ -182,12 +182,15 @@ class Cluster:
             how = f", with SIGTERM to the `threefold serve` of {self.folder}" if self.settings.serve.host else ""
             raise FatalError(f"{', '.join(running)} is running: stop it first{how}")
         names = sorted(journal_name(spec.address) for spec in specs)
-        for name in names:
-            if not backup.keep_erasures(self.folder / name):
-                warn(f"not all erasures of {name} could be kept, so a restore may bring erased messages back")
-        if len(specs) == len(self._nodes):
-            names += backup.EMBEDDED_FILES  # else the next start would adopt an earlier version's messages
-        return [path for name in names for path in backup.remove(self.folder / name)]
+        with contextlib.ExitStack() as locks:
+            for name in names:
+                locks.enter_context(backup.locked_for_removal(self.folder / name))
+            for name in names:
+                if not backup.keep_erasures(self.folder / name):
+                    warn(f"not all erasures of {name} could be kept, so a restore may bring erased messages back")
+            if len(specs) == len(self._nodes):
+                names += backup.EMBEDDED_FILES  # else the next start would adopt an earlier version's messages
+            return [path for name in names for path in backup.remove(self.folder / name)]
 
     def verify(self) -> list[Verified]:
         """Let each logging node that answers compare its journal with those of the others, and repair it.

@@ -29,6 +29,7 @@ class Saved(NamedTuple):
         gaps: what it lacks; it is partial if there are any.
         archive_problem: why the bucket on which it depends could not be confirmed.
         has_erased_text: its files may still have erased messages.
+        is_archive_damaged: the problem is in what the bucket has answered, and not a failure to reach it.
     """
 
     manifest: Manifest
@@ -37,25 +38,30 @@ class Saved(NamedTuple):
     gaps: list[Gap]
     archive_problem: str
     has_erased_text: bool
+    is_archive_damaged: bool
 
 
 class _Objects:
     """The bucket as a backup asks it. A check that fails is noted in `problem`, so that the rest is still saved."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, saved_segments: Path) -> None:
         self.bucket = Bucket(url)
         self.problem = ""
+        self.is_damaged = False
+        self._saved_segments = saved_segments
 
     @cached_property
     def _listed(self) -> set[str]:
         return set(self.bucket.names(catalog.HISTORY))
 
     def lacks(self, name: str) -> bool:
-        try:  # An object may be newer than the listing.
-            return not self.problem and name not in self._listed and self.bucket.size(name) is None
-        except StoreError as error:
-            self.problem = str(error)
-            return False
+        if not self.problem:
+            try:  # An object may be newer than the listing.
+                return name not in self._listed and self.bucket.size(name) is None
+            except StoreError as error:
+                self.problem = str(error)
+        # An earlier run saved this copy because the object was lost. It stays until the bucket is seen to have it.
+        return (self._saved_segments / name).exists()
 
     def get(self, name: str) -> bytes | None:
         try:
@@ -72,6 +78,7 @@ class _Objects:
                 self.problem = f"{self.bucket.url} is not the archive that has this node's history"
         except StoreError as error:
             self.problem = str(error)
+        self.is_damaged = bool(self.problem) and not self.bucket.failure
 
 
 def save(
@@ -79,8 +86,8 @@ def save(
 ) -> Saved:
     """Create or update the backup in a folder. A `full` one also has the archived messages."""
     label = BackupLabel(ids.now_ms(), archive_url, is_full=full)
-    objects = _Objects(archive_url) if archive_url else None
     segments = segments_of(folder / backup.DATABASE)
+    objects = _Objects(archive_url, segments) if archive_url else None
 
     def finish(draft: Path) -> None:
         has_objects = bool(contents.manifest_of(draft).objects)
@@ -98,7 +105,9 @@ def save(
     problem = ""
     if held.needs_archive:
         problem = objects.problem if objects else "[archive] url is not set"
-    return Saved(held, label.time_ms, copied, gaps, problem, contents.has_erased_text(folder / backup.DATABASE))
+    has_erased_text = contents.has_erased_text(folder / backup.DATABASE)
+    is_archive_damaged = bool(problem and objects and objects.is_damaged)
+    return Saved(held, label.time_ms, copied, gaps, problem, has_erased_text, is_archive_damaged)
 
 
 async def _finish(copy: SqliteJournal, *, full: bool) -> None:

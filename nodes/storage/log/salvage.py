@@ -47,12 +47,14 @@ class Salvage:
     def messages(self) -> Iterator[Stored]:
         """The intact messages of rows and blocks, also removed ones. The origin is 0 if the numbering is damaged."""
         numbered = set[tuple[int, int]]()
+        topics = self._indexed_topics()
         for arrival, values in pages.rows(self.path):
             match values:
                 case [str(name), bytes(header), bytes(packed)]:
                     yield from blocks.salvage(name, header, packed)
                 case [None, str(message_id), str(text), str() | None as key, number, sequence, int(crc), *further]:
                     record = Record(sequence, message_id, text, key, *further[:4])
+                    record = record._replace(topic=topics.get((arrival, message_id), record.topic))
                     if not _is_message(record) or checksum(record) != crc:
                         continue
                     origin = self._origins.get(number, 0)
@@ -127,6 +129,14 @@ class Salvage:
         """True if `counts` may include erased or expired messages."""
         sources = ("unresolved", "cutoffs WHERE pending", "segment_states WHERE stale")
         return any(self._select(f"SELECT 1 FROM {source} LIMIT 1") for source in sources)  # noqa: S608
+
+    def _indexed_topics(self) -> dict[tuple[int, str], str]:
+        """The topics of rows by arrival number and id, which their checksums omit; empty unless the totals agree."""
+        index = self._select("SELECT arrival, id, topic FROM messages INDEXED BY messages_by_topic WHERE topic <> ''")
+        totals = self._select(f"SELECT topic, messages FROM topic_totals WHERE tier = '{schema.ROWS}'")  # noqa: S608
+        if Counter(topic for _, _, topic in index) != Counter(dict(totals)):
+            return {}
+        return {(arrival, message_id): topic for arrival, message_id, topic in index}
 
     def _table(self, name: str, columns: str) -> list[Any] | None:
         rows = self._select(f"SELECT {columns} FROM {name}")  # noqa: S608 (constants)

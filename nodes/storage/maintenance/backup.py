@@ -251,6 +251,12 @@ def install(draft: Path, journal: Path) -> None:
     _put_in_place(draft, journal)
 
 
+def locked_for_removal(journal: Path) -> contextlib.AbstractContextManager[None]:
+    """Keep nodes, repairs and restores away from a journal. It creates no file for a journal that nobody has used."""
+    journal = journal.resolve()
+    return exclusive(journal) if Path(f"{journal}.lock").exists() else contextlib.nullcontext()
+
+
 def keep_erasures(journal: Path) -> bool:
     """Save the erasures of a closed journal that is about to be removed; False if some may be missing."""
     reserve_of(journal).unlink(missing_ok=True)  # This makes room on a full disk.

@@ -9,6 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from common.errors import StoreError
+from common.wording import counted
 from nodes.storage.archive import checkpoints, copies, manifest, slots, uploads
 from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.archive.manifest import CHECKPOINTS, MANIFESTS, TOPICS_FORMAT, ArchiveManifest, Head, Slot
@@ -69,7 +70,7 @@ class ArchiveRepair:
                     gone.append(slot.segment)
                     self.emptied.add(slot.number)
         if self._copied:
-            self._report.remedies.append(f"{len(self._copied):,} objects are uploaded again from their copies")
+            self._report.remedies.append(f"{counted(len(self._copied), 'object')} will be uploaded again from copies")
         if self.emptied and not self._report.damage:
             self._report.damage.append(f"an earlier repair of {bucket.url} was interrupted")
 

@@ -11,6 +11,7 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.replication import Record
 from common.topics import is_internal, shown_name
+from common.wording import counted
 from nodes.storage.archive import manifest, restore
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import tables
@@ -23,7 +24,7 @@ from nodes.storage.repair.draft import DraftJournal
 from nodes.storage.repair.findings import Loss, RepairReport
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, Stored, hour_of
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, Stored, covers, hour_of
 from nodes.storage.write import erasures, retention
 
 PeerHas = Callable[[int, int], bool]  # takes an origin and a sequence number
@@ -82,7 +83,7 @@ class DatabaseRebuild:
         )
         self._report.remedies.append("the node copies the log from its peers when it starts")
         if count or any(upto > reached(origin) for origin, upto in remains.vector.items()):
-            self._report.remedies.append(f"{count:,} records that only this node may have are kept")
+            self._report.remedies.append(f"the repair keeps {counted(count, 'record')} that only this node may have")
             self._report.doubts.append("records that only this node had are lost if the damage has hit them")
 
     async def list_segments(self, bucket: Bucket | None, backups: Sequence[Salvage]) -> None:
@@ -109,7 +110,7 @@ class DatabaseRebuild:
         await draft.append(self._removals(backups))
         with contextlib.suppress(StoreError):  # Reads apply the removals that a damaged object keeps pending.
             await draft.engine.compactor.settle()
-        self._report.remedies.append(f"the journal is rebuilt from {len(await draft.listed()):,} segments")
+        self._report.remedies.append(f"the journal is rebuilt from {counted(len(await draft.listed()), 'segment')}")
 
     async def add_rest(self, backups: Sequence[Salvage]) -> None:
         """Add the messages that no listed segment has, and report what is still missing."""
@@ -123,15 +124,25 @@ class DatabaseRebuild:
             if segment.name not in listed and segment.name not in self._intact:
                 data = sources.content_of(draft.original, segment.name)
                 count += (await draft.absorb(sources.messages_of(segment, data))).total()
-        self._report.remedies.append(f"{count:,} further records come from the intact parts of the old journal")
+        self._report.remedies.append(f"{counted(count, 'record')} will come from the intact parts of the old journal")
+
+        def backed_up(backup: Salvage) -> Iterable[Stored]:
+            return itertools.filterfalse(was_removed, sources.backed_up(backup, lambda old: old.name not in listed))
 
         for backup in backups:
             if await self._losses() == []:
                 break
-            backed_up = sources.backed_up(backup, lambda old: old.name not in listed)
-            count = (await draft.absorb(itertools.filterfalse(was_removed, backed_up))).total()
-            self._report.remedies.append(f"{count:,} records come from the backup in {backup.path.parent}")
+            count = (await draft.absorb(backed_up(backup))).total()
+            self._report.remedies.append(
+                f"{counted(count, 'record')} will come from the backup in {backup.path.parent}"
+            )
         losses = await self._losses()
+
+        # If the damage has hit the version vector, a backup would seem newer, and refuse every update.
+        for backup in backups:
+            if not covers(remains.vector, backup.vector) and not await draft.lacks_any(backed_up(backup)):
+                await draft.cover(backup.vector)
+
         if losses is not None:
             self._report.losses = losses  # They include those of damaged objects.
             return

@@ -113,6 +113,13 @@ class DraftJournal:
                 await self.append(stored.record for stored in lacking if not stored.origin)
         return counts
 
+    async def lacks_any(self, messages: Iterable[Stored]) -> bool:
+        """True if `absorb` would store any of these messages."""
+        for batch in self.in_batches(messages):
+            if await self.engine.in_background(partial(self._lacking, messages=batch)):
+                return True
+        return False
+
     def _lacking(self, log: Log, messages: Sequence[Stored]) -> list[Stored]:
         kept: dict[str, Stored] = {}
         by_origin = sorted(messages, key=lambda stored: stored.origin)

@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 
 from common import ids
+from common.wording import counted
 from nodes.storage.log.salvage import Salvage
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import contents
@@ -74,7 +75,7 @@ async def replace(
     for source, stored in candidates:
         if missing and (recovered := await draft.absorb(filter(belongs, stored))):
             missing -= recovered
-            report.remedies.append(f"{recovered.total():,} records come from {source}")
+            report.remedies.append(f"{counted(recovered.total(), 'record')} will come from {source}")
 
     report.losses += _losses(missing, by_hour, inexact)
 

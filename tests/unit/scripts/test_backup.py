@@ -5,6 +5,7 @@ import os
 import re
 import shlex
 import shutil
+import socket
 from contextlib import closing
 from types import SimpleNamespace
 
@@ -19,6 +20,7 @@ from common.errors import FatalError
 from common.protocol.identity import Certainty
 from common.protocol.notifications import RESTORE_MARKER
 from nodes.storage.archive import ArchiveLimits, Archiver, ArchiveRole, Bucket, copies
+from nodes.storage.db.connections import exclusive
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.reserve import Reserve, reserve_of
 from nodes.storage.journal import SqliteJournal
@@ -144,7 +146,8 @@ def test_a_refused_restore_names_the_one_that_sets_the_log_aside_and_keeps_erasu
     said = host.paste(host.run("restore", host.backup, code=1), "--replace")
 
     assert "restored 9 messages" in said
-    assert "(1 in default) stay erased" in said
+    assert "1 message erased" in said
+    assert "(1 in default) will stay erased" in said
     assert ENTRIES[1:10] == host.read()
     (aside,) = set_aside.folders(host.data)
     assert 10 == len(sealed_texts(aside / host.journal.name))
@@ -160,7 +163,7 @@ def test_a_plain_restore_names_what_returns_and_its_backups_keep_that(host):
 
     host.run("cluster", "wipe", "-y")
     assert 1 == len(kept_erasures.files(host.data))
-    assert "(2 in default) return" in host.run("restore", host.backup)
+    assert "(2 in default) will return" in host.run("restore", host.backup)
     host.run("backup", host.backup)
     host.erase(ENTRIES[0])
     host.run("restore", host.backup, "--replace")
@@ -263,7 +266,7 @@ def test_a_full_backup_undoes_the_erasure_of_an_archived_message(host):
     host.erase(ENTRIES[0])
     host.upload()
     host.run("cluster", "wipe", "-y")
-    assert "(1 in default) return" in host.run("restore", host.backup, "--without-archive")
+    assert "(1 in default) will return" in host.run("restore", host.backup, "--without-archive")
     assert ENTRIES[:10] == host.read()
 
 
@@ -507,3 +510,58 @@ def test_a_repair_finds_the_last_full_backup_behind_a_later_ordinary_one(host):
 
     assert "no message is lost" in host.run("repair", "--yes")
     assert ENTRIES[:10] == host.read()
+
+
+@slow
+def test_an_unreachable_bucket_is_only_a_warning_for_an_ordinary_backup(host, monkeypatch):
+    host.upload()
+    host.config.write_text(host.config.read_text().replace(host.url, "s3://logs/test"))
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("AWS_ENDPOINT_URL_S3", f"http://127.0.0.1:{refusing.getsockname()[1]}")
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", "test")
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test")
+
+        assert re.search("warning: .* refuses connections", host.run("backup", host.backup))
+        host.run("backup", "--verify", host.backup, code=1)
+        host.run("backup", "--full", host.backup, code=1)
+
+    host.config.write_text(host.config.read_text().replace("s3://logs/test", host.url))
+    host.run("backup", "--verify", host.backup)
+    shutil.rmtree(host.bucket / "manifest")
+    assert "has lost data" in host.run("backup", host.backup, code=1)
+
+
+@slow
+def test_a_backup_keeps_its_copy_of_a_lost_object_while_the_bucket_is_unreachable(host):
+    host.upload(local_bytes=10**9)
+    shutil.rmtree(host.bucket)
+    host.run("backup", host.backup, code=1)
+    (copy,) = host.backup.rglob("*.parquet")
+    host.config.write_text(host.config.read_text().replace(host.url, f"{host.url}/not/mounted"))
+
+    assert "could not be checked" in host.run("backup", host.backup, code=1)
+    assert copy.exists()
+
+
+def test_a_wipe_removes_nothing_while_a_repair_holds_the_journal(host):
+    before = files_in(host.data)
+    with exclusive(host.journal):
+        assert "a repair" in host.run("cluster", "wipe", "-y", code=1)
+    assert before == files_in(host.data)
+
+
+@slow
+@pytest.mark.parametrize("backup_has_more", [False, True])
+def test_a_backup_is_updated_after_the_repair_of_a_version_vector_unless_it_has_more(host, backup_has_more):
+    host.store(ENTRIES[10:20], seal=False)
+    content = host.journal.read_bytes()
+    if backup_has_more:
+        host.store(ENTRIES[20:30], seal=False)
+    host.run("backup", host.backup)
+    host.journal.write_bytes(content)
+    execute(host.journal, "UPDATE incarnations SET guard = 1")
+
+    assert "rebuilt from 1 segment\n" in host.run("repair", "--yes")
+    assert ENTRIES[:20] == host.read()
+    host.run("backup", host.backup, code=int(backup_has_more))

@@ -246,3 +246,16 @@ async def test_any_damage_costs_what_is_reported(node, tmp_path, seed):
     if archives:
         await host.settle()
         assert present == await messages_in(await restored_journal(tmp_path))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tree", ["messages", "messages_by_topic", "topic_totals"])
+async def test_a_flipped_bit_in_any_copy_of_a_topic_moves_no_message(node, tree):
+    host = node("a")
+    kept = await fill(host)
+    with backup.connected(host.path) as connection:
+        (page,) = connection.execute("SELECT rootpage FROM sqlite_master WHERE name = ?", (tree,)).fetchone()
+    flip_bit(host.path, host.path.read_bytes().index(b"audit", (page - 1) * 4_096, page * 4_096), 1)
+
+    assert (await repair(host)).damage
+    assert kept == await served(host)

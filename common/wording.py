@@ -1,0 +1,6 @@
+"""Phrases for people."""
+
+
+def counted(count: int, noun: str) -> str:
+    """A number with a noun whose plural is regular, as in "1 message" and "2,000 messages"."""
+    return f"1 {noun}" if count == 1 else f"{count:,} {noun}s"
