@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, get_args
 
-from msgspec import structs
+from msgspec import json, structs
 
 from common import ids, last_backup, set_aside
 from common.errors import InvalidMessageError, RefusedError, StoreError
@@ -13,6 +13,7 @@ from common.protocol.admin import (
     HEALTH,
     HOST_SETTINGS,
     REPORTED_FOLDERS,
+    TOPIC_SETTINGS,
     Compact,
     Compacted,
     ConfirmLimits,
@@ -268,6 +269,8 @@ class LoggingNode:
     async def _look_up(self, request: Lookup) -> LookupResult:
         if request.name == HOST_SETTINGS:
             return self._agreement.answer()
+        if request.name == TOPIC_SETTINGS:  # No peer asks this, but it is a documented frame.
+            return LookupResult(name=TOPIC_SETTINGS, values=(json.encode(self._agreement.topics).decode(),))
         if request.name != HEALTH:
             raise InvalidMessageError("a logging node does not answer Lookup")
         return (await self.health()).result()

@@ -288,6 +288,7 @@ class Health(NamedTuple):
         return cls(now_ms, *more)
 
 
+TOPIC_SETTINGS = "topic-settings"  # a logging node answers a Lookup of this name with its own topic settings
 HOST_SETTINGS = "host-settings"  # a logging node answers a Lookup of this name with each host's topic settings
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import json
 from contextlib import asynccontextmanager
 from unittest.mock import AsyncMock
 
@@ -659,3 +660,11 @@ async def test_a_reader_by_position_is_told_that_retention_has_removed_what_it_h
 
         assert (await one.node.handle(ReadSince(position=position, limit=9))).truncated
         assert (await one.node.handle(tail)).truncated
+
+
+async def test_a_node_answers_both_documented_lookups_of_its_settings():
+    async with on() as one:
+        (topics,) = (await one.node.handle(Lookup(name="topic-settings"))).values
+        (hosts,) = (await one.node.handle(Lookup(name="host-settings"))).values
+
+        assert json.loads(hosts)[""]["topics"] == json.loads(topics)
