@@ -31,15 +31,23 @@ _DIGIT = re.compile("[0-9]")
 def part(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     """One of ERROR_PARTS for each selected message, as a dictionary array."""
     read = functools.partial(error_kinds.part_of, dimension)
-    values, indices = _read_distinct(batch.as_stored(), mask, read, str)
-    return pa.array(values, pa.string()).dictionary_encode().take(indices)
+    stored = batch.as_stored()
+    is_message = ERROR_PARTS[dimension] == "message"  # it has users' values, so it is always read, and not kept
+
+    def derive(source: Batch, selected: pa.Array) -> pa.Array:
+        values, indices = _read_distinct(source, selected, read, bool if is_message else _has_digit)
+        return pa.array(values, pa.string()).dictionary_encode().take(indices)
+
+    if is_message or not stored.index:
+        return derive(stored, mask)
+    return stored.cached(dimension, lambda whole: derive(whole, constant(len(whole), value=True))).filter(mask)
 
 
 def kinds(batch: Batch, mask: pa.Array, *, per_frame: bool) -> pa.Array:
     """`kind_text` for each selected message, as a dictionary array."""
     read = functools.partial(error_kinds.marks_of, per_frame=per_frame)
     marks: list[ErrorMarks]
-    marks, indices = _read_distinct(batch.as_stored(), mask, read, lambda marks: marks.signature)
+    marks, indices = _read_distinct(batch.as_stored(), mask, read, lambda marks: _has_digit(marks.signature))
     cause_forms = masking.of_texts(pa.array([each.cause for each in marks])).to_pylist() if marks[1:] else [""]
 
     def join(form: str, index: int) -> str:
@@ -50,15 +58,15 @@ def kinds(batch: Batch, mask: pa.Array, *, per_frame: bool) -> pa.Array:
 
 
 def _read_distinct(
-    batch: Batch, mask: pa.Array, read: Callable[[str, Mapping[str, str]], T], exact_part: Callable[[T], str]
+    batch: Batch, mask: pa.Array, read: Callable[[str, Mapping[str, str]], T], may_vary: Callable[[T], bool]
 ) -> tuple[list[T], pa.Array]:
     """The distinct results of `read`, and the index among them for each selected message.
 
-    The first result is that of a message without clues. `exact_part` is the text of a result in which digits matter.
+    The first result is that of a message without clues. If a result `may_vary`, it does not stand for its shape.
     """
     results = {read("", {}): 0}
-    suspects = _Suspects(batch, mask)
-    if not suspects.mask.true_count:
+    suspects = _Suspects(batch, mask) if mask.true_count else None
+    if not suspects or not suspects.mask.true_count:
         return [*results], pa.repeat(pa.scalar(0, pa.int32()), mask.true_count)
 
     def read_where(wanted: pa.Array) -> pa.Array:
@@ -70,8 +78,7 @@ def _read_distinct(
     is_first = pc.inverse_permutation(firsts, max_index=len(groups) - 1).is_valid()
     indices = read_where(is_first).take(groups)
 
-    has_digit = pa.array([bool(_DIGIT.search(exact_part(value))) for value in results])
-    is_doubtful = pc.and_not(has_digit.take(indices), is_first)
+    is_doubtful = pc.and_not(pa.array(map(may_vary, results), pa.bool_()).take(indices), is_first)
     if is_doubtful.true_count:
         indices = pc.replace_with_mask(indices, is_doubtful, read_where(is_doubtful))
     return [*results], spread(indices, suspects.mask.filter(mask)).fill_null(0)
@@ -85,15 +92,10 @@ class _Suspects:
     """
 
     def __init__(self, batch: Batch, mask: pa.Array) -> None:
-        self._batch = batch
-        self.mask = mask
-        if not mask.true_count:
-            return
         shapes = batch.shapes()
         shapes = masking.shapes_of_texts(batch.texts_where(mask)) if shapes is None else shapes.filter(mask)
         is_suspect = _has_clue(shapes)
-        self._reads_texts = bool(is_suspect.true_count)
-        text_codes = pc.if_else(is_suspect, shapes.indices.cast(pa.int32()), pa.scalar(-1, pa.int32()))
+        reads_texts = bool(is_suspect.true_count)
 
         clues = []
         for name in _fields_to_examine(batch):
@@ -103,8 +105,10 @@ class _Suspects:
                     clues.append(name)
                     is_suspect = pc.or_(is_suspect, has_clue)
 
-        self.mask = pc.replace_with_mask(mask, mask, is_suspect)
-        self._text_codes = text_codes.filter(is_suspect)
+        self.mask = spread(is_suspect, mask).fill_null(fill_value=False)
+        shapes = shapes.filter(is_suspect)
+        self._text_codes = pc.if_else(_has_clue(shapes), shapes.indices, -1)  # texts without a clue do not count
+        self._texts = batch.texts_where(self.mask) if reads_texts else pa.repeat("", len(shapes))
         self._fields: dict[str, pa.Array] = {}
         for name in batch.names() if is_suspect.true_count else ():
             if name in clues or causes.is_companion(name, clues):
@@ -122,9 +126,7 @@ class _Suspects:
 
     def contents(self, wanted: pa.Array) -> list[tuple[str, dict[str, str]]]:
         """The text and the fields that count, for some of them."""
-        texts = [""] * wanted.true_count
-        if self._reads_texts:
-            texts = self._batch.texts_where(pc.replace_with_mask(self.mask, self.mask, wanted)).to_pylist()
+        texts = self._texts.filter(wanted).to_pylist()
         rows: list[dict[str, str]] = [{} for _ in texts]
         for name, column in self._fields.items():
             for fields, value in zip(rows, column.filter(wanted).dictionary_decode().to_pylist(), strict=True):
@@ -150,6 +152,10 @@ def _fields_to_examine(batch: Batch) -> list[str]:
     return sorted(names.union(filter(_always_counts, batch.names())))
 
 
+def _has_digit(text: str | None) -> bool:
+    return bool(text and _DIGIT.search(text))
+
+
 def _always_counts(field: str) -> bool:
     return causes.is_clue(field) or field in ERROR_PARTS
 
@@ -158,7 +164,7 @@ def _has_clue(column: pa.Array) -> pa.Array:
     if not len(column):
         return constant(0, value=False)
     if isinstance(column, pa.DictionaryArray):
-        column = _compact(column)
+        column = _compact(column) if len(column.dictionary) > len(column) else column
         return _has_clue(column.dictionary).take(column.indices).fill_null(fill_value=False)
     return pc.match_substring_regex(column, f"(?i){causes.CLUE}").fill_null(fill_value=False)
 

@@ -90,10 +90,11 @@ def _whole_line(line: str) -> Raised:
 
 def _above_frames(lines: list[str]) -> Raised:
     """The exception in the lines above its frames. These may have other text too."""
-    candidates = [_whole_line(line) for line in reversed(lines) if line]
-    for raised in candidates:
+    candidates = []
+    for raised in map(_whole_line, filter(None, reversed(lines))):
         if raised.type.endswith(("Error", "Exception")):
             return raised
+        candidates.append(raised)
     if candidates and "." in candidates[0].type:
         return candidates[0]
     for pattern, raised in itertools.product((_MENTIONED, _ANNOUNCED), candidates):
