@@ -1,7 +1,5 @@
 """Tests of facade.ingest.parsing, without a route: the level, the time and the names that a line gives."""
 
-from datetime import timedelta, timezone
-
 import pytest
 
 from common.formats.timestamps import Timestamps
@@ -133,13 +131,6 @@ def test_the_reading_decides_which_text_of_a_json_line_is_stored(line, reading, 
     assert text == read(line, reading=reading).text
 
 
-def test_the_innermost_text_may_give_the_time_and_the_level():
-    record = read(f'{{"msg":"{TIME} ERROR failed"}}', {"PRIORITY": "6"})
-
-    assert TIME_NS == ns_of(record.time)
-    assert "error" == record.fields["level"]
-
-
 def test_the_time_of_a_member_is_that_of_the_application_and_keeps_its_name():
     record = read(f'{{"msg":"a","ts":"{TIME}"}}')
 
@@ -159,35 +150,10 @@ def test_a_time_that_is_not_taken_leaves_the_name_and_is_a_field_only_if_it_diff
     assert "time" == other.time_field
 
 
-@pytest.mark.parametrize(("outer", "hours"), [('"@timestamp"', -1), ('"level":"info","@timestamp"', 0), ('"ts"', 0)])
-def test_an_inner_time_replaces_that_of_a_shipper_but_not_that_of_an_application(outer, hours):
-    record = read(f'{{{outer}:"{TIME}","message":"time=2026-11-24T07:00:00Z msg=a"}}')
-
-    assert TIME_NS + hours * HOUR_NS == ns_of(record.time)
-
-
-def test_a_date_is_the_time_of_a_record_that_has_no_other():
-    assert TIME_NS == ns_of(read(f'{{"msg":"a","date":"{TIME}"}}').time)
-
-
 def test_a_time_without_a_zone_replaces_one_that_is_only_guessed():
     record = read('{"msg":"a","ts":"2026-11-24T08:00:00"}', time=TIME_NS + HOUR_NS, dated=Dated.GUESSED)
 
     assert TIME_NS == ns_of(record.time)
-
-
-def test_a_time_without_a_zone_is_in_that_of_the_reader():
-    reader = LineReader(Timestamps(timezone(timedelta(hours=1))))
-
-    assert TIME_NS == ns_of(reader.read(LogRecord('{"msg":"a","ts":"2026-11-24 09:00:00"}', {})).time)
-
-
-def test_an_access_line_has_the_time_of_its_server_and_its_request_gives_no_pairs():
-    record = read(f'{ACCESS} "-" "agent user=eve"', time=TIME_NS + HOUR_NS)
-
-    assert TIME_NS == ns_of(record.time)
-    assert 200 == record.fields["status"]
-    assert "eve" not in record.fields.values()
 
 
 def test_the_time_of_syslog_is_a_guess_and_belongs_only_to_its_record():
@@ -204,38 +170,6 @@ def test_the_time_of_syslog_is_a_guess_and_belongs_only_to_its_record():
     assert not second.time
     assert TIME_NS + 1 == shipped.time
     assert Dated.SHIPPED is shipped.dated
-
-
-def test_the_time_of_a_container_runtime_stands_against_that_of_the_line():
-    record = read(f'{TIME} stdout F {{"msg":"a","time":"2026-11-24T07:00:00Z"}}')
-
-    assert TIME_NS == ns_of(record.time)
-    assert {"stream": "stdout", "time": "2026-11-24T07:00:00Z"} == record.fields
-
-
-def test_a_prefix_without_a_colon_counts_once_an_earlier_line_has_named_its_host():
-    reader, line = LineReader(), "2025-11-04T08:00:01.000123+01:00 pluto billing invoice sent"
-
-    before = reader.read(LogRecord(line, {}))
-    reader.read(LogRecord("2025-11-04T08:00:00.000123+01:00 pluto cron[7]: ran", {}))
-    after = reader.read(LogRecord(line, {}))
-
-    assert {} == before.fields
-    assert {"host": "pluto", "program": "billing"} == after.fields
-
-
-@pytest.mark.parametrize(
-    ("outer", "members", "expected"),
-    [
-        ({"a.b": 1}, '"a":{"b":2}', {"a.b": 1, "a.b_extracted": 2}),
-        ({"a": {"b": 1}}, '"a.b":2', {"a.b": 1, "a.b_extracted": 2}),
-        ({"a": {"b": 1}}, '"a":{"b":1,"c":2}', {"a.b": 1, "a.c": 2}),
-        ({"n": 1}, '"a":{"b":1},"a.b":2', {"n": 1, "a.b": 1, "a.b_extracted": 2}),
-        ({"n": 1}, '"k":{"a":{"b":1},"a.b":2}', {"n": 1, "k.a.b": 1, "k.a.b_extracted": 2}),
-    ],
-)
-def test_a_member_that_collides_only_as_a_dotted_name_is_renamed_too(outer, members, expected):
-    assert expected == read(f'{{"msg":"a",{members}}}', outer).fields
 
 
 def test_the_labels_come_first_only_if_the_members_of_a_line_would_displace_them():
@@ -264,27 +198,6 @@ def test_no_level_is_added_without_its_logger_or_beside_a_usual_one(text, fields
     assert fields == read(text, fields, **attributes).fields
 
 
-def test_a_sentence_that_starts_like_a_prefix_gives_its_time_but_no_fields():
-    record = read(f"{TIME} backup failed: no space")
-
-    assert TIME_NS == ns_of(record.time)
-    assert {} == record.fields
-
-
-@pytest.mark.parametrize(("rest", "hours"), [("paid", 1), ('{"msg":"paid"}', 0)])
-def test_a_time_after_the_name_of_a_container_replaces_that_of_a_shipper_only_before_a_structure(rest, hours):
-    record = read(f"web-1  | {TIME} {rest}", time=TIME_NS + HOUR_NS)
-
-    assert TIME_NS + hours * HOUR_NS == ns_of(record.time)
-
-
-def test_the_time_of_a_prefix_stands_against_that_of_the_line():
-    record = read(f'web-1  | {TIME} {{"msg":"a","time":"2026-11-24T07:00:00Z"}}')
-
-    assert TIME_NS == ns_of(record.time)
-    assert {"container": "web-1", "time": "2026-11-24T07:00:00Z"} == record.fields
-
-
 def test_a_relayed_line_of_syslog_has_the_time_of_its_outer_prefix():
     record = read(f'{TIME} relay-1 relay[1]: {{"msg":"2026-11-24T07:00:00Z web-1 shop[7]: paid"}}')
 
@@ -295,12 +208,6 @@ def test_an_access_line_with_an_impossible_date_keeps_the_guessed_time():
     record = read(ACCESS.replace("24/Nov", "31/Nov"), time=TIME_NS, dated=Dated.GUESSED)
 
     assert TIME_NS == record.time
-
-
-def test_an_exact_time_replaces_a_guessed_one_although_that_has_a_zone():
-    line = f'{TIME} web-1 shop[7]: {{"msg":"a","time":"2026-11-24T07:00:00Z"}}'
-
-    assert TIME_NS - HOUR_NS == ns_of(read(line, time=TIME_NS, dated=Dated.GUESSED).time)
 
 
 def test_a_time_that_is_not_rfc_3339_does_not_interrupt_a_batch():

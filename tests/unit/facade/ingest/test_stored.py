@@ -187,6 +187,16 @@ def syslog(line, time, **fields):
     return "/v1/ingest", whole, [(whole, time, {"host": "web-1", "program": "shop"} | fields)]
 
 
+def uploaded(line, time, fields, *, query=""):
+    """A row for a line that is stored whole."""
+    return f"/v1/ingest?{query}", line, [(line, time, fields)]
+
+
+def shipped(line, time, fields, outer=None):
+    """A row for a line in a shipper's record of 08:00, which may have further members."""
+    return "/v1/ingest", {"@timestamp": AT_8, "message": line} | (outer or {}), [(line, time, fields)]
+
+
 def form(members, text, **fields):
     """A row for a form of Python's HTTPHandler."""
     body = urlencode({"levelname": "INFO", "created": AT_8_NS / 1e9} | members)
@@ -194,6 +204,9 @@ def form(members, text, **fields):
 
 
 INNER = f"time={AT_7} msg=a"
+COLLIDED = {"a.b": 1, "a.b_extracted": 2}
+CRON = f"{DAY}T09:00:00.000000+01:00 pluto cron[7]: ran"
+NO_COLON = f"{DAY}T09:00:00.000000+01:00 pluto billing invoice sent"
 # A path, a body, and its records in the order of their times.
 BODIES = {
     "an inner time replaces syslog's": syslog(dated(AT_7), "07:00:00"),
@@ -201,6 +214,45 @@ BODIES = {
     "a date does not": syslog(dated(AT_7, "date"), "08:00:00", date=AT_7),
     "a line contradicts its prefix": syslog(
         '{"msg":"a","host":"web-1","program":"cart"}', "08:00:00", program="cart", **{"prefix.program": "shop"}
+    ),
+    "a date is better than no time": ("/v1/ingest", dated(AT_7, "date"), [("a", "07:00:00", {})]),
+    "the zone of the upload": uploaded(f'ts="{DAY} 09:00:00" msg=a', "08:00:00", {}, query="tz=Europe/Berlin"),
+    "a sentence is no prefix": uploaded(f"{AT_8} backup failed: no space", "08:00:00", {}),
+    "the time of a prefix stands": uploaded(
+        f"web-1  | {AT_8} {dated(AT_7)}", "08:00:00", {"container": "web-1", "time": AT_7}
+    ),
+    "the time of a runtime stands": (
+        "/v1/ingest",
+        f"{AT_8} stdout F {dated(AT_7)}",
+        [("a", "08:00:00", {"stream": "stdout", "time": AT_7})],
+    ),
+    "the innermost text gives the time and the level": (
+        "/v1/ingest",
+        {"PRIORITY": "6", "log": json.dumps({"msg": f"{AT_7} ERROR a"})},
+        [(f"{AT_7} ERROR a", "07:00:00", {"PRIORITY": "6", "level": "error"})],
+    ),
+    "a prefix without a colon needs a known host": (
+        "/v1/ingest",
+        f"{NO_COLON}\n{CRON}\n{NO_COLON}",
+        [
+            (NO_COLON, "08:00:00", {}),
+            (CRON, "08:00:00", {"host": "pluto", "program": "cron"}),
+            (NO_COLON, "08:00:00", {"host": "pluto", "program": "billing"}),
+        ],
+    ),
+    "a visitor's agent gives no pairs": shipped(
+        f'{ACCESS} "-" "a user=eve"', "07:00:00", ACCESS_FIELDS | {"agent": "a user=eve", "@timestamp": AT_8}
+    ),
+    "Compose's time before a text": shipped(f"web-1  | {AT_7} paid", "08:00:00", {"container": "web-1"}),
+    "Compose's time before JSON": shipped(
+        f'web-1  | {AT_7} {{"msg":"a"}}', "07:00:00", {"container": "web-1", "@timestamp": AT_8}
+    ),
+    "a nested name meets a dotted one": shipped('{"a":{"b":2}}', "08:00:00", COLLIDED, {"a.b": 1}),
+    "a dotted name meets a nested one": shipped('{"a.b":2}', "08:00:00", COLLIDED, {"a": {"b": 1}}),
+    "two objects agree": shipped('{"a":{"b":1,"c":2}}', "08:00:00", {"a.b": 1, "a.c": 2}, {"a": {"b": 1}}),
+    "names meet within a line": shipped('{"a":{"b":1},"a.b":2}', "08:00:00", COLLIDED | {"n": 1}, {"n": 1}),
+    "names meet within a member": shipped(
+        '{"k":{"a":{"b":1},"a.b":2}}', "08:00:00", {"n": 1, "k.a.b": 1, "k.a.b_extracted": 2}, {"n": 1}
     ),
     "a shipper's time yields": (
         "/v1/ingest",
