@@ -1,6 +1,7 @@
 """The order of the steps that turn decoded records into messages: parse, mask, encode, drop.
 
 Uploads, single posts, the collector and the dry run all use this module, and no other module combines these steps.
+`send --parse` does only the first step in the client, with the same reader. Its records come here for all the others.
 
     protocols ──DecodedBatch──▶ parse, mask ──ParsedBatch──▶ encode, drop ──EncodedBatch──▶ sending
 
@@ -12,7 +13,7 @@ The steps are generators, which hold a few hundred records at a time. In a topic
 parsing and encoding at once for the short streams of a push.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from common.errors import RequestError
@@ -73,6 +74,11 @@ class IngestPipeline:
     def dropped(self) -> int:
         """The number of records that it has dropped."""
         return self._filter.dropped
+
+    @property
+    def spared(self) -> Mapping[str, int]:
+        """By line format, the number of records that it has kept only because nobody has named that format."""
+        return self._filter.spared
 
     def messages(self, items: Iterable[Item]) -> Iterator[Encoded]:
         """The messages of a body, and in its place each item that is not stored."""

@@ -94,6 +94,9 @@ class DryRun:
         click.echo(f"dry run, nothing is sent: {summary}", err=True)
         what = "has these settings for" if self._has_filters else "drops and masks nothing in"
         click.echo(f"note: {self._file} {what} the topic {shown_name(self._topic)}", err=True)
+        for name, count in self._pipeline.spared.items():
+            advice = f"name it with --format {name}, or with a table [formats.{name}]"
+            click.echo(f"note: {count} more would be dropped by the fields of the format {name}; {advice}", err=True)
         for note in self._formats.notes() if self._formats else ():
             click.echo(f"note: {note}", err=True)
 

@@ -72,6 +72,13 @@ class FormatCatalog:
                 return fit
         return None
 
+    def usual_fits(self, texts: list[str], timestamps: Timestamps) -> dict[str, LineFit]:
+        """`automatic_fit` by column, for most of many texts; see `CompiledFormat.usual_fits`."""
+        names = marked_formats("\n".join(texts))
+        if len(names) != 1:
+            return {}
+        return self._automatic(names[0]).usual_fits(list(filter(marked_formats, texts)), timestamps)
+
     def of_members(self, names: Set[str]) -> CompiledFormat | None:
         """The built-in format of a JSON object with these members."""
         for rarest, members, name in _member_marks():
@@ -79,10 +86,12 @@ class FormatCatalog:
                 return self._automatic(name)
         return None
 
+    def is_confirmed(self, name: str) -> bool:
+        """True if the user has named a built-in format for all lines with its mark, in a table without `services`."""
+        return name in self.configured and not self.configured[name].services
+
     def _automatic(self, name: str) -> CompiledFormat:
-        """A table with the name of a built-in format changes it everywhere, unless the table lists services."""
-        is_limited = name in self.configured and self.configured[name].services
-        return _builtin_format(name) if is_limited else self.named(name)
+        return self._formats[name] if self.is_confirmed(name) else _builtin_format(name)
 
     def _first_format(self, service: str) -> CompiledFormat | None:
         names = (name for glob, name in self._rules if fnmatch.fnmatchcase(service.lower(), glob))

@@ -3,21 +3,25 @@
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import lru_cache
+from itertools import filterfalse
 from typing import Any, NamedTuple
 
 import re2
 
 from common import times
-from common.formats.colours import without_colours
+from common.formats.colours import ESCAPE, without_colours
 from common.formats.lines.description import FormatDescription
 from common.formats.lines.time_layouts import LayoutTimestamps, TimeLayout
 from common.formats.plain import LINE_CHARACTERS
-from common.formats.prefixes import NO_HOSTS, Hosts, program_lines
+from common.formats.prefixes import NO_HOSTS, WITHOUT_COLON, Hosts, program_lines
 from common.formats.templates import regexp_expression, template_expression
 from common.formats.timestamps import Timestamps
 
 INSTRUCTIONS = 3_000  # limit on the size of a compiled expression, by which the time for each character grows
 ZONES = 16  # limit on the readers of times that a format keeps
+CACHED_SEARCHES = 1_024
+USUAL_CHARACTERS = 512  # A longer line is neither cached nor read by column, which bounds memory and pauses.
 SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.
 
 _EXAMPLES = {
@@ -91,6 +95,25 @@ class CompiledFormat:
                 if time_ns or not written:
                     return LineFit(self, values, time_ns, written, line != text)
         return None
+
+    def usual_fits(self, texts: list[str], timestamps: Timestamps) -> dict[str, LineFit]:
+        """`fit` by column, for those of many texts in which its first attempt succeeds, whichever hosts are known.
+
+        Each step is done for all texts before the next, which is faster than all steps for one text at a time.
+        """
+        texts = [text for text in texts if len(text) <= USUAL_CHARACTERS and ESCAPE not in text]
+        texts = list(filterfalse(WITHOUT_COLON.match, texts))
+        lines = [program_lines(text)[0] for text in texts]
+        matches = [next(self._matches(line), None) for line in lines]
+        written_times = [self._pop_time(values or {}) for values in matches]
+        read_time = self.timestamps(timestamps).of_value
+        times_ns = [read_time(written) if written else None for written in written_times]
+        rows = zip(texts, lines, matches, times_ns, written_times, strict=True)
+        return {
+            text: LineFit(self, values, time_ns, written, line != text)
+            for text, line, values, time_ns, written in rows
+            if values is not None and (time_ns or not written)
+        }
 
     def why_unmatched(self, text: str) -> str:
         """Why there is no `fit` for a text."""
@@ -168,15 +191,25 @@ class _Capturing:
 
     def values_in(self, text: str) -> dict[str, str] | None:
         """The text of each group, without padding; None if there is no match."""
-        data = _encoded(text if self._spans_lines else text.partition("\n")[0].rstrip("\r"))
+        line = text if self._spans_lines else text.partition("\n")[0].rstrip("\r")
+        values = _cached_search(self, line) if len(line) <= USUAL_CHARACTERS else self.search(line)
+        return None if values is None else values.copy()
+
+    def search(self, line: str) -> dict[str, str] | None:
+        data = _encoded(line)
         match = self._regex.search(data)
         if not match:
             return None
         values: dict[str, str] = {}
-        for name, (start, end) in zip(self._names, match._spans[1:], strict=True):  # `groups` is slower than the search
+        for group, name in enumerate(self._names, 1):
+            start, end = match.span(group)
             if start < end and (value := data[start:end].decode().strip()):
                 values[name] = f"{values[name]} {value}" if name == "pairs" and name in values else value
         return values
+
+
+# A line of a file is matched twice: to find where its record begins, and a few hundred lines later for its fields.
+_cached_search = lru_cache(CACHED_SEARCHES)(_Capturing.search)
 
 
 @contextmanager

@@ -1,5 +1,6 @@
 """Drops the messages that some queries find. The matcher of live searches tests them as they would be stored."""
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import dropwhile, groupby
@@ -12,7 +13,7 @@ from common.formats.traces import doubtful_parts
 from common.query.cost import INLINE_WORK, TimeBudget, cost_of
 from common.query.levels import level_of
 from common.query.message import DecodedMessage
-from common.query.text import fields_of
+from common.query.text import GUESS_END, fields_of
 from common.query.tree import Condition, Or
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.maker import EncodedBatch
@@ -39,6 +40,7 @@ class Dropper:
 
     Attributes:
         count: the number of dropped records.
+        spared: by line format, the number of records that were kept only because nobody has named it.
     """
 
     def __init__(self, conditions: Sequence[Condition], topic: str, offload: Offload = lambda _, call: call()) -> None:
@@ -48,19 +50,19 @@ class Dropper:
         self._offload = offload
         self._budget = TimeBudget(BUDGET_S)
         self.count = 0
+        self.spared = Counter[str]()
 
     def drops(self, text: str, fields: str) -> bool:
         """True if a message is to be dropped; it is then added to `count`. Raises CostlyQueryError.
 
-        Lines that were joined by a guess may be of different records. They are dropped only if each of these would be.
+        Nothing is dropped for a guess: the queries must also find it without the fields of a format that nobody named.
         """
-        if not self._finds(text, fields):
+        is_logged = FORMAT_FIELD in fields
+        if not self._finds_each_part(text, fields, is_logged=is_logged):
             return False
-        first, *others = doubtful_parts(text, level_of, is_logged=FORMAT_FIELD in fields) if "\n" in text else [text]
-        if others:
-            fields_of_source = _without_those_of(first, fields)
-            if not self._finds(first, fields) or not all(self._finds(part, fields_of_source) for part in others):
-                return False
+        if GUESS_END in fields and not self._finds_each_part(text, _without_guessed(fields), is_logged=is_logged):
+            self.spared[str(fields_of(fields).get(FORMAT_FIELD))] += 1
+            return False
         self.count += 1
         return True
 
@@ -83,6 +85,16 @@ class Dropper:
             else:
                 yield type(batch)(batch.ids[rows], batch.texts[rows], batch.fields[rows], batch.keys[rows], batch.topic)
 
+    def _finds_each_part(self, text: str, fields: str, *, is_logged: bool) -> bool:
+        """Lines that were joined by a guess may be of different records, so the queries must find each of these."""
+        if not self._finds(text, fields):
+            return False
+        first, *others = doubtful_parts(text, level_of, is_logged=is_logged) if "\n" in text else [text]
+        if not others:
+            return True
+        fields_of_source = _without_those_of(first, fields)
+        return self._finds(first, fields) and all(self._finds(part, fields_of_source) for part in others)
+
     def _finds(self, text: str, fields: str) -> bool:
         message = DecodedMessage(text, fields, self._topic)
         work = self._cost * message.characters
@@ -98,6 +110,16 @@ class Dropper:
                 return message.satisfies(self._condition)
         except OverrunError as error:
             raise CostlyQueryError("the drop queries take too long") from error
+
+
+def _without_guessed(fields: str) -> str:
+    """The encoded fields of a message, without those from FORMAT_FIELD to GUESS_END."""
+    decoded = fields_of(fields)
+    if FORMAT_FIELD in decoded and GUESS_END in decoded:
+        names = list(decoded)
+        for name in names[names.index(FORMAT_FIELD) : names.index(GUESS_END) + 1]:
+            del decoded[name]
+    return json_of(decoded)
 
 
 def _without_those_of(line: str, fields: str) -> str:

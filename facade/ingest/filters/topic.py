@@ -74,6 +74,11 @@ class UploadFilter:
         """The number of records that it has dropped."""
         return self._dropper.count if self._dropper else 0
 
+    @property
+    def spared(self) -> Mapping[str, int]:
+        """By line format, the number of records that it has kept only because nobody has named that format."""
+        return self._dropper.spared if self._dropper else {}
+
     def drops(self, text: str, fields: str) -> bool:
         """True if a single message is to be dropped."""
         return bool(self._dropper and self._dropper.drops(text, fields))

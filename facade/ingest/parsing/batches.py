@@ -70,6 +70,7 @@ from facade.ingest.records import (
 from facade.ingest.turns import checkpoint
 
 COPIED_CHARACTERS = 1_048_576  # limit on the copies of shared fields; `maker` encodes a larger batch in steps
+FITTED_ROWS = 32  # A line format is applied to so many texts between two checkpoints, which takes about 2 ms.
 
 NAMES_TO_COMPLETE = (*LEVEL_HINTS, *HIDDEN, JOB, "threefold")  # the members of an object `threefold` may be hidden
 
@@ -151,9 +152,24 @@ class BatchReader(LineReader):
         return batch
 
     def _read_singly(self, batch: ParsedBatch, records: dict[int, LogRecord]) -> None:
-        for row in sorted(records):  # in order, because a line may teach the name of a host
+        rows = sorted(records)  # in order, because a line may teach the name of a host
+        for index, row in enumerate(rows):
             checkpoint()
+            if len(rows) >= SHORTEST_BATCH and index % FITTED_ROWS == 0:
+                self._fit_by_column(batch.shared, picked(batch.texts, rows[index : index + FITTED_ROWS]))
             batch.put(row, self.read(records[row]))
+        self._fits = {}
+
+    def _fit_by_column(self, shared: Mapping[str, Any], texts: list[str]) -> None:
+        """Apply a line format to many texts at once. `read` takes the results."""
+        texts = list(filterfalse(self._unmarked.__contains__, texts))
+        if len(texts) < SHORTEST_BATCH:
+            return
+        chosen = self._formats.of_fields(shared)
+        if chosen and chosen.has_pattern:
+            self._fits = {chosen: chosen.usual_fits(texts, self._timestamps)}
+        elif not chosen:
+            self._fits = {None: self._formats.catalog.usual_fits(texts, self._timestamps)}
 
     def _read_texts(self, batch: ParsedBatch, texts_to_parse: list[str]) -> None:
         """Read a batch without lines of JSON."""

@@ -14,6 +14,7 @@ from facade.ingest.parsing.pairs import pairs_in
 from facade.ingest.records import LogRecord
 
 _CONTAINERS = ("msg", "message", "pairs", "json")  # These names give no field themselves, but what they hold does.
+_SMALL_NUMBERS = {str(number): number for number in range(-1, 1_000)}  # a shortcut for statuses and most durations
 
 
 def named_fields(fit: LineFit) -> dict[str, Any]:
@@ -27,7 +28,8 @@ def named_fields(fit: LineFit) -> dict[str, Any]:
 def inner_fields(fit: LineFit) -> dict[str, Any]:
     """The fields that a line names itself: in <pairs>, in <json>, and at the end of <msg>."""
     values = fit.values
-    fields = pairs_in(values.get("msg") or values.get("message", ""))
+    message = values.get("msg") or values.get("message", "")
+    fields = pairs_in(message) if "=" in message else {}
     if "pairs" in values:
         for name, value in pairs_among_words(values["pairs"]).items():
             field = typed(name, value[:-1]) if isinstance(value, str) and value.endswith(",") else value
@@ -40,7 +42,11 @@ def inner_fields(fit: LineFit) -> dict[str, Any]:
 
 def typed_fields(values: Mapping[str, str]) -> dict[str, Any]:
     """Captured texts as fields. Logs write `-` for no value."""
-    return {name: typed(name, text) for name, text in values.items() if text != "-" and name not in _CONTAINERS}
+    return {
+        name: _SMALL_NUMBERS[text] if text in _SMALL_NUMBERS else typed(name, text)
+        for name, text in values.items()
+        if text != "-" and name not in _CONTAINERS
+    }
 
 
 def correct_level(record: LogRecord, line_format: CompiledFormat) -> None:

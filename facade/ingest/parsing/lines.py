@@ -46,7 +46,7 @@ from common.formats.wrappers import (
 from common.query import levels
 from common.query.level_fields import stated_by
 from common.query.sources import JOB
-from common.query.text import EXTRACTED, HIDDEN
+from common.query.text import EXTRACTED, GUESS_END, HIDDEN
 from common.regex import lazy_regex
 from facade.ingest.encoding.fields import FEWEST_ROWS
 from facade.ingest.jsontext import json_in
@@ -107,6 +107,8 @@ class LineReader:
     ) -> None:
         self._formats = formats
         self._unmarked: Container[str] = ()  # texts in which a search of their whole batch has found no format's mark
+        # By the chosen format, or None, and by text: the fits that were found for a whole batch.
+        self._fits: dict[CompiledFormat | None, dict[str, LineFit]] = {}
         self._chosen: CompiledFormat | None = None  # for the current record
         self.header_format: CompiledFormat | None = None
         self._timestamps = timestamps or Timestamps()
@@ -201,7 +203,7 @@ class LineReader:
         pairs = pairs_in(free_text) if "=" in free_text else {}
         self.complete(record, text, pairs, has_job_of_line=has_job_of_line)
         if is_plain and free_text:
-            may_fit = self.header_format or (text not in self._unmarked and marked_formats(text))
+            may_fit = self.header_format or (text not in self._unmarked and (self._fits or marked_formats(text)))
             if may_fit and (fit := self._fit(text, None)):
                 self._add_automatic(record, fit, pairs)
         return text
@@ -242,6 +244,8 @@ class LineReader:
         fit = None
         if header_format and (not chosen or chosen.name == header_format.name):
             fit = header_format.fit(text, self._timestamps, self.hosts)
+        if not fit and chosen in self._fits and chosen is self._chosen:
+            fit = self._fits[chosen].get(text)
         if not fit:
             parse = chosen.fit if chosen else self._formats.catalog.automatic_fit
             fit = parse(text, self._timestamps, self.hosts)
@@ -254,12 +258,14 @@ class LineReader:
         is_guessed = record.dated is Dated.GUESSED and not (fit.has_prefix and starts_with_timestamp(record.text))
         if fit.time_ns and (is_guessed or not record.time):
             record.time, record.dated = fit.time_ns, Dated.LOGGED
-        named = described.named_fields(fit)
-        level = named.pop("level", None)
-        fields = {
-            name: value for name, value in merged(named, described.inner_fields(fit)).items() if name not in pairs
-        }
-        self._pairs.read_of_format(record, fit.format.name, level, fields)
+        fields = described.named_fields(fit)
+        level = fields.pop("level", None)
+        if inner := described.inner_fields(fit):
+            fields = merged(fields, inner)
+        if pairs:
+            fields = {name: value for name, value in fields.items() if name not in pairs}
+        is_guess = not self._formats.catalog.is_confirmed(fit.format.name)
+        self._pairs.read_of_format(record, fit.format.name, level, fields, is_guess=is_guess)
 
     def _has_layers(self, text: str) -> bool:
         """False if a text has no colours and no prefix, and is neither JSON, logfmt nor an access line."""
@@ -290,7 +296,14 @@ class LineReader:
             and not self._chosen
             and (of_members := self._formats.catalog.of_members(record.fields.keys()))
         ):
-            described.correct_level(record, of_members)
+            self._correct_automatically(record, of_members)
+
+    def _correct_automatically(self, record: LogRecord, line_format: CompiledFormat) -> None:
+        """Correct the level of a JSON record that has the members of a built-in format."""
+        if self._pairs.has_room(record, len((FORMAT_FIELD, "levelname", GUESS_END))):
+            described.correct_level(record, line_format)
+            if not self._formats.catalog.is_confirmed(line_format.name):
+                record.fields = {**record.fields, GUESS_END: ""}
 
     def _take_layers(self, record: LogRecord, all_layers: list[Layer]) -> tuple[str, str]:  # noqa: C901, PLR0912 (for speed)
         """Give a record the fields and the time of each layer of its line. That may also replace its text.

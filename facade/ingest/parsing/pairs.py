@@ -17,7 +17,7 @@ from common.query import levels, sources
 from common.query.labels import DEFAULTS, Label
 from common.query.level_fields import is_read, stated_by
 from common.query.sources import JOB, SERVICE_LABELS, SERVICE_NAME
-from common.query.text import SERVICE_NAME_NOTE
+from common.query.text import GUESS_END, SERVICE_NAME_NOTE
 from common.query.tree import Builtin, Subject
 from facade.ingest.members import Leaf, leaves_of, name_beside
 from facade.ingest.records import LogRecord, line_of
@@ -55,25 +55,40 @@ class PairReader:
 
     def read(self, record: LogRecord, pairs: dict[str, Any], *, has_job_of_line: bool) -> None:
         """Add the result of `pairs_in`, and the notes. With `has_job_of_line`, a field `job` is no label."""
-        misleading = self._take_pairs(record, pairs) if pairs else ()
+        misleading: tuple[str, ...] = ()
+        if pairs:
+            misleading = self._take_pairs(record, pairs, _flat(self._defaults, record.shared, record.fields))
         if has_job_of_line and JOB in record.fields:
             misleading = (*misleading, JOB)
         if misleading:
             self._note_sources(record, misleading)
 
-    def read_of_format(self, record: LogRecord, name: str, level: object, fields: dict[str, Any]) -> None:
-        """Add the fields of a format that applies by itself, like pairs, and its level unless the sender gave one."""
+    def read_of_format(
+        self, record: LogRecord, name: str, level: object, fields: dict[str, Any], *, is_guess: bool
+    ) -> None:
+        """Add the fields of a format that applies by itself, like pairs, and its level unless the sender gave one.
+
+        With `is_guess`, the note GUESS_END follows them, so that drop queries can tell them from all other fields.
+        """
         known = _flat(self._defaults, record.shared, record.fields)
         added: dict[str, object] = {FORMAT_FIELD: name}
         if level and "level" not in known and "level" not in record.fields and not stated_by(known).is_final:
             added["level"] = level
-        if len(known) + len(added) <= self._most_fields:
-            record.fields = {**record.fields, **added}
-            self.read(record, fields, has_job_of_line=JOB in fields and JOB not in known)
+        end = {GUESS_END: ""} if is_guess else {}
+        known |= added | end
+        if len(known) > self._most_fields:
+            return
+        record.fields = {**record.fields, **added}
+        if misleading := self._take_pairs(record, fields, known):
+            self._note_sources(record, misleading, may_name=False)
+        record.fields = {**record.fields, **end}
 
-    def _take_pairs(self, record: LogRecord, pairs: dict[str, Any]) -> tuple[str, ...]:
-        """Add pairs to the fields. Returns the added names that might pass for a service or a host."""
-        known = _flat(self._defaults, record.shared, record.fields)
+    def has_room(self, record: LogRecord, count: int) -> bool:
+        """True if so many further fields would displace no other."""
+        return len(_flat(self._defaults, record.shared, record.fields)) + count <= self._most_fields
+
+    def _take_pairs(self, record: LogRecord, pairs: dict[str, Any], known: dict[str, Any]) -> tuple[str, ...]:
+        """Add pairs to the `known` fields. Returns the added names that might pass for a service or a host."""
         room = self._most_fields - len(known) - len(_SOURCE_NOTES)  # a pair must not displace another field
         all_fit = len(pairs) <= room and known.keys().isdisjoint(pairs) and _OWN_PREFIX not in "".join(pairs)
         added = pairs if all_fit else _beside(known, pairs, room)
@@ -83,17 +98,18 @@ class PairReader:
         record.fields = _with_pairs(record.fields, added)
         return tuple(_SOURCE_FIELDS.intersection(added))
 
-    def _note_sources(self, record: LogRecord, misleading: tuple[str, ...]) -> None:
+    def _note_sources(self, record: LogRecord, misleading: tuple[str, ...], *, may_name: bool = True) -> None:
         """Add notes with the true service and host of a record, so that some misleading fields do not pass for them.
 
         Those fields come from the record's text. A note is added only for what one of them could be mistaken for.
+        With `may_name`, they can name the service or the host of a record that has none.
         """
         other_fields = {name: value for name, value in record.fields.items() if name not in misleading}
         trusted = _flat(self._defaults, record.shared, other_fields)
         # A pair that is called just `service` or `host` is believed, but only if no trusted field gives that name.
-        plain = {name: record.fields[name] for name in _PLAIN_SOURCES if name in misleading}
+        plain = {name: record.fields[name] for name in _PLAIN_SOURCES if may_name and name in misleading}
         # So is a `job` that is no id. As the last resort, it also yields to names that LogQL does not know.
-        is_named_job = JOB in misleading and sources.may_be_label(record.fields[JOB])
+        is_named_job = may_name and JOB in misleading and sources.may_be_label(record.fields[JOB])
         if is_named_job and not _source(Builtin.SERVICE, record.text, trusted):
             plain[JOB] = record.fields[JOB]
         for subject, note in sources.NOTE_OF.items():

@@ -59,8 +59,9 @@ class SpecialRows:
         self.layered = {row for row in self.maybe_layered if may_have_layers(texts[row])}
         self.maybe_layered -= {row for row in self.maybe_layered - self.layered if _is_only_text(texts[row])}
         if marks := marked_formats(joined):
-            are_marked = texts if "iis" in marks else map(marked_formats, texts)  # rows below a header have no mark
-            self.layered.update(set(rows_where(are_marked)) - self.logfmt)
+            others = set(rows_where(texts)) - self.layered - self.logfmt
+            has_header = "iis" in marks  # the rows below it have no mark
+            self.layered.update(row for row in others if has_header or marked_formats(texts[row]))
         self.unmarked = set() if marks else set(map(texts.__getitem__, self.layered))
         if "=" in joined:
             self._add_pairs(texts)

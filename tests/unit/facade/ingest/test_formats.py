@@ -20,6 +20,7 @@ from facade.ingest.filters.topic import Filters
 from scripts.client.collector.plan import plan_of
 from scripts.client.records import KEY, MSG, TIME
 from scripts.commands.parsing import ParsingSender, format_choice
+from tests.support.commands import threefold
 from tests.support.filtering import JSON, collect_body, encoded
 from tests.support.manual import blocks
 
@@ -279,6 +280,48 @@ def test_a_drop_does_not_take_a_trace_for_the_fields_of_the_line_above(system, q
     doors = Doors(system, '[formats.shop]\npattern = "<level>;<user>;<msg>"\nlevels = { 9 = "debug" }', drop=(query,))
     (message,) = doors.store("file", ["9;ann;noise", "9;ann;paying", TRACE], "shop")
     assert TRACE in message["msg"]
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("routes", [("loki",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
+@pytest.mark.parametrize(
+    ("name", "query"), [("haproxy", "status=503"), ("redis", "level=warn"), ("nextcloud", "level=debug")]
+)
+def test_a_drop_uses_the_fields_of_a_format_only_if_somebody_has_named_it(system, name, query, routes):
+    text = builtins()[name].examples[0].text
+    doors = Doors(system, drop=(query, name))
+    for route in routes:
+        for count in (1, BATCH):
+            assert count == len(doors.store(route, [text] * count)), route
+        assert [] == doors.store(route, [text], name), route
+
+    for keys in ("", 'services = ["shop"]'):
+        doors = Doors(system, f"[formats.{name}]\n{keys}", drop=(query,))
+        doors.news()
+        for route in routes:
+            assert [] == doors.store(route, [text]), route
+
+
+@pytest.mark.parametrize(("query", "kept"), [("@service=shop /pay", 0), ("@service=shop -status=503", 1)])
+def test_a_line_of_a_guessed_format_is_dropped_if_the_guess_makes_no_difference(system, query, kept):
+    assert kept == len(Doors(system, drop=(query,)).store("loki", [builtins()["haproxy"].examples[0].text]))
+
+
+def test_the_dry_run_says_which_format_a_drop_needs(tmp_path):
+    (tmp_path / "a.log").write_text(builtins()["haproxy"].examples[0].text)
+    command = ["send", "--dry-run", "--parse", str(tmp_path / "a.log"), "--drop", "status=503"]
+
+    guessed = threefold(*command).stderr
+    assert "0 dropped" in guessed
+    assert "[formats.haproxy]" in guessed
+    assert "1 dropped" in threefold(*command, "--format", "haproxy").stderr
+
+
+def test_a_guessed_format_names_no_service_and_no_host(system):
+    doors = Doors(system)
+    doors.post("/v1/ingest", f'{WRITTEN}\tinfo\tcalled\t{{"service": "db", "host": "db-1"}}')
+    for query, count in {"service=db host=db-1": 1, "@service=db OR @host=db-1": 0}.items():
+        assert count == len(doors.http.simulate_get("/v1/messages", params={"q": query}).json["messages"])
 
 
 @pytest.mark.sampled
