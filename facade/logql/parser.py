@@ -1,7 +1,9 @@
 """Parses LogQL by the grammar in `logql.lark`. lark is imported at the first query, so that facades start quickly."""
 
+import asyncio
 import functools
 from collections import Counter
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, cast
 
 from msgspec.structs import astuple
@@ -9,6 +11,7 @@ from msgspec.structs import astuple
 from common.errors import QueryError, RequestError
 from common.query.loki.stages import LogQuery, Node
 from facade.logql.syntax import Query, UnsupportedError, Unwrap
+from facade.scheduler import Scheduler
 
 if TYPE_CHECKING:
     import lark
@@ -28,14 +31,20 @@ _UNSUPPORTED_TOKENS = {  # each with advice
 }
 
 
+def wait_until_built(scheduler: Scheduler) -> None:
+    """Serve other requests while a thread builds the parser, once. That takes seconds with a small share of a core."""
+    if not _parser().done():
+        scheduler.wait(asyncio.wrap_future(_parser(), loop=scheduler.loop))
+
+
 def parse(text: str) -> Query:
     """The tree of a query; raises RequestError if it is invalid or unsupported."""
-    import lark  # noqa: PLC0415
-
     if len(text) > QUERY_CHARACTERS:
         raise RequestError(f"the query is over the limit of {QUERY_CHARACTERS} characters")
     # The parser is fed token by token, so that a limit ends the work as soon as it is exceeded.
-    parser = _parser().parse_interactive(text)
+    parser = _parser().result().parse_interactive(text)
+    import lark  # noqa: PLC0415 (the thread has imported it by now)
+
     counts = Counter[str]()
     try:
         for token in parser.iter_parse():
@@ -67,7 +76,14 @@ def parse_log(text: str) -> LogQuery:
 
 
 @functools.cache
-def _parser() -> "lark.Lark":
+def _parser() -> "Future[lark.Lark]":
+    thread = ThreadPoolExecutor(1, thread_name_prefix="logql")
+    built = thread.submit(_build)
+    thread.shutdown(wait=False)
+    return built
+
+
+def _build() -> "lark.Lark":
     import lark  # noqa: PLC0415
 
     from facade.logql.builder import TreeBuilder  # noqa: PLC0415

@@ -5,7 +5,6 @@ import pytest
 from tests.bench import small
 
 
-@pytest.mark.alone  # beside other tests, the same tenth of a core does much less work
 @pytest.mark.needs("cgroup")
 def test_a_host_with_a_tenth_of_a_core_and_little_memory_serves_everybody(tmp_path):
     """It finds out by itself that a Hazelcast member does not fit."""

@@ -50,7 +50,7 @@ LOKI_VERSION = "3.7.6"
 
 def query_range(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Answer a log query with streams, and a metric query with a matrix."""
-    given = Parameters(request)
+    given = _begin(services, request)
     services = for_tenants(services, request, given)
     tree = parser.parse(given.query())
     span = given.time_range()
@@ -66,7 +66,7 @@ def query_range(services: Services, request: falcon.Request, response: falcon.Re
 
 def query(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Answer a metric query with a vector, or with a scalar if it has only numbers."""
-    given = Parameters(request)
+    given = _begin(services, request)
     tree = parser.parse(given.query())
     if isinstance(tree, LogQuery):
         raise UnsupportedError("a log query at an instant", "use query_range, which is the type Range in Grafana")
@@ -82,7 +82,7 @@ def query(services: Services, request: falcon.Request, response: falcon.Response
 
 
 def labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    given = Parameters(request)
+    given = _begin(services, request)
     selector = _selector(given.text("query"))
     span = given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
@@ -92,7 +92,7 @@ def labels(services: Services, request: falcon.Request, response: falcon.Respons
 
 def label_values(services: Services, request: falcon.Request, response: falcon.Response, label: str) -> None:
     checked_label(label)
-    given = Parameters(request)
+    given = _begin(services, request)
     selector = _selector(given.text("query"))
     span = given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
@@ -100,7 +100,7 @@ def label_values(services: Services, request: falcon.Request, response: falcon.R
 
 
 def series(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    given = Parameters(request)
+    given = _begin(services, request)
     selectors = map(_selector, given.all("match[]") + given.all("match") or [""])
     span = given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
@@ -108,7 +108,7 @@ def series(services: Services, request: falcon.Request, response: falcon.Respons
 
 
 def index_stats(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    given = Parameters(request)
+    given = _begin(services, request)
     selector = LogQuery(_log_query(given.text("query")).selector)
     span = given.time_range()
     with reading(for_tenants(services, request, given), request) as source:
@@ -118,7 +118,7 @@ def index_stats(services: Services, request: falcon.Request, response: falcon.Re
 
 def volume(services: Services, request: falcon.Request, response: falcon.Response, *, in_steps: bool = False) -> None:
     """Answer with the bytes of the largest series in the whole range, or in each step."""
-    given = Parameters(request)
+    given = _begin(services, request)
     selector = _selector(given.query())
     span = given.time_range()
     periods = volumes.Periods(*span.bounds_ms, given.step_ms(span) if in_steps else 0)
@@ -143,7 +143,7 @@ def volume(services: Services, request: falcon.Request, response: falcon.Respons
 
 
 def detected_labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    given = Parameters(request)
+    given = _begin(services, request)
     selector = _selector(given.text("query"))
     span = given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
@@ -154,7 +154,7 @@ def detected_labels(services: Services, request: falcon.Request, response: falco
 
 
 def detected_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    given = Parameters(request)
+    given = _begin(services, request)
     limit = _field_limit(given)
     with reading(for_tenants(services, request, given), request) as source:
         fields = islice(_sampled_fields(source, given).items(), limit)
@@ -166,7 +166,7 @@ def detected_fields(services: Services, request: falcon.Request, response: falco
 
 
 def detected_field_values(services: Services, request: falcon.Request, response: falcon.Response, label: str) -> None:
-    given = Parameters(request)
+    given = _begin(services, request)
     name = checked_label(label)
     limit = _field_limit(given)
     with reading(for_tenants(services, request, given), request) as source:
@@ -177,6 +177,12 @@ def detected_field_values(services: Services, request: falcon.Request, response:
 
 def build_info(_services: Services, _request: falcon.Request, response: falcon.Response) -> None:
     _send_whole(response, LokiBuild(version=LOKI_VERSION, revision=f"threefold-{VERSION}"))
+
+
+def _begin(services: Services, request: falcon.Request) -> Parameters:
+    """The parameters of a request, as soon as its query can be parsed without blocking the loop."""
+    parser.wait_until_built(services.client.scheduler)
+    return Parameters(request)
 
 
 def _field_limit(given: Parameters) -> int:

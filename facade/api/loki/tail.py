@@ -38,6 +38,7 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
     Raises:
         ConnectionAbortedError: after the first message, if lines would be missing.
     """
+    parser.wait_until_built(services.client.scheduler)
     pipeline = LogPipeline(parser.parse_log(given.query()), services.loki_labels, services.loki_origin)
     scheduler = services.client.scheduler
     after = ids.previous(ids.first_id_at(given.start_ns()))
