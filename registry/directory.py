@@ -111,6 +111,10 @@ class Directory:
 
     async def handle(self, request: Request) -> Reply:
         """Answer a request; raises InvalidMessageError if a registry does not handle it."""
+        if isinstance(request, Renew) and self._is_from_only_node(request):
+            # On a slow host each answer may come too late, so that the node never learns the id of a new start.
+            self.replicas.observe()
+            request = structs.replace(request, registry=self.replicas.id)
         if isinstance(request, Renew | Fence | Admit | Bootstrap):
             reply = self.replicas.handle(request)
             return structs.replace(reply, wire=self._wire()) if isinstance(request, Renew) and request.wire else reply
@@ -160,6 +164,14 @@ class Directory:
         """True if the set is the only node of the cluster. No standstill can have changed that set."""
         members = {member.address for member in self.replicas.in_sync.listed}
         return len(members) == 1 and members == {*self._configured.get(LOGGING, ()), *self.replicas.leases}
+
+    def _is_from_only_node(self, renewal: Renew) -> bool:
+        """True if the only node of the cluster renews the set that it held before. Nobody can have fenced it since."""
+        lease = self.replicas.leases.get(renewal.node)
+        if lease is None or (lease.renew.incarnation, lease.renew.in_sync) != (renewal.incarnation, renewal.in_sync):
+            return False
+        members = {member.address for member in renewal.in_sync.members}
+        return {renewal.node} == members == {*self._configured.get(LOGGING, ()), *self.replicas.leases}
 
     def _list_leases(self) -> Leases:
         leases = [lease for name in (LOGGING, *self._leases) for lease in self._leases_of(name)]

@@ -30,6 +30,7 @@ from common.protocol.messages import (
 from common.protocol.replication import NO_SET, Bootstrap, Fence, Identity, InSyncSet, Member, Renew, Renewed, Standing
 from registry.directory import FIRST_LEASE_S, Directory, parse_service_ips
 from registry.in_sync import FIRST_RENEWALS_S
+from tests.support.waiting import ManualClock
 
 
 @pytest.fixture
@@ -247,6 +248,22 @@ def test_a_registry_that_stood_still_lists_only_a_node_that_nobody_can_replace(c
     replicas.now += LEASE_S
 
     assert isinstance(asyncio.run(replicas.directory.handle(Lookup(name="logging-service"))), answer)
+
+
+@pytest.mark.parametrize(("configured", "listed"), [(("n:1",), ("n:1",)), (("n:1", "n:2"), ())])
+async def test_the_only_node_stays_listed_although_it_misses_every_answer(configured, listed):
+    """Its lease lapses once, so the registry starts again. Any other node must first learn the id of that start."""
+    clock = ManualClock()
+    directory = Directory({"logging-service": configured}, {}, clock=clock)
+    in_sync = InSyncSet(1, (Member("n:1", 1, 1, True),))
+    renewal = Renew(node="n:1", incarnation=1, registry=directory.replicas.id, in_sync=in_sync, ready=True)
+    await directory.handle(renewal)
+    clock.now_s += LEASE_S
+    for _ in range(10):
+        clock.now_s += 1.0
+        await directory.handle(renewal)
+
+    assert listed == (await directory.handle(Lookup(name="logging-service"))).values
 
 
 def test_the_leases_show_an_operator_every_address():
