@@ -64,9 +64,17 @@ class _Schemas:
     def __init__(self) -> None:
         self.by_name: dict[str, Any] = {}
         self._tags: dict[str, str] = {}  # the property with the tag of each member of a union
+        self._of_classes: dict[type, dict[str, Any]] = {}  # Hundreds of responses have the same few classes.
 
     def of(self, kind: Any) -> dict[str, Any]:
         """The schema of a type, or a reference to it."""
+        if not isinstance(kind, type):
+            return self._described(kind)
+        if kind not in self._of_classes:
+            self._of_classes[kind] = self._described(kind)
+        return dict(self._of_classes[kind])
+
+    def _described(self, kind: Any) -> dict[str, Any]:
         (schema,), more = msgspec.json.schema_components((kind,), ref_template="#/components/schemas/{name}")
         self.by_name |= more
         if tag := schema.get("discriminator", {}).get("propertyName"):  # a struct cannot describe its tag

@@ -85,7 +85,7 @@ class LayoutWriter(NoteWriter):
     def of_batch(
         self, batch: ParsedStream, texts: list[str], all_fields: list[str], times_ns: list[int] | None, /
     ) -> tuple[list[str], list[str]]:
-        stream = _streams.get(batch.pushes[0].labels)  # only records without labels can be of several streams
+        stream = self._stream_of(batch.pushes[0].labels)  # only records without labels can be of several streams
         # The signatures describe the fields that the reader has encoded, and no others.
         has_signatures = batch.signatures and all_fields is batch.encoded
         noted = _noted_by_signature(batch, stream) if has_signatures else [""] * len(texts)
@@ -100,11 +100,14 @@ class LayoutWriter(NoteWriter):
         return texts, noted
 
     def of_record(self, record: PushedRecord, text: str, fields: str, time_ns: int, /) -> tuple[str, str]:
-        push = record.push
-        if push.labels is not self._labels:
-            self._labels = push.labels
-            self._stream = _streams.get(push.labels)
-        return self._stream.noted(push, text, fields, time_ns)
+        return self._stream_of(record.push.labels).noted(record.push, text, fields, time_ns)
+
+    def _stream_of(self, labels: Mapping[str, Any]) -> "StreamLabels":
+        """Keeps the last result, because large labels are costly to cut, and are too large for the shared cache."""
+        if labels is not self._labels:
+            self._stream = _streams.get(labels)
+            self._labels = labels
+        return self._stream
 
 
 class StreamLabels:
