@@ -66,8 +66,17 @@ test-rest: $(TESTABLE)
 # further process, which costs more than most of these tests do.
 suite-quick: $(addprefix quick-part-,$(shell seq $(QUICK_PROCESSES)))
 
+# pytest takes 20 s to rewrite all assertions so that they show their values. So only failed tests run that way, a second
+# time, and the part fails whatever their result is then. CI rewrites at once, because its long suite needs that anyway.
+QUICK_PART = $(PYTEST) --suite quick --part $*/$(QUICK_PROCESSES) --costs 0 -o console_output_style=classic \
+	-o cache_dir=.pytest_cache/part-$* $(FOLDERS)
 quick-part-%: $(CHECKABLE)
-	@$(PYTEST) --suite quick --part $*/$(QUICK_PROCESSES) --costs 0 -o console_output_style=classic $(FOLDERS)
+ifdef CI
+	@$(QUICK_PART)
+else
+	@$(QUICK_PART) --cache-clear --assert=plain --tb=short || \
+		{ test $$? = 1 && $(QUICK_PART) --last-failed --last-failed-no-failures none; false; }
+endif
 
 suite-rest: $(TESTABLE)
 	$(PYTEST) --suite rest --numprocesses $(PROCESSES) --costs 30

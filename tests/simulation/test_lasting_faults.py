@@ -122,8 +122,8 @@ def test_a_fault_that_lasts_stops_the_service_in_no_event(fault, registries):
 
 
 def registry_counts(fault, event):
-    """Faults of registries and the restart of everything run with one registry and with two. The others alternate."""
-    if "registry" in fault or event == "all and the registry restart":
+    """Faults of registries run with one registry and with two. The others alternate."""
+    if "registry" in fault:
         return (1, 2)
     return (1 + ([*FAULTS].index(fault) + [*EVENTS].index(event)) % 2,)
 

@@ -32,6 +32,7 @@ from common.topics import is_internal
 from nodes.query.scanner import Scanner
 from nodes.query.table.pages import TablePager
 from nodes.storage.values import ABOVE_ALL, Range
+from tests.support.memory_node import without_damage_checks
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 BROKEN = "broken"  # a word that cannot be searched for
@@ -67,7 +68,8 @@ class ModelLog:
         """Start a new journal with these records, as a new origin."""
         self.origin, self._committed = origin, {}
         self.records = {origin: []} | {earlier: [*stored] for earlier, stored in records.items()}
-        self._journal = MemoryJournal(MemoryTables(), lambda: origin)
+        with without_damage_checks():
+            self._journal = MemoryJournal(MemoryTables(), lambda: origin)
         self._journal.scan_s = math.inf  # so that the load of the machine changes no answer
         self._tables = TablePager(self.host, lambda request: Scanner(self.journal).table(request), math.inf)
 

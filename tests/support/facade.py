@@ -31,7 +31,8 @@ from tests.support.memory_transport import AsyncMemoryTransport, MemoryTransport
 NODES = ("127.0.0.1:5002", "127.0.0.1:5003", "127.0.0.1:5004")
 REGISTRY, OTHER_REGISTRY, MESSAGES = "127.0.0.1:5005", "127.0.0.1:5105", "127.0.0.1:5001"
 
-CLIENT_LIMITS = client_limits(msgspec.structs.replace(config.load(), facade=config.Facade(streams=4)))
+DEFAULTS = config.load()
+CLIENT_LIMITS = client_limits(msgspec.structs.replace(DEFAULTS, facade=config.Facade(streams=4)))
 THREADS = 32  # for calls that block at the same time
 
 
@@ -82,7 +83,7 @@ class MemorySystem:
         self.nodes = {address: new_node(address, self.tables) for address in NODES}
         registry = Directory(
             {"messages-service": (MESSAGES,), "logging-service": NODES, "facade": ()},
-            {"hazelcast-clients": config.load().hazelcast.clients, "configured-logging-service": NODES},
+            {"hazelcast-clients": DEFAULTS.hazelcast.clients, "configured-logging-service": NODES},
             clock=lambda: 0.0,
         )
         asyncio.run(register_nodes(registry, NODES))

@@ -43,12 +43,12 @@ class SharedTables(MemoryTables):
     def __init__(self):
         super().__init__()
         self.nodes = {}  # addresses by incarnation
-        with _without_damage_checks():
+        with without_damage_checks():
             MemoryJournal(self, lambda: 2, on_commit=lambda _seconds: self.changed.notify_all())
 
 
 @contextmanager
-def _without_damage_checks():
+def without_damage_checks():
     """Open a journal faster, for tests that never damage it. To open it again, call `compute_checksums` first."""
 
     def skip(*_):

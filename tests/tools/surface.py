@@ -104,8 +104,10 @@ def _sources():
 
 
 def _constants():
-    """The string constants of the product. Some metrics exist only in a process with an archive or a map."""
-    nodes = (node for path in _sources() for node in ast.walk(ast.parse(path.read_text())))
+    """The string constants of files that name a variable or a metric. Some metrics need an archive or a map."""
+    texts = (path.read_text() for path in _sources())
+    trees = (ast.parse(text) for text in texts if re.search("[\"'](THREEFOLD|FACADE|threefold)_", text))
+    nodes = (node for tree in trees for node in ast.walk(tree))
     return sorted({node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)})
 
 

@@ -49,7 +49,8 @@ def test_an_empty_log_below_a_path_of_a_proxy(strict_page, tmp_path):
     ):
         strict_page.goto(address)
         expect(strict_page.locator(".connect")).to_contain_text(f"threefold collect --url {address[:-1]} ")
-        strict_page.get_by_role("textbox", name="Message").press_sequentially(text)
+        strict_page.get_by_role("textbox", name="Message").fill(text[:-16])
+        strict_page.keyboard.type(text[-16:])  # Its slash must not act as a shortcut.
         expect(strict_page.locator(".send code").first).to_have_text(
             f"curl -X POST {address}v1/messages -H 'Content-Type: application/json' "
             "-d '{\"msg\":\"it'\\''s <script>document.title='\\''owned'\\''</script> & more\"}'"

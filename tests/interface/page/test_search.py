@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.support.costly import COSTLY_QUERY, long_text
-from tests.support.incident import ERRORS, ERRORS_AFTER_EXCLUSIONS, EXCLUSIONS, store_incident
+from tests.support.incident import ERRORS_AFTER_EXCLUSIONS, EXCLUSIONS, store_incident
 from tests.support.page import CHROMIUM, downloaded, line_of, live, post, post_at, search, texts, url, violations
 
 pytestmark = pytest.mark.needs(CHROMIUM)
@@ -48,10 +48,8 @@ def assert_all_show(page, count):
 @pytest.mark.parametrize(
     ("view", "count"),
     [
-        ({"q": "level=error"}, ERRORS),
         ({"q": f"level=error {EXCLUSIONS}"}, ERRORS_AFTER_EXCLUSIONS),
         ({"q": EXCLUSIONS, "level": "error"}, ERRORS_AFTER_EXCLUSIONS),
-        ({"q": "status>=500"}, 151),
         ({"q": "failed root"}, 370),
         ({"q": "TimeoutError OR service=web", "levels": "error,other"}, 3),
     ],

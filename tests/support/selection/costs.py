@@ -17,7 +17,10 @@ class Costs:
 
     def __init__(self, config):
         self._is_worker = hasattr(config, "workerinput")
-        self._path = config.rootpath / RECORD
+        path = config.rootpath / RECORD
+        path.parent.mkdir(exist_ok=True)
+        self._record = path.open("a", buffering=1)  # by line, because several processes append
+        config.add_cleanup(self._record.close)
         self._shown = config.getoption("costs")
         self._cpu_s, self._wall_s = Counter(), Counter()
         self._failed = set()
@@ -42,9 +45,7 @@ class Costs:
             return
         cpu_s, wall_s = self._cpu_s[report.nodeid], self._wall_s[report.nodeid] = report.costs
         outcome = "failed" if report.nodeid in self._failed else "passed"
-        self._path.parent.mkdir(exist_ok=True)
-        with self._path.open("a") as record:
-            record.write(f"{cpu_s:.3f}\t{wall_s:.3f}\t{outcome}\t{report.nodeid[:300]}\n")
+        self._record.write(f"{cpu_s:.3f}\t{wall_s:.3f}\t{outcome}\t{report.nodeid[:300]}\n")
 
     def pytest_terminal_summary(self, terminalreporter):
         if not self._shown or not self._cpu_s:

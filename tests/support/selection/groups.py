@@ -14,10 +14,11 @@ GROUPS = (
     ("tests/cluster/test_identity.py", "splits"),
     ("tests/cluster/hazelcast/test_split.py", "splits"),
     ("tests/cluster/containers/test_running.py", "splits"),
-    ("tests/cluster/chaos/test_torture.py", "exclusive"),
-    ("tests/interface/page/", "exclusive"),
-    ("tests/stack/", "exclusive"),
-    ("tests/interface/http/test_https.py", "exclusive"),
+    ("tests/cluster/chaos/test_torture.py", "torture"),
+    *((f"tests/interface/page/test_{name}.py", "browser-2") for name in ("alerts", "answers", "charts")),
+    ("tests/interface/page/", "browser-1"),
+    ("tests/stack/", "browser-2"),
+    ("tests/interface/http/test_https.py", "browser-2"),
     *((f"tests/cluster/test_{name}.py", "serve") for name in ("demo", "serve", "rollback", "small_host")),
     ("tests/cluster/chaos/", "chaos"),
     *((f"tests/cluster/hazelcast/test_{name}.py", "nodes") for name in ("budget", "map")),
@@ -28,14 +29,23 @@ GROUPS = (
     ("tests/fuzz/", "fuzz"),
 )
 # The longest work starts first, so that no process runs alone at the end: the groups, long files, and all other files.
-ORDER = ["runbooks", "splits", "nodes", "others", "interface", "exclusive", "chaos", "serve", "fuzz"]
+ORDER = [
+    *("runbooks", "splits", "nodes", "others", "interface"),
+    *("torture", "browser-1", "browser-2", "chaos", "serve", "fuzz"),
+]
 LONG_FILES = (
     *("tests/replay/", "tests/simulation/test_simulation.py", "tests/unit/facade/server/test_connection.py"),
     *(f"tests/unit/nodes/{name}" for name in ("replication/test_anti_entropy.py", "storage/", "test_service.py")),
 )
-# Two groups create network namespaces, and a third never runs beside them: Chromium aborts its requests when an
-# interface comes or goes, and torture could choose the same subnet.
-NETWORK_LOCKS = {"runbooks": fcntl.LOCK_SH, "splits": fcntl.LOCK_SH, "exclusive": fcntl.LOCK_EX}
+# Groups with different locks never run at the same time. Chromium aborts its requests when the interface of a network
+# namespace comes or goes, and torture could choose the subnet of other simulated hosts.
+NETWORK_LOCKS = {
+    "runbooks": "hosts",
+    "splits": "hosts",
+    "torture": "torture",
+    "browser-1": "browser",
+    "browser-2": "browser",
+}
 # The order of tests in a group, by the clusters that they use. A cluster ends when the next test does not use it.
 ENGINES = [(), ("embedded",), ("embedded", "hazelcast"), ("hazelcast",)]
 CLUSTER_FIXTURES = {"embedded": "embedded_cluster", "hazelcast": "cluster"}
@@ -80,8 +90,7 @@ class NetworkLock:
     def pytest_runtest_protocol(self, item, nextitem):
         group = _group(item.nodeid)
         if group in NETWORK_LOCKS and self._descriptor is None:
-            self._descriptor = os.open(__file__, os.O_RDONLY)
-            fcntl.flock(self._descriptor, NETWORK_LOCKS[group])
+            self._descriptor = _acquire(item.config.rootpath / ".pytest_cache" / "locks", NETWORK_LOCKS[group])
         try:
             return (yield)
         finally:
@@ -91,8 +100,21 @@ class NetworkLock:
 
     def pytest_runtest_setup(self, item):
         needs = {name for mark in item.iter_markers("needs") for name in mark.args}
-        if needs >= {"ip", "nft"} and self._descriptor is None:
+        if needs >= {"ip", "nft"} and NETWORK_LOCKS.get(_group(item.nodeid)) in (None, "browser"):
             pytest.fail("a test on simulated hosts needs a group in NETWORK_LOCKS, or it aborts Chromium's requests")
+
+
+def _acquire(folder, name):
+    """Wait until no process holds another lock, and share this one. Closing the returned descriptor releases it."""
+    folder.mkdir(parents=True, exist_ok=True)
+    with (folder / "turn").open("w") as turn:
+        fcntl.flock(turn, fcntl.LOCK_EX)  # Nobody else acquires a lock meanwhile.
+        for other in set(NETWORK_LOCKS.values()) - {name}:
+            with (folder / other).open("w") as file:
+                fcntl.flock(file, fcntl.LOCK_EX)
+        descriptor = os.open(folder / name, os.O_RDONLY | os.O_CREAT)
+        fcntl.flock(descriptor, fcntl.LOCK_SH)
+        return descriptor
 
 
 def _group(nodeid):

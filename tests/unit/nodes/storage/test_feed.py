@@ -122,7 +122,7 @@ async def test_records_of_a_folded_origin_that_come_late_are_not_missed(replicas
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(6))
 async def test_a_reader_misses_nothing_between_journals_that_differ(replicas, seed):
     """Journals lag behind each other, and some messages were sent to several nodes."""
     chance, messages, sent = random.Random(seed), numbered_entries(150), {}

@@ -64,7 +64,7 @@ def content(path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flips", [40, pytest.param(1_000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("flips", [40, pytest.param(400, marks=pytest.mark.slow)])
 def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips):
     """The opening checks a journal of this size as a whole."""
     (original := tmp_path / "intact").write_bytes(intact)

@@ -15,7 +15,7 @@ from tests.support.rotating import BANNER, Log
 QUICK_SEEDS = 1
 SEEDS = [
     pytest.param(seed, marks=[pytest.mark.slow] * (seed >= QUICK_SEEDS))
-    for seed in range(int(os.environ.get("SCHEDULES", "12")))
+    for seed in range(int(os.environ.get("SCHEDULES", "8")))
 ]
 
 

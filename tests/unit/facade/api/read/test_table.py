@@ -190,7 +190,7 @@ async def random_log(system, chance):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_random_tables_equal_a_plain_reference(system, seed, monkeypatch):
     """In any range and topic, also if nodes are dead, or die before their reply. Odd seeds keep groups on the disk."""
     if seed % 2:

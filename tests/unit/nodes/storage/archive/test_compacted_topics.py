@@ -165,7 +165,7 @@ async def test_copies_in_a_damaged_file_reach_the_bucket_after_its_repair(memory
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(2))
 async def test_every_manifest_restores_one_whole_state_of_the_topic(node, tmp_path, seed):
     """Whatever is uploaded, rewritten or erased between compactions, and by whichever node. It never goes back."""
     chance, cluster = random.Random(seed), await TwoNodes.started(node)

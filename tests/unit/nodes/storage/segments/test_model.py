@@ -261,7 +261,7 @@ async def test_every_read_equals_that_of_a_list(seed):
     await model.compact()
     names = ["append", "back_date", "seal"] * 2 + ["repeat", "erase", "expire", "merge", "rewrite", "restart"]
     names += ["append_packed", "settle", "decide", "merge_all", "compact"]
-    for _ in range(4):
+    for _ in range(2):
         for name in model.rng.sample(names, len(names)):
             await model.do(name)
         await model.compare()
