@@ -60,6 +60,7 @@ def test_the_packaged_file_has_the_ports_that_users_know(load):
     assert load(checkout + metrics + "[logs]\ntexts = true\n") == config.load(config.CHECKOUT)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("change", "message"),
     [
@@ -327,6 +328,7 @@ def test_a_running_process_follows_valid_edits_of_the_destinations_only(tmp_path
     assert live.is_invalid
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("tables", "message"),
     [
@@ -460,6 +462,7 @@ WEBHOOK = {"kind": "webhook", "url": "https://ops.test/"}
 LOGIN = {"user": "ann", "password_env": "PASSWORD"}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("destination", "message"),
     [

@@ -12,6 +12,7 @@ from common.files import MARKS, arriving_lines, read_text, why_no_text
 from tests.support.waiting import ManualClock
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32", *MARKS.values()])
 @pytest.mark.parametrize("ends", ["\n", "\r\n"])
 @pytest.mark.parametrize("step", [1, 3, 1_000])

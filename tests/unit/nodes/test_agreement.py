@@ -369,6 +369,7 @@ async def overfull(limit_bytes, *, seals=False):
     return cluster
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_batch_waits_while_its_topic_outgrows_retention():
     """That bounds a flood. It waits for a limited time, and not at all in another topic or after the trim."""
@@ -481,6 +482,7 @@ async def test_a_burst_counts_with_its_sealed_size(is_full, limit_bytes, has_exc
     assert 100 * is_full == cluster.count("debug")
 
 
+@pytest.mark.slow
 async def test_each_topic_has_its_own_age():
     """The others have no limit, no messages, or no declaration."""
     own = {"": KEEP, **{f"topic-{days}": TopicSettings(retention_days=days) for days in range(1, 11)}}

@@ -224,6 +224,7 @@ async def test_a_node_shows_a_topic_only_to_requests_for_it(logged):
                 assert expected == [entry.topic for entry in reply.entries]
 
 
+@pytest.mark.slow
 async def test_a_node_matches_and_forgets_by_position():
     """Only an internal topic can be forgotten, and later messages stay."""
     async with on() as one:
@@ -592,6 +593,7 @@ async def test_a_long_poll_without_a_message_ends_after_its_timeout(monkeypatch)
         assert 0.05 < loop.time() - began_s
 
 
+@pytest.mark.slow
 async def test_a_follower_that_is_far_behind_gets_a_page_at_a_time():
     """Each page says that there is more, except the last one."""
     async with on() as one:

@@ -440,6 +440,7 @@ def test_all_mistakes_of_a_file_are_named_and_a_refusal_is_their_cause(tmp_path)
     assert refusal is error.__cause__
 
 
+@pytest.mark.slow
 def test_a_terminal_gets_the_last_match_and_each_warning_in_one_piece():
     warning = "Try: > level>=error | where provider=northpay"
     rule = QUIET | {"last_matched": ids.text_of_ms(ids.now_ms() - 300_000), "warning": warning}

@@ -190,6 +190,7 @@ def test_what_may_not_be_repeated_is_sent_once(serve):
     assert 1 == len(facade.seen)
 
 
+@pytest.mark.slow
 def test_two_threads_fail_over_to_the_same_facade(serve):
     """Each tries every facade, whatever the other one has found out meanwhile."""
     for _ in range(5):

@@ -44,6 +44,7 @@ def test_a_host_that_is_removed_while_it_runs_ends_by_itself(host):
     assert "stop registry" == host.forks.events[-1]
 
 
+@pytest.mark.slow
 def test_a_running_host_gets_the_keys_of_one_that_joins(host):
     secret.write_secret(host.folder)
     host.meanwhile = [lambda: write_roster(host.data, founded(A, A, B))]

@@ -81,6 +81,7 @@ def test_a_message_that_is_not_stored_is_named_by_its_place(capsys):
     assert ("1\n", "message 2 is not stored: too long\n") == capsys.readouterr()
 
 
+@pytest.mark.slow
 def test_progress_is_a_bar_on_a_terminal(tmp_path, monkeypatch):
     """The text is the last number of messages; the bar has the size of the input, if that is a file."""
     drawn = io.StringIO()

@@ -159,6 +159,7 @@ def test_the_journals_of_another_layout_are_not_ignored(run, tmp_path):
     assert "journal-5003.sqlite, which belongs to another --port" in run("serve", "--data", tmp_path)[1]
 
 
+@pytest.mark.slow
 def test_a_chosen_engine_is_not_replaced(run):
     """Whether an option before or after the command or a setting chooses it."""
     serve = ("serve", "--host", "localhost")

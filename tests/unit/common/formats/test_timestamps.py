@@ -17,6 +17,7 @@ def ns(utc):
 BERLIN = Timestamps(ZoneInfo("Europe/Berlin"), lambda: ns("2026-01-02T12:00"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("line", "utc"),
     [

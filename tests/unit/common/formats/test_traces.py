@@ -38,6 +38,7 @@ def entries(*texts, joiner=None):
     return [entry for line in "\n".join(texts).split("\n") for entry in joiner.add(line)] + list(joiner.flush())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "trace",
     [

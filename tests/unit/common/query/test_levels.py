@@ -23,6 +23,7 @@ def in_a_scan(text, fields):
     return MessageBatch([Message("", text, canonical(fields))]).levels()[0].as_py() or ""
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("fields", "level"),
     [

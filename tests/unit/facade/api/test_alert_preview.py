@@ -206,6 +206,7 @@ def test_a_job_without_groups_is_watched_even_if_its_last_match_precedes_the_wat
     assert senders_of(system, watch_age_ms=-DAY, by=None).survey().watched.count == 1
 
 
+@pytest.mark.slow
 def test_a_group_that_is_not_watched_has_stopped_only_when_it_is_overdue(system):
     system.store([match(50 * DAY, host="quiet"), match(101 * DAY)])
 

@@ -244,6 +244,7 @@ def test_a_limited_token_sees_no_deliveries_about_earlier_topics(api):
     assert [(2, 3, "503"), (0, 2, None)] == [(rule["pending"], rule["failed"], rule["error"]) for rule in answers]
 
 
+@pytest.mark.slow
 def test_a_rule_shows_what_the_evaluator_reports(api):
     """A limited token learns neither the traffic of other topics, nor the history from when the rule read those."""
     api("PUT", "/a", RULE | {"by": "host"})
@@ -313,6 +314,7 @@ def test_the_preview_tells_how_often_a_rule_would_have_fired(api):
     assert {} == api.entries()
 
 
+@pytest.mark.slow
 def test_the_preview_lists_the_kinds_that_were_new_in_the_last_day(api):
     texts = {80: "lost 1", 40: "slow 1", 5: "slow 2", 4: "lost 2", 3: "lost 3"}  # by their age in hours
     api.system.store([Message(ids.first_id(ids.now_ms() - age * HOUR_MS), text) for age, text in texts.items()])
@@ -528,6 +530,7 @@ def test_a_group_that_had_stopped_is_a_warning_until_it_returns_or_is_retired(ap
     assert "warning" not in api.http.simulate_get("/v1/alerts/a", headers=minimal).json
 
 
+@pytest.mark.slow
 def test_a_search_that_is_cut_short_calls_no_healthy_group_stopped(api, monkeypatch):
     beat(api, a=72)
     beat(api, a=2, b=2.1, c=2.2)
@@ -640,6 +643,7 @@ def test_a_preview_warns_of_values_that_its_table_skips(api):
     assert "The column m skips values" in preview["warning"]
 
 
+@pytest.mark.slow
 def test_a_rule_warns_of_a_field_that_no_recent_message_has(api):
     api("PUT", "/a", {"query": "| stats max(upstram_time) as m | where m>1", "window": "1m", "notify": "ops"})
     assert "warning" not in api("GET", "/a").json
@@ -737,6 +741,7 @@ def test_a_dry_run_says_what_would_change_and_stores_nothing(api):
     assert {} == api.entries()
 
 
+@pytest.mark.slow
 def test_a_preview_reports_a_flood_of_new_kinds_once(api, monkeypatch):
     monkeypatch.setattr(new_kinds, "FLOOD_KINDS", 1)
     time_ms = ids.now_ms() - HOUR_MS
@@ -799,6 +804,7 @@ def test_a_rule_for_any_match_has_no_group_to_retire(api):
     assert 400 == api("POST", "/a/retire", {"group": {"host": "a"}}).status_code
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_few_ranges")
 def test_a_dry_run_does_not_warn_of_a_group_that_fires(api):
     beat(api, dead=72)
@@ -808,6 +814,7 @@ def test_a_dry_run_does_not_warn_of_a_group_that_fires(api):
     assert "warning" not in api("PUT", "/a?dry_run=true", ABSENCE | {"query": "alive OR well"}).json
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_few_ranges")
 def test_the_preview_of_an_absence_leaves_out_a_retired_group_and_allows_for_the_delay(api):
     beat(api, gone=1, late=27)
@@ -844,6 +851,7 @@ def test_a_rule_warns_only_of_the_values_in_its_topics(api):
     assert "warning" not in api("GET", "/a").json
 
 
+@pytest.mark.slow
 def test_a_preview_that_has_no_time_says_that_it_is_incomplete(api, monkeypatch):
     api.system.store([Message(ids.first_id(ids.now_ms() - HOUR_MS), "ERROR disk full")])
     monkeypatch.setattr(new_kinds, "COMPARING_S", -1)
@@ -918,6 +926,7 @@ def test_the_same_query_changes_a_rule_if_it_has_come_to_mean_something_else(api
     assert entry.rule.search == api.entries()["a"].rule.search
 
 
+@pytest.mark.slow
 def test_a_retirement_warns_of_a_typo_only_if_its_group_is_not_among_those_that_fire(api):
     api.system.store([Message(ids.first_id(ids.now_ms() - 72 * HOUR_MS), "ERROR", '{"host":"old"}')])
     api("PUT", "/a", RULE | {"above": 0, "window": "1m", "by": "host"})

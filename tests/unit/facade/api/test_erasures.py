@@ -229,6 +229,7 @@ def test_a_limited_token_lists_only_erasures_within_its_topics(log):
     assert second["next"] is None
 
 
+@pytest.mark.slow
 def test_no_log_line_or_record_has_the_query(log):
     """That also holds for a query with a syntax error."""
     with capture_logs() as lines:
@@ -239,6 +240,7 @@ def test_no_log_line_or_record_has_the_query(log):
     assert not re.search(r"\bada\b", f"{lines} {log.get('/v1/erasures')}")  # a random id may have these digits
 
 
+@pytest.mark.slow
 def test_a_facade_without_topics_does_not_take_the_topic_for_a_field(log):
     """No message has that field, so the query would spare none. Where topics are declared, a sample names each."""
     assert {"default"} == {message["topic"] for message in log.post(query="user=ada @topic!=web").json["sample"]}
@@ -390,6 +392,7 @@ def test_a_late_message_in_a_topic_that_was_not_checked_is_spared(log, monkeypat
     assert [0, 8] == log.left()
 
 
+@pytest.mark.slow
 def test_the_list_of_erasures_has_pages_with_the_newest_first(log):
     older, newer = (log.post(query=f"user={user}", confirm=True).json["id"] for user in ("ada", "bob"))
     first = log.get("/v1/erasures?limit=1")
@@ -484,12 +487,14 @@ def test_the_search_of_an_erasure_is_tried_three_times(log, monkeypatch, failure
     assert state == log.post(confirm=True).json["state"]
 
 
+@pytest.mark.slow
 def test_a_high_at_most_does_not_widen_a_confirmation(log, monkeypatch):
     confirmation = log.post().json["confirmation"]
     before_the_first_page(monkeypatch, lambda: log.add("ada", [0]))
     assert 409 == log.post(confirm=confirmation, at_most=100).status_code
 
 
+@pytest.mark.slow
 def test_a_confirmation_with_too_few_matches_is_refused_before_anything_is_recorded(log):
     confirmation = log.post().json["confirmation"]
     log.add("ada", [0])
@@ -590,6 +595,7 @@ def test_a_body_may_reach_its_limit_but_not_exceed_it(http):
         assert http.simulate_post(path, body=body.ljust(limit + 1)).status_code == 413
 
 
+@pytest.mark.slow
 def test_a_confirmation_covers_the_same_topics_in_any_order(log):
     preview = log.post(topic="web,default").json
     assert "hint" not in preview
@@ -602,6 +608,7 @@ def test_a_query_is_broad_only_if_it_covers_a_whole_topic_of_its_request(log):
     assert log.post(query="@topic=web OR user=bob", topic="default", confirm=True).json["erased"] == 1
 
 
+@pytest.mark.slow
 def test_a_preview_without_matches_has_a_hint(log):
     assert "usre" in log.post(query="usre=ada").json["hint"]
 

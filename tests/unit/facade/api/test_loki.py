@@ -237,6 +237,7 @@ def test_a_pushed_time_stays_if_the_line_only_rounds_it_or_the_sender_insists(ht
     assert {(str(BEGIN_NS + after_ns), line) for line in lines} == set(entries(get(http, "query_range", query=WEB)))
 
 
+@pytest.mark.slow
 def test_a_pushed_stream_is_one_series_whatever_its_lines_say(http):
     push(http, [(10**9 * n, f"level=error host=peer-{n} service=ledger") for n in range(1, 7)])
 
@@ -368,6 +369,7 @@ def test_the_size_of_many_lines_is_extrapolated_from_a_sample(filled, monkeypatc
     assert get(filled, "index/stats").json["bytes"] == 3 * len("first")
 
 
+@pytest.mark.slow
 def test_a_missing_parser_is_reported_once_for_all_parts_of_a_query(http):
     push(http, [(10**9, '{"status":500}')])
     part = 'rate({status="500"}[1m])'
@@ -414,6 +416,7 @@ def test_a_volume_is_a_matrix_if_any_series_has_several_points_and_omits_empty_l
     assert [series["metric"]["job"] for series in data["result"]] == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_the_size_of_lines_is_sampled_from_the_oldest_and_the_newest(filled, monkeypatch):
     monkeypatch.setattr(volumes, "SAMPLED_LINES", 1)
 

@@ -119,6 +119,7 @@ def test_detected_labels_leave_out_ids(shop):
     assert {"detectedLabels": expected} == get(shop, "detected_labels", query=TILL)
 
 
+@pytest.mark.slow
 def test_detected_fields_describe_the_newest_lines(http):
     lines = [{"old": 1}, *({"took": f"{n}ms", "http": {"code": 200, "size": "2kB"}, "part": n} for n in (1, 1.5))]
     push(http, {"app": "till"}, map(json.dumps, lines), {"paid": "true"})
@@ -170,6 +171,7 @@ def test_the_volume_chart_counts_the_lines_that_explore_shows(http):
     assert {"metric": {"detected_level": "error"}, "values": [[BEGIN_S + 20, "1"], [BEGIN_S + 40, "1"]]} == series
 
 
+@pytest.mark.slow
 def test_the_label_browser_and_variables_list_only_the_labels_of_streams(http):
     push(http, {"app": "till", "lane": "3"}, ['{"host":"h","service":"bank"}'], {"trace": "t"})
     labels = {"app": "till", "lane": "3", "service_name": "till"}
@@ -188,6 +190,7 @@ def test_the_build_names_both_versions(http):
     assert f"threefold-{VERSION}" == build["revision"]
 
 
+@pytest.mark.slow
 def test_an_interval_of_zero_is_none(shop):
     assert get(shop, "query_range", query=MAIL) == get(shop, "query_range", query=MAIL, interval="0s")
 

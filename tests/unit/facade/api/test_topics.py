@@ -177,6 +177,7 @@ def test_the_state_of_the_cluster_needs_an_unlimited_token(facade, url):
     assert 200 == send("root", url).status_code
 
 
+@pytest.mark.slow
 def test_the_parameter_narrows_a_read_and_its_links(facade):
     """It may be repeated or have commas, and the query of a pattern keeps it, too."""
     send = facade()
@@ -204,6 +205,7 @@ def test_errors_and_the_list_have_only_permitted_topics(facade):
     assert {"undeclared"} == topics_of(send("keeper", "/v1/messages?topic=undeclared"))
 
 
+@pytest.mark.slow
 def test_messages_name_the_default_topic_only_if_topics_are_declared(facade):
     """So without `[topics]` no response changes."""
     message = next(other for other in OTHERS if not other.topic)

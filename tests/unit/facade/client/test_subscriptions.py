@@ -228,6 +228,7 @@ def test_events_tell_of_a_gap(system, feed, overtaken):
     assert "truncated" not in text_until(chunks, "data")
 
 
+@pytest.mark.slow
 def test_followers_are_told_when_the_shared_reader_is_overtaken(system, follow, edits):
     """Each finds the gap by its own position."""
     follower = follow()

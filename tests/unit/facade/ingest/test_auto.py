@@ -297,6 +297,7 @@ def test_a_batch_may_be_wrapped_twice(http, name, count):
     assert [("Grüße", TIME, {"n": 1, "app": "shop", f"{name}.page": 1})] * count == stored(http)
 
 
+@pytest.mark.slow
 def test_a_batch_that_is_wrapped_twice_is_not_limited_as_one_record(http, monkeypatch):
     """Its records are decoded one at a time."""
     monkeypatch.setattr(jsontext, "SAFE_BYTES", 1_000)

@@ -117,6 +117,7 @@ def test_other_paths_say_that_there_is_only_ingestion(http, call):
     assert "only ingestion" in response.json["error"]["reason"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("path", ["_bulk/", "_bulk/?pipeline=p", "logs/_bulk/", "logs/events/_bulk/"])
 def test_a_bulk_path_may_end_with_a_slash(http, path):
     """Fluent Bit adds one before `?pipeline=`."""

@@ -83,6 +83,7 @@ def test_many_labels_and_a_long_trace_are_kept_whole():
     assert fields == stored(fields)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("limits", [Limits(), Limits(fields=8), Limits(fields_bytes=600)])
 @pytest.mark.parametrize(
     ("own", "shared"), [(LABELS | IMPORTANT, {}), (LABELS, IMPORTANT), (IMPORTANT, LABELS), ({}, LABELS | IMPORTANT)]
@@ -260,6 +261,7 @@ def test_a_second_truncation_keeps_the_rest_of_the_first():
     assert "f8" in fields[REST]
 
 
+@pytest.mark.slow
 def test_a_list_that_is_nested_very_deeply_keeps_its_json():
     nested = []
     for _ in range(2_000):

@@ -217,6 +217,7 @@ def test_a_source_of_the_collector_names_its_format(system, tmp_path):
     assert ["ann"] == [message["fields"]["user"] for message in doors.news()]
 
 
+@pytest.mark.slow
 def test_a_header_names_the_columns_also_in_later_chunks(system):
     doors = Doors(system)
     head = "#Software: IIS\n#Fields: date time sc-status cs-uri-stem\n"

@@ -34,6 +34,7 @@ def restored(message):
     return as_pushed(message).line
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "odd",
     [
@@ -298,6 +299,7 @@ def test_a_line_that_is_too_long_keeps_its_other_values_in_their_places():
     assert members["sql"] == kept["sql"]
 
 
+@pytest.mark.slow
 def test_metadata_with_too_many_names_loses_some_and_the_labels_stay():
     metadata = {f"{number:0120}": "v" * 400 for number in range(300)}
 

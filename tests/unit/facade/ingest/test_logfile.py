@@ -58,6 +58,7 @@ def texts(http):
     return [text for text, _, _ in stored(http)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("before", RECORDS.values(), ids=RECORDS)
 @pytest.mark.parametrize(("level", "crash"), CRASHES.values(), ids=CRASHES)
 def test_a_crash_is_one_message_between_its_neighbours(before, level, crash):
@@ -333,6 +334,7 @@ LINES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("odd", LINES)
 @pytest.mark.parametrize("usual", ["json", "cri", "docker"])
 def test_a_line_among_many_of_another_format_keeps_its_place_and_is_counted_alike(usual, odd):

@@ -137,6 +137,7 @@ def test_a_record_from_the_future_has_the_time_of_its_arrival(system, http):
     }
 
 
+@pytest.mark.slow
 def test_a_batch_goes_on_after_a_message_that_clocks_refuse(system, http):
     """Where the clocks are wrong and not the record, it is 503: the same record is stored when they are right."""
     for node in system.nodes.values():

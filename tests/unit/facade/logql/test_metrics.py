@@ -90,6 +90,7 @@ def test_a_window_has_the_lines_from_after_its_start_to_its_end(
     assert dict(series.points) == pytest.approx(expected, rel=tolerance)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "texts"),
     [
@@ -137,6 +138,7 @@ THREE_HOSTS = " or ".join(having(value, host=value) for value in (1, 2, 4))
 ADDRESS = having(1, at="db:5432")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "expected"),
     [
@@ -416,6 +418,7 @@ def ask_odd():
         yield ask
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("grid", [AT_END, Grid.covering(END_MS, END_MS + 1, 30_000)], ids=["instant", "sliding"])
 @pytest.mark.parametrize("stage", ["", '| line_format "<{{.app}}>" |= "<"'], ids=["table", "lines"])
 def test_skipped_and_inexact_numbers_are_reported_by_the_names_in_the_query(ask_odd, stage, grid):

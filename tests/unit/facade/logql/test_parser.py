@@ -47,6 +47,7 @@ def test_a_range_function_has_all_its_parts():
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "reason"),
     [

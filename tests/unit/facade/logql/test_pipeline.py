@@ -36,6 +36,7 @@ def lines(query, stored=FIELDS):
     return [line for line in applied if line]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "texts"),
     [

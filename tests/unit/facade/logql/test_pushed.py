@@ -108,6 +108,7 @@ def test_any_line_comes_back_byte_for_byte(limits, rounds):
         assert {"app_extracted": "other", "trace_id": "t"}.items() <= entry.metadata.items()
 
 
+@pytest.mark.slow
 def test_a_line_beyond_the_limits_keeps_its_labels_and_its_members():
     [message] = pushed([json.dumps({"msg": "boom", "n": 1, "trace": "x\n" * FIELDS_BYTES + "the cause"})])
 
@@ -279,6 +280,7 @@ def test_the_labels_of_an_oversized_stream_are_cut_alike_for_each_line():
     assert 1_000 < len(first.stream) < len(labels)
 
 
+@pytest.mark.slow
 def test_an_oversized_stream_keeps_its_service():
     labels = {"app": "checkout-service"} | {f"l{number}": f"v{number}" for number in range(3_000)}
 

@@ -659,6 +659,7 @@ def test_a_recipient_who_has_left_keeps_no_email_from_the_others():
         assert FailureScope.DESTINATION == failure_of(destinations).scope
 
 
+@pytest.mark.slow
 def test_a_retry_goes_only_to_the_recipients_that_were_deferred():
     contents = silent_hosts(500)
     with MailServer() as server:

@@ -196,6 +196,7 @@ async def test_the_silence_before_an_orderly_stop_counts_but_not_the_outage_afte
             assert firing == term.report.firing
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_rule_whose_tables_fail_says_so_holds_up_no_other_and_tries_again_after_ten_seconds():
     world = world_with(above=0, window="1h")
@@ -324,6 +325,7 @@ async def test_an_erasure_removes_the_values_that_only_earlier_commits_have():
     assert not any("private" in message.msg for message in world.logs["c"].between(internal=True))
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_changed_rule_for_new_kinds_first_reports_those_that_wait():
     world = world_with("", new="1h")
@@ -335,6 +337,7 @@ async def test_a_changed_rule_for_new_kinds_first_reports_those_that_wait():
     assert [1] == [content.notification.new_kinds for content in world.receivers.received["ops"]]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_after_a_split_the_matches_that_either_side_has_reported_are_not_reported_again():
     world, other_side = world_with(), AlertWorld()
@@ -534,6 +537,7 @@ async def test_people_hear_of_each_burst_once_and_a_webhook_of_each_window(kind,
     assert 12 == world.receivers.received["ops"][-1].notification.count
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_last_match_survives_a_restart_but_not_another_query():
     world = world_with(above=5, window="1h")

@@ -105,6 +105,7 @@ async def test_a_refused_state_is_passed_and_never_arrives_after_the_later_one()
         assert 1 == report(outbox).failed
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_state_outlasts_the_day_of_retries(monkeypatch):
     monkeypatch.setattr(delivery_queue, "RETRY_S", 20)
@@ -120,6 +121,7 @@ async def test_a_state_outlasts_the_day_of_retries(monkeypatch):
         assert 1 == report(outbox).failed
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_mute_holds_what_already_waits_and_uses_up_no_retries(monkeypatch):
     monkeypatch.setattr(delivery_queue, "RETRY_S", 20)
@@ -245,6 +247,7 @@ async def test_an_outage_with_internal_errors_loses_no_firing(outage_s):
     assert [("a", "firing"), ("a", "resolved")] == heard(world)[-2:]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_destination_that_is_taken_off_a_rule_hears_the_end_of_its_groups_once():
     world = world_with_rule(notify=("ops", "chat"), **ABSENT)
@@ -420,6 +423,7 @@ async def test_a_trickle_of_refused_messages_delays_no_good_one():
             assert len(heard(world)) == number + 1
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_open_alerts_are_sent_again_during_a_run_of_refusals():
     world = world_with_rule(**ABSENT)
@@ -830,6 +834,7 @@ async def test_an_unwatched_group_is_reported_up_to_the_present_and_without_its_
     assert 0 == ending.count
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_slow_destination_that_is_taken_off_a_rule_gets_one_sign_off_also_if_the_rule_is_then_removed():
     world = world_with_rule(**ABSENT, notify=("ops", "chat"))

@@ -32,6 +32,7 @@ def half_sealed(tmp_path_factory):
         yield journal
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("step_ms", [HOUR_MS // 2, HOUR_MS, 24 * HOUR_MS, 10**5 * HOUR_MS])
 @pytest.mark.parametrize(("first", "last"), [(0, None), (17, 80), (18, 21), (5, 5)])
 @pytest.mark.parametrize("text", ["", "Text 3"])

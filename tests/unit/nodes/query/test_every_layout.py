@@ -135,6 +135,7 @@ async def test_a_file_has_the_matches(sealed):
         assert letters_of(page.entries) == FINDS[query], query
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("query", ["price=19.90", "état.civil=ok", "@host=box", "-@service=*", "-user=bob"], ids=ascii)
 async def test_a_count_of_a_file_agrees_with_the_search(sealed, query):
     search = Search.of(parse(query))

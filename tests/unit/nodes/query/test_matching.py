@@ -424,6 +424,7 @@ async def test_a_gap_is_reported_once_although_a_watch_needs_several_replies_to_
     assert {result.truncated for result in later} == {False}
 
 
+@pytest.mark.slow
 async def test_watches_that_share_a_term_find_their_own_matches_in_a_sealed_file():
     node = Node(indexed_rows=0)
     others = [message("net", host="b") for _ in range(8)]

@@ -152,6 +152,7 @@ def test_a_part_without_a_cube_of_its_layouts_proves_nothing_about_its_labels(pa
     assert subjects.may_have_value(part, label_with(Asked.IN_CLOCK, "2025"))
 
 
+@pytest.mark.slow
 async def test_a_word_is_looked_for_in_the_times_of_lines_only_if_a_time_can_spell_it():
     messages = pushed(['{"time":"2025-11-24T08:00:00.123Z","msg":"paid"}', '{"msg":"paid"}'])
     part = (await indexed_batch(sorted(messages))).index

@@ -151,6 +151,7 @@ def test_a_field_that_one_batch_has_left_out_is_approximate(monkeypatch):
     assert reply.has_more
 
 
+@pytest.mark.slow
 def test_a_field_list_says_that_its_batches_have_too_many_names_together():
     batches = [[message(**{f"{prefix}{number}": 1 for number in range(101)})] for prefix in "ab"]
     assert reply_to(Survey(), *batches).has_more

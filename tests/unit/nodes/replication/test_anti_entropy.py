@@ -256,6 +256,7 @@ async def test_missing_erasures_are_copied_and_their_messages_are_not(erasures):
         assert 0 == (await verified(second)).repaired
 
 
+@pytest.mark.slow
 async def test_messages_are_copied_from_a_replica_that_cannot_list_its_erasures():
     """The copies are marked, because their ids may be anywhere in history."""
     async with on() as (first, second):

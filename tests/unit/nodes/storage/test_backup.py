@@ -230,6 +230,7 @@ async def test_an_update_copies_new_and_overwritten_segments_and_deletes_merged_
     assert {0} == {file.stat().st_mode & 0o077 for file in (folder, *folder.rglob("*"))}
 
 
+@pytest.mark.slow
 async def test_a_backup_is_not_replaced_by_another_cluster_or_by_damaged_messages(paths):
     path, folder = paths
     with opened(path) as journal:
@@ -318,6 +319,7 @@ def test_a_journal_that_was_found_damaged_is_neither_backed_up_nor_opened(paths)
         pass
 
 
+@pytest.mark.slow
 async def test_many_new_segments_are_copied_and_the_database_is_flushed_before_it_is_put_in_place(paths, monkeypatch):
     monkeypatch.setattr(backup, "LATE_SEGMENTS", 0)
     path, folder = paths
@@ -379,6 +381,7 @@ def test_a_received_segment_is_not_stored_in_a_subfolder(tmp_path):
         backup.write_segment(tmp_path / "node.sqlite", "history/1" + ending_of(b"data", "", ""), b"data")
 
 
+@pytest.mark.slow
 async def test_a_snapshot_links_its_segments_into_a_private_folder_if_the_database_fits_twice(paths, monkeypatch):
     path, folder = paths
     with opened(path) as journal:

@@ -269,6 +269,7 @@ async def test_each_change_of_a_segment_updates_the_sums_and_is_noted_for_merges
         log.hide_all(name)
 
 
+@pytest.mark.slow
 async def test_a_segment_is_stale_until_each_of_its_cutoffs_is_applied():
     log, segment = writer_of(await holding("blocks")), entry(0, 9)
     log.add(segment, SPANS, [(1, 100, 7)])

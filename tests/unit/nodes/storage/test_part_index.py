@@ -101,6 +101,7 @@ async def test_an_index_keeps_the_words_and_values_of_its_part_and_rules_out_oth
     await (await indexed_journal()).long_read(check)
 
 
+@pytest.mark.slow
 async def test_a_damaged_section_fails_the_read_instead_of_ruling_out_matches():
     journal = await indexed_journal()
     ((name, intact),) = journal.tables.folder.files.items()

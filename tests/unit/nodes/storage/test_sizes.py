@@ -102,6 +102,7 @@ async def test_one_decision_of_retention_covers_a_limited_batch_of_rows(monkeypa
     assert [retention.record_of(0, ORIGIN, last + 1, DEFAULT[last].id)] == await journal.plan_cutoffs(DEFAULT[-1].id)
 
 
+@pytest.mark.slow
 async def test_a_watcher_learns_of_erased_ids_and_of_cutoffs_only_in_default():
     journal, removed, bounds = await filled("rows"), set(), []
     journal.watch_removals(removed.update, bounds.append)
@@ -112,6 +113,7 @@ async def test_a_watcher_learns_of_erased_ids_and_of_cutoffs_only_in_default():
     assert [DEFAULT[0].id] == bounds
 
 
+@pytest.mark.slow
 async def test_the_notes_about_the_cluster_survive_a_restart(path):
     with opened(path) as journal:
         assert not journal.cluster.inherited

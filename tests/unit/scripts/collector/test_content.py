@@ -90,6 +90,7 @@ def test_an_unlisted_file_with_the_same_header_is_not_collected(machine):
     assert [] == machine.texts("secret")
 
 
+@pytest.mark.slow
 def test_a_file_that_only_began_like_another_is_stored_from_its_start(machine):
     machine.write(lines(0, 1))
     machine.write(lines(0), "other.log")
@@ -456,6 +457,7 @@ def test_of_several_short_copies_the_longest_is_read(machine):
     assert 1 == len(machine.losses())
 
 
+@pytest.mark.slow
 def test_a_file_that_differs_from_another_only_in_its_last_bytes_is_no_copy(machine):
     machine.write(lines(*range(40)))
     machine.write(lines(*range(29))[:-3] + "99\n", "other.log")

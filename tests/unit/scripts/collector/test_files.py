@@ -155,6 +155,7 @@ def test_a_giant_line_keeps_all_its_words(machine, start):
     assert sorted(text.split()) == sorted(" ".join(machine.texts()).split())
 
 
+@pytest.mark.slow
 def test_a_rejected_line_is_reported_and_blocks_nothing(machine):
     machine.http = machine.system.http(maker=MessageMaker(retention_days=1))
     machine.write("a\n", "a.log")
@@ -168,6 +169,7 @@ def test_a_rejected_line_is_reported_and_blocks_nothing(machine):
     assert "retention" in loss
 
 
+@pytest.mark.slow
 def test_a_replay_needs_neither_the_file_nor_the_same_options_or_limits(machine):
     path = machine.write('{"msg":"a","x":1,"y":2}\n')
     machine.start(field=["env=old"])
@@ -256,6 +258,7 @@ def test_a_line_that_was_seen_arriving_is_stored_now_and_keeps_an_old_time(machi
     assert bool(before) == bool(machine.losses())
 
 
+@pytest.mark.slow
 def test_the_history_in_a_backlog_ends_with_its_last_old_line_before_a_recent_one(machine):
     with_retention(machine)
     kept = ["ERROR in doubt", f"{datetime.now(UTC).isoformat()} INFO up", f"{OLD_ROW}3", "ERROR upload failed"]

@@ -188,6 +188,7 @@ def test_a_folder_without_a_journal_is_reported(machine):
     assert ["warning"] == reports(machine)
 
 
+@pytest.mark.slow
 def test_only_the_entries_from_before_the_first_start_are_history(machine):
     """Later, an old time is that of a clock that is not set yet."""
     machine.http = machine.system.http(maker=MessageMaker(retention_days=30))

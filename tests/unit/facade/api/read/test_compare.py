@@ -137,6 +137,7 @@ def test_a_comparison_ends_at_its_deadline(store, http, monkeypatch):
     assert http.simulate_get("/v1/compare").status_code == 200
 
 
+@pytest.mark.slow
 def test_too_few_messages_get_a_reason(store, get):
     """Silence must not look like a comparison that found nothing."""
     assert "at least 5 matches" in get("compare", q="disk")["notes"][0]
@@ -265,6 +266,7 @@ def test_the_others_get_extracted_fields_too_and_a_searched_field_is_no_finding(
     assert {finding["share_others"] for finding in findings} == {0.2}
 
 
+@pytest.mark.slow
 def test_a_comparison_of_a_sample_says_so_and_has_exact_numbers(store, get, monkeypatch):
     monkeypatch.setattr(counting, "SAMPLE_MESSAGES", 200)
     store(stretch(2, 1) * 150)
@@ -276,6 +278,7 @@ def test_a_comparison_of_a_sample_says_so_and_has_exact_numbers(store, get, monk
     assert "rare values may be missed" in " ".join(answer["notes"])
 
 
+@pytest.mark.slow
 def test_a_steep_rise_from_hardly_any_matches_is_compared_only_with_the_others(store, get):
     store(stretch(100, 0) + stretch(2, 1) * 30)
 
@@ -333,6 +336,7 @@ def test_without_a_query_and_a_start_the_range_is_at_most_an_hour(store, get):
     assert get("compare")["range"]["from"] == ids.text_of_ms(BEGIN_MS + 7 * 3_600_000 + 1)
 
 
+@pytest.mark.slow
 def test_candidates_that_were_not_examined_are_announced(store, get, monkeypatch):
     monkeypatch.setattr("facade.compare.ranking.CANDIDATES", 1)
     store([{"level": "error", "host": "bad", "zone": "z"}, *stretch(3, 0)] * 30)

@@ -44,6 +44,7 @@ def sampled(virtual_scheduler):
     return sample
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("summaries", "options", "name", "is_compared"),
     [

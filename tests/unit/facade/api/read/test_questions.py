@@ -68,6 +68,7 @@ def test_stages_go_on_after_messages_are_sorted_or_cut(shared_get, q, expected):
     assert expected == get("table", q=q)["rows"]
 
 
+@pytest.mark.slow
 def test_a_scan_keeps_only_the_messages_that_a_limit_may_keep(rows, get, store, monkeypatch):
     """Unless the dropped ones have caveats."""
     monkeypatch.setattr("nodes.query.table.listing.WAITING_ROWS", 0)
@@ -88,6 +89,7 @@ def test_a_search_can_show_only_some_fields(get, store):
     assert ["host"] == [field["name"] for field in get("fields", q="> | fields host")["fields"]]
 
 
+@pytest.mark.slow
 def test_a_renamed_field_keeps_its_values_and_their_types(http, get, rows):
     http.simulate_post(
         "/v1/ingest", body='{"msg":"a","n":19.90,"e":"","m":1}\n{"msg":"b","n":"19.9"}\n{"msg":"c","x":5}'
@@ -251,6 +253,7 @@ def test_a_rate_per_second(get, rows, store):
     assert "give from" in get("table", q="| stats rate()")["message"]
 
 
+@pytest.mark.slow
 def test_lower_case_and_length(get, rows, store):
     store([{"user": "Ann"}, {"user": "ANN"}, {"user": "ÉMIL"}, {"user": ""}, {}])
 
@@ -325,6 +328,7 @@ def test_a_sort_that_cannot_find_the_slowest_says_how_it_could(get, store, value
     assert "no numbers" not in answer.get("hint", "")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "advice"),
     [
@@ -361,6 +365,7 @@ def test_a_request_carries_the_time_if_its_query_reads_it():
     assert not table.parse({"q": "| stats count()"}, has_topics=False).request.now_ms
 
 
+@pytest.mark.slow
 def test_a_limit_keeps_few_rows_and_counts_what_the_dropped_ones_have_skipped(get, store, monkeypatch):
     collected = []
     finish = MessageList.finish

@@ -101,6 +101,7 @@ def test_every_summary_warns_of_a_missing_field(store, get):
         assert "field hots" in get(path, q="hots=a")["hint"], path
 
 
+@pytest.mark.slow
 def test_statistics_are_told_that_a_field_has_no_number_only_if_no_step_has_one(store, get):
     store([{"n": 1}, {}], every_ms=1_000)
 

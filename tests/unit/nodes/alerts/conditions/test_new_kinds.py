@@ -194,6 +194,7 @@ async def test_matches_are_tallied_in_steps_of_the_duration_between_a_minute_and
     assert step_ms == Evaluation("", new=new).condition.watch("").step_ms
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_rule_needs_a_query_only_after_its_first_match_and_while_a_report_is_due():
     assert not Evaluation("", new="1h").condition.needs_query
@@ -233,6 +234,7 @@ async def test_a_stored_kind_expires_a_day_after_the_duration():
         assert count == len(rule.condition.stored().kinds.last_ms)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_waiting_kind_has_the_range_and_the_sources_of_messages_that_arrive_out_of_order():
     rule = await watching()
@@ -247,6 +249,7 @@ async def test_a_waiting_kind_has_the_range_and_the_sources_of_messages_that_arr
     assert (newer, older) == candidate.sources
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_late_kind_is_new_if_no_import_of_its_group_has_come_within_a_minute():
     rule = await watching()

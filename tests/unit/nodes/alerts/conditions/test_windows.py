@@ -71,6 +71,7 @@ async def test_only_the_topics_of_a_rule_count_and_give_it_lines(query, members)
     assert other not in rule.sent[0].ids
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_with_for_a_threshold_waits_for_the_end_of_its_window_and_an_edit_does_not_restart_its_time():
     rule = Evaluation("boom", **THRESHOLD, lasting="1m")
@@ -98,6 +99,7 @@ async def test_a_rule_for_too_few_matches_fires_for_an_idle_log_without_querying
     assert 0 == rule.table_count
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_group_does_not_resolve_while_its_tables_are_refused():
     rule = await firing()
@@ -124,6 +126,7 @@ async def test_a_group_that_a_full_table_leaves_out_goes_on_firing(monkeypatch):
     assert not rule.condition.covers(("mail",))
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_end_whose_count_has_failed_is_counted_by_the_next_query():
     rule = await firing("boom", **THRESHOLD, delay="1m")
@@ -151,6 +154,7 @@ async def test_a_backlog_of_windows_is_worked_off_in_steps_and_shows_as_lag(monk
     assert 0 == rule.condition.lag_ms
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_late_burst_that_takes_several_queries_is_reported_once_with_all_its_matches(monkeypatch):
     monkeypatch.setattr(windows, "QUERIED_STEPS", 1)
@@ -163,6 +167,7 @@ async def test_a_late_burst_that_takes_several_queries_is_reported_once_with_all
     assert 3 == rule.sent[-1].count
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_burst_of_stragglers_waits_a_moment_and_stays_open_if_more_follow():
     rule = Evaluation("boom", **THRESHOLD)
@@ -190,6 +195,7 @@ async def test_a_late_record_repeats_a_burst_neither_after_a_takeover_nor_after_
     assert [] == await rule.at(after(4))
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_group_is_forgotten_a_day_after_its_burst():
     rule = await firing()
@@ -313,6 +319,7 @@ async def test_a_group_that_an_edit_keeps_fires_on_and_one_that_it_drops_is_unwa
     assert rule.condition.must_store
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_threshold_fires_at_once_again_for_a_group_whose_earlier_burst_it_remembers():
     rule = await firing("boom", **THRESHOLD)
@@ -323,6 +330,7 @@ async def test_a_threshold_fires_at_once_again_for_a_group_whose_earlier_burst_i
     assert ["firing"] == await rule.at(after(2) + 2 * SECOND)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_threshold_whose_matches_are_erased_no_longer_fires_in_its_open_window():
     rule = Evaluation("boom", **THRESHOLD)
@@ -357,6 +365,7 @@ async def test_a_rule_is_not_settled_and_needs_no_query_before_it_has_read_the_l
     assert not watcher.needs_query
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_threshold_asks_again_only_when_new_matches_could_take_a_further_group_over_it():
     rule = Evaluation("boom", **THRESHOLD | {"above": 9})
@@ -415,6 +424,7 @@ async def test_at_its_limit_a_rule_forgets_finished_bursts_but_not_firing_ones(m
     assert watcher.remembers(watcher.groups[DB])
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_burst_of_release_0_3_0_goes_on_and_ends_with_its_count():
     rule = await firing("boom", **THRESHOLD)
@@ -434,6 +444,7 @@ async def test_an_end_whose_count_is_refused_is_reported_without_it():
     assert 0 == rule.sent[-1].count
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_window_with_matches_is_evaluated_among_empty_ones_and_keeps_its_caveats():
     rule = Evaluation("| stats max(took) as slowest | where slowest>1", window="1m")

@@ -175,6 +175,7 @@ def test_a_joiner_renews_and_fences_nobody():
     assert 1 == len(driven.asked_registries(Renew))
 
 
+@pytest.mark.slow
 def test_a_vector_of_any_length_reaches_a_peer_in_parts():
     """A message carries 10,000 entries, and ten thousand restarts are no dead end."""
     versions = {1_000 + number: 1 for number in range(VECTOR_ENTRIES + 5)}

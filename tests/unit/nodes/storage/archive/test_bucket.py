@@ -232,6 +232,7 @@ def test_a_slow_download_outlasts_its_timeout(bucket, s3):
     assert DATA == bucket.get("a", timeout_s=3)
 
 
+@pytest.mark.slow
 def test_a_silent_store_times_out(bucket, s3):
     """Only a failed read is noted in `failure`."""
     s3.hook = lambda _request: Fault(403, "AccessDenied")
@@ -280,6 +281,7 @@ def test_create_fails_if_nobody_stores_the_object(bucket, s3, fault, cause):
     assert cause in error_of(bucket.create, "a", b"1")
 
 
+@pytest.mark.slow
 def test_the_probe_detects_a_store_that_overwrites(bucket, s3):
     """It does so at each start, and accepts the store once that is repaired. It also needs the right to write."""
     s3.hook = lambda request: request.headers.__delitem__("If-None-Match")

@@ -98,6 +98,7 @@ async def test_each_erasure_during_a_long_job_is_published_once_even_after_a_fai
             assert count == jobs.publish.await_count
 
 
+@pytest.mark.slow
 async def test_busy_jobs_take_turns(memory_node, jobs):
     first = memory_node("first", leads=True)
     for name in JOBS:
@@ -274,6 +275,7 @@ async def test_a_node_that_has_adopted_nothing_starts_anew_with_a_replaced_archi
     assert [] == first.journal.tables.query("SELECT * FROM slots")
 
 
+@pytest.mark.slow
 async def test_a_node_whose_messages_are_in_a_vanished_archive_keeps_its_copies_and_says_so(memory_node, tmp_path):
     first = await uploader(memory_node, local_bytes=ROOMY)
     shutil.rmtree(tmp_path / "bucket" / manifest.MANIFESTS)

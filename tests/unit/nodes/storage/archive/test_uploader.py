@@ -224,6 +224,7 @@ async def test_an_object_with_few_hidden_rows_is_rewritten_only_once_an_hour(mem
     assert {wasteful.name} == names(reading.await_args.args[2])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("urgent", "flushed_at", "is_rewritten"),
     [
@@ -268,6 +269,7 @@ async def test_an_object_that_has_expired_whole_is_removed_unread_but_not_one_th
 # Uploads
 
 
+@pytest.mark.slow
 async def test_an_upload_takes_the_oldest_confirmed_messages_that_no_object_has(monkeypatch):
     journal = await holding("files", sent(11, A, B), sent(12, C), sent(11, D, after=2))
     await journal.commit([sent(12, E, after=1)], None)
@@ -314,6 +316,7 @@ async def test_uploaded_messages_keep_their_order_of_arrival_within_the_numbers_
     assert "app" == newer.segment.topic
 
 
+@pytest.mark.slow
 async def test_a_spool_is_replaced_only_for_an_erasure_or_its_loss(memory_node, tmp_path):
     """An upload that spools a topic keeps the time of the last complete one."""
     first = memory_node("first")
@@ -343,6 +346,7 @@ async def test_a_spool_is_replaced_only_for_an_erasure_or_its_loss(memory_node, 
     assert not jobs.head.spool
 
 
+@pytest.mark.slow
 async def test_an_upload_leaves_out_a_file_that_stays_damaged_and_then_claims_no_later_time(memory_node):
     first = memory_node("first")
     await first.journal.commit([sent(11, A, *in_topic("app", B))], None)

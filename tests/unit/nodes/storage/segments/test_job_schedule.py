@@ -142,6 +142,7 @@ async def test_the_patrol_goes_on_after_a_failure(monkeypatch):
     assert 3 == look_over.await_count
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_file_that_has_expired_whole_is_deleted_before_the_next_rewrite_is_due():
     journal, _ = await with_file(range_of(ENTRIES[:2]))

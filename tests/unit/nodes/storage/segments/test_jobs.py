@@ -300,6 +300,7 @@ async def test_compact_packs_erasures():
     assert 0 == journal.engine.cache.erasure_rows
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_erased_texts_leave_the_files_soon_after_a_burst_of_erasures_without_a_further_commit(monkeypatch):
     monkeypatch.setattr(pace, "BURST_IDS", 1)
@@ -416,6 +417,7 @@ async def test_a_damaged_file_is_passed_over_when_keys_are_indexed():
 # Missing files
 
 
+@pytest.mark.slow
 async def test_a_cutoff_that_divides_a_missing_file_is_reported_and_applied_when_the_file_is_back():
     journal, name = await with_file(range_of(ENTRIES[:2]))
     data = journal.tables.folder.files[name]
