@@ -139,6 +139,9 @@ class Advised(Struct, frozen=True, kw_only=True):
     run_suggestion: (
         Annotated[bool, Meta(description="It may replace what a person has typed; else only offer it")] | UnsetType
     ) = UNSET
+    server_errors_hint: (
+        Annotated[str, Meta(description="The part of `hint` about 5xx lines that have no level")] | UnsetType
+    ) = UNSET
 
 
 class MessagePage(Advised, frozen=True):

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from datetime import date, datetime, time, timedelta
 from typing import Any
 
+from . import rows
 from .client import Client, connection_of
 from .collector.options import OPTIONS
 from .collector.plan import plan_of
@@ -19,7 +20,7 @@ from .durations import typed_ns
 from .errors import Error, RefusedError
 from .flags import CONTEXT_MESSAGES, field_values, filter_parameters
 from .printing import FORMATS, MessageFormatter, cut_note, escaped, has_colour
-from .search import Time, stored_context, time_parameters
+from .search import Parameters, Search, Time, stored_context, time_parameters
 from .sending import LINE_BYTES, failure_text, file_name_note, store_lines
 from .suggestions import Option, Suggestion, command_line, corrected_arguments, reasons
 
@@ -86,6 +87,7 @@ def add_read_options(parser: argparse.ArgumentParser) -> None:
     add("--order", choices=("asc", "desc"), default="asc", help="Sort order by time; by default asc.")
     add("-C", "--context", metavar="N", type=_context_count, default=0, help="Also N messages around each match.")
     add("--topic", metavar="NAME", action="append", default=[], help="Only messages of this topic.")
+    add("--full", action="store_true", help="On a terminal, show all lines and fields.")
     add("-o", "--output", choices=FORMATS, default="table", help="Output format; by default table.")
 
 
@@ -116,9 +118,16 @@ def _read(options: argparse.Namespace, *, may_correct: bool) -> int:
     with _client(options, retry_s=0.0) as client:
         with _checking_usage():
             reader = client.in_topic(options.topic) if options.topic else client
-        matches = reader.find(parameters, None if options.all else options.limit)
-        messages = stored_context(reader.find, matches, options.context, newest_first=options.order == "desc")
-        for line in MessageFormatter().lines(messages, options.output, with_context=options.context > 0):
+        is_brief = options.output == "table" and sys.stdout.isatty() and not options.full and _has_extras(reader)
+        formatter = MessageFormatter(for_terminal=rows.light_row) if is_brief else MessageFormatter()
+        extras = {"with": rows.EXTRAS} if is_brief else {}
+
+        def find(selection: Parameters, limit: int | None) -> Search:
+            return reader.find({**selection, **extras}, limit)
+
+        matches = find(parameters, None if options.all else options.limit)
+        messages = stored_context(find, matches, options.context, newest_first=options.order == "desc")
+        for line in formatter.lines(messages, options.output, with_context=options.context > 0):
             if not _print(line):
                 return 0
         if matches.hint:
@@ -130,6 +139,15 @@ def _read(options: argparse.Namespace, *, may_correct: bool) -> int:
         if matches.has_more():
             _report(f"note: {cut_note(options.limit)}")
     return 0
+
+
+def _has_extras(client: Client) -> bool:
+    """False for a server of an early release, which cannot name the service of a message."""
+    try:
+        list(client.find({"with": rows.EXTRAS, "order": "desc"}, 1))
+    except RefusedError:
+        return False
+    return True
 
 
 def _can_run(suggestion: Suggestion) -> bool:

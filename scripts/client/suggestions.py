@@ -5,7 +5,14 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any, Self
 
-PROPERTIES = ("hint", "suggestion", "suggested_parameters", "suggestion_is_table", "run_suggestion")
+PROPERTIES = (
+    "hint",
+    "suggestion",
+    "suggested_parameters",
+    "suggestion_is_table",
+    "run_suggestion",
+    "server_errors_hint",
+)
 
 Option = tuple[str, ...]  # of a command line: its name, and its value if it has one
 

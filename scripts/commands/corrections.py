@@ -10,7 +10,7 @@ from common.process import take_option
 from scripts.client.suggestions import Option, Suggestion, command_line, corrected_arguments
 
 OPTIONS = "threefold.options"  # in the context's `meta`: those that the running command was given
-_HAS_RUN = "threefold.corrected"  # there, too: the running command is a correction itself
+HAS_RUN = "threefold.corrected"  # there, too: the running command is a correction itself
 # With these, no match is the usual answer. A guess must not move a saved position either.
 _CONTINUING = ("--position-file", "--after")
 
@@ -28,14 +28,14 @@ def run_instead(suggestion: Suggestion, hint: str) -> None:
     if not suggestion or not sys.stdout.isatty():
         return
     meta = click.get_current_context().meta
-    if _HAS_RUN not in meta and not any(option[0] in _CONTINUING for option in meta[OPTIONS]):
+    if HAS_RUN not in meta and not any(option[0] in _CONTINUING for option in meta[OPTIONS]):
         raise CorrectionError(suggestion, hint)
 
 
 def run(suggestion: Suggestion) -> None:
     context = click.get_current_context()
     command, arguments = _corrected(context, suggestion)
-    context.meta[_HAS_RUN] = True
+    context.meta[HAS_RUN] = True
     with command.make_context(command.name, arguments, context.parent or context) as corrected:
         command.invoke(corrected)
 

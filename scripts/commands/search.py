@@ -60,7 +60,8 @@ class QueryCommand(click.Command):
         named = self._named(options, takes_value)
         ctx.meta[corrections.OPTIONS] = named
         rest = super().parse_args(ctx, [*(word for option in named for word in option), "--", *words])
-        self._report_repeats(named)
+        if corrections.HAS_RUN not in ctx.meta:  # Otherwise the command as it was typed has said it.
+            self._report_repeats(named)
         return rest
 
     def _named(self, arguments: Sequence[str], takes_value: set[str]) -> list[Option]:

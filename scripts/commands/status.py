@@ -10,10 +10,12 @@ from typing import Any
 import click
 from rich.live import Live
 
+from scripts.client import Client, Error
 from scripts.commands.terminal import Duration, Terminal, form_option
 from scripts.shared import output
 
 DEGRADED = 3  # exit code of `status` and `top` when the cluster is not safe
+NAMED_RULES = 5  # `status` prints the warnings of at most this many
 REFRESH_S = 1.0  # between two updates of `top`
 
 
@@ -22,13 +24,28 @@ REFRESH_S = 1.0  # between two updates of `top`
 @click.pass_obj
 def status(terminal: Terminal) -> None:
     """Show the cluster as this server sees it. Exit with 3 when it is not safe."""
-    document = terminal.client().cluster()
+    client = terminal.client()
+    document = client.cluster()
     with output.while_read():
         output.cluster(document, terminal.form)
     if sys.stderr.isatty():
         for line in output.catching_up(document["logging_nodes"]):
             click.echo(line, err=True)
+    if terminal.form == "table" and any(node.get("state") == "ready" for node in document["logging_nodes"]):
+        output.warnings(_rule_warnings(client))
     sys.exit(0 if output.is_healthy(document) else DEGRADED)
+
+
+def _rule_warnings(client: Client) -> list[str]:
+    """The warnings of alert rules. They cost searches, so /v1/cluster, which monitors poll, does not have them."""
+    try:
+        rules = client.alerts()
+    except Error:  # The token may not read rules, or the cluster is down, which the status has said.
+        return []
+    warnings = [f"the rule {rule['name']}: {rule['warning']}" for rule in rules if rule.get("warning")]
+    if len(warnings) > NAMED_RULES:
+        return [*warnings[:NAMED_RULES], f"{len(warnings)} rules have a warning; `threefold alerts list` shows all"]
+    return warnings
 
 
 @click.command()

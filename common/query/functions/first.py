@@ -29,6 +29,7 @@ class First(StateAggregate):
     """The value of the first row that has one. As it `picks_row`, "min" and "max" compare the positions of rows."""
 
     name = "first"
+    foreign_names = ("earliest",)
     usage = "first(x)"
     summary = "the value of the oldest message; after `stats` or `sort`, of the first row"
     example = "| stats first(msg) by host"

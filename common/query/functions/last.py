@@ -7,6 +7,7 @@ class Last(First):
     """The value of the last row that has one."""
 
     name = "last"
+    foreign_names = ("latest",)
     usage = "last(x)"
     summary = "the value of the newest message; after `stats` or `sort`, of the last row"
     example = "| stats last(msg) by host"

@@ -3,6 +3,7 @@
 import functools
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from common.errors import QueryError
@@ -36,6 +37,11 @@ class CorrectedQuery(NamedTuple):
     def hint(self) -> str:
         changes = "".join(f", with {name}={value}" for name, value in self.parameters.items())
         return f"{' '.join(dict.fromkeys(self.sentences))} Try: {self.query}{changes}"
+
+    @property
+    def only_narrows(self) -> bool:
+        """True if it only puts a sentence in quotes, whose words find it anyway. An `or` may still have meant OR."""
+        return set(self.sentences) == {rewrites.ONE_PHRASE} and " or " not in self.query
 
 
 def corrected(
@@ -73,7 +79,28 @@ def corrected(
     if not draft.sentences and (reads_stages or "|" not in query):
         return None
     query = (MARK if is_marked else "") + (query or "*")
-    return _validated(query, draft, has_topics=has_topics, reads_stages=reads_stages)
+    suggestion = _validated(query, draft, has_topics=has_topics, reads_stages=reads_stages)
+    if suggestion and suggestion.is_table and columns:
+        return _with_groups(suggestion, columns, has_topics=has_topics)
+    return suggestion
+
+
+def _with_groups(table: CorrectedQuery, columns: Mapping[str, str], *, has_topics: bool) -> CorrectedQuery:
+    """Move the `by` or `group` of a count into a table, which has no such parameters. Name those that do not fit."""
+    unused = {name: table.parameters.get(name, typed) for name, typed in columns.items()}
+    grouping = "by" if "by" in unused else "group"
+    query = table.query
+    if grouping in unused:
+        ends_with_stats = _keyword(re.split(_PIPE, quotes.hidden(query))[-1].strip()) == "stats"
+        grouped = f"{query}{'' if ends_with_stats else ' | stats count()'} by {unused[grouping]}"
+        is_grouped_already = re.search(r"(?i) by |\| top ", quotes.hidden(query))
+        with suppress(QueryError):
+            if not is_grouped_already and outline(grouped, has_topics=has_topics).table:
+                query = grouped
+                del unused[grouping]
+    sentences = [*table.sentences, *(f"The table leaves out {name}={value}." for name, value in unused.items())]
+    parameters = {name: value for name, value in table.parameters.items() if name not in columns}
+    return CorrectedQuery(query, parameters, sentences, is_table=True)
 
 
 def _validated(query: str, draft: Draft, *, has_topics: bool, reads_stages: bool) -> CorrectedQuery | None:

@@ -21,6 +21,13 @@ class LogFacts:
         """The most frequent first."""
         return ()
 
+    def has_service(self, _name: str, /) -> bool | None:
+        return None
+
+    def service_names(self) -> Sequence[str]:
+        """The most frequent first."""
+        return ()
+
 
 @dataclass
 class Draft:
@@ -29,6 +36,7 @@ class Draft:
     Attributes:
         made: the names that the query itself defines.
         is_on_messages: no stage before the present one has fixed the columns.
+        service_term: the condition on `@service` that all matches meet; "" if there is none.
         renamed: the corrected names, which later stages must use too.
         parameters: those of the request that change with the query.
         sentences: one for each correction.
@@ -37,6 +45,7 @@ class Draft:
     log: LogFacts
     made: frozenset[str] = frozenset()
     is_on_messages: bool = True
+    service_term: str = ""
     renamed: dict[str, str] = field(default_factory=dict)
     parameters: dict[str, str] = field(default_factory=dict)
     sentences: list[str] = field(default_factory=list)
@@ -54,4 +63,21 @@ class Draft:
             return self.renamed.get(name, name)
         if not self.is_stored(name) or self.log.has_field(name) is not False:
             return name
-        return names.builtin_for(name) or names.similar(name, self.log.field_names())
+        return names.builtin_for(name) or self.similar_field(name)
+
+    def similar_field(self, name: str) -> str:
+        """The field that a name probably stands for; else "".
+
+        A synonym that only other services have is skipped. It would turn a query with a hint into one that silently
+        finds nothing.
+        """
+        known = list(self.log.field_names())
+        while (meant := names.similar(name, known)) in known:
+            if names.is_mistyped(name, meant) or not self._is_of_other_services(meant):
+                break
+            known.remove(meant)
+        return meant
+
+    def _is_of_other_services(self, name: str) -> bool:
+        service = self.service_term
+        return bool(service and self.finds(f"{service} {name}=*") is False and self.finds(service))

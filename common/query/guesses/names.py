@@ -15,11 +15,14 @@ BUILTINS = {
 }
 _SYNONYMS = (
     "status status_code http.status http.status_code http.response.status_code res.statusCode response_code code",
+    "status response",
     "path url uri endpoint route request_uri request_path url.path http.url http.path http.url_details.path uri_path",
     "method verb http.method request_method http.request.method",
     "client ip client_ip remote_addr remote_ip src_ip source.ip network.client.ip",
     "user_agent agent http_user_agent ua",
     "user username",
+    "namespace kube_namespace k8s.namespace.name kubernetes.namespace kubernetes.namespace_name",
+    "pod pod_name k8s.pod.name kubernetes.pod.name",
     "bytes size body_bytes_sent bytes_sent response_size",
     "duration latency took elapsed response_time request_time dur rt",
 )
@@ -64,7 +67,7 @@ def similar(name: str, known: Sequence[str]) -> str:
     if builtin := builtin_for(name):
         return builtin
     candidates = [other for other in ("level", "@service", "@host", *known) if other != name]
-    for is_similar in (_is_respelled, _is_nested, _is_synonym, _is_mistyped):
+    for is_similar in (_is_respelled, _is_nested, _is_synonym, is_mistyped):
         for other in candidates:
             if is_similar(name, other):
                 return other
@@ -73,7 +76,7 @@ def similar(name: str, known: Sequence[str]) -> str:
 
 def _is_respelled(name: str, other: str) -> bool:
     """True also for took and took_ms."""
-    return _letters(name) in (_letters(other), _stem(other))
+    return _letters(name) in (_letters(other), without_unit(other))
 
 
 def _is_nested(name: str, other: str) -> bool:
@@ -85,11 +88,11 @@ def _is_nested(name: str, other: str) -> bool:
 def _is_synonym(name: str, other: str) -> bool:
     if unit_in(name) not in (None, unit_in(other)):  # The typed number would get another meaning.
         return False
-    stems = {_stem(name), _stem(other)}
+    stems = {without_unit(name), without_unit(other)}
     return len(stems) == 1 or any(stems <= group for group in _SYNONYM_LETTERS)
 
 
-def _is_mistyped(name: str, other: str) -> bool:
+def is_mistyped(name: str, other: str) -> bool:
     """True if one letter after the first is missing, added, wrong, or swapped with the next."""
     typed, meant = _letters(name), _letters(other)
     if len(meant) < SHORTEST_TYPO or typed[:1] != meant[0] or unit_in(name) not in (None, unit_in(other)):
@@ -110,7 +113,7 @@ def _letters(name: str) -> str:
     return "".join(_words(name))
 
 
-def _stem(name: str) -> str:
+def without_unit(name: str) -> str:
     """The letters of a name without a unit at its end."""
     words = _words(name)
     has_suffix = len(words) > 1 and unit_in(f"x_{words[-1]}")

@@ -45,13 +45,17 @@ _KEYWORD = r"(?i:stats|top|sort|limit|fields|math|rename|by|as|if|asc|desc|disti
 _COLUMN_START = r"(?<![\w@./])(?<!\w-)(?<!bin\()(?!(?i:count|rate)\b)"
 _COLUMN_END = r"(?![\w.(]|[-/][^\W\d]| \()"
 
-# In these phrases, `not`, `and` and `or` are English: "could not connect", "not found", "no such file or directory".
-_WORD = rf"(?!(?i:and|or|not) )[^\W\d]++{_END}"
+# In these phrases, `not`, `and` and `or` are English: "could not connect", "not found", "user not in sudoers",
+# "no such file or directory". NOT would exclude only one word, so a `not` before several words is no operator.
+_WORD = rf"(?!(?i:and|or|not) )[^\W\d]++[,.!]?{_END}"
 _PROSE = (
     rf"(?:{_WORD} )*(?i:is|are|was|were|do|does|did|can|could|has|have|will|must|may) not(?: {_WORD})+"
-    rf"|(?:{_WORD} )*(?<!and )not (?:found|an?|be|set|valid|ready|exist|enough|\w+(?:ed|ble)|running|responding)"
-    rf"(?: {_WORD})*|(?:{_WORD} ){{3,}}(?:and|or)(?: {_WORD})+"
+    rf"|(?:{_WORD} )*(?<!and )not (?:found|an?|be|in|yet|set|sent|up|open|valid|ready|empty|known|present|exist"
+    rf"|enough|\w+(?:ed|ble|ive)|running|responding|working|listening)[,.!]?(?: {_WORD})*"
+    rf"|(?:{_WORD} )+not(?: {_WORD}){{2,}}"
+    rf"|(?:{_WORD} ){{3,}}(?:and|or)(?: {_WORD})+"
 )
+ONE_PHRASE = "Quotes find the words as one phrase. The operators are AND, OR and NOT, in capitals."
 
 SPACED_OPERATOR = rf"{_FIELD}(?: =?(!=|!~|<=|>=|[=~<>]) | ([!<>]?=(?![=~])|[<>](?=[\d.]+{_END}))|([<>]=?) )(?=\S)"
 
@@ -335,6 +339,12 @@ CONDITIONS = (
         "A list of values follows =.",
     ),
     Rewrite(
+        ("@shape(path)=(/a, /b/*)", "(@shape(path)=/a OR @shape(path)=/b/*)"),
+        rf"{_START}(@shape\([^()]+\))(!?=)\(([^()]+)\){_END}",
+        terms.shape_list,
+        "A shape takes no list.",
+    ),
+    Rewrite(
         ("path like '/a%'", "path=/a*"),
         rf'(?i){_FIELD} (not )?(i?like|contains|startswith|endswith) ("[^"]*"|%\S+)',
         terms.like,
@@ -368,7 +378,7 @@ CONDITIONS = (
         ("connection not found", '"connection not found"'),
         rf"{_WORD_START}(?:{_PROSE}){_END}",
         terms.phrase,
-        "Quotes find the words as one phrase. The operators are AND, OR and NOT, in capitals.",
+        ONE_PHRASE,
     ),
     Rewrite(
         ("timeout or refused", "timeout OR refused"),
@@ -467,6 +477,12 @@ CONDITIONS = (
         "{meant} finds more, because messages name their service and host in several ways.",
     ),
     Rewrite(
+        ("@service=ngnix", "@service=nginx"),
+        rf'(?:(?<={_WORD_START}@service=)|(?<={_WORD_START}service=))(?:[\w.-]++|"[^"]+"){_END}',
+        terms.existing_service,
+        "No service is called {typed}. Did you mean {meant}?",
+    ),
+    Rewrite(
         ("exit rhost=10.0.0.7", 'exit "rhost=10.0.0.7"'),
         rf"{_FIELD}=[^\s()*]+{_END}",
         terms.pair_in_text,
@@ -477,6 +493,12 @@ CONDITIONS = (
         rf"{_START}{_NAME}(?=[=~<>]|![=~])",
         terms.existing_field,
         "No message has a field {typed}. Did you mean {meant}?",
+    ),
+    Rewrite(
+        ("took_us>5000", "took_ms>5"),
+        rf"{_FIELD}([<>]=?)(\d[\w.]*){_END}",
+        terms.in_other_duration,
+        "The messages have their duration in another field and unit, so {typed} is {meant}.",
     ),
     Rewrite(
         ("msg=disk", "disk"),

@@ -9,7 +9,9 @@ from common.query.guesses import names, quotes
 from common.query.guesses.draft import Draft
 from common.query.sources import SUBJECTS
 
-_ADDRESS_OR_LINE = r"(?:localhost|\S+\.(?:com|net|org|io|local|internal|c|cc|cpp|cs|go|java|js|php|py|rb|rs|ts)):[\d:]+"
+_ADDRESS_OR_LINE = (
+    r"(?:localhost|node:[\w/]+|\S+\.(?:com|net|org|io|local|internal|c|cc|cpp|cs|go|java|js|php|py|rb|rs|ts)):[\d:]+"
+)
 _REGEX = r"/.*(?:\.[*+.]|[|\[]).*/"
 _RANGE = r"([\[{(])\s*([^\s,]+)(?: (?i:to) |, ?(?=\S+\Z))([^\s,]+?)\s*([\]})])"
 
@@ -45,7 +47,8 @@ def colon(match: Match[str], draft: Draft) -> str | None:
     if draft.is_stored(typed) and not draft.log.has_field(typed):
         typed = typed.removeprefix("@")  # Datadog marks each attribute so.
     name = draft.field_for(typed)
-    if not name and typed != "status" and value[0] not in '<>[{("':
+    is_surely_test = typed == "status" or (separator != ": " and value[0] in '<>[{("')  # unlike `KeyError: "id"`
+    if not name and not is_surely_test:
         return None
 
     if re.fullmatch(rf"(?:[<>=~]|![=~]|(?:range|in)?[(\[{{]).*|{_REGEX}", value):
@@ -92,6 +95,12 @@ def _list(name: str, operator: str, text: str) -> str:
     return f"{name}{operator}({', '.join(values)})"
 
 
+def shape_list(match: Match[str], _draft: Draft) -> str:
+    shape, operator, values = match.groups()
+    conjunction = " OR " if operator == "=" else " "
+    return f"({conjunction.join(shape + operator + value.strip() for value in values.split(','))})"
+
+
 def like(match: Match[str], _draft: Draft) -> str:
     """Translate LIKE, `contains`, `startswith` and `endswith`. An `_` stays, because it is rarely a wildcard."""
     name, negation, verb, value = match.groups()
@@ -131,14 +140,30 @@ def without_index(match: Match[str], draft: Draft) -> str | None:
 
 
 def source(match: Match[str], draft: Draft) -> str | None:
-    """Use @service or @host where it finds more. A name such as `app` is replaced only if it finds nothing."""
+    """Use @service or @host where it finds more.
+
+    A name such as `app` or `job` that finds something may be meant as it is. It is replaced only in a query that needs
+    a correction anyway, such as `{job="backup"}`, and only if no match is lost.
+    """
     name, negation, test = match.groups()
     derived = names.builtin_for(name)
+    is_required = not (negation or " OR " in match.string or re.search(r"(-|NOT )\(?$", match.string[: match.start()]))
+    if derived == "@service" and is_required:
+        draft.service_term = draft.service_term or derived + test
     if derived not in SUBJECTS or not draft.is_stored(name) or derived + test in match.string:
         return None
     if derived != f"@{name}" and draft.finds(name + test) is not False:
-        return None
+        may_widen = draft.sentences and draft.finds(f"{name}{test} -{derived}{test}") is False
+        if not may_widen:
+            return None
     return derived + negation + test if draft.finds(f"{derived}{test} -{name}{test}") else None
+
+
+def existing_service(match: Match[str], draft: Draft) -> str | None:
+    if not draft.is_on_messages or draft.log.has_service(typed := quotes.content(match[0])) is not False:
+        return None
+    plain_names = (name for name in draft.log.service_names() if re.fullmatch(r"[\w.-]+", name))
+    return next((name for name in plain_names if names.is_mistyped(typed, name)), None)
 
 
 def pair_in_text(match: Match[str], draft: Draft) -> str | None:
@@ -168,6 +193,21 @@ def source_column(match: Match[str], draft: Draft) -> str | None:
         return None
     draft.renamed[name] = f"@{name}"
     return f"@{name}"
+
+
+def in_other_duration(match: Match[str], draft: Draft) -> str | None:
+    """Translate `request_time>0.5` for a log that has only `took_ms`. Both names must state their unit."""
+    name, operator, quantity = match.groups()
+    unit = names.unit_in(name)
+    if not unit or unit.kind != "duration" or draft.field_for(name):
+        return None
+    other = draft.similar_field(names.without_unit(name))
+    other_unit = names.unit_in(other)
+    number = quantities.number(quantity)
+    seconds = quantities.seconds(quantity) if number is None else number * unit.size
+    if not other_unit or other_unit.kind != "duration" or seconds is None:
+        return None
+    return f"{other}{operator}{seconds / other_unit.size:.12g}"
 
 
 def in_unit_of_field(match: Match[str], draft: Draft) -> str | None:

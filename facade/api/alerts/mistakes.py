@@ -58,9 +58,9 @@ def _advice(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Adv
     is_empty = log.finds("*") is False  # every field is missing then
     by = () if is_empty else rule.by
     suggestion = suggestions.for_rule(services, rule.query, must_end, by=by, is_table=bool(rule.plan))
-    if suggestion:
+    if suggestion and not suggestion.only_narrows:
         if not suggestion.parameters and log.finds(quotes.phrase(rule.query)) and log.finds(rule.query):
-            return Advised()  # it is a piece of a real line, such as `connection not found`
+            return Advised()  # it is a piece of a real line, such as `user:ann`
         return Advised(hint=suggestion.hint, suggestion=suggestion.query)
     if is_empty:
         return Advised()

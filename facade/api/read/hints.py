@@ -42,8 +42,6 @@ _WORD_START = r"(?<!\S)(?:-?\(|(?:AND|OR|NOT)\()*-?"  # with its parentheses and
 # These terms may well mean what they say, or have no single correction. So they get a sentence, and no suggestion.
 _AMBIGUOUS = (
     (r"(?<![^\s(])[^\s=~\\]*\\\*", 'A backslash does not escape *. In quotes, it is an ordinary character: "a*b".'),
-    (r"@shape\(([^()]*)\)!=\(", r'A shape takes no list. Write @shape(\1)!="/a/*" @shape(\1)!="/b/*".'),
-    (r"@shape\(([^()]*)\)=\(", r'A shape takes no list. Use OR: (@shape(\1)="/a/*" OR @shape(\1)="/b/*").'),
     (r"\w (-\d+)(?!\S)", r'A minus excludes a word. To search for the number, write "\1".'),
     (
         rf"{_WORD_START}(\d+(?:\.\d+){{3}}/\d\d?)(?![^\s)])",

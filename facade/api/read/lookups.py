@@ -9,14 +9,17 @@ from common.errors import RequestError, ServiceError
 from common.protocol.messages import Page, Survey, Surveyed
 from common.protocol.search import Search
 from common.query.guesses.draft import LogFacts
-from common.query.text import NOTES
-from common.query.tree import Contains
+from common.query.text import NOTES, folded
+from common.query.tree import Builtin, Contains, Equals
+from common.telemetry.metrics import Timing
 from facade.api import query
+from facade.api.read import fields
 from facade.api.services import Services
 from facade.client.scans import DividedScan
 
 CHECK_S = 2.0  # No search of one StoredLog goes on after this time.
 PROBE_S = 0.5  # A search whose answer is not essential leaves the rest of that time to the others.
+SERVICES = 200  # A mistyped name is compared with at most this many.
 SEEN_FIELDS = 1_000  # A facade remembers one message for each of at most this many fields.
 
 
@@ -67,6 +70,18 @@ class StoredLog(LogFacts):
                 survey = self._services.client.ask("logging-service", request, Surveyed)
                 self._names = [name for name, _ in survey.fields if name not in NOTES]
         return self._names
+
+    def has_service(self, name: str, /) -> bool | None:
+        """Also true for a service that has messages only at other times."""
+        newest = self._newest(query.Query(), Search.of(Equals(Builtin.SERVICE, folded(name))), self._soon_s())
+        return None if newest is None else bool(newest)
+
+    def service_names(self) -> Sequence[str]:
+        """Those of the newest messages."""
+        with suppress(ServiceError):
+            listed = fields.survey(self._services.client, Survey(name="@service"), SERVICES, Timing(), lambda: True)
+            return [value.value for field in listed.fields for value in field.values]
+        return ()
 
     def _soon_s(self) -> float:
         return min(self._ends_s, time.monotonic() + PROBE_S)

@@ -36,7 +36,7 @@ from facade.client.scans import DividedScan
 
 SEARCH_S = 1.0  # After a search without matches, an example is sought for this long. Otherwise it gets one request.
 
-_ADD_STATUS = (
+SERVER_ERRORS_HINT = (
     "Some messages with a status of 5xx have no level, as in access logs. "
     "To include them, write (level>=error OR status>=500)."
 )
@@ -123,7 +123,7 @@ def _advice(omission: Omission) -> str:
     if pair:
         return f"Some messages have {pair} only in their text. To find them, quote it: {_phrase(pair)}."
     if meant == SERVER_ERROR:
-        return _ADD_STATUS
+        return SERVER_ERRORS_HINT
     example = f"@{term.subject}={_quoted(term.text)}" if isinstance(term, Equals) else f"@{term.subject}"
     return (
         f"{example} finds more: {term.subject} is only the field of that name, "

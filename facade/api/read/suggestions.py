@@ -19,6 +19,7 @@ from common.query.outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query
 from facade.api.read.lookups import StoredLog, range_of
+from facade.api.read.omissions import SERVER_ERRORS_HINT
 from facade.api.schema import Advised
 from facade.api.services import Services
 
@@ -72,6 +73,8 @@ def for_answer(
     if spelling and not hint and (has_matches is False or _NEGATION_OR_CHOICE.search(text)):
         hint = _for_unknown_names(services, parameters, text, must_end)
     hint = hint or for_spelling(services, others)
+    if SERVER_ERRORS_HINT in hint:
+        return {"hint": hint, "server_errors_hint": SERVER_ERRORS_HINT}
     return {"hint": hint} if hint else {}
 
 
@@ -146,7 +149,11 @@ def _advice(
 
     # A pasted piece of a line may be invalid, or may miss its own line, as `exit code -9` does.
     may_miss_itself = not has_matches and re.search(r'[=<>~()"]|(?<!\S)-|NOT|AND|OR', text)
-    if may_miss_itself and not _is_phrase(text) and log.finds(phrase) and not log.finds(search):
+    needs_quotes = may_miss_itself and not _is_phrase(text) and log.finds(phrase) and not log.finds(search)
+    if not needs_quotes and suggestion and "|" not in text and not _is_phrase(text) and text.strip():
+        # The correction of a pasted piece may find nothing, as `port 80 NOT free` does.
+        needs_quotes = log.finds(suggestion.query) is False and log.finds(phrase)
+    if needs_quotes:
         quoted = correct(phrase) or CorrectedQuery(phrase, {}, ())
         suggestion = quoted._replace(sentences=["Messages have this in their text, so quote it.", *quoted.sentences])
     if not suggestion:

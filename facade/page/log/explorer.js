@@ -27,7 +27,7 @@ import { QueryError, SearchBox, Syntax } from "./searchbox.js";
 import { linkedName } from "./searches.js";
 import { Connect, Send } from "./send.js";
 import { Account, SignIn } from "./signin.js";
-import { ServerErrors, withoutStatusNote } from "./statuses.js";
+import { ServerErrors } from "./statuses.js";
 import { TableView } from "./table.js";
 import { TopicSelector, useTopics } from "./topics.js";
 import { useView } from "./view.js";
@@ -130,7 +130,9 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
   }
   const actions = { onTerm, onEverywhere, onColumn, onContext: setContext, onAnyTime: () => go({ range: "" }) };
   const showMessages = (terms) => go({ ...LIST, search: withTerm(view.outline.places.search, terms) });
-  const shownHint = (hint) => (hasOffer ? "" : withoutStatusNote(hint)); // buttons stand for the rest
+  // Buttons stand for a suggestion, and for the part of a hint about 5xx.
+  const serverErrorsHint = feed.serverErrorsHint || table?.answer?.server_errors_hint || "";
+  const shownHint = (hint = "") => (hasOffer ? "" : hint.replace(serverErrorsHint, "").trim());
   function pane() {
     if (display.compare)
       return html`<${Comparison} counts=${counts} against=${display.against} go=${go} onChoose=${showMessages} />`;
@@ -154,7 +156,7 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
       <button type="button" class="toggle" aria-pressed=${hasFields} onClick=${toggleFields}>Fields</button>
       <${Switch} view=${view} isTable=${Boolean(table)} display=${display} go=${go} />
       <${Total} counts=${counts} />
-      <${ServerErrors} hint=${feed.hint} view=${view} go=${go} />
+      ${serverErrorsHint && html`<${ServerErrors} view=${view} go=${go} />`}
       <${Legend} counts=${counts} levels=${view.levels} onLevels=${(levels) => go({ levels })} />
     </div>
     <${Unmatched} counts=${counts} table=${table} />

@@ -71,7 +71,9 @@ class Feed {
     this.loaded = false;
     this.error = "";
     this.errorPosition = undefined; // in the query
+    this.serverErrorsHint = ""; // its part about 5xx lines that the query leaves out
     this.hint = ""; // about a likely mistake in the query
+    this.serverErrorsHint = ""; // its part about 5xx lines that the query leaves out
     this.locked = false;
     this.refused = false; // the server answered, and a retry is useless
     this.arrived = []; // not shown yet
@@ -137,6 +139,7 @@ class Feed {
   async page(params) {
     const page = await this.read(urlOf("messages", this.view, { limit: PAGE, ...params }));
     this.hint = page.hint ?? this.hint;
+    this.serverErrorsHint = page.server_errors_hint ?? this.serverErrorsHint;
     return page;
   }
 

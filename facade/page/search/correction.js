@@ -81,5 +81,5 @@ export function Correction({ correction: { search, offer, typed, literally }, go
   if (offer) {
     return html`<p class="notice correction" role="status" title=${offer.hint}>Did you mean ${button(offer.suggestion, changesOf(offer))}?</p>`;
   }
-  return html`<p class="notice correction ran" role="status">Showing ${code(search)}. Search instead for ${button(typed, literally)}</p>`;
+  return html`<p class="notice correction ran" role="status">Showing <span>${code(search)}.</span> Search instead for ${button(typed, literally)}</p>`;
 }

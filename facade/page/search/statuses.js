@@ -3,13 +3,9 @@ import { useState } from "preact/hooks";
 import { html } from "./elements.js";
 import { levelFilter, withTerm } from "./search.js";
 
-const NOTE = /Some messages with a status of 5xx .*?status>=500\)\./; // in a hint of `omissions.py`
 const DISMISSED_KEY = "threefold-5xx-off"; // in the local storage
 // A text in quotes, or else a term for a level that is not negated.
 const LEVEL_TERM = /"(?:[^"\\]|\\.)*"|(?<![^\s(]|NOT )(@?level(?:>=?|=)(?:\w+|"\w+"|\([^()]*\)))/g;
-
-/** A hint without the note for which the button stands. */
-export const withoutStatusNote = (hint = "") => hint.replace(NOTE, "").trim();
 
 /** The changes of a view that include those lines. Chosen levels move into the query, or they would filter them out. */
 export function withServerErrors({ levels, outline }) {
@@ -21,9 +17,9 @@ export function withServerErrors({ levels, outline }) {
   return { search: selection + after };
 }
 
-export function ServerErrors({ hint, view, go }) {
+export function ServerErrors({ view, go }) {
   const [isDismissed, setDismissed] = useState(() => Boolean(localStorage.getItem(DISMISSED_KEY)));
-  if (isDismissed || !NOTE.test(hint)) return null;
+  if (isDismissed) return null;
   function dismiss() {
     localStorage.setItem(DISMISSED_KEY, "1");
     setDismissed(true);

@@ -98,6 +98,19 @@ def test_count_says_that_it_uses_one_of_two_fields(run, options):
     assert "--group host,took" in run(f"count {options}").err
 
 
+def test_a_corrected_count_keeps_its_groups_and_repeats_no_note(run):
+    assert 1 == run("count level:error --by took --by host", at_terminal=True).err.count("is ignored")
+    for query in ("level:error | count", "level:error | head 5"):
+        assert ["a", "1", "b", "2"] == run(f"count '{query}' --by hots", at_terminal=True).out.split()[2:]
+    assert "leaves out by=host" in run("count 'level:error | top took' --by host", at_terminal=True).err
+
+
+@both_programs
+def test_a_terminal_gets_short_rows_unless_it_asks_for_all(run, program):
+    assert "ERROR payment 9 failed" in run("read payment", program, at_terminal=True).out
+    assert "level=error" in run("read payment --full", program, at_terminal=True).out
+
+
 @both_programs
 def test_send_says_that_it_stores_the_name_of_a_file(run, program):
     assert "send < app.log" in run("send app.log --topic other", program).err

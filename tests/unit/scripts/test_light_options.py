@@ -76,7 +76,7 @@ def test_matches_are_asked_for_only_if_they_can_be_highlighted(run, monkeypatch,
     with monkeypatch.context() as patch:
         patch.setenv("NO_COLOR", "")
         patch.setattr(sys, "stdout", Screen())
-        assert expected == run(line, page_of()).requests[0].query.get("with")
+        assert expected == run(f"{line} --full", page_of()).requests[0].query.get("with")
 
 
 def test_a_blank_rest_of_the_input_is_no_message(run, monkeypatch, tmp_path):

@@ -1,12 +1,15 @@
 """A terminal shows a message in one short row, as the web page does."""
 
+import ast
 import json
 
 import pytest
 
 from facade.api.page import FOLDER
+from scripts.client import field_ranks, rows
 from scripts.commands.read import read, tail
-from scripts.shared import field_ranks, output
+from scripts.launcher.processes import ROOT
+from scripts.shared import output
 from tests.unit.scripts.screens import run_on_screen
 
 STACK = "Error: card declined" + "\n    at charge (/app/src/payments.js:41:11)" * 15
@@ -66,6 +69,18 @@ def test_a_pipe_gets_everything(capsys):
     output.messages([PINO], "table", is_brief=True)
 
     assert capsys.readouterr().out.startswith("t  charge failed  level=50  pid=7")
+
+
+def test_the_light_client_shows_the_exception_and_not_the_stack():
+    assert rows.light_row({"msg": TRACE}).text.endswith("job failed … KeyError: 5")
+    shown = rows.light_row(PINO | {"level": "error", "service": "payments"})
+    assert ["req.url", "res.statusCode", "err.message", "order", "pid"] == list(shown.fields)
+
+
+def test_fields_have_the_ranks_that_they_have_in_the_page():
+    cases = (ROOT / "tests/unit/facade/page/rankcases.js").read_text().partition(" = ")[2].rstrip(";\n")
+    for name, value, rank in ast.literal_eval(cases):
+        assert rank.replace("varying", "ordinary") == field_ranks.rank_of(name, value).name.lower(), name
 
 
 def test_the_page_ranks_fields_by_the_same_patterns():

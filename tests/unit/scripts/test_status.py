@@ -1,4 +1,4 @@
-"""Tests of `threefold top`, with scripted responses and a clock that only its pauses move."""
+"""Tests of `threefold status` and `top`, with scripted responses and a clock that only its pauses move."""
 
 from types import SimpleNamespace
 
@@ -7,6 +7,15 @@ import pytest
 from scripts.commands import status
 from tests.support.commands import objects
 from tests.unit.scripts.fakes import run_scripted
+
+
+def test_status_prints_the_warnings_of_rules_and_keeps_its_exit_code(monkeypatch):
+    monkeypatch.setattr(status.output, "cluster", lambda *_: None)
+    cluster = {"safe": True, "logging_nodes": [{"state": "ready"}]}
+    rules = {"alerts": [{"name": "fine"}, {"name": "dead", "warning": "Try: status>=500"}]}
+    ended = run_scripted(status.status, [], cluster, rules)
+    assert "warning: the rule dead: Try: status>=500\n" == ended.stderr
+    assert 0 == ended.exit_code
 
 
 def test_top_shows_the_rate_of_each_interval_and_ends_with_the_last_state(monkeypatch):

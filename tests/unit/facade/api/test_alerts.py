@@ -970,6 +970,11 @@ def test_a_mistaken_rule_has_a_warning_everywhere_until_it_matches(api, typed, m
         assert "warning" not in alert
 
 
+@pytest.mark.parametrize("query", ["user not in sudoers", "could not connect"])
+def test_a_rule_that_waits_for_a_sentence_has_no_warning(api, query):
+    assert "warning" not in api("PUT", "/a", RULE | {"query": query}).json
+
+
 def test_the_list_checks_a_rule_that_another_facade_has_stored(api):
     api("PUT", "/a", RULE | {"query": "level:error"})
     other = api.system.http(destinations=DESTINATIONS)

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fieldsAndMembersOf, Line } from "./line.js";
+import { RANK_CASES } from "./rankcases.js";
 import { FieldRanking, isOpaqueId, RANK, rankByLook } from "./ranking.js";
 import { click, select, shown, textOf, textsOf } from "./rendering.js";
 import { messageAt, sequence } from "./server.js";
@@ -17,32 +18,9 @@ const rankOf = (name, value) => rankByLook({ name, value });
 const withFields = (fields, service) => messageAt(0, { fields, service });
 const rankAmong = (messages, name) => new FieldRanking(messages, fieldsAndMembersOf).ranksOf(messages[0]).get(name);
 
-test("a key field is recognised by its name in any spelling", () => {
-  assert.equal(rankOf("url.path", "/cart"), RANK.path);
-  assert.equal(rankOf("request", "GET /cart"), RANK.path);
-  assert.equal(rankOf("grpc.method", "Pay"), RANK.path);
-  assert.equal(rankOf("http.statusCode", "200"), RANK.status);
-  assert.equal(rankOf("code", "404"), RANK.status);
-  assert.equal(rankOf("latency", "3ms"), RANK.duration);
-  assert.equal(rankOf("upstream_time", "0.3"), RANK.duration);
-  assert.equal(rankOf("error.message", "refused"), RANK.error);
-});
-
-test("a field that only resembles a key field is an ordinary one", () => {
-  assert.equal(rankOf("path", "/var/log/app.log"), RANK.varying);
+test("a field is ranked by its name in any spelling, and by its value", () => {
+  for (const [name, value, rank] of RANK_CASES) assert.equal(rankOf(name, value), RANK[rank], `${name}=${value}`);
   assert.equal(rankOf("status", "INFO"), RANK.varying);
-  assert.equal(rankOf("code", "4040"), RANK.varying);
-  assert.equal(rankOf("timeout_ms", "500"), RANK.varying);
-  assert.equal(rankOf("start_time", "1797940800"), RANK.varying);
-  assert.equal(rankOf("error", "null"), RANK.varying);
-});
-
-test("origins, long values and ids rank after ordinary fields", () => {
-  assert.equal(rankOf("kubernetes.pod", "web-1"), RANK.origin);
-  assert.equal(rankOf("log.file.path", "/data/out"), RANK.origin);
-  assert.equal(rankOf("note", "x".repeat(48)), RANK.varying);
-  assert.equal(rankOf("note", "x".repeat(49)), RANK.bulky);
-  assert.equal(rankOf("trace", "0af7651916cd43dd"), RANK.bulky);
   assert.equal(isOpaqueId("1234567890123456"), false);
 });
 

@@ -40,13 +40,21 @@ request_time > 500ms ⇒ request_time>0.5
 staus = 5xx or level = 'error' ⇒ status=5* OR level="error"
 status not in (200, 404) ⇒ status!=(200, 404)
 no such file or directory ⇒ "no such file or directory"
+user not in sudoers ⇒ "user not in sudoers"
+not found, computing it ⇒ "not found, computing it"
+lease not held anymore ⇒ "lease not held anymore"
+KeyError: 'bank' ⇒ KeyError: "bank"
+service:shpo ⇒ @service=shop
+service:nginx latency>1s ⇒ @service=nginx request_time>1
+service:shop latency>1s ⇒ @service=shop latency>1s
+| stats latest(_time) ⇒ | stats last(@time)
 timeout not cron ⇒ timeout NOT cron
 level>=error | where took > 500 ⇒ > level>=error | where took_ms>500
 {job="nginx"} != "x" |~ `\d+` | json | status >= 500 ⇒ @service=nginx -"x" msg~"\d+" status>=500
 {service_name=~".+"} | detected_level=~"error|fatal" ⇒ level=(error, fatal)
 sum by (service) (count_over_time({level="error"}[1h])) ⇒ level=error | stats count() as count by @service
 topk(3, sum(rate({app="a"} | json [5m])) by (path)) ⇒ app=a | stats rate() as rate by path | sort rate desc | limit 3
-quantile_over_time(0.95, {app="api"} | unwrap took_ms [5m]) ⇒ app=api | stats p95(took_ms) as value by bin(5m)
+quantile_over_time(0.95, {app="api"} | unwrap took_ms [5m]) ⇒ @service=api | stats p95(took_ms) as value by bin(5m)
 _time:5m | stats by (_time:1m) count() n | sort by (n desc) ⇒ | stats count() as n by bin(1m) | sort by (n desc)
 index=main sourcetype=nginx | stats count by uri | head ⇒ @service=nginx | stats count by path | limit 10
 | stats count if (5xx) by service | sort service ⇒ | stats count if (status=5*) by @service | sort @service
@@ -100,6 +108,12 @@ def test_answers_and_syntax_errors_have_the_suggestion(get, route, q):
     assert answer["run_suggestion"]
 
 
+def test_the_hint_about_5xx_has_a_property_of_its_own(get):
+    answer = get("messages", q="level=error")
+    assert answer["hint"] == answer["server_errors_hint"]
+    assert "server_errors_hint" not in get("messages", q="nothing=1")
+
+
 def test_a_search_is_told_how_to_get_its_stages(get):
     assert "> done | where took_ms>5" == get("messages", q="done | where took_ms>5")["suggestion"]
     assert get("messages", q="done | stats count()")["suggestion_is_table"]
@@ -144,10 +158,16 @@ def test_a_pasted_text_that_finds_its_line_is_not_replaced(get, q):
             "status = 1",
         ),
         *('| extract "<staus> " | staus=1', "| stats count() as n by path | where n == 1", "http://a/b", "nothing=1"),
+        "node:internal/main:28:49",
     ],
 )
 def test_a_query_that_may_mean_what_it_says_has_no_suggestion(get, q):
     assert {} == get("suggestion", q=q)
+
+
+def test_a_pasted_text_is_not_offered_a_correction_that_finds_nothing(shared_get):
+    get = shared_get([{"_msg": "port 80 not free"}])
+    assert "run_suggestion" not in assert_is_corrected(get, "80 not free", '"80 not free"')
 
 
 def test_a_field_that_only_another_time_has_is_no_typo(shared_get):

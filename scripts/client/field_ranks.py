@@ -1,4 +1,4 @@
-"""The order of the fields in a row at a terminal. A test keeps its patterns equal to those of `ranking.js`."""
+"""The order of the fields in a row at a terminal. One table of test cases holds it equal to `ranking.js`."""
 
 import enum
 import re

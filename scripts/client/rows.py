@@ -1,0 +1,90 @@
+"""Fits a message into one row of a terminal, in the full program and in the light client."""
+
+import json
+import re
+import shutil
+from typing import Any
+
+from .field_ranks import FieldRank, rank_of
+from .printing import ShownMessage, as_stored
+
+EXTRAS = "level,matches,service,text"  # what `light_row` needs in the parameter `with`
+ROW_CHARACTERS = 160  # Fields fill a row up to this length, or to the width of a wider terminal.
+FRAME_CHARACTERS = 56  # of a row, for its time, level and service, and the note of what is left out
+TEXT_CHARACTERS = 300
+VALUE_CHARACTERS = 80
+LEAD_CHARACTERS = 20  # kept before a match that would be cut off
+
+
+def light_row(message: dict[str, Any]) -> ShownMessage:
+    """The row of a message that has the EXTRAS. The light client has no parsers, so the server derives those."""
+    stored = as_stored(message)
+    level = message.get("level", "")
+    service = message.get("service", "")
+    lines = re.sub(r"\x1b\[[\d;]*m", "", message.get("text", stored.text)).strip().splitlines() or [""]
+    line = next((line for line in lines if spans_in(line, stored)), lines[0]).strip()
+    spans = spans_in(line, stored)
+    text = excerpt_of(line, spans[0][0] if spans else 0, TEXT_CHARACTERS)
+    # The frames of a stack trace are indented, and its exception is not.
+    last = next((line for line in reversed(lines) if line[:1].isalpha() and ": " in line), line).strip()
+    if last not in (line, lines[0].strip()):
+        text = f"{text} … {excerpt_of(last, 0, TEXT_CHARACTERS)}"
+    fields = {name: value for name, value in stored.fields.items() if not service or value != service}
+    if level:
+        fields.pop("level", None)
+    return fitted_row(message, text, fields, level=level, service=service, lines=len(lines))
+
+
+def fitted_row(
+    message: dict[str, Any], text: str, fields: dict[str, Any], *, level: str, service: str, lines: int
+) -> ShownMessage:
+    """A row with `text`, which stands for so many `lines`, and with the most telling of the `fields`."""
+    stored = as_stored(message)
+    matches = message.get("matches", {}).get("fields", {})
+    room = max(shutil.get_terminal_size().columns, ROW_CHARACTERS) - FRAME_CHARACTERS
+    fitting = _fitting(fields, matches, room - len(text))
+
+    counts = {"line": lines - 1, "field": len(fields) - len(fitting)}
+    omitted = ", ".join(f"+{count} {noun}{'' if count == 1 else 's'}" for noun, count in counts.items() if count)
+    return ShownMessage(text, spans_in(text, stored), fitting, level, excerpt_of(service, 0, VALUE_CHARACTERS), omitted)
+
+
+def _fitting(fields: dict[str, Any], matches: dict[str, list[list[int]]], room: int) -> dict[str, Any]:
+    """The key fields, the matched ones, and as many others as fit into `room` characters."""
+    ranks: dict[str, FieldRank] = {}
+    for name, value in fields.items():
+        rank = rank_of(name, str(value))
+        if rank < FieldRank.MATCHED and rank in ranks.values():  # a row has one key field of each kind
+            rank = FieldRank.ORDINARY
+        ranks[name] = min(rank, FieldRank.MATCHED) if name in matches else rank
+
+    fitting = {}
+    for name in sorted(ranks, key=ranks.__getitem__):
+        value = fields[name]
+        if isinstance(value, str) or len(str(value)) > VALUE_CHARACTERS:
+            spelling = value if isinstance(value, str) else json.dumps(value, default=str)
+            value = excerpt_of(spelling, matches[name][0][0] if matches.get(name) else 0, VALUE_CHARACTERS)
+        length = len(f"  {name}={value}")
+        if ranks[name] < FieldRank.ORDINARY or length <= room:
+            fitting[name] = value
+            room -= length
+    return fitting
+
+
+def excerpt_of(text: str, match_start: int, characters: int) -> str:
+    """One line of at most about so many characters, in which the position `match_start` is in sight."""
+    start = text.rfind("\n", 0, match_start) + 1
+    if len(text) - start > characters and match_start - start > characters // 2:
+        start = match_start - LEAD_CHARACTERS
+    excerpt = text[start : start + characters].partition("\n")[0]
+    before = "…" if start else ""
+    after = "…" if start + len(excerpt) < len(text) else ""
+    return before + excerpt + after
+
+
+def spans_in(text: str, stored: ShownMessage) -> list[tuple[int, int]]:
+    """Locate the matched words in a part of the message. The server's spans are offsets in the stored text."""
+    words = sorted({stored.text[start:end] for start, end in stored.spans}, key=len, reverse=True)
+    if not words:
+        return []
+    return [match.span() for match in re.finditer("|".join(map(re.escape, words)), text)]

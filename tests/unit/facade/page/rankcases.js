@@ -1,0 +1,21 @@
+// The name, value and rank of fields. The rows at a terminal are tested with this list too, so it is also Python.
+export const RANK_CASES = [
+  ["url.path", "/cart", "path"],
+  ["request", "GET /cart", "path"],
+  ["grpc.method", "Pay", "path"],
+  ["http.statusCode", "200", "status"],
+  ["code", "404", "status"],
+  ["latency", "3ms", "duration"],
+  ["upstream_time", "0.3", "duration"],
+  ["error.message", "refused", "error"],
+  ["path", "/var/log/app.log", "varying"],
+  ["code", "4040", "varying"],
+  ["timeout_ms", "500", "varying"],
+  ["start_time", "1797940800", "varying"],
+  ["error", "null", "varying"],
+  ["kubernetes.pod", "web-1", "origin"],
+  ["log.file.path", "/data/out", "origin"],
+  ["note", "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "varying"],
+  ["note", "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "bulky"],
+  ["trace", "0af7651916cd43dd", "bulky"],
+];
