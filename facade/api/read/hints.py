@@ -175,7 +175,11 @@ def for_missing_field(
 def _for_field(services: Services, whole: query.Query, name: str) -> str:
     """The first sentences of the hint for a field that no message has."""
     means_topic = services.has_topics and name != TOPIC and name.lower() in ("topic", TOPIC)
-    meant = TOPIC if means_topic else similar(name, StoredLog(services, whole, bool).field_names())
+    log = StoredLog(services, whole, bool)
+    # Listing the fields is costly, and the suggestion does it, unless messages of other times have this field.
+    is_of_other_times = (whole.after or whole.before) and log.has_field_at_any_time(name)
+    known = log.field_names() if is_of_other_times else ()
+    meant = TOPIC if means_topic else similar(name, known)
     return f"No message has a field {name}. " + (f"Did you mean {meant}? " if meant not in ("", name, TIME) else "")
 
 

@@ -40,9 +40,12 @@ class StoredLog(LogFacts):
         if name not in self._fields:
             exists = self.has_field_in_range(name)
             if exists is False and (self._whole.after or self._whole.before):
-                exists = bool(self._has_field(name, query.Query(), self._soon_s()))
+                exists = self.has_field_at_any_time(name)
             self._fields[name] = exists
         return self._fields[name]
+
+    def has_field_at_any_time(self, name: str) -> bool:
+        return bool(self._has_field(name, query.Query(), self._soon_s()))
 
     def has_field_in_range(self, name: str) -> bool | None:
         return self._has_field(name, self._whole, self._ends_s)

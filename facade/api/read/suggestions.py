@@ -26,6 +26,7 @@ from facade.api.services import Services
 Advice = dict[str, Any]  # the members of `Advised` that a response has
 Handler = Callable[[Services, falcon.Request, falcon.Response], None]
 
+_PLAIN_SOURCE = re.compile(r"(?<![\w@.])(?:service|host)\b")
 _EXCLUDED_SOURCE = re.compile(r"(?:-|NOT )\(?(?:service|host) ?[=~]|(?<![\w@.])(?:service|host) ?![=~]")
 _NEGATION_OR_CHOICE = re.compile(r"(?<![^\s(])(?:-[^\s>-]|NOT\b|OR\b)|![=~]")
 _spelling = functools.lru_cache(maxsize=256)(guesses.corrected)
@@ -66,7 +67,9 @@ def for_answer(
     """
     *others, text = query.as_list(parameters.get("q", ""))
     spelling = _spelling(text, has_topics=services.has_topics, reads_stages=reads_stages)
-    if spelling or hint or lacks_values or _EXCLUDED_SOURCE.search(text):
+    # Most searches for errors have the hint about 5xx. It shows no mistake, but may hide the hint about a source.
+    is_suspicious = _PLAIN_SOURCE.search(text) if hint == SERVER_ERRORS_HINT else hint
+    if spelling or is_suspicious or lacks_values or _EXCLUDED_SOURCE.search(text):
         advice = _advice(services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages)
         if advice:
             return advice

@@ -74,7 +74,7 @@ def test_each_command_runs_its_correction(run, line, expected):
 
 
 def test_neither_an_erasure_nor_a_saved_position_follows_a_guess(run, tmp_path):
-    for line in (f"read level==error --position-file {tmp_path}/saved", "erase level==error --yes"):
+    for line in (f"read level==error --position-file {tmp_path}/saved", "erase --query level==error --yes"):
         assert "running" not in run(line, at_terminal=True, code=1).err
     assert [] == list(tmp_path.iterdir())
     assert "3\n" == run("count level=error").out

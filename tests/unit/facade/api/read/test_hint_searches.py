@@ -100,7 +100,7 @@ def test_a_dimension_stands_for_its_stored_field_or_for_none():
 
 
 def test_the_first_field_that_no_message_has_is_named(facade):
-    services = facade(found(), NOTHING_YET, NOTHING)
+    services = facade(found(), NOTHING_YET, NOTHING, found())
 
     assert missing(services, "a", "a", "b", "c", **RANGE) == "No message has a field b."
     first = services.client.requests[0]
@@ -116,7 +116,7 @@ def test_the_first_field_that_no_message_has_is_named(facade):
     [({}, True), (RANGE, True), ({"to": RANGE["from"]}, False), ({"from": RANGE["to"]}, False)],
 )
 def test_a_field_that_was_seen_within_a_range_costs_no_further_request(facade, bounds, is_known):
-    services = facade(found(), NOTHING)
+    services = facade(found(), NOTHING, NOTHING)
     missing(services, "a")
 
     assert f"field {'b' if is_known else 'a'}." in missing(services, "a", "b", **bounds)
@@ -137,10 +137,10 @@ def test_a_field_is_not_called_missing_if_no_node_answers(facade):
 
 
 def test_a_missing_field_is_named_although_the_search_for_a_similar_one_fails(facade):
-    services = facade(NOTHING)
+    services = facade(NOTHING, found())
     services.client.ask.side_effect = FAILURE
 
-    assert "field a." in missing(services, "a")
+    assert "field a." in missing(services, "a", **RANGE)
 
 
 def test_the_search_for_fields_ends_when_the_client_has_left(facade):
@@ -172,8 +172,8 @@ def test_the_search_for_fields_ends_at_its_deadline(facade, monkeypatch, times_s
         ("topic", [], None),
     ],
 )
-def test_a_similar_name_is_suggested_for_a_missing_field(facade, name, known, meant):
-    _, _, suggestion = missing(facade(NOTHING, known=known), name).partition("Did you mean ")
+def test_a_similar_name_is_suggested_for_a_field_of_other_times(facade, name, known, meant):
+    _, _, suggestion = missing(facade(NOTHING, found(), known=known), name, **RANGE).partition("Did you mean ")
 
     assert suggestion == (f"{meant}?" if meant else "")
 

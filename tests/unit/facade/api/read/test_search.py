@@ -81,7 +81,7 @@ def test_the_documented_mistakes_and_questions_are_answered(http, get):
 @pytest.mark.parametrize(
     ("q", "advice"),
     [
-        *(("@shape(host)!=(a,b)", '@shape(host)!="/a/*"'), (r'"C:\temp"', "backslash"), ("exit code -9", '"-9"')),
+        *((r'"C:\temp"', "backslash"), ("exit code -9", '"-9"')),
         *(("10.0.0.0/8", "=10.0.0.0/8"), ("host=10.0.0.0/33", "10.0.0.0/8"), ("env:prod", "field env")),
         *(('{app="web"} | line_format "x"', "LogQL"), ("_time:[a,b]", "from=1h")),
     ],

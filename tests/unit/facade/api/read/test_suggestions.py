@@ -44,6 +44,7 @@ user not in sudoers ⇒ "user not in sudoers"
 not found, computing it ⇒ "not found, computing it"
 lease not held anymore ⇒ "lease not held anymore"
 KeyError: 'bank' ⇒ KeyError: "bank"
+@shape(path)!=(a,b) ⇒ (@shape(path)!=a @shape(path)!=b)
 service:shpo ⇒ @service=shop
 service:nginx latency>1s ⇒ @service=nginx request_time>1
 service:shop latency>1s ⇒ @service=shop latency>1s
