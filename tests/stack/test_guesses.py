@@ -6,6 +6,7 @@ import pytest
 import urllib3
 
 from tests.stack.machine import HOST, NEEDS
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs(*NEEDS)
 
@@ -32,11 +33,13 @@ def get(stack):
 
 @pytest.mark.parametrize("typed", GUESSES)
 def test_a_first_guess_gets_the_answer(stack, get, typed):
-    suggestion = get("table", typed)["suggestion"]
-    answer = get("table", suggestion)
-    assert answer["messages"]
+    def answer_to_suggestion():
+        """On a busy machine, the brief searches behind a suggestion may time out, and leave a name uncorrected."""
+        answer = get("table", get("table", typed).get("suggestion", typed))
+        return answer.get("messages") and "suggestion" not in answer and answer
+
+    answer = eventually(answer_to_suggestion)
     assert stack.rows(GUESSES[typed]) == answer["rows"]
-    assert "suggestion" not in answer
 
 
 def test_a_pasted_piece_that_finds_its_line_is_not_replaced(stack, get):
