@@ -30,7 +30,7 @@ from common.query.tree import EVERYTHING, Builtin, Condition, Contains, Equals, 
 LIMIT = 100  # A page has this many messages by default.
 TOPIC = "topic"  # handlers ignore this parameter, because it has narrowed their client already (`Services.within`)
 SEARCH = ("q", "contains", "field.NAME", TOPIC)  # the parameters that select messages; each may be repeated
-EXTRAS = ("level", "matches", "service", "text")  # what the parameter `with` can add to each message
+EXTRAS = ("error", "level", "matches", "service", "text")  # what the parameter `with` can add to each message
 QUERIES = 4  # `q` may be given at most this many times.
 # No further `q` is parsed after this much processor time. Compiling the regular expressions of one may take 0.2 s.
 PARSE_S = 0.25
@@ -192,7 +192,7 @@ def extras(given: Mapping[str, str]) -> frozenset[str]:
     names = frozenset(given.get("with", "").split(",")) - {""}
     if not names.issubset(EXTRAS):
         wrong = given["with"][:40]
-        raise RequestError(f"with takes level, matches, service and text, such as level,text, not {wrong!r}")
+        raise RequestError(f"with takes error, level, matches, service and text, such as level,text, not {wrong!r}")
     return names
 
 

@@ -226,7 +226,7 @@ ROUTES: Mapping[str, Route] = {
                 **_SELECTION,
                 "with": (
                     _Extras,
-                    "Add these members to each message: any of level, matches, service and text, separated by commas",
+                    "Add these members to each message: any of error, level, matches, service and text, with commas",
                 ),
                 "position": (
                     _Position,
@@ -367,6 +367,8 @@ ROUTES: Mapping[str, Route] = {
             query={
                 "new_since": (_Moment, "Only patterns that no match had before this time, not even before `from`"),
                 "top": (_Top, "Maximum patterns, by default 50"),
+                "sort": (Literal["count", "new"], "With `new`, the patterns with the latest `first_ever` come first"),
+                "with": (Literal["services"], "Add the services of each pattern, which takes a second scan"),
                 **_SELECTION,
             },
         ),

@@ -104,6 +104,17 @@ class Highlights(Struct, frozen=True):
     text: Spans | UnsetType = UNSET
 
 
+class RootCauseBody(Struct, frozen=True):
+    """The exception behind an error. A part that the message lacks is empty."""
+
+    type: Annotated[str, Meta(description="`@error(type)`")]
+    message: Annotated[str, Meta(description="`@error(message)`")]
+    frame: Annotated[str, Meta(description="`@error(frame)`: the innermost file and function of the application")]
+    kind: Annotated[str, Meta(description="`@error(kind)`, which all occurrences of one bug share")]
+    line: Annotated[str, Meta(description="The type and the message, as they were printed")]
+    summary: Annotated[str, Meta(description="The line and the frame, for people")]
+
+
 class MessageBody(Struct, frozen=True):
     """A message."""
 
@@ -125,6 +136,7 @@ class MessageBody(Struct, frozen=True):
     matches: Annotated[Highlights, Meta(description="For `with=matches`: what to highlight")] | UnsetType = UNSET
     text: Annotated[str, Meta(description="For `with=text`: the message inside `msg`, if any")] | UnsetType = UNSET
     service: Annotated[str, Meta(description="For `with=service`: its `@service`, if any")] | UnsetType = UNSET
+    error: Annotated[RootCauseBody, Meta(description="For `with=error`: its root cause, if any")] | UnsetType = UNSET
 
 
 class Advised(Struct, frozen=True, kw_only=True):
@@ -273,6 +285,8 @@ class PatternExample(Struct, frozen=True):
     time: Time
     msg: Annotated[str, Meta(description="Its text, up to 4,000 characters")]
     text: Annotated[str, Meta(description="The message inside it, if it is a wrapper")] | UnsetType = UNSET
+    service: Annotated[str, Meta(description="Its `@service`, if any")] | UnsetType = UNSET
+    error: Annotated[RootCauseBody, Meta(description="Its root cause, if any")] | UnsetType = UNSET
 
 
 class ListedPattern(Struct, frozen=True):
@@ -286,6 +300,9 @@ class ListedPattern(Struct, frozen=True):
     first: Time
     last: Time
     example: Annotated[PatternExample | None, Meta(description="null if it was just removed, or time ran out")]
+    title: Annotated[str, Meta(description="The pattern for people: with exceptions' names, without Python's headings")]
+    services: Annotated[list[str], Meta(description="For `with=services`: the most frequent first")] | UnsetType = UNSET
+    first_ever: Annotated[str, Meta(description="For `sort=new`: `first`, also before `from`")] | UnsetType = UNSET
 
 
 class Trend(Struct, frozen=True, rename={"start": "from"}):
@@ -300,7 +317,7 @@ class PatternList(Advised, frozen=True):
 
     messages: Annotated[int, Meta(description="Number of matches that were examined, with `new_since` since then")]
     trend: Trend
-    patterns: Annotated[list[ListedPattern], Meta(description="At most `top` patterns, the most frequent first")]
+    patterns: Annotated[list[ListedPattern], Meta(description="At most `top` patterns, in the order of `sort`")]
     more_patterns: Annotated[bool, Meta(description="Patterns were left out because of `top`")]
     approximate: Annotated[bool, Meta(description="The answer is partial; `note` says how")]
     note: Annotated[str, Meta(description="What was left out, in a sentence for people")] | UnsetType = UNSET

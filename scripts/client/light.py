@@ -142,7 +142,7 @@ def _read(options: argparse.Namespace, *, may_correct: bool) -> int:
 
 
 def _has_extras(client: Client) -> bool:
-    """False for a server of an early release, which cannot name the service of a message."""
+    """False for a server of an earlier release, which cannot name the root cause of a message."""
     try:
         list(client.find({"with": rows.EXTRAS, "order": "desc"}, 1))
     except RefusedError:

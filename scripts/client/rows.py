@@ -8,11 +8,12 @@ from typing import Any
 from .field_ranks import FieldRank, rank_of
 from .printing import ShownMessage, as_stored
 
-EXTRAS = "level,matches,service,text"  # what `light_row` needs in the parameter `with`
+EXTRAS = "error,level,matches,service,text"  # what `light_row` needs in the parameter `with`
 ROW_CHARACTERS = 160  # Fields fill a row up to this length, or to the width of a wider terminal.
 FRAME_CHARACTERS = 56  # of a row, for its time, level and service, and the note of what is left out
 TEXT_CHARACTERS = 300
 VALUE_CHARACTERS = 80
+TRACEBACK = "Traceback (most recent call last)"  # Python names the error in the last line
 LEAD_CHARACTERS = 20  # kept before a match that would be cut off
 
 
@@ -22,13 +23,9 @@ def light_row(message: dict[str, Any]) -> ShownMessage:
     level = message.get("level", "")
     service = message.get("service", "")
     lines = re.sub(r"\x1b\[[\d;]*m", "", message.get("text", stored.text)).strip().splitlines() or [""]
-    line = next((line for line in lines if spans_in(line, stored)), lines[0]).strip()
+    line = main_line(lines, stored)
     spans = spans_in(line, stored)
     text = excerpt_of(line, spans[0][0] if spans else 0, TEXT_CHARACTERS)
-    # The frames of a stack trace are indented, and its exception is not.
-    last = next((line for line in reversed(lines) if line[:1].isalpha() and ": " in line), line).strip()
-    if last not in (line, lines[0].strip()):
-        text = f"{text} … {excerpt_of(last, 0, TEXT_CHARACTERS)}"
     fields = {name: value for name, value in stored.fields.items() if not service or value != service}
     if level:
         fields.pop("level", None)
@@ -38,15 +35,40 @@ def light_row(message: dict[str, Any]) -> ShownMessage:
 def fitted_row(
     message: dict[str, Any], text: str, fields: dict[str, Any], *, level: str, service: str, lines: int
 ) -> ShownMessage:
-    """A row with `text`, which stands for so many `lines`, and with the most telling of the `fields`."""
+    """A row with the root cause, with `text`, which stands for so many `lines`, and with the most telling `fields`."""
     stored = as_stored(message)
     matches = message.get("matches", {}).get("fields", {})
+    telling = fields
+    if cause := message.get("error"):
+        text = _with_cause(text, cause)
+        telling = {name: value for name, value in fields.items() if name in matches or not _repeats(cause, value)}
     room = max(shutil.get_terminal_size().columns, ROW_CHARACTERS) - FRAME_CHARACTERS
-    fitting = _fitting(fields, matches, room - len(text))
+    fitting = _fitting(telling, matches, room - len(text))
 
     counts = {"line": lines - 1, "field": len(fields) - len(fitting)}
     omitted = ", ".join(f"+{count} {noun}{'' if count == 1 else 's'}" for noun, count in counts.items() if count)
     return ShownMessage(text, spans_in(text, stored), fitting, level, excerpt_of(service, 0, VALUE_CHARACTERS), omitted)
+
+
+def main_line(lines: list[str], stored: ShownMessage) -> str:
+    """The first line that has a match, or else the one that best stands for all."""
+    usual = lines[-1] if lines[0].startswith(TRACEBACK) else lines[0]
+    return next((line for line in lines if spans_in(line, stored)), usual).strip()
+
+
+def _with_cause(line: str, cause: dict[str, str]) -> str:
+    """A line, led by the root cause and its frame, as on the page (`summary.js`)."""
+    summary = cause["summary"]
+    if summary in line:
+        return line
+    rest = line.removesuffix(cause["line"]).rstrip(": ")
+    return summary if rest in summary else f"{summary} · {rest}"
+
+
+def _repeats(cause: dict[str, str], value: object) -> bool:
+    """True for the value of a field that is the type, the message or the stack trace of a root cause."""
+    line = cause["line"]
+    return isinstance(value, str) and bool(line) and (line in value or value in line.split(": ", 1))
 
 
 def _fitting(fields: dict[str, Any], matches: dict[str, list[list[int]]], room: int) -> dict[str, Any]:

@@ -264,6 +264,8 @@ class Pattern:
         trend: their number in each step of time.
         first, last: the times of the oldest and the newest.
         example, example_id: the text, up to 4,000 characters, and the id of the newest; "" if it could not be read.
+        title: the pattern for people, with the names of exceptions and without Python's headings.
+        example_service, example_cause: the service of the newest, and its root cause with the frame; or "".
     """
 
     pattern: str
@@ -275,6 +277,9 @@ class Pattern:
     last: datetime
     example: str
     example_id: str
+    title: str = ""
+    example_service: str = ""
+    example_cause: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -318,6 +323,9 @@ class Patterns:
                 last=datetime.fromisoformat(listed["last"]),
                 example=(example := listed["example"] or {}).get("text", example.get("msg", "")),
                 example_id=example.get("id", ""),
+                title=listed.get("title", listed["pattern"]),
+                example_service=example.get("service", ""),
+                example_cause=example.get("error", {}).get("summary", ""),
             )
             for listed in document["patterns"]
         ]

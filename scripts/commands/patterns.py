@@ -3,14 +3,15 @@
 import math
 import sys
 from collections.abc import Sequence
+from http import HTTPStatus
 
 import click
 from rich.table import Column, Table
 from rich.text import Text
 
 from common.process import printable
-from scripts.client import Patterns
-from scripts.client.search import Parameters
+from scripts.client import Client, Pattern, Patterns, RefusedError
+from scripts.client.search import Json, Parameters
 from scripts.client.summaries import PATTERNS
 from scripts.commands import corrections
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
@@ -18,6 +19,7 @@ from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
 
 BARS = "·▁▂▃▄▅▆▇█"
+SERVICES = 3  # that a row names
 TREND_COLUMNS = 15
 EXAMPLE_CHARACTERS = 200
 
@@ -32,12 +34,17 @@ EXAMPLE_CHARACTERS = 200
 @click.pass_obj
 def patterns(terminal: Terminal, /, search: Parameters, top: int, *, queries: bool, **given: str | None) -> None:
     """List the kinds of the messages that match QUERY, with count, level, trend and an example."""
+    parameters = {**search, **query((), top=str(top), **given)}
+    is_for_people = terminal.form == "table" and sys.stdout.isatty()
     with SearchProgress():
-        document = terminal.client().find_patterns({**search, **query((), top=str(top), **given)})
+        client = terminal.client()
+        document = _with_services(client, parameters) if is_for_people else client.find_patterns(parameters)
     summary = Patterns.of(document)
     if not summary.messages:
         corrections.run_instead(summary.suggestion, summary.hint)
-    if terminal.form == "table":
+    if is_for_people:
+        _show(summary, [listed.get("services", []) for listed in document["patterns"]], with_queries=queries)
+    elif terminal.form == "table":
         _print(summary, with_queries=queries)
     else:
         output.listing(document, "patterns", terminal.form)
@@ -52,25 +59,45 @@ def patterns(terminal: Terminal, /, search: Parameters, top: int, *, queries: bo
         notify("note", f"the answer is partial. {summary.note}")
 
 
+def _with_services(client: Client, parameters: Parameters) -> Json:
+    try:
+        return client.find_patterns({**parameters, "with": "services"})
+    except RefusedError as error:
+        if error.status != HTTPStatus.BAD_REQUEST or error.suggestion:
+            raise
+        return client.find_patterns(parameters)  # A server of an earlier release refuses `with`.
+
+
 def _print(summary: Patterns, *, with_queries: bool) -> None:
-    """A row for each pattern. On a terminal, its example and its query stand below it."""
+    """A row for each pattern, for programs."""
     rows = []
     for kind in summary.patterns:
-        example = kind.example[:EXAMPLE_CHARACTERS] + "…" * (len(kind.example) > EXAMPLE_CHARACTERS)
-        texts = [kind.pattern, " ".join(example.split()), *([kind.query] if with_queries else [])]
         first = f"{kind.first.astimezone():%Y-%m-%d %H:%M:%S}"
-        rows.append(
-            [str(kind.messages), kind.level, _bars(kind.trend), first, *(printable(text, sys.stdout) for text in texts)]
-        )
-    if not sys.stdout.isatty():
-        output.rows(["messages", "level", "trend", "first", "pattern", "example", *["query"] * with_queries], rows)
-        return
+        texts = [kind.pattern, _example(kind), *([kind.query] if with_queries else [])]
+        rows.append([str(kind.messages), kind.level, _bars(kind.trend), first, *texts])
+    output.rows(["messages", "level", "trend", "first", "pattern", "example", *["query"] * with_queries], rows)
+
+
+def _show(summary: Patterns, services: Sequence[Sequence[str]], *, with_queries: bool) -> None:
+    """A table for a terminal. A pattern has its services before it, and its example and its query below it."""
     columns = Column("messages", justify="right"), "level", "trend", Column("pattern", overflow="fold", ratio=1)
     table = Table(*columns, box=None, pad_edge=False, expand=True)
-    for messages, level, bars, first, pattern, *details in rows:
-        below = Text("".join(f"\n{text}" for text in details), "dim")
-        table.add_row(messages, level, Text.assemble(bars, (f"\n{first[5:]}", "dim")), Text(pattern) + below)
+    for kind, names in zip(summary.patterns, services, strict=True):
+        text = Text()
+        if names:
+            more = f" +{len(names) - SERVICES}" if len(names) > SERVICES else ""
+            text.append(printable(f"{', '.join(names[:SERVICES])}{more}  ", sys.stdout), "cyan")
+        text.append(printable(kind.title, sys.stdout))
+        for detail in [kind.example_cause or _example(kind), *([kind.query] if with_queries else [])]:
+            text.append(f"\n{printable(detail, sys.stdout)}", "dim")
+        trend = Text.assemble(_bars(kind.trend), (f"\n{kind.first.astimezone():%m-%d %H:%M:%S}", "dim"))
+        table.add_row(str(kind.messages), kind.level, trend, text)
     output.PlainConsole().print(table)
+
+
+def _example(kind: Pattern) -> str:
+    ellipsis = "…" if len(kind.example) > EXAMPLE_CHARACTERS else ""
+    return " ".join(f"{kind.example[:EXAMPLE_CHARACTERS]}{ellipsis}".split())
 
 
 def _bars(trend: Sequence[int]) -> str:

@@ -73,6 +73,7 @@ class Tools:
         - Fields: `host=web-1`, `host!=web-*`, `user="a b"`, `trace_id=*` (exists), `status>=500`, `dur>1.5s`.
         - `msg~"fail(ed|ure)"`: a regular expression; `msg` is the text.
         - `level>=warn`, `@service=api` and `@host=web-1` work whatever the sender calls these fields.
+        - `@error(type) = KeyError`, with the blanks: the root cause of a stack trace. `@error(frame)` is its place.
         - `upstream | extract "took <ms>ms" | ms>100` makes fields from plain text.
         """
         selection = _selection(query, since, until, topic) | {"order": "asc" if oldest_first else "desc"}
@@ -173,6 +174,7 @@ class Tools:
         - `level>=error | stats count() as n by @service | sort n desc | limit 10`
         - `| stats count() as n, count() if (status>=500) as bad by host | math bad / n as rate | where n>100`
         - `| extract "took <ms>ms" | stats p95(ms) by @shape(path)`; `@shape` masks the ids in a path.
+        - `level>=error | stats count(), min(@time) by @error(kind), @service` lists bugs; also by `@error(type)`.
         `min(@time)` tells when something began. After a timeout, narrow the search or the time range.
         """
         step = "" if step == WHOLE_RANGE else step
@@ -219,7 +221,7 @@ class Tools:
         only_new = {"new": "1", "from": new_since} if new_since else {}
         return ToolResult(
             name="patterns",
-            items=[pattern | {"example": _only(pattern["example"] or {}, "id", "msg")} for pattern in patterns],
+            items=[_pattern(pattern) for pattern in patterns],
             details=response,
             link=self._link(selection | {"view": "patterns"} | only_new),
             has_more=has_more,
@@ -333,6 +335,16 @@ def _unsearched(search: Search, limit: int) -> list[str]:
 
 def _message(message: Json) -> Json:
     return _only(message, "id", "time", "topic", "msg", "fields")
+
+
+def _pattern(pattern: Json) -> Json:
+    """An entry of `GET /v1/patterns` without what repeats its other properties."""
+    example = pattern["example"] or {}
+    cause = _given(cause=example.get("error", {}).get("summary"))
+    shortened = pattern | {"example": _only(example, "id", "msg", "service") | cause}
+    if shortened.get("title") == shortened["pattern"]:
+        del shortened["title"]
+    return shortened
 
 
 def _field(field: Json) -> Json:

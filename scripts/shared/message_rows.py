@@ -7,16 +7,15 @@ import json
 import re
 from typing import Any
 
-from common.formats.causes import cause_of
+from common.formats.causes import root_cause
 from common.formats.colours import without_colours
 from common.formats.timestamps import without_timestamp
 from common.formats.wrappers import TIME_NAMES, unwrapped
 from common.query.levels import level_fields, level_of
 from common.query.sources import source_of
 from common.query.tree import Builtin
-from scripts.client.field_ranks import FieldRank, rank_of
 from scripts.client.printing import ShownMessage, as_stored
-from scripts.client.rows import TEXT_CHARACTERS, excerpt_of, fitted_row, spans_in
+from scripts.client.rows import TEXT_CHARACTERS, excerpt_of, fitted_row, main_line, spans_in
 
 
 def whole(message: dict[str, Any]) -> ShownMessage:
@@ -33,7 +32,7 @@ def whole(message: dict[str, Any]) -> ShownMessage:
 
 
 def brief(message: dict[str, Any]) -> ShownMessage:
-    """The level, the service, one line of the text, and the most telling fields."""
+    """The level, the service, the root cause, one line of the text, and the most telling fields."""
     stored = as_stored(message)
     shown = whole(message)
     level = level_of(stored.text, stored.fields)
@@ -50,18 +49,14 @@ def brief(message: dict[str, Any]) -> ShownMessage:
     text = _summary(lines, stored, level)
     if text.startswith("{") and _is_stored_as_fields(lines[0], stored.fields):
         text = ""
-    cause = cause_of(shown.text, fields)
-    names_error = any(
-        rank_of(name, str(value)) is FieldRank.ERROR and "\n" not in str(value) for name, value in fields.items()
-    )
-    if cause not in text and not names_error:
-        text = f"{text} … {excerpt_of(cause, 0, TEXT_CHARACTERS)}"
+    if cause := root_cause(stored.text, stored.fields):
+        message = message | {"error": {"line": cause.line, "summary": cause.summary}}
     return fitted_row(message, text, fields, level=level, service=service, lines=len(lines))
 
 
 def _summary(lines: list[str], stored: ShownMessage, level: str) -> str:
-    """The first line that has a match, or else the first one, without the time and the level at its start."""
-    line = next((line for line in lines if spans_in(line, stored)), lines[0]).strip()
+    """The main line, without the time and the level at its start."""
+    line = main_line(lines, stored)
     bare = without_timestamp(line)
     if level:
         bare = re.sub(rf"^(?:{level.upper()}(?:ING)?|(?i:\[{level}(?:ing)?\]))[:\s]+", "", bare)

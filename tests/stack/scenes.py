@@ -71,6 +71,11 @@ def python_thread_crashes(machine):
     machine.run("shop", sys.executable, "shop.py", "index")
 
 
+@scene(Incident("shop", "no such table: sales", "the report failed", "sqlite3.OperationalError"))
+def python_logs_an_exception_of_its_database(machine):
+    machine.run("shop", sys.executable, "shop.py", "report")
+
+
 @scene()
 def python_prints_a_trace_after_a_debug_line(machine):
     """The output looks like `log.debug(…, exc_info=True)`, so it is no error. But no drop may take it."""

@@ -176,3 +176,18 @@ def test_page(stack, browser):
         search(page, f"{errors(way)} {TABLE}")
         expect(page.locator(".grid td")).to_have_text([str(cell) for row in ROWS for cell in row])
     assert [] == failures
+
+
+@pytest.mark.needs(CHROMIUM)
+def test_the_page_lists_the_kinds_of_errors_and_rows_lead_with_their_cause(stack, browser):
+    page = browser.new_page()
+    kinds = page.locator(".error-kind")
+    for way in WAYS:
+        page.goto(url(stack.host, q=f"way={way}", view="errors"))
+        expect(kinds.filter(has_text="upstream prematurely closed")).to_contain_text("nginx")
+        assert len(ERRORS) == sum(map(int, kinds.locator("b").all_text_contents())), way
+
+    kinds.filter(has_text="shop.py:report").click()
+    row = "sqlite3.OperationalError: no such table: sales at shop.py:report"
+    expect(texts(page)).to_contain_text([row])
+    assert row in commands.on_terminal(stack.host, "read", page.get_by_role("searchbox").input_value())

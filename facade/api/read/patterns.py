@@ -9,17 +9,18 @@ import heapq
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
 
 from common import ids
-from common.errors import QueryError
+from common.errors import QueryError, RequestError
 from common.formats.wrappers import unwrapped
 from common.protocol.messages import Classified, Classify
 from common.protocol.summaries import FormCount
+from common.protocol.tables import Tabulate, encoded_plan
 from common.query import masking, parser
 from common.query.levels import LEVELS
 from common.query.plan import StagedQuery
@@ -31,11 +32,14 @@ from common.query.text import fields_of
 from common.query.tree import HasElement, Or
 from common.telemetry.metrics import Timing
 from facade.api import query
+from facade.api.read.pattern_titles import title_of
+from facade.api.read.presenter import root_cause_body, service_of
 from facade.api.schema import ListedPattern, PatternExample, PatternList, Trend
 from facade.client.client import Client
 from facade.client.scans import DividedScan, Merger
+from facade.client.tables import tabulate
 
-OWN_PARAMETERS = ("new_since", "top")
+OWN_PARAMETERS = ("new_since", "top", "sort", "with")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
 TOP = 50  # A response lists this many patterns by default.
 # These are the time limits of the three steps of a request. Their sum stays below the 60 s after which proxies close a
@@ -58,11 +62,14 @@ class PatternQuestion(NamedTuple):
         messages: those that are counted.
         history_end: the exclusive bound of the ids among which a pattern must not occur; "" to list all patterns.
         top: limit on the patterns.
+        newest_first: choose and order the patterns by their first occurrence in the whole log.
     """
 
     messages: query.Query
     history_end: str
     top: int
+    newest_first: bool = False
+    with_services: bool = False
 
 
 def parse(parameters: query.Parameters, *, has_topics: bool = False) -> PatternQuestion:
@@ -75,7 +82,14 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> PatternQ
         selection.pop(query.TOPIC, None)  # a pattern's query cannot name it, because `@topic` is a field
     wanted = query.parse(selection, now_ns, has_topics=has_topics)
     history_end = ids.first_id(query.ms_of(given["new_since"], "new_since", now_ns)) if given.get("new_since") else ""
-    return PatternQuestion(wanted, history_end, query.number(given, "top", TOP))
+    sort = given.get("sort") or "count"
+    if sort not in ("count", "new"):
+        raise RequestError(f"sort must be count or new, not {sort[:40]!r}")
+    extras = given.get("with", "")
+    if extras not in ("", "services"):
+        raise RequestError(f"for patterns, with takes only services, not {extras[:40]!r}")
+    top = query.number(given, "top", TOP)
+    return PatternQuestion(wanted, history_end, top, newest_first=sort == "new", with_services=bool(extras))
 
 
 @dataclass(slots=True)
@@ -163,10 +177,16 @@ class _HistoryMerger(Merger[Classified]):
 
 
 class _Example(NamedTuple):
-    """A message as it is listed, and the text from which its pattern takes the case of words; empty if it is unread."""
+    """A message as it is listed, with its unwrapped text and its field for errors; empty if it is unread."""
 
     listed: PatternExample | None = None
-    words: str = ""
+    text: str = ""
+    error: str = ""
+
+    @property
+    def words(self) -> str:
+        """The text from which its pattern takes the case of words."""
+        return f"{self.text[:EXAMPLE_CHARACTERS]} {self.error[:EXAMPLE_CHARACTERS]}"
 
 
 class PatternSearch:
@@ -212,8 +232,23 @@ class PatternSearch:
             level = totals[template].level if history_end else 0
             return level, totals[template].messages, template
 
-        chosen = heapq.nlargest(question.top, totals, key=importance)
-        chosen.sort(key=lambda template: -totals[template].messages)
+        first_ms = {template: total.first_ms for template, total in totals.items()}
+        if question.newest_first:
+            if after and totals and not history_end:
+                first_ms |= self._first_times(
+                    totals, Classify(before=ids.first_id(ids.time_ms(after) + 1), search=wanted.search)
+                )
+            chosen = heapq.nlargest(question.top, totals, key=lambda template: (first_ms[template], template))
+        else:
+            chosen = heapq.nlargest(question.top, totals, key=importance)
+            chosen.sort(key=lambda template: -totals[template].messages)
+
+        services: dict[str, list[str]] = {}
+        if question.with_services and chosen:
+            # The scan may have ended early, and a table has no time limit. So it reads no further back.
+            oldest_ms = min(totals[template].first_ms for template in chosen)
+            counted = replace(wanted, after=ids.last_id(oldest_ms - 1) if oldest_ms else "")
+            services = self._services(counted, {template: forms_by_template[template] for template in chosen})
 
         step_ms, steps = _steps(wanted, list(tallies.values()))
         examples = self._examples([totals[template].last_id for template in chosen], EXAMPLES_S)
@@ -234,6 +269,9 @@ class PatternSearch:
                     first=ids.text_of_ms(total.first_ms),
                     last=ids.time_text(total.last_id),
                     example=example.listed,
+                    title=title_of(template, example.text, example.error),
+                    services=services.get(template, UNSET),
+                    first_ever=ids.text_of_ms(first_ms[template]) if question.newest_first else UNSET,
                 )
             )
         return PatternList(
@@ -289,6 +327,45 @@ class PatternSearch:
             )
         return merger.tallies
 
+    def _first_times(self, wanted: Iterable[str], history: Classify) -> dict[str, int]:
+        """The time of the first message in the history that fits each of some templates, if there is one."""
+        scan = DividedScan(self._client, history, Classified, self._timing)
+        merger = _FormMerger(self._paced)
+        if cursor := scan.merge(merger, HISTORY_S, self._must_end, self._clock, drains=False):
+            self._notes.append(
+                f"Some patterns may be older: the messages before {ids.time_text(cursor)} were not examined; "
+                "narrow the query."
+            )
+        earlier = merger.tallies
+        # A form can only fit a template that has the same separators between its words.
+        oldest_first = defaultdict[tuple[str, ...], list[str]](list)
+        for form in self._paced(sorted(earlier, key=lambda form: earlier[form].first_ms)):
+            oldest_first[tuple(masking.split(form)[::2])].append(form)
+        first_ms = {}
+        for template in self._paced(wanted):
+            similar = oldest_first[tuple(masking.split(template)[::2])] if masking.ANY_WORD in template else [template]
+            for form in self._paced(similar):
+                if form in earlier and masking.fits(form, template):
+                    first_ms[template] = earlier[form].first_ms
+                    break
+        return first_ms
+
+    def _services(self, wanted: query.Query, forms_by_template: dict[str, list[str]]) -> dict[str, list[str]]:
+        """The services of the messages of each template, the most frequent first."""
+        template_of = {
+            masking.spelled(form): template
+            for template, forms in forms_by_template.items()
+            for form in self._paced(forms)
+        }
+        plan = encoded_plan(parser.parse_table("| stats count() by @pattern, @service").plan)
+        request = Tabulate(after=wanted.after, before=wanted.before, search=wanted.search, plan=plan)
+        counts = {template: Counter[str]() for template in forms_by_template}
+        with tabulate(self._client, request, self._timing, self._must_end) as table:
+            for form, service, messages in self._paced(table.rows()):
+                if service is not None and form in template_of:
+                    counts[template_of[form]][service] += messages
+        return {template: [name for name, _ in names.most_common()] for template, names in counts.items()}
+
     def _new(self, tallies: dict[str, _PatternTally], history: Classify) -> Iterator[tuple[str, list[str]]]:
         """The templates of those forms whose kind does not occur in the history."""
         scan = DividedScan(self._client, history, Classified, self._timing)
@@ -325,10 +402,18 @@ class PatternSearch:
                 return _Example()
             stored = message.msg[:EXAMPLE_CHARACTERS]
             # The pattern is that of the text inside any wrapper, such as a JSON line. It is listed only if it differs.
-            inner = unwrapped(message.msg)[0][:EXAMPLE_CHARACTERS]
-            listed = PatternExample(message_id, ids.time_text(message_id), stored, UNSET if inner == stored else inner)
-            error = masking.error_of(fields_of(message.fields))[:EXAMPLE_CHARACTERS]
-            return _Example(listed, words=f"{inner} {error}")
+            text = unwrapped(message.msg)[0]
+            inner = text[:EXAMPLE_CHARACTERS]
+            fields = fields_of(message.fields)
+            listed = PatternExample(
+                id=message_id,
+                time=ids.time_text(message_id),
+                msg=stored,
+                text=UNSET if inner == stored else inner,
+                service=service_of(message.msg, fields),
+                error=root_cause_body(message.msg, fields),
+            )
+            return _Example(listed, text, masking.error_of(fields))
 
         calls = [partial(example, message_id) for message_id in message_ids]
         examples = []

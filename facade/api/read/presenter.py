@@ -1,4 +1,4 @@
-"""Messages as clients see them: with extracted fields, and with the level, service, text and matches of `with=`.
+"""Messages as clients see them: with extracted fields, and with the extras of the parameter `with`.
 
 Nodes send messages as they are stored, so extracted fields never count toward the limits of a message or a reply.
 
@@ -9,7 +9,7 @@ processed in a thread, and the facade's own thread serves other requests meanwhi
 import asyncio
 import json
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from common import ids
 from common.errors import OverrunError
+from common.formats.causes import root_cause
 from common.formats.wrappers import unwrapped
 from common.protocol.content import Message, canonical
 from common.protocol.search import Search, search_cost, staged_of, stages_of
@@ -31,9 +32,9 @@ from common.query.message import DecodedMessage, Span, merged
 from common.query.message_row import MessageRow
 from common.query.sources import source_of
 from common.query.spellings import as_sent
-from common.query.text import HIDDEN, NOTES, SPELLINGS, fields_of
+from common.query.text import HIDDEN, NOTES, SPELLINGS, FieldValue, fields_of
 from common.query.tree import Builtin, Subject, terms
-from facade.api.schema import Highlights, MessageBody
+from facade.api.schema import Highlights, MessageBody, RootCauseBody
 from facade.auth.seal import NO_SEAL, Seal
 from facade.offload import offloaded
 from facade.scheduler import PACE_S, Scheduler, is_abandoned
@@ -55,6 +56,18 @@ def message_body(entry: Message, default_topic: str | UnsetType = UNSET) -> Mess
     return MessageBody(
         entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET, entry.topic or default_topic
     )
+
+
+def service_of(text: str, fields: Mapping[str, FieldValue]) -> str | UnsetType:
+    names = source_of(Builtin.SERVICE, text, fields)  # has one name, or none
+    return next(iter(names.values()), UNSET)
+
+
+def root_cause_body(text: str, fields: Mapping[str, FieldValue]) -> RootCauseBody | UnsetType:
+    cause = root_cause(text, fields)
+    if not cause:
+        return UNSET
+    return RootCauseBody(cause.type, cause.message, cause.frame, cause.kind, cause.line, cause.summary)
 
 
 @dataclass(frozen=True)
@@ -90,8 +103,9 @@ class Presenter:
         if "level" in self.extras:
             body = replace(body, level=message.level or UNSET)
         if "service" in self.extras:
-            names = source_of(Builtin.SERVICE, entry.msg, message.fields)  # has one name, or none
-            body = replace(body, service=next(iter(names.values()), UNSET))
+            body = replace(body, service=service_of(entry.msg, message.fields))
+        if "error" in self.extras:
+            body = replace(body, error=root_cause_body(entry.msg, message.fields))
         if "text" in self.extras:
             text = unwrapped(entry.msg)[0]  # the text inside a wrapper, such as a JSON line
             if text != entry.msg:

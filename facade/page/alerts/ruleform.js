@@ -94,6 +94,7 @@ export function RuleForm({ initial, destinations, onSaved }) {
     <label>Query <textarea placeholder="all messages" ...${bound("query")} /></label>
     <label>Notify when <select ...${bound("kind")} value=${kind}>${kinds.map((name) => html`<option key=${name} value=${name}>${KINDS[name].text}</option>`)}</select></label>
     ${KINDS[kind].main.map(input)}
+    ${kind === "new" && html`<label>Tell exceptions apart by <select ...${bound("grouping")}><option value="frame">their type and frame</option><option value="text">their text</option></select></label>`}
     <details open=${!isNew || Boolean(initial.topic)}>
       <summary>More options</summary>
       <div class="rule">
@@ -122,6 +123,7 @@ function valuesOf(rule) {
   return {
     ...Object.fromEntries(names.map((name) => [name, String(rule[name] ?? DEFAULTS[name] ?? "")])),
     ...(rule.new && { kind: "new" }), // the server lists it as "any"
+    grouping: rule.new && rule.name && !rule.per_frame ? "text" : "frame", // a stored rule keeps its kinds
     labels: labels.join("\n"),
   };
 }
@@ -135,6 +137,7 @@ function ruleOf(values, kind, query) {
     query,
     ...Object.fromEntries(options),
     ...(kind === "above" && { above: Number(values.above) }),
+    ...(kind === "new" && values.grouping === "frame" && { per_frame: true }),
     labels: Object.fromEntries(labels),
   };
 }

@@ -3,7 +3,7 @@ import { html } from "./elements.js";
 import { chartable } from "./fields.js";
 import { moment, number, visible } from "./format.js";
 import { Graph } from "./graph.js";
-import { isDimension, SOURCES } from "./search.js";
+import { ERROR_GROUPS, isDimension, SOURCES } from "./search.js";
 import { iso } from "./span.js";
 import { measureOf, measuresOf } from "./timeline.js";
 import { STATISTICS } from "./view.js";
@@ -29,7 +29,7 @@ function FieldMenus({ fields, search, hasTopics, display: { by, of, stat }, go }
       [field.name, field.name === "level" ? "level as stored" : field.name],
       ...(hasSkeletons(field) ? [[`@shape(${field.name})`, `shape of ${field.name}`]] : []),
     ]);
-  dimensions.unshift(...SOURCES.map((name) => [name, name]));
+  dimensions.unshift(...[...SOURCES, ...ERROR_GROUPS].map((name) => [name, name]));
   if (hasTopics) dimensions.unshift(["@topic", "@topic"]);
   return html`
     ${of && html`<${Menu} label="Statistic" value=${stat} options=${STATISTICS.map((name) => [name, name])} onChoose=${(name) => go({ stat: name })} /> of`}
@@ -48,13 +48,13 @@ function FieldMenus({ fields, search, hasTopics, display: { by, of, stat }, go }
 }
 
 /** Says which messages are before the chart, and so not in the patterns either. */
-function Omitted({ counts, patterns, go }) {
+function Omitted({ counts, display: { patterns, errors }, go }) {
   const count = counts.omitted();
   return (
     counts.done &&
     count > 0 &&
     html`<p class="omitted">
-    Not in the chart${patterns && " or the patterns"}: ${number(count)} older ${count === 1 ? "message" : "messages"}, from ${moment(counts.oldest, false).split(",")[0]}.
+    Not in the chart${patterns && " or the patterns"}${errors && " or the counts of errors"}: ${number(count)} older ${count === 1 ? "message" : "messages"}, from ${moment(counts.oldest, false).split(",")[0]}.
     <button type="button" onClick=${() => go({ chartsAll: true })}>Include</button>
     <button type="button" onClick=${() => go({ to: iso(counts.scale.from) })}>Show only these</button>
   </p>`
@@ -100,7 +100,7 @@ export function Chart({ counts, table, fields, hasTopics, display, go, onTerm, c
       </div>
       ${counts.view.from && counts.view.to && html`<button type="button" class="zoom" onClick=${() => go(zoomedOut(counts.view))}>Zoom out</button>`}
       ${offersComparison && html`<button type="button" class="offer" onClick=${() => go({ compare: true })}>What is different here?</button>`}
-      <${Omitted} counts=${counts} patterns=${display.patterns} go=${go} />
+      <${Omitted} counts=${counts} display=${display} go=${go} />
       ${children}
     </div>
     <${Graph} counts=${counts} table=${table} display=${display} go=${go} onRange=${go} onTerm=${onTerm} />

@@ -8,6 +8,7 @@ import { Correction, useCorrection } from "./correction.js";
 import { Counts } from "./counts.js";
 import { Downloads } from "./download.js";
 import { Dialog, html, Navigation, useRedraw, useTitle } from "./elements.js";
+import { Errors } from "./errors.js";
 import { everywhere } from "./everywhere.js";
 import { useFeed } from "./feed.js";
 import { FieldList, useFields } from "./fields.js";
@@ -30,10 +31,9 @@ import { Account, SignIn } from "./signin.js";
 import { ServerErrors } from "./statuses.js";
 import { TableView } from "./table.js";
 import { TopicSelector, useTopics } from "./topics.js";
-import { useView } from "./view.js";
+import { LIST, showsList, useView } from "./view.js";
 
 const NARROW = matchMedia("(max-width: 50rem)"); // as in style.css: the field list covers the messages
-const LIST = { patterns: false, compare: false }; // the display without another view
 const TICK_MS = 1000; // how often a live chart moves its end to the present
 const NO_FIELDS_KEY = "threefold-fields-off"; // in the local storage
 
@@ -62,17 +62,19 @@ function Total({ counts }) {
   return html`<p class="total"><b>${number(total)}</b> ${total === 1 ? "message" : "messages"}</p>`;
 }
 
-/** Chooses between the messages or their table, the patterns and the comparison, and has the option of each. */
-function Switch({ view, isTable, display: { patterns, compare, onlyNew }, go }) {
+/** Chooses between the messages or their table, the errors, the patterns and the comparison, with its option. */
+function Switch({ view, isTable, display, go }) {
+  const { errors, patterns, compare, onlyNew } = display;
   return html`<div class="switch" role="group" aria-label="View">
-      <button type="button" aria-pressed=${!patterns && !compare} onClick=${() => go(LIST)}>${isTable ? "Table" : "List"}</button>
+      <button type="button" aria-pressed=${showsList(display)} onClick=${() => go(LIST)}>${isTable ? "Table" : "List"}</button>
+      <button type="button" aria-pressed=${errors} onClick=${() => go({ ...LIST, errors: true })}>Errors</button>
       <button type="button" aria-pressed=${patterns} onClick=${() => go({ ...LIST, patterns: true })}>Patterns</button>
       <button type="button" aria-pressed=${compare} onClick=${() => go({ compare: true })}>Compare</button>
     </div>
     ${
       patterns
         ? html`<label class="option"><input type="checkbox" checked=${onlyNew} onChange=${() => go({ onlyNew: !onlyNew })} /> New in this range</label>`
-        : !(view.id || compare || isTable) &&
+        : !(view.id || errors || compare || isTable) &&
           html`<label class="option"><input type="checkbox" checked=${view.oldestFirst} onChange=${() => go({ oldestFirst: !view.oldestFirst })} /> Oldest first</label>`
     }`;
 }
@@ -93,7 +95,7 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
   const hasFailed = Boolean(feed.error) && !feed.loaded;
   useLayoutEffect(() => setContext(null), [view]);
   useLayoutEffect(() => {
-    if (display.patterns || display.compare || table) feed.hold(false); // nobody reads the list
+    if (!showsList(display) || table) feed.hold(false); // nobody reads the list
   });
   useLayoutEffect(() => {
     const adapt = () => setHasFields(startsWithFields());
@@ -119,6 +121,7 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
       range: "",
       oldestFirst: true,
       patterns: false,
+      errors: false,
       by: "",
       of: "",
     });
@@ -130,20 +133,22 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
   }
   const actions = { onTerm, onEverywhere, onColumn, onContext: setContext, onAnyTime: () => go({ range: "" }) };
   const showMessages = (terms) => go({ ...LIST, search: withTerm(view.outline.places.search, terms) });
+  const showKind = (changes) => go({ ...LIST, ...changes });
   // Buttons stand for a suggestion, and for the part of a hint about 5xx.
   const serverErrorsHint = feed.serverErrorsHint || table?.answer?.server_errors_hint || "";
   const shownHint = (hint = "") => (hasOffer ? "" : hint.replace(serverErrorsHint, "").trim());
   function pane() {
     if (display.compare)
       return html`<${Comparison} counts=${counts} against=${display.against} go=${go} onChoose=${showMessages} />`;
+    if (display.errors) return html`<${Errors} counts=${counts} hint=${shownHint(feed.hint)} onChoose=${showKind} />`;
     if (display.patterns)
-      return html`<${Patterns} counts=${counts} onlyNew=${display.onlyNew} hint=${shownHint(feed.hint)} onChoose=${(changes) => go({ ...LIST, ...changes })} />`;
+      return html`<${Patterns} counts=${counts} onlyNew=${display.onlyNew} hint=${shownHint(feed.hint)} onChoose=${showKind} />`;
     if (table)
       return html`<${TableView} key=${view.search} counts=${counts} table=${table} display=${display} go=${go} shownHint=${shownHint} onChoose=${showMessages} />`;
     return html`<${List} feed=${feed} hint=${shownHint(feed.hint)} top=${top} columns=${display.columns} isCovered=${Boolean(context)} actions=${actions} />`;
   }
   // The chart still shows the table's numbers while another pane takes the place of the table and its caveats.
-  const hasHiddenTable = table?.answer && (display.patterns || display.compare);
+  const hasHiddenTable = table?.answer && !showsList(display);
   const notices = [shownHint(view.outline.hint), ...(hasHiddenTable ? caveatsOf(table.answer, shownHint) : [])].filter(
     Boolean,
   );

@@ -7,12 +7,13 @@ import { full, number, stamp, visible } from "./format.js";
 import { NO_LEVEL } from "./levels.js";
 import { isKeyRank, isOpaqueId, RANK } from "./ranking.js";
 import { fieldTerm } from "./search.js";
-import { isRepeat, lineOfMembers, membersOf, withoutRepeats } from "./summary.js";
+import { isRepeat, lineOfMembers, membersOf, withCause, withoutRepeats } from "./summary.js";
 import { Text, Value, linesOf, summaryOf } from "./text.js";
 import { DEFAULT_TOPIC } from "./topics.js";
 
 const LINE_FIELDS = 12; // more do not fit into a closed line
 const TEXT_CHARACTERS = 40; // The leading fields of a closed line leave room for this much of its text.
+const MORE_CHARACTERS = 12; // A root cause gets room for all of it, and this much for "+17 lines".
 const NAME_CHARACTERS = 16; // A key field with a longer name shows only the part after its last dot.
 const CHARACTER_PX = 20; // of the window, for each character of a closed line's text that is certainly in sight
 const EXCESS_DECIMALS = /(\.0*[1-9]\d\d)\d{3,}/; // A duration such as 0.10531876358002037 needs only three of them.
@@ -130,7 +131,9 @@ function arrangedFields(message, { members, text, ranks, columns }) {
   const all = fieldsAndMembersOf(message).map((field) => {
     const rank = ranks.get(field.name);
     const repeatsText = (rank === RANK.path || rank === RANK.error) && isInSight(field.value, text);
-    return { ...field, rank: repeatsText ? RANK.constant : rank };
+    const repeatsCause =
+      rank === RANK.error && message.error && (field.value.includes("\n") || message.error.line.includes(field.value));
+    return { ...field, rank: repeatsText || repeatsCause ? RANK.constant : rank };
   });
   const inColumns = columns.flatMap((name) => all.filter((field) => field.name === name && !field.isMember));
   const others = all.filter((field) => !inColumns.includes(field) && !isShown(field)).sort((a, b) => a.rank - b.rank);
@@ -171,6 +174,11 @@ function Values({ message, members, lines, ranks, columns, onTerm }) {
   const pairs = (fields) => fields.map((field) => html`<${Pair} key=${field.name} field=${field} onTerm=${onTerm} />`);
   const hasTopic = (message.topic ?? DEFAULT_TOPIC) !== DEFAULT_TOPIC;
   const room = { "--text-width": `${Math.min(text.length, TEXT_CHARACTERS)}ch` };
+  if (message.error)
+    Object.assign(room, {
+      "--text-width": `${message.error.summary.length + MORE_CHARACTERS}ch`,
+      "--text-share": "60%",
+    });
   return html`
     ${leading.length > 0 && html`<span class="values leading" style=${room}>${pairs(leading)}</span>`}
     <span class="values trailing">
@@ -202,12 +210,14 @@ function contentOf(message, open, ranks) {
     const rankOf = ({ name }) => ranks.get(name) ?? RANK.varying;
     const ranked = members.toSorted((a, b) => b.matches.length - a.matches.length || rankOf(a) - rankOf(b));
     const shown = open ? ranked : ranked.slice(0, LINE_FIELDS);
-    return { members: shown, lines: [lineOfMembers(shown, (member) => open && !includes(fields, member))] };
+    const line = lineOfMembers(shown, (member) => open && !includes(fields, member));
+    return { members: shown, lines: [open ? line : withCause(line, message)] };
   }
   const lines = linesOf(text, matches);
   if (open) return { members, lines };
   lines[0] = withoutRepeats(lines[0], message);
-  return { members, lines: summaryOf(lines, innerWidth / CHARACTER_PX), more: lines.length - 1 };
+  const [line] = summaryOf(lines, innerWidth / CHARACTER_PX);
+  return { members, lines: [withCause(line, message)], more: lines.length - 1 };
 }
 
 /**

@@ -10,10 +10,11 @@ import { iso } from "./span.js";
 import { chartOf } from "./suggest.js";
 
 const TOP = 100;
+const SERVICES = 3; // that a row names
 const VARIABLE = "<*>";
 
 /** The numbers of messages over time, as small bars. */
-function Trend({ trend }) {
+export function Trend({ trend }) {
   const highest = Math.max(...trend, 1);
   const path = trend
     .map((count, at) => (count ? `M${at} 1h.8v-${Math.max(count / highest, 0.12).toFixed(3)}h-.8z` : ""))
@@ -21,14 +22,26 @@ function Trend({ trend }) {
   return html`<svg class="trend" viewBox=${`0 0 ${trend.length} 1`} preserveAspectRatio="none" aria-hidden="true"><path d=${path} /></svg>`;
 }
 
-function Pattern({ pattern: { pattern, messages, level, trend, first, example, query }, onChoose, onChart }) {
-  const parts = visible(pattern).split(VARIABLE);
+/** The text of a kind of messages, with what varies in another colour. */
+export function Title({ title }) {
+  const parts = visible(title).split(VARIABLE);
+  return html`<bdi>${parts.map((part, at) => [at > 0 && html`<i>${VARIABLE}</i>`, part])}</bdi>`;
+}
+
+export function Services({ names = [] }) {
+  const more = names.length > SERVICES ? ` +${number(names.length - SERVICES)}` : "";
+  const text = visible(names.slice(0, SERVICES).join(", ")) + more;
+  return text && html`<span class="services" title=${visible(names.join(", ").slice(0, 500))}>${text}</span>`;
+}
+
+function Pattern({ pattern: { title, services, messages, level, trend, first, example, query }, onChoose, onChart }) {
   return html`<li class="pattern ${level ?? NO_LEVEL}">
     <button type="button" title=${example && `For example: ${visible(example.msg.slice(0, 500))}`} onClick=${() => onChoose({ search: query })}>
       <b>${number(messages)}</b>
       <${Trend} trend=${trend} />
       <span class="level">${level?.toUpperCase()}</span>
-      <bdi>${parts.map((part, at) => [at > 0 && html`<i>${VARIABLE}</i>`, part])}</bdi>
+      <${Services} names=${services} />
+      <${Title} title=${title} />
       <span class="since">since <time datetime=${first}>${moment(first, true)}</time></span>
     </button>
     <button type="button" class="chart-numbers" disabled=${!hasNumbers(example?.text ?? example?.msg ?? "")} onClick=${onChart}>Chart numbers</button>
@@ -41,6 +54,7 @@ export function Patterns({ counts, onlyNew, hint, onChoose }) {
   const lacksRange = onlyNew && !view.from;
   const url = urlOf("patterns", view, {
     top: TOP,
+    with: "services",
     new_since: onlyNew && view.from,
     ...(counts.scale && counts.omitted() && { from: iso(counts.scale.from) }),
   });

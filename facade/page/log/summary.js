@@ -60,6 +60,18 @@ export function withoutRepeats(line, { level, time }) {
   return { ...line, parts };
 }
 
+/** A closed row's line, led by the root cause and the frame of its message, as at a terminal (`message_rows.py`). */
+export function withCause(line, { error }) {
+  const text = line.parts.map((part) => part.text).join("");
+  if (!error || text.includes(error.summary)) return line;
+  const words = new Set(line.parts.filter(({ isMatch }) => isMatch).map((part) => part.text));
+  const [{ parts }] = linesOf(error.summary, rangesOf([...words], error.summary));
+  const end = text.length - (text.endsWith(error.line) ? error.line.length : 0);
+  const rest = text.slice(0, end).replace(/[: ]+$/, "");
+  if (error.summary.includes(rest.trim())) return { parts };
+  return { parts: [...parts, { text: " · " }, ...sliced(line.parts, 0, rest.length)] };
+}
+
 /** True if a field only repeats the time or the level of its row. */
 export function isRepeat({ name, value, matches }, { level, time }) {
   if (IS_LEVEL_NAME.test(name)) return Boolean(LEVEL_WORDS[level]?.split("|").includes(value.toLowerCase()));

@@ -4,15 +4,19 @@ import { durationMs } from "./durations.js";
 import { LEVELS } from "./levels.js";
 
 export const STATISTICS = ["p50", "p90", "p95", "p99", "mean", "max", "sum"];
+export const LIST = { compare: false, patterns: false, errors: false }; // the display without another view
 const USUAL_STATISTIC = "p95";
 const CHOICES = {
   levels: LEVELS,
   level: LEVELS,
   stat: STATISTICS,
   order: ["asc", "desc"],
-  view: ["list", "table", "patterns", "compare"],
+  view: ["list", "table", "errors", "patterns", "compare"],
 };
 const INCLUDED = { error: "fatal", debug: "trace" }; // by `level`, the parameter in links of earlier releases
+
+/** True if a display shows the messages or their table. */
+export const showsList = (display) => !Object.keys(LIST).some((name) => display[name]);
 
 function isTime(text) {
   return /\b\d{4}\b/.test(text) && !Number.isNaN(Date.parse(text)); // Chromium takes "now-1" for a day in 2001
@@ -44,7 +48,7 @@ const levelsIn = (text) => text.toLowerCase().split(/[ ,]+/);
  * duration, or from and to in RFC 3339; id: of a linked message; oldestFirst; chartsAll: the chart includes messages
  * before a long gap; step: of the chart, "" for automatic; error: why the URL is invalid.
  *
- * The display presents them. patterns: instead of the list; onlyNew: of the patterns; by: the dimension that splits the
+ * The display presents them. errors, patterns: instead of the list; onlyNew: of the patterns; by: what splits the
  * chart; of, stat: the numeric field that is charted, and its statistic; columns; expanded: in the field list, null
  * until the user has chosen; compare: instead of the list, `against` what; allSeries: in the chart; measure: the charted
  * column of a table; sort: its order, or null.
@@ -70,6 +74,7 @@ export function read(query = location.search) {
     step: text("step"),
   };
   const display = {
+    errors: text("view") === "errors",
     patterns: text("view") === "patterns",
     compare: text("view") === "compare",
     against: text("against"),
@@ -96,7 +101,7 @@ function write(next) {
     order: next.oldestFirst && "asc",
     span: next.chartsAll && "all",
     step: next.step,
-    view: next.compare ? "compare" : next.patterns && "patterns",
+    view: Object.keys(LIST).find((name) => next[name]),
     against: next.compare && next.against,
     series: next.allSeries && "all",
     y: next.measure,

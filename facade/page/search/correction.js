@@ -6,13 +6,12 @@ import { html } from "./elements.js";
 import { visible } from "./format.js";
 import { loadOutline, plainOutline } from "./outline.js";
 import { urlOf } from "./search.js";
-
-const SHOW_TABLE = { patterns: false, compare: false }; // these views would hide a new table
+import { LIST } from "./view.js";
 
 /** The changes of the view that run a response's suggestion. */
 function changesOf({ suggestion, suggested_parameters: { from } = {}, suggestion_is_table: isTable }) {
   const time = from && (durationMs(from) ? { range: from } : { from });
-  return { search: suggestion, ...time, ...(isTable && SHOW_TABLE) };
+  return { search: suggestion, ...time, ...(isTable && LIST) };
 }
 
 /** Ask about a text in the topic and range of a view. A failure gives `{}`, because the search itself reports it. */
@@ -51,7 +50,7 @@ export function useCorrection(view, go) {
       run(answer, text, outline.typed);
     } else {
       setCorrection(null);
-      latest.current.go({ search: text, ...(outline.table && SHOW_TABLE) });
+      latest.current.go({ search: text, ...(outline.table && LIST) });
     }
   }
 

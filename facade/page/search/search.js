@@ -2,9 +2,11 @@
 import { NO_LEVEL } from "./levels.js";
 
 export const SOURCES = ["@service", "@host"]; // the server derives them from the fields of each shipper
+export const ERROR_GROUPS = ["@error(type)", "@error(frame)", "@error(kind)"]; // these have few values
+export const ERROR_PARTS = [...ERROR_GROUPS, "@error(message)"];
 const VALUE_CHARACTERS = 500; // a longer value is searched for by its start
 const COUNTED_CHARACTERS = 100; // Counts and alerts group by this much of a value.
-const TOKEN = /(?:"(?:[^"\\]|\\.)*"|\S)+/g;
+const TOKEN = /(?:-?@error\(\w+\) = )?(?:"(?:[^"\\]|\\.)*"|\S)+/g;
 const ESCAPES = { '"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /** The filter for any of some levels; "" for none. */
@@ -52,18 +54,20 @@ export function fieldTerm(field) {
 
 /** False if `by` would refuse the name of a field, or take it for something else. */
 export function isDimension(name) {
-  return !/[,"]|^@(level$|pattern$|topic$|shape\()/.test(name);
+  return !/[,"]|^@(level$|pattern$|topic$|shape\(|error\()/.test(name);
 }
 
 /** Like `dimensionTerm`, for a group of a count or an alert, whose value the server may have truncated. */
 export function groupTerm(dimension, value) {
-  return dimensionTerm(dimension, { value, truncated: [...value].length === COUNTED_CHARACTERS });
+  const truncated = [...value].length === COUNTED_CHARACTERS && !ERROR_PARTS.includes(dimension);
+  return dimensionTerm(dimension, { value, truncated });
 }
 
 /** The term for a value of any dimension but `@pattern`; "" for the first of several fields. */
 export function dimensionTerm(dimension, group) {
   if (dimension.includes(",")) return "";
   if (dimension === "@level") return `level=${group.value}`;
+  if (ERROR_PARTS.includes(dimension)) return `${dimension} = ${valueTerm(group)}`; // without blanks, it is a word
   if (["@topic", ...SOURCES].includes(dimension)) return `${dimension}=${valueTerm(group)}`;
   return dimension.startsWith("@shape(")
     ? `${dimension}=${quoted(group.value)}`
@@ -84,7 +88,7 @@ export function withTerms({ before, filter, after }, terms) {
 /** A filter with a further term. The opposite term is dropped where that is safe: not in a group or a list. */
 function narrowed(filter, term, exclude) {
   const added = exclude ? `-${term}` : term;
-  const syntax = filter.replace(/"(?:[^"\\]|\\.)*"/g, '""').replace(/@shape\([^()]*\)/g, "shape");
+  const syntax = filter.replace(/"(?:[^"\\]|\\.)*"/g, '""').replace(/@shape\([^()]*\)|@error\(\w+\)(?= = )/g, "name");
   if (/\bOR\b/.test(syntax.replace(/^\([^()]*\)/, ""))) return `(${filter}) ${added}`;
   if (/\b(AND|NOT)\b|[()]/.test(syntax)) return `${filter} ${added}`;
   const others = (filter.match(TOKEN) || []).filter((token) => token !== term && token !== `-${term}`);

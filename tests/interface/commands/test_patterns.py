@@ -79,3 +79,15 @@ def test_the_command_says_what_it_does_not_list(log):
     assert "--top" in run(log, "patterns", "--top", "1", "-o", "json").stderr
     assert "new kind" in run(log, "patterns", "declined", "--new-since", str(DEPLOY_S)).stderr
     assert 2 == on_terminal(log, "patterns", "currency").count("currency missing")
+
+
+def test_a_terminal_shows_the_service_and_the_exception_and_a_pipe_the_pattern(log):
+    trace = 'Traceback (most recent call last):\n  File "db.py", line 1, in save\nsqlite3.DataError: huge'
+    with Client(url(log)) as client:
+        client.send(trace, service="till", level="warn")
+
+    shown = on_terminal(log, "patterns", "huge")
+    assert "till" in shown
+    assert "db.py:save" in shown
+    assert "Traceback" not in shown
+    assert "Traceback (most recent call last): <*>: huge" in table(run(log, "patterns", "huge"))[1]

@@ -187,8 +187,16 @@ def test_new_kinds_of_errors_are_offered_beside_alert_me(page, alerting):
     rule.get_by_label("Not seen for").fill("7d")
     rule.get_by_role("button", name="Save changes").click()
 
-    expect(rule).to_contain_text("Each kind of message not seen for 7d, by @service")
+    expect(rule).to_contain_text("Each kind of message not seen for 7d, per frame, by @service")
     assert "level>=error" == client.alert("new-errors")["query"]
+
+    client.put_alert("new-errors", "level>=error", notify="ops", new="30d")
+    page.reload()
+    rule.get_by_role("button", name="Edit").click()
+    rule.get_by_label("Not seen for").fill("9d")
+    rule.get_by_role("button", name="Save changes").click()
+    expect(rule).to_contain_text("not seen for 9d")
+    assert not client.alert("new-errors")["per_frame"]
     client.remove_alert("new-errors")
 
 

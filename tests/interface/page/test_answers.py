@@ -99,7 +99,8 @@ def test_odd_names_and_numbers_do_not_mislead(strict_page, log):
     expect(strict_page.get_by_role("button", name=re.compile("^Column "))).to_have_count(3)
     expect(strict_page.get_by_role("button", name="Split the chart")).to_have_count(1)
     options = strict_page.get_by_label("Split by").locator("option")
-    expect(options).to_have_text(["nothing", "level", "@service", "@host", "vast"])
+    derived = ["level", "@service", "@host", "@error(type)", "@error(frame)", "@error(kind)"]
+    expect(options).to_have_text(["nothing", *derived, "vast"])
 
 
 def test_which_kinds_of_errors_are_new(strict_page, log):

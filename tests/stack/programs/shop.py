@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import os
+import sqlite3
 import sys
 import threading
 import traceback
@@ -52,6 +53,13 @@ def connect(name):
         raise RuntimeError(f"no address for the {name}") from error
 
 
+def report():
+    try:
+        sqlite3.connect(":memory:").execute("SELECT sum(total) FROM sales")
+    except sqlite3.Error:
+        log.exception("the report failed")
+
+
 async def send_mail():
     await asyncio.sleep(0)
     connect("mail server")
@@ -69,6 +77,8 @@ def run(task):
             thread = threading.Thread(target=connect, args=["search engine"])
             thread.start()
             thread.join()
+        case "report":
+            report()
         case "rates":
             try:
                 connect("exchange")

@@ -32,11 +32,11 @@ ACCESS = {"user": "ada", "status": 200}
         (
             PINO,
             (
-                'ERROR payments charge failed req.url=/pay res.statusCode=502 err.message="card declined" '
-                "order=12 pid=7 (+1 field)"
+                "ERROR payments Error: card declined at payments.js:charge · charge failed "
+                "req.url=/pay res.statusCode=502 order=12 (+3 fields)"
             ),
         ),
-        ({"msg": TRACE}, "ERROR job failed … KeyError: 5 (+3 lines)"),
+        ({"msg": TRACE}, "ERROR KeyError: 5 at a.py · job failed (+3 lines)"),
         ({"msg": "one\ntwo", "matches": {"msg": [[4, 7]]}}, "two (+1 line)"),
         ({"msg": "x" * 900 + " end", "matches": {"msg": [[901, 904]]}}, f"…{'x' * 19} end"),
         (
@@ -72,7 +72,8 @@ def test_a_pipe_gets_everything(capsys):
 
 
 def test_the_light_client_shows_the_exception_and_not_the_stack():
-    assert rows.light_row({"msg": TRACE}).text.endswith("job failed … KeyError: 5")
+    error = {"line": "KeyError: 5", "summary": "KeyError: 5 at a.py:run"}
+    assert "KeyError: 5 at a.py:run · failed" == rows.light_row({"msg": "failed: KeyError: 5", "error": error}).text
     shown = rows.light_row(PINO | {"level": "error", "service": "payments"})
     assert ["req.url", "res.statusCode", "err.message", "order", "pid"] == list(shown.fields)
 

@@ -166,3 +166,8 @@ test("the field list has the sources, and then the fields in the order of a row"
 
   assert.deepEqual(textsOf(list, "bdi"), ["Service", "Host", "Level", "status", "user", "host", "env"]);
 });
+
+test("a term for a part of an error has blanks, and replaces its opposite", () => {
+  const term = groupTerm("@error(type)", "KeyError");
+  assert.equal(withTerm({ before: "", filter: `a ${term} b`, after: "" }, term, true), "a b -@error(type) = KeyError");
+});

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { visible } from "./format.js";
 import { shown, textOf, textsOf } from "./rendering.js";
-import { isRepeat, lineOfMembers, membersOf, withoutRepeats } from "./summary.js";
+import { isRepeat, lineOfMembers, membersOf, withCause, withoutRepeats } from "./summary.js";
 import { linesOf, summaryOf, Text, Value } from "./text.js";
 import { isSameTime } from "./timestamps.js";
 
@@ -112,4 +112,11 @@ test("a text has no members if it is no JSON object, or if they would hide its m
   assert.equal(members("[1]"), "");
   assert.equal(members("{broken"), "");
   assert.equal(members('{"name":"x"}', [[2, 6]]), "");
+});
+
+test("a row leads with its root cause, and says it once", () => {
+  const row = (text, summary) => plain(withCause(linesOf(text)[0], { error: { summary, line: "KeyError: 5" } }));
+  assert.equal(row("job failed: KeyError: 5", "KeyError: 5 at a.py:run"), "KeyError: 5 at a.py:run · job failed");
+  assert.equal(row("KeyError: 5", "KeyError: 5 at a.py:run"), "KeyError: 5 at a.py:run");
+  assert.equal(row("job failed: KeyError: 5", "KeyError: 5"), "job failed: KeyError: 5");
 });

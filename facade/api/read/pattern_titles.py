@@ -1,0 +1,48 @@
+"""The title of a pattern: its text for people. The pattern cannot change, because saved queries name it. Pure."""
+
+import itertools
+import re
+
+from common.formats.colours import without_colours
+from common.query import masking
+
+MOST_TYPES = 5  # A title restores at most this many names.
+
+_VARIABLE = masking.MARKS[masking.ANY_WORD]
+_FRAME = re.compile(r"\n[ \t].*")
+# A word with a digit is masked as a value, also if it names an exception.
+_TYPE_WITH_DIGIT = re.compile(
+    r"(?<![\w.\\/-])(?=[A-Za-z][A-Za-z_.\\]*\d)(?:"
+    r"[\w.\\]+(?:Error|Exception)(?![\w.])"  # sqlite3.OperationalError
+    r"|(?<=\n)[\w.]+\.[A-Z][A-Za-z]+(?=:)"  # psycopg2.errors.UniqueViolation
+    r"|[A-Z]\w+(?=::[A-Z][A-Za-z]{3}))"  # SQLite3::SQLException
+)
+_BOILERPLATE = re.compile(
+    r"(?i)(?: ?(?:traceback \(most recent call last\):"
+    r"|during handling of the above exception, another exception occurred:"
+    r"|the above exception was the direct cause of the following exception:))+ ?"
+)
+
+
+def title_of(template: str, text: str, error: str) -> str:
+    """A template with the names of exceptions and without Python's headings, given the text and error of an example."""
+    example = _FRAME.sub("", without_colours(text))[: masking.READ_CHARACTERS]
+    if error:
+        example += f": {error[: masking.READ_CHARACTERS]}"
+    types = _masked_types(template, example)
+    title, *pieces = masking.shown(template, example).split(_VARIABLE)
+    for number, piece in enumerate(pieces, 1):
+        title += types.get(number, _VARIABLE) + piece
+    return " · ".join(filter(None, _BOILERPLATE.split(title))) or title
+
+
+def _masked_types(template: str, example: str) -> dict[int, str]:
+    """The names of exceptions that a template hides, by the number of their variable, from 1."""
+    types = {}
+    for name in itertools.islice(_TYPE_WITH_DIGIT.finditer(example), MOST_TYPES):
+        # The example up to the name has as many words as the template up to its variable.
+        form = masking.form_of(example[: name.end()])
+        start = "".join(masking.split(template)[: len(masking.split(form)) - 1])
+        if start.endswith(masking.VALUE) and len(form) < masking.FORM_CHARACTERS and masking.fits(form, start):
+            types[start.count(masking.VALUE) + start.count(masking.ANY_WORD)] = name[0]
+    return types

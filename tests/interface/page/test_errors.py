@@ -1,0 +1,92 @@
+"""The kinds of errors on the page, in a real Chromium."""
+
+import re
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, post, post_at, search, texts, url
+
+pytestmark = pytest.mark.needs(CHROMIUM)
+NOW = datetime.now(UTC).replace(microsecond=0)
+LOCKED, NO_PRICE = "sqlite3.OperationalError: database is locked", "KeyError: 'price'"
+
+
+def raised(cause, function, service="shop"):
+    frame = f'  File "/app/views.py", line 7, in {function}\n    return cart["price"]'
+    text = f"Exception on /api/{function} [POST]\nTraceback (most recent call last):\n{frame}\n{cause}"
+    return {"msg": text, "level": "error", "service": service}
+
+
+@pytest.fixture(scope="module")
+def log(module_host):
+    """Two errors that began days ago, and three of the last hour. Two of those differ only in their frame."""
+    minutes_ago = [
+        (raised(LOCKED, "stock"), [4_000, *range(10, 50, 5)]),
+        (raised(LOCKED, "stock", "worker"), [3]),
+        ({"msg": "upstream 10.0.0.7 timed out", "level": "error", "service": "nginx"}, [3_000, 40, 30, 1]),
+        (raised(NO_PRICE, "checkout"), [20, 15]),
+        ({"msg": "disk <b>full</b>", "level": "fatal"}, [10]),
+        (raised(NO_PRICE, "refund"), [5]),
+        (raised("TimeoutError: no cache", "list") | {"level": "info"}, [2]),
+    ]
+    post_at(module_host, *((NOW - timedelta(minutes=age), record) for record, ages in minutes_ago for age in ages))
+    return module_host
+
+
+def ages(kind):
+    """How many minutes ago a kind first and last occurred."""
+    times = (datetime.fromisoformat(time.get_attribute("datetime")) for time in kind.locator("time").all())
+    return [(NOW - time) / timedelta(minutes=1) for time in times]
+
+
+def test_what_is_broken_and_since_when(strict_page, log):
+    page = strict_page
+    page.goto(url(log, range="1h"))
+    page.get_by_role("button", name="Errors", exact=True).click()
+
+    kinds = page.locator(".error-kind")
+    expect(kinds.locator("bdi")).to_contain_text([NO_PRICE, "disk <b>full", NO_PRICE, LOCKED, "upstream <*> timed out"])
+    expect(kinds.locator("b")).to_have_text(["1", "1", "2", "9", "3"])
+    expect(kinds.locator(".level")).to_have_text(["NEW", "NEW", "NEW", "", ""])
+    expect(kinds.nth(3).locator(".place")).to_have_text("worker, shop views.py:stock")
+    expect(kinds.nth(4).locator(".place")).to_have_text("nginx")
+    assert [[5, 5], [10, 10], [20, 15], [4_000, 3], [3_000, 1]] == [ages(kind) for kind in kinds.all()]
+    assert 2 == kinds.nth(2).locator("path").get_attribute("d").count("M")
+    page.set_viewport_size({"width": 360, "height": 740})
+    assert_accessible_and_fits(page)
+
+    kinds.nth(2).click()
+    expect(texts(page)).to_have_text([f"{NO_PRICE} at views.py:checkout · Exception on /api/checkout [POST]"] * 2)
+    page.go_back()
+    kinds.filter(has_text="upstream").click()
+    expect(texts(page)).to_have_text(["upstream 10.0.0.7 timed out"] * 3)
+
+
+def test_chosen_levels_replace_that_of_errors_and_a_new_kind_appears_by_itself(strict_page, log):
+    strict_page.goto(url(log, view="errors", levels="warn", q="mail OR post | rename service as app"))
+    expect(strict_page.locator(".patterns")).to_have_text("No error found.")
+    post(log, {"msg": raised("OSError: no mail", "send")["msg"], "fields": {"level": "warn"}})
+    strict_page.locator(".error-kind", has_text="NEW").click()
+    expect(texts(strict_page)).to_contain_text(["OSError: no mail"])
+
+
+def test_the_parts_of_errors_complete_split_and_filter(strict_page, log):
+    page = strict_page
+    page.goto(url(log, levels="error", range="1h"))
+    box, options = page.get_by_role("searchbox"), page.get_by_role("listbox").get_by_role("option")
+    page.get_by_label("Split by").select_option("@error(type)")
+    expect(page.locator(".keys")).to_contain_text("KeyError")
+
+    box.fill("@error(t")
+    options.filter(has_text="@error(type)").click()
+    options.filter(has_text="KeyError").click()
+    expect(box).to_have_value(re.compile(r"^@error\(type\) = KeyError"))
+    box.fill("| stats count() by @error(f")
+    expect(options).to_have_text(["@error(frame)"])
+
+    search(page, "KeyError | stats count() by @error(frame)")
+    page.locator(".grid").get_by_role("button", name="views.py:refund").click()
+    expect(box).to_have_value("KeyError @error(frame) = views.py:refund")
+    expect(texts(page).locator("mark")).to_have_text(["KeyError"])
