@@ -69,10 +69,8 @@ def text_of(value: object) -> str:
 
 def _exception_type(record: logging.LogRecord) -> str:
     """The class of the logged exception as a traceback names it, such as `sqlite3.OperationalError`; or ""."""
-    kind: object = record.exc_info[0] if isinstance(record.exc_info, tuple) and record.exc_info else None
+    kind = record.exc_info[0] if isinstance(record.exc_info, tuple) and record.exc_info else None
     if not isinstance(kind, type):
-        kind = type(record.msg)  # as in `log.error(error)`
-    if not issubclass(kind, BaseException):
         return ""
     if kind.__module__ in ("builtins", "__main__"):
         return kind.__qualname__

@@ -52,7 +52,7 @@ export class Completer {
     if (!isInPart)
       completions.push(...(await (next.is_filter ? this.inFilter(query, next, signal) : this.inStage(next))));
     const suffix = next.is_filter ? " = " : next.field_suffix;
-    if (suffix) completions.push(...errorParts.map((name) => ({ text: name + suffix, typed })));
+    if (suffix !== null) completions.push(...errorParts.map((name) => ({ text: name + suffix, typed })));
     const recent = recentQueries()
       .filter((text) => text !== query && text.toLowerCase().includes(query.toLowerCase()))
       .slice(0, completions.length ? RECENT : SUGGESTIONS);

@@ -16,6 +16,7 @@ const SYNTAX = [
   ["status>=500", "numbers; also >, < and <="],
   ["path~^/api", "a regular expression; msg~ for the text"],
   ["level>=warn", "trace, debug, info, warn, error or fatal"],
+  ["@error(type) = KeyError", "the root cause of a stack trace; also frame"],
   ["timeo*", "a wildcard in a word"],
   ["host=(a, b)", "one of these values"],
   ["timeout | stats count() by host", "each | begins a stage"],

@@ -74,7 +74,7 @@ def test_a_record_has_its_machine_unless_the_program_names_a_host(facade, handle
 def test_a_record_has_the_type_of_its_exception(facade, handler):
     log = logger_of(handler).error
     log("failed", exc_info=KeyError("price"))
-    log(json.JSONDecodeError("no value", "", 0))
+    log("failed", exc_info=json.JSONDecodeError("no value", "", 0))
     log("failed without an exception", exc_info=True)
     handler.flush()
 

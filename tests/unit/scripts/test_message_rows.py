@@ -36,7 +36,7 @@ ACCESS = {"user": "ada", "status": 200}
                 "req.url=/pay res.statusCode=502 order=12 (+3 fields)"
             ),
         ),
-        ({"msg": TRACE}, "ERROR KeyError: 5 at a.py · job failed (+3 lines)"),
+        ({"msg": TRACE}, "ERROR KeyError: 5 at a.py:<module> · job failed (+3 lines)"),
         ({"msg": "one\ntwo", "matches": {"msg": [[4, 7]]}}, "two (+1 line)"),
         ({"msg": "x" * 900 + " end", "matches": {"msg": [[901, 904]]}}, f"…{'x' * 19} end"),
         (
@@ -61,7 +61,7 @@ def test_a_row_has_the_level_the_service_and_what_tells_most(capsys, monkeypatch
 def test_full_shows_what_a_row_leaves_out(command):
     page = {"messages": [PINO], "next": None}
 
-    assert "payments.js" not in run_on_screen(command, [], page).stdout
+    assert 1 == run_on_screen(command, [], page).stdout.count("payments.js")
     assert 15 == run_on_screen(command, ["--full"], page).stdout.count("payments.js")
 
 
