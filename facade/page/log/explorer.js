@@ -8,7 +8,6 @@ import { Correction, useCorrection } from "./correction.js";
 import { Counts } from "./counts.js";
 import { Downloads } from "./download.js";
 import { Dialog, html, Navigation, useRedraw, useTitle } from "./elements.js";
-import { Errors } from "./errors.js";
 import { everywhere } from "./everywhere.js";
 import { useFeed } from "./feed.js";
 import { FieldList, useFields } from "./fields.js";
@@ -81,6 +80,16 @@ function Switch({ view, isTable, display, go }) {
 
 function Failure({ message, isRetried }) {
   return html`<section class="empty"><p class="wrong" role="alert">${message}</p>${isRetried && html`<p>This page keeps trying.</p>`}</section>`;
+}
+
+/** The Errors view, which is loaded when it is first opened. */
+function Errors(properties) {
+  const [{ Errors: View, hasFailed }, setModule] = useState({});
+  useLayoutEffect(() => {
+    import("./errors.js").then(setModule, () => setModule({ hasFailed: true }));
+  }, []);
+  if (hasFailed) return html`<${Failure} message="The view cannot be loaded. Reload the page." />`;
+  return View && html`<${View} ...${properties} />`;
 }
 
 const startsWithFields = () => !NARROW.matches && !localStorage.getItem(NO_FIELDS_KEY);

@@ -111,7 +111,9 @@ def test_which_kinds_of_errors_are_new(strict_page, log):
     strict_page.get_by_label("New in this range").check()
 
     patterns = strict_page.locator(".pattern.error")
-    expect(patterns).to_contain_text([re.compile(r"34\s*ERROR\s*column discount_code"), "cannot parse the price list"])
+    expect(patterns).to_contain_text(
+        [re.compile(r"34\s*ERROR\s*shop\s*column discount"), "cannot parse the price list"]
+    )
     strict_page.reload()
     expect(patterns.locator("b")).to_have_text(["34", "5"])
     patterns.last.get_by_role("button").first.press("Enter")
