@@ -1,6 +1,7 @@
 """Builds the Falcon application of a facade: its routes, middleware and error handlers."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import cache, partial
 from types import SimpleNamespace
@@ -12,12 +13,14 @@ from common.config import Config, TopicSettings
 from common.config.schema import LOKI_LABELS
 from common.errors import ThreefoldError
 from common.query.loki.origins import Origin
+from common.security.tokens import Scope
 from facade.api import middleware, openapi, responses
 from facade.api import topics as request_topics
 from facade.api.documents import REVALIDATE
 from facade.api.responses import Document, MakeDocument, StreamSemaphore
 from facade.api.route import Operation
 from facade.api.routes import ROUTES
+from facade.api.running import RunningQueries
 from facade.api.services import Services
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
@@ -36,6 +39,7 @@ def create_app(
     documents: Mapping[str, MakeDocument],
     *,
     metrics: FacadeMetrics,
+    queries: RunningQueries | None = None,
     access: Access | None = None,
     cluster_tokens: ClusterTokens | None = None,
     origins: Origins | None = None,
@@ -54,6 +58,7 @@ def create_app(
         streams: limits how many streamed responses are open.
         documents: functions that make complete (not streamed) responses, by path.
         metrics: counts requests; served at `/metrics`.
+        queries: tracks the read requests, for the status.
         access: decides which requests are allowed; None allows all.
         cluster_tokens: keeps the tokens of `access` up to date; None if there are no tokens.
         origins: decides which pages of other sites may use this facade; None: none, and every host is known.
@@ -83,6 +88,7 @@ def create_app(
         destinations={} if destinations is None else destinations,
         cluster_tokens=cluster_tokens,
         access=access,
+        queries=queries or RunningQueries(),
         loki_labels=tuple(sorted(set(loki_labels))),
         loki_origin=Origin.PREFERRED if loki_prefer_collector else Origin.FALLBACK,
     )
@@ -123,4 +129,5 @@ def _respond(operation: Operation, request: falcon.Request, response: falcon.Res
     services: Services = request.context.services
     selects = operation.selects_topics and (services.has_topics or not operation.ignores_topic)
     topics = request_topics.selected(services.topics, request) if selects else request.context.topics
-    operation.handler(services.within(topics), request, response, **path_params)
+    with services.queries.tracking(request) if operation.scope is Scope.READ else nullcontext():
+        operation.handler(services.within(topics), request, response, **path_params)

@@ -25,6 +25,7 @@ from common.topics import shown_name
 from facade.api.documents import client_limits, facade_documents
 from facade.api.page import page_documents
 from facade.api.responses import StreamSemaphore
+from facade.api.running import RunningQueries
 from facade.app import create_app
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import POLL_S, ClusterTokens
@@ -119,7 +120,10 @@ class Assembly:
             is_single_host=lambda: bool(hosts and len(hosts.roster.hosts) == 1),
         )
         self.metrics = metrics = FacadeMetrics(collector)
-        documents = facade_documents(client, collector, client_limits(settings), draining=stop.is_set)
+        queries = RunningQueries()
+        documents = facade_documents(
+            client, collector, client_limits(settings), draining=stop.is_set, long_queries=queries.longest
+        )
 
         # The path of posted messages.
         maker = MessageMaker(
@@ -139,6 +143,7 @@ class Assembly:
             streams,
             documents | page_documents(),
             metrics=metrics,
+            queries=queries,
             cluster_tokens=cluster_tokens,
             access=Access(tokens, settings.limits.client_rate, sso),
             origins=_origins(settings, own),

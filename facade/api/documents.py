@@ -17,7 +17,7 @@ from facade.client.client import Client
 from facade.scheduler import SingleFlight
 from facade.status.collector import StatusCollector
 from facade.status.metrics import FORMATS
-from facade.status.schema import RequestRateHistory
+from facade.status.schema import RequestRateHistory, RunningQuery
 
 READINESS_MAX_AGE_S = 0.25  # readiness probes within this time share one question to the nodes
 
@@ -57,6 +57,7 @@ def facade_documents(
     limits: ClientLimits,
     *,
     draining: Callable[[], bool] = lambda: False,
+    long_queries: Callable[[], list[RunningQuery]] = list,
 ) -> dict[str, MakeDocument]:
     """The documents of a facade by path.
 
@@ -65,11 +66,13 @@ def facade_documents(
         collector: provides the status of the cluster.
         limits: the limits that clients can read.
         draining: returns True when this server is stopping.
+        long_queries: returns the queries that the status lists.
     """
     readiness = _readiness(client, draining)
 
     def cluster(_params: Mapping[str, Any]) -> Document:
-        return Document(msgspec.json.encode(collector.status()), headers=REVALIDATE)
+        status = msgspec.structs.replace(collector.status(), queries=long_queries() or msgspec.UNSET)
+        return Document(msgspec.json.encode(status), headers=REVALIDATE)
 
     def history(_params: Mapping[str, Any]) -> Document:
         samples = collector.request_rate.samples()

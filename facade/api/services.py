@@ -11,6 +11,7 @@ from common.protocol.alert_rules import Rule
 from common.query.loki.origins import Origin
 from common.topics import DEFAULT, Topics
 from facade.api.responses import MakeDocument, StreamSemaphore
+from facade.api.running import RunningQueries
 from facade.api.schema import Advised
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
@@ -26,7 +27,7 @@ class Services:
     """The first argument of every handler. Its client and subscriptions reach only the topics of the request.
 
     Attributes:
-        client, subscriptions, streams, documents, metrics, maker, access, loki_labels, cluster_tokens:
+        client, subscriptions, streams, documents, metrics, queries, maker, access, loki_labels, cluster_tokens:
             see `facade.app.create_app`.
         loki_origin: how LogQL ranks what the collector knows against the fields of a line.
         sink: stores what clients post.
@@ -49,6 +50,7 @@ class Services:
     seen_fields: dict[tuple[Topics, str], str] = field(default_factory=dict)
     rule_advice: dict[Rule, tuple[float, Advised]] = field(default_factory=dict)
     destinations: Mapping[str, str] = field(default_factory=dict)
+    queries: RunningQueries = field(default_factory=RunningQueries)
     access: Access = field(default_factory=Access)
     loki_labels: tuple[str, ...] = LOKI_LABELS
     loki_origin: Origin = Origin.FALLBACK

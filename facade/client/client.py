@@ -93,7 +93,7 @@ class Client:
         session: the session vector of this facade.
         memory: the limits on the memory for uploads and answers.
         answers: the memory that large answers hold now.
-        logql_queries: has one unit for each LogQL query that may run.
+        logql_queries, label_lists: have one unit for each LogQL query, and each list of labels, that may run.
         posts: stores messages.
         append, append_all: see `Posts`.
         topics: the only topics that its reads and erasures cover; see `within`.
@@ -119,6 +119,7 @@ class Client:
         self.memory = ServerMemory.of(memory_bytes)
         self.answers = MemoryPool(scheduler, self.memory.answer_bytes)
         self.logql_queries = MemoryPool(scheduler, self.memory.logql_queries)
+        self.label_lists = MemoryPool(scheduler, self.memory.logql_queries)
         self.session = Session(reset_after_s=reset_after_s, clock=clock)
         self.connection = connection = ClusterConnection(
             scheduler,

@@ -160,6 +160,15 @@ class RequestRateHistory(Struct, frozen=True, kw_only=True):
     samples: Annotated[list[RequestRateSample], Meta(description="One sample for each second, the oldest first")]
 
 
+class RunningQuery(Struct, frozen=True, kw_only=True):
+    """A query that this server has not answered yet."""
+
+    seconds: Annotated[float, Meta(description="How long it has run")]
+    client: Annotated[str, Meta(description="The name of its token or user, or else its address")]
+    route: str
+    query: Annotated[str, Meta(description="The first 500 characters of its text")]
+
+
 class ClusterStatus(Struct, frozen=True, kw_only=True):
     """The status of the cluster, as one server sees it."""
 
@@ -193,3 +202,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
         ),
     ]
     events: Annotated[list[StatusEvent], Meta(description="The last 200 events, the newest first")]
+    queries: (
+        Annotated[list[RunningQuery], Meta(description="Up to 20 that have run for over 1 s; absent if there is none")]
+        | UnsetType
+    ) = UNSET

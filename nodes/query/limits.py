@@ -61,8 +61,10 @@ class ScanLimits:
         self.budget = TimeBudget(math.inf)
         self.messages = 0
         self.split_s = SPLIT_SHARE * scan_s
-        self._usual_end_s = time.monotonic() + scan_s
-        self._ends_s = time.monotonic() + scan_s * (PROBE_SHARE if is_probe else 1)
+        self._began_s = time.monotonic()
+        self._has_thread = False
+        self._usual_s = scan_s
+        self._allowed_s = scan_s * (PROBE_SHARE if is_probe else 1)
         self._grace_s = GRACE * scan_s
         self._is_queued = is_queued
         self._narrowing = narrowing
@@ -73,9 +75,15 @@ class ScanLimits:
         """False for a costly scan, which must leave the other processors to posts."""
         return not self._is_queued
 
+    def start_clock(self) -> None:
+        """Count the time from the first call on. A scan that is late from its start would read one tiny window."""
+        if not self._has_thread:
+            self._has_thread = True
+            self._began_s = time.monotonic()
+
     def end_as_usual(self) -> None:
         """Give a probe the time of any other scan."""
-        self._ends_s = self._usual_end_s
+        self._allowed_s = self._usual_s
 
     def fork(self) -> "ScanLimits":
         """The limits for a batch in another thread."""
@@ -113,12 +121,12 @@ class ScanLimits:
         self.messages = messages
 
     def is_late(self) -> bool:
-        """True if the scan should return. The time for which it has waited for a thread or the bucket counts."""
-        return self.budget.is_cancelled or time.monotonic() >= self._ends_s
+        """True if the scan should return. The time for which it has waited for the bucket counts."""
+        return self.budget.is_cancelled or time.monotonic() >= self._began_s + self._allowed_s
 
     def is_very_late(self) -> bool:
         """True if the scan should return even if that wastes windows which it has read."""
-        return self.budget.is_cancelled or time.monotonic() >= self._ends_s + self._grace_s
+        return self.budget.is_cancelled or time.monotonic() >= self._began_s + self._allowed_s + self._grace_s
 
 
 class ScanQueue:

@@ -13,27 +13,26 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from common import ids
-from common.errors import Cause, InvalidMessageError, OverrunError, TableLimitError
 from common.protocol.alerts import Match, Watched
 from common.protocol.messages import PAGE_MESSAGES, BaseScanReply, Count, Counted, ReadSince, ScanRequest, StepCount
-from common.protocol.search import TOO_COSTLY
 from common.protocol.summaries import SentSummary
 from common.protocol.tables import Tabulate, Tabulated
 from common.query.steps import step_at
 from nodes.query import feed, threads, views
 from nodes.query.limits import ScanLimits, ScanQueue
 from nodes.query.memory import QueryMemory
+from nodes.query.turns import PrioritySemaphore, ScanThreads, WorkTime
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import ABOVE_ALL, HOUR_MS
 
 if TYPE_CHECKING:
     from nodes.query.scan import Scan
-    from nodes.query.table.reducer import TableReducer
+    from nodes.query.table.job import TableJob
 
 TABLES = 8  # limit on the tables that are computed at once; others wait
 TRIALS = 2  # limit on the waiting tables that try to finish beside those
-TRIAL_TURNS = 8  # a trial gives up after this multiple of `scan_s`
+CONTINUED_SCANS = 256  # limit on the unfinished scans whose usage is remembered
 OVERTIME = 16  # a reply may take this multiple of `scan_s` to be exact: 4 s
 
 T = TypeVar("T")
@@ -52,6 +51,9 @@ class Scanner:
         self._journal, self._queue = journal, ScanQueue(self.memory)
         self._tables, self._trials = asyncio.Semaphore(TABLES), asyncio.Semaphore(TRIALS)
         self._large = asyncio.Lock()  # held by the one query that may take much memory
+        self._passing = PrioritySemaphore(1)  # held by a quick query that takes much memory beside that one
+        self._turns = ScanThreads(journal.scan_threads)
+        self._continued: dict[int, WorkTime] = {}  # by `_continuation`
 
     async def scan(self, request: ScanRequest) -> BaseScanReply:
         """The reply of the request's reducer, without `node` and `vector`.
@@ -60,6 +62,8 @@ class Scanner:
         further turns, each on a new snapshot, until its overtime ends.
         """
         scan: Scan | None = None
+        start = request.before if request.newest_first else request.after
+        usage = self._continued.pop(_continuation(request, start), None) or WorkTime(self._journal.scan_s)
         overtime_ends_s = time.monotonic()
         if request.ticket:  # Only a request with a ticket can wait: its client asks again for the result.
             overtime_ends_s += OVERTIME * self._journal.scan_s
@@ -78,19 +82,24 @@ class Scanner:
             scan.reducer.is_overdue = may_continue and scan.reducer.needs_overtime()
             return None if scan.reducer.is_overdue else scan.reply(snapshot)
 
-        reply = await self._run(take_turn, request, is_probe=request.brief)
+        reply = await self._run(take_turn, request, usage, is_probe=request.brief)
         is_large = False
         async with contextlib.AsyncExitStack() as held:
             while reply is None:
                 if scan and not is_large and scan.reducer.is_large():
-                    # Only one query with a large state may continue at a time. It holds the lock until it ends.
+                    # A count cannot move its state to the disk, so it keeps its right to much memory until it ends.
                     is_large = True
+                    may_pass = self._large.locked() and not usage.is_slow
                     try:
-                        remaining_s = overtime_ends_s - time.monotonic()
-                        await asyncio.wait_for(held.enter_async_context(self._large), remaining_s)
+                        async with asyncio.timeout(overtime_ends_s - time.monotonic()):
+                            await held.enter_async_context(self._passing.held(usage) if may_pass else self._large)
                     except TimeoutError:
                         scan.is_done = True  # The next turn then only returns what the scan has.
-                reply = await self._run(take_turn, request)
+                reply = await self._run(take_turn, request, usage)
+        if reply.next:
+            self._continued[_continuation(request, reply.next)] = usage
+            if len(self._continued) > CONTINUED_SCANS:
+                del self._continued[next(iter(self._continued))]
         return reply
 
     async def table(self, request: Tabulate) -> list[Tabulated]:
@@ -107,44 +116,44 @@ class Scanner:
             return await self._tabulate(request, is_trial=False)
 
     async def _tabulate(self, request: Tabulate, *, is_trial: bool) -> list[Tabulated]:
-        """Compute a table in turns, and return its pages. A trial returns none if the table turns out slow or large."""
+        """Compute a table in turns, and return its pages. A trial returns none if the table turns out slow."""
         limits = ScanLimits(math.inf, memory=self.memory)
-        unmatched = turns = 0
-        is_large = False
+        usage = WorkTime(self._journal.scan_s)
 
-        def start() -> "tuple[Scan, TableReducer]":
-            from nodes.query.scan import Scan  # noqa: PLC0415 (imports pyarrow)
-            from nodes.query.spill import Workspace  # noqa: PLC0415
-            from nodes.query.table.reducer import TableReducer  # noqa: PLC0415
+        def start() -> "TableJob":
+            from nodes.query.spill import Workspace  # noqa: PLC0415 (imports pyarrow)
+            from nodes.query.table.job import TableJob  # noqa: PLC0415
 
-            reducer = TableReducer(request, limits, Workspace(self.memory, self._journal.folder))
-            return Scan(reducer), reducer
-
-        def finish() -> list[Tabulated]:
-            from nodes.query.table.answer import pages_of  # noqa: PLC0415 (imports pyarrow)
-
-            return pages_of(reducer, unmatched, limits)
+            return TableJob(request, limits, Workspace(self.memory, self._journal.folder))
 
         async with contextlib.AsyncExitStack() as held:
             held.callback(limits.cancel)
-            scan, reducer = await self._journal.request(start)
-            while not scan.is_done:
-                await self._run(scan.advance, request)
-                unmatched += sum(map(len, scan.unmatched))
-                scan.unmatched.clear()
-                turns += 1
-                if is_trial and (reducer.is_large() or (turns == TRIAL_TURNS and not scan.is_done)):
+            job = await self._journal.request(start)
+            while not (job.is_scanned or job.is_large):
+                if is_trial and usage.is_slow:
                     return []
-                if not is_large and reducer.is_large():
-                    is_large = True
-                    if self._large.locked():  # its turn may be far away, and the running table needs the memory
-                        with contextlib.suppress(TableLimitError):  # on a full disk, it waits in memory
-                            await self._journal.request(reducer.spill)
-                    await held.enter_async_context(self._large)
-            try:
-                return await self._journal.request(finish)
-            except OverrunError as error:
-                raise InvalidMessageError(TOO_COSTLY, Cause.COSTLY_SEARCH) from error
+                await self._run(job.advance, request, usage)
+            if job.is_large:
+                if is_trial or self._large.locked():
+                    pages = await self._pass_large(job, usage)
+                    if pages or is_trial:
+                        return pages
+                await held.enter_async_context(self._large)
+                while not job.is_scanned:
+                    await self._run(job.advance, request, usage)
+            return await self._journal.request(job.finish)
+
+    async def _pass_large(self, job: "TableJob", usage: WorkTime) -> list[Tabulated]:
+        """Continue a large table beside another one, on the disk between its turns. Return no pages once it is slow."""
+        await self._journal.request(job.spill)
+        while not usage.is_slow:
+            async with self._passing.held(usage):
+                if not job.is_scanned:
+                    await self._run(job.advance, job.request, usage)
+                if job.is_scanned:
+                    return await self._journal.request(job.finish)
+                await self._journal.request(job.spill)
+        return []
 
     async def since(self, request: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
         """The first messages that a position lacks, in the order of their arrival.
@@ -176,16 +185,28 @@ class Scanner:
         self,
         work: Callable[[Snapshot, ScanLimits], T],
         request: ScanRequest | Tabulate | ReadSince | None,
+        usage: WorkTime | None = None,
         *,
         is_probe: bool = False,
     ) -> T:
         """Run `work` on a snapshot that has only the topics in which a request may find something."""
         view = partial(views.of_request, topics=request.topics, search=request.search) if request else None
+        turn = partial(self._turns.turn, usage or WorkTime(self._journal.scan_s))
+
+        def timed(limits: ScanLimits, snapshot: Snapshot) -> T:
+            limits.start_clock()
+            return work(snapshot, limits)
+
         return await self._queue.run(
-            lambda limits: self._journal.long_read(lambda snapshot: work(snapshot, limits), view),
+            lambda limits: self._journal.long_read(partial(timed, limits), view, turn),
             self._journal.scan_s,
             is_probe=is_probe,
         )
+
+
+def _continuation(request: ScanRequest, cursor: str) -> int:
+    """Identifies the request that continues a scan from a cursor. A long scan consists of many short requests."""
+    return hash((type(request), request.search, cursor))
 
 
 def _count_whole_hours(snapshot: Snapshot, request: Count) -> Counted:

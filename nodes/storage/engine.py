@@ -81,6 +81,7 @@ MESSAGES_SHARE = 0.5  # Messages may take this share of the reserve. The rest is
 DISK_FULL = "disk full"
 
 T = TypeVar("T")
+Turn = Callable[[], contextlib.AbstractAsyncContextManager[None]]
 
 
 class StorageEngine:
@@ -275,9 +276,11 @@ class StorageEngine:
         view = None if topics == EVERY_TOPIC else lambda log: log.within(topics)
         return await self.read(self._readers, partial(self._watched, work), view=view)
 
-    async def scan(self, work: Callable[[Log], T], view: Callable[[Log], Log] | None = None) -> T:
-        """Run a scan on a snapshot, which `view` may narrow."""
-        return await self.read(self._scanners, partial(self._watched, work), view=view)
+    async def scan(
+        self, work: Callable[[Log], T], view: Callable[[Log], Log] | None = None, turn: Turn = contextlib.nullcontext
+    ) -> T:
+        """Run a scan on a snapshot; see `read`."""
+        return await self.read(self._scanners, partial(self._watched, work), view=view, turn=turn)
 
     def _watched(self, work: Callable[[Log], T], log: Log) -> T:
         with self.stalls.step():
@@ -318,10 +321,12 @@ class StorageEngine:
         fetched: Fetched | None = None,
         *,
         view: Callable[[Log], Log] | None = None,
+        turn: Turn = contextlib.nullcontext,
     ) -> T:
         """Run `work` in a thread, on one snapshot. If it needs the bucket, fetch without a connection and repeat.
 
-        `view` narrows the snapshot, both for `work` and for the fetches ahead of it.
+        `view` narrows the snapshot, both for `work` and for the fetches ahead of it. A `turn` is held around each use
+        of the thread, and not during a fetch.
         """
         downloads = Downloads(self.request, self._fetches)
         downloads.fetched.update(fetched or {})
@@ -338,9 +343,10 @@ class StorageEngine:
 
         while True:
             try:
-                return await self._run(
-                    pool, lambda connection: self._on_snapshot(connection, attempt, downloads.fetched)
-                )
+                async with turn():
+                    return await self._run(
+                        pool, lambda connection: self._on_snapshot(connection, attempt, downloads.fetched)
+                    )
             except NotFetchedError as miss:
                 with self.stalls.download():
                     await downloads.complete(miss.with_traceback(None))  # its frames hold what was decoded

@@ -23,8 +23,8 @@ from common.protocol.position import Position, draw_incarnation
 from common.protocol.replication import HourDigest, InSyncSet, Lineage, Record
 from common.topics import DEFAULT, Topics, is_internal, stored_name
 from nodes.storage.db import tables
-from nodes.storage.db.files import Files
-from nodes.storage.engine import SHORT_S, StorageEngine
+from nodes.storage.db.files import SCANNERS, Files
+from nodes.storage.engine import SHORT_S, StorageEngine, Turn
 from nodes.storage.log import tombstones, totals
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance import excess
@@ -89,6 +89,7 @@ class SqliteJournal:
         changes: counts the transactions, and the changes of `maintenance.sealing` and of `repairs.damaged`.
         memory: as in the arguments.
         scan_s: seconds for which a `long_read` should keep its connection; a scan then returns a cursor.
+        scan_threads: how many of those run at once.
         shares_machine: all replicas run on this machine.
         cluster: what the node remembers about its cluster.
         health: whether the journal can be read and written.
@@ -137,6 +138,7 @@ class SqliteJournal:
         self.changes = engine.changes
         self.memory = memory
         self.scan_s = SCAN_S
+        self.scan_threads = SCANNERS
         self.shares_machine = False
         self.cluster = ClusterNotes(engine, address)
         self.health = JournalHealth(engine)
@@ -209,10 +211,15 @@ class SqliteJournal:
         """Run `work` on a snapshot of some topics, in a thread that no scan occupies."""
         return await self.engine.look_up(lambda log: work(Snapshot(log)), topics)
 
-    async def long_read(self, work: Callable[[Snapshot], T], view: Callable[[Snapshot], Snapshot] | None = None) -> T:
-        """Run a scan on a snapshot, which `view` may narrow. It should return after about `scan_s`."""
+    async def long_read(
+        self,
+        work: Callable[[Snapshot], T],
+        view: Callable[[Snapshot], Snapshot] | None = None,
+        turn: Turn = contextlib.nullcontext,
+    ) -> T:
+        """Run a scan in its `turn`, on a snapshot that `view` may narrow. It should return after about `scan_s`."""
         narrow = (lambda log: log_of(view(Snapshot(log)))) if view else None
-        return await self.engine.scan(lambda log: work(Snapshot(log)), narrow)
+        return await self.engine.scan(lambda log: work(Snapshot(log)), narrow, turn)
 
     async def read(
         self,

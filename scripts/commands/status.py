@@ -53,7 +53,7 @@ def _rule_warnings(client: Client) -> list[str]:
 @form_option
 @click.pass_obj
 def top(terminal: Terminal, seconds: float | None) -> None:
-    """Show load, errors and latency of each node, every second. Exit codes are those of `status`."""
+    """Show load, errors and latency of each node, and slow queries, every second. Exit codes are those of `status`."""
     client = terminal.client()
     before, at_s = client.cluster(), time.monotonic()
     ends_s = at_s + (seconds or float("inf"))  # after the first answer: a table is shown at least once

@@ -11,7 +11,7 @@ from typing import IO, Any
 
 import click
 from rich import filesize
-from rich.console import Console
+from rich.console import Console, Group
 from rich.progress import BarColumn, Progress, ProgressColumn, SpinnerColumn, Task, TextColumn, TimeRemainingColumn
 from rich.progress_bar import ProgressBar
 from rich.table import Table
@@ -29,6 +29,7 @@ SHOWN_MESSAGES = 1_000  # the same between two updates of a bar
 WIDE_COLUMNS = 100  # width of a terminal from which on `top` shows all columns
 BAR_COLUMNS = 40  # width of a bar
 
+_QUERY_COLUMNS = ("seconds", "client", "route", "query")
 _NODE_COLUMNS = ("address", "state", "in_sync", "term", "served", "errors", "p50_ms", "p99_ms")
 _TOPIC_COLUMNS = ("topic", "messages", "bytes", "oldest", "retention_days", "retention_gb", "erasable")
 
@@ -149,7 +150,7 @@ def warnings(texts: Iterable[str]) -> None:
 
 
 def top(
-    before: dict[str, Any], after: dict[str, Any], seconds: float, form: Format, update: Callable[[Table], None] | None
+    before: dict[str, Any], after: dict[str, Any], seconds: float, form: Format, update: Callable[[Group], None] | None
 ) -> None:
     """Print the cluster with requests per second; replaces the previous table through `update` if it is set."""
     served = {node["address"]: node["served"] for node in before["logging_nodes"]}
@@ -166,7 +167,11 @@ def top(
     cells = [_cells(node, columns) for node in nodes]
     if update:
         title = "\n".join([_safety(after), *(f"warning: {text}" for text in after["warnings"])])
-        update(_table(columns, cells, title=title))
+        tables = [_table(columns, cells, title=title)]
+        if queries := after.get("queries"):
+            lines = [[printable(cell, sys.stdout) for cell in _cells(query, _QUERY_COLUMNS)] for query in queries]
+            tables.append(_table(_QUERY_COLUMNS, lines, title="queries that run long"))
+        update(Group(*tables))
     else:
         rows(columns, cells)
 

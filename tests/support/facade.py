@@ -15,6 +15,7 @@ from common.protocol.content import Message
 from common.protocol.messages import Lookup
 from facade.api.documents import client_limits, facade_documents
 from facade.api.responses import StreamSemaphore
+from facade.api.running import RunningQueries
 from facade.app import create_app
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
@@ -144,7 +145,10 @@ class MemorySystem:
         `topics` are the names of the declared topics, or their settings by name.
         """
         declared = topics if isinstance(topics, dict) else dict.fromkeys(topics, config.TopicSettings())
-        documents = facade_documents(self.client, self.collector, CLIENT_LIMITS, draining=draining)
+        queries = RunningQueries()
+        documents = facade_documents(
+            self.client, self.collector, CLIENT_LIMITS, draining=draining, long_queries=queries.longest
+        )
         return testing.TestClient(
             create_app(
                 self.client,
@@ -152,6 +156,7 @@ class MemorySystem:
                 streams or StreamSemaphore(4),
                 documents,
                 metrics=self.metrics,
+                queries=queries,
                 access=access,
                 cluster_tokens=cluster_tokens,
                 origins=origins,

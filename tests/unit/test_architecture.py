@@ -52,7 +52,7 @@ STORAGE_INTERFACE = READ_INTERFACE | {
     "nodes.storage.repair",
 }
 JOURNAL_MEMBERS = {
-    "state": "name opened changes erased folder memory scan_s shares_machine",
+    "state": "name opened changes erased folder memory scan_s scan_threads shares_machine",
     "groups": "cluster health maintenance repairs engine",
     "writes": "commit commit_now new_incarnation store_lineage watch_removals close",
     "snapshots": "short_read long_read request",

@@ -29,8 +29,10 @@ def for_tenants(services: Services, request: falcon.Request, given: Parameters) 
 
 
 @contextmanager
-def reading(services: Services, request: falcon.Request) -> Iterator[LogSource]:
+def reading(services: Services, request: falcon.Request, *, lists_labels: bool = False) -> Iterator[LogSource]:
     """Access to the log that ends at the deadline, when the client leaves, or when its token is revoked.
+
+    A request that `lists_labels` has its own queue, so that the slow panels of a dashboard do not block its variables.
 
     Raises:
         RequestError: the deadline has passed.
@@ -51,7 +53,8 @@ def reading(services: Services, request: falcon.Request) -> Iterator[LogSource]:
     token = connection_closed.set(abandoned)
     try:
         with closed.calling(abandoned.set), ExitStack() as held:
-            held.enter_context(services.client.logql_queries.reserved(1, must_end))
+            slots = services.client.label_lists if lists_labels else services.client.logql_queries
+            held.enter_context(slots.reserved(1, must_end))
             yield LogSource(
                 services.client,
                 request.context.timing,

@@ -85,7 +85,7 @@ def labels(services: Services, request: falcon.Request, response: falcon.Respons
     given = _begin(services, request)
     selector = _selector(given.text("query"))
     span = given.list_range()
-    with reading(for_tenants(services, request, given), request) as source:
+    with reading(for_tenants(services, request, given), request, lists_labels=True) as source:
         names = label_lists.names(source, selector, span.after, span.before)
         _send_list(source, request, response, names)
 
@@ -95,7 +95,7 @@ def label_values(services: Services, request: falcon.Request, response: falcon.R
     given = _begin(services, request)
     selector = _selector(given.text("query"))
     span = given.list_range()
-    with reading(for_tenants(services, request, given), request) as source:
+    with reading(for_tenants(services, request, given), request, lists_labels=True) as source:
         _send_list(source, request, response, label_lists.values(source, label, selector, span.after, span.before))
 
 
@@ -103,7 +103,7 @@ def series(services: Services, request: falcon.Request, response: falcon.Respons
     given = _begin(services, request)
     selectors = map(_selector, given.all("match[]") + given.all("match") or [""])
     span = given.list_range()
-    with reading(for_tenants(services, request, given), request) as source:
+    with reading(for_tenants(services, request, given), request, lists_labels=True) as source:
         _send_list(source, request, response, label_lists.streams(source, selectors, span.after, span.before))
 
 

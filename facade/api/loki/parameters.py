@@ -59,6 +59,7 @@ class Parameters:
         self._values = {name: [value] if isinstance(value, str) else [*value] for name, value in request.params.items()}
         for name, value in _form(request) if request.method == "POST" else ():
             self._values.setdefault(name, []).append(value)
+        request.context.parameters = self._values
         self._now_ns = (ids.now_ms() + 1) * NS_PER_MS  # later than every line of the current millisecond
 
     def all(self, name: str) -> list[str]:

@@ -56,7 +56,8 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
         raise RequestError(f"{twice[0][:40]} is given both in the URL and in the body")
     if query.TOPIC in in_body:
         services = services.within(topics.named_in_body(services, request, query.topic_names(in_body)))
-    _answer(services, request, response, {**request.params, **in_body})
+    request.context.parameters = {**request.params, **in_body}
+    _answer(services, request, response, request.context.parameters)
 
 
 def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQuestion:

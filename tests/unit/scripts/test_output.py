@@ -183,3 +183,10 @@ def test_all_messages_are_sent_although_nobody_reads_their_ids(monkeypatch):
     results = iter([{"id": "a"}, {"id": "b"}])
     output.results(results, "table")
     assert [] == list(results)
+
+
+def test_top_lists_slow_queries_on_a_terminal_without_their_control_characters(capsys, monkeypatch):
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    query = {"seconds": 7.5, "client": "grafana", "route": "/v1/table", "query": "[/x]\x1b[2J"}
+    output.top(CLUSTER, CLUSTER | {"queries": [query]}, 1.0, "table", output.PlainConsole().print)
+    assert "[/x]\\x1b[2J" in capsys.readouterr().out

@@ -17,6 +17,7 @@ from nodes.query.reducers import counts
 from nodes.query.scan import Scan
 from nodes.query.table import answer
 from nodes.query.table.reducer import TableReducer
+from nodes.query.turns import PrioritySemaphore, WorkTime
 from nodes.storage.batch import MessageBatch, ScanWindow
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.query.small_logs import NOW_MS, message, search_of, table_request
@@ -41,6 +42,7 @@ class SlowLog:
         self.lists = WINDOWS
         self.now_s = 0
         self.scan_s = 0.5
+        self.scan_threads = 2
         self.memory = ROOMY
         self.folder = None
         self.shares_machine = self.has_archive = False
@@ -55,11 +57,12 @@ class SlowLog:
                     iter([MessageBatch(messages)]), None if messages is self.lists[-1] else messages[-1].id
                 )
 
-    async def long_read(self, work, _view):
+    async def long_read(self, work, _view, turn):
         name = asyncio.current_task().get_name()
-        await asyncio.sleep(self.waits_s.get(name, 0))
-        self.turns.append(name)
-        return work(self)
+        async with turn():
+            await asyncio.sleep(self.waits_s.get(name, 0))
+            self.turns.append(name)
+            return work(self)
 
     async def request(self, call):
         return call()
@@ -73,12 +76,18 @@ def log(monkeypatch):
     """A reply has room for two values of a step."""
     log = SlowLog()
     clock = SimpleNamespace(monotonic=lambda: log.now_s, perf_counter=lambda: log.now_s)
-    for module in ("limits", "scan", "scanner"):
+    for module in ("limits", "scan", "scanner", "turns"):
         monkeypatch.setattr(f"nodes.query.{module}.time", clock)
     monkeypatch.setattr(threads, "THREADS", 2)
     monkeypatch.setattr(threads, "USES_ALL_PROCESSORS", True)
     monkeypatch.setattr(counts, "SENT_VALUES", 2)
     return log
+
+
+@pytest.fixture
+def soon_slow(monkeypatch):
+    """A query is slow after its first window."""
+    monkeypatch.setattr("nodes.query.turns.QUICK_TURNS", 1)
 
 
 @pytest.fixture
@@ -249,6 +258,7 @@ async def test_overtime_has_an_end(log):
 
 
 @pytest.mark.parametrize(("memory", "turns"), [(ROOMY, "ababab"), (LITTLE_MEMORY, "abaabb")], ids=["small", "large"])
+@pytest.mark.usefixtures("soon_slow")
 @in_virtual_time
 async def test_only_one_large_count_continues_at_a_time(log, memory, turns):
     log.lists, log.memory = WINDOWS[:3], memory
@@ -258,6 +268,7 @@ async def test_only_one_large_count_continues_at_a_time(log, memory, turns):
     assert [reply.steps[0].messages for reply in replies] == [9, 9]
 
 
+@pytest.mark.usefixtures("soon_slow")
 @in_virtual_time
 async def test_a_large_count_that_gets_no_turn_in_its_overtime_returns_what_it_has(log):
     log.lists, log.memory, log.waits_s = WINDOWS[:3], LITTLE_MEMORY, {"a": 100, "b": 101}
@@ -269,6 +280,7 @@ async def test_a_large_count_that_gets_no_turn_in_its_overtime_returns_what_it_h
 
 
 @pytest.mark.parametrize("free_bytes", [0, 2**62], ids=["on the disk", "in memory, if the disk is full"])
+@pytest.mark.usefixtures("soon_slow")
 @in_virtual_time
 async def test_a_large_table_waits_until_another_has_ended(log, free_bytes, monkeypatch, tmp_path):
     spilling, original = [], TableReducer.spill
@@ -289,18 +301,75 @@ async def test_a_large_table_waits_until_another_has_ended(log, free_bytes, monk
 
 @pytest.mark.parametrize(
     ("memory", "trial_turns", "turns"),
-    [(ROOMY, 2, "bbaa"), (ROOMY, 1, "baabb"), (LITTLE_MEMORY, 2, "baabb")],
+    [(ROOMY, 3, "bbaa"), (ROOMY, 1, "baabb"), (LITTLE_MEMORY, 3, "bbaa")],
     ids=["quick", "slow", "large"],
 )
 @in_virtual_time
-async def test_only_a_quick_and_small_table_passes_the_running_ones(log, memory, trial_turns, turns, monkeypatch):
+async def test_only_a_quick_table_passes_the_running_ones(log, memory, trial_turns, turns, monkeypatch):
     monkeypatch.setattr(scanner, "TABLES", 1)
-    monkeypatch.setattr(scanner, "TRIAL_TURNS", trial_turns)
+    monkeypatch.setattr("nodes.query.turns.QUICK_TURNS", trial_turns)
     log.lists, log.memory, log.waits_s = WINDOWS[:2], memory, {"a": 10}
     shared, request = scanner.Scanner(log), table_request(BY_HOST)
     _, pages = await at_once(a=shared.table(request), b=shared.table(request))
     assert "".join(log.turns) == turns
     assert Answer(pages).messages == 6
+
+
+@pytest.mark.parametrize("memory", [ROOMY, LITTLE_MEMORY], ids=["small", "large"])
+@pytest.mark.parametrize("slow_kind", ["table", "count"])
+@in_virtual_time
+async def test_quick_queries_do_not_wait_beside_four_slow_ones(log, memory, slow_kind):
+    log.memory, log.waits_s = memory, dict.fromkeys("abcd", 10)
+    shared, loop = scanner.Scanner(log), asyncio.get_running_loop()
+
+    async def slow(step_ms):
+        if slow_kind == "table":
+            return Answer(await shared.table(table_request(BY_HOST))).messages
+        cursor, messages = "", 0
+        while cursor is not None:
+            reply = await shared.scan(Count(step_ms=step_ms, after=cursor, search=search_of(f"-host={step_ms}")))
+            cursor, messages = reply.next, messages + sum(step.messages for step in reply.steps)
+        return messages
+
+    async def quick():
+        await asyncio.sleep(105)
+        began_s = loop.time()
+        pages = await shared.table(table_request(BY_HOST, after=end_of(10)))
+        count = await shared.scan(Count(step_ms=ALL_MS, by=("host",), ticket=1, after=end_of(10)))
+        assert Answer(pages).messages == count.steps[0].messages == 6
+        return loop.time() - began_s
+
+    *totals, waited_s = await at_once(a=slow(1), b=slow(2), c=slow(4), d=slow(5), q=quick())
+    assert waited_s == 0
+    assert totals == [36] * 4
+
+
+@in_virtual_time
+async def test_a_scan_that_has_waited_for_a_thread_still_gets_its_whole_turn(log):
+    log.scan_s = 2.5
+    shared = scanner.Scanner(log)
+    replies = await at_once(**{name: shared.scan(Count(step_ms=1_000)) for name in "abcd"})
+    assert replies[0].next > end_of(1)
+    assert replies[-1].next == replies[0].next
+
+
+@in_virtual_time
+async def test_new_queries_pass_one_that_has_worked_but_not_for_ever_and_a_cancelled_one_keeps_no_slot():
+    semaphore, order = PrioritySemaphore(1), []
+
+    async def run(name, used_turns=0):
+        usage = WorkTime(1)
+        usage.turns = used_turns
+        async with semaphore.held(usage):
+            order.append(name)
+            await asyncio.sleep(1)
+
+    tasks = [asyncio.create_task(query) for query in (run("a"), run("S", 1), *map(run, "bcdef"))]
+    await asyncio.sleep(0.5)
+    tasks[0].cancel()
+    tasks[2].cancel()
+    await asyncio.wait(tasks)
+    assert "".join(order) == "acdSef"
 
 
 async def test_a_table_whose_last_stages_overrun_is_refused_as_too_costly(log, monkeypatch):

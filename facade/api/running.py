@@ -1,0 +1,50 @@
+"""The queries that this facade is answering, so that an operator can see which of them keep the nodes busy."""
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import falcon
+
+from facade.status.schema import RunningQuery
+
+LONG_S = 1.0  # A query is listed once it has run for this time.
+LISTED = 20  # limit on the list; the oldest come first
+TEXT_CHARACTERS = 500
+
+
+class RunningQueries:
+    """The read requests whose handlers run. A handler that takes parameters from a body sets `context.parameters`."""
+
+    def __init__(self) -> None:
+        self._began_s: dict[falcon.Request, float] = {}
+
+    @contextmanager
+    def tracking(self, request: falcon.Request) -> Iterator[None]:
+        self._began_s[request] = time.monotonic()
+        try:
+            yield
+        finally:
+            del self._began_s[request]
+
+    def longest(self) -> list[RunningQuery]:
+        """The queries that run long. Their texts may quote any topic, so only an unlimited admin may see them."""
+        now_s = time.monotonic()
+        queries = [
+            RunningQuery(
+                seconds=round(now_s - began_s, 1),
+                client=request.context.client or request.remote_addr,
+                route=str(request.uri_template),
+                query=_text_of(request),
+            )
+            for request, began_s in self._began_s.copy().items()
+            if now_s - began_s >= LONG_S and "wait" not in request.params  # A long poll is idle.
+        ]
+        return queries[:LISTED]
+
+
+def _text_of(request: falcon.Request) -> str:
+    parameters = request.context.get("parameters") or request.params
+    given = parameters.get("q") or parameters.get("query") or parameters.get("match[]") or ""
+    text = given if isinstance(given, str) else " ".join(given)
+    return text[:TEXT_CHARACTERS]

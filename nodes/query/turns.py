@@ -1,0 +1,78 @@
+"""Decides which query runs next, so that a quick query never waits for the end of a slow one.
+
+Nobody knows the cost of a query in advance. So each one starts as *quick*, and becomes *slow* by the time that it uses.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator, Iterator
+
+QUICK_TURNS = 8  # A query is slow after it has worked for this multiple of `scan_s`: 2 s.
+PASSED_BY = 4  # For each turn that a waiting query has used, so many later ones may pass it. So none starves.
+
+
+class WorkTime:
+    """The time for which one query has worked, in turns of `scan_s`."""
+
+    def __init__(self, scan_s: float) -> None:
+        self._scan_s = scan_s
+        self.turns = 0.0
+
+    @property
+    def is_slow(self) -> bool:
+        return self.turns >= QUICK_TURNS
+
+    @contextlib.contextmanager
+    def measured(self) -> Iterator[None]:
+        began_s = time.monotonic()
+        try:
+            yield
+        finally:
+            self.turns += (time.monotonic() - began_s) / self._scan_s if self._scan_s else 1
+
+
+class PrioritySemaphore:
+    """A semaphore that prefers the queries which have worked least."""
+
+    def __init__(self, slots: int) -> None:
+        self._free = slots
+        self._arrivals = 0
+        self._ranks: dict[asyncio.Event, float] = {}  # of those that wait; the lowest is next
+
+    @contextlib.asynccontextmanager
+    async def held(self, usage: WorkTime) -> AsyncIterator[None]:
+        granted = asyncio.Event()
+        self._arrivals += 1
+        self._ranks[granted] = self._arrivals + PASSED_BY * min(usage.turns, QUICK_TURNS)
+        self._grant()
+        try:
+            await granted.wait()
+            yield
+        finally:
+            if granted.is_set():
+                self._free += 1
+                self._grant()
+            else:
+                del self._ranks[granted]
+
+    def _grant(self) -> None:
+        if self._free and self._ranks:
+            first = min(self._ranks, key=self._ranks.__getitem__)
+            del self._ranks[first]
+            self._free -= 1
+            first.set()
+
+
+class ScanThreads:
+    """Hands out the threads for scans. Slow queries leave one of them free, because a single turn can take seconds."""
+
+    def __init__(self, threads: int) -> None:
+        self._threads = PrioritySemaphore(threads)
+        self._slow = asyncio.Semaphore(threads - 1)
+
+    @contextlib.asynccontextmanager
+    async def turn(self, usage: WorkTime) -> AsyncIterator[None]:
+        async with self._slow if usage.is_slow else contextlib.nullcontext(), self._threads.held(usage):
+            with usage.measured():
+                yield
