@@ -7,7 +7,7 @@ import fcntl
 import os
 import queue
 import sqlite3
-import sys
+import struct
 import threading
 import weakref
 from collections.abc import Callable, Iterator, Sequence
@@ -16,12 +16,13 @@ from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from common.errors import FatalError, StoreError
+from nodes.storage.db.pages import NEW_PAGE_BYTES
 
 BUSY_MS = 900  # wait for a lock that another program, such as a backup, holds; below the facade's attempt timeout
 READERS_MS = 50  # wait for readers when the log must be emptied; commits wait meanwhile
-FREED_PAGES = 250  # 1 MB: pages freed in one transaction, so that commits get in between
+FREED_BYTES = 1_024_000  # freed in one transaction, so that commits get in between
 REBUILT_BYTES = 32_000_000  # limit on the content of a file that is rebuilt in one transaction
-LOG_PAGES = 1_000  # length of the log at which a checkpoint is due; SQLite's own default
+CHECKPOINT_BYTES = 4_096_000  # length of the log at which a checkpoint is due; SQLite's own default
 LOG_BYTES = 16_777_216  # size above which the log is emptied, because opening a journal reads the whole log
 STATEMENTS = 256  # that stay compiled; `insert_many` has up to eleven for each table
 SIZE_CHECK_COMMITS = 100  # commits between two checks of the size of the log file
@@ -34,6 +35,7 @@ _FINAL = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, s
 _NO_ROOM = (sqlite3.SQLITE_IOERR_WRITE, sqlite3.SQLITE_IOERR_SHMSIZE)
 
 _SETTINGS = (
+    f"page_size = {NEW_PAGE_BYTES}",  # an existing file keeps its own
     "auto_vacuum = INCREMENTAL",  # lets a new file shrink after deletions
     "journal_mode = WAL",
     "synchronous = FULL",
@@ -46,7 +48,7 @@ _NO_UTF_8 = "Could not decode to UTF-8"  # begins an error of Python's sqlite3, 
 _KIND = 0xFF  # mask: the low byte of an error code is its kind, the other bytes are details
 
 # See "WAL-mode File Format" in SQLite's documentation.
-_INDEX_FRAMES = 16  # offset of the number of frames in the index of the log: 4 bytes in the machine's byte order
+_INDEX_HEADER = struct.Struct("=14xHI")  # the page size and the number of frames, in the index of the log
 
 T = TypeVar("T")
 
@@ -190,13 +192,13 @@ class WriteAheadLog:
         self.error: sqlite3.Error | None = None
 
     def is_due(self) -> bool:
-        """True if the log has more than LOG_PAGES pages. Valid after the first checkpoint; takes 1 us."""
+        """True if the log has more than CHECKPOINT_BYTES. Valid after the first checkpoint; takes 1 us."""
         try:
             if self._index is None:
                 self._index = os.open(self._index_path, os.O_RDONLY)
-            frames = int.from_bytes(os.pread(self._index, 4, _INDEX_FRAMES), sys.byteorder)
-            return frames > LOG_PAGES or self._is_long()
-        except OSError:  # no descriptor is left, or the file is gone: checked again after the next write
+            page_bytes, frames = _INDEX_HEADER.unpack(os.pread(self._index, _INDEX_HEADER.size, 0))
+            return frames * page_bytes > CHECKPOINT_BYTES or self._is_long()
+        except (OSError, struct.error):  # no descriptor is left, or the file is gone: checked after the next write
             return False
 
     def _is_long(self) -> bool:
@@ -368,15 +370,16 @@ def set_busy_ms(connection: sqlite3.Connection, busy_ms: int) -> None:
 
 
 def free_pages(connection: sqlite3.Connection) -> int:
-    """Return FREED_PAGES free pages to the file system, in a transaction of its own; returns how many are left.
+    """Return FREED_BYTES of free pages to the file system, in a transaction of its own; returns how many are left.
 
     A file of the first version cannot shrink in steps. It is rebuilt once most of it is free and the rest is small.
     """
-    query = """SELECT freelist_count * page_size, (page_count - freelist_count) * page_size, auto_vacuum
+    query = """SELECT freelist_count * page_size, (page_count - freelist_count) * page_size, page_size, auto_vacuum
         FROM pragma_freelist_count, pragma_page_count, pragma_page_size, pragma_auto_vacuum"""
-    free_bytes, used_bytes, can_shrink = connection.execute(query).fetchone()
+    free_bytes, used_bytes, page_bytes, can_shrink = connection.execute(query).fetchone()
     if can_shrink and free_bytes:
-        connection.executescript(f"PRAGMA incremental_vacuum({FREED_PAGES})")  # `execute` would free only one page
+        pages = FREED_BYTES // page_bytes
+        connection.executescript(f"PRAGMA incremental_vacuum({pages})")  # `execute` would free only one page
     elif used_bytes < min(free_bytes, REBUILT_BYTES):
         connection.execute("VACUUM")  # also applies auto_vacuum of _SETTINGS
     return int(connection.execute("PRAGMA freelist_count").fetchone()[0])

@@ -9,14 +9,16 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
-PAGE_BYTES = 4_096  # SQLite's default, which all releases use. The header that says so may be the damaged part.
+# A commit writes a whole page for each counter and index that it touches, so small pages halve what a short one writes.
+# With 512 bytes, the keys of the catalog would overflow, and a block would take three times as long to store.
+NEW_PAGE_BYTES = 1_024
+SECTOR_BYTES = 4_096  # A disk loses this much at a time. Journals that 0.5.0 or earlier has created have such pages.
 
+_PAGE_SIZES = (SECTOR_BYTES, NEW_PAGE_BYTES)
+_MAGIC = b"SQLite format 3\0"
 _LOG_HEADER_BYTES = 32
 _FRAME_HEADER = struct.Struct(">II8sII")  # page number, size of the database after a commit, salt, checksum
-_FRAME_BYTES = _FRAME_HEADER.size + PAGE_BYTES
 _TABLE_LEAF = 13  # the first byte of a page with rows
-_MOST_LOCAL_BYTES = PAGE_BYTES - 35  # A longer row continues in overflow pages.
-_LEAST_LOCAL_BYTES = (PAGE_BYTES - 12) * 32 // 255 - 23
 _INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}  # by serial type
 _CONSTANTS = {0: None, 8: 0, 9: 1}
 _FLOAT, _FIRST_STRING = 7, 12
@@ -29,6 +31,7 @@ class _LogFrame(NamedTuple):
     offset: int
     is_commit: bool
     is_valid: bool
+    page_bytes: int = 0
 
 
 def is_log_damaged(database: Path) -> bool:
@@ -54,19 +57,20 @@ def apply_log(database: Path, copy: Path) -> None:
         frames.pop()
     if not frames:
         return
-    last_page = copy.stat().st_size // PAGE_BYTES + 2 * len(frames)
+    page_bytes = frames[-1].page_bytes
+    last_page = copy.stat().st_size // page_bytes + 2 * len(frames)
     with Path(f"{database}-wal").open("rb") as log, copy.open("r+b") as target:
         for frame in frames:
             if frame.is_valid or 0 < frame.page <= last_page:  # Most rows of a damaged page are intact.
                 log.seek(frame.offset)
-                target.seek((frame.page - 1) * PAGE_BYTES)
-                target.write(log.read(PAGE_BYTES))
+                target.seek((frame.page - 1) * page_bytes)
+                target.write(log.read(page_bytes))
 
 
 def reset_header(copy: Path) -> None:
     """Give a copy of a database a header with which SQLite reads its tables, and takes its length from the file."""
     header = bytearray(100)
-    header[:24] = b"SQLite format 3\0" + PAGE_BYTES.to_bytes(2) + bytes([1, 1, 0, 64, 32, 32])
+    header[:24] = _MAGIC + _page_bytes(copy).to_bytes(2) + bytes([1, 1, 0, 64, 32, 32])
     header[47] = 4  # the format of the schema
     header[59] = 1  # UTF-8
     with copy.open("r+b") as file:
@@ -75,12 +79,26 @@ def reset_header(copy: Path) -> None:
 
 def rows(database: Path) -> Iterator[tuple[int, list[Any]]]:
     """The rowid and the values of each readable row, of whichever table. The caller must verify them."""
+    return _rows(database, _page_bytes(database))
+
+
+def _page_bytes(database: Path) -> int:
+    """The page size in the header. If that is damaged, it is the size with which most rows can be read."""
     with database.open("rb") as file:
-        for number in range(2, database.stat().st_size // PAGE_BYTES + 1):  # The first page has the schema.
-            page = _page(file, number)
+        header = file.read(len(_MAGIC) + 2)
+    for size in _PAGE_SIZES:
+        if header == _MAGIC + size.to_bytes(2):
+            return size
+    return max(_PAGE_SIZES, key=lambda size: sum(1 for _, values in _rows(database, size) if values))
+
+
+def _rows(database: Path, page_bytes: int) -> Iterator[tuple[int, list[Any]]]:
+    with database.open("rb") as file:
+        for number in range(2, database.stat().st_size // page_bytes + 1):  # The first page has the schema.
+            page = _page(file, number, page_bytes)
             if page[0] != _TABLE_LEAF:
                 continue
-            cells = min(int.from_bytes(page[3:5]), (PAGE_BYTES - 8) // 2)
+            cells = min(int.from_bytes(page[3:5]), (page_bytes - 8) // 2)
             for start in struct.unpack_from(f">{cells}H", page, 8):
                 try:
                     rowid, payload = _cell(file, page, start)
@@ -92,26 +110,33 @@ def rows(database: Path) -> Iterator[tuple[int, list[Any]]]:
 
 def _frames(database: Path) -> list[_LogFrame]:
     """The frames since the log was last restarted. Older ones may follow them, with another salt."""
+    # The header with the page size may be the damaged part. With a wrong size, no frame is valid.
+    readings = (_frames_of_size(database, size) for size in _PAGE_SIZES)
+    return max(readings, key=lambda frames: sum(frame.is_valid for frame in frames))
+
+
+def _frames_of_size(database: Path, page_bytes: int) -> list[_LogFrame]:
+    frame_bytes = _FRAME_HEADER.size + page_bytes
     frames = []
     with contextlib.suppress(FileNotFoundError), Path(f"{database}-wal").open("rb") as file:
         header = file.read(_LOG_HEADER_BYTES)
-        data = file.read(_FRAME_BYTES)
-        if len(data) < _FRAME_BYTES:
+        data = file.read(frame_bytes)
+        if len(data) < frame_bytes:
             return []
         previous = struct.unpack(">II", header[24:])
         order = next((order for order in "<>" if _checksum(header[:24], (0, 0), order) == previous), "")
         present_salt = header[16:24] if order else data[8:16]
         if not order:  # SQLite ignores all frames behind a damaged header.
             frames.append(_LogFrame(0, 0, is_commit=True, is_valid=False))
-        while len(data) == _FRAME_BYTES:
+        while len(data) == frame_bytes:
             page, size, salt, *stored = _FRAME_HEADER.unpack_from(data)
             if salt == present_salt:
-                is_valid = _checksum(data[:8] + data[-PAGE_BYTES:], previous, order or "=") == tuple(stored)
-                frames.append(_LogFrame(page, file.tell() - PAGE_BYTES, size > 0, is_valid))
+                is_valid = _checksum(data[:8] + data[-page_bytes:], previous, order or "=") == tuple(stored)
+                frames.append(_LogFrame(page, file.tell() - page_bytes, size > 0, is_valid, page_bytes))
             else:
                 frames.append(_LogFrame(0, 0, is_commit=False, is_valid=False))
             previous = tuple(stored)
-            data = file.read(_FRAME_BYTES)
+            data = file.read(frame_bytes)
     return frames
 
 
@@ -123,25 +148,28 @@ def _checksum(data: bytes, start: tuple[int, ...], byte_order: str) -> tuple[int
     return first, second
 
 
-def _page(file: BinaryIO, number: int) -> bytes:
-    file.seek((number - 1) * PAGE_BYTES)
-    return file.read(PAGE_BYTES)
+def _page(file: BinaryIO, number: int, page_bytes: int) -> bytes:
+    file.seek((number - 1) * page_bytes)
+    return file.read(page_bytes)
 
 
 def _cell(file: BinaryIO, page: bytes, start: int) -> tuple[int, bytes]:
     """The rowid and the whole payload of a cell."""
     length, position = _varint(page, start)
     rowid, position = _varint(page, position)
-    if length <= _MOST_LOCAL_BYTES:
+    page_bytes = len(page)
+    most_local_bytes = page_bytes - 35  # A longer row continues in overflow pages.
+    least_local_bytes = (page_bytes - 12) * 32 // 255 - 23
+    if length <= most_local_bytes:
         return rowid, page[position : position + length]
-    local = _LEAST_LOCAL_BYTES + (length - _LEAST_LOCAL_BYTES) % (PAGE_BYTES - 4)
-    end = position + (local if local <= _MOST_LOCAL_BYTES else _LEAST_LOCAL_BYTES)
+    local = least_local_bytes + (length - least_local_bytes) % (page_bytes - 4)
+    end = position + (local if local <= most_local_bytes else least_local_bytes)
     payload = bytearray(page[position:end])
     following = int.from_bytes(page[end : end + 4])
     seen = set[int]()  # Damage may have made the chain a loop.
     while len(payload) < length and following and following not in seen:
         seen.add(following)
-        overflow = _page(file, following)
+        overflow = _page(file, following, page_bytes)
         payload += overflow[4:]
         following = int.from_bytes(overflow[:4])
     return rowid, bytes(payload[:length])

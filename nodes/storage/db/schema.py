@@ -32,6 +32,13 @@ INDEXES_DEFAULT = "indexes_default"  # in `meta` if the journal has the DEFAULT_
 STEM_CHARACTERS = 13  # of an id, which are its time
 
 SCHEMA = (
+    # The first two tables share a sector with the file's header, so they are ones that a repair does not need.
+    # The digest is the sum of the checksums: below 2**63 for up to 2**31 messages.
+    """CREATE TABLE IF NOT EXISTS hours (hour INTEGER PRIMARY KEY, messages INTEGER NOT NULL,
+        digest INTEGER NOT NULL)""",
+    # The sums of each tier of `segments`, and under the name ALL_TIERS the sum of `hours`; see _TRIGGERS.
+    """CREATE TABLE IF NOT EXISTS totals (tier TEXT PRIMARY KEY, segments INTEGER, messages INTEGER, size_bytes INTEGER,
+        visible_bytes INTEGER, content_bytes INTEGER) WITHOUT ROWID""",
     "CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID",
     # `number` represents the incarnation in the other tables; `address` is the node that drew it, "" if unknown; `upto`
     # is its entry of the version vector; `guard` is `incarnation - upto` unless the row is damaged.
@@ -62,9 +69,6 @@ SCHEMA = (
     # Records that erase a message. Retention keeps them, because a backup of any age may have the message.
     """CREATE TABLE IF NOT EXISTS erasures (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
         PRIMARY KEY (origin, sequence)) WITHOUT ROWID""",
-    # The digest is the sum of the checksums: below 2**63 for up to 2**31 messages.
-    """CREATE TABLE IF NOT EXISTS hours (hour INTEGER PRIMARY KEY, messages INTEGER NOT NULL,
-        digest INTEGER NOT NULL)""",
     """CREATE TABLE IF NOT EXISTS erased_keys (id TEXT PRIMARY KEY, key TEXT NOT NULL, made_ms INTEGER NOT NULL,
         fingerprint TEXT NOT NULL) WITHOUT ROWID""",
     # The topics of erased messages, except for `default`.
@@ -117,9 +121,6 @@ SCHEMA = (
     """CREATE TABLE IF NOT EXISTS claim_pages (number INTEGER PRIMARY KEY, last_ms INTEGER NOT NULL,
         size_bytes INTEGER NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL)""",
     "CREATE INDEX IF NOT EXISTS claim_pages_by_age ON claim_pages (last_ms, size_bytes)",
-    # The sums of each tier of `segments`, and under the name ALL_TIERS the sum of `hours`; see _TRIGGERS.
-    """CREATE TABLE IF NOT EXISTS totals (tier TEXT PRIMARY KEY, segments INTEGER, messages INTEGER, size_bytes INTEGER,
-        visible_bytes INTEGER, content_bytes INTEGER) WITHOUT ROWID""",
     # The same for each topic, and as the tier ROWS its rows. The rows of `default` are left out, to spare commits.
     """CREATE TABLE IF NOT EXISTS topic_totals (topic TEXT, tier TEXT, segments INTEGER, messages INTEGER,
         size_bytes INTEGER, visible_bytes INTEGER, content_bytes INTEGER, PRIMARY KEY (topic, tier)) WITHOUT ROWID""",

@@ -233,12 +233,12 @@ def _copy_readable(source: Path, target: Path) -> None:
     """Copy a file, with zeros for the pages that the disk cannot read. The copy of a missing file is empty."""
     target.touch(mode=0o600)
     with contextlib.suppress(FileNotFoundError), source.open("rb", buffering=0) as file, target.open("wb") as copy:
-        for start in range(0, source.stat().st_size, pages.PAGE_BYTES):
+        for start in range(0, source.stat().st_size, pages.SECTOR_BYTES):
             try:
                 file.seek(start)
-                page = file.read(pages.PAGE_BYTES)
+                page = file.read(pages.SECTOR_BYTES)
             except OSError as error:
                 if error.errno != errno.EIO:
                     raise
-                page = bytes(pages.PAGE_BYTES)
+                page = bytes(pages.SECTOR_BYTES)
             copy.write(page)

@@ -25,7 +25,7 @@ WIPED_S = 5.0  # between the loss of one disk and the death of all nodes
 SAFE_S = 2.0  # this long after its acknowledgement a message is on the disk of every live node
 FULL_S = 6.0  # how long a disk stays full
 ROOM_BYTES = 65_536  # free space on a "full" disk
-TORN_BYTES = 3_000  # cut from the end of the newest file: less than one page of 4,096 bytes
+TORN_BYTES = 3_000  # cut from the end of the newest file: less than one commit of messages
 GONE_S = 60.0  # timeout for a node to end after its disk fails
 
 

@@ -16,7 +16,7 @@ from common.query.spellings import as_sent
 from common.rpc.client import ask
 from common.topics import shown_name
 from nodes.storage.db.files import segments_of
-from nodes.storage.db.pages import PAGE_BYTES
+from nodes.storage.db.pages import SECTOR_BYTES
 from scripts.launcher import processes
 from tests.chaos import convergence
 from tests.chaos.checker import Query
@@ -70,7 +70,7 @@ class Faults:
             if self._chance.random() < 0.25:
                 journal.unlink()
             else:  # A single page might be unused, or have a newer version in the write-ahead log.
-                _overwrite(journal, self._chance.choice([0, PAGE_BYTES]), journal.stat().st_size)
+                _overwrite(journal, self._chance.choice([0, SECTOR_BYTES]), journal.stat().st_size)
             self._repair(victims[0])
 
     def damage_segment(self):

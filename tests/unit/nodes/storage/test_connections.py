@@ -103,9 +103,9 @@ def test_a_snapshot_does_not_see_later_commits_and_the_next_one_does(database, f
 def test_a_checkpoint_is_due_above_a_number_of_pages(database, wal, file, monkeypatch):
     insert(database.connection)
     _, pages, _ = database.connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
-    monkeypatch.setattr(connections, "LOG_PAGES", pages)
+    monkeypatch.setattr(connections, "CHECKPOINT_BYTES", pages * 1_024)
     assert not wal.is_due()
-    monkeypatch.setattr(connections, "LOG_PAGES", pages - 1)
+    monkeypatch.setattr(connections, "CHECKPOINT_BYTES", pages * 1_024 - 1)
     assert wal.is_due()
     assert not WriteAheadLog(file.with_name("missing")).is_due()
 
@@ -187,7 +187,7 @@ def with_free_pages(auto_vacuum, *, kept, deleted):
 
 
 def test_free_pages_are_returned_in_steps(monkeypatch):
-    monkeypatch.setattr(connections, "FREED_PAGES", 4)
+    monkeypatch.setattr(connections, "FREED_BYTES", 4 * 4_096)
     with with_free_pages("INCREMENTAL", kept=2, deleted=10) as connection:
         assert [6, 2, 0, 0] == [connections.free_pages(connection) for _ in range(4)]
 

@@ -192,9 +192,17 @@ async def test_checkpoints_keep_the_write_ahead_log_small(path):
         assert Path(f"{path}-wal").stat().st_size < 10_000_000
 
 
+async def test_a_commit_of_ten_lines_adds_little_to_the_log(path):
+    log = Path(f"{path}-wal")
+    with opened(path) as journal:
+        for number in range(40):
+            await journal.commit([range_of(numbered_entries(10, "x" * 350), after=10 * number)], None)
+        assert log.stat().st_size / 40 < 25_000
+
+
 async def test_a_large_log_is_truncated_once_no_reader_needs_it(path, monkeypatch):
     """A reader delays the truncation of the log, and no commit."""
-    monkeypatch.setattr("nodes.storage.db.connections.LOG_PAGES", 200)
+    monkeypatch.setattr("nodes.storage.db.connections.CHECKPOINT_BYTES", 800_000)
     monkeypatch.setattr("nodes.storage.db.connections.LOG_BYTES", 1_000_000)
     log = Path(f"{path}-wal")
 
@@ -227,7 +235,7 @@ async def test_a_long_log_is_truncated_although_few_pages_are_in_use(path):
             assert log.stat().st_size > 16_777_216
         for number in range(2 * SIZE_CHECK_COMMITS):
             await journal.commit([range_of(numbered_entries(1), after=1_003 + number)], None)
-        assert log.stat().st_size < 5_000_000  # 1,000 pages of 4 KiB
+        assert log.stat().st_size < 5_000_000  # about CHECKPOINT_BYTES
 
 
 @pytest.mark.slow

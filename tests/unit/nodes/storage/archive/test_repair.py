@@ -12,6 +12,7 @@ import pytest
 from common.errors import FatalError
 from common.protocol.messages import Read
 from nodes.storage.archive.bucket import Bucket
+from nodes.storage.db import connections
 from nodes.storage.db.files import segments_of
 from nodes.storage.maintenance import backup
 from nodes.storage.repair import RepairSources, planned
@@ -27,6 +28,11 @@ from tests.support.nodes.journals import (
     range_of,
 )
 from tests.unit.nodes.storage.archive.nodes import objects, restored_journal
+
+
+@pytest.fixture(params=[1_024, 4_096], ids=["new journal", "journal of 0.5.0"])
+def each_page_size(request, monkeypatch):
+    monkeypatch.setattr(connections, "_SETTINGS", (f"page_size = {request.param}", *connections._SETTINGS[1:]))
 
 
 async def fill(host, *, archives=False):
@@ -112,6 +118,7 @@ async def test_a_damaged_row_costs_one_message_and_the_others_keep_their_numbers
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("each_page_size")
 async def test_a_database_without_its_first_page_still_gives_its_rows(node):
     host = node("a")
     kept = await fill(host)
@@ -123,6 +130,7 @@ async def test_a_database_without_its_first_page_still_gives_its_rows(node):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("offset", [17, 32 + 9, 32 + 24 + 2_000], ids=["header", "salt", "page"])
+@pytest.mark.usefixtures("each_page_size")
 async def test_commits_behind_damage_in_the_write_ahead_log_are_not_dropped(node, offset):
     host = node("a")
     entries = numbered_entries(5)
