@@ -28,7 +28,7 @@ from common.errors import DamagedError, StoreError
 from nodes.storage.index import PartIndex
 from nodes.storage.segments.catalog import Segment, Span, is_intact
 from nodes.storage.segments.index.parts import parts_of
-from nodes.storage.segments.parquet import chunks, columns, field_columns, footers, images, pages
+from nodes.storage.segments.parquet import chunks, columns, dictionaries, field_columns, footers, images, pages
 from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.remote import (
@@ -55,6 +55,7 @@ CLOSE_ROWS = 16  # Stretches are used if on average this many rows of each are w
 FEW_GROUPS = 8  # Ids in so many row groups are looked up there, because hashing all ids of a file takes longer.
 CACHED_TEXT_GROUPS = 4  # A read of more texts is part of a long scan, which would only flush the cache.
 LACKING_SHARE = 0.5  # This share of row groups must be ruled out undecoded, because the others are decompressed twice.
+VARIED_ROW_BYTES = 1 / 8  # A smaller chunk consists of long repetitions, which Arrow's own reader decodes faster.
 # The end of an object is fetched in one request, as the least of these shares that is expected to have what is needed.
 FOOTER_SHARE = 1 / 50
 INDEX_SHARE = 1 / 4
@@ -267,7 +268,7 @@ class FileReader(Reader):
             return self.column(name, groups)
 
         def load() -> tuple[pa.Array, int]:
-            array = self.column(name, groups)
+            array = self._varied_field(name, groups) or self.column(name, groups)
             values = pa.concat_arrays([array.dictionary])  # without spare capacity
             narrowest = next(kind for kind in _INDEX_TYPES if len(values) <= 2**kind.bit_width)
             array = pa.DictionaryArray.from_arrays(array.indices.cast(narrowest, safe=False), values, safe=False)
@@ -290,8 +291,8 @@ class FileReader(Reader):
         uncached = [group for group in groups if not self._is_cached((name, group))]
         if not uncached:
             return lacking
-        with self._verified(uncached, [name]) as image:
-            for tried, (start, end) in enumerate(self._chunks(uncached, [name])):
+        with self._verified(uncached, [name]) as (image, places):
+            for tried, (start, end) in enumerate(places):
                 if len(lacking) < LACKING_SHARE * tried:
                     break
                 contents = pages.plain_contents(image[start:end])
@@ -594,6 +595,23 @@ class FileReader(Reader):
 
         return self._segments.decoded.get((self.segment.name, key), load)
 
+    def _varied_field(self, name: str, groups: Sequence[int]) -> pa.Array | None:
+        """A dictionary-encoded field whose value changes from row to row; None if Arrow should read the column."""
+        if not name.startswith(FIELD):
+            return None
+        part = self.part_of(groups[0])
+        (leaf,) = self._metadata.leaves[name]
+        first = self._parquet(part).row_group(groups[0] - part.start).column(leaf)
+        if first.total_uncompressed_size < VARIED_ROW_BYTES * first.num_values:
+            return None
+        starts = self.footer.starts
+        with self._verified(groups, [name]) as (image, places):
+            stored = [
+                dictionaries.Chunk(starts[group + 1] - starts[group], image[start:end])
+                for group, (start, end) in zip(groups, places, strict=True)
+            ]
+            return dictionaries.decode(stored)
+
     def _read(self, groups: Sequence[int], names: Sequence[str]) -> pa.Table:
         tables = list(self._tables(groups, names))
         return tables[0] if len(tables) == 1 else pa.concat_tables(tables)
@@ -601,14 +619,14 @@ class FileReader(Reader):
     def _tables(self, groups: Sequence[int], names: Sequence[str], *, by_group: bool = False) -> Iterator[pa.Table]:
         """Some columns of some row groups, in a table for each part or for each row group."""
         _, footer, leaves = self._metadata
-        dictionaries = [leaves[name][0] for name in names if name in footer.dictionaries]
+        encoded = [leaves[name][0] for name in names if name in footer.dictionaries]
         numbers = [number for name in names for number in leaves[name]]
-        with self._verified(groups, names) as image:
+        with self._verified(groups, names) as (image, _):
             file = pa.BufferReader(pa.py_buffer(image))
             for part, its_groups in itertools.groupby(groups, self.part_of):
                 parquet = pq.ParquetReader()
                 indices = [group - part.start for group in its_groups]  # A part's metadata count row groups from 0.
-                parquet.open(file, metadata=self._parquet(part), read_dictionary=dictionaries)
+                parquet.open(file, metadata=self._parquet(part), read_dictionary=encoded)
                 if by_group:
                     for index in indices:
                         yield parquet.read_row_groups([index], column_indices=numbers, use_threads=False)
@@ -616,8 +634,8 @@ class FileReader(Reader):
                     yield parquet.read_row_groups(indices, column_indices=numbers, use_threads=False)
 
     @contextlib.contextmanager
-    def _verified(self, groups: Sequence[int], names: Sequence[str]) -> Iterator[memoryview]:
-        """Provide a buffer of the file's size, in which only these columns of these row groups are filled in.
+    def _verified(self, groups: Sequence[int], names: Sequence[str]) -> Iterator[tuple[memoryview, list[ByteRange]]]:
+        """Provide a buffer of the file's size that has only these columns of these row groups, and their places.
 
         They are verified against their checksums. An I/O or Arrow error, also one in the caller's `with` body, is
         reported as damage of the segment.
@@ -642,7 +660,7 @@ class FileReader(Reader):
                 for (start, end), number in needed.items():
                     if not chunks.is_intact(checksums, number, image[start:end]):
                         raise self._segments.report(name, "the checksum of a column is wrong")
-                yield image
+                yield image, list(needed)
         except (OSError, pa.ArrowException) as error:
             raise self._segments.report(name, error) from error
 

@@ -38,9 +38,9 @@ def row_group_offsets(footer: bytes) -> list[int]:
 
 def only(footer: bytes, offsets: Sequence[int], groups: range) -> bytes:
     """A footer that lists only some row groups, numbered from 0; `offsets` are those of `row_group_offsets`."""
-    header = bytes([_LONG_LIST << 4 | _STRUCT]) + _encode_number(len(groups))
+    header = bytes([_LONG_LIST << 4 | _STRUCT]) + encode_number(len(groups))
     listed = footer[offsets[groups.start + 1] : offsets[groups.stop + 1]]
-    return _closed(footer[: offsets[0]] + header + listed + footer[offsets[-1] : -8])
+    return closed(footer[: offsets[0]] + header + listed + footer[offsets[-1] : -8])
 
 
 def description(footer: bytes) -> bytes:
@@ -53,7 +53,7 @@ def with_description(footer: bytes, value: bytes) -> bytes:
     """A footer with another `description`. The row groups precede it, and so keep their offsets."""
     start = footer.rindex(_ENTRY) + len(_ENTRY)
     rest = footer[_skip(footer, start, _BINARY) : -8]
-    return _closed(footer[:start] + _encode_number(len(value)) + value + rest)
+    return closed(footer[:start] + encode_number(len(value)) + value + rest)
 
 
 def decode_struct(data: memoryview, position: int) -> tuple[dict[int, Any], int]:
@@ -76,7 +76,17 @@ def decode_struct(data: memoryview, position: int) -> tuple[dict[int, Any], int]
     return fields, position + 1
 
 
-def _closed(struct: bytes) -> bytes:
+def encode_number(number: int) -> bytes:
+    """A non-negative number with 7 bits in each byte."""
+    encoded = b""
+    while number >> 7:
+        encoded += (number & 0x7F | 0x80).to_bytes()
+        number >>= 7
+    return encoded + number.to_bytes()
+
+
+def closed(struct: bytes) -> bytes:
+    """The end of a file with these metadata."""
     return struct + len(struct).to_bytes(4, "little") + b"PAR1"
 
 
@@ -114,7 +124,3 @@ def _decode_number(data: bytes | memoryview, position: int) -> tuple[int, int]:
         shift += 7
         position += 1
     return number | data[position] << shift, position + 1
-
-
-def _encode_number(number: int) -> bytes:
-    return bytes([number & 0x7F | 0x80]) + _encode_number(number >> 7) if number >> 7 else bytes([number])

@@ -1,0 +1,41 @@
+"""The fast decoder of fields returns what Arrow's own reader does, or declines."""
+
+import io
+import random
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from nodes.storage.segments.parquet import chunks, dictionaries
+
+
+def chunks_of(values, **options):
+    file = io.BytesIO()
+    table = pa.table({"field": pa.array(values, pa.string())})
+    pq.write_table(table, file, row_group_size=200, compression="zstd", write_page_checksum=True, **options)
+    metadata = pq.read_metadata(file)
+    groups = map(metadata.row_group, range(metadata.num_row_groups))
+    return [dictionaries.Chunk(group.num_rows, file.getvalue()[slice(*chunks.range_of(group, 0))]) for group in groups]
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"data_page_version": "2.0"}, {"version": "1.0"}, {"data_page_size": 1, "write_batch_size": 64}]
+)
+def test_row_groups_get_one_dictionary_without_duplicates(options):
+    rng = random.Random(1)
+    values = [rng.choice([None, "", "é\0", str(rng.randrange(900))]) for _ in range(3_500)]
+    values[:200] = values[600:800] = [None] * 200
+    values[200:400] = ["same"] * 200
+
+    decoded = dictionaries.decode(chunks_of(values, **options))
+
+    assert values == decoded.to_pylist()
+    assert sorted(set(values) - {None}) == sorted(decoded.dictionary.to_pylist())
+
+
+@pytest.mark.parametrize(
+    "options", [{"use_dictionary": False}, {"dictionary_pagesize_limit": 9, "write_batch_size": 8}]
+)
+def test_it_declines_values_outside_of_a_dictionary(options):
+    assert dictionaries.decode(chunks_of(["same"] * 200 + list(map(str, range(200))), **options)) is None
