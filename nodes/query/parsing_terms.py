@@ -31,8 +31,11 @@ def accepted(term: tree.ParsingTerm, values: pa.Array) -> pa.Array:
 
 
 def may_pass(term: tree.ParsingTerm, column: str, part: PartIndex) -> bool:
-    """False if the types or the known values of a column show that none of its values passes a term."""
+    """False if the types, the bounds or the known values of a column show that none of its values passes a term."""
     entry = part.entry
+    bounds = entry.number_bounds.get(column)
+    if bounds and isinstance(term, tree.Compare):
+        return _may_compare(term, bounds)
     if isinstance(term, tree.HasElement):
         if part.may_have_colours(column):  # they may hide the start of an array
             return True
@@ -43,6 +46,8 @@ def may_pass(term: tree.ParsingTerm, column: str, part: PartIndex) -> bool:
         return True
 
     def is_readable() -> bool:
+        if bounds and term.kind in ("number", "size"):
+            return True
         known = part.values(column.removeprefix(FIELD))
         if column not in entry.text_columns and term.kind in ("number", "size"):
             return {"true", "false"}.isdisjoint(known.values)  # a hint may miss one boolean among countless numbers
@@ -76,6 +81,14 @@ def _has_member(term: tree.HasElement | tree.InNetwork, values: pa.Array) -> pa.
     is_open = pc.and_(is_open, pc.match_substring_regex(folded, term.decoded))
     decoded = pa.array(map(term.accepts_decoded, values.filter(is_open).to_pylist()), pa.bool_())
     return pc.replace_with_mask(results, is_open, decoded)
+
+
+def _may_compare(term: tree.Compare, bounds: tuple[float, float]) -> bool:
+    """False if no number within two bounds passes a term."""
+    number = float(term.number)
+    if abs(number) >= tree.EXACT_FLOATS and number in bounds:  # Only the digits can tell such large integers apart.
+        return True
+    return any(tree.RELATIONS[term.relation](bound, number) for bound in bounds)
 
 
 def _compare(term: tree.Compare, values: pa.Array) -> pa.Array:

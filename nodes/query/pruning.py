@@ -139,10 +139,8 @@ def all_pass(term: tree.Term, part: PartIndex) -> bool:
 
 def _values_everywhere(field: str, part: PartIndex) -> list[str]:
     """All values of a field, if each message has it and they are few; otherwise none."""
-    if not part.has_everywhere(field):
-        return []
-    known = part.values(field)
-    return known.values if known.is_complete and len(known.values) <= PYTHON_VALUES else []
+    values = part.few_values(field, PYTHON_VALUES)
+    return values if values and part.has_everywhere(field) else []
 
 
 @_once_per_part
@@ -225,9 +223,8 @@ def _may_name(term: tree.Term, field: str, part: PartIndex) -> bool:
     """False if no service or host that a field names passes a term."""
     if field not in part.entry.fields or not is_cheap(term):
         return True
-    known = part.values(field)
-    if known.is_complete and len(known.values) <= PYTHON_VALUES:
-        names = (name_in(field, value) for value in known.values)
+    if values := part.few_values(field, PYTHON_VALUES):
+        names = (name_in(field, value) for value in values)
         return any(name is not None and term.passes(name) for name in names)
     if isinstance(term, tree.Equals):  # The name is a piece of the field's value.
         return may_pass_field(tree.Contains(field, term.text), field, part)
@@ -252,12 +249,12 @@ def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
         return True
     if name not in part.entry.fields:
         return not part.lacks(name) and may_pass_column(term, OVERFLOW_COLUMN, part)
-    # Each `name=value` also has this term, so it is ruled out before the values are loaded.
-    if isinstance(term, tree.HasElement) and not parsing_terms.may_pass(term, FIELD + name, part):
+    # These terms are often ruled out before the values are loaded. Each `name=value` also has a HasElement.
+    if isinstance(term, tree.HasElement | tree.Compare) and not parsing_terms.may_pass(term, FIELD + name, part):
         return False
-    if (known := part.values(name)).is_complete and len(known.values) <= PYTHON_VALUES and is_cheap(term):
-        plain = map(without_colours, known.values) if part.may_have_colours(FIELD + name) else ()
-        return any(map(_test_of(term), (*known.values, *plain)))  # both, because the term may stand for one on a label
+    if is_cheap(term) and (values := part.few_values(name, PYTHON_VALUES)):
+        plain = map(without_colours, values) if part.may_have_colours(FIELD + name) else ()
+        return any(map(_test_of(term), (*values, *plain)))  # both, because the term may stand for one on a label
     return may_pass_column(term, FIELD + name, part)
 
 

@@ -133,6 +133,10 @@ class Batch(ABC):
         """A costly column. With an `index`, `derive` gets the whole part, and its result is kept under the name."""
         return derive(self)
 
+    def ids_where(self, mask: pa.Array) -> pa.Array:
+        """The ids for which a mask is true."""
+        return self.ids().filter(mask) if mask.false_count else self.ids()
+
     def texts_where(self, mask: pa.Array) -> pa.Array:
         """The texts for which a mask is true."""
         return self.texts().filter(mask)

@@ -28,6 +28,7 @@ from common.formats.colours import ESCAPE, without_colours
 from common.query.level_fields import LEVELS, names_read, stated_by
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.query.text import folded
+from nodes.storage.segments.cache import Cache
 from nodes.storage.segments.index import address_filter, id_filter, layout, number_filter, shapes
 from nodes.storage.segments.index.cubes import GRAINS_MS, MINUTE_MS, MOST_VALUES
 from nodes.storage.segments.index.id_filter import EVERYTHING
@@ -52,11 +53,12 @@ __all__ = [
 ]
 
 CACHED_WORDS = 800  # The filter keys of this many words are cached: enough for four of the longest indexed searches.
-OBJECT_GROWTH = 8  # A decoded list of numbers is larger than its stored form by this factor.
-STRING_GROWTH = 14  # A decoded list of short strings is larger than its stored form by this factor.
+LISTED_SECTION_BYTES = 360  # A decoded directory takes about this much memory for each section that it lists.
 # Limits on the sections that are loaded before a search needs them.
 SMALL_CUBE_BYTES = 2_000
 SMALL_VALUES_BYTES = 300
+BULKY_BYTES = 3_000  # A larger section is kept out of the cache of indexes.
+VALUE_BYTES = 120  # A value that is not truncated takes less of a stored list, with its count.
 ENTRY_BYTES = 300  # memory for an entry of the cache, besides its content
 ARRAY_BYTES = 1_000  # the same if it is an Arrow array
 
@@ -189,7 +191,15 @@ class PartIndex:
 
     def values(self, field: str) -> Values:
         """The values of one of `entry.fields`."""
-        return self._section(layout.VALUES + field, _VALUES, STRING_GROWTH)
+        return _VALUES(self._section(layout.VALUES + field, bytes))
+
+    def few_values(self, field: str, limit: int) -> list[str]:
+        """All values of a field if the index lists at most `limit`; otherwise none. It does not read a long list."""
+        section = self.entry.sections.get(layout.VALUES + field)
+        if not section or section.full_size > limit * VALUE_BYTES:
+            return []
+        known = self.values(field)
+        return known.values if known.is_complete and len(known.values) <= limit else []
 
     def folded_values(self, field: str) -> bytes | None:
         """All folded values of one of `entry.fields`, each between two separators; None if some are unknown.
@@ -203,14 +213,15 @@ class PartIndex:
             joined = _folded_and_joined(known.values)
             return joined, len(joined) + ENTRY_BYTES
 
-        return self._source.segments.indexes.get((self._source.name, self.rows.start, "folded", field), load)
+        cache = self._cache_for(layout.VALUES + field)
+        return cache.get((self._source.name, ("folded", field, self.rows.start)), load)
 
     def cube(self, fields: Collection[str]) -> tuple[list[str], Cube] | None:
         """The names of the fields of the smallest cube that covers `fields`, and that cube; None if there is none."""
         wanted = set(fields)
         for number, names in enumerate(self.entry.cubes):
             if wanted.issubset(names):
-                return names, self._section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
+                return names, _CUBE(self._section(f"{layout.CUBE}{number}", bytes))
         return None
 
     # Shapes
@@ -286,17 +297,14 @@ class PartIndex:
         self.confirm("current levels")
 
     def preload(self) -> int:
-        """Cache the shapes, the small cubes and the short lists of values; returns the memory that they take."""
+        """Cache the shapes, the small cubes and the short lists of values; returns the memory of the cached index."""
         self._all_shapes()
-        size = self.entry.sections[layout.SHAPES].full_size
-        for number in range(len(self.entry.cubes)):
-            if (cube_bytes := self.entry.sections[f"{layout.CUBE}{number}"].full_size) <= SMALL_CUBE_BYTES:
-                self._section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
-                size += OBJECT_GROWTH * cube_bytes
-        for field in self.entry.fields:
-            if (values_bytes := self.entry.sections[layout.VALUES + field].full_size) <= SMALL_VALUES_BYTES:
-                self.values(field)
-                size += STRING_GROWTH * values_bytes + ENTRY_BYTES
+        size = LISTED_SECTION_BYTES * len(self.entry.sections) + self.entry.sections[layout.SHAPES].full_size
+        for name, section in self.entry.sections.items():
+            is_small_cube = name.startswith(layout.CUBE) and section.full_size <= SMALL_CUBE_BYTES
+            if is_small_cube or (name.startswith(layout.VALUES) and section.full_size <= SMALL_VALUES_BYTES):
+                self._section(name, bytes)
+                size += section.full_size + ENTRY_BYTES
         return size
 
     # Internals
@@ -371,7 +379,7 @@ class PartIndex:
 
     def _numbers(self, section: str) -> bytes:
         """A `number_filter` of the text columns, and of the start of each value of other columns without hashes."""
-        return self._section(section, bytes, is_bulky=True) if self.is_current else EVERYTHING
+        return self._section(section, bytes) if self.is_current else EVERYTHING
 
     def _addresses(self) -> bytes:
         """The `address_filter` of the text columns."""
@@ -406,14 +414,10 @@ class PartIndex:
                 return False
         return not (needs_texts and self.may_have_shape(changes.texts))
 
-    def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1, *, is_bulky: bool = False) -> T:
-        """A decoded section of the index, from a cache or from the file.
+    def _section(self, name: str, decode: Callable[[Any], T]) -> T:
+        """A section of the index, from a cache or from the file. `decode` must not make it much larger.
 
-        Args:
-            name: of the section.
-            decode: converts its bytes.
-            growth: the factor by which the decoded form is larger in memory.
-            is_bulky: it goes into the cache of decoded rows, so that it does not evict the indexes of other parts.
+        So cubes and values are cached as bytes. They would take ten times the memory, and decode in microseconds.
         """
         if name in self._sections:
             return cast("T", self._sections[name])
@@ -427,14 +431,17 @@ class PartIndex:
                 raise segments.report(file, "the checksum of its index is wrong")
             if section.size < section.full_size:
                 data = _ZSTD.decompress(data, section.full_size, asbytes=True)
-            return decode(data), growth * section.full_size + ENTRY_BYTES
+            return decode(data), section.full_size + ENTRY_BYTES
 
-        if is_bulky:
-            return segments.decoded.get((file, (name, self.rows.start)), load)
-        decoded = segments.indexes.get((file, self.rows.start, name), load)
+        decoded = self._cache_for(name).get((file, (name, self.rows.start)), load)
         if section.full_size <= SMALL_VALUES_BYTES:
             self._sections[name] = decoded
         return decoded
+
+    def _cache_for(self, section: str) -> Cache:
+        """A bulky section is cached with decoded rows, so that a scan of them evicts nothing that each search needs."""
+        is_bulky = section != layout.SHAPES and self.entry.sections[section].full_size > BULKY_BYTES
+        return self._source.segments.decoded if is_bulky else self._source.segments.indexes
 
 
 class Shortcuts(NamedTuple):

@@ -12,6 +12,7 @@ segments, which is measured in row groups. A *part* is a series of row groups wi
 
 import bisect
 import itertools
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
@@ -34,7 +35,7 @@ from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.reader import Reader
-from nodes.storage.values import IdRange
+from nodes.storage.values import DEFAULT_LIMITS, IdRange
 
 FIRST_ROWS = 256  # The first window has at most this many SQLite rows.
 MOST_ROWS = 8_192  # Later windows grow up to this many.
@@ -211,6 +212,11 @@ class _WindowSize(NamedTuple):
     cost: int
     uncut_groups: float
 
+    @property
+    def takes_whole_parts(self) -> bool:
+        """True if it need not end within a part. Planning it then reads no Parquet metadata."""
+        return self.uncut_groups > 0 and self.groups >= MOST_GROUPS / 2
+
 
 class _End(NamedTuple):
     """An id at which a window may end.
@@ -244,6 +250,13 @@ def _group_ends(
         yield from ((end, _End(name, 1, ends_part=end == ends[-1])) for end in ends)
 
 
+def _groups_in(part: PartIndex, segment: Segment) -> int:
+    """Estimate the row groups of a part from the catalog."""
+    group_rows = DEFAULT_LIMITS.run_group_rows if segment.run_set else DEFAULT_LIMITS.group_rows
+    content_bytes = segment.content_bytes * len(part.rows) / segment.length
+    return math.ceil(max(len(part.rows) / group_rows, content_bytes / DEFAULT_LIMITS.run_group_bytes))
+
+
 def _end_of_groups(
     log: Log, listing: _Listing, bounds: tuple[str, str], size: _WindowSize, *, shortcuts: Shortcuts, goal: str
 ) -> str | None:
@@ -275,20 +288,22 @@ def _end_of_groups(
         if not reader.indexes:  # A segment without an index counts as one part, all of which must be read.
             open_parts[segment.name] = IdRange(segment.first_id, segment.last_id)
             yield from ends_within(reader, after, before)
-        for part in reversed(reader.indexes) if newest_first else reader.indexes:
-            if not part.overlaps(after, before):
-                continue
+        parts = [part for part in reader.indexes if part.overlaps(after, before)]
+        for part in reversed(parts) if newest_first else parts:
             first_id, last_id = part.entry.first_id, part.entry.last_id
             may_match = shortcuts.may_match(part)
             if may_match:
                 open_parts[segment.name] = IdRange(first_id, last_id)
-            if may_match and not _is_summarised(shortcuts, bounds, reader, part):
+            part_end = first_id if newest_first else last_id
+            if not may_match or _is_summarised(shortcuts, bounds, reader, part):
+                yield part_end, index_only  # Its index rules the part out or answers for it, which is little work.
+            elif size.takes_whole_parts and not goal and part.is_between(after, before):
+                yield part_end, _End(segment.name, _groups_in(part, segment), ends_part=True)
+            else:
                 # The bounds are exclusive. An id sorts after its own prefix, and before itself with a suffix.
                 before_part = first_id[:-1]
                 beyond_part = f"{last_id}~"
                 yield from ends_within(reader, max(after, before_part), min(before, beyond_part))
-            else:  # Its index rules the part out or answers for it. That is little work, and has a single end.
-                yield (first_id if newest_first else last_id), index_only
         open_parts.pop(segment.name, None)
 
     # The merge opens a segment only when it reaches the id at which that begins.

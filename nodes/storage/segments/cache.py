@@ -20,19 +20,28 @@ class CacheBudget:
     def make_room(self) -> None:
         """Evict from the cache that is fullest for its own limit, until all fit. The caller holds the lock."""
         while sum(cache.size_bytes for cache in self.caches) > self.limit_bytes:
-            max(self.caches, key=lambda cache: cache.size_bytes / (cache.limit_bytes or 1)).evict_oldest()
+            candidates = (cache for cache in self.caches if cache.size_bytes > cache.reserved_bytes)
+            max(candidates, key=lambda cache: cache.size_bytes / (cache.limit_bytes or 1)).evict_oldest()
 
 
 class Cache:
-    """A thread-safe cache that evicts the least recently used values above a size, or above its shared `budget`."""
+    """A thread-safe cache that evicts the least recently used values above a size, or above its shared `budget`.
 
-    def __init__(self, limit_bytes: int, budget: CacheBudget | None = None) -> None:
+    While it takes no more than its `reserved_share` of the budget, other caches cannot evict its values.
+    """
+
+    def __init__(self, limit_bytes: int, budget: CacheBudget | None = None, *, reserved_share: float = 0) -> None:
+        self._reserved_share = reserved_share
         self.limit_bytes = limit_bytes
         self.size_bytes = 0
         self._values: OrderedDict[Hashable, tuple[Any, int]] = OrderedDict()
         self._budget = budget or CacheBudget()
         self._budget.caches.append(self)
         self._lock = self._budget.lock
+
+    @property
+    def reserved_bytes(self) -> float:
+        return min(self.limit_bytes, self._reserved_share * self._budget.limit_bytes) if self._reserved_share else 0
 
     def peek(self, key: Hashable) -> Any:
         """The value of a key; None if it is not cached."""

@@ -26,7 +26,8 @@ FOOTER_BYTES = 40_000_000  # about 10 million messages
 DECODED_BYTES = 64_000_000  # a row group of each run of a large segment, which each page in the order of time needs
 COLUMN_BYTES = 48_000_000  # dictionary-encoded columns of scans: about three fields of 10 million messages
 HASH_BYTES = 48_000_000  # 12 million ids and keys
-INDEX_BYTES = 40_000_000  # the shapes and small cubes of about 20 million messages
+INDEX_BYTES = 40_000_000  # the shapes and small cubes of about 70 million messages
+INDEX_SHARE = 1 / 3  # of the limit on all caches stays with the indexes, however much a scan reads
 CHECKSUM_BYTES = 16_000_000  # for files of earlier versions with about a billion messages
 FETCHED_BYTES = 64_000_000  # of objects and column chunks from the bucket
 SMALL_BYTES = 262_144  # A smaller object is fetched whole, which takes no longer than a round trip.
@@ -95,7 +96,7 @@ class Segments:
         self.footers = Cache(FOOTER_BYTES, budget)
         self.decoded = Cache(DECODED_BYTES, budget)
         self.hashes = Cache(HASH_BYTES, budget)
-        self.indexes = Cache(INDEX_BYTES, budget)
+        self.indexes = Cache(INDEX_BYTES, budget, reserved_share=INDEX_SHARE)
         self.checksums = Cache(CHECKSUM_BYTES, budget)
         self.columns = Cache(COLUMN_BYTES, budget)
         self._pins: set[object] = set()  # a token for each read that is running; see `pinned`

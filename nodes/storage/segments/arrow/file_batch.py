@@ -62,8 +62,7 @@ class FileBatch(Batch):
 
     def topics(self) -> pa.Array:
         """Repeats the topic of the segment, so that no column is read."""
-        indices = pa.repeat(pa.scalar(0, pa.int32()), len(self))
-        return pa.DictionaryArray.from_arrays(indices, [shown_name(self._reader.segment.topic)])
+        return _repeated(shown_name(self._reader.segment.topic), len(self))
 
     def time_bounds(self) -> tuple[int, int]:
         """The bounds of the whole part, so that no column is read."""
@@ -122,16 +121,11 @@ class FileBatch(Batch):
         """Reads only the row groups that have such messages, unless most do."""
         if name not in self.columns:
             return super().field_where(name, mask)
-        reader = self._reader
-        column = FIELD + name
-        if mask is None:
-            return self._stored_column(column)
-        masks = {group: within for group, rows in self._group_slices.items() if (within := mask[rows]).true_count}
-        if column in self._arrays or 2 * len(masks) > len(self._group_slices):
-            return self._stored_column(column).filter(mask)
-        reader.require([column], list(masks))  # in one round trip to the bucket
-        arrays = (self._in_group(reader.scanned_column(column, [group]), group).filter(masks[group]) for group in masks)
-        return pa.concat_arrays(list(map(_widened, arrays)))
+        return self._stored_column(FIELD + name) if mask is None else self._column_where(FIELD + name, mask)
+
+    def ids_where(self, mask: pa.Array) -> pa.Array:
+        """Reads only the row groups that have such messages, unless most do."""
+        return self._column_where("id", mask) if mask.false_count else self.ids()
 
     def levels(self) -> pa.Array:
         """The level of each message by the rules of this release. The file may have been written under other rules."""
@@ -249,17 +243,41 @@ class FileBatch(Batch):
         self._arrays[name] = _widened(self._stored_column(name))
         return self._arrays[name]
 
+    def _column_where(self, name: str, mask: pa.Array) -> pa.Array:
+        reader = self._reader
+        masks = {group: within for group, rows in self._group_slices.items() if (within := mask[rows]).true_count}
+        if name in self._arrays or not masks or 2 * len(masks) > len(self._group_slices):
+            return self._stored_column(name).filter(mask)
+        reader.require([name], list(masks))  # in one round trip to the bucket
+        arrays = (self._in_group(reader.scanned_column(name, [group]), group).filter(masks[group]) for group in masks)
+        return pa.concat_arrays(list(map(_widened, arrays)))
+
     def _stored_column(self, name: str) -> pa.Array:
         if name not in self._arrays:
-            groups = self._reader.groups_of(self._rows)
-            array = self._reader.scanned_column(name, groups)
-            self._arrays[name] = self._visible(array, self._reader.footer.starts[groups[0]])
+            self._arrays[name] = self._constant_column(name) or self._read_column(name)
         return self._arrays[name]
+
+    def _constant_column(self, name: str) -> pa.Array | None:
+        """A field in which the index shows one value for all messages, such as the service of a run; else None."""
+        if not (self.index and name.startswith(FIELD)):
+            return None
+        field = name.removeprefix(FIELD)
+        values = self.index.few_values(field, 1)
+        return _repeated(values[0], len(self)) if values and self.index.has_everywhere(field) else None
+
+    def _read_column(self, name: str) -> pa.Array:
+        groups = self._reader.groups_of(self._rows)
+        return self._visible(self._reader.scanned_column(name, groups), self._reader.footer.starts[groups[0]])
 
     def _visible(self, array: pa.Array, first_row: int) -> pa.Array:
         """The elements of this batch in an array that begins at some row."""
         array = array.slice(self._rows.start - first_row, len(self._rows))
         return array if self._mask is None else array.filter(self._mask)
+
+
+def _repeated(value: str, length: int) -> pa.Array:
+    indices = pa.Array.from_buffers(pa.int32(), length, [None, pa.py_buffer(bytes(4 * length))])
+    return pa.DictionaryArray.from_arrays(indices, pa.array([value], pa.string()), safe=False)
 
 
 def _widened(array: pa.Array) -> pa.Array:

@@ -13,7 +13,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.summaries import SENT_VALUES
+from common.query import quantities
 from common.query.arrow import strings
+from common.query.arrow.columns import spelled_numbers
 from common.query.dimensions import VALUE_CHARACTERS
 from common.query.level_versions import RULES
 from nodes.storage.segments.index import cubes, id_filter, layout, shapes
@@ -105,6 +107,7 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
         array_columns=[name for name in string_fields if _has_arrays(columns[name])],
         coloured_columns=sorted(name for name in words if words[name].has_colours),
         longest_values={name: words[name].longest for name in hashed_columns},
+        number_bounds=_number_bounds(fields),
     )
     return layout.pack(entry, sections)
 
@@ -114,6 +117,18 @@ def _columns_with_strings(table: pa.Table, names: Sequence[str]) -> set[str]:
     # The layout of a message has a byte for each of its fields: twice the column's number, plus 1 for a string.
     layout_bytes = set(b"".join(table["layout"].unique().to_pylist()))
     return {FIELD + name for number, name in enumerate(names) if 2 * number + 1 in layout_bytes}
+
+
+def _number_bounds(fields: Mapping[str, pa.Array]) -> dict[str, tuple[float, float]]:
+    bounds = {}
+    for name, column in fields.items():
+        if quantities.number(column.dictionary[0].as_py()) is None:  # This spares reading the texts of most fields.
+            continue
+        numbers = spelled_numbers(column.dictionary)
+        if not numbers.null_count:
+            lowest, highest = pc.min_max(numbers).as_py().values()
+            bounds[FIELD + name] = lowest, highest
+    return bounds
 
 
 def _columns_to_hash(fields: Mapping[str, pa.Array]) -> list[str]:

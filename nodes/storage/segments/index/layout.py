@@ -57,6 +57,8 @@ class PartEntry(Struct, frozen=True, array_like=True):
             0.4.0, whose filters know only the stored values.
         longest_values: for each of `hashed_columns`, the bytes of its longest folded value. Empty up to 0.4.0, whose
             hex strings may go on into the next value.
+        number_bounds: the lowest and the highest number, as floats, of each column of a field in which every value
+            spells a finite one. Empty up to 0.5.0.
     """
 
     length: int
@@ -73,6 +75,7 @@ class PartEntry(Struct, frozen=True, array_like=True):
     array_columns: list[str] | None = None
     coloured_columns: list[str] | None = None
     longest_values: dict[str, int] = {}
+    number_bounds: dict[str, tuple[float, float]] = {}
 
     @property
     def may_have_overflow(self) -> bool:
