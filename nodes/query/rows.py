@@ -153,6 +153,18 @@ class BatchRows(Rows):
     def keep_present(self, cells: pa.Array) -> None:
         self._keep(cells.is_valid())
 
+    def keep_having(self, subject: Subject) -> pa.Array:
+        """Drop the rows that lack a subject, without reading it again. Returns the indices that the others had."""
+        cells = self.read(subject)
+        kept = pc.indices_nonzero(cells.is_valid())
+        self.keep_present(cells)
+        self._read[subject] = cells.take(kept)
+        return kept
+
+    def keep_none(self) -> None:
+        self.batch.mask = columns.constant(len(self.batch), value=False)
+        self._read.clear()
+
     def count_unmatched(self, cells: pa.Array) -> None:
         if cells.null_count:
             batch = self.batch
@@ -200,7 +212,7 @@ class BatchRows(Rows):
         if subject == TIME:
             return self._selected(batch.times()).cast(pa.float64())
         if subject == ID:
-            return self._selected(batch.ids())
+            return batch.stored.ids_where(batch.mask)
         if not isinstance(subject, str):
             return batch.texts_where(batch.mask) if batch.mask.false_count else batch.texts()
         return self._named(subject)

@@ -19,7 +19,7 @@ from common.query.expressions import Aggregate
 from common.query.functions.base import CUSTOM, AggregateFunction, Finishing, ListAggregate, State, StateAggregate
 from common.query.schema import ColumnType, Kind, Schema, SortKey, Timeframe
 from common.query.stages.stats import Stats, makes_steps
-from common.query.tree import EVERYTHING, Condition
+from common.query.tree import EVERYTHING, Condition, Subject
 from nodes.query import grouping, threads
 from nodes.query.grouping import CustomMerge, Grouping, grouped, partial_of
 from nodes.query.rows import POSITION_CHARACTERS, BatchRows
@@ -27,6 +27,7 @@ from nodes.query.shards import Shards
 from nodes.query.spill import Workspace, release_memory
 
 MAIN = "main"
+SPARSE_ROWS = 8_192  # In a shorter batch, leaving out the rows without a number saves no time.
 
 Partials = dict[str, pa.Table]  # by the name of their grouping
 
@@ -90,6 +91,7 @@ class Aggregation:
         stats.update(output_schema)
         self._step_column = output_schema.step_column
         self._outputs = _outputs_of(stats, output_schema)
+        self._number_source = _only_number_source(self._outputs)
         self._groupings = {MAIN: Grouping(self.keys, _main_merges(self._outputs), workspace)}
         for output in self._outputs:
             if output.side:
@@ -107,34 +109,20 @@ class Aggregation:
         return sum(groups.nbytes for groups in self._groupings.values())
 
     def partials(self, rows: BatchRows) -> Partials:
-        """Reduce the rows of a batch to a partial for each grouping. There must be a row. It runs in any thread."""
+        """Reduce some rows to a partial for each grouping. There must be one. It consumes them, in any thread."""
         keys = self._keys_of(rows)
-        partials = Partials()
-        states = State()
-        picked = State()  # the values among which an aggregate picks by position
-        masks: dict[Condition, pa.Array | None] = {EVERYTHING: None}
-        for output in self._outputs:
-            condition = output.aggregate.condition
-            if condition not in masks:
-                masks[condition] = rows.meeting(condition)
-            values = _values_of(output, rows, masks[condition])
-            if output.side and output.side not in partials:  # Several aggregates may share a side.
-                partials[output.side] = self._side_partial(keys, values, output.side)
-            if output.side or not isinstance(output.function, StateAggregate):
-                continue
-            state = output.named(output.function.add(values))
-            if output.function.picks_row:
-                # `first` and `last` group the numbers of the rows instead of their values, which are looked up below.
-                picked |= state
-                state = {part: columns.only(pa.arange(0, len(rows)), cells.is_valid()) for part, cells in state.items()}
-            states |= state
-        main = partial_of(keys, states, self._groupings[MAIN].merges)
-        # A picked value gets the position of its row as a prefix. The lowest text of all batches is then the first.
-        for part, cells in picked.items():
-            indices = main[part].combine_chunks()
-            texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
-            main = main.set_column(main.column_names.index(part), part, texts)
-        return partials | {MAIN: main}
+        source = self._number_source
+        if source is None or len(rows) < SPARSE_ROWS or 2 * rows.read(source).null_count < len(rows):
+            return self._partials(rows, keys, self._outputs)
+
+        # Most rows lack the number, as where only requests have a duration. They only count, and give the groups.
+        counted = self._partials(rows, keys, [output for output in self._outputs if output.aggregate.value is None])
+        kept = rows.keep_having(source)
+        if not len(kept):
+            return counted
+        keys = {name: key.take(kept) for name, key in keys.items()}
+        partials = self._partials(rows, keys, [output for output in self._outputs if output.aggregate.value])
+        return partials | {MAIN: pa.concat_tables([counted[MAIN], partials[MAIN]], promote_options="default")}
 
     def counted_partials(self, keys: Sequence[pa.Array], counts: Callable[[Condition], pa.Array]) -> Partials:
         """The partials of groups whose rows are counted already. No aggregate may have a value."""
@@ -186,6 +174,34 @@ class Aggregation:
             results.append(self.workspace.keep(self._rows_of(pa.Table.from_batches([batches.pop()]))))
             release_memory()
         return pa.concat_tables(results)
+
+    def _partials(self, rows: BatchRows, keys: State, outputs: Sequence[_Output]) -> Partials:
+        partials = Partials()
+        states = State()
+        picked = State()  # the values among which an aggregate picks by position
+        masks: dict[Condition, pa.Array | None] = {EVERYTHING: None}
+        for output in outputs:
+            condition = output.aggregate.condition
+            if condition not in masks:
+                masks[condition] = rows.meeting(condition)
+            values = _values_of(output, rows, masks[condition])
+            if output.side and output.side not in partials:  # Several aggregates may share a side.
+                partials[output.side] = self._side_partial(keys, values, output.side)
+            if output.side or not isinstance(output.function, StateAggregate):
+                continue
+            state = output.named(output.function.add(values))
+            if output.function.picks_row:
+                # `first` and `last` group the numbers of the rows instead of their values, which are looked up below.
+                picked |= state
+                state = {part: columns.only(pa.arange(0, len(rows)), cells.is_valid()) for part, cells in state.items()}
+            states |= state
+        main = partial_of(keys, states, self._groupings[MAIN].merges)
+        # A picked value gets the position of its row as a prefix. The lowest text of all batches is then the first.
+        for part, cells in picked.items():
+            indices = main[part].combine_chunks()
+            texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
+            main = main.set_column(main.column_names.index(part), part, texts)
+        return partials | {MAIN: main}
 
     def _keys_of(self, rows: BatchRows) -> State:
         keys = []
@@ -326,6 +342,17 @@ def _outputs_of(stats: Stats, output_schema: Schema) -> list[_Output]:
             side = sides.setdefault((aggregate.function, aggregate.value, aggregate.condition), f"side{number}")
         outputs.append(_Output(aggregate, function, output_schema.columns[aggregate.name], f"state{number}_", side))
     return outputs
+
+
+def _only_number_source(outputs: Sequence[_Output]) -> Subject | None:
+    """The name whose numbers the aggregates read, if they read nothing else; otherwise None."""
+    sources = set[Subject]()
+    for output in outputs:
+        if value := output.aggregate.value:
+            if value.function or not output.function.reads_numbers:
+                return None
+            sources.add(value.source)
+    return sources.pop() if len(sources) == 1 else None
 
 
 def _main_merges(outputs: Sequence[_Output]) -> grouping.Merges:

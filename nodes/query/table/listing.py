@@ -18,6 +18,7 @@ from common.query.tree import Builtin, Condition, Subject
 from nodes.query.limits import ScanLimits
 from nodes.query.rows import BatchRows, results_column
 from nodes.query.spill import release_memory
+from nodes.query.table.ranking import Ranking
 from nodes.query.table.result import ResultTable, TableContext
 
 WAITING_ROWS = 20_000  # rows to collect before the limit is applied again
@@ -33,6 +34,7 @@ class MessageList:
     Attributes:
         terms: those whose results it keeps for the later stages.
         caveats: those of the later stages about the rows that `add` has dropped.
+        ranking: rules rows out before `part_of` reads them, if the later stages allow that.
     """
 
     def __init__(self, schema: Schema, later: Sequence[Stage], context: TableContext) -> None:
@@ -40,6 +42,7 @@ class MessageList:
         self._context = context
         self._subjects, self.terms = _needed(schema, later)
         self._up_to_limit = _stages_up_to_limit(later)
+        self.ranking = Ranking.of(self._up_to_limit)
         types = {column_name(subject): columns.type_of(schema.type_of(subject).kind) for subject in self._subjects}
         self._parts = [pa.schema(types | dict.fromkeys(map(results_column, self.terms), pa.bool_())).empty_table()]
         self._rows = 0
@@ -56,7 +59,10 @@ class MessageList:
         """The needed columns of a non-empty batch, in any thread. It adds the caveats of dropped rows to `rows`."""
         cells = {column_name(subject): columns.plain(rows.read(subject)) for subject in self._subjects}
         results = {results_column(term): rows.meeting(term) for term in self.terms}
-        return self._selected(pa.table(cells | results), rows.caveats, limits)
+        part = pa.table(cells | results)
+        if self.ranking and len(part) <= self.ranking.limit:
+            return part
+        return self._selected(part, rows.caveats, limits)
 
     def add(self, part: pa.Table, limits: ScanLimits) -> None:
         """Keep the rows of a batch, and now and then drop those that a `limit` rules out.
@@ -70,10 +76,7 @@ class MessageList:
         limit_bytes = self._context.workspace.memory.answer_bytes
         has_grown = self._rows > 2 * self._selected_rows + WAITING_ROWS or self.nbytes > limit_bytes // 2
         if self._up_to_limit and has_grown:
-            selected = self._selected(pa.concat_tables(self._parts), self.caveats, limits)
-            self._parts = [selected]
-            self._rows = self._selected_rows = len(selected)
-            self.nbytes = selected.nbytes
+            self._apply_limit(limits)
         if self._up_to_limit:
             limit_bytes //= 2  # beyond that, each further part would sort all rows again
         if self.nbytes > limit_bytes:
@@ -81,6 +84,11 @@ class MessageList:
                 f"the listed messages have over {limit_bytes // 10**6} MB; "
                 "add a filter, keep fewer rows as with | limit 1000, or raise [memory] budget_mb"
             )
+
+    def update_ranking(self, limits: ScanLimits) -> None:
+        """Let the rows so far rule out those of further batches."""
+        if self.ranking and self._rows > self._selected_rows:
+            self._apply_limit(limits)
 
     def spill(self) -> None:
         """Move the rows to the disk; raises TableLimitError if that is full."""
@@ -90,6 +98,14 @@ class MessageList:
     def finish(self, limits: ScanLimits) -> ResultTable:
         parts, self._parts = self._parts, []
         return self._as_table(pa.concat_tables(parts), limits)
+
+    def _apply_limit(self, limits: ScanLimits) -> None:
+        selected = self._selected(pa.concat_tables(self._parts), self.caveats, limits)
+        self._parts = [selected]
+        self._rows = self._selected_rows = len(selected)
+        self.nbytes = selected.nbytes
+        if self.ranking:
+            self.ranking.update(selected)
 
     def _as_table(self, rows: pa.Table, limits: ScanLimits) -> ResultTable:
         table = ResultTable(rows, self._schema.copy(), self._context, limits)

@@ -24,6 +24,7 @@ from common.query.dimensions import is_field
 from common.query.plan import Plan, schema_after
 from common.query.schema import TIME, Kind, SortKey, Timeframe
 from common.query.stages.base import RowStage, Stage
+from common.query.stages.fields import SelectFields
 from common.query.stages.stats import Stats, makes_steps
 from common.query.steps import ALL_MS
 from common.query.tree import ERROR_DIMENSIONS, EVERYTHING, And, Builtin, Condition, Pattern, Subject
@@ -105,13 +106,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         mask = searching.matching(batch, self.request.search, limits)
         rows = BatchRows(batch, mask, limits.budget, now_ms=self._context.timeframe.now_ms)
         reduced = _ReducedBatch(len(rows), rows.caveats)
-        if self._tests_time and len(rows):  # a term would otherwise test a stored field of this name
-            rows.copy({TIME: TIME})
-        for stage, texts in zip(self.scanned, self._texts, strict=True):
-            if texts and len(rows):
-                rows.note_unreadable(stage, texts)
-            if isinstance(stage, RowStage) and len(rows):
-                stage.apply(rows)
+        self._apply_stages(rows)
         if not len(rows):
             return reduced
         if isinstance(self._collected, Aggregation):
@@ -129,6 +124,8 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
                 self._collected.add(batch.partials)
             elif isinstance(self._collected, MessageList) and batch.rows is not None:
                 self._collected.add(batch.rows, self.limits)
+        if isinstance(self._collected, MessageList):
+            self._collected.update_ranking(self.limits)
 
     def is_summarised(self, part: PartIndex) -> bool:
         return bool(self._cubes) and all(counter.steps(part) is not None for counter in self._cubes.values())
@@ -149,6 +146,25 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         table.order_by([SortKey(name) for name in table.schema.dimension_names()])
         self.caveats.approximate |= self._collected.approximate
         return table
+
+    def _apply_stages(self, rows: BatchRows) -> None:
+        """Run the row stages within the scan, and drop the rows that the ranking rules out."""
+        if self._tests_time and len(rows):  # a term would otherwise test a stored field of this name
+            rows.copy({TIME: TIME})
+        ranking = self._collected.ranking if isinstance(self._collected, MessageList) else None
+        for stage, texts in zip(self.scanned, self._texts, strict=True):
+            if ranking and isinstance(stage, SelectFields) and stage is self.scanned[-1] and len(rows):
+                # This stage reads all of its columns, so the ranking comes first.
+                source = dict(stage.columns).get(ranking.key.column)
+                if source:
+                    ranking.narrow(rows, source)
+                    ranking = None
+            if texts and len(rows):
+                rows.note_unreadable(stage, texts)
+            if isinstance(stage, RowStage) and len(rows):
+                stage.apply(rows)
+        if ranking and len(rows):
+            ranking.narrow(rows, ranking.key.subject)
 
     def _conditions(self) -> set[Condition]:
         return {condition for stage in self.scanned for condition in stage.conditions()}

@@ -9,7 +9,7 @@ from common.query.arrow import columns
 from common.query.stages import fill
 from nodes.query import grouping
 from nodes.query.memory import DEFAULT_MEMORY
-from nodes.query.table import answer, listing
+from nodes.query.table import aggregation, answer, listing
 from nodes.storage.batch import MessageBatch
 from tests.unit.nodes.query.small_logs import NOW_MS, message, reducer_of, table_request
 
@@ -352,3 +352,23 @@ def test_a_huge_number_makes_only_the_aggregates_approximate_that_have_read_it()
     messages = [message(host="a", n=2**53 + 1), message(host="a", n=1), message(host="b", n=1), message(host="b", n=2)]
     table = table_of("| stats min(n) if (host=b) as exact, min(n) as rounded", messages)
     assert table.caveats.approximate == {"rounded"}
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(
+    "query",
+    [
+        "| stats count(), mean(n), stddev(n), p50(n), max(n) if (host=a), count() if (idle) by host",
+        "| stats sum(n) by seconds(dur)",
+        "| stats count(), sum(never) by host",
+        "| limit 99 | stats count(), min(n), p99(n)",
+    ],
+)
+def test_leaving_out_the_rows_without_a_number_changes_no_answer(query, monkeypatch):
+    messages = MESSAGES + [message("idle", ms=NOW_MS + 3_000, host=host, dur="long") for host in "aabccc"]
+    expected = table_of(query, messages)
+    monkeypatch.setattr(aggregation, "SPARSE_ROWS", 0)
+
+    actual = table_of(query, messages)
+
+    assert expected == actual

@@ -39,6 +39,7 @@ from common.query.text import as_text, composed, folded
 from nodes.query import pruning
 from nodes.query.omissions import OmissionCheck
 from nodes.query.scanner import Scanner
+from nodes.query.table import ranking
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index import address_filter, building, id_filter, layout, number_filter, shapes
@@ -48,6 +49,8 @@ from nodes.storage.values import HOUR_MS, SegmentLimits
 from tests.support.nodes.journals import commit_own, execute, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.nodes.runs import divided_sets
+from tests.unit.nodes.query.small_logs import Node, table_request
+from tests.unit.nodes.query.small_logs import message as new_message
 
 START_MS = 497_000 * HOUR_MS
 PIECES = [
@@ -557,6 +560,89 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
             assert await counted(journal, statistics, numbers_of) == points, statistics
 
 
+NUMBER_KINDS = [
+    lambda rng: rng.randrange(-3, 9),
+    lambda rng: round(rng.lognormvariate(1, 2), 1),
+    lambda rng: rng.choice(["7", "7.0", "007", " 8 ", "+9", "-0", "1e2", "\x1b[1m90\x1b[0m", 7, 7.0]),
+    lambda rng: rng.choice([int, str])(rng.choice([1, -1]) * (2**53 + rng.randrange(-1, 3))),
+    lambda rng: rng.choice([1, 2, 500, "-", "", "5ms", True, "1e999", "[3]"]),
+    lambda _: None,
+]
+RANKINGS = [
+    "| sort n {order} | limit {limit} | fields @time, n, msg",
+    "n<1e9 | sort n {order}, host desc | fields msg, n | limit {limit}",
+    "host=a | fields msg, n as m, host as n | sort m {order} | limit {limit}",
+    "| math 0 - n as n | sort n {order} | limit {limit} | fields msg, n",
+    "n>-99 n<99 | sort n {order} | limit {limit} | fields msg, n",
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(1))
+async def test_bounds_and_thresholds_of_numbers_change_no_answer(seed):
+    """With numbers as strings, mixed types, huge integers, ties, erased extremes, and segments that overlap."""
+    rng, node, stored = random.Random(seed), Node(segment_rows=24, group_rows=8, indexed_rows=0), []
+    for number, make in enumerate(rng.sample(2 * NUMBER_KINDS, 2 * len(NUMBER_KINDS))):
+        batch = []
+        for row in range(24):
+            fields = {"host": rng.choice("ab"), "n": make(rng)}
+            fields = {name: value for name, value in fields.items() if value is not None and rng.random() < 0.8}
+            batch.append(new_message(f"{number} {row}", ms=START_MS + 9 * number + rng.randrange(11), **fields))
+        extreme = new_message(ms=START_MS + 9 * number, n=rng.choice([1e30, -1e30]))
+        await node.add_sealed(batch if number % 4 else [*batch[1:], extreme])
+        stored += batch if number % 4 else batch[1:]
+        if not number % 4:
+            await commit_own(node.journal, await node.journal.plan_erasure(extreme.id))
+    stored.sort()
+
+    for bound in (-3, 0, 8, 100, 2**53, 2**53 + 1, -(2**53) - 1):
+        term = tree.Compare("n", rng.choice(["<", "<=", ">", ">="]), str(bound))
+        for condition in (term, tree.Not(term)):
+            expected = [message.id for message in stored if DecodedMessage(*message[1:3]).satisfies(condition)]
+            assert expected == await searched(node.journal, Search.of(condition)), condition
+    for template, order in itertools.product(RANKINGS, ["asc", "desc"]):
+        query = template.format(order=order, limit=rng.choice([1, 3, 30]))
+        (ranked,) = await Scanner(node.journal).table(table_request(query))
+        with patched(ranking, "MOST_ROWS", 0), patched(FileReader, "indexes", ()):
+            (plain,) = await Scanner(node.journal).table(table_request(query))
+        assert replace(plain, is_readable=ranked.is_readable, omits_nothing=ranked.omits_nothing) == ranked, query
+
+
+async def test_a_scan_of_bulky_sections_and_columns_evicts_no_index(monkeypatch):
+    monkeypatch.setattr("nodes.storage.index.BULKY_BYTES", 300)
+    node = Node(segment_rows=200)
+    await node.add_sealed([new_message("paid", ms=START_MS + row, n=row // 2) for row in range(600)])
+    segments = node.journal.engine.segments
+    absent = Search.of(parse("deadlock"))
+    await searched(node.journal, absent)
+    segments.indexes.limit_bytes = segments.indexes.size_bytes + 1_000
+    segments.cache_budget.limit_bytes = 3 * segments.indexes.limit_bytes
+
+    await node.table("paid | stats sum(n)")
+    await node.scan(Survey())
+
+    with patched(FileReader, "_read_end", None):
+        assert [] == await searched(node.journal, absent)
+
+
+async def test_bounds_spare_reads_and_keep_no_erased_number():
+    node = Node(segment_rows=40, indexed_rows=0)
+    messages = [new_message(ms=START_MS + row, n=str(row) if row else 987_654) for row in range(120)]
+    await node.add_sealed(messages)
+
+    def highest(log):
+        parts = [part for segment in log.overlapping("", "~") for part in log.stored_reader(segment).indexes]
+        return max(part.entry.number_bounds["field.n"][1] for part in parts)
+
+    with columns_read() as names:
+        assert [messages[0].id] == await searched(node.journal, Search.of(parse("n>119")))
+        assert [["987654"]] == list((await node.table("| sort n desc | limit 1 | fields n")).rows())
+    assert 1 == len(names)
+    await commit_own(node.journal, await node.journal.plan_erasure(messages[0].id))
+    await node.journal.engine.compactor.compact()
+    assert 119 == await node.journal.engine.in_background(highest)
+
+
 @pytest.mark.slow
 def test_a_value_that_matches_a_pattern_has_the_words_that_the_pattern_requires():
     """For any syntax, also one that is not understood."""
@@ -642,13 +728,13 @@ def journal(tmp_path):
 @contextmanager
 def columns_read():
     """Collects the names of the segments of which columns are read."""
-    names, read = set(), FileReader.column
+    names, read = set(), FileReader._verified
 
     def column(reader, *arguments):
         names.add(reader.segment.name)
         return read(reader, *arguments)
 
-    with patched(FileReader, "column", column):
+    with patched(FileReader, "_verified", column):
         yield names
 
 
