@@ -197,7 +197,9 @@ def _omission(
     if _is_in_the_middle(wanted, end):
         return ""
     must_end = request.context.must_end
-    return hints.for_omissions(services, wanted, must_end, has_matches=has_matches, omits_nothing=omits_nothing)
+    return hints.for_omissions(
+        services, wanted, must_end, has_matches=has_matches, end=end, omits_nothing=omits_nothing
+    )
 
 
 def _is_in_the_middle(wanted: query.Query, end: str | None) -> bool:

@@ -34,6 +34,8 @@ from facade.api.read import omissions, suggestions, unreadable
 from facade.api.read.lookups import StoredLog, range_of
 from facade.api.services import Services
 
+BEYOND_PAGE_MS = 3_600_000  # The newest page looks for omissions up to this long before its oldest message.
+
 # A text in quotes. Its `owner` is what makes it a pattern rather than a phrase, such as ~ or `| extract`.
 _QUOTED = re.compile(r'(?P<owner>~|@pattern!?=|\|\s*(?:extract|regexp)\s*)?"(?:[^"\\]|\\.)*"', re.DOTALL)
 _LIKE_NETWORK = r"(\d+(\.\d+){2,3}|[\da-f:]*::)/[\d.]+"
@@ -107,15 +109,20 @@ def for_omissions(
     must_end: Callable[[], bool],
     *,
     has_matches: bool,
+    end: str | None = None,
     omits_nothing: bool = False,
 ) -> str:
     """The hint for messages in the range that a typed query was probably meant to find as well; else "".
 
-    `omits_nothing` says that the nodes have ruled those out for `wanted`, whose cursor may narrow the range.
+    `end` is the cursor of the next response, if there is one. `omits_nothing` says that the nodes have ruled such
+    messages out for `wanted`, whose cursor may narrow the range.
     """
     if (omits_nothing and "after" not in wanted.given) or not _typed(wanted):
         return ""
     whole = replace(range_of(wanted.given), search=wanted.search)
+    if has_matches and end and wanted.newest_first:  # The newest page must not take longer as the log grows.
+        earliest_ms = max(ids.time_ms(end) - BEYOND_PAGE_MS, 0)
+        whole = replace(whole, after=max(whole.after, ids.first_id(earliest_ms)))
     return omissions.for_search(services.client, whole, must_end, has_matches=has_matches)
 
 

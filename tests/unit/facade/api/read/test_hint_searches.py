@@ -238,6 +238,16 @@ def test_an_omission_gets_only_the_advice_that_applies_to_its_example(facade):
     assert request.after == query.parse(RANGE).after
 
 
+@pytest.mark.parametrize(("order", "is_limited"), [("desc", True), ("asc", False)])
+def test_the_newest_page_looks_for_omissions_only_near_its_own_messages(facade, order, is_limited):
+    services = facade(found(status=500))
+
+    assert "5xx" in hints.for_omissions(services, asked("level=error", order=order), bool, has_matches=True, end=NOW_ID)
+
+    [request] = services.client.requests
+    assert request.after == (ids.first_id(ids.time_ms(NOW_ID) - 3_600_000) if is_limited else "")
+
+
 def test_the_advice_for_a_service_quotes_a_name_with_a_space(facade):
     assert '@service="my web"' in omitted(facade(found(app="my web")), 'service="my web"')
 
