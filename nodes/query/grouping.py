@@ -157,6 +157,11 @@ def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], mer
     columns = {name: column.dictionary_encode() for name, column in keys.items()}
     if math.prod(len(column.dictionary) + 1 for column in columns.values()) >= 2**63:  # The codes would overflow.
         return grouped(_ungrouped(keys, states), list(keys), merges)
+    has_custom_merge = any(isinstance(merges[name], CustomMerge) for name in states)
+    if all(map(_is_constant, columns.values())) and not has_custom_merge:  # as for the service of a run
+        cells = [plain(column[:1]) for column in columns.values()]
+        cells += [_total(state, str(merges[name])) for name, state in states.items()]
+        return pa.table(cells, names=[*keys, *states])
     codes = _codes(list(columns.values()))
     if not states:
         distinct, totals = codes.unique(), []
@@ -258,6 +263,19 @@ def _counts(codes: pa.Array, distinct: pa.Array) -> pa.Array:
     """How often each of the distinct codes occurs; null for never."""
     present, counts = codes.value_counts().flatten()
     return counts.take(pc.index_in(distinct, present))
+
+
+def _is_constant(column: pa.Array) -> bool:
+    """True if a dictionary array has rows, and plainly the same cell in each."""
+    has_one_value = len(column.dictionary) == 1 and not column.null_count
+    return bool(len(column) and (has_one_value or column.null_count == len(column)))
+
+
+def _total(state: pa.Array, kernel: str) -> pa.Array:
+    """The state of all rows together, as one cell."""
+    if state.type == pa.bool_() and kernel == "sum":
+        return pa.array([state.true_count or None], pa.int64())
+    return pa.repeat(pc.call_function(kernel, [_as_numbers(state)]), 1)
 
 
 def _is_diverse(column: pa.Array) -> bool:

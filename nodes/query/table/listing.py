@@ -18,7 +18,7 @@ from common.query.tree import Builtin, Condition, Subject
 from nodes.query.limits import ScanLimits
 from nodes.query.rows import BatchRows, results_column
 from nodes.query.spill import release_memory
-from nodes.query.table.ranking import Ranking
+from nodes.query.table.ranking import SortRanking
 from nodes.query.table.result import ResultTable, TableContext
 
 WAITING_ROWS = 20_000  # rows to collect before the limit is applied again
@@ -42,7 +42,7 @@ class MessageList:
         self._context = context
         self._subjects, self.terms = _needed(schema, later)
         self._up_to_limit = _stages_up_to_limit(later)
-        self.ranking = Ranking.of(self._up_to_limit)
+        self.ranking = SortRanking.of(self._up_to_limit)
         types = {column_name(subject): columns.type_of(schema.type_of(subject).kind) for subject in self._subjects}
         self._parts = [pa.schema(types | dict.fromkeys(map(results_column, self.terms), pa.bool_())).empty_table()]
         self._rows = 0

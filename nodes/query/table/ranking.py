@@ -34,7 +34,7 @@ class _Threshold(NamedTuple):
     time_ms: int
 
 
-class Ranking:
+class SortRanking:
     """The threshold of one scan. Only the scan's thread changes it, and any earlier one stays valid.
 
     Attributes:

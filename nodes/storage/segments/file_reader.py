@@ -607,7 +607,7 @@ class FileReader(Reader):
         starts = self.footer.starts
         with self._verified(groups, [name]) as (image, places):
             stored = [
-                dictionaries.Chunk(starts[group + 1] - starts[group], image[start:end])
+                dictionaries.ColumnChunk(starts[group + 1] - starts[group], image[start:end])
                 for group, (start, end) in zip(groups, places, strict=True)
             ]
             return dictionaries.decode(stored)

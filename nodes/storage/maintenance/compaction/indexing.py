@@ -16,7 +16,7 @@ from nodes.storage.values import ABOVE_ALL
 STEP = 50  # One step looks at this many segments.
 RETRY_S = 600.0
 PRELOADED_PARTS = 1_200  # The indexes of about this many parts are loaded before a search needs them.
-PRELOADED_SHARE = 0.8  # Preloading also stops at this share of the memory that is reserved for indexes.
+PRELOADED_BYTES = 32_000_000  # Preloading also stops at this size, or at what a small host reserves for indexes.
 
 
 class UnindexedSegments:
@@ -108,7 +108,7 @@ class Preloader:
             self._loaded[segment.name] = loaded
             parts += loaded.parts
             size_bytes += loaded.size_bytes
-            if parts >= PRELOADED_PARTS or size_bytes >= PRELOADED_SHARE * log.segments.indexes.reserved_bytes:
+            if parts >= PRELOADED_PARTS or size_bytes >= min(PRELOADED_BYTES, log.segments.indexes.reserved_bytes):
                 return
 
 

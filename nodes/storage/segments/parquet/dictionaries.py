@@ -22,7 +22,8 @@ from nodes.storage.segments.parquet import footers, pages
 _INT32, _BYTE_ARRAY = 1, 6
 _REQUIRED, _OPTIONAL = 0, 1
 _MAGIC = b"PAR1"
-_ZSTD = pa.Codec("zstd", -7)  # The pages of a chunk must share its codec. These last a moment, so speed is all.
+_ZSTD_FRAME = b"\x28\xb5\x2f\xfd\xa0"  # begins a frame of a single segment, whose size follows in 4 bytes
+_MOST_VALUES = 32_768  # The positions of a larger dictionary would not fit into one block of zstd.
 
 # Both take the full size of a page, its stored size, and the number of its values, which are PLAIN.
 _DATA_HEADER = b"\x15\x00\x15%b\x15%b\x2c\x15%b\x15\x00\x15\x06\x15\x06\0\0"
@@ -40,41 +41,48 @@ _FOOTER = (
 )
 
 
-class Chunk(NamedTuple):
+class ColumnChunk(NamedTuple):
     """The pages of one column in one row group, compressed with zstd."""
 
     rows: int
     content: bytes | memoryview
 
 
-def decode(chunks: Sequence[Chunk]) -> pa.DictionaryArray | None:
-    """Verified chunks of optional strings as one array; None if it has no value, or one outside of the dictionaries."""
+def decode(chunks: Sequence[ColumnChunk]) -> pa.DictionaryArray | None:
+    """Verified chunks of optional strings as one array; None if they are empty or lack usable dictionaries."""
     stored = []
     for chunk in chunks:
-        if not (dictionary := pages.dictionary_of(memoryview(chunk.content))):
+        dictionary = pages.dictionary_of(memoryview(chunk.content))
+        if not dictionary or dictionary.values > _MOST_VALUES:
             return None
         stored.append(dictionary)
     plain = [_page(_DATA_HEADER, page.values, page.full_bytes, page.content) for page in stored if page.values]
     if not plain:
         return None
-    entries = _read([Chunk(sum(page.values for page in stored), b"".join(plain))], _BYTE_ARRAY, _REQUIRED)
+    entries = _read([ColumnChunk(sum(page.values for page in stored), b"".join(plain))], _BYTE_ARRAY, _REQUIRED)
     common = entries.view(pa.string()).dictionary_encode()
 
     positions = memoryview(common.indices.buffers()[1])
     renumbered = []
     for chunk, page in zip(chunks, stored, strict=True):
         size = 4 * page.values
-        new_page = _page(_DICTIONARY_HEADER, page.values, size, _ZSTD.compress(positions[:size], asbytes=True))
-        renumbered.append(Chunk(chunk.rows, new_page + chunk.content[page.end :]))
+        new_page = _page(_DICTIONARY_HEADER, page.values, size, _as_zstd(positions[:size]))
+        renumbered.append(ColumnChunk(chunk.rows, new_page + chunk.content[page.end :]))
         positions = positions[size:]
     return pa.DictionaryArray.from_arrays(_read(renumbered, _INT32, _OPTIONAL), common.dictionary, safe=False)
+
+
+def _as_zstd(content: memoryview) -> bytes:
+    """A frame that compresses nothing. All pages of a chunk must have its codec."""
+    last_raw_block = len(content) << 3 | 1
+    return _ZSTD_FRAME + len(content).to_bytes(4, "little") + last_raw_block.to_bytes(3, "little") + content
 
 
 def _page(header: bytes, values: int, full_bytes: int, content: bytes | memoryview) -> bytes:
     return header % (_integer(full_bytes), _integer(len(content)), _integer(values)) + content
 
 
-def _read(chunks: Sequence[Chunk], physical_type: int, repetition: int) -> pa.Array:
+def _read(chunks: Sequence[ColumnChunk], physical_type: int, repetition: int) -> pa.Array:
     """Have Arrow read some chunks as the only column of a file."""
     kind = _integer(physical_type)
     groups = []

@@ -16,7 +16,9 @@ def chunks_of(values, **options):
     pq.write_table(table, file, row_group_size=200, compression="zstd", write_page_checksum=True, **options)
     metadata = pq.read_metadata(file)
     groups = map(metadata.row_group, range(metadata.num_row_groups))
-    return [dictionaries.Chunk(group.num_rows, file.getvalue()[slice(*chunks.range_of(group, 0))]) for group in groups]
+    return [
+        dictionaries.ColumnChunk(group.num_rows, file.getvalue()[slice(*chunks.range_of(group, 0))]) for group in groups
+    ]
 
 
 @pytest.mark.parametrize(
