@@ -29,6 +29,10 @@ _DATE_PART = rf"(?:0|{_DATE_WORD}|{_SHORT_DATE_WORD}|[ap]m|utc|gmt|bst|[cew]es?t
 _MAY_BE_DATE = lazy_regex(rf"\b{_DATE_PART}(?:\.?,? (?:(?:of|at|the) )?{_DATE_PART})*")
 _IS_DATE = lazy_regex(rf"0|{_DATE_WORD}")  # "may" and "sat" alone are ordinary words
 _QUOTED_VALUE = lazy_regex(rf"(?<=[a-z:=] )(?:{wording.QUOTED})|(?<=\))=\(.*\)")
+_QUOTED_OPERAND = lazy_regex(r'(?<=[a-z] )"[^"]*+"(?=: )')  # Go writes `parsing "x": invalid syntax`
+# Pairs of logfmt after a text. If the error has escapes, the form ends with a plain copy of it (`masking.with_error`).
+_ERROR_PAIR = lazy_regex(r' err(?:or)?=(?:"([^"\\]*+)\\.*?: (?=\1)|"(?P<quoted>[^"\\]*+)".*)')
+_OTHER_PAIR = lazy_regex(r' (?!(?:msg|message|event)=)[\w.]++=(?:"[^"]*+"|\S*+)')
 _TROUBLE = lazy_regex(wording.TROUBLE)
 
 
@@ -84,7 +88,12 @@ def _signature(place: str, names: str) -> str:
 def _without_values(form: str, *, per_frame: bool) -> str:
     """Mask more than patterns do, which cannot change because saved queries name them."""
     form = _MAY_BE_DATE.sub(_masked_date, form)
-    return _QUOTED_VALUE.sub(_masked_quote, form) if per_frame else form
+    if not per_frame:
+        return form
+    if pair := _ERROR_PAIR.search(form):  # As in JSON, only the text and the error count.
+        text = _OTHER_PAIR.sub("", form[: pair.start()])
+        form = f"{text}: {pair['quoted'] or form[pair.end() :]}"
+    return _QUOTED_VALUE.sub(_masked_quote, _QUOTED_OPERAND.sub(masking.VALUE, form))
 
 
 def _masked_date(match: re.Match[str]) -> str:

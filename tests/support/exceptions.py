@@ -38,6 +38,8 @@ STRUCTLOG_FRAMES = [{"filename": f"/srv/{name}.py", "lineno": 1, "name": name} f
 LOG4J_FRAMES = [
     {"class": owner, "method": "run", "file": f"{owner[-3:]}.java", "line": 1} for owner in ("java.util.Map", "a.Pay")
 ]
+LONG = "select a from b; " * 60
+HANDLED = '  File "/srv/main.py", line 1, in main\nKeyError: 7\n\nDuring handling of the above exception:\n\n'
 NO_ATTRIBUTE = "AttributeError: 'NoneType' object has no attribute '{}'"
 NO_PROPERTY = "TypeError: Cannot read properties of undefined (reading '{}')"
 
@@ -69,6 +71,20 @@ EXCEPTIONS = [  # a text, its fields, and its kind
         {},
         "App\\Gone at Db.php:get",
     ),
+    (
+        f'{LONG} {{"exception":"[object] (PDOException(code: 0): {LONG} at /srv/vendor/Db.php:9)\n{PHP_FRAMES}',
+        {},
+        "PDOException at Cart.php:pay",
+    ),
+    ("PHP Fatal error:  Memory exhausted in /srv/Db.php on line 9", {}, "Fatal error at Db.php: exhausted"),
+    ('Uncaught PHP Exception App\\Gone: "gone" at /srv/Db.php line 9', {}, "App\\Gone at Db.php"),
+    (f"[4f] Db::NotUnique (twice\nDETAIL: a\n):\n[4f] {RUBY_FRAMES[1]}", {}, "Db::NotUnique at cart.rb:pay"),
+    (f"pid=1 WARN: Shop::Gone: gone\n{RUBY_FRAMES[1]}", {}, "Shop::Gone at cart.rb:pay"),
+    ("NameError (a):\napp/views/carts/show.erb:6:in `_app_views_show_erb___89_70'", {}, "NameError at carts/show.erb"),
+    ("A.Gone: a\n   at lambda_method7(Closure)\n   at A.Cart.<Pay>d__4.MoveNext()", {}, "A.Gone at A.Cart.Pay"),
+    (python("KeyError: 'ann'", source="users[name]\n    │     └ 'ann'"), {}, "KeyError at cart.py:pay"),
+    (HANDLED + python("OSError"), {}, "OSError at cart.py:pay"),
+    (HANDLED + '  File "/srv/main.py", line 3, in main\nOSError', {}, "KeyError at main.py:main"),
     ("failed", {"context.e.class": "TypeError", "context.e.file": "/srv/Db.php:9"}, "TypeError at Db.php"),
     ("failed", {"a.stack": node("Error: a"), "a.cause.stack": node("URIError: b", "get")}, "URIError at cart.js:get"),
     ("failed", {"problem.kind": "KeyError", "problem.message": "'vat'"}, "KeyError: vat"),

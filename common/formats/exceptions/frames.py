@@ -23,7 +23,7 @@ _LIBRARY_FUNCTION = lazy_regex(
     r"|slf4j|aspectj|thymeleaf|quartz|elasticsearch)"
     r"|System|Microsoft|Newtonsoft|Npgsql|Dapper|Serilog|StackExchange|MySqlConnector|Polly|Azure|Amazon)\.\S+\."
     r"|(?:runtime|reflect|sync|strings|strconv|regexp|log|net/http|database/sql|encoding/json|internal)[./]\S+$"
-    r"|.*\$\$.*CGLIB"
+    r"|.*\$\$.*CGLIB|lambda_method\d*$"
 )
 # Applications have many files with these names, so their folder belongs to the name, unless it may be a release's.
 _COMMON_FILE = lazy_regex(
@@ -34,6 +34,7 @@ _PACKAGE = lazy_regex(r"(?!(?:app|src|dist|build|current|latest|releases?|blue|g
 _HASH = lazy_regex(r"[.-](?=[a-zA-Z]*\d)[a-zA-Z\d]{8,}(?=\.[cm]?js$)|\?.*")  # that a bundler adds to a file's name
 # Compilers number lambdas anew in each build. The groups have the method around one, in Java, .NET and Ruby.
 _LAMBDA = lazy_regex(r"lambda\$(\w+)\$|<(\w+)>[$a-z]|^(?:block|rescue|ensure) .*in (.*)")
+_TEMPLATE_METHOD = lazy_regex(r"__\d+_\d+$")  # Rails compiles a view under another name in each process.
 
 
 class Frame(NamedTuple):
@@ -68,7 +69,12 @@ def _name(frame: Frame) -> str:
     function = frame.function
     if file.endswith(".go"):  # its package tells files of the same name apart
         function = function.rpartition("/")[2].removeprefix("main.")
-    elif file:
+    elif not file:  # .NET without symbols, where the class stands for the file
+        if outer := _LAMBDA.search(function):
+            function = function.partition("<")[0] + (outer[2] or "")
+    elif _TEMPLATE_METHOD.search(function):  # each folder of views has files of the same names
+        file, function = "/".join([*folders[-1:], file]), ""
+    else:
         if outer := _LAMBDA.search(function):
             function = next(filter(None, outer.groups()), "")
         function = function.replace("#", ".").replace("->", ".").replace("::", ".").rpartition(".")[2]

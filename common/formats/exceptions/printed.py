@@ -2,6 +2,7 @@
 
 import functools
 import itertools
+import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -9,6 +10,7 @@ from common.formats.exceptions.frames import CACHED_FRAMES, Frame
 from common.regex import lazy_regex
 
 LINE_CHARACTERS = 600  # of each line are read, which bounds the time that a pattern takes
+PLACE_CHARACTERS = 250  # at the end of a longer line are enough for the path of a file
 PANIC = "panic"  # the type of each panic of Go
 
 _NAME = r"(?>(?:[\w$<>]++(?:\.|::|\\))*)[\w$+`]++"
@@ -40,11 +42,15 @@ _GO_PANIC = lazy_regex(r"^(?P<type>panic|fatal error): |http: panic serving \S++
 _RUBY_FRAME = lazy_regex(r"(?<!\S)([^\s:]++|<internal:[^\s>]++>):\d++:in [`']([^']*+)'(?:: (.*))?")
 _RUBY_ERROR = lazy_regex(r"(?:.* -- \S*: )?(?P<message>.*) \((?P<type>[A-Z][A-Z\d:]*+[a-z][\w:]*+)\)$")
 _RAILS_ERROR = lazy_regex(r"(?<!\S)(?P<type>[A-Z][\w:]++) \((?P<message>.*)\):$")
+# The message of such a class may go on in further lines.
+_RUBY_CLASS = lazy_regex(r"(?<!\S)(?P<type>[A-Z]\w*+(?:::\w++)++)(?:: | \()(?P<message>.*)")
 
 _PHP_ERROR = lazy_regex(
-    r"(?<![\w\\])(?P<type>(?!Warning|Notice|Deprecated)[A-Z][\w\\]*[a-z][\w\\]*+)(?:\(code: \w++\))?: "
-    r"(?P<message>.*) (?:in|at) (?P<path>\S+\.php):\d"
+    r"(?<![\w\\])"
+    r"(?P<type>(?:Fatal|Parse) error(?!: +Uncaught)|(?!Warning|Notice|Deprecated)[A-Z][\w\\]*[a-z][\w\\]*+)"
+    r"(?:\(code: \w++\))?: ++(?P<message>.*)(?<!thrown) (?:in|at) (?P<path>\S+\.php)(?::|(?: on)? line )\d"
 )
+_MONOLOG_OBJECT = "[object] ("
 _PHP_FRAME = lazy_regex(r"#\d++ (?:(.*?)\(\d++\)|\[internal function\]): ([^(]*+)")
 
 
@@ -66,7 +72,7 @@ def in_trace(text: str) -> Raised | None:
     """The root cause in a text with frames."""
     for mark, read in _READERS:
         if mark in text:
-            raised = read([line[:LINE_CHARACTERS].rstrip() for line in text.split("\n")])
+            raised = read([_shortened(line).rstrip() for line in text.split("\n")])
             if raised.frames:
                 return raised
     return None
@@ -79,6 +85,19 @@ def mentioned_in(text: str) -> Raised | None:
         if match := _MENTIONED.search(line):
             return Raised(match["type"], match["message"] or "", match[0])
     return _panic_in(lines)
+
+
+def _shortened(line: str) -> str:
+    """The start of a long line. Of an exception of PHP, its place is kept too, which follows a message of any size."""
+    if len(line) <= LINE_CHARACTERS or ".php" not in line:
+        return line[:LINE_CHARACTERS]
+    start = max(line.rfind(_MONOLOG_OBJECT), 0)
+    end = start + LINE_CHARACTERS
+    return line[start:end] + line[end:][-PLACE_CHARACTERS:]
+
+
+def _raised(match: re.Match[str]) -> Raised:
+    return Raised(match["type"], match["message"], f"{match['type']}: {match['message']}")
 
 
 def _whole_line(line: str) -> Raised:
@@ -109,20 +128,31 @@ def _python(lines: list[str]) -> Raised:
     frames: list[Frame] = []
     group_frames: list[Frame] = []
     pending: list[Frame] = []  # those whose exception has not come yet
+    is_handling = False  # the next exception was raised while the previous one was handled
     for printed in lines:
         margin = _PYTHON_MARGIN.match(printed) if "|" in printed else None
         line = printed[margin.end() :] if margin else printed
         if not (line[:1].isalpha() or line.startswith("_")):
             if frame := _python_frame(line):
                 pending.append(frame)
+        elif line.startswith("During handling"):
+            is_handling = True
         elif pending or (margin and group_frames and "Traceback (" not in line):
             if line.partition(":")[0].endswith("ExceptionGroup"):  # its causes follow it
                 group_frames[:0] = reversed(pending)
             else:
-                root = root or _whole_line(line)
+                if root and is_handling and _is_cache_miss(root, pending):
+                    root, frames = None, []
+                is_handling = False
+                root = root or _whole_line(line)._replace(frames=pending)
                 frames += reversed(pending)
             pending = []
     return (root or Raised())._replace(frames=[*frames, *reversed(pending), *group_frames])
+
+
+def _is_cache_miss(handled: Raised, later: list[Frame]) -> bool:
+    """True if a function has caught a KeyError, and then called another one that failed. Outer frames come first."""
+    return handled.type == "KeyError" and any(catcher in later[:-1] for catcher in handled.frames[:1])
 
 
 @functools.lru_cache(CACHED_FRAMES)
@@ -192,14 +222,17 @@ def _ruby(lines: list[str]) -> Raised:
         frame = _RUBY_FRAME.search(line)
         text = (frame[3] or "") if frame else line
         if error := _RUBY_ERROR.match(text) or _RAILS_ERROR.search(text):
-            root = Raised(error["type"], error["message"], f"{error['type']}: {error['message']}")
+            root = _raised(error)
             stacks.append([])
         if frame:
             stacks[-1].append(Frame(frame[1], frame[2]))
         elif not stacks[0]:
             head.append(line)
     frames = [frame for stack in reversed(stacks) for frame in stack]
-    return (root or _above_frames(head))._replace(frames=frames)
+    root = root or _above_frames(head)
+    if not root.type and (error := next(filter(None, map(_RUBY_CLASS.search, head)), None)):
+        root = _raised(error)
+    return root._replace(frames=frames)
 
 
 def _php(lines: list[str]) -> Raised:
@@ -214,8 +247,8 @@ def _php(lines: list[str]) -> Raised:
             paths.append(frame[1] or "<internal>")
         elif paths and line.startswith("Next "):
             break
-        elif error := _PHP_ERROR.search(line, max(line.rfind("[object] ("), 0)):
-            root = Raised(error["type"], error["message"], f"{error['type']}: {error['message']}")
+        elif error := _PHP_ERROR.search(line, max(line.rfind(_MONOLOG_OBJECT), 0)):
+            root = _raised(error)
             paths = [error["path"]]
             functions = []
     if not root.type:  # the file of the first function is unknown

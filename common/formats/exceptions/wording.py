@@ -32,6 +32,7 @@ _KEY = lazy_regex(
     r"['\":]?([A-Za-z_][\w-]*+)(?:['\"]|$)"
 )
 _NUMBERED = lazy_regex(r"\d{3}|\d[a-z]+\d|[_-]\d")  # a name that was made from an id, unlike `address2`
+_BEFORE_VARIABLE = "└"  # loguru prints the values of variables below each source line
 _COMPUTED_KEY = lazy_regex(r"[\w)\]](?:\[|\.pop\(|\.remove\()[A-Za-z_]")
 
 QUOTED = r"""(?<!\w)(?:'.*'|".*"|`.*['`])(?!\w)|=\(.*\)"""  # to the last quote, because a value may contain some
@@ -58,7 +59,7 @@ def missing_key(line: str) -> str:
 
 def is_literal(key: str, trace: str) -> bool | None:
     """Whether the source lines in a trace have a key itself, as `row["total"]` does; None if they do not tell."""
-    sources = [line for line in trace.split("\n") if line.startswith("    ")]
+    sources = [line for line in trace.split("\n") if line.startswith("    ") and _BEFORE_VARIABLE not in line]
     if any(f'"{key}"' in line or f"'{key}'" in line for line in sources):
         return True
     return False if any(map(_COMPUTED_KEY.search, sources)) else None

@@ -377,6 +377,20 @@ async def test_the_option_makes_the_frame_count_instead_of_the_text(per_frame, e
 
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
+async def test_an_error_of_go_is_known_without_its_operand_and_the_other_pairs():
+    errors = [f'parsing "{text}": invalid syntax' for text in ("red shoes", "broken screen", "tv 55")]
+    errors += ["no rows", "no rows", "context canceled"]
+    async with AlertWorld() as world:
+        world.define("r", "*", new="2h", per_frame=True)
+        for word, error in zip(WORDS, errors, strict=False):
+            world.post(f"request failed shop={word} err={json.dumps(error)} user={word}", err=error)
+            await sleep(5)
+
+        assert 3 == len(told(world))
+
+
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
 async def test_endless_names_are_values():
     texts = [f"KeyError: '{word}'" for word in WORDS[: OPEN_NAMES + 1]]
 
