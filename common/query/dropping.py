@@ -5,6 +5,7 @@ from collections.abc import Mapping
 
 from common.errors import RequestError
 from common.query import parser
+from common.query.dimensions import ERROR_NAME
 from common.query.plan import StagedQuery
 from common.query.tree import And, Builtin, Condition, Not, Or, Term, terms
 
@@ -12,6 +13,8 @@ EXAMPLE = "path=/healthz status<400"
 
 _QUOTED = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)
 _PIPE = re.compile(r"(?<!\S)\|")  # a plain search takes it for a word, and then matches nothing
+# Without blanks, the test is a word that no record has. So its negation would spare none.
+_NEGATED_ERROR_WORD = re.compile(rf"(?<![^\s(])(?:-|NOT\s*)\(*{ERROR_NAME}[=~:]")
 _IN_EVERY_MESSAGE = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.TOPIC)
 _UNLIKE_TEXTS = ("a", "Z", "7", "-", "two words")  # a term that accepts all of them is taken to accept any text
 
@@ -27,6 +30,8 @@ def parse_drop(query: str, *, has_topics: bool) -> Condition:
     condition = parser.parse(query, has_topics=has_topics)
     if isinstance(condition, StagedQuery) or _PIPE.search(_QUOTED.sub('""', query)):
         raise RequestError(f"a drop query has no stages; quote a | to match it as a word. Example: {EXAMPLE}")
+    if _NEGATED_ERROR_WORD.search(_QUOTED.sub('""', query)):
+        raise RequestError("put blanks around the operator after @error(…). Example: level=warn -@error(type) = *")
     if _always_holds(condition):
         raise RequestError(f"this query would drop every record. Example: {EXAMPLE}")
     return condition

@@ -42,7 +42,7 @@ _LEVEL = rf"(?i:{'|'.join(map(re.escape, levels.NAMES))})"
 _TIME = r"[@_]?(?:timestamp|time|ts)"
 _LINE_TEXTS = r'(?:"[^"]*"(?: or "[^"]*")*|[\w.-]++)'
 _KEYWORD = r"(?i:stats|top|sort|limit|fields|math|rename|by|as|if|asc|desc|distinct)(?![\w.])"
-_COLUMN_START = r"(?<![\w@./])(?<!\w-)(?<!bin\()(?!(?i:count|rate)\b)"
+_COLUMN_START = r"(?<![\w@./])(?<!\w-)(?<!bin\()(?<!@error\()(?!(?i:count|rate)\b)"
 _COLUMN_END = r"(?![\w.(]|[-/][^\W\d]| \()"
 
 # In these phrases, `not`, `and` and `or` are English: "could not connect", "not found", "user not in sudoers",
@@ -78,6 +78,12 @@ WHOLE_QUERY = (
         rf"{_START}({ERROR_NAME})(?:(!?[=~])|:)(?=[^\s=])",
         lambda match, _: f"{match[1]} {match[2] or '='} ",
         "After @error(…), put blanks around the operator. Without them, the whole is a word.",
+    ),
+    Rewrite(
+        ("@error(type) in (KeyError, OSError)", "@error(type) = (KeyError, OSError)"),
+        rf"{_START}({ERROR_NAME}) (?i:in) ?(?=\()",
+        r"\1 = ",
+        "A list of values follows =.",
     ),
     Rewrite(
         ("SELECT path, count(*) FROM logs GROUP BY 1", "| stats count(*) as count by path"),

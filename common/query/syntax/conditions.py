@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 
 from common.errors import QueryError
 from common.query import levels, masking, membership, numbers, quantities, sources
-from common.query.dimensions import ERROR_NAME, TOPIC
+from common.query.dimensions import ERROR_NAME, ERROR_PARTS, TOPIC
 from common.query.dimensions import LEVEL as LEVEL_NAME
 from common.query.text import composed, folded
 from common.query.tree import (
@@ -56,6 +56,7 @@ _LOOSE_OPERATOR = rf"(?:{_OPERATOR}|==)(?:{NUMBER})?{_WORD_END}|[!<>]?=[\w\"]"  
 _SPACE_BEFORE_OPERATOR = rf"\s+(?={_LOOSE_OPERATOR})"
 # `@error(type)` needs the space, because `@error(type)=x` is a valid word.
 _SPACED_NAME = rf"(?:{ERROR_NAME}|{LETTER}(?:[./-]*{LETTER})*+)(?={_SPACE_BEFORE_OPERATOR})"
+_UNKNOWN_ERROR_PART = rf"(?!{ERROR_NAME})@error\(\w*\){_SPACE_BEFORE_OPERATOR}"
 _FOREIGN_WORDS = ("where", "and", "or", "not")
 _LIST_EXAMPLE = 'host=("web 1", db)'
 _ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backslash stands for itself
@@ -125,11 +126,16 @@ class ConditionParser:
         if self._terms > TERMS:
             self.fail(f"a query has at most {TERMS} terms and values in lists", 'host~"^web-(1|2|3)$"')
 
+    def _refuse_loose_operator(self, start: int) -> None:
+        if self.take(_UNKNOWN_ERROR_PART):
+            self.fail(f"an error has only {', '.join(ERROR_PARTS)}", "@error(type) = KeyError", start)
+        if self.take(_LOOSE_OPERATOR):
+            self.fail("an operator follows a field name without a space", "status>=500", start)
+
     def _term(self) -> Condition:
         """Consume a word, a quoted phrase, or a test of a field, such as `status>=500` or `"user id"=7`."""
         start = self.position
-        if self.take(_LOOSE_OPERATOR):
-            self.fail("an operator follows a field name without a space", "status>=500", start)
+        self._refuse_loose_operator(start)
         subject: Subject  # A name is `composed` (Unicode form C), so that "é" as one or two code points is one name.
         bare_name = self.take(_NAME)  # It matches only before an operator.
         if not bare_name and self._allows_spaces:

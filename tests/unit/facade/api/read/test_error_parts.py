@@ -6,11 +6,12 @@ from collections import Counter
 import msgpack
 import pytest
 
-from common.errors import InvalidMessageError
+from common.errors import InvalidMessageError, RequestError
 from common.protocol import codec
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count
 from common.protocol.search import Matcher
+from common.query.dropping import parse_drop
 from facade.api import query
 from nodes.storage.values import SegmentLimits
 from tests.support.exceptions import EXCEPTIONS, python
@@ -64,6 +65,20 @@ def test_later_stages_use_the_columns(shared_get):
     assert [["a.Gone", 1]] == get("table", q="| stats count() by @error(type) | where @error(type)=a.*")["rows"]
     assert [["cart.py:get"]] == get("table", q="gone | limit 1 | fields @error(frame)")["rows"]
     assert [[1]] == get("table", q="| stats count() if (@error(type) = KeyError)")["rows"]
+
+
+def test_a_part_is_not_taken_for_a_mistyped_field(shared_get):
+    get = shared_get([{"_msg": "a", "err.type": "KeyError"}, {"_msg": "b"}])
+
+    assert "@error(type)" in get("table", q="msg:a | stats count() by @error(type)")["suggestion"]
+
+
+@pytest.mark.parametrize(
+    ("search", "advice"), [("level=warn -@error(type)=*", "blanks"), ("@error(class) = KeyError", "frame")]
+)
+def test_a_drop_with_a_mistaken_test_of_errors_is_refused(search, advice):
+    with pytest.raises(RequestError, match=advice):
+        parse_drop(search, has_topics=False)
 
 
 def test_a_stored_field_of_that_name_keeps_its_groups(shared_get):
