@@ -26,6 +26,8 @@ from nodes.storage.index import FIELD
 T = TypeVar("T")
 
 _DIGIT = re.compile("[0-9]")
+# Many exceptions come from these packages, which have no namesake with another digit.
+_NUMBERED_PACKAGE = re.compile(r"^(?:sqlite3|psycopg2|urllib3|jinja2|boto3|okhttp3|org\.h2|Mysql2|SQLite3)\b")
 
 
 def part(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
@@ -94,8 +96,7 @@ class _Suspects:
     def __init__(self, batch: Batch, mask: pa.Array) -> None:
         shapes = batch.shapes()
         shapes = masking.shapes_of_texts(batch.texts_where(mask)) if shapes is None else shapes.filter(mask)
-        is_suspect = _has_clue(shapes)
-        reads_texts = bool(is_suspect.true_count)
+        is_suspect = text_has_clue = _has_clue(shapes)
 
         clues = []
         for name in _fields_to_examine(batch):
@@ -107,8 +108,8 @@ class _Suspects:
 
         self.mask = spread(is_suspect, mask).fill_null(fill_value=False)
         shapes = shapes.filter(is_suspect)
-        self._text_codes = pc.if_else(_has_clue(shapes), shapes.indices, -1)  # texts without a clue do not count
-        self._texts = batch.texts_where(self.mask) if reads_texts else pa.repeat("", len(shapes))
+        self._text_codes = pc.if_else(text_has_clue.filter(is_suspect), shapes.indices, -1)  # other texts do not count
+        self._texts = batch.texts_where(self.mask) if text_has_clue.true_count else pa.repeat("", len(shapes))
         self._fields: dict[str, pa.Array] = {}
         for name in batch.names() if is_suspect.true_count else ():
             if name in clues or causes.is_companion(name, clues):
@@ -153,7 +154,7 @@ def _fields_to_examine(batch: Batch) -> list[str]:
 
 
 def _has_digit(text: str | None) -> bool:
-    return bool(text and _DIGIT.search(text))
+    return bool(text and _DIGIT.search(_NUMBERED_PACKAGE.sub("", text)))
 
 
 def _always_counts(field: str) -> bool:
