@@ -24,6 +24,8 @@ CLUE = (
 
 _CLUE = lazy_regex(CLUE)
 _MESSAGE_FIELDS = ("panic", *ERROR_FIELDS)
+# A parser of JSON words its message by the input.
+_PARSER_ERRORS = ("SyntaxError", "JSONDecodeError", "JsonParseException", "JsonReaderException", "ParserError")
 _ESCAPES = (("\\r", ""), ("\\n", "\n"), ("\\t", "\t"), ('\\"', '"'))
 
 
@@ -53,7 +55,8 @@ class RootCause(NamedTuple):
         if not self.type:
             return ""
         place = f"{self.type} at {self.frame}" if self.frame else self.type
-        detail = self.names(per_frame=True) or wording.gist_of(self.message)
+        gist = "" if self.type.endswith(_PARSER_ERRORS) else wording.gist_of(self.message)
+        detail = self.names(per_frame=True) or gist
         return f"{place}: {detail}" if detail else place
 
     def names(self, *, per_frame: bool) -> str:

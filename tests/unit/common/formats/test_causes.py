@@ -77,6 +77,7 @@ def test_the_kind_has_the_type_the_frame_of_the_application_and_no_value(text, f
         [python(f"ValueError: no results for {text}") for text in ("red shoes", "what is not art?")],
         [python(f"shop.Banned: {user} is not welcome") for user in ("ann", "Bob O'Neil")],
         [python(f"shop.NoUser: {user}") for user in ("ann", "bob")],
+        [node(f"SyntaxError: Unexpected {what}") for what in ("token '<'", "end of JSON input")],
         [node("Error: no", path=f"/app/main.{digest}.js") for digest in ("3f2a1b9c", "BxK9aQ2z")],
         [f"a.NoError: no\n\tat a.Pay.lambda$run${number}(Pay.java:{number})" for number in (1, 2)],
     ],
