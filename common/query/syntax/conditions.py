@@ -254,6 +254,9 @@ class ConditionParser:
             parts = ["", text] if has_leading_star else [text]
             if self.take(r"\*"):
                 parts.append("")
+        if subject is Builtin.ERROR_TYPE and text is None and len(parts) == 1:  # People leave out the package.
+            name = folded(parts[0])
+            return Or((Equals(subject, name), *(Wildcard(subject, ("", mark + name)) for mark in ".:\\")))
         if len(parts) == 1:
             value = self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0])
             return membership.widened(numbers.equality(subject, value))

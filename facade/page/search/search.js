@@ -67,7 +67,7 @@ export function groupTerm(dimension, value) {
 export function dimensionTerm(dimension, group) {
   if (dimension.includes(",")) return "";
   if (dimension === "@level") return `level=${group.value}`;
-  if (ERROR_PARTS.includes(dimension)) return `${dimension} = ${valueTerm(group)}`; // without blanks, it is a word
+  if (ERROR_PARTS.includes(dimension)) return `${dimension} = ${quoted(group.value)}`; // without blanks, it is a word
   if (["@topic", ...SOURCES].includes(dimension)) return `${dimension}=${valueTerm(group)}`;
   return dimension.startsWith("@shape(")
     ? `${dimension}=${quoted(group.value)}`

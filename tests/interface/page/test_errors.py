@@ -88,5 +88,5 @@ def test_the_parts_of_errors_complete_split_and_filter(strict_page, log):
 
     search(page, "KeyError | stats count() by @error(frame)")
     page.locator(".grid").get_by_role("button", name="views.py:refund").click()
-    expect(box).to_have_value("KeyError @error(frame) = views.py:refund")
+    expect(box).to_have_value('KeyError @error(frame) = "views.py:refund"')
     expect(texts(page).locator("mark")).to_have_text(["KeyError"])

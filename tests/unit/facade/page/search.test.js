@@ -169,5 +169,8 @@ test("the field list has the sources, and then the fields in the order of a row"
 
 test("a term for a part of an error has blanks, and replaces its opposite", () => {
   const term = groupTerm("@error(type)", "KeyError");
-  assert.equal(withTerm({ before: "", filter: `a ${term} b`, after: "" }, term, true), "a b -@error(type) = KeyError");
+  assert.equal(
+    withTerm({ before: "", filter: `a ${term} b`, after: "" }, term, true),
+    'a b -@error(type) = "KeyError"',
+  );
 });

@@ -42,7 +42,8 @@ def test_a_table_counts_each_kind(system, store, get, is_sealed):
     ("search", "expected"),
     [
         ("@error(type) = keyerror", [0]),
-        ("@error(type) = *Gone OR see", [1, 2]),
+        ("@error(type) = Gone OR see", [1, 2]),
+        ('@error(type) = "Gone" OR @error(type) = Error', []),
         ('@error(frame) != "cart.py:pay"', [1, 2]),
         ("-@error(kind) = *", [2]),
         ("> failed | where @error(message) ~ ^7", [0]),
