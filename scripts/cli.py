@@ -238,7 +238,7 @@ def _with_connection_options(command: click.Command) -> click.Command:
         LazyCommand("cluster", "scripts.cluster", "Run a whole cluster on this machine, or remove a host."),
         LazyCommand("config", "scripts.config", "Check and show the configuration."),
         LazyCommand("demo", "scripts.demo", "Kill two nodes of a temporary cluster, and lose nothing."),
-        LazyCommand("export", "scripts.export", "Write every message to stdout."),
+        LazyCommand("export", "scripts.export", "Write every message to stdout, or to an Iceberg table."),
         LazyCommand("formats", "scripts.formats", "List the line formats."),
         LazyCommand("import", "scripts.import", "Store an export."),
         LazyCommand("keys", "scripts.keys", "Create and manage the keys of processes."),

@@ -40,6 +40,7 @@ from facade.client.posts import Outcome
 from facade.ingest.encoding.fields import fields_json
 from facade.scheduler import Scheduler
 from facade.status.collector import StatusCollector
+from scripts.client.durations import typed_ms
 from scripts.shared import output
 
 POLICY = RetryPolicy(attempt_timeout_s=5.0, deadline_s=60.0)  # a person waits, and a node may be starting
@@ -50,6 +51,7 @@ KNOWN = (
     "to store plain text, use `threefold send`"
 )
 STATUS_S = 1.0  # timeout for the nodes that are asked for the limits in force; the command connects to them first
+EVERY = "30s"  # Each round of --follow with new messages adds a snapshot and a file to the table.
 SENDERS = 4  # limit of requests in flight
 
 Report = Callable[[int], object]  # gets the number of messages that are done
@@ -57,18 +59,32 @@ Report = Callable[[int], object]  # gets the number of messages that are done
 
 @click.command()
 @click.option("--topic", "names", multiple=True, metavar="NAME", help="Only this topic; repeat it, or use commas.")
+@click.option("--iceberg", "table", metavar="NAMESPACE.TABLE", help="Write what is new to this Iceberg table instead.")
+@click.option("--catalog", metavar="NAME", help="The table's catalog in pyiceberg's configuration, if not its default.")
+@click.option("--cluster", metavar="NAME", help="This cluster's name in the table, from its first run on; else its id.")
+@click.option("--follow", is_flag=True, help="Keep the table up to date until interrupted.")
+@click.option("--every", metavar="DURATION", help=f"The pause between the rounds of --follow; by default {EVERY}.")
 @config_option
-def main(path: Path, names: tuple[str, ...] = ()) -> None:
+def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **table_options: Any) -> None:
     """Write every message to stdout as NDJSON (id, time, msg, fields, topic), in id order.
 
     If a segment is damaged, it writes all other messages, says which are missing, and exits with 1.
+
+    With --iceberg, it adds the new messages to a table, and deletes the erased ones there.
     """
     settings, topics = config.load(path, os.environ), _stored_names(names)
+    if table is not None:
+        export_table = _table_export(table, **table_options)
+        with connected(settings, path.parent) as client:
+            _check_topics(client, settings, topics)
+            export_table(client.within(topics or None))
+        return
+    if given := [name for name, value in table_options.items() if value]:
+        raise click.UsageError(f"--{given[0]} needs a table, as in --iceberg logs.shop")
+
     visible = sys.stderr.isatty() and not sys.stdout.isatty()  # else the messages move on the same screen
     with connected(settings, path.parent) as client, output.copy_progress(None, visible=visible) as progress:
-        for topic in topics:  # an undeclared one may still have messages
-            if topic not in settings.all_topics and not _has_messages(client, topic):
-                raise click.UsageError(f"{_undeclared(topic, settings.all_topics)}, and no message has that topic")
+        _check_topics(client, settings, topics)
         hosts = RosterFile.of(settings, path.parent)
         nodes = hosts.roster.nodes if hosts else settings.service_ips.logging_service
         pages = _PagesBesideDamage(client.within(topics or None), has_peers=len(nodes) > 1)
@@ -102,6 +118,34 @@ def import_command(path: Path, name: str = DEFAULT) -> None:
         lines = itertools.chain.from_iterable(arriving_lines(progress.chunks(sys.stdin.buffer), longest=LINE_BYTES))
         count = import_lines(client, lines, progress.count, topic=topic, declared=oldest)
     click.echo(f"imported {count} messages", err=True)
+
+
+def _table_export(
+    table: str, *, catalog: str | None, cluster: str | None, follow: bool, every: str | None
+) -> Callable[[Client], None]:
+    """Validate the options of --iceberg, and return the export that they describe."""
+    if not re.fullmatch(r"[\w-]+(\.[\w-]+)+", table):
+        raise click.UsageError(f"--iceberg needs a namespace and a table, such as logs.shop, not {table[:80]!r}")
+    if cluster is not None and not re.fullmatch(r"[\w.-]{1,64}", cluster):
+        raise click.UsageError("--cluster needs up to 64 letters, digits, dots, dashes or underscores, such as eu-west")
+    every_ms = typed_ms(every or EVERY, bare_seconds=True)
+    if not every_ms or (every and not follow):
+        raise click.UsageError("--every needs --follow and a duration, as in --follow --every 5m")
+    try:
+        from scripts.iceberg.command import export_table  # noqa: PLC0415 (optional, and slow to import)
+    except ImportError as error:
+        advice = "in a checkout: pip install '.[iceberg]'"
+        raise FatalError(f"--iceberg needs the extra iceberg; {advice} ({error})") from error
+    except Exception as error:  # pyiceberg parses its configuration when it is imported.
+        raise FatalError(f"pyiceberg cannot start; check .pyiceberg.yaml and PYICEBERG_*: {error}") from error
+    every_s = every_ms / 1_000 if follow else None
+    return partial(export_table, name=table, catalog=catalog, cluster=cluster, every_s=every_s)
+
+
+def _check_topics(client: Client, settings: config.Config, topics: Iterable[str]) -> None:
+    for topic in topics:  # an undeclared one may still have messages
+        if topic not in settings.all_topics and not _has_messages(client, topic):
+            raise click.UsageError(f"{_undeclared(topic, settings.all_topics)}, and no message has that topic")
 
 
 def _oldest_kept(client: Client, settings: config.Config) -> dict[str, str]:

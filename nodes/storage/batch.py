@@ -33,6 +33,7 @@ __all__ = [
     "columns_named",
     "escape",
     "lack_fraction",
+    "offsets",
     "rows_by_code",
     "spellings_of",
 ]

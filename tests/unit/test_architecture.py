@@ -23,6 +23,7 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
     "zmq": ("common/rpc/",),
     "falcon": ("facade/api/", "facade/app.py"),
     "hazelcast": ("nodes/hazelcast/",),
+    "pyiceberg": ("scripts/iceberg/",),
     "waitress": ("facade/server/",),
 }
 MAY_IMPORT_LOKI = {  # who may import each of Loki's packages

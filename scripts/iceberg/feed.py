@@ -1,0 +1,81 @@
+"""Reads the messages and the erasures of a cluster. Every method may raise ServiceError."""
+
+import itertools
+from collections.abc import Iterator
+
+import pyarrow as pa
+
+from common.client.discovery import LOGGING
+from common.errors import FatalError
+from common.protocol.admin import Inspect, Report
+from common.protocol.messages import PAGE_MESSAGES, Arrived, ReadSince
+from common.protocol.position import BEGINNING, GAPS, NOW, Position
+from common.protocol.replication import ERASURE, ListedErasures, ListErasures, Record
+from common.protocol.transfer import FetchedRecords, FetchRecords
+from common.topics import is_internal
+from facade.client.client import Client
+from scripts.iceberg.rows import DAY_MS, row_time_ms
+
+
+class ClusterFeed:
+    """The log as one round of an export sees it. It stays with one node, whose caches then have the next page.
+
+    Attributes:
+        end: the position at the end of the log when the round began.
+    """
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._node = ""
+        self.end = self.page(NOW).next
+
+    def cluster_id(self) -> str:
+        profile = self._client.ask(LOGGING, Inspect(), Report, first=self._node).profile
+        if not profile or not profile.cluster_id:
+            raise FatalError("the cluster has no id yet; repeat the export when `threefold status` is ok")
+        return profile.cluster_id
+
+    def page(self, position: str) -> Arrived:
+        """The next messages after a position."""
+        page = self._client.ask(LOGGING, ReadSince(position=position, limit=PAGE_MESSAGES), Arrived, first=self._node)
+        self._node = page.node
+        return page
+
+    def is_behind(self, position: str) -> bool:
+        """True if the log lacks records that a position has passed, as after a restore."""
+        passed = Position.parse(position).named
+        passed.pop(GAPS, None)
+        stored = Position.parse(self.page(NOW).next).bound(passed)
+        return any(stored.get(origin, 0) < sequence for origin, sequence in passed.items())
+
+    def may_have_erasures(self, position: str) -> bool:
+        """False if nothing was erased between an earlier `end` and this one. It spares listing all erasures."""
+        earlier, end = Position.parse(position), Position.parse(self.end)
+        if position == BEGINNING or earlier.folds != end.folds:
+            return True
+        for origin, upto in end.named.items():
+            after = earlier.named.get(origin, 0)
+            while after < upto:
+                request = FetchRecords(origin=origin, after=after, upto=upto, topics=())  # only removals
+                fetched = self._client.ask(LOGGING, request, FetchedRecords, first=self._node)
+                if any(map(_erases_message, fetched.records)):
+                    return True
+                after = fetched.upto
+        return False
+
+    def erased_by_day(self) -> Iterator[tuple[int, pa.Array]]:
+        """Yield each day since 1970 with its erased ids in ascending order, whatever their topics."""
+        for day, erased in itertools.groupby(self._erased_ids(), lambda message_id: row_time_ms(message_id) // DAY_MS):
+            yield day, pa.array(erased, pa.large_string())
+        # The list may have erasures that are still being replicated. After this read, no node shows their messages.
+        self.page(NOW)
+
+    def _erased_ids(self) -> Iterator[str]:
+        after = ""
+        while records := self._client.ask(LOGGING, ListErasures(after=after), ListedErasures, first=self._node).records:
+            yield from (record.id for record in records if _erases_message(record))
+            after = records[-1].id
+
+
+def _erases_message(record: Record) -> bool:
+    return record.term == ERASURE and not is_internal(record.topic)
