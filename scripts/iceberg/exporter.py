@@ -18,7 +18,7 @@ from scripts.iceberg.table import OvertakenError, TableWriter
 
 PART_SIZE = 4_000_000  # Messages with about this many characters are converted at once.
 ROW_SIZE = 150  # what a row takes beside its text and its fields
-COMMIT_PARTS = 10  # A commit has this many parts. Two commits are in memory: one is read while the other is written.
+COMMIT_PARTS = 8  # A commit has this many parts. Two commits are in memory: one is read while the other is written.
 GAP = "gap: retention has removed messages before they were exported; export more often, or keep them longer"
 
 

@@ -13,7 +13,7 @@ import click
 import urllib3
 
 from tests.bench.load.wrk import cpu_s, processes_of
-from tests.support.clusters import running_cluster
+from tests.support.clusters import compact_all, running_cluster
 
 
 @click.command()
@@ -30,6 +30,8 @@ def main(records):
         with _measured(cluster, "storing all records"):
             while lines := list(itertools.islice(records, 10_000)):
                 _store(cluster, lines)
+        with _measured(cluster, "sealing and merging the rest"):
+            compact_all(cluster)
         _export(cluster, "all records")
         _store(cluster, [line.replace(b'"time"', b'"first_time"') for line in few])
         _export(cluster, "1,000 further records")

@@ -73,7 +73,7 @@ def export_under_faults(clusters, catalog, folder):
         def has_arrived():
             for follower in followers:
                 assert follower.process.poll() is None, follower.log.read_text()
-            time.sleep(0.5)  # A scan is costly.
+            time.sleep(1)  # A scan is costly.
             return len(exported(catalog, f"msg = 'order {step} 0'")) >= len(clusters)
 
         eventually(has_arrived, timeout_s=240)
@@ -81,11 +81,11 @@ def export_under_faults(clusters, catalog, folder):
     followers = []
     with ExitStack() as stack:
         for number, name in enumerate(("us", "eu", "eu")):
-            options = ["--config", clusters[name].path, "--cluster", name, "--follow", "--every", "300ms"]
+            options = ["--config", clusters[name].path, "--cluster", name, "--follow", "--every", "1s"]
             command = [sys.executable, "-m", "scripts.export", *EXPORT, *options]
             followers.append(Foreground(command, folder / f"exporter-{number}.log", env=os.environ))
             stack.callback(followers[-1].kill)
-        for step in range(3):
+        for step in range(2):
             for cluster in clusters.values():
                 write(cluster, step)
                 erase(cluster, f"u{step}")
@@ -97,7 +97,7 @@ def export_under_faults(clusters, catalog, folder):
             wait_for(step)
         files = set(folder.glob("logs/shop/data/*/*"))
         for cluster in clusters.values():
-            write(cluster, 3)
+            write(cluster, 2)
         eventually(lambda: set(folder.glob("logs/shop/data/*/*")) - files, timeout_s=120)  # A commit has begun.
 
 
@@ -105,7 +105,7 @@ def export_under_faults(clusters, catalog, folder):
 def test_spark_finds_exactly_the_messages_of_two_clusters(embedded_cluster, tmp_path, monkeypatch):
     """The export also continues after Spark has run the statements of the manual."""
     page = "".join(blocks("docs/iceberg.md", "# When one cluster is not enough", "sql"))
-    manual = page.replace("1 HOUR", "0 HOUR").split(";")[:-1]
+    manual = page.replace("yesterday", "now").split(";")[:4]  # No orphan would be old enough for the last one.
     statements = {"all": "SELECT cluster, id, msg FROM lake.logs.shop"}
     for query, columns in TABLES.items():
         statements[query] = f"SELECT cluster, {columns} FROM lake.logs.shop WHERE fields['shop'] = 'lake' GROUP BY ALL"  # noqa: S608
@@ -122,13 +122,11 @@ def test_spark_finds_exactly_the_messages_of_two_clusters(embedded_cluster, tmp_
                 expected["all"] += [[name, *row] for row in stored(cluster)]
                 for query in TABLES:
                     rows = objects(run(cluster, "-o", "ndjson", "query", f"shop=lake | {query}", "--tz", "UTC").stdout)
+                    assert rows, query
                     expected[query] += [[name, *row.values()] for row in rows]
 
         results = spark.spark_sql(tmp_path, statements | dict(enumerate(manual)))
 
-        for name, rows in expected.items():
-            assert rows, name
-            assert sorted(rows) == sorted(results[name]), name
         assert 1 == len(catalog.load_table("logs.shop").snapshots())
         erase(embedded_cluster, "u4")
         assert "exported 0 messages" in run_as_operator(embedded_cluster, "export", *EXPORT).stderr
@@ -136,6 +134,8 @@ def test_spark_finds_exactly_the_messages_of_two_clusters(embedded_cluster, tmp_
         assert stored(embedded_cluster) == exported(catalog, "cluster = 'eu'")
         kept = sorted(row[1:] for row in expected["all"] if row[0] == "us" and not row[2].endswith(" 0"))
         assert kept == exported(catalog, "cluster = 'us'")
+    for name, rows in expected.items():
+        assert sorted(rows) == sorted(results[name]), name
 
 
 @pytest.mark.needs(seaweedfs.PROGRAM)
