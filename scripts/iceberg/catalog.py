@@ -84,7 +84,7 @@ def query_hint(table: Table, folder: Path) -> str:
     return f"""no Iceberg catalog is configured, so the table is in {folder}. Query it in Python, with DuckDB:
   from pyiceberg.catalog import load_catalog
   table = load_catalog(uri={_uri(folder)!r}).load_table({".".join(table.name())!r})
-  table.scan().to_duckdb('logs').sql('SELECT service, count(*) FROM logs GROUP BY service').show()
+  table.scan().to_duckdb('logs').query('SELECT service, count(*) FROM logs GROUP BY service').show()
 or query its present state in Spark:
   spark.read.format('iceberg').load({table.metadata_location!r})"""  # noqa: S608 (it is only printed)
 

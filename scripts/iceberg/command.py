@@ -1,6 +1,7 @@
 """Runs the export once or continuously, and tells the user what it has done."""
 
 import logging
+import os
 import sys
 from functools import partial
 
@@ -22,6 +23,7 @@ def export_table(client: Client, name: str, *, catalog: str | None, cluster: str
         FatalError: the export has failed, or a single run has met a gap.
     """
     logging.getLogger("pyiceberg").setLevel(logging.ERROR)  # It warns of each conflict between commits.
+    os.environ.setdefault("PYICEBERG_MAX_WORKERS", "2")  # Each thread that has written a file keeps its buffers.
     opened, local_folder = open_catalog(catalog)
     with opened:
         table = open_table(opened, name)

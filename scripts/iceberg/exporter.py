@@ -2,7 +2,7 @@
 
 import hashlib
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 
 import pyarrow as pa
@@ -108,6 +108,7 @@ class IcebergExporter:
                 self._report(self._read)
 
                 if size >= PART_SIZE or (messages and not has_more):
+                    wait(parts[:-1])  # Messages take much more memory than rows, so only two parts may queue.
                     parts.append(thread.submit(rows_of, messages, writer.cluster))
                     messages = []
                     size = 0

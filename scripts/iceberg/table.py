@@ -1,6 +1,7 @@
 """Appends and deletes the rows of one cluster, atomically with their checkpoint."""
 
 import bisect
+import gc
 import random
 import time
 import uuid
@@ -31,6 +32,7 @@ from scripts.iceberg.rows import ARROW_SCHEMA, SCHEMA, by_day, row_time_ms
 
 COMMIT_S = 300.0  # A commit is repeated for this long while other writers come first.
 REWRITE_BYTES = 32_000_000  # An engine may have made huge files, so a file is rewritten in parts of this size.
+GARBAGE_BYTES = 16_000_000  # Below this much Arrow memory, a garbage collection is not worth its time.
 READ_ROWS = 1_024  # Even with the longest messages, this many rows fit into memory.
 _ID_FIELD = SCHEMA.find_field("id").field_id
 
@@ -135,6 +137,9 @@ class TableWriter:
             partition = PartitionKey([PartitionFieldValue(spec.fields[0], day)], spec, SCHEMA)
             task = WriteTask(uuid.uuid4(), 0, SCHEMA, of_day.to_batches(), partition_key=partition)
             files += write_file(self._table.io, self._table.metadata, iter([task]))
+        if pa.total_allocated_bytes() > GARBAGE_BYTES:
+            gc.collect()  # Reference cycles keep written rows alive, and the collector does not see their size.
+            pa.default_memory_pool().release_unused()
         return files
 
     # Commits
