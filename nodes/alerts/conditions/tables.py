@@ -1,7 +1,7 @@
 """Asks the log for the groups of a rule in a range of time, with table queries."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -9,12 +9,13 @@ from msgspec.structs import replace
 from common import ids
 from common.client.log import LogClient, loop_time
 from common.client.table_pages import TablePages
+from common.errors import CostlyQueryError, TableLimitError
 from common.protocol.alert_rules import Group, Rule, RuleKind
 from common.protocol.content import Message
 from common.protocol.messages import Page, Read
 from common.protocol.notifications import LINES
 from common.protocol.search import NAME_CHARACTERS, Search, upgraded_search
-from common.protocol.tables import Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
+from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
 from common.query import dimensions
 from common.query.caveats import Caveats
 from common.query.expressions import Aggregate, Dimension, Value
@@ -27,6 +28,7 @@ from common.query.stages.base import Stage
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
 from common.query.tree import Builtin
+from nodes.alerts.conditions import screening
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS
 from nodes.alerts.conditions.tracing import Row, TracedPlan
@@ -61,13 +63,30 @@ class Tables:
 
     async def counts(self, rule: Rule, span: Span, above: int = 0) -> dict[Group, Row]:
         """The GROUPS largest groups that have more than `above` matches."""
-        _, *selection = parse_table(f"| stats count() as n | where n>{above} | sort n desc").plan.stages
-        rows, *_ = await self._rows(rule, span, [_count_by(rule.by), *selection])
+        rows, *_ = await self._rows(rule, span, _counting(rule, above))
         return {normalised(rule.by, group): row._replace(values=()) for group, row in reversed(rows.items())}
 
     async def computed(self, rule: Rule, span: Span) -> WindowTable:
         """The first GROUPS rows of a rule's own table."""
         return await self._rows(rule, span, _plan(rule).stages)
+
+    async def quiet_windows(self, rule: Rule, windows: Iterable[Span]) -> set[Span]:
+        """Some of these ascending windows in which no group fires, given that none does in an empty window."""
+        stages = _plan(rule).stages if rule.kind is RuleKind.COMPUTED else _counting(rule, rule.above or 0)
+        quiet = set[Span]()
+        for series in screening.series_of(windows):
+            plan = screening.plan_of(stages, series[0])
+            if not plan or len(encoded_plan(plan)) > PLAN_CHARACTERS:
+                break
+            try:
+                answer = await self._table(rule, (series[0][0], series[-1][1]), plan)
+            except (TableLimitError, CostlyQueryError):  # Single windows may still fit.
+                break
+            if answer.caveats.approximate:  # Single windows may be exact.
+                break
+            starts_ms = {start_ms for start_ms, _ in answer.rows()}
+            quiet.update(window for window in series if window[0] not in starts_ms)
+        return quiet
 
     async def sizes(self, rule: Rule, span: Span) -> dict[Group, Row]:
         """The groups of a rule, whether they fire or not."""
@@ -185,6 +204,11 @@ def _request(rule: Rule, span: Span, plan: Plan) -> Tabulate:
         plan=encoded_plan(plan),
         now_ms=span[1] if plan.reads_clock else 0,  # so that a window means the same whenever it is evaluated
     )
+
+
+def _counting(rule: Rule, above: int) -> Sequence[Stage]:
+    _, *selection = parse_table(f"| stats count() as n | where n>{above} | sort n desc").plan.stages
+    return [_count_by(rule.by), *selection]
 
 
 def _count_by(by: Sequence[str]) -> Stats:

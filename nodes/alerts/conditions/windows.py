@@ -9,7 +9,7 @@ rows of a window mean for a group is the state machine in `bursts.py`. Each `que
 1. After an edit, it drops the groups that the new rule does not cover.
 2. It evaluates the windows that have ended since the last query, and moves `state.checked_ms` past them.
 3. For a threshold, it evaluates the window that is still open.
-4. It evaluates again the earlier windows that have got late matches.
+4. It evaluates again the earlier windows that have got late matches. `screening.py` rules most of a backlog out.
 5. It counts the matches of the bursts that have ended, for their resolutions.
 """
 
@@ -33,6 +33,7 @@ from nodes.alerts.conditions.tracing import Row
 from nodes.alerts.conditions.window_timing import WindowTiming
 
 QUERIED_STEPS = 30  # limit on the new steps of one `query`, and on its late ones, so that neither kind starves
+SCREENED_STEPS = 360  # the limit on its late steps instead, while `screening` rules most of them out
 EMPTY_SPAN = (1, 2)  # a millisecond in 1970, to query a window without messages
 
 
@@ -49,6 +50,7 @@ class Windows(Condition):
         self._start_ms = start_ms
         self._empty_rows: dict[Group, Row] | None = None  # of a window without matches; None before the first query
         self._has_caught_up = False  # the last query has evaluated every window that had ended
+        self._late_limit = QUERIED_STEPS
         # These two spare most rounds a pass over all groups. They may be true without need.
         self._has_waiting_bursts = bool(state.groups)  # some fire only because their records may be late
         self._has_ended_bursts = bool(state.groups)  # some are ENDING, and need their count
@@ -112,8 +114,8 @@ class Windows(Condition):
         if self._has_caught_up:
             await self._check_open(tables)
 
-        late_steps, next_late_ms = self._stale.next_of(timing.due_late_steps(), QUERIED_STEPS)
-        for step_ms in late_steps:
+        late_steps, next_late_ms = self._stale.next_of(timing.due_late_steps(), self._late_limit)
+        for step_ms in await self._without_quiet(tables, late_steps):
             await self._check(tables, step_ms)
         self._stale.forget_causes(self.state.checked_ms)
         await self._finish_bursts(tables, next_late_ms)
@@ -206,6 +208,27 @@ class Windows(Condition):
             self._take_rows((step_ms, end_ms), empty_rows)
             self.state.checked_ms = end_ms
             self._end_bursts()
+
+    async def _without_quiet(self, tables: Tables, late_steps: list[int]) -> list[int]:
+        """Settle the late steps in which nothing fires or ends, with a few tables for all. Return the others."""
+        if not late_steps or self._empty_rows or self.warning:
+            self._late_limit = QUERIED_STEPS
+            return late_steps
+        length_ms = self.rule.step_ms
+        windows = {step_ms: self._timing.windows_of((step_ms, step_ms + length_ms)) for step_ms in late_steps}
+        self._stale.begin_query()
+        quiet = await tables.quiet_windows(self.rule, windows.values())
+
+        # The last step of a burst may be taken back. The last of all renews the caveats, and ends the bursts.
+        needed = {late_steps[-1], *(group.bursts[-1][1] - length_ms for group in self.groups.values() if group.bursts)}
+        remaining = []
+        for step_ms, window in windows.items():
+            if window in quiet and step_ms not in needed:
+                self._stale.remove((step_ms, step_ms + length_ms))
+            else:
+                remaining.append(step_ms)
+        self._late_limit = SCREENED_STEPS if quiet and len(remaining) < QUERIED_STEPS else QUERIED_STEPS
+        return remaining
 
     async def _check(self, tables: Tables, step_ms: int) -> None:
         """Evaluate a stale step whose window has ended."""
