@@ -114,7 +114,7 @@ def all_match(condition: tree.Condition, part: PartIndex) -> bool:
             return any(all_match(operand, part) for operand in operands)
         case tree.Not(operand):
             return not may_match(operand, part)
-        case tree.Contains(str(field), ""):
+        case tree.Contains(str(field), "") if not label_of(field):
             return part.has_everywhere(field)
     return all_pass(condition, part)
 
@@ -124,17 +124,26 @@ def all_pass(term: tree.Term, part: PartIndex) -> bool:
     subject = term.subject
     if isinstance(term, tree.IsNumber) or not is_cheap(term):  # the index does not know the types of values
         return False
+    if label := label_of(subject):
+        return _all_pass_label(term, label, part)
     if isinstance(subject, str):
-        # A label, or a name that has several Unicode compositions, may stand for more than one field.
-        if not subject.isascii() or label_of(subject):
-            return False
-        values = _values_everywhere(subject, part)
+        # A name that has several Unicode compositions may stand for more than one field.
+        values = _values_everywhere(subject, part) if subject.isascii() else []
         return bool(values) and all(map(term.passes, values))
     if subject in (Builtin.SERVICE, Builtin.HOST) and (fields := sources.fields_in(part, subject)):
         field = fields[0]  # It overrules the others, provided that it gives each message a name.
         names = [name_in(field, value) for value in _values_everywhere(field, part)]
         return bool(names) and all(name and not is_denial(field, name) and term.passes(name) for name in names)
     return False
+
+
+def _all_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
+    """True if one field gives each message this label, and all its values pass."""
+    if not (field := pushed_subjects.only_source(part, label)):
+        return False
+    known = part.values(field)
+    is_quick = len(known.values) <= PYTHON_VALUES or term == tree.Contains(term.subject, "")
+    return known.is_complete and is_quick and all(value and term.passes(value) for value in known.values)
 
 
 def _values_everywhere(field: str, part: PartIndex) -> list[str]:

@@ -13,6 +13,7 @@ from common.query.arrow import columns
 from common.query.caveats import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
 from common.query.cost import TimeBudget
 from common.query.dimensions import PATTERN, is_field
+from common.query.expressions import Formula, Value
 from common.query.functions.base import CellFunction
 from common.query.labels import label_of
 from common.query.readability import lenient, unreadable_tests
@@ -171,6 +172,16 @@ class BatchRows(Rows):
             unmatched = pc.or_(batch.unmatched, self._mask_of(cells.is_null()))
             self.caveats.unmatched += unmatched.true_count - batch.unmatched.true_count
             batch.unmatched = unmatched
+
+    def _evaluated(
+        self, formula: Formula, column: str, readings: list[tuple[pa.Array, pa.Array]], *, as_number: bool
+    ) -> pa.Array:
+        """Takes the sizes of pushed lines from their parts, because restoring the lines is slow."""
+        if isinstance(formula, Value) and formula.function == "length" and (label := label_of(formula.source)):
+            sizes = pushed_subjects.line_bytes(self.batch, label, self.batch.mask, self.budget)
+            if sizes is not None:
+                return sizes.cast(pa.float64())
+        return super()._evaluated(formula, column, readings, as_number=as_number)
 
     def _are_texts(self, cells: pa.Array) -> bool:
         return bool(cells.type != pa.float64())

@@ -203,15 +203,20 @@ class JsonBatch(Batch):
         length: the number of messages.
         strings: reads "id", "msg", "fields" or "topic" of all messages.
         messages: reads the messages at some indices.
+        members: gives their fields faster than parsing would.
     """
 
     def __init__(
-        self, length: int, strings: Callable[[str], pa.Array], messages: Callable[[Sequence[int]], list[Message]]
+        self,
+        length: int,
+        strings: Callable[[str], pa.Array],
+        messages: Callable[[Sequence[int]], list[Message]],
+        members: Callable[[], FieldArrays] | None = None,
     ) -> None:
         self._length = length
         self._messages = messages
         self._array = array = cache(strings)
-        self._members = cache(lambda: split(array("fields"))[0])
+        self._members = cache(members or (lambda: split(array("fields"))[0]))
         self._fields: dict[str, pa.Array | None] = {}
         self._levels: pa.Array | None = None
 

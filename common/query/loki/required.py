@@ -31,6 +31,8 @@ SHORTEST_WORD = 2
 # Only ASCII, because folding may join other characters. Excluded are $ and quotes, which a layout encodes, and the
 # punctuation of JSON, which may end a value.
 _INSIDE_VALUE = re.compile(r"[!#%&(-+\--9;-Z^-z|~]+")
+# A value ends only at such punctuation, so words with blanks between them belong to the same one.
+_PHRASE = re.compile(f"{_INSIDE_VALUE.pattern}(?: {_INSIDE_VALUE.pattern})*")
 _NEVER_ESCAPED = re.compile("[A-Za-z0-9]+")
 _HAS_ESCAPE = Contains(Builtin.ANY_VALUE, "\\u")  # any character may be written as \u0041
 
@@ -104,12 +106,15 @@ def _of_words(required: Words | str) -> Condition:
 def _of_text(text: str) -> Condition:
     """The condition for a part of a line."""
     pieces = []
-    for piece in _INSIDE_VALUE.finditer(text):
+    for piece in _PHRASE.finditer(text):
         word = _without_escape(text, piece)
         may_take_accent = piece.end() == len(text) or not text[piece.end()].isascii()
         if may_take_accent and word[-1:].isalpha():  # an index would have both as one letter
             word = word[:-1]
-        pieces.append(word)
+        # A clock may have a blank, but is tested word by word. So is a phrase that may begin within an escape.
+        first, *others = word.lower().split(" ")
+        is_phrase = len(first) >= SHORTEST_WORD and not all(map(clocks.may_be_in_time, (first, *others)))
+        pieces += [word] if is_phrase else [first, *others]
     return _all_words(pieces)
 
 

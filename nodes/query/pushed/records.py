@@ -7,6 +7,7 @@ A batch has few layouts. So each question is answered once for each layout, whic
 values. All arrays here have an element for each selected record, and null for an absent value.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, Generic, TypeVar
@@ -14,7 +15,7 @@ from typing import Any, Generic, TypeVar
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.arrow import columns
+from common.query.arrow import columns, strings
 from common.query.cost import TimeBudget
 from common.query.labels import DEFAULTS, DETECTED_LEVEL
 from common.query.loki import notes
@@ -26,6 +27,7 @@ from nodes.query.pushed import clocks
 from nodes.storage.batch import Batch
 
 FEW_LAYOUTS, ROWS_PER_LAYOUT = 64, 8  # with more layouts than both allow, lines are restored faster one by one
+MOST_SOURCES = 256  # Each costs a pass over all records, so with more it is faster to restore the lines.
 SLICE_ROWS = 4_096
 STEP_ROWS = 200  # that Python processes between two checks of the budget
 
@@ -33,6 +35,7 @@ T = TypeVar("T")
 StoredSearch = Callable[[Condition, pa.Array], pa.Array]
 
 _ESCAPES = (("\\", "\\\\"), ('"', '\\"'), ("\n", "\\n"), ("\r", "\\r"), ("\t", "\\t"))
+_PLAIN_BYTES = bytes(byte for byte in range(0x20, 0x100) if byte not in b'"\\')
 _OTHER_CONTROLS = r"[\x00-\x08\x0b\x0c\x0e-\x1f]"
 
 
@@ -160,6 +163,34 @@ class PushedRecords:
             start += count
         return pa.concat_arrays(pieces).take(pc.inverse_permutation(order.cast(pa.int64())))
 
+    def line_bytes(self) -> pa.Array:
+        """The size of each of the `lines`, as the sum of its parts. No line is joined."""
+        distinct = self.layouts.distinct
+        fixed_bytes = [0] * len(distinct)
+        uses = defaultdict[HoleSource, list[int]](lambda: [0] * len(distinct))  # how often each layout has a source
+        for number, layout in enumerate(distinct):
+            for part in layout.parts:
+                if isinstance(part, str):
+                    fixed_bytes[number] += len(part.encode())
+                elif isinstance(part.hole, Clock):
+                    fixed_bytes[number] += len(part.hole.spelled(0, ""))
+                    if part.hole.has_rest:
+                        uses[part._replace(hole=Hole.REMAINDER)][number] += 1
+                else:
+                    uses[part][number] += 1
+            if len(uses) > MOST_SOURCES:
+                return pc.binary_length(self.lines)
+
+        total = self.layouts.by_record(fixed_bytes, pa.int32())
+        for source, counts in uses.items():
+            self.budget.check()
+            times = self.layouts.by_record(counts, pa.int32())
+            values = self._stored(source)
+            if source.is_escaped and source.hole in (Hole.TEXT, Hole.TEXT_AND_BREAK):
+                values = columns.only(values, times.cast(pa.bool_()))  # The plain lines among them are full of quotes.
+            total = pc.add(total, pc.multiply(_lengths(_as_written(source, values)), times))
+        return total
+
     def texts_in_lines(self) -> pa.Array:
         """The stored texts, and null where a line lacks its text. A line may have it with the escapes of JSON."""
         holes = (Hole.TEXT, Hole.TEXT_AND_BREAK)
@@ -230,10 +261,7 @@ class PushedRecords:
     def _written(self, source: HoleSource) -> pa.Array:
         """The stored values as lines have them."""
         if source not in self._in_lines:
-            values = self._stored(source)
-            if source.hole is Hole.ARRAY:
-                values = pc.utf8_slice_codeunits(columns.plain(values), 1, -1)
-            self._in_lines[source] = _escaped(values) if source.is_escaped else values
+            self._in_lines[source] = _as_written(source, self._stored(source))
         return self._in_lines[source]
 
     def _stored(self, source: HoleSource) -> pa.Array:
@@ -325,11 +353,26 @@ def _compacted(values: pa.Array) -> pa.Array:
     return pa.DictionaryArray.from_arrays(used.indices, values.dictionary.take(used.dictionary), safe=False)
 
 
+def _lengths(values: pa.Array) -> pa.Array:
+    """The bytes of each value; 0 for null."""
+    if isinstance(values, pa.DictionaryArray):
+        return pc.binary_length(values.dictionary).take(values.indices).fill_null(0)
+    return pc.binary_length(values).fill_null(0)
+
+
+def _as_written(source: HoleSource, values: pa.Array) -> pa.Array:
+    if source.hole is Hole.ARRAY:
+        values = pc.utf8_slice_codeunits(columns.plain(values), 1, -1)
+    return _escaped(values) if source.is_escaped else values
+
+
 def _escaped(values: pa.Array) -> pa.Array:
     """The values as the content of JSON strings."""
     if isinstance(values, pa.DictionaryArray):
         used = _compacted(values) if len(values.dictionary) > len(values) else values
         return pa.DictionaryArray.from_arrays(used.indices, _escaped(used.dictionary), safe=False)
+    if not len(values) or not strings.content(values).to_pybytes().translate(None, _PLAIN_BYTES):
+        return values
     needs_escapes = pc.match_substring_regex(values, r'["\\\x00-\x1f]').fill_null(fill_value=False)
     if not needs_escapes.true_count:
         return values

@@ -17,7 +17,7 @@ from common.query.labels import DEFAULTS, DETECTED_LEVEL, Label
 from common.query.loki import notes
 from common.query.loki.clocks import Clock
 from common.query.loki.notes import HoleSource
-from common.query.loki.readings import Asked, decode_reading
+from common.query.loki.readings import Asked, PushReading, decode_reading
 from common.query.sources import LOKI_SERVICE_LABELS, SERVICE_NAME
 from common.query.text import LAYOUT
 from common.query.tree import Builtin, Subject
@@ -45,6 +45,8 @@ def column(
 
     if not label.reading or (stored.index and stored.index.lacks(LAYOUT)):
         return of_unpushed()
+    if stored.index and (field := only_source(stored.index, label)):
+        return stored.field(field)
     layouts = stored.field(LAYOUT)
     if layouts is None:
         return of_unpushed()
@@ -55,6 +57,21 @@ def column(
     if is_pushed.true_count == wanted.true_count:
         return values
     return labels.coalesced(values, columns.only(of_unpushed(), layouts.is_null()))
+
+
+def line_bytes(batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget) -> pa.Array | None:
+    """The size of each wanted value of `column`, if that has the lines as they were pushed; otherwise None."""
+    if not label.reading or decode_reading(label.reading) != PushReading(Asked.LINE):
+        return None
+    stored = batch.as_stored()
+    layouts = stored.field(LAYOUT)
+    if layouts is None or not (is_pushed := pc.and_(layouts.is_valid(), wanted)).true_count:
+        return None
+    sizes = pa.concat_arrays([records.line_bytes() for records in PushedRecords(stored, is_pushed, budget).slices()])
+    if is_pushed.true_count == wanted.true_count:
+        return sizes
+    others = columns.plain(column(batch, label, pc.and_not(wanted, is_pushed), budget))
+    return pc.coalesce(spread(sizes, is_pushed), pc.binary_length(others)).filter(wanted)
 
 
 def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
@@ -73,6 +90,17 @@ def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
     if fields is not None and label.name == DETECTED_LEVEL:
         return [*fields, Builtin.LEVEL]  # A record that was sent without this label gets its derived level.
     return fields
+
+
+def only_source(part: PartIndex, label: Label) -> str | None:
+    """The field from which every record of a part takes a label, if there is one."""
+    is_pushed = label.reading and part.has_everywhere(LAYOUT)
+    if label.or_text or (not is_pushed and labels.simplified(label, part).origin):
+        return None
+    match sources_in(part, label):
+        case [str(field)] if part.has_everywhere(field):
+            return field
+    return None
 
 
 def may_have_value(part: PartIndex, label: Label) -> bool:
@@ -114,21 +142,15 @@ def _sent_fields(
     A field may also come from the line itself, and is then no label. So this returns None unless the index proves that
     each record with one of these fields has sent it as a label. `labels_of` selects the labels of a layout that count.
     """
-    named_cube = part.cube([LAYOUT])  # It counts the records by their layout.
-    if not named_cube:
+    records_by_labels = _records_by_labels(part)
+    if not records_by_labels:
         return None
-    field_names, cube = named_cube
-    axis = 1 + field_names.index(LAYOUT)  # The first axis has the levels.
-    records_by_layout = Counter[int]()
-    for code, count in zip(cube.codes[axis], cube.counts, strict=True):
-        records_by_layout[code] += count
 
     # Loki copies `service_name` from another label if it was not sent.
     candidates = (name, *LOKI_SERVICE_LABELS) if name == SERVICE_NAME else (name,)
     used_fields = set[str]()  # Those from which some record takes the label.
     records_sending = Counter[str]()  # By field: how many records have sent it as a label.
-    for code, count in records_by_layout.items():
-        labels_half, _ = notes.halves(cube.values[axis][code])
+    for labels_half, count in records_by_labels.items():
         sent = labels_of(notes.decode_labels(labels_half))
         value = sent.get(name)
         if isinstance(value, HoleSource) and value.field in candidates:
@@ -143,3 +165,19 @@ def _sent_fields(
         if field not in part.entry.fields or part.values(field).messages != records_sending[field]:
             return None
     return [field for field in candidates if field in used_fields]
+
+
+def _records_by_labels(part: PartIndex) -> dict[str, int]:
+    """The number of records with each first half of a layout; empty if no cube counts the layouts."""
+
+    def count() -> pa.Array:
+        records = Counter[str]()
+        if named_cube := part.cube([LAYOUT]):
+            field_names, cube = named_cube
+            axis = 1 + field_names.index(LAYOUT)  # The first axis has the levels.
+            halves = [notes.halves(layout)[0] for layout in cube.values[axis]]
+            for code, messages in zip(cube.codes[axis], cube.counts, strict=True):
+                records[halves[code]] += messages
+        return pa.array([records], pa.map_(pa.string(), pa.int64()))
+
+    return dict(part.derived(b"records by labels", count)[0].as_py())

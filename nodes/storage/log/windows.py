@@ -30,6 +30,7 @@ from nodes.storage.db.connections import UnusableError
 from nodes.storage.index import PartIndex, Shortcuts
 from nodes.storage.log.reader import Course, Log, together
 from nodes.storage.log.streams import Place, decoded, descending_id, merge
+from nodes.storage.segments.arrow.fields import FieldArrays, gathered
 from nodes.storage.segments.arrow.file_batch import FileBatch
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment
@@ -415,6 +416,10 @@ def _block_batch(log: Log, readers: Sequence[BlockReader], after: str, before: s
         indices = order.take(pa.array(rows, pa.int64())).to_pylist()
         return [log.message(stored) for stored in decoded(map(place, indices))]
 
+    def members() -> FieldArrays:
+        return gathered([(reader.members(), rows) for reader, rows in parts if rows], order)
+
     # An index counts the rows of all blocks, one block after the other. `order` has those indices in id order.
     order = pc.sort_indices(unsorted("id"))
-    return JsonBatch(len(order), lambda name: unsorted(name).take(order), messages)
+    has_most = 2 * len(order) >= sum(reader.segment.length for reader in readers)  # Blocks are parsed as a whole.
+    return JsonBatch(len(order), lambda name: unsorted(name).take(order), messages, members if has_most else None)

@@ -42,6 +42,8 @@ from nodes.storage.values import (
 if TYPE_CHECKING:
     import pyarrow as pa
 
+    from nodes.storage.segments.arrow.fields import FieldArrays
+
 RECORD_BYTES = 280  # A decoded record takes about this much memory besides its content.
 ID_CHARACTERS = 36
 FEW = 50  # Up to this many values are found by binary search. For more, one pass over the hashes is quicker.
@@ -148,6 +150,7 @@ def write(
 def uncache(segments: Segments, name: str) -> None:
     """Free the memory of a block that is deleted."""
     segments.decoded.discard(name)
+    segments.decoded.discard((name, "members"))
     segments.hashes.discard(name)
     for column in ("id", "key"):
         segments.hashes.discard((name, column))
@@ -288,6 +291,18 @@ class BlockReader(Reader):
         """One attribute of the records in some rows."""
         _, columns, order = self._content
         return map(columns[name].__getitem__, map(order.__getitem__, rows))
+
+    def members(self) -> "FieldArrays":
+        """The parsed fields of all rows, also of hidden ones. They are cached, because most scans read all blocks."""
+        import pyarrow as pa  # noqa: PLC0415
+
+        from nodes.storage.segments.arrow.fields import split  # noqa: PLC0415 (imports pyarrow)
+
+        def load() -> "tuple[FieldArrays, int]":
+            members, _ = split(pa.array(list(self.values("fields", range(self.segment.length))), pa.string()))
+            return members, sum(array.get_total_buffer_size() for array in members)
+
+        return self._segments.decoded.get((self.segment.name, "members"), load)
 
     def columns_within(self, spans: Iterable[Span], names: Sequence[str]) -> list[Sequence[Any]]:
         """The named columns of the visible records in `spans`, in the order of arrival. Does not cache the block."""

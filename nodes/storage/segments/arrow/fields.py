@@ -6,7 +6,7 @@ example because a string ends with a comma, is decoded in Python.
 """
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -87,6 +87,27 @@ def split(fields: pa.Array) -> tuple[FieldArrays, list[int]]:
         is_text=is_text.take(members.indices),
     )
     return arrays, inexact_rows
+
+
+def gathered(sources: Sequence[tuple[FieldArrays, Sequence[int]]], order: pa.Array) -> FieldArrays:
+    """The fields of some ascending rows of each source. `order` is a permutation of all those rows."""
+    pieces = []
+    start = 0
+    for members, rows in sources:
+        piece = members
+        if len(members.rows) and max(members.rows[-1].as_py(), rows[-1]) >= len(rows):  # Some rows are left out.
+            places = pc.index_in(members.rows, pa.array(rows, pa.int64())).cast(pa.int64())
+            piece = members._replace(rows=places).filter(places.is_valid())
+            piece = piece._replace(names=piece.names.dictionary_decode().dictionary_encode())
+        pieces.append(piece._replace(rows=pc.add(piece.rows, pa.scalar(start, pa.int64()))))
+        start += len(rows)
+    joined = FieldArrays(*map(pa.concat_arrays, zip(*pieces, strict=True)))
+    order = order.cast(pa.int64())
+    if order == pa.arange(0, len(order)):
+        return joined
+    joined = joined._replace(rows=pc.inverse_permutation(order).take(joined.rows))
+    by_row = pc.sort_indices(joined.rows)  # It is stable, so the fields of a message keep their order.
+    return FieldArrays(*(array.take(by_row) for array in joined))
 
 
 def join(members: FieldArrays, count: int) -> pa.Array:

@@ -1,14 +1,21 @@
 """Nodes evaluate LogQL on whole columns of pushed lines. For each rule, that must equal the meaning for one line."""
 
+import pyarrow as pa
 import pytest
+from msgspec.structs import replace
 
+from common.protocol.content import Message
 from common.query.arrow.columns import constant
 from common.query.cost import TimeBudget
+from common.query.expressions import Value
+from common.query.loki import required
 from common.query.loki.line import LabelledLine
 from common.query.loki.readings import Asked, PushReading
 from facade.logql.parser import parse_log
-from facade.logql.translation import Translation
+from facade.logql.translation import WHOLE_LINE, Translation, either
+from nodes.query.filters import Evaluator
 from nodes.query.pushed import pipeline, records
+from nodes.query.rows import BatchRows
 from nodes.query.searching import matching
 from nodes.storage.batch import MessageBatch
 from tests.unit.facade.logql.test_pushed import pushed, restored
@@ -30,6 +37,10 @@ LINES = [
     "GET /a took 20ms cafe\u0301 Stra\u00dfe",
     "\x1b[31mb=red\x1b[0m day",
     "",
+]
+TIMED_LINES = [
+    f'{{"time":{time},"msg":"paid","total":1.50}}'
+    for time in ('"2025-11-24 08:00:00.123+00:00"', '"2025-11-24T08:00:00.123456789Z"', "1763971200.1")
 ]
 
 
@@ -188,3 +199,24 @@ def test_a_batch_with_too_many_layouts_or_labels_is_read_line_by_line(log, monke
     monkeypatch.setattr(pipeline, "MOST_LABELS", 1)
 
     assert list(map(log.by_column, readings)) == expected
+
+
+def test_sizes_are_those_of_the_lines_beside_other_records_and_restore_no_line(monkeypatch):
+    lines = [*LINES, *TIMED_LINES]
+    messages = pushed(lines, {"app": "shop"})
+    batch = MessageBatch([*messages, Message(messages[0].id, "not pushed", "")])
+    monkeypatch.delattr(records.PushedRecords, "lines")
+    rows = BatchRows(batch, pa.array([False] + [True] * len(lines)), TimeBudget(60))
+    sizes = rows.evaluate(Value(either(WHOLE_LINE, PushReading(Asked.LINE)), "length"), "size")
+    assert sizes.to_pylist() == [len(line.encode()) for line in (*lines[1:], "not pushed")]
+
+
+@pytest.mark.slow
+def test_a_record_has_the_required_phrases_of_each_piece_of_its_line():
+    lines = [*LINES, *TIMED_LINES, '{"msg": "an\\t order 47 11\\n ok", "a key": 12, "b": [1, "x y"], "c": true } so on']
+    for line, message in zip(lines, pushed(lines, {"app": "shop"}), strict=True):
+        evaluator = Evaluator(MessageBatch([message]), None, TimeBudget(60), 0)
+        pieces = {line[start : start + length] for start in range(len(line)) for length in (5, 12)}
+        for piece in (piece for piece in pieces if " " in piece):
+            line_filter = replace(stages_of('|= "x"')[0], values=(piece,))
+            assert evaluator.evaluate(required.for_line_filter(line_filter)).true_count, (line, piece)

@@ -161,6 +161,8 @@ def check_columns_against_single_lines(seed, count, monkeypatch):
     messages = messages_of(streams.push_body(sent))
     entries = list(map(restored, messages))
     batch, everything = MessageBatch(messages), constant(len(messages), value=True)
+    sizes = records.PushedRecords(batch, everything, TimeBudget(60)).line_bytes()
+    assert [len(entry.line.encode()) for entry in entries] == sizes.to_pylist()
     for case in cases.random_cases(sent, seed, count):
         with suppress(RequestError):
             query = parse_log(case.query)

@@ -192,3 +192,14 @@ async def test_a_scan_of_the_newest_first_goes_on_below_its_cursor(node):
     reply = await node.journal.long_read(scan.reply)
     assert sum(form.messages for form in reply.forms) == len(MESSAGES)
     assert min(form.first_ms for form in reply.forms) == NOW_MS
+
+
+async def test_the_fields_of_overlapping_blocks_stay_with_their_messages_in_any_range():
+    node = Node(block_rows=2)
+    messages = [message(ms=NOW_MS + n, **({f"f{n}": 1, "n": n} if n % 5 else {})) for n in range(12)]
+    for block in (messages[::2], messages[1::2]):
+        await node.add(block, is_packed=True)
+    for first, last in ((0, 11), (2, 11), (0, 8), (5, 7)):
+        bounds = {"after": ids.previous(messages[first].id), "before": ids.following(messages[last].id)}
+        table = await node.table("| fields n", **bounds)
+        assert [n for (n,) in table.rows()] == [str(n) if n % 5 else None for n in range(first, last + 1)]
