@@ -52,6 +52,7 @@ class Scanner:
         self._tables, self._trials = asyncio.Semaphore(TABLES), asyncio.Semaphore(TRIALS)
         self._large = asyncio.Lock()  # held by the one query that may take much memory
         self._passing = PrioritySemaphore(1)  # held by a quick query that takes much memory beside that one
+        self._passing_medium = PrioritySemaphore(1)  # the same for a medium table, since a larger one finishes slowly
         self._turns = ScanThreads(journal.scan_threads)
         self._continued: dict[int, WorkTime] = {}  # by `_continuation`
 
@@ -147,10 +148,11 @@ class Scanner:
         """Continue a large table beside another one, on the disk between its turns. Return no pages once it is slow."""
         await self._journal.request(job.spill)
         while not usage.is_slow:
-            async with self._passing.held(usage):
+            passing = self._passing_medium if job.is_medium else self._passing
+            async with passing.held(usage):
                 if not job.is_scanned:
                     await self._run(job.advance, job.request, usage)
-                if job.is_scanned:
+                if job.is_scanned and (job.is_medium or passing is self._passing):
                     return await self._journal.request(job.finish)
                 await self._journal.request(job.spill)
         return []

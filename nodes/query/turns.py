@@ -9,6 +9,7 @@ import time
 from collections.abc import AsyncIterator, Iterator
 
 QUICK_TURNS = 8  # A query is slow after it has worked for this multiple of `scan_s`: 2 s.
+NEW_TURNS = 2  # One thread is kept for the queries that have worked for less than this multiple.
 PASSED_BY = 4  # For each turn that a waiting query has used, so many later ones may pass it. So none starves.
 
 
@@ -65,14 +66,15 @@ class PrioritySemaphore:
 
 
 class ScanThreads:
-    """Hands out the threads for scans. Slow queries leave one of them free, because a single turn can take seconds."""
+    """Hands out the threads for scans. One is kept for new queries, because a single turn can take seconds."""
 
     def __init__(self, threads: int) -> None:
         self._threads = PrioritySemaphore(threads)
-        self._slow = asyncio.Semaphore(threads - 1)
+        self._shared = PrioritySemaphore(threads - 1)
 
     @contextlib.asynccontextmanager
     async def turn(self, usage: WorkTime) -> AsyncIterator[None]:
-        async with self._slow if usage.is_slow else contextlib.nullcontext(), self._threads.held(usage):
+        is_new = usage.turns < NEW_TURNS
+        async with contextlib.nullcontext() if is_new else self._shared.held(usage), self._threads.held(usage):
             with usage.measured():
                 yield

@@ -31,6 +31,11 @@ class TableJob:
     def is_large(self) -> bool:
         return self._reducer.is_large()
 
+    @property
+    def is_medium(self) -> bool:
+        """True if its state can still be merged at once."""
+        return self._reducer.nbytes <= self._limits.memory.merged_bytes
+
     def advance(self, snapshot: Snapshot, limits: ScanLimits) -> None:
         """Scan for one turn."""
         self._scan.advance(snapshot, limits)

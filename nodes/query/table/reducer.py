@@ -130,8 +130,12 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
     def is_summarised(self, part: PartIndex) -> bool:
         return bool(self._cubes) and all(counter.steps(part) is not None for counter in self._cubes.values())
 
+    @property
+    def nbytes(self) -> int:
+        return self._collected.nbytes
+
     def is_large(self) -> bool:
-        return self._collected.nbytes > self._context.workspace.memory.small_bytes
+        return self.nbytes > self._context.workspace.memory.small_bytes
 
     def spill(self) -> None:
         """Move the state to the disk; raises TableLimitError if that is full."""

@@ -319,7 +319,7 @@ async def test_only_a_quick_table_passes_the_running_ones(log, memory, trial_tur
 @pytest.mark.parametrize("slow_kind", ["table", "count"])
 @in_virtual_time
 async def test_quick_queries_do_not_wait_beside_four_slow_ones(log, memory, slow_kind):
-    log.memory, log.waits_s = memory, dict.fromkeys("abcd", 10)
+    log.memory, log.waits_s, log.scan_s = memory, dict.fromkeys("abcd", 10), 0.9
     shared, loop = scanner.Scanner(log), asyncio.get_running_loop()
 
     async def slow(step_ms):
@@ -332,7 +332,7 @@ async def test_quick_queries_do_not_wait_beside_four_slow_ones(log, memory, slow
         return messages
 
     async def quick():
-        await asyncio.sleep(105)
+        await asyncio.sleep(305)
         began_s = loop.time()
         pages = await shared.table(table_request(BY_HOST, after=end_of(10)))
         count = await shared.scan(Count(step_ms=ALL_MS, by=("host",), ticket=1, after=end_of(10)))
@@ -370,6 +370,25 @@ async def test_new_queries_pass_one_that_has_worked_but_not_for_ever_and_a_cance
     tasks[2].cancel()
     await asyncio.wait(tasks)
     assert "".join(order) == "acdSef"
+
+
+@in_virtual_time
+async def test_a_medium_table_does_not_wait_until_larger_ones_have_finished(log):
+    async def request(call):
+        if call.__name__ == "finish" and asyncio.current_task().get_name() != "q":
+            await asyncio.sleep(100)
+        return call()
+
+    async def quick():
+        await asyncio.sleep(1)
+        async with asyncio.timeout(1):
+            return await shared.table(table_request(BY_HOST, after=end_of(11)))
+
+    log.memory, log.scan_s, log.request = LITTLE_MEMORY, 60, request
+    log.lists = [[message(host=f"host {number}") for number in range(9)], WINDOWS[-1]]
+    shared, large = scanner.Scanner(log), table_request(f"{BY_HOST} | limit 1")
+    *_, pages = await at_once(a=shared.table(large), b=shared.table(large), q=quick())
+    assert Answer(pages).messages == 3
 
 
 async def test_a_table_whose_last_stages_overrun_is_refused_as_too_costly(log, monkeypatch):
