@@ -55,7 +55,6 @@ CLOSE_ROWS = 16  # Stretches are used if on average this many rows of each are w
 FEW_GROUPS = 8  # Ids in so many row groups are looked up there, because hashing all ids of a file takes longer.
 CACHED_TEXT_GROUPS = 4  # A read of more texts is part of a long scan, which would only flush the cache.
 LACKING_SHARE = 0.5  # This share of row groups must be ruled out undecoded, because the others are decompressed twice.
-VARIED_ROW_BYTES = 1 / 8  # A smaller chunk consists of long repetitions, which Arrow's own reader decodes faster.
 # The end of an object is fetched in one request, as the least of these shares that is expected to have what is needed.
 FOOTER_SHARE = 1 / 50
 INDEX_SHARE = 1 / 4
@@ -268,7 +267,7 @@ class FileReader(Reader):
             return self.column(name, groups)
 
         def load() -> tuple[pa.Array, int]:
-            array = self._varied_field(name, groups) or self.column(name, groups)
+            array = self._encoded_field(name, groups) or self.column(name, groups)
             values = pa.concat_arrays([array.dictionary])  # without spare capacity
             narrowest = next(kind for kind in _INDEX_TYPES if len(values) <= 2**kind.bit_width)
             array = pa.DictionaryArray.from_arrays(array.indices.cast(narrowest, safe=False), values, safe=False)
@@ -595,14 +594,9 @@ class FileReader(Reader):
 
         return self._segments.decoded.get((self.segment.name, key), load)
 
-    def _varied_field(self, name: str, groups: Sequence[int]) -> pa.Array | None:
-        """A dictionary-encoded field whose value changes from row to row; None if Arrow should read the column."""
+    def _encoded_field(self, name: str, groups: Sequence[int]) -> pa.Array | None:
+        """A dictionary-encoded field; None if Arrow should read the column."""
         if not name.startswith(FIELD):
-            return None
-        part = self.part_of(groups[0])
-        (leaf,) = self._metadata.leaves[name]
-        first = self._parquet(part).row_group(groups[0] - part.start).column(leaf)
-        if first.total_uncompressed_size < VARIED_ROW_BYTES * first.num_values:
             return None
         starts = self.footer.starts
         with self._verified(groups, [name]) as (image, places):
@@ -692,6 +686,13 @@ class FileReader(Reader):
     def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> dict[ByteRange, int]:
         """Map the byte range of each requested column chunk to its number among the chunks of the file."""
         leaves = [leaf for name in names for leaf in self._metadata.leaves[name]]
+        data, footer, all_leaves = self._metadata
+        if isinstance(data, bytes) and len(names) == 1 and names[0].startswith(FIELD):
+            # Parsing the metadata of all columns would take half as long as decoding this one.
+            places = footers.dictionary_chunks(data, footer.offsets, groups, names[0])
+            if places:
+                width = sum(map(len, all_leaves.values()))
+                return {place: group * width + leaves[0] for group, place in zip(groups, places, strict=True)}
         numbers: dict[ByteRange, int] = {}
         for part, its_groups in itertools.groupby(groups, self.part_of):
             parquet = self._parquet(part)

@@ -7,6 +7,7 @@ In that protocol, each field of a struct begins with a header byte. Its high fou
 number, or 0 if the number follows. Its low four bits are the type. A byte 0 ends the struct.
 """
 
+import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -16,6 +17,9 @@ _ROW_GROUPS = 4  # the number of that field
 _TRUE, _FALSE, _BYTE, _I16, _I32, _I64, _DOUBLE, _BINARY, _LIST, _SET, _MAP, _STRUCT = range(1, 13)  # Thrift's types
 _LONG_LIST = 15  # in the header of a list whose length follows
 _ENTRY = bytes([len(FOOTER_KEY), *FOOTER_KEY, 0x10 | _BINARY])  # our key, and the header of its value
+_PATH = b"\x19\x18"  # begins the path of a chunk that is not nested. Names of columns have no control characters.
+# After the path come the codec, the rows, the full and the stored size, and the offsets of the data and the dictionary.
+_AFTER_PATH = re.compile(rb"\x15N\x16N\x16N\x16(N)\x26N\x26(N)".replace(b"N", rb"[\x80-\xff]*[\x00-\x7f]"))
 
 
 def row_group_offsets(footer: bytes) -> list[int]:
@@ -41,6 +45,20 @@ def only(footer: bytes, offsets: Sequence[int], groups: range) -> bytes:
     header = bytes([_LONG_LIST << 4 | _STRUCT]) + encode_number(len(groups))
     listed = footer[offsets[groups.start + 1] : offsets[groups.stop + 1]]
     return closed(footer[: offsets[0]] + header + listed + footer[offsets[-1] : -8])
+
+
+def dictionary_chunks(footer: bytes, offsets: Sequence[int], groups: Sequence[int], name: str) -> list[tuple[int, int]]:
+    """The byte ranges of a column in some row groups; none unless each of those chunks has a dictionary."""
+    path = _PATH + encode_number(len(name.encode())) + name.encode()
+    ranges = []
+    for group in groups:
+        position = footer.find(path, offsets[group + 1], offsets[group + 2])
+        match = _AFTER_PATH.match(footer, position + len(path)) if position >= 0 else None
+        if not match:
+            return []
+        size, start = (_decode_number(number, 0)[0] >> 1 for number in match.groups())
+        ranges.append((start, start + size))
+    return ranges
 
 
 def description(footer: bytes) -> bytes:

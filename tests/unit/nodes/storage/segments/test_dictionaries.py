@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from nodes.storage.segments.parquet import chunks, dictionaries
+from nodes.storage.segments.parquet import chunks, columns, dictionaries, footers
 
 
 def chunks_of(values, **options):
@@ -41,3 +41,17 @@ def test_row_groups_get_one_dictionary_without_duplicates(options):
 )
 def test_it_declines_values_outside_of_a_dictionary(options):
     assert dictionaries.decode(chunks_of(["same"] * 200 + list(map(str, range(200))), **options)) is None
+
+
+def test_the_chunks_of_a_field_are_found_without_parsing_the_footer():
+    names = ["field.ab", "field.a", "field." + "é" * 99]
+    file = io.BytesIO()
+    table = pa.table({name: list(map(str, range(600))) for name in [*names, "field.plain"]})
+    pq.write_table(table, file, row_group_size=200, use_dictionary=names)
+    footer = columns.footer_bytes(pa.BufferReader(file.getvalue()))
+    offsets = footers.row_group_offsets(footer)
+
+    for leaf, name in enumerate(names):
+        expected = [chunks.range_of(pq.read_metadata(file).row_group(group), leaf) for group in (0, 2)]
+        assert expected == footers.dictionary_chunks(footer, offsets, [0, 2], name)
+    assert [] == footers.dictionary_chunks(footer, offsets, [0], "field.plain")
