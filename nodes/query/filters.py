@@ -256,6 +256,8 @@ class Evaluator:
             wanted = self._narrowed(term, TEXT_COLUMN, wanted)
         if not wanted.true_count:
             return wanted
+        if not (is_dense or self._keeps_texts):
+            return _spread(self._test_column(term, self._batch.texts_where(wanted)), wanted)
         chunks = self._batch.text_chunks(wanted, keep=self._keeps_texts)
         if is_dense:
             results = [within if texts is None else self._test_column(term, texts) for within, texts in chunks]

@@ -50,6 +50,7 @@ STEP = 128  # An iterator converts this many values to Python objects at once.
 CHUNK_METADATA_BYTES = 1_000  # The metadata of one chunk take about this much memory.
 OBJECT_BYTES = 600  # A decoded record or a cached array takes about this much memory besides its content.
 FEW_ROWS = 200  # The checksums of more rows than this are computed and cached by row group.
+RARE_ROWS = 8  # So few matches are cached apart from the row groups that a search decodes, which would evict them.
 STRETCH_ROWS = 1_024  # A stretch has this many consecutive rows, which are decoded and cached together.
 CLOSE_ROWS = 16  # Stretches are used if on average this many rows of each are wanted.
 FEW_GROUPS = 8  # Ids in so many row groups are looked up there, because hashing all ids of a file takes longer.
@@ -220,7 +221,17 @@ class FileReader(Reader):
             records = self._records_in(rows)
             return columns.stored_of(records), records.nbytes + OBJECT_BYTES * len(rows)
 
-        return self._segments.decoded.get((self.segment.name, tuple(rows)), load)
+        cache = self._segments.columns if len(rows) <= RARE_ROWS else self._segments.decoded
+        return cache.get((self.segment.name, tuple(rows)), load)
+
+    def rare_texts(self, rows: Sequence[int], read: Callable[[], pa.Array]) -> pa.Array:
+        """The texts of up to RARE_ROWS rows, from the cache or else from `read`."""
+
+        def load() -> tuple[pa.Array, int]:
+            texts = read()
+            return texts, texts.get_total_buffer_size() + 2 * OBJECT_BYTES
+
+        return self._segments.columns.get((self.segment.name, "texts", *rows), load)
 
     def sums(self, rows: Sequence[int]) -> list[Sums]:
         """Caches the checksums of whole row groups."""

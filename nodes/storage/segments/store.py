@@ -24,7 +24,7 @@ logger = structlog.get_logger()
 # Separate caches, so that a long read cannot evict what commits need. On a small host, their sum is limited too.
 FOOTER_BYTES = 40_000_000  # about 10 million messages
 DECODED_BYTES = 64_000_000  # a row group of each run of a large segment, which each page in the order of time needs
-COLUMN_BYTES = 48_000_000  # dictionary-encoded columns of scans: about three fields of 10 million messages
+COLUMN_BYTES = 48_000_000  # rare matches, and dictionary-encoded columns: about three fields of 10 million messages
 HASH_BYTES = 48_000_000  # 12 million ids and keys
 INDEX_BYTES = 40_000_000  # the shapes and small cubes of about 70 million messages
 INDEX_SHARE = 1 / 3  # of the limit on all caches stays with the indexes, however much a scan reads

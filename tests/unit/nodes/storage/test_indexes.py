@@ -625,6 +625,21 @@ async def test_a_scan_of_bulky_sections_and_columns_evicts_no_index(monkeypatch)
         assert [] == await searched(node.journal, absent)
 
 
+async def test_rare_matches_stay_cached_although_their_row_groups_do_not():
+    node = Node(indexed_rows=0)
+    messages = [new_message("paid" if row % 10 else f"quota-{row}", ms=START_MS + row) for row in range(40)]
+    await node.add_sealed(messages)
+    node.journal.engine.segments.decoded.limit_bytes = 0
+    search = Search.of(parse("quota-20"))
+    await searched(node.journal, search)
+
+    with columns_read() as names:
+        assert [messages[20].id] == await searched(node.journal, search)
+    assert not names
+    await commit_own(node.journal, await node.journal.plan_erasure(messages[10].id))
+    assert [messages[20].id] == await searched(node.journal, search)
+
+
 async def test_bounds_spare_reads_and_keep_no_erased_number():
     node = Node(segment_rows=40, indexed_rows=0)
     messages = [new_message(ms=START_MS + row, n=str(row) if row else 987_654) for row in range(120)]
