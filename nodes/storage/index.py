@@ -53,6 +53,8 @@ __all__ = [
 ]
 
 CACHED_WORDS = 800  # The filter keys of this many words are cached: enough for four of the longest indexed searches.
+OBJECT_GROWTH = 8  # A decoded list of numbers is larger than its stored form by this factor.
+STRING_GROWTH = 14  # A decoded list of short strings is larger than its stored form by this factor.
 LISTED_SECTION_BYTES = 360  # A decoded directory takes about this much memory for each section that it lists.
 # Limits on the sections that are loaded before a search needs them.
 SMALL_CUBE_BYTES = 2_000
@@ -191,7 +193,7 @@ class PartIndex:
 
     def values(self, field: str) -> Values:
         """The values of one of `entry.fields`."""
-        return _VALUES(self._section(layout.VALUES + field, bytes))
+        return self._expanded(layout.VALUES + field, _VALUES, STRING_GROWTH)
 
     def few_values(self, field: str, limit: int) -> list[str]:
         """All values of a field if the index lists at most `limit`; otherwise none. It does not read a long list."""
@@ -221,7 +223,7 @@ class PartIndex:
         wanted = set(fields)
         for number, names in enumerate(self.entry.cubes):
             if wanted.issubset(names):
-                return names, _CUBE(self._section(f"{layout.CUBE}{number}", bytes))
+                return names, self._expanded(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
         return None
 
     # Shapes
@@ -414,11 +416,19 @@ class PartIndex:
                 return False
         return not (needs_texts and self.may_have_shape(changes.texts))
 
-    def _section(self, name: str, decode: Callable[[Any], T]) -> T:
-        """A section of the index, from a cache or from the file. `decode` must not make it much larger.
+    def _expanded(self, name: str, decode: Callable[[bytes], T], growth: int) -> T:
+        """A section that is `growth` times as large once it is decoded. That form would crowd out other indexes."""
 
-        So cubes and values are cached as bytes. They would take ten times the memory, and decode in microseconds.
-        """
+        def load() -> tuple[T, int]:
+            data = self._section(name, bytes)
+            return decode(data), growth * len(data) + ENTRY_BYTES
+
+        if self.entry.sections[name].full_size <= SMALL_VALUES_BYTES:  # Decoding it is as fast as a look-up.
+            return decode(self._section(name, bytes))
+        return self._source.segments.decoded.get((self._source.name, ("expanded", name, self.rows.start)), load)
+
+    def _section(self, name: str, decode: Callable[[Any], T]) -> T:
+        """A section of the index, from a cache or from the file. `decode` must not make it much larger."""
         if name in self._sections:
             return cast("T", self._sections[name])
         segments, file, read_at, directory_start = self._source

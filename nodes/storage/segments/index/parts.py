@@ -5,13 +5,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from nodes.storage.index import ENTRY_BYTES, IndexSource, PartIndex, ReadAt
+from nodes.storage.index import ENTRY_BYTES, OBJECT_GROWTH, IndexSource, PartIndex, ReadAt
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.index.layout import MAGIC, TRAILER, PartEntry
 from nodes.storage.segments.store import Segments
 
 _PARQUET_END_BYTES = 8  # A Parquet file ends with the length of its footer in 4 bytes, and "PAR1".
-_GROWTH = 8  # A decoded directory is larger than its stored form by this factor.
 _DIRECTORY = msgspec.msgpack.Decoder(list[PartEntry]).decode
 
 
@@ -48,7 +47,7 @@ def parts_of(segments: Segments, segment: Segment, read_at: ReadAt) -> list[Part
                 entries = _DIRECTORY(encoded)
         if not entries or entries[0].first_id != segment.first_id or entries[-1].last_id != segment.last_id:
             raise segments.report(segment.name, "the directory of its index is damaged")
-        return _Directory(directory_start, entries), _GROWTH * directory_bytes
+        return _Directory(directory_start, entries), OBJECT_GROWTH * directory_bytes
 
     directory = segments.indexes.get(segment.name, load)
     source = IndexSource(segments, segment.name, read_at, directory.start)
