@@ -72,7 +72,10 @@ class Message(NamedTuple):
 
 def content_bytes(content: Content) -> int:
     """The length of the text and the fields of a message in bytes of UTF-8; see `text_bytes`."""
-    return text_bytes(content.msg) + (text_bytes(content.fields, "fields") if content.fields else 0)
+    msg, fields = content.msg, content.fields
+    if msg.isascii() and fields.isascii():  # A string knows this without a scan.
+        return len(msg) + len(fields)
+    return text_bytes(msg) + text_bytes(fields, "fields")
 
 
 def text_bytes(text: str, name: str = "msg") -> int:

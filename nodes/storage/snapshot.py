@@ -164,7 +164,7 @@ class Snapshot:
         self, origins: Iterable[int], got: Mapping[int, int], stored: Mapping[int, int], *, expected: int | None = None
     ) -> Iterator[ArrivedRecord]:
         """The records of some origins, in the order of arrival. A small `expected` number saves decoding ahead."""
-        return records.merged(self._log, origins, got, stored, min(expected or READ_AHEAD, READ_AHEAD))
+        return records.merged(self._log, origins, got, stored, expected or READ_AHEAD)
 
     def is_repeat(self, record: ArrivedRecord, got: Mapping[int, int]) -> bool:
         """True if the reader already has the message of a record, because that message was sent twice."""

@@ -1,5 +1,6 @@
 """Runs the export once or continuously, and tells the user what it has done."""
 
+import gc
 import logging
 import os
 import sys
@@ -27,6 +28,7 @@ def export_table(client: Client, name: str, *, catalog: str | None, cluster: str
     opened, local_folder = open_catalog(catalog)
     with opened:
         table = open_table(opened, name)
+        gc.freeze()  # Large commits collect garbage, which need not scan the libraries.
         is_first_round = True
         while True:
             with (

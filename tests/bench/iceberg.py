@@ -49,9 +49,12 @@ def _export(cluster, what):
     catalog = {"URI": f"sqlite:///{folder}/catalog.db", "WAREHOUSE": f"file://{folder}"}
     environ = os.environ | {f"PYICEBERG_CATALOG__BENCH__{name}": value for name, value in catalog.items()}
     options = ["--config", cluster.path, "--iceberg", "logs.bench", "--catalog", "bench"]
+    # Linux shares the cores among sessions, and each process of the cluster has its own.
     with (
         _measured(cluster, f"exporting {what}"),
-        subprocess.Popen([sys.executable, "-m", "scripts.export", *options], env=environ) as exporter,
+        subprocess.Popen(
+            [sys.executable, "-m", "scripts.export", *options], env=environ, start_new_session=True
+        ) as exporter,
     ):
         _, status, usage = os.wait4(exporter.pid, 0)
     assert 0 == status

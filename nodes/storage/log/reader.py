@@ -13,7 +13,7 @@ import sqlite3
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar, cast
 
 from common.errors import DamagedError, StoreError
 from common.protocol.content import Message
@@ -229,6 +229,50 @@ class Log:
 
         Segments outside of the `needed` ids are left out.
         """
+        return itertools.chain.from_iterable(self._spans_of_origin(origin, after, upto, read_ahead, needed))
+
+    def _spans_of_origin(
+        self, origin: int, after: int, upto: int, read_ahead: int, needed: IdRange
+    ) -> Iterator[Iterable[Stored]]:
+        """Yield consecutive pieces of `of_origin`: by column while they are in local files, and then the rest."""
+
+        def segments_within(span: Span) -> Iterator[tuple[int, Segment]]:
+            for first_sequence, segment in catalog.of_origin(self.sql, span, self.topic_filter):
+                if needed.overlaps(segment.first_id, segment.last_id) and not self.pending.has_expired(segment):
+                    yield first_sequence, segment
+
+        # Each page of a feed looks at the first record of the origins that still wait for their turn.
+        count = read_ahead if after else 1
+        while after < upto:
+            first_sequence, segment = next(segments_within(Span(origin, after, upto)), (upto + 1, None))
+            if first_sequence > after + 1:
+                yield self.rows_of_origin(origin, after, first_sequence - 1)
+                after = first_sequence - 1
+            if not segment:
+                return
+            span = Span(origin, after, upto)
+            end = after
+            if self._local_file_reader(segment):
+                from nodes.storage.log import sequences  # noqa: PLC0415 (imports pyarrow)
+
+                files = sequences.SnapshotFiles(segments_within, self._local_file_reader, self.segments.decoded)
+                sealed, end = sequences.read(files, span, count)
+            if end == after:
+                yield self._merged_by_record(*span, min(read_ahead, READ_AHEAD), needed)
+                return
+            yield heapq.merge(self.rows_of_origin(origin, after, end), sealed, key=attrgetter("record.sequence"))
+            after = end
+            count = read_ahead
+
+    def _local_file_reader(self, segment: Segment) -> "FileReader | None":
+        if segment.is_block or self.segments.is_remote(segment):
+            return None
+        return cast("FileReader", self.reader(segment, with_duplicates=True))
+
+    def _merged_by_record(
+        self, origin: int, after: int, upto: int, read_ahead: int, needed: IdRange
+    ) -> Iterator[Stored]:
+        """`of_origin` for any mixture of rows, blocks, files and objects."""
         rows = self.rows_of_origin(origin, after, upto)
         # `tee` lets this function look at the first segments, while the merge still gets all of them, lazily.
         segments, preview = itertools.tee(

@@ -121,17 +121,48 @@ class FileReader(Reader):
         """
         if not self.footer.parts:
             return self._by_number(self.parts[0], origin, after, upto)
-        sources = []
+        # The merge takes the first pair of every source at once. A placeholder with the row -1 keeps it from reading a
+        # part before it has reached the part's lowest number.
+        sources = [
+            itertools.chain([(lowest, -1)], self._by_number(part, origin, after, upto))
+            for lowest, part in self.parts_by_number(origin, after, upto)
+        ]
+        return (pair for pair in heapq.merge(*sources) if pair[1] >= 0)
+
+    def parts_by_number(self, origin: int | None, after: int, upto: int) -> list[tuple[int, range]]:
+        """The parts that `by_number` needs, each after a lower bound of its numbers, and in that order."""
+        if not self.footer.parts:
+            return [(after + 1, self.parts[0])]
+        reached = []
         for groups, part in zip(self.parts, self.footer.parts, strict=True):
             bounds = part.arrivals if origin is None else part.sequences.get(origin)
             if not bounds:
                 continue
             lowest, highest = bounds
             if after < highest and lowest <= upto and self._shows_any(groups):
-                # The merge takes the first pair of every source at once. A placeholder with the row -1 keeps it from
-                # reading the part before it has reached the part's lowest number.
-                sources.append(itertools.chain([(lowest, -1)], self._by_number(groups, origin, after, upto)))
-        return (pair for pair in heapq.merge(*sources) if pair[1] >= 0)
+                reached.append((lowest, groups))
+        return sorted(reached, key=lambda pair: pair[0])
+
+    def number_order(self, part: range, origin: int | None, after: int, upto: int) -> pa.RecordBatch:
+        """`by_number` for one part, as the columns `number` and `row`. The column `bytes` has estimated sizes."""
+
+        def sort() -> pa.RecordBatch:
+            self.require(["arrival"] if origin is None else ["origin", "sequence"], part)
+            numbers = self.column("arrival" if origin is None else "sequence", part)
+            rows = self.rows_of(part)
+            starts = self.footer.starts
+            sizes = pa.array(self.footer.row_bytes, pa.int32())
+            sizes = pa.concat_arrays([pa.repeat(sizes[group], starts[group + 1] - starts[group]) for group in part])
+            row_numbers = pa.arange(rows.start, rows.stop).cast(pa.int32())
+            index = pa.record_batch({"number": numbers, "row": row_numbers, "bytes": sizes})
+            if origin is not None:
+                index = index.filter(pc.equal(self.column("origin", part), origin))
+            return index.take(pc.sort_indices(index["number"]))
+
+        index = self._cached(("order", origin, part), sort)
+        start, stop = pc.search_sorted(index["number"], pa.array([after, upto], pa.int64()), side="right").to_pylist()
+        index = index[start:stop]
+        return index.filter(self.mask().take(index["row"])) if self.segment.mask else index
 
     def within(self, spans: Sequence[Span]) -> bytes:
         """One byte for each row: 1 if it is visible and its record lies within any of the spans, else 0."""
@@ -218,7 +249,7 @@ class FileReader(Reader):
         """Decodes the row groups of these rows, and caches the result."""
 
         def load() -> tuple[list[Stored], int]:
-            records = self._records_in(rows)
+            records = self.records_in(rows)
             return columns.stored_of(records), records.nbytes + OBJECT_BYTES * len(rows)
 
         cache = self._segments.columns if len(rows) <= RARE_ROWS else self._segments.decoded
@@ -232,6 +263,13 @@ class FileReader(Reader):
             return texts, texts.get_total_buffer_size() + 2 * OBJECT_BYTES
 
         return self._segments.columns.get((self.segment.name, "texts", *rows), load)
+
+    def records_in(self, rows: Sequence[int]) -> pa.RecordBatch:
+        """At least one row as RECORDS. The result is not cached, so a long read does not evict its own row groups."""
+        ordered = sorted(rows)
+        pieces = [piece for group, within in self._by_group(ordered) for piece in self._decode(group, within)]
+        records = pa.concat_batches(pieces) if len(pieces) > 1 else pieces[0]
+        return records if ordered == rows else records.take(pc.index_in(pa.array(rows), pa.array(ordered)))
 
     def sums(self, rows: Sequence[int]) -> list[Sums]:
         """Caches the checksums of whole row groups."""
@@ -444,21 +482,7 @@ class FileReader(Reader):
 
     def _by_number(self, part: range, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
         """`by_number` for one part."""
-
-        def sort() -> pa.RecordBatch:
-            self.require(["arrival"] if origin is None else ["origin", "sequence"], part)
-            numbers = self.column("arrival" if origin is None else "sequence", part)
-            rows = self.rows_of(part)
-            index = pa.record_batch({"number": numbers, "row": pa.arange(rows.start, rows.stop)})
-            if origin is not None:
-                index = index.filter(pc.equal(self.column("origin", part), origin))
-            return index.take(pc.sort_indices(index["number"]))
-
-        index = self._cached(("order", origin, part), sort)
-        start, stop = pc.search_sorted(index["number"], pa.array([after, upto], pa.int64()), side="right").to_pylist()
-        index = index[start:stop]
-        if self.segment.mask:
-            index = index.filter(self.mask().take(index["row"]))
+        index = self.number_order(part, origin, after, upto).select(["number", "row"])
         for start in range(0, len(index), STEP):
             yield from tuples(index.slice(start, STEP))
 
@@ -507,12 +531,6 @@ class FileReader(Reader):
             return self.footer.starts[group]
         return self.footer.starts[group] + int(pc.search_sorted(self._ids(group), bound).as_py())
 
-    def _records_in(self, rows: Sequence[int]) -> pa.RecordBatch:
-        ordered = sorted(rows)
-        pieces = [piece for group, within in self._by_group(ordered) for piece in self._decode(group, within)]
-        records = pa.concat_batches(pieces) if len(pieces) > 1 else pieces[0]
-        return records if ordered == rows else records.take(pc.index_in(pa.array(rows), pa.array(ordered)))
-
     def _decode(self, group: int, within: Sequence[int]) -> Iterator[pa.RecordBatch]:
         """Some ascending rows of a row group as RECORDS.
 
@@ -522,7 +540,7 @@ class FileReader(Reader):
         decoded, and cached for the next pages.
         """
         names = self.footer.fields
-        if not self._is_cached(("was read", group)):
+        if not (self._is_cached(group) or self._is_cached(("was read", group))):
             rows = self._read_group(group, {"id": self._ids(group)})
             self._segments.decoded.put((self.segment.name, ("was read", group)), value=True, size=OBJECT_BYTES)
             yield field_columns.decode(rows.take(pa.array(within, pa.int64())), names)

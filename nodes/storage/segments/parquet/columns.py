@@ -1,6 +1,7 @@
 """The columns and the footer of a segment file; docs/storage.md describes them."""
 
 import array
+import itertools
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -89,8 +90,10 @@ def _array_of(values: Sequence[Any], kind: pa.DataType) -> pa.Array:
 
 def stored_of(records: pa.RecordBatch) -> list[Stored]:
     """RECORDS as Python objects."""
-    attributes = map(Record._make, tuples(records.select(list(RECORD_COLUMNS))))
-    return list(map(Stored, attributes, records["origin"].to_pylist(), records["arrival"].to_pylist()))
+    # The constructors of named tuples are Python functions, which would take most of the time.
+    attributes = map(tuple.__new__, itertools.repeat(Record), tuples(records.select(list(RECORD_COLUMNS))))
+    members = zip(attributes, records["origin"].to_pylist(), records["arrival"].to_pylist(), strict=True)
+    return list(map(tuple.__new__, itertools.repeat(Stored), members))
 
 
 def keyed_records(records: pa.RecordBatch) -> Iterator[Record]:
