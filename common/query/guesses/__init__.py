@@ -74,7 +74,8 @@ def corrected(
     query = _pipeline(query, draft, has_topics=has_topics, is_plain=not (reads_stages or is_marked))
     draft.is_on_messages = True
     for parameter, names in (columns or {}).items():
-        if (meant := _columns(names, draft)) != names:
+        is_numeric_level = (parameter, names) == ("of", "level")  # @level has no numbers.
+        if not is_numeric_level and (meant := _columns(names, draft)) != names:
             draft.parameters[parameter] = meant
     if not draft.sentences and (reads_stages or "|" not in query):
         return None

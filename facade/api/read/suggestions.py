@@ -72,6 +72,8 @@ def for_answer(
     if spelling or is_suspicious or lacks_values or _EXCLUDED_SOURCE.search(text):
         advice = _advice(services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages)
         if advice:
+            if lacks_values and _still_applies(hint, text, advice):
+                advice["hint"] = f"{hint} {advice['hint']}"
             return advice
     if spelling and not hint and (has_matches is False or _NEGATION_OR_CHOICE.search(text)):
         hint = _for_unknown_names(services, parameters, text, must_end)
@@ -173,6 +175,13 @@ def _advice(
         "run_suggestion": should_run,
     }
     return {name: value for name, value in advice.items() if value}
+
+
+def _still_applies(hint: str, text: str, advice: Advice) -> bool:
+    """True if a suggestion only groups by @service or @host, and the hint has another cause, such as skipped values."""
+    has_other_cause = hint and SERVER_ERRORS_HINT not in hint and not re.search(r"\b(?:service|host|level)\b", hint)
+    typed, meant = (re.sub(r"[@\s]", "", each) for each in (text or "*", advice["suggestion"]))
+    return bool(has_other_cause) and typed == meant and "of" not in advice.get("suggested_parameters", ())
 
 
 def _is_phrase(text: str) -> bool:

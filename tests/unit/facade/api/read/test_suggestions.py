@@ -136,6 +136,25 @@ def test_the_fields_of_a_count_are_corrected(get, name, typed, meant):
 
 
 @pytest.mark.sampled
+@pytest.mark.parametrize(
+    ("route", "parameters", "warning"),
+    [
+        ("table", {"q": "| stats sum(dur) by service"}, "seconds("),
+        ("table", {"q": "| stats sum(weight) by service"}, "No message has a field weight."),
+        ("counts", {"by": "service", "of": "dur"}, "seconds("),
+    ],
+)
+def test_a_better_group_does_not_hide_a_warning_about_the_values(get, route, parameters, warning):
+    hint = get(route, **parameters)["hint"]
+    assert warning in hint
+    assert "@service finds more" in hint
+
+
+def test_the_statistics_of_a_level_keep_the_stored_field(get):
+    assert "suggestion" not in get("counts", of="level")
+
+
+@pytest.mark.sampled
 @pytest.mark.parametrize("q", ["connection not found", "db:5432", "user:ann"])
 def test_a_pasted_text_that_finds_its_line_is_not_replaced(get, q):
     answer = get("messages", q=q)
