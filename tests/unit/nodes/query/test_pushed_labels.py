@@ -146,7 +146,8 @@ def test_an_absent_value_is_not_combined_like_any_present_one():
     assert combined.to_pylist() == ["x", "yz", "xz"]
 
 
-def test_a_part_without_a_cube_of_its_layouts_proves_nothing_about_its_labels(part, monkeypatch):
+async def test_a_part_without_a_cube_of_its_layouts_proves_nothing_about_its_labels(monkeypatch):
+    part = (await indexed_batch(SENT)).index  # The shared one has cached what its cube says.
     monkeypatch.setattr(type(part), "cube", lambda *_: None)
     assert subjects.sources_in(part, label_with(Asked.STREAM_LABEL, "env")) is None
     assert subjects.may_have_value(part, label_with(Asked.IN_CLOCK, "2025"))
