@@ -165,7 +165,7 @@ class RunningQuery(Struct, frozen=True, kw_only=True):
 
     seconds: Annotated[float, Meta(description="How long it has run")]
     client: Annotated[str, Meta(description="The name of its token or user, or else its address")]
-    route: str
+    route: Annotated[str, Meta(description="The route that was asked, such as `/v1/table`")]
     query: Annotated[str, Meta(description="The first 500 characters of its text")]
 
 
