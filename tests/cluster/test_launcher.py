@@ -54,12 +54,12 @@ def test_a_node_that_cannot_start_is_named_with_the_reason(embedded_cluster):
     embedded_cluster.kill([1])
     embedded_cluster.journal(1).write_bytes(b"no database" * 1_000)
 
-    with pytest.raises(
-        FatalError,
-        match=r"logging-1 ended: nodes: cannot use .*file is not a database; .*repair.* \(exit status 1, see .*log\)",
-    ):
+    with pytest.raises(FatalError) as failure:
         embedded_cluster.up(quiet)
     embedded_cluster.wipe([1])
+
+    reason = "(not a database|malformed)"  # the latter if the write-ahead log still has the file's header
+    assert failure.match(rf"logging-1 ended: nodes: cannot use .*{reason}; .*repair.* \(exit status 1, see .*log\)")
 
 
 def test_the_commands_report_what_they_did(embedded_cluster):
