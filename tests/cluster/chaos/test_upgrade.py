@@ -224,6 +224,8 @@ def answer(facade, path, query):
 
     def complete():
         document = facade.get(path, **query)
+        for pattern in document.get("patterns", ()):
+            pattern.pop("title", None)  # the previous release lacks this property
         if "limit" not in query:
             return not document.get("next") and document
         messages = [(message["id"], message["msg"], message["fields"]) for message in document["messages"]]
