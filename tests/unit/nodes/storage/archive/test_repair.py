@@ -263,7 +263,12 @@ async def test_a_flipped_bit_in_any_copy_of_a_topic_moves_no_message(node, tree)
     kept = await fill(host)
     with backup.connected(host.path) as connection:
         (page,) = connection.execute("SELECT rootpage FROM sqlite_master WHERE name = ?", (tree,)).fetchone()
-    flip_bit(host.path, host.path.read_bytes().index(b"audit", (page - 1) * 4_096, page * 4_096), 1)
+        (size,) = connection.execute("PRAGMA page_size").fetchone()
+    content = host.path.read_bytes()
+    start = (page - 1) * size
+    if content[start] == 5:  # an interior page of a table, which names its last leaf
+        start = (int.from_bytes(content[start + 8 : start + 12]) - 1) * size
+    flip_bit(host.path, content.index(b"audit", start, start + size), 1)
 
     assert (await repair(host)).damage
     assert kept == await served(host)
