@@ -27,6 +27,7 @@ def texts(ended):
     return [message["msg"] for message in objects(ended.stdout)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [

@@ -45,6 +45,7 @@ def server(serve, monkeypatch):
     return application
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "arguments",
     [

@@ -147,6 +147,7 @@ def test_cluster_up_keeps_its_commands_if_it_ran_last(machine):
     assert list(folder.glob("journal*"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", ["status", "backup copy", "cluster wipe -y", "cluster verify"])
 def test_an_unused_folder_is_named(machine, line):
     """The host may have been started by another account. Only a wipe succeeds, as scripts begin with one."""
@@ -157,6 +158,7 @@ def test_an_unused_folder_is_named(machine, line):
     assert "--data" in text, text
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("cause", cli.SYMPTOMS)
 @pytest.mark.parametrize(
     "line", [pytest.param("bench --clients 1 --seconds 0.1", marks=pytest.mark.slow), "alerts apply copy"]

@@ -108,6 +108,7 @@ async def test_each_round_has_a_lookup_and_tries_each_node_once():
     assert "RabcRbac" == network.asked
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("nodes", ["", "a", "ab", "abcdefghijklm"])
 @pytest.mark.parametrize("attempt_s", [0.0, 0.3, 5.0])
 @in_virtual_time

@@ -101,6 +101,7 @@ def test_a_preview_with_a_warning_about_its_limits_is_approximate(system, monkey
     assert previewed(system, new="1h").is_approximate
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("cooldown", "ages_ms"), [("1s", [MINUTE, 55 * SECOND]), ("1h", [MINUTE])])
 def test_matches_in_different_steps_are_notified_apart_unless_a_cooldown_joins_them(system, cooldown, ages_ms):
     system.store([match(MINUTE), match(55 * SECOND)])
@@ -110,6 +111,7 @@ def test_matches_in_different_steps_are_notified_apart_unless_a_cooldown_joins_t
     assert [firing.since for firing in answer.firings] == [*map(ago, ages_ms)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "members", [{"above": 1}, {"query": "failed | stats count() as n | where n>1"}], ids=["threshold", "table"]
 )

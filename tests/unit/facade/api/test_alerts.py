@@ -751,6 +751,7 @@ def test_a_preview_reports_a_flood_of_new_kinds_once(api, monkeypatch):
     assert {"new_kinds": 2} == firing["values"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("stages", ["| where n>0", "| sort n desc | limit 1"])
 def test_the_preview_of_a_table_computes_each_window_by_itself(api, monkeypatch, stages):
     """Also where `limit` would keep only one row of windows that share a scan."""

@@ -290,6 +290,7 @@ def test_a_record_of_another_route_cannot_pass_for_a_pushed_one(http, path, fiel
     assert ["own"] == texts(get(http, "query_range", query=WEB, start="", end=""))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "path",
     [
@@ -337,6 +338,7 @@ def test_a_form_that_cannot_be_read_whole_is_refused(http, body, headers, status
     assert http.simulate_post("/loki/api/v1/labels", body=body, headers=FORM | headers).status_code == status
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("stage", ["", '| label_format user="{{.user}}!"'], ids=["table", "lines"])
 def test_values_that_are_no_numbers_are_a_warning_and_absent_ones_are_not(filled, stage):
     query = f'sum_over_time({WEB} | user!="" {stage} | unwrap user [1m])'

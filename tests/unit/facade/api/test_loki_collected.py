@@ -109,6 +109,7 @@ def test_every_stage_reads_the_json_line_if_the_collector_is_preferred(system, c
     assert "not JSON" in get(http, "query_range", query='{host="gate"} | json | __error__=""')["warnings"][0]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("stages", ["", '| decolorize |= "up"'], ids=["on the nodes", "in the facade"])
 def test_the_collectors_labels_divide_a_series_only_where_they_are_named(http, stages):
     collect(http, ["up"])

@@ -195,6 +195,7 @@ def test_an_interval_of_zero_is_none(shop):
     assert get(shop, "query_range", query=MAIL) == get(shop, "query_range", query=MAIL, interval="0s")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "given", "named"),
     [

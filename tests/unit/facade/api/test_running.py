@@ -12,6 +12,7 @@ TABLE, LOGQL = "timeout | stats count()", 'sum(count_over_time({app="web"}[1m]))
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("method", ["GET", "POST"])
 @pytest.mark.parametrize(("route", "name", "text"), [("/v1/table", "q", TABLE), ("/loki/api/v1/query", "query", LOGQL)])
 def test_the_status_lists_a_query_only_while_it_runs_long(system, monkeypatch, method, route, name, text):

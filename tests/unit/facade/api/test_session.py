@@ -126,6 +126,7 @@ def test_the_cookie_is_secure_if_the_browser_uses_https(http):
     assert "Secure" in sign_in(http, Host="logs.example", Origin="https://logs.example").headers["Set-Cookie"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "page", [{"Sec-Fetch-Site": "same-site"}, {"Sec-Fetch-Site": "cross-site"}, {"Origin": SIBLING}]
 )
@@ -144,6 +145,7 @@ def test_wrong_sign_ins_are_refused_and_count_for_the_rate(system, file):
     assert [400, 400, 403, 403, 429] == [sign_in(http, token).status_code for token in (1, "x" * 9_000, "", "a", "b")]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("change", "expected"),
     [

@@ -113,6 +113,7 @@ def test_without_a_token_file_every_request_is_allowed():
         assert (None, None) == Access().check(scope, sent(None), "127.0.0.1")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("credentials", "status"),
     [

@@ -90,6 +90,7 @@ def test_a_log_file_is_read_however_it_was_saved(http, save):
     assert '{"broken' == stored(http)[3][0]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("count", [2, 900])
 def test_the_other_members_of_a_wrapper_are_fields_of_each_record(http, count):
     """Small and large batches are read alike."""
@@ -287,6 +288,7 @@ def test_a_wrong_request_is_explained(http, body, query, content_type, status, h
     assert hint in response.json["detail"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "count"), [("data", 2), ("result", 2), ("result", 900), pytest.param("data", 900, marks=pytest.mark.slow)]
 )

@@ -73,6 +73,7 @@ def test_a_malformed_action_refuses_the_request(http, lines):
     assert [] == stored(http)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("rest", ["_doc", "_doc/1", "_create/1", "events", "events/_bulk"])
 def test_single_documents_and_types_are_accepted(http, rest):
     """Older clients put a type into the path."""
@@ -174,6 +175,7 @@ def test_the_response_to_fluent_bit_does_not_grow_with_its_chunk(http):
     assert len(response.content) < 1_000
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("agent", ["elastic-transport-ruby/8.3.0 (RUBY_VERSION: 3.2.2)", "Faraday v0.17.3"])
 def test_fluentd_gets_a_final_status_for_a_conflict(http, agent):
     """It accepts a 409 only for `create`."""

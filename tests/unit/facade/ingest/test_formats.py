@@ -259,6 +259,7 @@ def test_a_format_that_applies_by_itself_does_not_overrule_the_sender(system):
     assert {"role": "cache", "role_extracted": "M"}.items() <= message["fields"].items()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", [None, "sales"])
 def test_logql_restores_pushed_lines(system, name):
     doors = Doors(system, MANUAL)

@@ -199,6 +199,7 @@ def test_a_long_file_of_one_format_is_read_as_its_single_lines(http, many_sample
     assert expected == meanings(http)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("send", "is_split"), [(_by_otlp, False), (_by_filebeat, False), (_by_loki, True), (_by_fluent_bit, True)]
 )
@@ -508,6 +509,7 @@ def test_the_lines_of_different_containers_stay_apart(http):
     assert ["db-1", "web-1", "db-1", "db-1"] == [fields["container"] for _, _, fields in stored(http)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("send", [_by_file, _by_loki, _by_command])
 def test_the_level_that_serilog_leaves_out_is_info(http, send):
     """Also in a long run of plain records."""

@@ -155,6 +155,7 @@ def test_a_long_value_among_many_takes_linear_time():
     assert edits[0].end == len(long_value)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("route", ROUTES)
 def test_no_route_stores_a_value_wherever_a_line_has_it(system, http, route):
     requests = [writes(line)[route] for line in HIDING_PLACES]

@@ -43,6 +43,7 @@ def test_any_text_is_kept_as_it_is(text):
     assert text == message("Application/JSON; charset=utf-8", json.dumps({"msg": text}, ensure_ascii=False).encode())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("sent", "reason"),
     [

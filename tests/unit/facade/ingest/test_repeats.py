@@ -66,6 +66,7 @@ def test_a_request_that_differs_is_no_repeat(system, other):
     assert 2 == len(stored(http))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", ["cut", "kill"])
 @pytest.mark.parametrize("peer", quick_only([WAITS], [GONE, WAITS]))
 def test_the_repeat_of_a_failed_request_stores_what_is_missing(system, http, fault, peer):

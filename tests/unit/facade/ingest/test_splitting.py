@@ -26,6 +26,7 @@ def random_value(draw, depth=0):
     return {name: random_value(draw, depth + 1) for name in draw.sample("abc", draw.randrange(3))}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("dialect", [STRICT, LENIENT])
 def test_pieces_have_the_values_of_the_whole(dialect, monkeypatch):
     """As lines, concatenated, in an array, and within an object."""

@@ -258,6 +258,7 @@ def test_a_request_that_is_not_complete_in_time_is_408(sent):
     assert b"within 0.05 s, and the body at 1024 bytes per second" in received
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("rest", [b"Ho", b"Host: x\r\nContent-Length: 9\r\n\r\nhalf"])
 @pytest.mark.parametrize(
     "path", [b"/loki/api/v1/push", b"/v1/ingest?tz=UTC", b"/v1/logs", b"/elastic/a/_bulk", b"/v1/messages?msg_field=a"]

@@ -687,6 +687,7 @@ def test_an_email_is_not_sent_in_clear_text_by_mistake():
     assert [] == server.mails
 
 
+@pytest.mark.sampled
 @pytest.mark.needs("openssl")
 @pytest.mark.parametrize("scheme", ["smtp", "smtps"])
 def test_the_login_is_encrypted_and_the_server_verified(pair, scheme):

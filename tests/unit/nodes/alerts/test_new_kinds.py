@@ -363,6 +363,7 @@ async def test_a_further_name_is_a_new_kind_and_a_further_date_is_not(per_frame)
     assert [True] * 4 == ["total" in values["pattern"] for values in reported]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("per_frame", "expected"), [(False, [None, None]), (True, ["cart.py:refund"])])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
@@ -397,6 +398,7 @@ async def test_endless_names_are_values():
     assert [] == await reported_after(texts[:-1], texts[-1:])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("pause_s", [0, 8])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time

@@ -74,6 +74,7 @@ async def test_a_mute_stops_a_flood_of_single_requests_at_once():
     assert 1 <= len(heard(world)) <= 3
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("scope", [FailureScope.MESSAGE, FailureScope.UNKNOWN])
 @pytest.mark.parametrize("refused", quick_only(["57"], ["0", "57"]))
 @in_virtual_time

@@ -19,6 +19,7 @@ def encoded(values):
     return pa.array(values, pa.string()).dictionary_encode()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("batches", quick_only([7], [7, 30]))
 @pytest.mark.parametrize("exact_points", [200, 100_000])
 @pytest.mark.parametrize("waiting", [50, pytest.param(100_000, marks=pytest.mark.slow)])

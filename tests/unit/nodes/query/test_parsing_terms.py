@@ -96,6 +96,7 @@ def test_an_equality_means_the_same_as_a_stored_rule_spells_it(query):
     assert upgraded_search(search) == search
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("kind", "bits", "stride"),
     [

@@ -39,6 +39,7 @@ def read_of(query):
     return Read(after="", limit=10, search=search_of(query))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("possible", "impossible"),
     [
@@ -262,6 +263,7 @@ async def test_a_request_for_one_field_gets_the_values_that_its_index_has_left_o
         assert summary.has_more == (not name)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("stored", "may_match"), [("y", False), ('["x"]', True)])
 async def test_a_search_notes_that_a_column_of_0_3_0_has_no_array(stored, may_match):
     with as_in_0_3_0():

@@ -39,6 +39,7 @@ def part():
     return asyncio.run(indexed_batch(SENT)).index
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("label", "fields"),
     [

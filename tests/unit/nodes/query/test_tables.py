@@ -86,6 +86,7 @@ def test_a_query_gives_its_rows(query, rows):
     assert list(table_of(query).rows()) == rows
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "cells"),
     [

@@ -279,6 +279,7 @@ async def test_a_large_count_that_gets_no_turn_in_its_overtime_returns_what_it_h
     assert second.steps[0].messages == 3
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("free_bytes", [0, 2**62], ids=["on the disk", "in memory, if the disk is full"])
 @pytest.mark.usefixtures("soon_slow")
 @in_virtual_time
@@ -299,6 +300,7 @@ async def test_a_large_table_waits_until_another_has_ended(log, free_bytes, monk
     assert list(Answer(pages).rows()) == [[host, 3] for host in HOSTS]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("memory", "trial_turns", "turns"),
     [(ROOMY, 3, "bbaa"), (ROOMY, 1, "baabb"), (LITTLE_MEMORY, 3, "bbaa")],
@@ -315,6 +317,7 @@ async def test_only_a_quick_table_passes_the_running_ones(log, memory, trial_tur
     assert Answer(pages).messages == 6
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("memory", [ROOMY, LITTLE_MEMORY], ids=["small", "large"])
 @pytest.mark.parametrize("slow_kind", ["table", "count"])
 @in_virtual_time

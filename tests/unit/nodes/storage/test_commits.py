@@ -175,6 +175,7 @@ async def test_a_message_and_its_erasure_may_come_in_one_commit(tier, is_erasure
     await check_shows(journal, [B])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("sizes", [SIZES, PACKING], ids=["in rows", "packed"])
 async def test_erasures_keep_their_messages_and_twins_out_of_later_batches(sizes):
     """Also after a restart, and when the key has expired. Each is passed on as it was made."""
@@ -248,6 +249,7 @@ async def test_the_pages_of_claims_keep_no_hash_of_an_erased_text():
     assert paged["b"].matches(B)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("tier", ["blocks", "files"])
 async def test_one_erased_text_among_many_is_enough_for_a_rewrite(tier):
     *others, last = messages(30)

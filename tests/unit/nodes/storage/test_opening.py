@@ -76,6 +76,7 @@ def opened_then(path, address="a:1"):
     return closing(SqliteJournal(path, "earlier", address, clock=lambda: 1_797_922_000.0))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "version",
     quick_only(
@@ -111,6 +112,7 @@ async def test_the_erasures_of_an_earlier_version_stay_in_force(path):
         assert await holds(journal, "b5032b9-erasure")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("days", [0, 7])
 async def test_what_an_earlier_version_removed_does_not_return_by_itself(path, days):
     """A merged id may belong to an erased text. An expired message is repaired only if retention is off."""

@@ -62,6 +62,7 @@ async def test_a_cutoff_leaves_the_other_topics(tier, topic):
         await check_journal(journal)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("tier", ["rows", "files"])
 async def test_aliases_and_twins_expire_with_their_own_topic(tier):
     """Each message has a second record of another origin, and each origin's cut-off is needed to remove it."""

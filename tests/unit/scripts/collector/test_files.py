@@ -123,6 +123,7 @@ def test_a_request_of_several_parts_is_stored_once_and_names_its_rejections(mach
     assert "b.log" in loss
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("fault", "reports"), [("outage", 0), ("lost answer", 1)])
 def test_only_a_request_that_may_be_stored_can_outlive_its_key(machine, fault, reports):
     machine.write('{"msg":"a"}\n')
@@ -390,6 +391,7 @@ def test_a_cut_is_not_used_after_0_4_0_has_moved_the_offset(machine):
     assert 2 == len(machine.texts("level=info"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("last", "is_cut"), [(f"{TIME} INFO lo", False), ('{"msg":"lo', False), ("\tat a", True), ("", True)]
 )
@@ -415,6 +417,7 @@ def test_the_name_of_a_file_tells_whether_two_words_are_host_and_program(machine
     assert hosts == [message["fields"].get("host") for message in machine.messages()]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("prefix", ["", "api-1  | ", "Nov 24 08:00:00 box api[7]: "])
 def test_the_text_of_a_dotnet_entry_gives_its_pairs(machine, prefix):
     machine.write(textwrap.indent("fail: Shop.Api[0]\n      declined buyer=eve\n      more\n", prefix))
@@ -444,6 +447,7 @@ def test_all_parts_of_a_long_entry_have_its_level_and_a_number(machine, rest):
     assert f"{len(parts)}/{len(parts)}" == numbers[-1]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("compress", [bytes, gzip.compress])
 def test_an_old_file_that_is_moved_into_a_pattern_is_history(machine, compress):
     with_retention(machine)

@@ -51,6 +51,7 @@ def reports(machine):
     return [message["fields"]["level"] for message in machine.messages("@service=threefold-collect")]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_volatile", [True, False])
 def test_boots_with_earlier_clocks_are_stored(machine, is_volatile):
     first = [entry_at(1, "a"), entry_at(2, "b")]

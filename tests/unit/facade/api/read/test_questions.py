@@ -186,6 +186,7 @@ def test_a_mean_per_minute_counts_the_quiet_minutes_or_says_that_it_does_not(get
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "step", "advice"),
     [
@@ -312,6 +313,7 @@ def test_the_rate_of_the_present_step_is_not_diluted_by_its_future(rows, store, 
     assert [1] == [row[1] for row in rows("| stats rate()", step="month")]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("values", "hint", "mended", "slowest"),
     [

@@ -76,6 +76,7 @@ def test_each_match_in_the_range_is_counted_in_its_step(get, params, counts):
     assert [step["messages"] for step in get("counts", **params)["counts"]] == counts
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("by", "groups"),
     [
@@ -116,6 +117,7 @@ def test_a_distribution_has_every_number(get):
     assert [list(item.values()) for item in step["distribution"]] == [[0, 5, 1], [5, 10, 2]]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("params", "values"),
     [

@@ -195,6 +195,7 @@ def test_a_field_that_only_another_time_has_is_no_typo(shared_get):
     assert "suggestion" not in get("messages", q="users=1", **{"from": "2026-01-01T00:00:00.001Z"})
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "rows"),
     [

@@ -37,6 +37,7 @@ def at(clock):
     return f"2026-01-01T00:{clock}Z"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("bounds", "counts"),
     [
@@ -63,6 +64,7 @@ def test_a_rate_counts_only_the_part_of_a_step_that_is_in_the_range(table):
     assert [rate for _, rate in rows] == pytest.approx([2 / 50, 2 / 40])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("formula", "cells"),
     [
@@ -103,6 +105,7 @@ def test_a_stage_keeps_its_promise(table, q, rows):
     assert table(q).get("rows") == rows
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "advice"),
     [

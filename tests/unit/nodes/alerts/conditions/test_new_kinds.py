@@ -88,6 +88,7 @@ async def test_a_changed_rule_reports_the_kinds_that_its_cooldown_holds():
     assert not rule.condition.needs_query
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("jump_ms", [HOUR, -HOUR])
 @in_virtual_time
 async def test_a_jump_of_our_clock_neither_hastens_nor_delays_a_report(jump_ms):

@@ -263,6 +263,7 @@ def test_create_succeeds_despite_faults(bucket, s3, faults):
     assert b"ours" == bucket.get("a")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", [CONFLICT, INTERNAL])
 def test_create_loses_to_another_writer_despite_faults(bucket, s3, fault):
     """Their object has the same size."""

@@ -131,6 +131,7 @@ async def test_jobs_go_on_when_a_trim_fails_which_is_reported_once_they_are_done
         await first.archiver.step()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("lost", ["lead", "sealing"])
 async def test_a_node_stops_writing_to_the_bucket_when_it_no_longer_leads_or_seals(memory_node, jobs, lost):
     first = memory_node("first", leads=True)

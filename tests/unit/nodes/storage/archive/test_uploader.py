@@ -170,6 +170,7 @@ async def with_objects(memory_node, *segments, sizes=NO_LARGE):
     return first
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("held_up", "is_merged", "is_rewritten"),
     [

@@ -15,6 +15,7 @@ PIECES = [*'",:\\{}\n\0\x1f\x7faA1é😀', ',"', '":', "\\u0041", "true"]
 NUMBERS = [1, 1.0, -0.0, 1e30, 2**80, True, False]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("count", [1, 2, 2_000])
 def test_fields_come_back_exactly(count):
     """Names and values that look like JSON syntax keep their order, type and text."""
