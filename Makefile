@@ -1,5 +1,6 @@
 # Everything that a person or CI runs. Each target makes .venv when it is missing or outdated.
-PYTHON ?= python3
+# A distribution's Python is built with optimizations, and takes a fifth less time than one that was built without.
+PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip, sys; print(sys.executable)' 2>/dev/null || echo python3)
 BIN := .venv/bin
 INSTALLED := .venv/installed
 CHECKABLE := .venv/checkable
