@@ -19,6 +19,7 @@ from common.query.arrow.columns import constant
 from common.query.dimensions import ERROR_PARTS
 from common.query.error_kinds import ErrorMarks
 from nodes.query import masking
+from nodes.query.reducers import aggregates
 from nodes.query.staged import spread
 from nodes.storage.batch import Batch
 from nodes.storage.index import FIELD
@@ -26,7 +27,7 @@ from nodes.storage.index import FIELD
 T = TypeVar("T")
 
 _DIGIT = re.compile("[0-9]")
-# Many exceptions come from these packages, which have no namesake with another digit.
+# The digits in these common package names never vary, so one trace of each shape is enough.
 _NUMBERED_PACKAGE = re.compile(r"^(?:sqlite3|psycopg2|urllib3|jinja2|boto3|okhttp3|org\.h2|Mysql2|SQLite3)\b")
 
 
@@ -64,7 +65,7 @@ def _read_distinct(
 ) -> tuple[list[T], pa.Array]:
     """The distinct results of `read`, and the index among them for each selected message.
 
-    The first result is that of a message without clues. If a result `may_vary`, it does not stand for its shape.
+    Messages without clues get index 0. If `may_vary` accepts a result, each message of that shape is read separately.
     """
     results = {read("", {}): 0}
     suspects = _Suspects(batch, mask) if mask.true_count else None
@@ -115,10 +116,10 @@ class _Suspects:
             if name in clues or causes.is_companion(name, clues):
                 column = batch.field_where(name, self.mask)
                 if column is not None and column.null_count < len(column):
-                    self._fields[name] = _compact(column)
+                    self._fields[name] = _without_unused(column)
 
     def groups(self) -> pa.Array:
-        """A number for each one, which is equal if their shapes are. The numbers first occur in ascending order."""
+        """Give messages with equal shapes the same number. Groups are numbered in the order of their first message."""
         groups = self._text_codes.dictionary_encode().indices
         for column in self._fields.values():
             codes = masking.shapes_of_texts(column.dictionary).indices.take(column.indices).fill_null(-1)
@@ -126,7 +127,7 @@ class _Suspects:
         return groups
 
     def contents(self, wanted: pa.Array) -> list[tuple[str, dict[str, str]]]:
-        """The text and the fields that count, for some of them."""
+        """Return the text and the relevant fields of each message that `wanted` selects."""
         texts = self._texts.filter(wanted).to_pylist()
         rows: list[dict[str, str]] = [{} for _ in texts]
         for name, column in self._fields.items():
@@ -165,12 +166,12 @@ def _has_clue(column: pa.Array) -> pa.Array:
     if not len(column):
         return constant(0, value=False)
     if isinstance(column, pa.DictionaryArray):
-        column = _compact(column) if len(column.dictionary) > len(column) else column
+        column = aggregates.compact(column)
         return _has_clue(column.dictionary).take(column.indices).fill_null(fill_value=False)
     return pc.match_substring_regex(column, f"(?i){causes.CLUE}").fill_null(fill_value=False)
 
 
-def _compact(column: pa.Array) -> pa.Array:
+def _without_unused(column: pa.Array) -> pa.Array:
     """A column as a dictionary array without unused values."""
     column = column.dictionary_encode()
     used = column.indices.dictionary_encode()
