@@ -45,7 +45,7 @@ PYTEST = $(BIN)/python -m pytest --quiet
 # Without a number, --jobs starts all targets at once.
 SIDE_BY_SIDE := --no-print-directory --jobs
 
-# Static checks, unit tests, some simulator seeds and the walk of docs/failover.md.
+# Static checks, unit tests, some simulator seeds and the walk of docs/start/failover.md.
 test: $(CHECKABLE)
 	@$(MAKE) $(SIDE_BY_SIDE) static suite-quick
 

@@ -50,7 +50,7 @@ class TopicSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class DeclaredTopic(TopicSettings, frozen=True, kw_only=True):
-    """A [topic](topics.md): a part of the log with its own settings. `[storage]` configures `default`."""
+    """A [topic](../use/topics.md): a part of the log with its own settings. `[storage]` configures `default`."""
 
     drop: Annotated[DropQueries, Meta(description="queries whose matching records are not stored")] = ()
     mask_fields: Annotated[MaskFields, Meta(description="like `mask_keys`, but masks more in doubt")] = ()

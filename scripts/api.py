@@ -1,4 +1,4 @@
-"""The client of earlier releases, which programs may import; new ones use `threefold.Client` (docs/python.md)."""
+"""The client of earlier releases, which programs may import; new ones use `threefold.Client` (docs/use/python.md)."""
 
 import contextlib
 import os

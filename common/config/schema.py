@@ -1,4 +1,4 @@
-"""The tables and keys of config.toml, with their types and defaults. It generates docs/config-keys.md."""
+"""The tables and keys of config.toml, with their types and defaults. It generates docs/reference/config-keys.md."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -219,7 +219,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class NotifySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A [destination](destinations.md) of alerts. Its files are relative to the folder of config.toml."""
+    """A [destination](../use/destinations.md) of alerts. Its files are relative to the folder of config.toml."""
 
     kind: Annotated[
         Literal["webhook", "slack", "ntfy", "alertmanager", "email", "teams", "telegram", "discord", "pagerduty"],
@@ -247,7 +247,7 @@ class NotifySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class AlertSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The links in notifications, and the [heartbeat](destinations.md#the-heartbeat)."""
+    """The links in notifications, and the [heartbeat](../use/destinations.md#the-heartbeat)."""
 
     public_url: Annotated[
         str, Meta(description="URL at which people open the web page, for links; empty: this host's server")
@@ -286,7 +286,7 @@ class Archive(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Memory(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The [memory](small-hosts.md) of this host."""
+    """The [memory](../operate/small-hosts.md) of this host."""
 
     budget_mb: Annotated[
         int,
@@ -379,7 +379,7 @@ class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class SsoSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """[Single sign-on](hardening.md#single-sign-on) by a reverse proxy."""
+    """[Single sign-on](../operate/hardening.md#single-sign-on) by a reverse proxy."""
 
     secret_sha256: Annotated[
         str,

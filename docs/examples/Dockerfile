@@ -1,5 +1,5 @@
 # docker build --tag threefold --file docs/examples/Dockerfile .    (from the project's root, with BuildKit)
-# One image for a host, the collector and all other commands. See docs/containers.md.
+# One image for a host, the collector and all other commands. See docs/operate/containers.md.
 
 # Debian or Ubuntu, with `python` 3.11 or newer and its module venv.
 ARG BASE=docker.io/library/python:3.11-slim

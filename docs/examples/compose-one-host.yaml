@@ -1,5 +1,5 @@
 # docker compose --file docs/examples/compose-one-host.yaml up --build --detach
-# One host, and a collector for all containers of this machine. See docs/containers.md.
+# One host, and a collector for all containers of this machine. See docs/operate/containers.md.
 name: threefold-one-host
 
 x-common: &common

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/hosts.md and of the example deployments, from a wheel, on hosts in network namespaces."""
+"""Runs the commands of docs/operate/hosts.md and of the example deployments, from a wheel, on hosts in network namespaces."""
 
 import os
 import re
@@ -22,7 +22,7 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs("ip", "nft", "root")
 
-MANUAL = (ROOT / "docs" / "hosts.md").read_text()
+MANUAL = (ROOT / "docs/operate/hosts.md").read_text()
 EXAMPLES = ROOT / "docs" / "examples"
 LOAD = LoadProfile(writers=1, write_every_s=0.1, read_pause_s=2.0, look_pause_s=0.5, curl=False)
 SCP = 'scp() { cp "$1" "$2" "../${3%:}/"; }; '  # there is no SSH server; the home folders are next to each other

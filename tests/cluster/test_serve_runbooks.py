@@ -29,7 +29,7 @@ SETTINGS = '[storage]\nengine = "embedded"\n'
 
 def steps(page, heading):
     """The shell blocks of a section, with folders in the home folder of a host."""
-    found = blocks(f"docs/{page}.md", heading, "sh")
+    found = blocks(f"docs/operate/{page}.md", heading, "sh")
     return [block.replace("/var/lib/threefold", "disk").replace("/backups/", "backups/").strip() for block in found]
 
 
@@ -105,7 +105,7 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     assert 1 == forgotten.returncode
     assert f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr
 
-    (sealing,) = blocks("docs/upgrade.md", "## Turn on sealing", "toml")
+    (sealing,) = blocks("docs/operate/upgrade.md", "## Turn on sealing", "toml")
     configure(hosts, sealing.removeprefix("[storage]\n"))
     for number in everyone:
         assert 0 == hosts.running[number].stop()

@@ -1,4 +1,4 @@
-"""Follows docs/tutorial.md on hosts in network namespaces.
+"""Follows docs/start/tutorial.md on hosts in network namespaces.
 
 A wheel in a virtual environment stands for pipx, a local receiver for ntfy.sh, and a folder for the machine's logs.
 """
@@ -16,7 +16,7 @@ from tests.support.receiver import Receiver
 from tests.support.served import LONGEST_S, wait_until_in_sync
 from tests.support.waiting import eventually
 
-PAGE = "docs/tutorial.md"
+PAGE = "docs/start/tutorial.md"
 PROGRAMS = ("curl", "journalctl", "mkdir", "env")
 BRIDGE = 254  # the number at which the hosts reach this process
 

@@ -12,10 +12,10 @@ RULES = {
     "many-5xx": ("README.md", "many-5xx"),
     "backup": ("README.md", "backup"),
     "slow": ("README.md", "slow"),
-    "sliding-5xx": ("docs/alerts.md", "many-5xx"),
-    "error-rate": ("docs/alerts.md", "error-rate"),
-    "jobs": ("docs/alerts.md", "jobs"),
-    "new-errors": ("docs/alerts.md", "new-errors"),
+    "sliding-5xx": ("docs/use/alerts.md", "many-5xx"),
+    "error-rate": ("docs/use/alerts.md", "error-rate"),
+    "jobs": ("docs/use/alerts.md", "jobs"),
+    "new-errors": ("docs/use/alerts.md", "new-errors"),
 }
 # Options that shorten the wait for a rule with such an option. A sliding window also cannot cut a burst in two.
 FASTER = {"--cooldown": ["--cooldown", "1s"], "--absent": ["--absent", "15s"], "--window": ["--every", "20s"]}
@@ -37,16 +37,16 @@ def destination(url):
 
 def topic_filters():
     """The TOML keys of a topic that drops and masks."""
-    tables = [blocks("docs/topics.md", heading, "toml")[0] for heading in ("## Drop noise", "## Mask secrets")]
+    tables = [blocks("docs/use/topics.md", heading, "toml")[0] for heading in ("## Drop noise", "## Mask secrets")]
     return "".join(table.partition("\n")[2] for table in tables)
 
 
 def collector_drops():
     """The options `--drop` of `threefold collect`."""
-    words = shlex.split(blocks("docs/collect.md", "## Leaving out noise and history", "sh")[0])
+    words = shlex.split(blocks("docs/use/collect.md", "## Leaving out noise and history", "sh")[0])
     return [f"--drop={words[index + 1]}" for index, word in enumerate(words) if word == "--drop"]
 
 
 def line_format(service):
     """The TOML of the manual's format, for another service."""
-    return blocks("docs/formats.md", "## Describe a format", "toml")[0].replace("shop", service)
+    return blocks("docs/use/formats.md", "## Describe a format", "toml")[0].replace("shop", service)

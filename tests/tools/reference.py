@@ -9,27 +9,27 @@ from common.formats import wrappers
 from common.query import reference, sources
 from scripts.launcher.processes import ROOT
 
-CONFIGURATION = ROOT / "docs" / "config-keys.md"
+CONFIGURATION = ROOT / "docs/reference/config-keys.md"
 
-LANGUAGE = ROOT / "docs" / "language.md"
+LANGUAGE = ROOT / "docs/reference/language.md"
 
-FIELD_NAMES = ROOT / "docs" / "field-names.md"
+FIELD_NAMES = ROOT / "docs/reference/field-names.md"
 
 COLUMNS = 120  # of a line of a document
 
 _HEAD = """# Configuration keys
 
-[Configuration](configuration.md) says how to set them. `make docs` generates this page from the code; do not edit it.
+[Configuration](../operate/configuration.md) says how to set them. `make docs` generates this page from the code; do not edit it.
 """
 _LANGUAGE_HEAD = """# Stages and functions
 
-A query begins with a [search](search.md), and each stage after a `|` works on the rows of the one before it:
-`level>=error | stats count() as n by host | sort n desc`. [Tables](tables.md) explains how they work together. The
-stages for each row also work in [searches](search.md#stages-in-a-search).
+A query begins with a [search](../use/search.md), and each stage after a `|` works on the rows of the one before it:
+`level>=error | stats count() as n by host | sort n desc`. [Tables](../use/tables.md) explains how they work together. The
+stages for each row also work in [searches](../use/search.md#stages-in-a-search).
 
 Below, words in capitals and `x` stand for what you fill in, and `…` means that you may list several. `from NAME`,
 `by NAME` and `desc` are optional. Without `from`, `extract` and `regexp` read the text of the message;
-[Fields from plain text](search.md#fields-from-plain-text) has their rules.
+[Fields from plain text](../use/search.md#fields-from-plain-text) has their rules.
 
 `make docs` generates this page from the code; do not edit it.
 """
@@ -53,7 +53,7 @@ The properties of a JSON line that hold its time:
 
 ## The service
 
-The fields behind [`@service`](search.md#services-and-hosts). The application knows its name best, so its fields come
+The fields behind [`@service`](../use/search.md#services-and-hosts). The application knows its name best, so its fields come
 first, then those of what runs it, and last those of what has shipped its log:
 
 {service}

@@ -1,4 +1,4 @@
-"""`python -m tests.tools.screenshots [FOLDER]` (`make screenshots`): takes the pictures of the page in docs/.
+"""`python -m tests.tools.screenshots [FOLDER]` (`make screenshots`): takes the pictures in docs/use/pictures.
 
 They show an empty log, a thousand messages of a shop, a search, an opened trace, its context, a phone, a chart of a
 number, a table, a comparison, the overview, patterns, one request in order, and a cluster with two dead nodes. Prints
@@ -168,7 +168,7 @@ def take(browser, cluster, folder, prepare=lambda _context: None):
 
 def main():
     """Start a cluster, take the pictures, stop the cluster."""
-    target = Path(sys.argv[1]) if len(sys.argv) > 1 else ROOT / "docs"
+    target = Path(sys.argv[1]) if len(sys.argv) > 1 else ROOT / "docs/use/pictures"
     with (
         tempfile.TemporaryDirectory() as folder,
         running_cluster(Path(folder), engine="embedded") as cluster,

@@ -38,8 +38,8 @@ DOCUMENTS = sorted(
     }
 )
 
-HTTP = (ROOT / "docs" / "http.md").read_text()
-MONITORING = (ROOT / "docs" / "monitoring.md").read_text()
+HTTP = (ROOT / "docs/reference/http.md").read_text()
+MONITORING = (ROOT / "docs/operate/monitoring.md").read_text()
 OF_SERVER = {405, 408, 414, 431, 500}  # statuses of Falcon, of the parser and of defects, which no error of ours has
 
 PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
@@ -131,22 +131,22 @@ def test_the_changelog_starts_with_this_version():
 
 
 def test_the_configuration_is_that_of_the_code():
-    """docs/config-keys.md is what `make docs` writes."""
+    """docs/reference/config-keys.md is what `make docs` writes."""
     assert reference.configuration() == reference.CONFIGURATION.read_text()
 
 
 def test_the_stages_and_functions_are_those_of_the_code():
-    """docs/language.md is what `make docs` writes."""
+    """docs/reference/language.md is what `make docs` writes."""
     assert reference.language() == reference.LANGUAGE.read_text()
 
 
 def test_the_field_names_are_those_of_the_code():
-    """docs/field-names.md is what `make docs` writes."""
+    """docs/reference/field-names.md is what `make docs` writes."""
     assert reference.field_names() == reference.FIELD_NAMES.read_text()
 
 
 def test_every_resource_is_documented():
-    """The table of paths in docs/http.md covers the API. The OpenAPI description has the details."""
+    """The table of paths in docs/reference/http.md covers the API. The OpenAPI description has the details."""
     documented = tuple(re.findall(r"`(/[^`]+)`", section(HTTP, "## Paths")))
 
     assert ["/openapi.json"] == [path for path in OPERATIONS if not path.startswith(documented)]
@@ -154,7 +154,7 @@ def test_every_resource_is_documented():
 
 
 def test_every_kind_of_event_is_documented():
-    """The table in docs/monitoring.md has the kinds of events that /v1/cluster may show, and no others."""
+    """The table in docs/operate/monitoring.md has the kinds of events that /v1/cluster may show, and no others."""
     (table,) = re.findall(r"\| kind of event \|.*\n((?:\|.*\n)+)", MONITORING)
     kinds = get_args(get_args(get_type_hints(StatusEvent, include_extras=True)["kind"])[0])
 
@@ -170,7 +170,7 @@ def test_every_status_is_documented():
 
 
 def test_the_limits_are_those_of_the_code():
-    """The table of limits in docs/http.md has the defaults."""
+    """The table of limits in docs/reference/http.md has the defaults."""
     limits, facade = Limits(), Facade()
     expected = [
         f"{limits.message_bytes:,} bytes",
@@ -200,7 +200,7 @@ def test_the_limits_are_those_of_the_code():
 
 def test_every_command_is_documented():
     """The manual names each command, and `--help` explains each option."""
-    manual = "".join(page.read_text() for page in (ROOT / "docs").glob("*.md"))
+    manual = "".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
     commands = [
         command for main in (cli.main, facade_main, nodes_main, registry_main) for command in with_subcommands(main)
     ]
@@ -213,7 +213,7 @@ def test_every_command_is_documented():
 
 
 def test_the_documented_metrics_exist():
-    """Each metric in docs/monitoring.md is served by a process."""
+    """Each metric in docs/operate/monitoring.md is served by a process."""
     names = set(re.findall(r"`(threefold_\w+)`", MONITORING))
 
     assert len(names) > 5

@@ -1,4 +1,4 @@
-# docs/containers.md describes the chart.
+# docs/operate/containers.md describes the chart.
 
 # 1 or 3. One host can grow into three with `helm upgrade`.
 hosts: 1
@@ -74,7 +74,7 @@ names:
 
 collector:
   enabled: true
-  # These are the options of `threefold collect`; see docs/collect.md.
+  # These are the options of `threefold collect`; see docs/use/collect.md.
   journal: false # also the journal of the node
   topic: ""
   since: "" # a duration such as 1d; it applies on each new node, where `now` would lose the first lines

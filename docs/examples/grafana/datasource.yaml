@@ -1,4 +1,4 @@
-# Adds Threefold to Grafana as a Loki data source; see docs/loki.md.
+# Adds Threefold to Grafana as a Loki data source; see docs/use/loki.md.
 # Copy this file to /etc/grafana/provisioning/datasources/, and set THREEFOLD_TOKEN in Grafana's environment.
 apiVersion: 1
 datasources:

@@ -58,7 +58,7 @@ def test_following_survives_the_death_of_two_nodes(embedded_cluster):
             with suppress(AssertionError):
                 eventually(partial(_has_all, found, sent[begin:]))
             assert set() == set(sent[begin:]) - set(found)
-            # after the death of a node a stream also sends messages of the 20 s before it (docs/http.md)
+            # after the death of a node a stream also sends messages of the 20 s before it (docs/reference/http.md)
             own = [text for text in found if text.startswith("w-")]
             assert len(own) == len(set(own))
             assert set(own) <= set(sent)

@@ -1,4 +1,4 @@
-"""Runs the walk-through "Kill two nodes" of docs/failover.md, of which README.md shows an excerpt."""
+"""Runs the walk-through "Kill two nodes" of docs/start/failover.md, of which README.md shows an excerpt."""
 
 import os
 import re
@@ -13,7 +13,7 @@ from scripts.launcher.processes import ROOT
 from tests.support.clusters import wait_for_all_nodes
 from tests.support.manual import blocks
 
-WALK = (ROOT / "docs/failover.md").read_text()
+WALK = (ROOT / "docs/start/failover.md").read_text()
 DIFFERENT = {  # what differs in each run; spaces come first, since a table pads its cells to the widest
     r" +": " ",
     r"[0-9a-f]{8}-[0-9a-f-]{27}": "<uuid>",

@@ -234,7 +234,7 @@ def test_the_recipe_for_duckdb_is_exact(lake, tmp_path):
     node = Node(failed, failed, erased, message("plain"))
     node.remove(erased)
     (tmp_path / "messages.ndjson").write_text(lake.run(node).stdout)
-    (query,) = blocks("docs/storage.md", "## Reading the log with DuckDB", "sql")
+    (query,) = blocks("docs/internals/storage.md", "## Reading the log with DuckDB", "sql")
 
     with duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False}) as database:
         assert [("web", 1, "failed")] == database.sql(query.replace("'messages", f"'{tmp_path}/messages")).fetchall()

@@ -1,4 +1,4 @@
-"""The columns and the footer of a segment file; docs/storage.md describes them."""
+"""The columns and the footer of a segment file; docs/internals/storage.md describes them."""
 
 import array
 import itertools

@@ -29,7 +29,7 @@ SENT = "2025-11-06T12:00:00Z"  # that of wrappers and shippers
 SENT_NS = times.ns_of_text(SENT)
 BATCH = 25  # so many records are read by column
 HEADINGS = ("## Describe a format", "## Keys", "## Records of several lines", "## Built-in formats")
-MANUAL = "".join(blocks("docs/formats.md", heading, "toml")[0] for heading in HEADINGS)
+MANUAL = "".join(blocks("docs/use/formats.md", heading, "toml")[0] for heading in HEADINGS)
 SHOP = "04/11/2025 08:00:00 | E | ann | card declined"
 TRACE = 'Traceback (most recent call last):\n  File "a.py", line 1, in pay\n    x()\nKeyError: 7'
 

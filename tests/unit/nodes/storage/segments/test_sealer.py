@@ -232,7 +232,7 @@ async def test_duckdb_reads_the_documented_columns(tmp_path):
     with sealing(path := tmp_path / "journal-5002.sqlite", SegmentLimits(segment_rows=300)) as journal:
         await journal.commit([range_of(entries)], None)
         await journal.engine.compactor.compact()
-    document = (ROOT / "docs/storage.md").read_text()
+    document = (ROOT / "docs/internals/storage.md").read_text()
 
     with duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False}) as database:
         assert 300 == len(database.read_parquet(str(files(path)[0])).fetchall())
