@@ -161,6 +161,9 @@ class LazyCommand(click.Command):
                 selection.select_if_served(data)
             else:
                 selection.select(path, data, full_name)
+        elif self.name in ON_SERVED_HOST and all(param.name != "data" for param in command.params):
+            command = copy.copy(command)  # only for its help, which must list the option that was taken above
+            command.params = [*command.params, click.Option(["--data"], expose_value=False, help=selection.DATA_HELP)]
         return command.make_context(info_name, args, parent, **extra)
 
 

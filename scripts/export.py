@@ -38,6 +38,10 @@ from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name
 from facade.client.client import Client
 from facade.client.posts import Outcome
 from facade.ingest.encoding.fields import fields_json
+from facade.ingest.encoding.maker import MessageMaker
+from facade.ingest.filters.topic import Filters
+from facade.ingest.pipeline import IngestPipeline
+from facade.ingest.protocols.table import FormatOptions
 from facade.scheduler import Scheduler
 from facade.status.collector import StatusCollector
 from scripts.client.durations import typed_ms
@@ -102,22 +106,38 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
 
 @click.command()
 @click.option("--topic", "name", default=DEFAULT, metavar="NAME", help="The topic of lines that name none.")
+@click.option("--mask", is_flag=True, help="Apply the masks of each message's topic, as the server does to new ones.")
 @config_option
-def import_command(path: Path, name: str = DEFAULT) -> None:
+def import_command(path: Path, name: str = DEFAULT, *, mask: bool = False) -> None:
     """Import the NDJSON of `threefold export` from stdin. Messages keep their ids, so it is safe to repeat."""
     settings = config.load(path, os.environ)
     if (topic := stored_name(name)) not in settings.all_topics or not name:
         raise click.UsageError(_undeclared(name, settings.all_topics))
-    if settings.filters:
-        click.echo("note: an import stores messages as they are; it neither drops nor masks any", err=True)
+    has_masks = any(filters.has_masks for filters in settings.filters.values())
+    if mask and not has_masks:
+        raise click.UsageError(f'--mask needs masks in {path}, such as mask_keys = ["password"] under [storage]')
+    if has_masks and not mask:
+        click.echo("warning: this import stores secrets as they are. Add --mask to apply your masks", err=True)
+    if any(filters.drop for filters in settings.filters.values()):
+        click.echo("note: an import drops no messages", err=True)
+    masked = _masking(settings) if mask else None
     with (
         connected(settings, path.parent) as client,
         output.copy_progress(sys.stdin, visible=sys.stderr.isatty() and not sys.stdin.isatty()) as progress,
     ):
         oldest = _oldest_kept(client, settings)
         lines = itertools.chain.from_iterable(arriving_lines(progress.chunks(sys.stdin.buffer), longest=LINE_BYTES))
-        count = import_lines(client, lines, progress.count, topic=topic, declared=oldest)
+        count = import_lines(client, lines, progress.count, topic=topic, declared=oldest, masked=masked)
     click.echo(f"imported {count} messages", err=True)
+
+
+def _masking(settings: config.Config) -> Callable[[Message], Message]:
+    """A function that applies the masks of its topic to a message."""
+    maker = MessageMaker(settings.limits)
+    filters = Filters(settings.filters, has_topics=bool(settings.topics))
+    options = FormatOptions(reads_lines=False)
+    pipelines = {topic: IngestPipeline(maker, filters, options, topic=topic) for topic in settings.all_topics}
+    return lambda message: pipelines[message.topic].imported(message)
 
 
 def _table_export(
@@ -234,6 +254,7 @@ def import_lines(
     *,
     topic: str = "",
     declared: Mapping[str, str] | None = None,
+    masked: Callable[[Message], Message] | None = None,
 ) -> int:
     """Store the message of each line under its id, so that an import can be repeated; returns their number.
 
@@ -244,12 +265,15 @@ def import_lines(
         topic: of the lines that name none.
         declared: the topics of the cluster, each with the lowest id that retention keeps; only `default` if it is
             None. The first message below such an id is reported.
+        masked: gives the message to store in place of each one.
 
     Raises:
         FatalError: a line is invalid or has an undeclared topic (the error names it), or no node answered. Earlier
             messages may be stored.
     """
     messages = _messages(lines, topic, {"": "", **(declared or {})})
+    if masked:
+        messages = map(masked, messages)
     requests: list[asyncio.Future[list[Outcome]]] = []
     count = 0
     refused: list[str] = []  # why messages were not stored, such as those that retention would remove at once

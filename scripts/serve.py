@@ -476,7 +476,7 @@ def _settings(
     if not config.is_set(path, os.environ, "facade", "address"):
         tables["facade"]["address"] = listeners.facade
     if given.logs.texts and not config.is_set(path, os.environ, "logs", "writes"):
-        # Texts are in the lines about writes. The config.toml of a checkout asks for them only for docs/start/failover.md.
+        # Texts are in the lines about writes. The config.toml of a checkout asks for them only for its walk-through.
         tables["logs"]["writes"] = not is_of_checkout or "THREEFOLD_LOGS__TEXTS" in os.environ
     for keys in (tables["alerts"], *tables["notify"].values()):
         keys.update(host_files.absolute_files(keys, path))

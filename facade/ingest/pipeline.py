@@ -1,6 +1,6 @@
 """The order of the steps that turn decoded records into messages: parse, mask, encode, drop.
 
-Uploads, single posts, the collector and the dry run all use this module, and no other module combines these steps.
+Uploads, single posts, the collector, imports and the dry run all use this module; no other module combines these steps.
 `send --parse` does only the first step in the client, with the same reader. Its records come here for all the others.
 
     protocols ──DecodedBatch──▶ parse, mask ──ParsedBatch──▶ encode, drop ──EncodedBatch──▶ sending
@@ -18,6 +18,8 @@ from typing import NamedTuple
 
 from common.errors import RequestError
 from common.protocol.content import Message
+from common.query.text import LAYOUT, REMAINDER
+from facade.ingest.encoding.fields import FieldEncoder
 from facade.ingest.encoding.maker import EncodedBatch, MessageMaker, StorableTimes
 from facade.ingest.encoding.notes import NoteWriter
 from facade.ingest.encoding.parts import Divider
@@ -95,6 +97,19 @@ class IngestPipeline:
         message = self._maker.message(masked, self._token, self._topic)
         is_dropped = self._filter.drops(message.msg, message.fields)
         return SingleMessage(message, is_masked=masked != record, is_dropped=is_dropped)
+
+    def imported(self, message: Message) -> Message:
+        """A message of an export, masked. It keeps its id.
+
+        A masked message loses the notes that restore a pushed line, because they may hold a copy of the value.
+        """
+        masker = self._filter.masker
+        masked = masker.masked_one(ExactRecord(message.msg, message.fields, "")) if masker else None
+        if not isinstance(masked, LogRecord):
+            return message
+        members = {name: value for name, value in masked.fields.items() if name not in (LAYOUT, REMAINDER)}
+        text, fields = FieldEncoder(self._maker.limits).encode_one(masked.text, members)
+        return message._replace(msg=text, fields=fields)
 
     def collected_parts(self, request: ChunkReader) -> Iterator[ParsedBatch]:
         """Parse and mask the records of the collector. `collected_messages` takes the result, a piece at a time.

@@ -24,12 +24,13 @@ USES_PROCESSES = ("cluster down", "cluster status")
 USES_FILES = ("backup", "restore", "repair", "cluster wipe", *USES_PROCESSES)
 USES_NODES = ("export", "import", "cluster verify", "cluster compact", "cluster remove")
 ELSEWHERE = "If `threefold serve` was started with --data or --config, add that option to this command"
+DATA_HELP = "Data folder of `threefold serve`. Default: that of the host that runs on this machine."
 
 data_option = click.option(
     "--data",
     type=click.Path(path_type=Path),
     callback=lambda context, _option, data: data or context.find_root().params.get("data"),
-    help="Data folder of `threefold serve`. Default: that of the host that runs on this machine.",
+    help=DATA_HELP,
 )
 
 

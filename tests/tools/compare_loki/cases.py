@@ -190,7 +190,7 @@ class _Pipeline:
         return "{" + ", ".join(matchers) + "}"
 
     def _matcher(self, name, value):
-        """The expressions avoid the forms that Loki turns into a search for a part of the value; see docs/use/loki.md."""
+        """The expressions avoid the forms that Loki turns into a search for a part of the value."""
         choices = (
             *[("=", value)] * 4,
             ("!=", "" if value else "x"),

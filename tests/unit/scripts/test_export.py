@@ -14,6 +14,7 @@ from common.errors import FatalError, RequestError
 from common.protocol.content import MESSAGE_BYTES, Message
 from common.protocol.messages import PAGE_MESSAGES
 from facade.client.client import Client
+from facade.ingest.filters.secrets import MASK
 from facade.scheduler import Scheduler
 from registry.directory import Directory
 from scripts import export
@@ -211,7 +212,29 @@ def test_an_empty_declared_topic_and_an_undeclared_one_with_messages_can_be_expo
     assert ["kept"] == [message["msg"] for message in objects(command("export", "--topic", "web").stdout)]
 
 
-def test_an_import_says_that_it_does_not_mask_only_if_a_topic_does(command, tmp_path):
-    assert "masks" not in command("import").stderr
+def test_an_import_warns_that_it_does_not_mask_only_if_a_topic_does(command, tmp_path):
+    assert "mask" not in command("import").stderr
+    assert 2 == command("import", "--mask").returncode
     (tmp_path / "config.toml").write_text('[topics.web]\nmask_fields = ["password"]')
-    assert "masks" in command("import").stderr
+    assert "--mask" in command("import").stderr
+
+
+def test_an_import_applies_the_masks_of_each_topic_if_it_is_asked_to(command, tmp_path):
+    (tmp_path / "config.toml").write_text('[topics.web]\nmask_keys = ["password"]')
+    notes = {"threefold.layout": 'app;;{"msg":"$t","password":$r}', "threefold.remainder": "4711.50"}
+    given = [
+        {"msg": "login password=hunter2", "topic": "web"},
+        {"msg": "pushed", "fields": {"app": "a", "password": 4711.5, **notes}, "topic": "web"},
+        {"msg": "harmless", "fields": {"n": 1}, "topic": "web"},
+        {"msg": "password=public"},
+    ]
+    lines = [{"id": ids.first_id(number), **message} for number, message in enumerate(given, 1)]
+
+    command("import", "--mask", stdin="\n".join(map(json.dumps, lines)))
+
+    lines[0]["msg"], lines[1]["fields"] = f"login password={MASK}", {"app": "a", "password": MASK}
+    assert [line | {"time": ids.time_text(line["id"])} for line in lines] == objects(command("export").stdout)
+
+
+def test_the_help_lists_the_option_for_a_data_folder(command):
+    assert 1 == command("export", "--help").stdout.count("--data")
