@@ -35,6 +35,7 @@ class RootCause(NamedTuple):
     Attributes:
         line: the type and the message, as they were printed.
         frame: the innermost one of the application, without its line number and its release's folder.
+        printed: `line`, with any time or thread that stands before it in the trace.
         trace: the text that has the frames.
     """
 
@@ -42,6 +43,7 @@ class RootCause(NamedTuple):
     message: str
     line: str
     frame: str
+    printed: str
     trace: str
 
     @property
@@ -56,18 +58,22 @@ class RootCause(NamedTuple):
             return ""
         place = f"{self.type} at {self.frame}" if self.frame else self.type
         gist = "" if self.type.endswith(_PARSER_ERRORS) else wording.gist_of(self.message)
-        detail = self.names(per_frame=True) or gist
+        detail = self.names or ("" if self.frame else self.doubtful_key) or gist
         return f"{place}: {detail}" if detail else place
 
-    def names(self, *, per_frame: bool) -> str:
-        """The names in the message. A doubtful key counts as one, unless the frame tells errors apart anyway."""
+    @property
+    def names(self) -> str:
+        """The names in the message that the code has chosen."""
         key = wording.missing_key(self.line)
         if not key:
             return wording.names_in(self.message)
-        is_name = wording.is_literal(key, self.trace)
-        if is_name is None:
-            is_name = not (per_frame and self.frame)
-        return key if is_name else ""
+        return key if wording.is_literal(key, self.trace) else ""
+
+    @property
+    def doubtful_key(self) -> str:
+        """The missing key in the message, if no source line tells whether the code or a user has chosen it."""
+        key = wording.missing_key(self.line)
+        return key if key and wording.is_literal(key, self.trace) is None else ""
 
 
 def root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
@@ -94,15 +100,9 @@ def root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
             message = next(filter(None, map(values.get, _MESSAGE_FIELDS)), "").partition("\n")[0]
             root = root._replace(message=message, line=message or root.type)
 
-    parts = root.type, root.message, root.line, innermost_of_application(frames)
-    name, message, line, frame = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
-    return RootCause(name, message, line, frame, trace)
-
-
-def cause_of(text: str, fields: Mapping[str, object]) -> str:
-    """The line of the root cause; "" if there is none."""
-    cause = root_cause(text, fields)
-    return cause.line if cause else ""
+    parts = root.type, root.message, root.line, innermost_of_application(frames), root.printed or root.line
+    name, message, line, frame, whole = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
+    return RootCause(name, message, line, frame, whole, trace)
 
 
 def has_clue(text: str) -> bool:

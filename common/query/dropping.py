@@ -15,6 +15,7 @@ _QUOTED = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)
 _PIPE = re.compile(r"(?<!\S)\|")  # a plain search takes it for a word, and then matches nothing
 # Without blanks, the test is a word that no record has. So its negation would spare none.
 _NEGATED_ERROR_WORD = re.compile(rf"(?<![^\s(])(?:-|NOT\s*)\(*{ERROR_NAME}[=~:]")
+_QUOTED_OR_ERROR_WORD = re.compile(rf"{_QUOTED.pattern}|({ERROR_NAME})(?:([=~])|:)")
 _IN_EVERY_MESSAGE = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.TOPIC)
 _UNLIKE_TEXTS = ("a", "Z", "7", "-", "two words")  # a term that accepts all of them is taken to accept any text
 
@@ -30,11 +31,21 @@ def parse_drop(query: str, *, has_topics: bool) -> Condition:
     condition = parser.parse(query, has_topics=has_topics)
     if isinstance(condition, StagedQuery) or _PIPE.search(_QUOTED.sub('""', query)):
         raise RequestError(f"a drop query has no stages; quote a | to match it as a word. Example: {EXAMPLE}")
-    if _NEGATED_ERROR_WORD.search(_QUOTED.sub('""', query)):
-        raise RequestError("put blanks around the operator after @error(…). Example: level=warn -@error(type) = *")
     if _always_holds(condition):
         raise RequestError(f"this query would drop every record. Example: {EXAMPLE}")
+    if _NEGATED_ERROR_WORD.search(_QUOTED.sub('""', query)):
+        return _in_both_readings(condition, query, has_topics=has_topics)
     return condition
+
+
+def _in_both_readings(condition: Condition, query: str, *, has_topics: bool) -> Condition:
+    """Narrow a condition to what its query also matches with blanks around the operators after `@error(…)`."""
+    spaced = _QUOTED_OR_ERROR_WORD.sub(lambda match: f"{match[1]} {match[2] or '='} " if match[1] else match[0], query)
+    try:
+        meant = parser.parse(spaced, has_topics=has_topics)
+    except RequestError:
+        return condition
+    return condition if isinstance(meant, StagedQuery) else And((condition, meant))
 
 
 def _always_holds(condition: Condition) -> bool:

@@ -18,6 +18,7 @@ from common.regex import lazy_regex
 
 BEFORE_SIGNATURE = "\t"  # no form has a control character
 BEFORE_NAMES = "\n"  # in a signature
+AFTER_UNTRACED_KEY = " ?"  # ends the signature of a missing key without a trace
 CACHED_FORMS = 4_096
 
 _DATE_WORD = (
@@ -63,13 +64,14 @@ def marks_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool) ->
     if not (cause and cause.type):  # as in the log of a database
         texts = filter(causes.has_clue, (text, masking.error_of(fields)))
         line = " ".join(part[: masking.READ_CHARACTERS].partition("\n")[0] for part in texts)
-        names = wording.missing_key(line) or wording.names_in(line)
+        names = _untraced(wording.missing_key(line)) or wording.names_in(line)
         place = cause.frame if cause and per_frame else ""
         return ErrorMarks(_signature(place, names), cause.line if cause else "")
 
-    names = cause.names(per_frame=per_frame)
+    names = cause.names
     if per_frame and cause.frame:
         return ErrorMarks(_signature(cause.kind.removesuffix(names), names), counts_text=False)
+    names = names or (cause.doubtful_key if cause.frame else _untraced(cause.doubtful_key))
     return ErrorMarks(_signature(cause.type, names), cause.line, counts_text=not per_frame)
 
 
@@ -78,6 +80,10 @@ def kind_text(form: str, cause_form: str, marks: ErrorMarks, *, per_frame: bool)
     form = _without_values(form, per_frame=per_frame) if marks.counts_text else ""
     form = masking.with_cause(form, _without_values(cause_form, per_frame=per_frame))
     return f"{form}{BEFORE_SIGNATURE}{marks.signature}" if marks.signature else form
+
+
+def _untraced(key: str) -> str:
+    return key + AFTER_UNTRACED_KEY if key else ""
 
 
 def _signature(place: str, names: str) -> str:

@@ -60,12 +60,14 @@ class Raised(NamedTuple):
     Attributes:
         line: its type and its message, as they were printed.
         frames: the innermost first, followed by those of the exceptions that it has caused.
+        printed: all of that line above the frames, if it has more, such as a time or a thread.
     """
 
     type: str = ""
     message: str = ""
     line: str = ""
     frames: Sequence[Frame] = ()
+    printed: str = ""
 
 
 def in_trace(text: str) -> Raised | None:
@@ -118,7 +120,7 @@ def _above_frames(lines: list[str]) -> Raised:
         return candidates[0]
     for pattern, raised in itertools.product((_MENTIONED, _ANNOUNCED), candidates):
         if match := pattern.search(raised.line):
-            return Raised(match["type"], match["message"] or "", match[0])
+            return Raised(match["type"], match["message"] or "", match[0], printed=raised.line)
     return candidates[0] if candidates else Raised()
 
 

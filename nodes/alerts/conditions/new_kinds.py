@@ -336,7 +336,9 @@ def _texts(kind: MessageKind, example: Message, *, per_frame: bool) -> dict[str,
     words = f"{unwrapped(example.msg)[0][: masking.READ_CHARACTERS]} {masking.error_of(message.fields)}"
     texts = {PATTERN: masking.shown(template, words), TEMPLATE: masking.spelled(template)}
     if cause := root_cause(example.msg, message.fields):
-        details = {CAUSE: cause.line, FRAME: cause.frame, ERROR_KIND: cause.kind} if per_frame else {CAUSE: cause.line}
+        details = {CAUSE: cause.printed}
+        if per_frame:
+            details = {CAUSE: cause.line, FRAME: cause.frame, ERROR_KIND: cause.kind}
         texts |= {name: text for name, text in details.items() if text}
     return texts
 

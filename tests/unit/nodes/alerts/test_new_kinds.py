@@ -8,7 +8,7 @@ import pytest
 
 from common.protocol.content import Message
 from common.query import masking
-from common.query.reducers.known_kinds import OPEN_NAMES, GroupForm, MessageKind
+from common.query.reducers.known_kinds import OPEN_KEYS, OPEN_NAMES, GroupForm, MessageKind
 from nodes.alerts.conditions import kind_memory, new_kinds
 from nodes.alerts.conditions.kind_reports import RecentReports
 from nodes.alerts.conditions.tables import Tables
@@ -390,12 +390,25 @@ async def test_an_error_of_go_is_known_without_its_operand_and_the_other_pairs()
         assert 3 == len(told(world))
 
 
+@pytest.mark.parametrize(("wording", "most"), [("no such column: {}", OPEN_NAMES), ("KeyError: '{}'", OPEN_KEYS)])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_endless_names_are_values():
-    texts = [f"KeyError: '{word}'" for word in WORDS[: OPEN_NAMES + 1]]
+async def test_endless_names_are_values(wording, most):
+    texts = [wording.format(word) for word in WORDS[: most + 1]]
 
-    assert [] == await reported_after(texts[:-1], texts[-1:])
+    assert 1 == len(await reported_after(texts[:-2], texts[-2:]))
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(("per_frame", "prefix"), [(False, 'Exception in thread "main" '), (True, "")])
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_the_cause_is_the_whole_line_unless_the_rule_has_the_option(per_frame, prefix):
+    crash = 'Exception in thread "main" a.GoneException: no\n\tat a.B.c(B.java:1)'
+
+    (values,) = await reported_after([], [crash], per_frame=per_frame)
+
+    assert f"{prefix}a.GoneException: no" == values["cause"]
 
 
 @pytest.mark.sampled

@@ -13,6 +13,7 @@ from common.protocol.messages import Count
 from common.protocol.search import Matcher
 from common.query.dropping import parse_drop
 from facade.api import query
+from facade.ingest.filters.dropping import Dropper
 from nodes.storage.values import SegmentLimits
 from tests.support.exceptions import EXCEPTIONS, python
 
@@ -76,12 +77,16 @@ def test_a_part_is_not_taken_for_a_mistyped_field(shared_get):
     assert "@error(type)" in get("table", q="msg:a | stats count() by @error(type)")["suggestion"]
 
 
-@pytest.mark.parametrize(
-    ("search", "advice"), [("level=warn -@error(type)=*", "blanks"), ("@error(class) = KeyError", "frame")]
-)
-def test_a_drop_with_a_mistaken_test_of_errors_is_refused(search, advice):
-    with pytest.raises(RequestError, match=advice):
-        parse_drop(search, has_topics=False)
+def test_a_drop_with_an_unknown_part_of_errors_is_refused():
+    with pytest.raises(RequestError, match="frame"):
+        parse_drop("@error(class) = KeyError", has_topics=False)
+
+
+@pytest.mark.parametrize("spared", ["-@error(type)=*", "NOT @error(type):KeyError", "-@error(type) = KeyError"])
+def test_a_drop_spares_exceptions_also_without_the_blanks(spared):
+    dropper = Dropper([parse_drop(f"failed {spared}", has_topics=False)], "", lambda _, call: call())
+
+    assert [False, True] == [dropper.drops(text, "") for text in (python("KeyError: 7"), "the probe failed")]
 
 
 def test_a_stored_field_of_that_name_keeps_its_groups(shared_get):
