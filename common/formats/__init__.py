@@ -4,7 +4,7 @@ The facade, the collector and the queries all read lines with this package, so t
 `decoding` turns bytes into lines. `traces` joins the lines of a stack trace into one *entry*. `wrappers` then takes an
 entry apart, with `prefixes` for what syslog or Docker has put before it, and `lines` for the formats of programs.
 `timestamps` finds its time. Where a text is ambiguous, the parsers leave it as text. Those rules are in
-docs/reference/parsing-details.md.
+docs/reference/parsing.md.
 
 Words used in these files:
 

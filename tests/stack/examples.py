@@ -37,7 +37,10 @@ def destination(url):
 
 def topic_filters():
     """The TOML keys of a topic that drops and masks."""
-    tables = [blocks("docs/use/topics.md", heading, "toml")[0] for heading in ("## Drop noise", "## Mask secrets")]
+    tables = [
+        blocks("docs/use/drop-noise.md", "# Drop noise", "toml")[0],
+        blocks("docs/use/mask-secrets.md", "# Mask secrets", "toml")[0],
+    ]
     return "".join(table.partition("\n")[2] for table in tables)
 
 

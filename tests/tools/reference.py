@@ -5,64 +5,31 @@ import textwrap
 import msgspec
 
 from common import config
-from common.formats import wrappers
-from common.query import reference, sources
+from common.query import reference
 from scripts.launcher.processes import ROOT
 
 CONFIGURATION = ROOT / "docs/reference/config-keys.md"
 
 LANGUAGE = ROOT / "docs/reference/language.md"
 
-FIELD_NAMES = ROOT / "docs/reference/field-names.md"
-
 COLUMNS = 120  # of a line of a document
 
 _HEAD = """# Configuration keys
 
-[Configuration](../operate/configuration.md) says how to set them. `make docs` generates this page from the code; do not edit it.
+[Configuration](../operate/configuration.md) says how to set them.
+`make docs` generates this page from the code; do not edit it.
 """
 _LANGUAGE_HEAD = """# Stages and functions
 
 A query begins with a [search](../use/search.md), and each stage after a `|` works on the rows of the one before it:
-`level>=error | stats count() as n by host | sort n desc`. [Tables](../use/tables.md) explains how they work together. The
-stages for each row also work in [searches](../use/search.md#stages-in-a-search).
+`level>=error | stats count() as n by @host | sort n desc`. [Table queries](table-queries.md) explains how they work
+together. The stages for each row also work in [searches](queries.md#stages-in-a-search).
 
 Below, words in capitals and `x` stand for what you fill in, and `…` means that you may list several. `from NAME`,
 `by NAME` and `desc` are optional. Without `from`, `extract` and `regexp` read the text of the message;
-[Fields from plain text](../use/search.md#fields-from-plain-text) has their rules.
+[Queries](queries.md#extract-and-regexp) has their rules.
 
 `make docs` generates this page from the code; do not edit it.
-"""
-_FIELD_NAMES = """# Field names that Threefold knows
-
-Loggers and shippers disagree on what to call the text, the time, the service and the host. In each list, the first name
-that a record has counts. Levels have [rules of their own](parsing-details.md#levels). `make docs` generates this page
-from the code; do not edit it.
-
-## The text
-
-The properties of a [JSON line](parsing.md#json) that hold its text:
-
-{text}
-
-## The time
-
-The properties of a JSON line that hold its time:
-
-{time}
-
-## The service
-
-The fields behind [`@service`](../use/search.md#services-and-hosts). The application knows its name best, so its fields come
-first, then those of what runs it, and last those of what has shipped its log:
-
-{service}
-
-## The host
-
-The fields behind `@host`. Kubernetes' node precedes `hostname`, because in a pod that is the name of the pod:
-
-{host}
 """
 _LIMITS = {"minimum": "at least", "exclusiveMinimum": "over", "maximum": "at most"}
 
@@ -81,21 +48,6 @@ def language():
         "Functions of values": reference.scalars(),
     }
     return _LANGUAGE_HEAD + "".join(f"\n## {title}\n\n{_entries(entries)}" for title, entries in sections.items())
-
-
-def field_names():
-    """The document: the names that stand for a record's text, time, service and host."""
-    lists = {
-        "text": wrappers.TEXT_NAMES,
-        "time": wrappers.TIME_NAMES,
-        "service": sources.FIELDS[sources.SUBJECTS["@service"]],
-        "host": sources.FIELDS[sources.SUBJECTS["@host"]],
-    }
-    return _FIELD_NAMES.format_map({kind: _listed(names) for kind, names in lists.items()})
-
-
-def _listed(names):
-    return textwrap.fill(", ".join(f"`{name}`" for name in names), COLUMNS, break_on_hyphens=False)
 
 
 def _entries(entries):
@@ -145,4 +97,3 @@ def _toml(value):
 if __name__ == "__main__":
     CONFIGURATION.write_text(configuration())
     LANGUAGE.write_text(language())
-    FIELD_NAMES.write_text(field_names())

@@ -10,7 +10,9 @@ import click
 
 from common import VERSION
 from common.config import Facade, Limits
+from common.formats import wrappers
 from common.protocol.messages import PAGE_MESSAGES
+from common.query import sources
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
 from facade import problem
 from facade.__main__ import main as facade_main
@@ -141,8 +143,12 @@ def test_the_stages_and_functions_are_those_of_the_code():
 
 
 def test_the_field_names_are_those_of_the_code():
-    """docs/reference/field-names.md is what `make docs` writes."""
-    assert reference.field_names() == reference.FIELD_NAMES.read_text()
+    """docs/reference/parsing.md lists the names of the text, time, service and host, each in the order of the code."""
+    paragraphs = (ROOT / "docs/reference/parsing.md").read_text().split("\n\n")
+    lists = [re.findall(r"`([^`]+)`", text) for text in paragraphs if re.fullmatch(r"(`[^`]+`,\s)+`[^`]+`", text)]
+    service, host = (sources.FIELDS[sources.SUBJECTS[name]] for name in ("@service", "@host"))
+
+    assert [list(names) for names in (wrappers.TEXT_NAMES, wrappers.TIME_NAMES, service, host)] == lists
 
 
 def test_every_resource_is_documented():

@@ -203,7 +203,7 @@ def test_the_entry_point_of_the_image_survives_the_line_ends_of_windows(tmp_path
 
 def test_the_smallest_host_stores_the_largest_batch_of_the_recipes_for_vector():
     """Vector would drop it after a 413."""
-    recipe = re.search(r"(?s)\*\*Vector\*\*.*?```yaml\n(.*?)```", (ROOT / "docs/use/shipping.md").read_text())[1]
+    recipe = re.search(r"(?s)## Vector.*?```yaml\n(.*?)```", (ROOT / "docs/use/shipping.md").read_text())[1]
     texts = (recipe, (FOLDER / "vector.yaml").read_text())
     batch, of_example = (yaml.safe_load(text)["sinks"]["threefold"]["batch"] for text in texts)
     event = {

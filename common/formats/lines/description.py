@@ -13,7 +13,7 @@ _Expressions = Annotated[
 
 
 class FormatDescription(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A [line format](../use/formats.md) of your own, or changes to a built-in one."""
+    """A [line format](line-formats.md) of your own, or changes to a built-in one."""
 
     services: Annotated[
         tuple[Annotated[str, Meta(min_length=1, max_length=256)], ...],

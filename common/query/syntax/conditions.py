@@ -1,4 +1,4 @@
-"""Parses the conditions of docs/use/search.md by recursive descent.
+"""Parses the conditions of docs/reference/queries.md by recursive descent.
 
     any     = all ("OR" all)*
     all     = operand ("AND"? operand)*

@@ -1,4 +1,4 @@
-"""LogQL evaluated line by line and point by point, from its documentation and the differences in docs/use/loki.md.
+"""LogQL evaluated line by line and point by point, from its documentation and docs/reference/logql.md.
 
 Nothing here uses the product, not even its parser: each function returns a construct's text and its meaning.
 """

@@ -136,9 +136,7 @@ def test_rsyslog(url, text, options, tmp_path):
 @pytest.mark.needs("shippers/usr/sbin/rsyslogd")
 def test_the_manuals_rsyslog_survives_a_503(host, url, text, tmp_path):
     """By default rsyslog drops the record."""
-    (snippet,) = (
-        block for block in manual.blocks("docs/use/shipping.md", "# Shipping logs", "text") if "module(" in block
-    )
+    (snippet,) = manual.blocks("docs/reference/shippers.md", "## rsyslog", "text")
     (tmp_path / "in.log").write_text(f"<11>1 {TIME} web-1 shop 7 - - {text}\n")
     (tmp_path / "conf").write_text(f"""
         global(workDirectory="{tmp_path}")

@@ -28,8 +28,13 @@ WRITTEN = "2025-11-04T08:00:00Z"  # the time in the examples
 SENT = "2025-11-06T12:00:00Z"  # that of wrappers and shippers
 SENT_NS = times.ns_of_text(SENT)
 BATCH = 25  # so many records are read by column
-HEADINGS = ("## Describe a format", "## Keys", "## Records of several lines", "## Built-in formats")
-MANUAL = "".join(blocks("docs/use/formats.md", heading, "toml")[0] for heading in HEADINGS)
+SECTIONS = (
+    ("docs/use/formats.md", "## Describe a format"),
+    ("docs/use/formats.md", "## Correct only the time or the level"),
+    ("docs/reference/line-formats.md", "## Records of several lines"),
+    ("docs/use/formats.md", "## Built-in formats"),
+)
+MANUAL = "".join(blocks(page, heading, "toml")[0] for page, heading in SECTIONS)
 SHOP = "04/11/2025 08:00:00 | E | ann | card declined"
 TRACE = 'Traceback (most recent call last):\n  File "a.py", line 1, in pay\n    x()\nKeyError: 7'
 

@@ -12,7 +12,8 @@ from common import config
 from common.errors import ConfigError
 from facade.ingest.filters.topic import Filters
 
-MANUAL = (Path(__file__).parents[4] / "docs/use/topics.md").read_text()
+DOCS = Path(__file__).parents[4] / "docs"
+MANUAL = (DOCS / "use/mask-secrets.md").read_text() + (DOCS / "reference/drops-and-masks.md").read_text()
 EXAMPLE = tomli.loads("\n".join(re.findall(r"(?m)^mask_\w+ = .*$", MANUAL)))
 HARMLESS = [
     *re.search(r"stay whole:\n\n```text\n(.*?)\n```", MANUAL, re.DOTALL)[1].splitlines(),

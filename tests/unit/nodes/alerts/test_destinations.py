@@ -143,7 +143,7 @@ def test_the_webhook_gets_the_documented_json(receiver):
     content = content_of(MARKUP, group=("web-1",), by=("host",))
     request = delivered(receiver, "webhook", content)
     body, (line,) = request.json, request.json["lines"]
-    manual = (config.CHECKOUT.parent / "docs/use/destinations.md").read_text()
+    manual = (config.CHECKOUT.parent / "docs/reference/notifications.md").read_text()
 
     assert set(re.findall(r'"(\w+)":', manual)) == {*body, *line, "host"}
     assert content.notification.id == body["id"] == request.headers["Idempotency-Key"]

@@ -1,4 +1,4 @@
-"""The queries of docs/use/loki.md and of the example dashboard."""
+"""The queries of docs/reference/logql.md and of the example dashboard."""
 
 import json
 import re
@@ -42,7 +42,7 @@ def test_numbers_alone_give_a_scalar(http):
 
 
 def test_each_documented_translation_has_the_result_of_its_logql(logql, get):
-    rows = re.findall(r"(?m)^\| `(.+)` \| `(.+)` \|$", (DOCS / "use/loki.md").read_text())
+    rows = re.findall(r"(?m)^\| `(.+)` \| `(.+)` \|$", (DOCS / "reference/logql.md").read_text())
     assert rows
     for row in rows:
         theirs, ours = (cell.replace(r"\|", "|") for cell in row)

@@ -1,4 +1,4 @@
-"""Tests of searches over HTTP, on the messages and with the examples of docs/use/search.md."""
+"""Tests of searches over HTTP, on the messages and with the examples of docs/reference/queries.md."""
 
 import json
 import re
@@ -18,7 +18,7 @@ from scripts.launcher.processes import ROOT
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
 
-MANUAL = (ROOT / "docs/use/search.md").read_text()
+MANUAL = (ROOT / "docs/reference/queries.md").read_text() + (ROOT / "docs/reference/http.md").read_text()
 
 
 def table(header):

@@ -21,7 +21,7 @@ from tests.support.memory_node import MemoryNode
 from tests.support.table_reference import RandomTable, random_content, row_of
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
-EXAMPLES = section((ROOT / "docs/use/tables.md").read_text(), "## Examples").replace("\\|", "|")
+EXAMPLES = section((ROOT / "docs/reference/table-queries.md").read_text(), "## Examples").replace("\\|", "|")
 RECORDS = [{"_msg": text, **json.loads(fields)} for text, fields in re.findall(r"s \| `(.+)` \| `(.+)`", EXAMPLES)]
 COUNT = "| stats count() as n"
 
