@@ -3,6 +3,7 @@
 import string
 import sys
 from collections.abc import Callable
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 import urllib3
@@ -143,18 +144,25 @@ def goroutine_panics(machine):
 )
 def customers_visit_the_site(machine):
     """Some requests through nginx raise exceptions, one is slow, and all orders of one customer are refused."""
+    with running_site(machine) as site:
+        for path, status in REQUESTS:
+            assert status == site.request("GET", path).status, path
+
+
+@contextmanager
+def running_site(machine):
+    """Connections to nginx, with the three services behind it."""
     nginx, shop, cart, api = free_addresses(4)
     template = string.Template((machine.folder / "nginx.conf").read_text())
     (machine.folder / "site.conf").write_text(template.substitute(nginx=nginx, shop=shop, cart=cart, api=api))
     with (
-        machine.serving("shop", shop, *GUNICORN, shop, SHOP_KEY="key"),
+        machine.serving("shop", shop, *GUNICORN, shop, SHOP_KEY="key", API=api),
         machine.serving("cart", cart, "node", "cart.js", str(split(cart)[1])),
         machine.serving("api", api, "./api", api),
         machine.serving("nginx", nginx, SHIPPERS / "usr/sbin/nginx", "-p", ".", "-c", "site.conf", "-e", "stderr"),
         urllib3.HTTPConnectionPool(*split(nginx), retries=False, timeout=60) as site,
     ):
-        for path, status in REQUESTS:
-            assert status == site.request("GET", path).status, path
+        yield site
 
 
 REQUESTS = [
@@ -162,6 +170,10 @@ REQUESTS = [
     ("/products", 200),
     ("/login?password=hunter2", 200),
     ("/reset/k7Qx91mZ", 200),
+    ("/orders/4711?user=ada&customer=globex", 200),
+    ("/orders/4712?user=bob&customer=initech&card=expired", 200),
+    ("/cart/offers", 200),
+    ("/cart/reviews", 200),
     ("/pay", 200),
     ("/checkout", 500),
     ("/cart/session", 200),

@@ -4,6 +4,7 @@ package main
 import (
 	"encoding/json"
 	"log"
+	"math/rand"
 	"net/http"
 	"os"
 	"time"
@@ -18,11 +19,14 @@ func respond(response http.ResponseWriter, request *http.Request) {
 		status = http.StatusServiceUnavailable
 	case "/api/refund":
 		panic("refund without an order")
+	default:
+		time.Sleep(time.Duration(5+rand.Intn(20)) * time.Millisecond)
 	}
 	response.WriteHeader(status)
 	json.NewEncoder(os.Stdout).Encode(map[string]any{
 		"time": time.Now(), "level": "info", "msg": "served", "path": request.URL.Path, "status": status,
 		"customer": request.URL.Query().Get("customer"), "took_ms": time.Since(start).Milliseconds(),
+		"request_id": request.Header.Get("X-Request-ID"),
 	})
 }
 

@@ -18,6 +18,8 @@ function respond(request, response) {
     else console.error(error);
     response.statusCode = 500;
   }
+  if (request.url === "/cart/offers") log("WARN", "timeout of the offers service, showing none");
+  if (request.url === "/cart/reviews") log("WARN", "connection refused by the reviews service");
   if (request.url === "/cart/session") {
     const token = { kind: "bearer", value: "tok-5f2a9c1e77", scopes: ["cart:read", "cart:write", "profile"] };
     log("INFO", "session opened", { user: "ada", token });

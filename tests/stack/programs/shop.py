@@ -6,7 +6,9 @@ import os
 import sqlite3
 import sys
 import threading
+import time
 import traceback
+from http.client import HTTPConnection
 
 from django.conf import settings
 
@@ -43,7 +45,25 @@ def respond(request):
                 connect("cache")
             except RuntimeError:
                 log.info("using the database instead", exc_info=True)
+        case path if path.startswith("/orders/"):
+            place_order(path.removeprefix("/orders/"), request.GET, request.headers["X-Request-ID"])
     return "ok"
+
+
+def place_order(order, form, request_id):
+    pairs = f"order={order} user={form['user']} request_id={request_id}"
+    log.info("order %s received %s", order, pairs)
+    for service in ("stock", "prices"):
+        start = time.monotonic()
+        api = HTTPConnection(os.environ["API"])
+        api.request("GET", f"/api/{service}?customer={form['customer']}", headers={"X-Request-ID": request_id})
+        api.getresponse().read()
+        api.close()
+        log.info("the upstream call took %dms on %s", 1_000 * (time.monotonic() - start), service)
+    if form.get("card") == "expired":
+        log.warning("card declined %s", pairs)
+    else:
+        log.info("order %s paid %s", order, pairs)
 
 
 def connect(name):
