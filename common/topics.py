@@ -70,6 +70,14 @@ class FilterSettings(Struct, frozen=True):
     def has_masks(self) -> bool:
         return bool(self.mask_keys or self.mask_fields or self.mask_patterns)
 
+    def with_masks_of(self, other: "FilterSettings") -> "FilterSettings":
+        return FilterSettings(
+            self.drop,
+            self.mask_fields + other.mask_fields,
+            self.mask_patterns + other.mask_patterns,
+            self.mask_keys + other.mask_keys,
+        )
+
 
 def stored_name(name: str) -> str:
     """The name in records of the topic that users call `name`."""

@@ -28,6 +28,8 @@ def check_filters(config: Config) -> None:
     for topic, settings in config.filters.items():
         table = f"[topics.{topic}]" if topic else "[storage]"
         if settings.mask_keys and settings.mask_fields:
+            if topic and config.storage.masks_for_all_topics:
+                table += " together with [storage]"
             raise ConfigError(f'{table} has both mask_keys and mask_fields: use one, as in mask_keys = ["*token"]')
         for key, check in checks.items():
             for value in getattr(settings, key):

@@ -216,6 +216,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Seconds, Meta(description="seconds that a starting node waits for the other members of its last in-sync set")
     ] = 10.0
     mask_keys: Annotated[MaskFields, Meta(description="keys whose values are masked in `default`")] = ()
+    masks_for_all_topics: Annotated[bool, Meta(description="true: these masks apply in every topic")] = False
 
 
 class NotifySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -465,6 +466,8 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         """The settings of the topics that drop or mask anything, by the name in records."""
         tables = {"": self.storage, **self.topics}
         filters = {name: _only(FilterSettings, table) for name, table in tables.items()}
+        if self.storage.masks_for_all_topics:
+            filters |= {name: filters[name].with_masks_of(filters[""]) for name in self.topics}
         return {name: settings for name, settings in filters.items() if settings != FilterSettings()}
 
 

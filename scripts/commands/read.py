@@ -44,9 +44,9 @@ position_option = click.option(
     "--position-file",
     "--since",
     "file",
-    metavar="FILE",
+    metavar="TIME|FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Only messages that arrived since the last run; FILE stores the position. --since 15m is --from 15m.",
+    help="Only messages since a time, such as 15m; or since the last run, whose position FILE stores.",
 )
 
 

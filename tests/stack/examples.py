@@ -39,7 +39,7 @@ def topic_filters():
     """The TOML keys of a topic that drops and masks."""
     tables = [
         blocks("docs/use/drop-noise.md", "# Drop noise", "toml")[0],
-        blocks("docs/use/mask-secrets.md", "# Mask secrets", "toml")[0],
+        blocks("docs/use/mask-secrets.md", "# Mask secrets", "toml")[0].partition("masks_for_all_topics")[0],
     ]
     return "".join(table.partition("\n")[2] for table in tables)
 

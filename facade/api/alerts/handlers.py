@@ -343,5 +343,5 @@ def _amend(
     if not expected_to_fire or not state or state.firing != len(state.groups):
         return alert
     if all(firing.group != expected_to_fire for firing in state.groups):
-        return replace(alert, hint="No group with these values fires now. Values must match exactly, also in case.")
+        return replace(alert, hint="Done. This group does not fire now; if it should, check its spelling and case.")
     return alert

@@ -602,3 +602,13 @@ def test_a_variable_keeps_its_case_and_only_a_topic_cannot_be_named_default():
     )
     assert ("Logs.test",) == settings.facade.hosts
     assert "123" == settings.sso.user_header
+
+
+@pytest.mark.parametrize(("is_shared", "keys"), [(False, ("pin",)), (True, ("pin", "token"))])
+def test_other_topics_get_the_masks_of_storage_on_request_but_never_its_drops(is_shared, keys):
+    storage = {"mask_keys": ["token"], "drop": ["level=debug"], "masks_for_all_topics": is_shared}
+
+    filters = config.check({"storage": storage, "topics": {"audit": {}, "shop": {"mask_keys": ["pin"]}}}).filters
+
+    assert (keys, ()) == (filters["shop"].mask_keys, filters["shop"].drop)
+    assert is_shared == ("audit" in filters)
