@@ -65,7 +65,7 @@ class ServiceIps(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, 
 
 
 class Hazelcast(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The Hazelcast cluster, whose map holds the messages in memory."""
+    """The cluster's name, and the optional [map](../internals/map.md) of the newest messages."""
 
     cluster_name: Annotated[
         str,
@@ -175,7 +175,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     engine: Annotated[
         Literal["hazelcast", "embedded"],
-        Meta(description="hazelcast: journals and a Hazelcast map; embedded: the same without the map, needs no Java"),
+        Meta(description="hazelcast adds the map; if unset, `serve` runs embedded unless the map is installed"),
     ] = "hazelcast"
     directory: Annotated[
         Location,
@@ -204,7 +204,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = 65_536
     hot_minutes: Annotated[
         float,
-        Meta(ge=0, le=525_600, description="age in minutes at which a message leaves the Hazelcast map; 0: never"),
+        Meta(ge=0, le=525_600, description="age in minutes at which a message leaves the map; 0: never"),
     ] = 0.0
     hot_messages: Annotated[
         int, Meta(ge=1_000, description="accepted for older files and ignored: the whole map is refilled")
@@ -380,7 +380,7 @@ class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class SsoSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """[Single sign-on](../operate/hardening.md#single-sign-on) by a reverse proxy."""
+    """[Single sign-on](../operate/single-sign-on.md) by a reverse proxy."""
 
     secret_sha256: Annotated[
         str,

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/operate/hosts.md and of the example deployments, from a wheel, on hosts in network namespaces."""
+"""Runs the commands of the pages about hosts and of the example deployments, from a wheel, in network namespaces."""
 
 import os
 import re
@@ -22,7 +22,8 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs("ip", "nft", "root")
 
-MANUAL = (ROOT / "docs/operate/hosts.md").read_text()
+PAGES = ("operate/hosts.md", "operate/change-hosts.md", "reference/clusters.md")
+MANUAL = "".join((ROOT / "docs" / page).read_text() for page in PAGES)
 EXAMPLES = ROOT / "docs" / "examples"
 LOAD = LoadProfile(writers=1, write_every_s=0.1, read_pause_s=2.0, look_pause_s=0.5, curl=False)
 SCP = 'scp() { cp "$1" "$2" "../${3%:}/"; }; '  # there is no SSH server; the home folders are next to each other
@@ -132,7 +133,7 @@ def site(threefold, tmp_path):  # noqa: F811 (a fixture)
 
 def test_one_command_each_and_a_host_serves_alone(site):
     """Two hosts lose power and the last is restarted: it reads all messages, and writes. Another one catches up."""
-    serve = dict(commands("Three hosts"))
+    serve = dict(commands("Start a new cluster"))
     for number, line in serve.items():
         site.start(number, line)
     assert "without keys and tokens" in site.running[1].wait_for("this host listens beyond loopback")["event"]
@@ -291,13 +292,13 @@ def test_a_hand_configured_cluster_takes_a_node_and_moves_to_serve(site):
 
 def test_a_host_of_each_example_forms_one_cluster_with_the_others(site):
     """The command lines and settings of systemd, Compose and Kubernetes work, and so does their probe."""
-    (unit,) = re.findall(r"^ExecStart=\S+ (.*)$", (EXAMPLES / "threefold.service").read_text(), re.MULTILINE)
+    ((peers, unit),) = re.findall(r"(--host .*)\nExecStart=\S+ (.*)", (EXAMPLES / "threefold.service").read_text())
     compose = yaml.safe_load((EXAMPLES / "compose.yaml").read_text())["services"]["host2"]["command"]
     objects = yaml.safe_load_all((EXAMPLES / "kubernetes" / "hosts.yaml").read_text())
     (pod,) = (one["spec"]["template"]["spec"]["containers"][0] for one in objects if one["kind"] == "StatefulSet")
     in_pod = shlex.join(pod["args"]).replace("$(POD_NAME)", "host-2")
     lines = {
-        1: f"threefold {unit}".replace("/var/lib/threefold", "data"),
+        1: f"threefold {unit} {peers}".replace("/var/lib/threefold", "data"),
         2: f"python -m {shlex.join(compose)} --secrets secrets".replace("172.30.0.1", "10.0.0."),
         3: "python -m " + re.sub(r"host-(\d)[a-z.]+", lambda found: f"10.0.0.{int(found[1]) + 1}", in_pod),
     }

@@ -112,7 +112,7 @@ def test_the_readme_sends_and_finds_logs(operator):
 @pytest.mark.needs("curl")
 def test_a_request_is_found_in_the_logs(operator):
     """The node that stored the message has logged the request id."""
-    request, search = blocks("docs/operate/monitoring.md", "## Logs", "sh")[0].splitlines()
+    request, search = blocks("docs/reference/status.md", "## Logs", "sh")[0].splitlines()
     operator.run(request)
 
     assert eventually(lambda: '"event":"stored"' in operator.run(f"{search} || true"))
@@ -122,7 +122,7 @@ def test_a_replaced_disk_is_refilled(operator):
     """The node has every message again."""
     texts = operator.texts()
     wait_for_all_nodes(operator.cluster)
-    printed = operator.run(blocks("docs/operate/troubleshooting.md", "### Replace a disk", "sh")[-1])
+    printed = operator.follow("docs/reference/clusters.md", "### Wipe a node")
 
     assert "removed 0 files" not in printed
     assert 0 == differing(operator.cluster, set(texts))
@@ -132,14 +132,14 @@ def test_a_replaced_disk_is_refilled(operator):
 def test_a_vacuumed_journal_is_still_valid(operator):
     """The node starts, and has every message."""
     texts = operator.texts()
-    operator.follow("docs/operate/erasure.md", "## Vacuum a journal")
+    operator.follow("docs/reference/removal.md", "## Vacuum a journal")
 
     assert 0 == differing(operator.cluster, set(texts))
 
 
 def test_tokens_and_keys_are_turned_on_and_changed(tmp_path):
     """Afterwards only current tokens and keys are accepted, and the log is intact."""
-    page = "docs/operate/hardening.md"
+    page = "docs/reference/security.md"
     with running_cluster(tmp_path, engine="embedded", more=EMBEDDED) as cluster:
         operator = Operator(cluster)
         fill(cluster, ["before"])
@@ -150,8 +150,8 @@ def test_tokens_and_keys_are_turned_on_and_changed(tmp_path):
             with client(cluster.settings.facade.address) as http:
                 return http.call("POST", "/v1/messages", name.encode(), headers).status
 
-        operator.run(blocks(page, "## Tokens for clients", "sh")[0])
-        operator.configure(page, "## Tokens for clients")
+        operator.run(blocks(page, "## Token files", "sh")[0])
+        operator.configure(page, "## Token files")
         stop, start, *_ = blocks(page, "## Keys for the processes", "sh")
         operator.run(stop)
         operator.configure(page, "## Keys for the processes")
@@ -161,11 +161,11 @@ def test_tokens_and_keys_are_turned_on_and_changed(tmp_path):
             transport.call(cluster.settings.registry.addresses[0], Ping(), timeout_s=1.0)
 
         as_admin = 'export FACADE_TOKEN="$(cat operator.token)"\n'
-        operator.run(as_admin, *blocks(page, "### Rotate a token", "sh"))
+        operator.run(as_admin, *blocks("docs/operate/tokens.md", "## Rotate a token", "sh"))
         eventually(lambda: post("sensors") == 401)
         assert 201 == post("sensors-2")
 
-        listed = operator.follow(page, "### Add and revoke tokens at all hosts")
+        listed = operator.run(as_admin, *blocks("docs/operate/tokens.md", "## Add and revoke tokens", "sh"))
         assert re.search(r"ci\twrite\t.*\trevoked\t.*\toperator", listed)
         assert 401 == post("ci")
 
@@ -182,7 +182,7 @@ def test_a_cluster_is_started_by_hand(tmp_path):
     """The six programs form a safe cluster, and each exits with 0 on SIGTERM."""
     write_config(path := tmp_path / "config.toml", more=EMBEDDED)
     with closing(Cluster(path)) as cluster, ExitStack() as programs, Client(url(cluster), retry_s=0) as api:
-        (script,) = blocks("docs/operate/operation.md", "## By hand", "sh")
+        (script,) = blocks("docs/reference/clusters.md", "### By hand", "sh")
         for command in Operator(cluster).localized(script).splitlines():
             arguments = shlex.split(command.removeprefix("python -m "), comments=True)
             programs.enter_context(started(*arguments, THREEFOLD_CONFIG=str(path)))
@@ -199,7 +199,7 @@ def test_a_cluster_is_started_by_hand(tmp_path):
 @pytest.mark.needs("root", "nft", "unshare")
 def test_the_firewall_rules_are_accepted():
     """They are loaded into a network namespace that exists only for this test."""
-    (script,) = blocks("docs/operate/hardening.md", "## A private network for Hazelcast", "sh")
+    (script,) = blocks("docs/internals/map.md", "## A private network for Hazelcast", "sh")
     command = ["unshare", "--net", "/bin/sh", "-e", "-c", script + "nft list ruleset"]
 
     assert "5701-5703" in subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout

@@ -27,9 +27,9 @@ DATA = "--data disk"  # in the home folder of a host, for the /var/lib/threefold
 SETTINGS = '[storage]\nengine = "embedded"\n'
 
 
-def steps(page, heading):
+def steps(page, heading, folder="operate"):
     """The shell blocks of a section, with folders in the home folder of a host."""
-    found = blocks(f"docs/operate/{page}.md", heading, "sh")
+    found = blocks(f"docs/{folder}/{page}.md", heading, "sh")
     return [block.replace("/var/lib/threefold", "disk").replace("/backups/", "backups/").strip() for block in found]
 
 
@@ -40,8 +40,8 @@ def follow(hosts, number, *scripts):
 
 def serve(hosts, number, more=""):
     """Start a host of three with the documented command."""
-    (line,) = steps("operation", "## Start and stop a host")
-    return hosts.start(number, f"{line} {more}".replace("--host 10.0.0.1", f"--host 10.0.0.{number}"))
+    line = steps("operation", "# Start, stop and restart a host")[0]
+    return hosts.start(number, f"{line} --host 10.0.0.{number} --peers 10.0.0.1,10.0.0.2,10.0.0.3 {more}")
 
 
 def configure(hosts, more=""):
@@ -98,9 +98,9 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     hosts.post(1, "kept")
     secret = eventually(lambda: post(first, "a password")[1].get("id"))
     eventually(lambda: all(manifest_of(hosts.home(n) / "disk" / "journal-5002.sqlite").messages == 2 for n in (1, 2)))
-    follow(hosts, 2, *steps("backup", "## Back up an unsealed log with SQLite"))
+    follow(hosts, 2, *steps("backups", "### Back up an unsealed log with SQLite", "reference"))
     assert "restored 2 messages" in hosts.run(2, "threefold restore backups/threefold --data drill")
-    assert "backed up 2 messages" in follow(hosts, 1, *steps("backup", "## Back up"))
+    assert "backed up 2 messages" in follow(hosts, 1, steps("backup", "# Back up the log")[0])
     forgotten = hosts.attempt(1, "threefold status")
     assert 1 == forgotten.returncode
     assert f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr
@@ -115,12 +115,12 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     hosts.repeat(1, *steps("upgrade", "## Turn on sealing"))
     assert manifest_of(hosts.home(2) / "disk" / "journal-5002.sqlite").segments
 
-    wipe, start, verify, _ = steps("troubleshooting", "### Replace a disk")
+    wipe, start, verify = steps("change-hosts", "## Replace a disk")
     hosts.running[3].kill()
     assert "removed 0 files" not in follow(hosts, 3, wipe)
     hosts.start(3, start)
     wait_until_in_sync(*hosts.facades(*everyone))
-    follow(hosts, 3, verify, *steps("backup", "## Export and import"))
+    follow(hosts, 3, verify, steps("export", "# Export and import messages")[0])
     assert 2 == len((hosts.home(3) / "messages.ndjson").read_text().splitlines())
     assert ["kept", "a password"] == hosts.read(3)
 
@@ -128,8 +128,8 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     eventually(lambda: call(first, "DELETE", f"/v1/messages/{secret}")[0] == 204)
     wait_until_in_sync(*hosts.facades(*everyone))  # the erasure is read from the first host's journal
     hosts.kill_all()
-    (restore,) = steps("backup", "## Restore")
-    (wipe,) = steps("backup", "## Restore a cluster of several hosts")
+    restore = steps("restore", "# Restore a backup")[0]
+    (wipe,) = steps("restore", "## Restore a cluster of several hosts")
     forgotten = hosts.attempt(1, wipe.replace(DATA, ""))
     assert 1 == forgotten.returncode
     assert f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr
@@ -160,7 +160,7 @@ def test_a_host_starts_on_a_full_disk_and_frees_space(hosts, disk):
     eventually(restarts_full, timeout_s=LONGEST_S)
     assert 200 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
     assert 204 == call(address, "DELETE", f"/v1/messages/{old[-1]}")[0]
-    hosts.repeat(1, *steps("troubleshooting", "### A full disk"))
+    hosts.repeat(1, *steps("full-disk", "# Free a full disk"))
     assert 0 == hosts.running[1].stop()
     fill(disk)
 
@@ -231,7 +231,7 @@ def test_a_host_is_upgraded_on_a_full_disk(hosts, disk, tmp_path):
     assert ["kept"] == hosts.read(1)
     eventually(lambda: says_disk_full(address))
     eventually(lambda: "disk full" in post(address, "refused")[1]["detail"])  # the deadline may cut an attempt short
-    assert "backed up 1 messages" in follow(hosts, 1, *steps("backup", "## Back up"))
+    assert "backed up 1 messages" in follow(hosts, 1, steps("backup", "# Back up the log")[0])
     (disk / "other").unlink()
     hosts.post(1, "later")
     assert ["kept", "later"] == hosts.read(1)
@@ -243,7 +243,7 @@ def test_waitress_finds_a_secure_host_that_starts_later_and_follows_the_hosts(ho
     token = hosts.run(1, "threefold keys init secrets").strip()
     hosts.run(1, "scp -rp secrets 10.0.0.2:")
     servers = [f"{hosts.hosts.address(1)}:{port}" for port in (8080, 8081)]
-    for line, server in zip(steps("wsgi", "# Running the server on waitress"), servers, strict=True):
+    for line, server in zip(steps("wsgi", "# Running the server on waitress", "reference"), servers, strict=True):
         hosts.start(1, "env " + line.replace("127.0.0.1:8080", server))
     eventually(lambda: all(call(server, "GET", "/readyz")[0] == 503 for server in servers), timeout_s=LONGEST_S)
 

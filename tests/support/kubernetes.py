@@ -46,8 +46,8 @@ def rendered(values, release="threefold", namespace="logs"):
 
 
 def values_in_manual():
-    """The files of values in docs/operate/containers.md: the typical one, and that with an account, a user and volumes."""
-    manual = (ROOT / "docs/operate/containers.md").read_text()
+    """The files of values in the manual: the typical one, and that with an account, a user and volumes."""
+    manual = (ROOT / "docs/operate/kubernetes.md").read_text() + (ROOT / "docs/reference/deployment.md").read_text()
     return [yaml.safe_load(text) for text in re.findall(r"(?s)```yaml\n(.*?)```", manual)]
 
 

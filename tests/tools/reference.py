@@ -16,8 +16,8 @@ COLUMNS = 120  # of a line of a document
 
 _HEAD = """# Configuration keys
 
-[Configuration](../operate/configuration.md) says how to set them.
-`make docs` generates this page from the code; do not edit it.
+[Configuration](../operate/configuration.md) says how to set them. `make docs` generates this page from the code; do not
+edit it.
 """
 _LANGUAGE_HEAD = """# Stages and functions
 
@@ -31,6 +31,42 @@ Below, words in capitals and `x` stand for what you fill in, and `…` means tha
 
 `make docs` generates this page from the code; do not edit it.
 """
+_FIELD_NAMES = """# Field names that Threefold knows
+
+Loggers and shippers disagree on what to call the text, the time, the service and the host. In each list, the first name
+that a record has counts. Levels have [rules of their own](parsing-details.md#levels). `make docs` generates this page
+from the code; do not edit it.
+
+## The text
+
+The properties of a [JSON line](parsing.md#json) that hold its text:
+
+{text}
+
+## The time
+
+The properties of a JSON line that hold its time:
+
+{time}
+
+## The service
+
+The fields behind [`@service`](../use/search.md#services-and-hosts). The application knows its name best, so its fields come
+first, then those of what runs it, and last those of what has shipped its log:
+
+{service}
+
+## The host
+
+The fields behind `@host`. Kubernetes' node precedes `hostname`, because in a pod that is the name of the pod:
+
+{host}
+"""
+# For these keys, `threefold serve` does not use the default of the schema.
+_CHOSEN_BY_SERVE = {
+    ("storage", "engine"): 'Default: `"embedded"` in a [plain installation](../internals/map.md#without-the-map)',
+    ("storage", "directory"): 'Default: `"data/serve"` for `threefold serve`, else `"data"`',
+}
 _LIMITS = {"minimum": "at least", "exclusiveMinimum": "over", "maximum": "at most"}
 
 
@@ -61,6 +97,7 @@ def _tables():
         for key in msgspec.structs.fields(kind):
             schema = schemas[kind.__name__]["properties"][key.encode_name]
             default = "Required" if key.required else f"Default: `{_toml(key.default)}`"
+            default = _CHOSEN_BY_SERVE.get((table, key.name), default)
             facts = "; ".join(filter(None, (default, _limits(schema))))
             yield _wrapped(f"- **`{key.encode_name}`**: {schema['description']}.") + _wrapped(f"  {facts}.")
 

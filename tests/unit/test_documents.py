@@ -41,7 +41,7 @@ DOCUMENTS = sorted(
 )
 
 HTTP = (ROOT / "docs/reference/http.md").read_text()
-MONITORING = (ROOT / "docs/operate/monitoring.md").read_text()
+STATUS = (ROOT / "docs/reference/status.md").read_text()
 OF_SERVER = {405, 408, 414, 431, 500}  # statuses of Falcon, of the parser and of defects, which no error of ours has
 
 PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
@@ -160,8 +160,8 @@ def test_every_resource_is_documented():
 
 
 def test_every_kind_of_event_is_documented():
-    """The table in docs/operate/monitoring.md has the kinds of events that /v1/cluster may show, and no others."""
-    (table,) = re.findall(r"\| kind of event \|.*\n((?:\|.*\n)+)", MONITORING)
+    """The table in docs/reference/status.md has the kinds of events that /v1/cluster may show, and no others."""
+    (table,) = re.findall(r"\| kind of event \|.*\n((?:\|.*\n)+)", STATUS)
     kinds = get_args(get_args(get_type_hints(StatusEvent, include_extras=True)["kind"])[0])
 
     assert {*kinds} == {*re.findall(r"`([a-z-]+)`", "\n".join(row.split("|")[1] for row in table.splitlines()))}
@@ -219,8 +219,8 @@ def test_every_command_is_documented():
 
 
 def test_the_documented_metrics_exist():
-    """Each metric in docs/operate/monitoring.md is served by a process."""
-    names = set(re.findall(r"`(threefold_\w+)`", MONITORING))
+    """Each metric in docs/reference/status.md is served by a process."""
+    names = set(re.findall(r"`(threefold_\w+)`", STATUS))
 
     assert len(names) > 5
     assert set() == {name for name in names if f'"{name.removesuffix("_total")}"' not in SOURCE}

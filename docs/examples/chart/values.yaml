@@ -1,4 +1,4 @@
-# docs/operate/containers.md describes the chart.
+# docs/operate/kubernetes.md describes the chart.
 
 # 1 or 3. One host can grow into three with `helm upgrade`.
 hosts: 1

@@ -72,7 +72,7 @@ def test_the_platform_may_provide_the_accounts_and_the_user():
 
 def test_the_install_of_the_manual_runs_the_image_of_this_version():
     """With a tag that stays the same, an upgrade would keep the old image."""
-    manual = (EXAMPLES.parent / "operate/containers.md").read_text()
+    manual = (EXAMPLES.parent / "operate/kubernetes.md").read_text()
     settings = re.search(r"(?s)helm install .*?--set (\S+)", manual)[1]
     text = run("helm", "template", "threefold", CHART, "--set", settings)
 

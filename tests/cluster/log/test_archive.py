@@ -185,7 +185,7 @@ def test_the_bucket_alone_restores_the_cluster_without_erased_messages(archived,
     texts = sorted(message.text for message in messages)
     eventually(lambda: texts == texts_in_bucket(), timeout_s=WAIT_S, pause=lambda: time.sleep(2))
     archived.kill(NODES)
-    runbook = (ROOT / "docs/operate/archive.md").read_text().partition("## Restore")[2]
+    runbook = (ROOT / "docs/reference/backups.md").read_text().partition("### Restore from the bucket")[2]
     (restore,) = (shlex.split(line) for line in re.findall(r"^\$ threefold (.*)", runbook, re.MULTILINE))
     operate(archived, "cluster", "wipe", "--yes")
     printed = operate(archived, *restore)

@@ -104,7 +104,7 @@ def export_under_faults(clusters, catalog, folder):
 @pytest.mark.needs(spark.PROGRAM, "javac")
 def test_spark_finds_exactly_the_messages_of_two_clusters(embedded_cluster, tmp_path, monkeypatch):
     """The export also continues after Spark has run the statements of the manual."""
-    page = "".join(blocks("docs/operate/iceberg.md", "# When one cluster is not enough", "sql"))
+    page = "".join(blocks("docs/operate/iceberg.md", "# Export to Iceberg for SQL", "sql"))
     manual = page.replace("yesterday", "now").split(";")[:4]  # No orphan would be old enough for the last one.
     statements = {"all": "SELECT cluster, id, msg FROM lake.logs.shop"}
     for query, columns in TABLES.items():

@@ -31,7 +31,7 @@ pytestmark = pytest.mark.needs(CHROMIUM, "shippers/usr/sbin/nginx", OAUTH2_PROXY
 
 
 def recipe(language):
-    (block,) = blocks("docs/operate/hardening.md", "## Single sign-on", language)
+    (block,) = blocks("docs/operate/single-sign-on.md", "# Set up single sign-on", language)
     return block.replace("THE HASH", digest_of(SECRET)).replace("THE SECRET", SECRET)
 
 

@@ -163,7 +163,7 @@ def test_a_user_needs_the_secret_a_name_and_a_role(system, change, expected):
 
 def test_a_server_that_lacks_sso_refuses_the_visitors_of_the_proxy_and_says_why(system, file):
     unprotected, with_tokens = system.http(access=Access()), system.http(access=Access(Tokens(file)))
-    (recipe,) = blocks("docs/operate/hardening.md", "## Single sign-on", "nginx")
+    (recipe,) = blocks("docs/operate/single-sign-on.md", "# Set up single sign-on", "nginx")
     anonymous = dict(re.findall(r"proxy_set_header (\S+) (\w+);", recipe))  # the constant headers
     user = anonymous | PROXIED
 
@@ -230,7 +230,7 @@ def test_only_the_streams_of_browsers_end_after_some_minutes(system, file, clock
 
 
 def test_the_manuals_proxy_leads_every_page_and_no_other_route_to_the_sign_in():
-    (recipe,) = blocks("docs/operate/hardening.md", "## Single sign-on", "nginx")
+    (recipe,) = blocks("docs/operate/single-sign-on.md", "# Set up single sign-on", "nginx")
     (pattern,) = re.findall(r"rewrite (\S+) /oauth2/sign_in", recipe)
 
     assert {*PAGES} == {path for path in (*ROUTES, *PAGES) if re.search(pattern, path)}
