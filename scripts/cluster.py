@@ -1,6 +1,7 @@
 """`threefold cluster`, or `python -m scripts.cluster`: runs and maintains a cluster on this machine."""
 
 import contextlib
+import os
 import shutil
 import sys
 import time
@@ -63,7 +64,7 @@ def _refuse_served(cluster: Cluster) -> None:
 def main(context: click.Context, path: Path, engine: str | None) -> None:
     """Run a whole cluster on this machine, or maintain a cluster of `threefold serve`."""
     here = Path(config.NAME)
-    if path == config.CHECKOUT and here.is_file() and not here.samefile(path):
+    if path == config.CHECKOUT and os.path.isfile(here) and not here.samefile(path):  # noqa: PTH113
         click.echo(f"note: this is the cluster of {path}; for the one in this folder, add --config {here}", err=True)
     context.obj = lambda later_engine: Cluster(path, engine=later_engine or engine)
 

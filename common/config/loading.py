@@ -83,7 +83,8 @@ def default_path(environ: Mapping[str, str], *, checkout: Path = CHECKOUT, folde
         checkout: the file in a checkout of the project; an installed package has none.
         folder: the current folder.
     """
-    existing = (path for path in (checkout, folder / NAME) if path.is_file())
+    # Path.is_file raises in a folder that this user may not enter, as after `sudo -u threefold` in root's home.
+    existing = (path for path in (checkout, folder / NAME) if os.path.isfile(path))  # noqa: PTH113
     return next(existing, state_folder(environ) / NAME)
 
 

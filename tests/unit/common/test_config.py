@@ -285,6 +285,19 @@ def test_a_checkout_has_precedence_over_the_current_folder_and_that_over_the_sta
     assert [at_home, at_home] == [config.state_folder({}), config.state_folder({"XDG_STATE_HOME": "relative"})]
 
 
+def test_a_current_folder_that_may_not_be_entered_has_no_configuration(tmp_path, monkeypatch):
+    """Operators run commands as the service's user from their own home folder. Modes do not stop a test under root."""
+
+    def refuse(*_args, **_options):
+        raise PermissionError
+
+    with monkeypatch.context() as patch:
+        patch.setattr("os.stat", refuse)
+        path = config.default_path({"XDG_STATE_HOME": str(tmp_path)})
+
+    assert tmp_path / "threefold" / "config.toml" == path
+
+
 def test_only_a_missing_file_in_the_state_folder_is_replaced_by_the_packaged_one(tmp_path):
     """A file that somebody named must exist."""
     environ = {"XDG_STATE_HOME": str(tmp_path)}
