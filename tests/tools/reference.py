@@ -31,37 +31,6 @@ Below, words in capitals and `x` stand for what you fill in, and `…` means tha
 
 `make docs` generates this page from the code; do not edit it.
 """
-_FIELD_NAMES = """# Field names that Threefold knows
-
-Loggers and shippers disagree on what to call the text, the time, the service and the host. In each list, the first name
-that a record has counts. Levels have [rules of their own](parsing-details.md#levels). `make docs` generates this page
-from the code; do not edit it.
-
-## The text
-
-The properties of a [JSON line](parsing.md#json) that hold its text:
-
-{text}
-
-## The time
-
-The properties of a JSON line that hold its time:
-
-{time}
-
-## The service
-
-The fields behind [`@service`](../use/search.md#services-and-hosts). The application knows its name best, so its fields come
-first, then those of what runs it, and last those of what has shipped its log:
-
-{service}
-
-## The host
-
-The fields behind `@host`. Kubernetes' node precedes `hostname`, because in a pod that is the name of the pod:
-
-{host}
-"""
 # For these keys, `threefold serve` does not use the default of the schema.
 _CHOSEN_BY_SERVE = {
     ("storage", "engine"): 'Default: `"embedded"` in a [plain installation](../internals/map.md#without-the-map)',
