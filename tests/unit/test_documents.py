@@ -119,9 +119,19 @@ def test_links_lead_somewhere():
     assert [] == wrong
 
 
-def test_the_readme_links_to_every_page():
-    """No page of the manual is orphaned."""
-    assert [] == [page.name for page in (ROOT / "docs").glob("*.md") if f"(docs/{page.name})" not in README.read_text()]
+def test_the_index_links_to_every_page():
+    index = (ROOT / "docs/README.md").read_text()
+    pages = [str(page.relative_to(ROOT / "docs")) for page in (ROOT / "docs").rglob("*.md")]
+
+    assert ["README.md"] == [page for page in pages if f"({page})" not in index]
+
+
+def test_only_the_upgrade_page_names_earlier_releases():
+    releases = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[1:]
+    named = re.compile(rf"(?<![\d.])(?:{'|'.join(map(re.escape, releases))})(?!\.?\d)")
+    pages = [README, *(ROOT / "docs").rglob("*.md")]
+
+    assert ["upgrade.md"] == [page.name for page in pages if named.search(page.read_text())]
 
 
 def test_the_changelog_starts_with_this_version():
