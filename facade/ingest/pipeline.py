@@ -18,12 +18,11 @@ from typing import NamedTuple
 
 from common.errors import RequestError
 from common.protocol.content import Message
-from common.query.text import LAYOUT, REMAINDER
-from facade.ingest.encoding.fields import FieldEncoder
 from facade.ingest.encoding.maker import EncodedBatch, MessageMaker, StorableTimes
 from facade.ingest.encoding.notes import NoteWriter
 from facade.ingest.encoding.parts import Divider
 from facade.ingest.filters.dropping import Dropped, Offload
+from facade.ingest.filters.stored import masked_message
 from facade.ingest.filters.topic import Filters
 from facade.ingest.loki.layouts import LayoutWriter
 from facade.ingest.loki.reader import PushReader
@@ -99,17 +98,9 @@ class IngestPipeline:
         return SingleMessage(message, is_masked=masked != record, is_dropped=is_dropped)
 
     def imported(self, message: Message) -> Message:
-        """A message of an export, masked. It keeps its id.
-
-        A masked message loses the notes that restore a pushed line, because they may hold a copy of the value.
-        """
+        """A message of an export, masked. It keeps its id."""
         masker = self._filter.masker
-        masked = masker.masked_one(ExactRecord(message.msg, message.fields, "")) if masker else None
-        if not isinstance(masked, LogRecord):
-            return message
-        members = {name: value for name, value in masked.fields.items() if name not in (LAYOUT, REMAINDER)}
-        text, fields = FieldEncoder(self._maker.limits).encode_one(masked.text, members)
-        return message._replace(msg=text, fields=fields)
+        return masked_message(message, masker, self._maker.limits) if masker else message
 
     def collected_parts(self, request: ChunkReader) -> Iterator[ParsedBatch]:
         """Parse and mask the records of the collector. `collected_messages` takes the result, a piece at a time.

@@ -201,20 +201,26 @@ def halves(layout: str) -> tuple[str, str]:
     return layout[:end], layout[end:]
 
 
-@functools.lru_cache(maxsize=1_024)
-def decode_labels(part: str) -> LabelLayout:
-    """The inverse of `encode_labels`, with the `service_name` that Loki adds."""
+def sent_labels(part: str) -> tuple[dict[str, Part], dict[str, Part]]:
+    """The inverse of `encode_labels`: the stream's labels and the metadata, under the names that the shipper sent."""
     try:
         if part.startswith("["):
-            sent_stream, sent_metadata = json.loads(part.translate(_SWAPPED_QUOTES))
+            stream, metadata = json.loads(part.translate(_SWAPPED_QUOTES))
         else:
-            sent_stream, sent_metadata, _ = map(str.split, part.split(";"))
-        stream = {parsers.sanitised(name): value for name, value in _values(sent_stream)}
-        service = next(filter(stream.__contains__, LOKI_SERVICE_LABELS), None)
-        stream.setdefault(SERVICE_NAME, stream[service] if service else DEFAULTS[SERVICE_NAME])
-        return LabelLayout(stream, {_metadata_name(name, stream): value for name, value in _values(sent_metadata)})
+            stream, metadata, _ = map(str.split, part.split(";"))
+        return dict(_values(stream)), dict(_values(metadata))
     except (ValueError, TypeError):  # an import may bring any note
-        return decode_labels(";;")
+        return {}, {}
+
+
+@functools.lru_cache(maxsize=1_024)
+def decode_labels(part: str) -> LabelLayout:
+    """The same under their names in LogQL, with the `service_name` that Loki adds."""
+    sent_stream, sent_metadata = sent_labels(part)
+    stream = {parsers.sanitised(name): value for name, value in sent_stream.items()}
+    service = next(filter(stream.__contains__, LOKI_SERVICE_LABELS), None)
+    stream.setdefault(SERVICE_NAME, stream[service] if service else DEFAULTS[SERVICE_NAME])
+    return LabelLayout(stream, {_metadata_name(name, stream): value for name, value in sent_metadata.items()})
 
 
 def decode_line(part: str) -> LineLayout:

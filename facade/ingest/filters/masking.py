@@ -39,7 +39,7 @@ FIELDS_PER_CHECKPOINT = 32
 
 # The fields that a line has at a position instead of behind their names, as in access logs and prefixes. Those
 # of other line formats follow FORMAT_FIELD in their record.
-_UNNAMED = (*access.TEXT_FIELDS, "host", "program", "pid", "container")
+UNNAMED = (*access.TEXT_FIELDS, "host", "program", "pid", "container")
 
 
 class Masker:
@@ -58,7 +58,7 @@ class Masker:
     def __init__(self, masks: Masks, defaults: Mapping[str, Any], *, are_read: bool, key_field: str = "") -> None:
         self._masks = masks
         # A line that the route does not parse may still have a masked field at a position, such as `client`.
-        self._reads_lines = not are_read and any(map(masks.names.has, _UNNAMED))
+        self._reads_lines = not are_read and any(map(masks.names.has, UNNAMED))
         self._has_masked_keys = masks.names.has(key_field)
         self.defaults, self._copies_of_defaults = self._masked_common(defaults, Copies(()))
         # The shared fields of the previous record, the same masked, and a search for copies of their masked values.
@@ -92,11 +92,7 @@ class Masker:
             return self.masked(record)
         if not self._reads_lines and not self._masks.may_match(f"{record.text}\n{record.fields}\n{record.key}"):
             return record
-        fields = json_in(record.fields) or {}
-        if fields.pop(SPELLINGS, None):  # a note has the spelling of numbers like 19.90, which patterns must see
-            fields |= json_in(as_sent(record.fields))
-            fields.pop(SPELLINGS, None)
-        given = LogRecord(record.text, fields, key=record.key)
+        given = LogRecord(record.text, fields_as_sent(record.fields), key=record.key)
         masked = self.masked(given)
         return record if masked == given else masked
 
@@ -170,6 +166,15 @@ class Masker:
             return fields, known
         search = _Search(self._masks, [fields], [], known)
         return search.masked_fields(fields), search.copies
+
+
+def fields_as_sent(encoded: str) -> dict[str, Any]:
+    """Decode fields. A note has the spelling of numbers like 19.90, which patterns must see."""
+    fields: dict[str, Any] = json_in(encoded) or {}
+    if fields.pop(SPELLINGS, None):
+        fields |= json_in(as_sent(encoded))
+        fields.pop(SPELLINGS, None)
+    return fields
 
 
 class _EditedLine(NamedTuple):
@@ -247,7 +252,7 @@ class _Search:
             return self._edits[name, text]
         if not text or not (masks.names.has(name) or name in self._value_fields or masks.match_member(name, value)):
             return self._edits_of(name, text)
-        is_unnamed = name.removeprefix("prefix.").removesuffix("_extracted") in _UNNAMED or not masks.names.has(name)
+        is_unnamed = name.removeprefix("prefix.").removesuffix("_extracted") in UNNAMED or not masks.names.has(name)
         self._found.append(UnnamedValue(text) if is_unnamed or name in self._of_format else text)
         if text.startswith(("[", "{")):
             masks.edits(text, self._found, name)  # finds its elements

@@ -221,18 +221,21 @@ def test_an_import_warns_that_it_does_not_mask_only_if_a_topic_does(command, tmp
 
 def test_an_import_applies_the_masks_of_each_topic_if_it_is_asked_to(command, tmp_path):
     (tmp_path / "config.toml").write_text('[topics.web]\nmask_keys = ["password"]')
-    notes = {"threefold.layout": 'app;;{"msg":"$t","password":$r}', "threefold.remainder": "4711.50"}
+    notes = {"threefold.layout": "app;;{'msg$Tpassword':$r}", "threefold.remainder": "4711.50"}
     given = [
         {"msg": "login password=hunter2", "topic": "web"},
         {"msg": "pushed", "fields": {"app": "a", "password": 4711.5, **notes}, "topic": "web"},
         {"msg": "harmless", "fields": {"n": 1}, "topic": "web"},
         {"msg": "password=public"},
+        {"msg": "password=cart:4711", "fields": {"collector.service": "cart"}, "topic": "web"},
     ]
     lines = [{"id": ids.first_id(number), **message} for number, message in enumerate(given, 1)]
 
     command("import", "--mask", stdin="\n".join(map(json.dumps, lines)))
 
-    lines[0]["msg"], lines[1]["fields"] = f"login password={MASK}", {"app": "a", "password": MASK}
+    lines[0]["msg"] = f"login password={MASK}"
+    lines[1]["fields"] = {"app": "a", "password": MASK, "threefold.layout": "app;;{'msg$Tpassword$s}"}
+    lines[4]["msg"] = f"password={MASK}"
     assert [line | {"time": ids.time_text(line["id"])} for line in lines] == objects(command("export").stdout)
 
 
