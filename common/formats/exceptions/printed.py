@@ -211,6 +211,8 @@ def _panic_in(lines: list[str]) -> Raised | None:
     for line in lines:
         if match := _GO_PANIC.search(line):
             message = line[match.end() :]
+            if line.endswith('"', 0, match.start()):  # a quoted value, after which further pairs may follow
+                message = message.partition('"')[0]
             return Raised(match["type"] or PANIC, message, line if match["type"] else message)
     return None
 

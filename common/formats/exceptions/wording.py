@@ -36,7 +36,8 @@ _BEFORE_VARIABLE = "└"  # loguru prints the values of variables below each sou
 _COMPUTED_KEY = lazy_regex(r"[\w)\]](?:\[|\.pop\(|\.remove\()[A-Za-z_]")
 
 QUOTED = r"""(?<!\w)(?:'.*'|".*"|`.*['`])(?!\w)|=\(.*\)"""  # to the last quote, because a value may contain some
-_VALUE = lazy_regex(rf"{QUOTED}|(?<!\S)[^\s\d/@]*+[\d/@]\S*+")
+_QUOTED = lazy_regex(QUOTED)
+_BARE_VALUE = lazy_regex(r"(?<!\S)[^\s\d/@]*+[\d/@]\S*+")
 _NEGATION = r"no|not|cannot|can't|couldn't|unable|too|out|already|must|nil|unknown|unexpected|unsupported|illegal|bad"
 _FILLER = r"to|be|of|such|an?|the|many|few"
 _GIST = lazy_regex(
@@ -70,5 +71,6 @@ def gist_of(message: str) -> str:
 
     Any other word may be a name or a search text, which need not stand in quotes.
     """
-    match = _GIST.search(_VALUE.sub("*", message.lower()))
+    unquoted = _QUOTED.sub("*", message.lower())  # first, because a word such as `q='4k` has an opening quote
+    match = _GIST.search(_BARE_VALUE.sub("*", unquoted))
     return match[0][:NAMES_CHARACTERS] if match else ""
