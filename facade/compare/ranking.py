@@ -45,6 +45,7 @@ NEW_TRIALS = 4  # Each new value counts as only this many trials. They are few, 
 NESTED = 0.9  # A value lies within another if this share of its messages has both.
 NARROW = 0.3  # A value can tell where a new one has appeared only if it has at most this share of all messages.
 LINES_OF_FAILURE = 5  # One failure is assumed to log at most this many matches in one service.
+OUTCOME_GROWTH = 1.5  # A value can be an outcome of failures if they have raised its share of messages by this factor.
 SAME = 0.95  # Two findings are merged if they share this much of the matches, and of all messages, of each.
 RIVAL = 0.8  # A value with this share of the evidence of a finding may as well be the cause.
 
@@ -481,8 +482,12 @@ class Ranking:
         pending = [candidate for candidate in candidates if not candidate.describes]
         findings: list[Candidate] = []
         while pending:
-            # Accept the best candidate, or the part of it in which its rise lies, and any equally good explanations.
-            best = self._detail(pending[0], pending[1:]) or self._narrowed(pending.pop(0), findings)
+            # Accept the best candidate, its source or the part in which its rise lies, and any equally good ones.
+            first, *others = pending
+            best = self._source(first, others) or self._detail(first, others)
+            if not best:
+                best = self._narrowed(first, findings)
+                pending = others
             pending = [candidate for candidate in pending if candidate is not best]
             rivals = [candidate for candidate in pending if _is_rival(candidate, best)]
             findings += [best, *rivals]
@@ -526,6 +531,42 @@ class Ranking:
             shared.matches >= SAME * counts.matches and messages(shared.pooled) >= SAME * messages(counts.pooled)
             for counts in (smaller, larger)
         )
+
+    def _source(self, outcome: Candidate, others: Sequence[Candidate]) -> Candidate | None:
+        """The group whose failures have produced the matches of a candidate, such as a region behind `attempts=3`.
+
+        Such an outcome may have more evidence than its source, if the range begins before the incident. But the source
+        has lost healthy messages, while the outcome has as many as before, and its matches come on top of them.
+        """
+        if not any(map(self._has_only_gained_matches, outcome.group)):
+            return None
+        for source in others:
+            shared = self._sample.counts(source.group + outcome.group)
+            if shared.matches < NESTED * outcome.counts.matches or any(
+                map(self._has_only_gained_matches, source.group)
+            ):
+                continue
+            recent, earlier = self._among_others(source.counts - shared)
+            if excess_score(earlier, recent, LEAST_RATIO) > NOTABLE:
+                return source
+        return None
+
+    def _has_only_gained_matches(self, value: Trait) -> bool:
+        """True if a value's share of all messages has grown, and its share of the other messages is as before."""
+        model = self._model
+        counts = self._singles[value].counts
+        if min(counts.others, counts.earlier_others) < FEWEST_MATCHES:
+            return False
+        recent_share = model.messages(counts.recent) / model.messages(model.total.recent)
+        earlier_share = model.messages(counts.earlier) / model.messages(model.total.earlier)
+        recent, earlier = self._among_others(counts)
+        change = excess_score(recent, earlier, LEAST_RATIO) + excess_score(earlier, recent, LEAST_RATIO)
+        return recent_share >= OUTCOME_GROWTH * earlier_share and change < NOTABLE
+
+    def _among_others(self, counts: MatchCounts) -> tuple[Split, Split]:
+        """A group's other messages against those of the rest: in the range, and before it."""
+        rest = self._model.total - counts
+        return (counts.others, rest.others), (counts.earlier_others, rest.earlier_others)
 
     def _detail(self, wide: Candidate, others: Sequence[Candidate]) -> Candidate | None:
         """A part of a group that has less evidence only because some of the group's matches lack its field.

@@ -122,6 +122,20 @@ def test_a_provider_that_begins_to_fail_completely_in_a_healthy_system_is_the_ca
     assert answer["findings"][0]["rate_before"] == 0
 
 
+def test_a_failed_region_is_not_hidden_by_its_retries_if_the_range_begins_before_the_incident(store, get):
+    records = []
+    for number in range(450):
+        record = {"region": ("north", "east", "west")[number % 3], "attempts": 1 if number % 16 else 3}
+        if number >= 345 and record["region"] == "north":
+            record |= {"level": "error", "attempts": 3}
+        records.append(record)
+    store(records, every_ms=1_000)
+
+    answer = get("compare", q="level>=error", **{"from": ids.text_of_ms(BEGIN_MS + 300_000)})
+
+    assert queries(answer)[0] == "region=north"
+
+
 def test_values_that_a_query_cannot_tell_apart_are_one(store, get):
     """Otherwise the numbers of a finding would include the messages that it was compared with."""
     store([{"app": "Shop", "level": "error"}, {"app": "shop", "level": "info"}] * 40)
