@@ -16,17 +16,21 @@ parsing and encoding at once for the short streams of a push.
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from common import ids
 from common.errors import RequestError
 from common.protocol.content import Message
+from facade.ingest.encoding.fields import FieldEncoder
 from facade.ingest.encoding.maker import EncodedBatch, MessageMaker, StorableTimes
 from facade.ingest.encoding.notes import NoteWriter
 from facade.ingest.encoding.parts import Divider
 from facade.ingest.filters.dropping import Dropped, Offload
-from facade.ingest.filters.stored import masked_message
+from facade.ingest.filters.masking import stored_record
 from facade.ingest.filters.topic import Filters
 from facade.ingest.loki.layouts import LayoutWriter
 from facade.ingest.loki.reader import PushReader
+from facade.ingest.loki.records import PushedRecord
 from facade.ingest.loki.shortcut import PushShortcut
+from facade.ingest.loki.stored import with_push
 from facade.ingest.parsing.batches import BatchReader
 from facade.ingest.protocols.chunks import ChunkReader
 from facade.ingest.protocols.table import FormatOptions
@@ -100,7 +104,16 @@ class IngestPipeline:
     def imported(self, message: Message) -> Message:
         """A message of an export, masked. It keeps its id."""
         masker = self._filter.masker
-        return masked_message(message, masker, self._maker.limits) if masker else message
+        if not masker:
+            return message
+        record = with_push(stored_record(message.msg, message.fields), message)
+        masked = masker.masked(record)
+        if masked == record:
+            return message
+        text, fields = FieldEncoder(self._maker.limits).encode_one(masked.text, {**masked.shared, **masked.fields})
+        if isinstance(masked, PushedRecord):  # The old notes may have a copy of the secret, so they are written anew.
+            text, fields = LayoutWriter().of_record(masked, text, fields, ids.time_ns(message.id))
+        return message._replace(msg=text, fields=fields)
 
     def collected_parts(self, request: ChunkReader) -> Iterator[ParsedBatch]:
         """Parse and mask the records of the collector. `collected_messages` takes the result, a piece at a time.

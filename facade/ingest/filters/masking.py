@@ -20,8 +20,10 @@ from common.formats.lines.description import FORMAT_FIELD
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.values import unique
 from common.protocol.search import NAME_CHARACTERS
+from common.query import sources
 from common.query.spellings import as_sent
 from common.query.text import SPELLINGS
+from common.query.tree import Builtin
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.maker import FUTURE_MS
 from facade.ingest.filters.copies import Copies, is_long, places
@@ -39,7 +41,7 @@ FIELDS_PER_CHECKPOINT = 32
 
 # The fields that a line has at a position instead of behind their names, as in access logs and prefixes. Those
 # of other line formats follow FORMAT_FIELD in their record.
-UNNAMED = (*access.TEXT_FIELDS, "host", "program", "pid", "container")
+_UNNAMED = (*access.TEXT_FIELDS, "host", "program", "pid", "container")
 
 
 class Masker:
@@ -58,7 +60,7 @@ class Masker:
     def __init__(self, masks: Masks, defaults: Mapping[str, Any], *, are_read: bool, key_field: str = "") -> None:
         self._masks = masks
         # A line that the route does not parse may still have a masked field at a position, such as `client`.
-        self._reads_lines = not are_read and any(map(masks.names.has, UNNAMED))
+        self._reads_lines = not are_read and any(map(masks.names.has, _UNNAMED))
         self._has_masked_keys = masks.names.has(key_field)
         self.defaults, self._copies_of_defaults = self._masked_common(defaults, Copies(()))
         # The shared fields of the previous record, the same masked, and a search for copies of their masked values.
@@ -92,7 +94,7 @@ class Masker:
             return self.masked(record)
         if not self._reads_lines and not self._masks.may_match(f"{record.text}\n{record.fields}\n{record.key}"):
             return record
-        given = LogRecord(record.text, fields_as_sent(record.fields), key=record.key)
+        given = LogRecord(record.text, _fields_as_sent(record.fields), key=record.key)
         masked = self.masked(given)
         return record if masked == given else masked
 
@@ -168,7 +170,22 @@ class Masker:
         return search.masked_fields(fields), search.copies
 
 
-def fields_as_sent(encoded: str) -> dict[str, Any]:
+def stored_record(text: str, encoded: str) -> LogRecord:
+    """The record to mask for a stored text and its fields. The service that a shipper has added is a shared field.
+
+    Any other field is masked if its value lies within a secret. That would hit the service `cart` beside a token with
+    the scope `cart:read`.
+    """
+    fields = _fields_as_sent(encoded)
+    shared = {}
+    for name in filter(fields.__contains__, sources.FIELDS[Builtin.SERVICE]):
+        is_of_line = name.removeprefix("prefix.") in _UNNAMED or f"{name}=" in text
+        if not is_of_line:
+            shared[name] = fields.pop(name)
+    return LogRecord(text, fields, shared=shared)
+
+
+def _fields_as_sent(encoded: str) -> dict[str, Any]:
     """Decode fields. A note has the spelling of numbers like 19.90, which patterns must see."""
     fields: dict[str, Any] = json_in(encoded) or {}
     if fields.pop(SPELLINGS, None):
@@ -252,7 +269,7 @@ class _Search:
             return self._edits[name, text]
         if not text or not (masks.names.has(name) or name in self._value_fields or masks.match_member(name, value)):
             return self._edits_of(name, text)
-        is_unnamed = name.removeprefix("prefix.").removesuffix("_extracted") in UNNAMED or not masks.names.has(name)
+        is_unnamed = name.removeprefix("prefix.").removesuffix("_extracted") in _UNNAMED or not masks.names.has(name)
         self._found.append(UnnamedValue(text) if is_unnamed or name in self._of_format else text)
         if text.startswith(("[", "{")):
             masks.edits(text, self._found, name)  # finds its elements

@@ -1,0 +1,30 @@
+"""Turns a stored record back into the one that was pushed, so that an import can mask its line and its labels."""
+
+from collections.abc import Mapping
+
+from common.protocol.content import Message
+from common.query.loki import notes
+from common.query.text import LAYOUT, REMAINDER, FieldValue, as_text, fields_of
+from facade.ingest.loki.records import Push, PushedRecord
+from facade.ingest.records import LogRecord
+
+
+def with_push(record: LogRecord, message: Message) -> LogRecord:
+    """The record of a message, with what was pushed in place of its notes; the record itself if it has none."""
+    if LAYOUT not in record.fields:
+        return record
+    stored = fields_of(message.fields)
+    labels_part, _ = notes.halves(as_text(stored[LAYOUT]))
+    stream, metadata = notes.sent_labels(labels_part)
+    line = notes.restore(message.id, message.msg, stored, "").line
+    push = Push(line, _filled(stream, stored), _filled(metadata, stored))
+    fields = {
+        name: value
+        for name, value in {**record.fields, **record.shared}.items()
+        if name not in (LAYOUT, REMAINDER) and value != push.labels.get(name)
+    }
+    return PushedRecord(record.text, fields, shared=push.labels, push=push)
+
+
+def _filled(labels: Mapping[str, notes.Part], fields: Mapping[str, FieldValue]) -> dict[str, str]:
+    return {name: part if isinstance(part, str) else as_text(fields.get(name, "")) for name, part in labels.items()}
