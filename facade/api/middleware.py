@@ -20,6 +20,7 @@ from common.errors import (
     RateError,
     ThreefoldError,
     UnauthenticatedError,
+    UnavailableError,
 )
 from common.security.tokens import Scope
 from common.telemetry import logs, request_context, tracing
@@ -29,10 +30,12 @@ from facade.api.route import Route
 from facade.auth.access import Access, has_credentials
 from facade.auth.cluster_tokens import ClusterTokens
 from facade.auth.origins import Origins, cors_headers, is_cross_site, is_of_browser, preflight_headers
-from facade.scheduler import CONNECTION_CLOSED, connection_closed
+from facade.scheduler import CONNECTION_CLOSED, connection_closed, is_abandoned
 from facade.status.metrics import FacadeMetrics
 
 log = structlog.get_logger()
+
+CLIENT_CLOSED = 499  # nginx's status for an abandoned request. It is only recorded, and never sent.
 
 _NO_ROUTE = Route()
 
@@ -136,11 +139,12 @@ class Middleware:
         connection_closed.set(None)
         response.set_header("Server-Timing", request.context.timing.header())
         spent_s = time.perf_counter() - request.context.began_s
-        tracing.end_request(request.context.span, response.status_code)
+        status = CLIENT_CLOSED if request.context.get("is_abandoned") else response.status_code
+        tracing.end_request(request.context.span, status)
         self._metrics.request_ended(
             request.method,
             request.uri_template,
-            response.status_code,
+            status,
             spent_s,
             in_history=request.context.route.in_history,
         )
@@ -161,7 +165,11 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
     if isinstance(error, QueryError):
         more |= {"position": error.position, **error.advice}
     status = problem.status_of(error)
-    if _is_logged(request, error):
+    was_cancelled = isinstance(error, UnavailableError) and is_abandoned()
+    if was_cancelled and request.context.route.scope(request.method) is Scope.READ:  # A write is never cancelled.
+        request.context.is_abandoned = True
+        log.info("request abandoned by its client", status=CLIENT_CLOSED)
+    elif _is_logged(request, error):
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             log.error("request failed", status=status, reason=error)
         else:

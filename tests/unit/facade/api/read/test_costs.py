@@ -46,8 +46,8 @@ def test_the_limit_on_highlighting_is_for_the_whole_page(get, store):
     assert messages[-1]["matches"]["incomplete"] is True
 
 
-def test_a_slow_search_is_not_resumed_when_its_client_has_left():
-    """Then the node cancels it."""
+def test_a_slow_search_is_not_resumed_when_its_client_has_left(logged):
+    """Then the node cancels it, which is no failure of ours."""
 
     class SlowNode(MemoryNode):
         async def read(self, _request):
@@ -57,10 +57,13 @@ def test_a_slow_search_is_not_resumed_when_its_client_has_left():
     system = MemorySystem(SlowNode)
     closed = system.scheduler.event()
     closed.set()
-    system.http().simulate_get("/v1/messages?q=disk", extras={CONNECTION_CLOSED: closed})
+    http = system.http()
+    http.simulate_get("/v1/messages?q=disk", extras={CONNECTION_CLOSED: closed})
     assert 1 == len(system.attempts())
+    assert '"499"' in http.simulate_get("/metrics").text
     system.http().simulate_get("/v1/messages?q=disk")
     assert len(system.attempts()) > 10
+    assert [line["status"] for line in logged if "status" in line] == [499, 503]
 
 
 @pytest.mark.slow
