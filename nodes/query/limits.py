@@ -22,6 +22,7 @@ ORDINARY_COST = 128  # up to this cost, a search is expected to take about as lo
 QUEUED_COST = 1_000  # from this cost on, one long message may take half a second
 PROBE_SHARE = 0.2  # of its usual time is given to a probe, the first request of a divided scan
 SPLIT_SHARE = 0.75  # of that time is planned for a split of a divided scan; each split costs some milliseconds more
+GROWING_SHARE = 0.5  # Beside other queries, windows grow until one takes this share of that time.
 GRACE = 4  # a late scan gets so many times its usual time to add the windows that it has already read
 NARROWINGS = [1, 32, 10**9]  # Each attempt multiplies the cost by one of these. The last leaves one message a window.
 
@@ -46,6 +47,7 @@ class ScanLimits:
         budget: for the tests of the current batch.
         messages: the length of that batch.
         split_s: the seconds that a split of a divided scan should take.
+        is_contended: tells whether the node has other queries, which may wait for the thread of this one.
     """
 
     def __init__(
@@ -61,6 +63,7 @@ class ScanLimits:
         self.budget = TimeBudget(math.inf)
         self.messages = 0
         self.split_s = SPLIT_SHARE * scan_s
+        self.is_contended: Callable[[], bool] = lambda: False
         self._began_s = time.monotonic()
         self._has_thread = False
         self._usual_s = scan_s
@@ -123,6 +126,10 @@ class ScanLimits:
     def is_late(self) -> bool:
         """True if the scan should return. The time for which it has waited for the bucket counts."""
         return self.budget.is_cancelled or time.monotonic() >= self._began_s + self._allowed_s
+
+    def may_grow(self, window_s: float) -> bool:
+        """False if a window that is larger than one of this duration would keep other queries waiting."""
+        return window_s < GROWING_SHARE * self._usual_s or not self.is_contended()
 
     def is_very_late(self) -> bool:
         """True if the scan should return even if that wastes windows which it has read."""

@@ -143,6 +143,7 @@ class Scan:
         was_large = reducer.is_large()
         is_first = True
         while True:
+            began_s = time.monotonic()
             # A late scan starts no further window, but still adds those that it has started. So does one whose state
             # has just become large, because it must wait for its turn. Each call makes at least one window's progress.
             if is_first or not (limits.is_late() or (reducer.is_large() and not was_large)):
@@ -162,9 +163,13 @@ class Scan:
             self.is_done = bool(stop_inside) or window.end is None or reducer.is_full()
             if self.is_done or limits.budget.is_cancelled:
                 return
+            if not started and not limits.may_grow(time.monotonic() - began_s):
+                planned = _windows(snapshot, reducer, self.cursor)  # These begin small again.
 
     def _windows_ahead(self, *, searches_texts: bool) -> int:
         """How many windows other threads may read beyond the next one. The number grows as the scan goes on."""
+        if self.reducer.limits.is_contended():  # A turn lasts until all its windows are added.
+            return 0
         if searches_texts:
             return min(2 * self._added_windows, threads.THREADS)
         # Without a search in texts, a reply is often full after a few windows, which wastes those ahead.
@@ -258,7 +263,7 @@ def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> I
         usual_cost=reducer.limits.expect(filter_cost) + reducer.cost,
         reads_texts=reducer.reads_texts or searching.reads_texts(search),
         likely_end=reducer.likely_end,
-        reads_all=reducer.reads_all,
+        reads_all=reducer.reads_all and not reducer.limits.is_contended(),  # It makes even the first window large.
         shortcuts=shortcuts,
     )
 

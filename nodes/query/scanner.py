@@ -8,7 +8,7 @@ import contextlib
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from nodes.query.table.job import TableJob
 
 TABLES = 8  # limit on the tables that are computed at once; others wait
-TRIALS = 2  # limit on the waiting tables that try to finish beside those
+TRIALS = 8  # limit on the waiting tables that try to finish beside those
 CONTINUED_SCANS = 256  # limit on the unfinished scans whose usage is remembered
 OVERTIME = 16  # a reply may take this multiple of `scan_s` to be exact: 4 s
 
@@ -52,9 +52,10 @@ class Scanner:
         self._tables, self._trials = asyncio.Semaphore(TABLES), asyncio.Semaphore(TRIALS)
         self._large = asyncio.Lock()  # held by the one query that may take much memory
         self._passing = PrioritySemaphore(1)  # held by a quick query that takes much memory beside that one
-        self._passing_medium = PrioritySemaphore(1)  # the same for a medium table, since a larger one finishes slowly
+        self._finishing_medium = PrioritySemaphore(1)  # the same for the last stages of a medium table, which are quick
         self._turns = ScanThreads(journal.scan_threads)
         self._continued: dict[int, WorkTime] = {}  # by `_continuation`
+        self._queries = 0  # the scans and tables that run or wait
 
     async def scan(self, request: ScanRequest) -> BaseScanReply:
         """The reply of the request's reducer, without `node` and `vector`.
@@ -83,9 +84,10 @@ class Scanner:
             scan.reducer.is_overdue = may_continue and scan.reducer.needs_overtime()
             return None if scan.reducer.is_overdue else scan.reply(snapshot)
 
-        reply = await self._run(take_turn, request, usage, is_probe=request.brief)
         is_large = False
         async with contextlib.AsyncExitStack() as held:
+            held.enter_context(self._counted())
+            reply = await self._run(take_turn, request, usage, is_probe=request.brief)
             while reply is None:
                 if scan and not is_large and scan.reducer.is_large():
                     # A count cannot move its state to the disk, so it keeps its right to much memory until it ends.
@@ -128,6 +130,7 @@ class Scanner:
             return TableJob(request, limits, Workspace(self.memory, self._journal.folder))
 
         async with contextlib.AsyncExitStack() as held:
+            held.enter_context(self._counted())
             held.callback(limits.cancel)
             job = await self._journal.request(start)
             while not (job.is_scanned or job.is_large):
@@ -148,13 +151,15 @@ class Scanner:
         """Continue a large table beside another one, on the disk between its turns. Return no pages once it is slow."""
         await self._journal.request(job.spill)
         while not usage.is_slow:
-            passing = self._passing_medium if job.is_medium else self._passing
-            async with passing.held(usage):
-                if not job.is_scanned:
+            if not job.is_scanned:
+                # The threads limit the medium tables. A queue would put a quick one behind those that still grow.
+                async with contextlib.nullcontext() if job.is_medium else self._passing.held(usage):
                     await self._run(job.advance, job.request, usage)
-                if job.is_scanned and (job.is_medium or passing is self._passing):
+                    await self._journal.request(job.spill)
+            if job.is_scanned:
+                finishing = self._finishing_medium if job.is_medium else self._passing
+                async with finishing.held(usage):
                     return await self._journal.request(job.finish)
-                await self._journal.request(job.spill)
         return []
 
     async def since(self, request: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
@@ -183,6 +188,14 @@ class Scanner:
 
         return await self._run(work, None)  # each watch has topics of its own
 
+    @contextlib.contextmanager
+    def _counted(self) -> Iterator[None]:
+        self._queries += 1
+        try:
+            yield
+        finally:
+            self._queries -= 1
+
     async def _run(
         self,
         work: Callable[[Snapshot, ScanLimits], T],
@@ -197,6 +210,7 @@ class Scanner:
 
         def timed(limits: ScanLimits, snapshot: Snapshot) -> T:
             limits.start_clock()
+            limits.is_contended = lambda: self._queries > 1
             return work(snapshot, limits)
 
         return await self._queue.run(

@@ -10,7 +10,8 @@ from collections.abc import AsyncIterator, Iterator
 
 QUICK_TURNS = 8  # A query is slow after it has worked for this multiple of `scan_s`: 2 s.
 NEW_TURNS = 2  # One thread is kept for the queries that have worked for less than this multiple.
-PASSED_BY = 4  # For each turn that a waiting query has used, so many later ones may pass it. So none starves.
+PASSED_BY = 16  # For each turn that a waiting query has used, so many later ones may pass it.
+MOST_PASSING = 48  # limit on those, so that no query starves
 
 
 class WorkTime:
@@ -45,7 +46,7 @@ class PrioritySemaphore:
     async def held(self, usage: WorkTime) -> AsyncIterator[None]:
         granted = asyncio.Event()
         self._arrivals += 1
-        self._ranks[granted] = self._arrivals + PASSED_BY * min(usage.turns, QUICK_TURNS)
+        self._ranks[granted] = self._arrivals + min(PASSED_BY * usage.turns, MOST_PASSING)
         self._grant()
         try:
             await granted.wait()

@@ -17,7 +17,7 @@ from nodes.query.reducers import counts
 from nodes.query.scan import Scan
 from nodes.query.table import answer
 from nodes.query.table.reducer import TableReducer
-from nodes.query.turns import PrioritySemaphore, WorkTime
+from nodes.query.turns import PASSED_BY, PrioritySemaphore, WorkTime
 from nodes.storage.batch import MessageBatch, ScanWindow
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.query.small_logs import NOW_MS, message, search_of, table_request
@@ -347,13 +347,36 @@ async def test_quick_queries_do_not_wait_beside_four_slow_ones(log, memory, slow
     assert totals == [36] * 4
 
 
+@pytest.mark.parametrize(
+    ("names", "scan_s", "plans"),
+    [("a", 1.5, [True]), ("ab", 60, [False]), ("ab", 1.5, [False, False])],
+    ids=["alone", "quick windows", "slow windows"],
+)
+@in_virtual_time
+async def test_beside_another_query_the_windows_begin_small_and_grow_only_while_they_are_quick(
+    log, names, scan_s, plans
+):
+    begins_large, windows = [], log.windows
+
+    def noted_windows(*bounds, **options):
+        if asyncio.current_task().get_name() == "a":
+            begins_large.append(options["reads_all"])
+        return windows(*bounds, **options)
+
+    log.lists, log.scan_s, log.windows = WINDOWS[:2], scan_s, noted_windows
+    shared = scanner.Scanner(log)
+    tables = await at_once(**{name: shared.table(table_request(BY_HOST)) for name in names})
+    assert begins_large == plans
+    assert Answer(tables[0]).messages == 6
+
+
 @in_virtual_time
 async def test_a_scan_that_has_waited_for_a_thread_still_gets_its_whole_turn(log):
     log.scan_s = 2.5
     shared = scanner.Scanner(log)
     replies = await at_once(**{name: shared.scan(Count(step_ms=1_000)) for name in "abcd"})
     assert replies[0].next > end_of(1)
-    assert replies[-1].next == replies[0].next
+    assert replies[-1].next >= replies[0].next
 
 
 @in_virtual_time
@@ -367,7 +390,7 @@ async def test_new_queries_pass_one_that_has_worked_but_not_for_ever_and_a_cance
             order.append(name)
             await asyncio.sleep(1)
 
-    tasks = [asyncio.create_task(query) for query in (run("a"), run("S", 1), *map(run, "bcdef"))]
+    tasks = [asyncio.create_task(query) for query in (run("a"), run("S", 4 / PASSED_BY), *map(run, "bcdef"))]
     await asyncio.sleep(0.5)
     tasks[0].cancel()
     tasks[2].cancel()
