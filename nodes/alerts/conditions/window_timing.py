@@ -73,8 +73,8 @@ class WindowTiming:
         self._end_ms = ids.HIGHEST_MS  # later records belong to the next entry of the rule
         if stored.front:
             self._lateness.restore((), stored.front, self.read_ms)
-        for group in groups.values():
-            if group.is_firing and group.dated_ms:
+        for group in filter(self._keeps_lateness, groups.values()):
+            if group.dated_ms:
                 front = StoredFront(group.dated_ms, group.lag_ms)
                 self._lateness.restore(self._tallied(group.group), front, self.read_ms)
 
@@ -83,9 +83,9 @@ class WindowTiming:
         if earlier.tallied_by == self.tallied_by:
             self._lateness.inherit(earlier._lateness)
 
-    def store(self, firing: Iterable[GroupState]) -> StoredWindows:
-        """Write the lateness of the firing groups into them, and return the rest of what a successor needs."""
-        for group in firing:
+    def store(self, groups: Iterable[GroupState]) -> StoredWindows:
+        """Write the lateness of the groups into them, and return the rest of what a successor needs."""
+        for group in filter(self._keeps_lateness, groups):
             front = self._lateness.slowest(self._tallied(group.group), group.since_ms, self.read_ms)
             group.dated_ms, group.lag_ms = front
         return StoredWindows(
@@ -233,6 +233,10 @@ class WindowTiming:
     def _awaits_retries(self) -> bool:
         """True while shippers may still hold the records of an outage of ours."""
         return self.read_ms < self._resumed_ms
+
+    def _keeps_lateness(self, group: GroupState) -> bool:
+        """True if it fires, or may be waiting out `for`. A successor would otherwise take its burst to be over."""
+        return group.is_firing or bool(self.rule.for_ms and group.bursts)
 
     def _tallied(self, group: Group) -> Group:
         """The group under which Match tallies the matches of one of the rule's groups."""

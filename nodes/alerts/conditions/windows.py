@@ -155,7 +155,7 @@ class Windows(Condition):
         return phase_of(group) is not BurstPhase.QUIET or (is_recent and has_room)
 
     def whole_state(self) -> ConditionState:
-        windows = self._timing.store(self._firing())
+        windows = self._timing.store(self.groups.values())
         return replace(super().whole_state(), windows=windows)
 
     # What a threshold does differently

@@ -92,6 +92,14 @@ def test_the_lateness_of_a_firing_group_outlasts_a_takeover_and_an_edit():
     assert 110 * SECOND == edited.wait_ms(DB, START)
 
 
+def test_the_lateness_of_a_group_that_waits_out_its_for_outlasts_a_takeover():
+    timing, group = timing_of(for_ms=5 * MINUTE), GroupState(DB, bursts=[(START - MINUTE, START)])
+    read(timing, START, tally(DB, START - 100 * SECOND))
+    successor = timing_of(for_ms=5 * MINUTE, stored=timing.store([group]), groups={DB: group})
+
+    assert 110 * SECOND == successor.wait_ms(DB, START)
+
+
 def test_a_match_makes_all_windows_that_contain_it_stale_for_its_group():
     timing = timing_of(window_ms=3 * MINUTE, every_ms=MINUTE)
     read(timing, START, tally(DB, START + SECOND))
