@@ -28,6 +28,7 @@ class Watch(Struct, frozen=True, kw_only=True, omit_defaults=True):
         groups: the limit on the groups in one reply. Further ones share the group ().
         also: further positions, whose messages count as read.
         until: a position at which it ends. What `position` has beyond it is left out of `next`.
+        needs_ids: if False, a node may leave out the `ids` of the tallies, so that more of them fit into a reply.
     """
 
     position: PositionText
@@ -38,6 +39,7 @@ class Watch(Struct, frozen=True, kw_only=True, omit_defaults=True):
     groups: Annotated[int, Meta(ge=1)] = 1_000
     also: Annotated[tuple[PositionText, ...], Meta(max_length=JOINED)] = ()
     until: PositionText | None = None
+    needs_ids: bool = True
 
 
 class MatchTally(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -45,7 +47,7 @@ class MatchTally(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     group: Group = ()
     messages: Annotated[int, Meta(ge=1)]
-    ids: Annotated[tuple[MessageId, ...], Meta(min_length=1, max_length=LINES)]
+    ids: Annotated[tuple[MessageId, ...], Meta(max_length=LINES)] = ()
     first_ms: Timestamp
     last_ms: Timestamp
 

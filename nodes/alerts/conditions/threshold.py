@@ -3,9 +3,11 @@
 from collections import Counter
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from common import ids
 from common.protocol.alert_rules import Group, Rule, RuleEntry
-from common.protocol.alerts import MatchTally
+from common.protocol.alerts import MatchTally, Watch
 from common.protocol.notifications import LINES
 from common.query.groups import normalised
 from nodes.alerts.conditions import spans
@@ -35,6 +37,9 @@ class Threshold(Windows):
         self._counts: dict[Group, int] = {}  # in the window of that step
         self._added = Counter[Group]()  # matches since that query; with `by`, those of () may belong to any group
         self._samples: dict[Group, tuple[str, ...]] = {}  # ids of recent matches, as lines for a notification
+
+    def watch(self, position: str) -> Watch:
+        return replace(super().watch(position), needs_ids=True)
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         super().observe(tallies)

@@ -70,7 +70,9 @@ class Windows(Condition):
 
     def watch(self, position: str) -> Watch:
         rule, by = self.rule, self._timing.tallied_by
-        return Watch(position=position, search=rule.search, topics=rule.topics, by=by, step_ms=rule.step_ms)
+        return Watch(
+            position=position, search=rule.search, topics=rule.topics, by=by, step_ms=rule.step_ms, needs_ids=False
+        )
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         self._timing.observe(tallies)

@@ -14,6 +14,7 @@ from nodes.query import dimensions
 from nodes.storage.batch import Batch
 
 ENCODED_BYTES = 300  # limit on a MatchTally on the wire, besides the values of its group
+BYTES_WITHOUT_IDS = 80  # the same for one without ids
 FEW_MATCHES = 100  # up to this many are tallied faster in Python than in Arrow
 
 
@@ -51,7 +52,7 @@ class MatchTallies:
             known.last_ms = max(known.last_ms, tally.last_ms)
         else:
             self._tallies[key, step] = tally
-            self.size_bytes += _size_of(key)
+            self.size_bytes += _size_of(key, tally)
 
     def addition(self) -> "MatchTallies":
         """Empty tallies that share the limit on groups with these, for an `update`."""
@@ -59,7 +60,8 @@ class MatchTallies:
 
     def growth_by(self, addition: "MatchTallies") -> int:
         """The bytes that an `update` would add."""
-        return sum(_size_of(key) for key, _ in addition._tallies.keys() - self._tallies.keys())
+        added = addition._tallies
+        return sum(_size_of(key, added[key, step]) for key, step in added.keys() - self._tallies.keys())
 
     def update(self, addition: "MatchTallies") -> None:
         for (key, step), tally in addition._tallies.items():
@@ -93,19 +95,21 @@ class Selector:
         rows = pc.indices_nonzero(mask)
         times = self._times.take(rows)
         step_ms = watch.step_ms or 2**62  # Without steps, all times lie in step 0.
+        lines = LINES if watch.needs_ids else 0
 
         # The simplest case needs no grouping: there are no dimensions, and all matches lie in one step.
         if not watch.by:
             first_ms, last_ms = pc.min_max(times).as_py().values()
             if first_ms // step_ms == last_ms // step_ms:
-                tallies.add("", first_ms // step_ms, _MatchSum(count, self._ids(rows[:LINES]), first_ms, last_ms))
+                tallies.add("", first_ms // step_ms, _MatchSum(count, self._ids(rows[:lines]), first_ms, last_ms))
                 return
 
         keys = dimensions.keys(fields, watch.by, mask) if watch.by else pa.repeat("", count).dictionary_encode()
         if count <= FEW_MATCHES:
             match_keys = keys.dictionary_decode().to_pylist()
-            for key, message_id, time_ms in zip(match_keys, self._ids(rows), times.to_pylist(), strict=True):
-                tallies.add(key, time_ms // step_ms, _MatchSum(1, [message_id], time_ms, time_ms))
+            ids = self._ids(rows) if lines else []
+            for index, (key, time_ms) in enumerate(zip(match_keys, times.to_pylist(), strict=True)):
+                tallies.add(key, time_ms // step_ms, _MatchSum(1, ids[index : index + 1], time_ms, time_ms))
             return
 
         steps = pc.divide(times, pa.scalar(step_ms, pa.int64()))
@@ -113,12 +117,12 @@ class Selector:
         aggregates = [("time", "count"), ("time", "min"), ("time", "max"), ("row", "list")]
         (sums,) = table.group_by(["key", "step"], use_threads=False).aggregate(aggregates).combine_chunks().to_batches()
         # A tally keeps the ids of its first LINES matches. They are read at once, as one list for all tallies.
-        ids = self._ids(pc.list_slice(sums["row_list"], 0, LINES).flatten())
+        ids = self._ids(pc.list_slice(sums["row_list"], 0, lines).flatten()) if lines else []
         group_keys = keys.dictionary.take(sums["key"]).to_pylist()
         numbers = (sums[name].to_pylist() for name in ("step", "time_count", "time_min", "time_max"))
         start = 0
         for key, step, messages, first_ms, last_ms in zip(group_keys, *numbers, strict=True):
-            stop = start + min(messages, LINES)
+            stop = start + min(messages, lines)
             tallies.add(key, step, _MatchSum(messages, ids[start:stop], first_ms, last_ms))
             start = stop
 
@@ -127,8 +131,8 @@ class Selector:
         return self._batch.times()
 
     def _ids(self, rows: pa.Array) -> list[str]:
-        return list(self._batch.ids().take(rows).to_pylist())
+        return list(self._batch.ids().take(rows).to_pylist()) if len(rows) else []
 
 
-def _size_of(key: str) -> int:
-    return ENCODED_BYTES + len(key.encode())
+def _size_of(key: str, tally: _MatchSum) -> int:
+    return (ENCODED_BYTES if tally.ids else BYTES_WITHOUT_IDS) + len(key.encode())

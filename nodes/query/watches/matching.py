@@ -153,7 +153,8 @@ class _Scan:
         with self._snapshot.ending_early(self._has_moved):
             while waiting:
                 cursor = waiting.pop(0)
-                if limits.is_late() or self._used_bytes > SHARED_BYTES:
+                # A chunk that overfills the reply sets watchers aside, and each of those then reads the log on its own.
+                if limits.is_late() or self._used_bytes > SHARED_BYTES / 2:
                     # The reply is due. Only cursors that have not moved yet still get a turn, during the overtime.
                     if overtime_ends_s is None:
                         overtime_ends_s = time.monotonic() + OVERTIME_S

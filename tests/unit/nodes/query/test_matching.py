@@ -4,6 +4,7 @@ import math
 import random
 from collections import Counter
 
+import msgspec
 import pyarrow as pa
 import pytest
 
@@ -392,6 +393,19 @@ async def test_the_tallies_that_do_not_fit_into_a_reply_come_in_the_next_ones(st
     for reply in zip(*followed, strict=True):
         assert sum(len(result.tallies) for result in reply) <= 3
         assert not any(result.error for result in reply)
+
+
+@pytest.mark.parametrize(("few_matches", "step_ms"), [(0, 1), (100, 1), (0, 0)], ids=["Arrow", "Python", "one step"])
+async def test_tallies_without_ids_say_the_same_in_less_room(few_matches, step_ms, monkeypatch):
+    monkeypatch.setattr(match_tallies, "FEW_MATCHES", few_matches)
+    node = Node()
+    await node.add([message(ms=NOW_MS + offset) for offset in (0, 0, 1, 2)])
+    [whole] = await node.match(watch_of(step_ms=step_ms))
+    for limit in ("SHARED_BYTES", "TALLY_BYTES"):
+        monkeypatch.setattr(matching, limit, match_tallies.ENCODED_BYTES - 1)
+    [short] = await node.match(watch_of(step_ms=step_ms, needs_ids=False))
+    assert list(short.tallies) == [msgspec.structs.replace(tally, ids=()) for tally in whole.tallies]
+    assert len(msgspec.msgpack.encode(short.tallies[0])) < match_tallies.BYTES_WITHOUT_IDS
 
 
 def test_a_group_within_the_limit_keeps_its_matches_in_later_chunks():
