@@ -188,15 +188,17 @@ def captures(lines: pa.Array, parser: TextParser, budget: TimeBudget) -> dict[st
 def _of_pattern(lines: pa.Array, pattern: LinePattern) -> Iterable[tuple[str, pa.Array]]:
     """`LinePattern.labels` by column. `rest` is null in the lines that have ended."""
     fits = pc.and_(pc.starts_with(lines, pattern.prefix), pc.not_equal(lines, ""))
-    rest = pc.utf8_slice_codeunits(columns.only(lines, fits), len(pattern.prefix))
-    for name, delimiter in pattern.captures:
-        values = rest
-        if delimiter:
-            halves = pc.split_pattern(rest, delimiter, max_splits=1)
-            values = pc.list_element(halves, 0)
-            rest = pc.list_element(pc.list_slice(halves, 0, 2, return_fixed_size_list=True), 1)
+    rest = columns.only(lines, fits)
+    if pattern.prefix:
+        rest = pc.utf8_slice_codeunits(rest, len(pattern.prefix))
+    last_named = max((place for place, (name, _) in enumerate(pattern.captures) if name != "_"), default=-1)
+    for place, (name, delimiter) in enumerate(pattern.captures[: last_named + 1]):
+        halves = pc.split_pattern(rest, delimiter, max_splits=1) if delimiter else None
         if name != "_":
-            yield name, values
+            yield name, rest if halves is None else pc.list_element(halves, 0)
+        if halves is not None and place < last_named:
+            has_two = pc.equal(pc.list_value_length(halves), 2).fill_null(fill_value=False)
+            rest = halves.values.take(columns.only(pc.add(halves.offsets[:-1], 1), has_two))
 
 
 def _may_be_object(lines: pa.Array) -> pa.Array:

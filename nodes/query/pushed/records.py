@@ -35,7 +35,6 @@ T = TypeVar("T")
 StoredSearch = Callable[[Condition, pa.Array], pa.Array]
 
 _ESCAPES = (("\\", "\\\\"), ('"', '\\"'), ("\n", "\\n"), ("\r", "\\r"), ("\t", "\\t"))
-_PLAIN_BYTES = bytes(byte for byte in range(0x20, 0x100) if byte not in b'"\\')
 _OTHER_CONTROLS = r"[\x00-\x08\x0b\x0c\x0e-\x1f]"
 
 
@@ -48,7 +47,7 @@ class Layouts(Generic[T]):
 
     def by_record(self, values: Sequence[object], kind: pa.DataType) -> pa.Array:
         """For each record, the value that is given for its layout."""
-        return pa.array(values, kind).take(self.codes)
+        return pc.take(pa.array(values, kind), self.codes, boundscheck=False)
 
 
 class PushedRecords:
@@ -187,7 +186,8 @@ class PushedRecords:
             times = self.layouts.by_record(counts, pa.int32())
             values = self._stored(source)
             if source.is_escaped and source.hole in (Hole.TEXT, Hole.TEXT_AND_BREAK):
-                values = columns.only(values, times.cast(pa.bool_()))  # The plain lines among them are full of quotes.
+                # The plain lines among the texts are full of quotes. Unlike `columns.only`, this drops their bytes.
+                values = pc.filter(values, columns.true_or_null(len(self), times.cast(pa.bool_())), "emit_null")
             total = pc.add(total, pc.multiply(_lengths(_as_written(source, values)), times))
         return total
 
@@ -356,8 +356,15 @@ def _compacted(values: pa.Array) -> pa.Array:
 def _lengths(values: pa.Array) -> pa.Array:
     """The bytes of each value; 0 for null."""
     if isinstance(values, pa.DictionaryArray):
-        return pc.binary_length(values.dictionary).take(values.indices).fill_null(0)
-    return pc.binary_length(values).fill_null(0)
+        lengths = pc.binary_length(values.dictionary).fill_null(0).take(values.indices)
+    else:  # `binary_length` is several times slower where nulls and values alternate.
+        offsets = pa.Array.from_buffers(pa.int32(), len(values) + 1, [None, values.buffers()[1]], offset=values.offset)
+        lengths = pc.subtract(offsets[1:], offsets[:-1])
+    if not values.null_count:
+        return lengths
+    # This is faster than `fill_null`. The number behind a null is arbitrary, and is multiplied by 0.
+    without_nulls = pa.Array.from_buffers(pa.int32(), len(values), [None, lengths.buffers()[1]])
+    return pc.multiply(without_nulls, values.is_valid().cast(pa.int32()))
 
 
 def _as_written(source: HoleSource, values: pa.Array) -> pa.Array:
@@ -371,7 +378,7 @@ def _escaped(values: pa.Array) -> pa.Array:
     if isinstance(values, pa.DictionaryArray):
         used = _compacted(values) if len(values.dictionary) > len(values) else values
         return pa.DictionaryArray.from_arrays(used.indices, _escaped(used.dictionary), safe=False)
-    if not len(values) or not strings.content(values).to_pybytes().translate(None, _PLAIN_BYTES):
+    if not len(values) or not _has_escaped_bytes(strings.content(values)):
         return values
     needs_escapes = pc.match_substring_regex(values, r'["\\\x00-\x1f]').fill_null(fill_value=False)
     if not needs_escapes.true_count:
@@ -383,3 +390,10 @@ def _escaped(values: pa.Array) -> pa.Array:
         for character, escape in _ESCAPES:
             escaped = pc.replace_substring(escaped, character, escape)
     return pc.replace_with_mask(values, needs_escapes, escaped)
+
+
+def _has_escaped_bytes(content: pa.Buffer) -> bool:
+    """True if a text has a quote, a backslash or a control character."""
+    text = content.to_pybytes()
+    codes = pa.Array.from_buffers(pa.uint8(), content.size, [None, content])
+    return b'"' in text or b"\\" in text or pc.less(codes, pa.scalar(0x20, pa.uint8())).true_count > 0
