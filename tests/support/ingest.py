@@ -1,9 +1,22 @@
 """Helpers for tests of the formats that a facade ingests."""
 
+from common.config import Limits
+from common.topics import FilterSettings
 from facade.ingest.encoding.maker import EncodedBatch, MessageMaker
 from facade.ingest.filters.topic import Filters
 from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocols import table
+
+
+def http_with(system, *, retention_days=0, days_in_force=None, topics=None, formats=None, **settings):
+    """An HTTP client of a new facade. `settings` are keys of `[limits]`, and the drops and masks of `[storage]`.
+
+    `days_in_force` returns the retention of a topic in the cluster.
+    """
+    limits = Limits(**{name: settings.pop(name) for name in Limits.__struct_fields__ if name in settings})
+    maker = MessageMaker(limits, retention_days=retention_days, topics=topics or {}, days_in_force=days_in_force)
+    filters = Filters({"": FilterSettings(**settings)} if settings else {})
+    return system.http(maker=maker, filters=filters, topics=topics or (), formats=formats)
 
 
 def converted(items, limits=None, maker=None):
