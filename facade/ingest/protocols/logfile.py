@@ -6,6 +6,7 @@ lines of one format take a faster way to the same result, and become a *batch*: 
 """
 
 import re
+from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -220,7 +221,7 @@ class LogFile:
     def _of_log(self, lines: list[str]) -> Iterator[Item]:
         """The records of any lines, which are taken one by one."""
         self._joiner.may_have_marks = bool(marked_formats("\n".join(lines)))
-        remaining = iter(lines)
+        remaining = deque(lines)
         while True:
             wrapped: list[object] = []
             yield from self._of_entries(self._entries(remaining, wrapped))
@@ -242,10 +243,11 @@ class LogFile:
             else:
                 yield from self._inference.of_entries(some)
 
-    def _entries(self, lines: Iterator[str], wrapped: list[object]) -> Iterator[LogEntry]:
+    def _entries(self, lines: deque[str], wrapped: list[object]) -> Iterator[LogEntry]:
         """Yield entries, until lines of a container are complete; these are put into `wrapped`."""
         joiner = self._joiner
-        for line in lines:
+        while lines:
+            line = lines.popleft()
             checkpoint()
             value = None  # the object of the line, if it is that of a container
             if " std" in line[20:40]:  # in CRI, stdout or stderr follows the time
@@ -259,7 +261,7 @@ class LogFile:
             elif self._is_in_container:
                 self._is_in_container = False
                 wrapped += self._containers.pause()
-                yield from joiner.add(line)
+                lines.appendleft(line)  # It must not overtake the container's last entry.
             else:
                 yield from joiner.add(line)
             if wrapped:
