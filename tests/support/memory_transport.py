@@ -98,9 +98,15 @@ def run_apart(work):
     """Run a coroutine to its end in a loop of its own, also while the loop of a facade runs in this thread."""
     running = asyncio._get_running_loop()
     asyncio._set_running_loop(None)
+    runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+    loop = runner.get_loop()
     try:
-        return asyncio.run(work)
+        # `asyncio.run` would start the loop twice more to shut it down, which costs as much as a small request.
+        return loop.run_until_complete(work)
     finally:
+        if asyncio.all_tasks(loop):
+            runner.close()  # cancels them
+        loop.close()
         asyncio._set_running_loop(running)
 
 
