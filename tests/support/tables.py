@@ -12,16 +12,24 @@ A name may also have a list of rows.
 """
 
 import json
+from functools import partial
 from typing import Any, NamedTuple
 from unittest.mock import ANY
 
 import pytest
 
 from common import ids
-from common.protocol.messages import Append
+from common.formats.wrappers import unwrapped
+from common.protocol.content import check_fields
+from common.protocol.messages import Appended
+from common.query.levels import level_of
+from common.query.text import NOTES
+from tests.support.facade import MemorySystem
 from tests.support.ingest import http_with
+from tests.support.memory_node import MemoryNode
 
 ARRIVAL = "the time of arrival"
+ID_TIME = 18  # so many characters of an id are its time
 
 
 def table(rows, *, sampled=False):
@@ -96,6 +104,13 @@ class Hidden:
         assert self.secret.encode() not in outcome.response.content
 
 
+class DistinctKeys:
+    """No two records have the same key, so none would be taken for a repeat of another."""
+
+    def check(self, outcome):
+        assert len(outcome.records) == len({record.key for record in outcome.records}), outcome.records
+
+
 class Outcome(NamedTuple):
     """The response to a request, the records that it has added, and the messages that the nodes have got."""
 
@@ -103,52 +118,58 @@ class Outcome(NamedTuple):
     records: list
     messages: list
 
+    @property
+    def texts(self):
+        return [record.text for record in self.records]
+
+
+class ListingNode(MemoryNode):
+    """Lists the messages that it accepts. A journal and a search would cost more than the ingestion of most rows."""
+
+    def __init__(self, address, tables, accepted):
+        super().__init__(address, tables)
+        self._accepted = accepted
+
+    async def append(self, request):
+        messages = request.messages
+        has_keys = any(message.key for message in messages)
+        for message in messages:
+            if message.fields:
+                check_fields(message.fields)
+            self._accepted.append(message)
+        return Appended(node=self.address, stored_as=tuple(message.id for message in messages) if has_keys else ())
+
 
 class SharedLog:
-    """A log that many rows use in turn, because a new one costs more than a row. So their keys must differ."""
+    """A system that many rows use in turn. Its nodes remember nothing, not even keys, so no row depends on another."""
 
-    def __init__(self, system):
-        self._system = system
+    def __init__(self):
+        self._accepted = []
         self._facades = {}  # by their settings
-        self._position = ""
+        self.system = MemorySystem(partial(ListingNode, accepted=self._accepted))
 
     def send(self, request):
         """The outcome of a request."""
         name = repr(request.settings)
         if name not in self._facades:
-            self._facades[name] = http_with(self._system, **request.settings)
-        http = self._facades[name]
+            self._facades[name] = http_with(self.system, **request.settings)
 
-        calls = self._system.transport.called
-        calls.clear()
+        self._accepted.clear()
         start_ms = ids.now_ms()
-        response = http.simulate_post(request.path, body=request.body, headers=request.headers)
+        response = self._facades[name].simulate_post(request.path, body=request.body, headers=request.headers)
         arrival_ms = range(start_ms, ids.time_ms(ids.new_id()) + 1)
-        sent = {message.id: message for _, call in calls if isinstance(call, Append) for message in call.messages}
 
-        found = self._new_messages(http) if sent else []
-        stored_ids = [message["id"] for message in found]
-        assert sorted(stored_ids) == sorted(stored_ids, key=lambda id_: id_[:18]), "records of one time changed places"
-        records = [
-            Stored(
-                message["msg"],
-                ARRIVAL if ids.time_ms(message["id"]) in arrival_ms else message["time"],
-                message.get("fields", {}),
-                message.get("level"),
-                message.get("text", message["msg"]),
-                sent[message["id"]].fields,
-                sent[message["id"]].key,
-            )
-            for message in found
-        ]
-        return Outcome(response, records, [*sent.values()])
+        messages = [*self._accepted]
+        by_time = sorted((message.id for message in messages), key=lambda message_id: message_id[:ID_TIME])
+        assert sorted(set(by_time)) == by_time, "records of one time must have different ids, in the order of the body"
+        return Outcome(response, [record_of(message, arrival_ms) for message in messages], messages)
 
     def check(self, request, *expected):
         """Check one row."""
         outcome = self.send(request)
         records = []
         for item in expected:
-            if isinstance(item, Answer | Hidden):
+            if isinstance(item, Answer | Hidden | DistinctKeys):
                 item.check(outcome)
             else:
                 records.append(item if isinstance(item, Stored) else Stored(item))
@@ -160,11 +181,16 @@ class SharedLog:
             for name, wanted, value in zip(Stored._fields, record, actual, strict=True):
                 assert wanted == value, f"{name} of record {number}: {json.dumps(value):.500}, not {wanted!r:.500}"
 
-    def _new_messages(self, http):
-        messages = []
-        while True:
-            page = http.simulate_get(f"/v1/messages?with=level,text&limit=1000&position={self._position}").json
-            self._position = page["next"]
-            messages += page["messages"]
-            if not page["more"]:
-                return messages
+
+def record_of(message, arrival_ms=()):
+    """What a search would show of a message."""
+    fields = json.loads(message.fields or "{}")
+    return Stored(
+        message.msg,
+        ARRIVAL if ids.time_ms(message.id) in arrival_ms else ids.time_text(message.id),
+        {name: value for name, value in fields.items() if name not in NOTES},
+        level_of(message.msg, fields) or None,
+        unwrapped(message.msg)[0],
+        message.fields,
+        message.key,
+    )

@@ -214,6 +214,17 @@ def test_only_the_pipeline_combines_the_steps_of_ingestion():
     assert {"facade/ingest/pipeline.py"} == files_with(calls)
 
 
+def test_the_examples_of_ingestion_name_none_of_its_modules():
+    """So they can judge a rebuild of it. Only the tests in `mechanisms` may import or patch its modules."""
+    folder = ROOT / "tests/unit/facade/ingest"
+    examples = [path for path in folder.rglob("*.py") if path.parent.name != "mechanisms"]
+    helpers = [ROOT / "tests/support/tables.py", ROOT / "tests/support/bodies.py"]
+    internals = re.compile(r"facade\.ingest|from facade import|\b(converted|pushed_messages)\(")
+
+    assert examples
+    assert [] == [path for path in examples + helpers if internals.search(path.read_text())]
+
+
 def test_storage_has_layers():
     """Each module of nodes.storage imports only from its own layer and those below."""
 

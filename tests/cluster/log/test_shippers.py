@@ -1,7 +1,7 @@
 """Tests of programs that send logs, with the examples of docs/examples, on a real facade.
 
 Vector is on no package index, so what it sends is sent here, as its configuration says. The exporter of OpenTelemetry
-is the real one. Requests of Fluent Bit and the Collector are in tests/unit/facade/ingest/test_recorded.py.
+is the real one. Requests of Fluent Bit and the Collector are in tests/unit/facade/ingest/tables/test_recorded.py.
 """
 
 import gzip

@@ -1,13 +1,15 @@
-"""Fixtures of the tests of facade.ingest."""
-
-from types import SimpleNamespace
+"""Fixtures of the tests of ingestion."""
 
 import pytest
 
-from facade.ingest import turns
+from tests.support.tables import SharedLog
 
 
-@pytest.fixture
-def endless_turns(monkeypatch):
-    """Stop the clock of turns. On a busy machine it would end a run of records at any place."""
-    monkeypatch.setattr(turns, "time", SimpleNamespace(perf_counter=lambda: 0.0))
+@pytest.fixture(scope="module")
+def log():
+    """The log that the tests of one file send their requests to."""
+    log = SharedLog()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("facade.scheduler.IDLE_GREENLETS", 0)  # All greenlets are ended after each test.
+        yield log
+    log.system.scheduler.close()

@@ -1,0 +1,199 @@
+"""A masked value is in nothing that a facade sends to a node, by whichever route it comes."""
+
+import json
+import random
+import time
+from types import SimpleNamespace
+from urllib.parse import quote_plus
+
+import pytest
+
+from common import config
+from common.cluster.settings import shared_settings
+from common.errors import ConfigError
+from common.protocol.identity import Profile
+from facade.status.agreement import agreement_warnings, filter_warnings
+from tests.support.commands import threefold
+from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
+from tests.support.ingest import http_with
+
+NAMES = ("password", "authorization", "user.email", "*token*", "client")
+PATTERNS = (r"\b\d{4}( ?\d{4}){3}\b", r"[\w.+-]+@corp\.example", r"pin=\S+", r"^sk_\w+$", r"/reset/(?P<value>\w+)")
+CRI = "2025-12-30T04:00:00Z stdout"
+HIDING_PLACES = (  # of s3cr3t and 4111…
+    'time=2025-12-30T04:00:00Z msg="wrong Zs3cr3t" token=Zs3cr3t PassWord="a \\"s3cr3t\\" b" n=1',
+    json.dumps({"log": json.dumps({"msg": "hi", "user": {"email": "s3cr3t"}, "cards": [4111111111111111]}) + "\n"}),
+    '{"msg":"hi","password":{"old":["s3cr3t"]},"password":"\\u0073\\u0033cr3t","s3cr3t@corp.example":4111111111111111.50}',
+    '2025-12-30T04:00:00Z stdout F {"msg":"paid","body":"{\\"access_token\\": \\"s3cr3t\\"}"}',
+    's3cr3t - - [30/Dec/2025:04:00:00 +0000] "GET /reset/Xs3cr3t?to=Ys3cr3t%40corp.example HTTP/1.1" 200 2',
+    "\x1b[36mpassword\x1b[0m=\x1b[1ms3c\x1b[0mr3t card 4111 \x1b[1m1111 1111 1111",
+    "login failed pin=s3cr3t",
+    '{"msg":"wrong s3cr3t=Zs3cr3t","password":"s3cr3t=Zs3cr3t"}',
+    "got " + repr(json.dumps({"user": {"email": 'a"s3cr3t'}})),
+    '{"msg":"set","header":{"value":"s3cr3t","name":"Password"}}',
+    '{"time":"s3cr3t@corp.example","key":"sk_s3cr3t","password":"x"}',
+)
+
+
+@pytest.fixture
+def http(system):
+    return http_with(system, mask_fields=NAMES, mask_patterns=PATTERNS)
+
+
+def assert_nothing_is_revealed(system, *answers):
+    assert [answer.status_code // 100 for answer in answers] == [2] * len(answers), answers[0].text
+    sent = repr(system.transport.called)
+    assert "masked" in sent
+    for part in ("cr3t", "1111 1111", "11111111"):
+        assert part not in sent
+        assert all(part not in answer.text for answer in answers)
+
+
+def stored(http):
+    return http.simulate_get("/v1/messages").json["messages"]
+
+
+@pytest.mark.slow
+def test_a_value_is_masked_in_any_syntax_within_any_wrappers(system, http):
+    syntaxes = (
+        *("password=$", 'token="$"', "password: $", "--password $", "<password>$</password>", "/reset/$"),
+        *('{"user":{"email":"$"}}', "{'user': {'email': '$'}}", "user[email]=$", "(b'authorization', b'$')"),
+        *('{"name":"token","value":"$"}', '["--token","$"]', '["a","authorization","Bearer $"]', "$@corp.example"),
+    )
+    wrappers = (
+        lambda text: f"INFO a {text} b",
+        lambda text: json.dumps({"log": text}),
+        lambda text: f"level=info msg={json.dumps(text)} n=1",
+        lambda text: f"GET /a?next={quote_plus(text)}",
+        lambda text: f"got {text!r}",
+        lambda text: f"\x1b[1m{text}\x1b[0m",
+        lambda text: '1,"' + text.replace('"', '""') + '",2',
+    )
+    chance = random.Random(73)
+    batch = []
+    for _ in range(250):
+        text = chance.choice(syntaxes).replace("$", "s3cr3t")
+        for wrap in chance.sample(wrappers, chance.randint(0, 3)):
+            text = wrap(text)
+        batch.append({"msg": text})
+
+    assert_nothing_is_revealed(system, http.simulate_post("/v1/messages", json=batch))
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("route", ROUTES)
+def test_no_route_stores_a_value_wherever_a_line_has_it(system, http, route):
+    requests = [writes(line)[route] for line in HIDING_PLACES]
+    answers = [http.simulate_post(path, body=encoded(body), headers=JSON) for path, body in requests]
+    assert_nothing_is_revealed(system, *answers)
+    assert len(stored(http)) == len(HIDING_PLACES)
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("/v1/ingest", "\n".join(HIDING_PLACES)),
+        ("/v1/ingest", f"{HIDING_PLACES[4]}\n" * 30),
+        ("/v1/ingest", 'time,level,password\n2025-12-30 04:00:00,info,"a""s3cr3t"\n'),
+        ("/v1/ingest", f"{CRI} P {'word ' * 10_000}password=s3\n{CRI} F cr3t{' word' * 3_000}\n"),
+        ("/v1/ingest?field.password=s3cr3t", "wrong s3cr3t"),
+        ("/v1/ingest", {"token": "s3cr3t", "logs": [{"msg": "wrong s3cr3t"}]}),
+        ("/v1/ingest", {"msg": "a" * 70_000, **dict.fromkeys(map(str, range(200)), 1), "password": "s3cr3t"}),
+        ("/v1/messages", [{"msg": "a", "key": "of-s3cr3t", "fields": {"Password": "s3cr3t"}}] * 30),
+        ("/v1/messages?msg_field=m&time_field=t&key_field=token", {"m": "a", "t": 4111111111111111, "token": "s3cr3t"}),
+        ("/v1/collect", collect_body(b"a\n", fields={"log.file.path": "/home/s3cr3t@corp.example/a.log"})),
+        ("/v1/collect", collect_body(b"word " * 13_105 + b"4111 1111 1111 1111 and more\n")),
+        ("/loki/api/v1/push", {"streams": [{"stream": {"token": "s3cr3t"}, "values": [["", "a"], ["", "s3cr3t"]]}]}),
+        ("/loki/api/v1/push", {"streams": [{"stream": {}, "values": [["", "", {"user_email": "s3cr3t"}]]}]}),
+    ],
+    ids=lambda value: value[:20] if isinstance(value, str) else "json",  # a collector's key is random
+)
+def test_no_other_part_of_a_request_keeps_a_value(system, http, path, body):
+    answer = http.simulate_post(path, body=encoded(body), headers={} if isinstance(body, str) else JSON)
+    assert_nothing_is_revealed(system, answer)
+
+
+def test_the_rest_of_a_record_stays_and_loki_gets_the_masked_line(http):
+    line = '{"level":"warn","msg":"paid pin=12","card":4111111111111111,"took":1.50,"user":{"email":"ab","id":7}}'
+    path, body = writes(line)["loki"]
+    http.simulate_post(path, json=body)
+    (message,) = stored(http)
+    assert message["msg"] == "paid [masked]"
+    assert message["fields"] == {"level": "warn", "took": 1.5, "user.id": 7, "app": "a"} | dict.fromkeys(
+        ("card", "user.email", "pin"), "[masked]"
+    )
+    params = {"query": '{app="a"}', "end": time.time_ns() + 10**9}
+    (stream,) = http.simulate_get("/loki/api/v1/query_range", params=params).json["data"]["result"]
+    assert stream["values"][0][1] == (
+        '{"level":"warn","msg":"paid [masked]","card":"[masked]","took":1.50,"user":{"email":"[masked]","id":7}}'
+    )
+
+
+def test_a_retry_of_a_masked_message_is_a_replay(http):
+    message = {"msg": "a", "key": "ab@corp.example", "fields": {"token": 1}}
+    first, second = (http.simulate_post("/v1/messages", json=message).json for _ in range(2))
+    assert first == second
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("secret", [b"4111 1111 1111 1111", b'password="a s3cr3t b s3cr3t"', b'"token": [1, "s3cr3t"]'])
+def test_the_collector_cuts_no_value_in_two(system, http, secret):
+    data = b"word " * 6 + secret + b" word" * 30 + b"\n"
+    answers = []
+    for size in range(60, 120, 6):  # such a short chunk is cut in its middle
+        first = http.simulate_post("/v1/collect", json=collect_body(data[:size], end="limit"))
+        (result,) = first.json["chunks"]
+        rest = collect_body(data[result["taken"] :], is_first=False, cut=result["cut"])
+        answers += first, http.simulate_post("/v1/collect", json=rest)
+    assert_nothing_is_revealed(system, *answers)
+    assert sum(message["msg"].split().count("word") for message in stored(http)) == 36 * 10
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [("mask_fields", name) for name in ("", "*", "a,b", "@host", "msg", "password:", "*.pin", "/pin/i")]
+    + [
+        ("mask_patterns", pattern) for pattern in ("", "a|", "(?<=a)b", "\bab", r"\b", ".+", r"\w+", r"\\d{9}", "/ab/g")
+    ],
+)
+def test_a_wrong_mask_is_refused(key, value):
+    with pytest.raises(ConfigError, match=rf"\[storage\] {key} has"):
+        config.check({"storage": {key: [value]}})
+
+
+def test_a_host_without_the_masks_differs():
+    masked = shared_settings(config.check({"topics": {"web": {"mask_fields": ["password"]}}}))
+    plain = shared_settings(config.check({"topics": {"web": {}}}))
+    hosts = {"a:1": masked, "b:1": plain, "c:1": plain}
+    nodes = {address: SimpleNamespace(profile=Profile(name="x", settings=hosts[address])) for address in hosts}
+    (warning,) = agreement_warnings(nodes, [], {})
+    assert "not set at b:1 and c:1: some hosts store values that others mask" in warning
+    (warning,) = filter_warnings({"a:1": nodes["a:1"]}, plain)
+    assert "not set at this server" in warning
+
+
+def test_a_dry_run_shows_the_effect_of_a_file_of_settings_without_a_server(tmp_path):
+    (settings := tmp_path / "new.toml").write_text('[topics.web]\ndrop = ["level=debug"]\nmask_fields = ["password"]')
+    lines = "level=debug msg=noise\nlevel=info msg=login password=hunter2\nlevel=info msg=probe\nlevel=info msg=bye\n"
+    arguments = ("send", "--dry-run", "--parse", "--topic", "web", "--drop", "probe")
+    ended = threefold(*arguments, stdin=lines, THREEFOLD_CONFIG=str(settings))
+    assert [line.split()[0] for line in ended.stdout.splitlines()] == ["dropped", "masked", "dropped", "stored"]
+    assert "hunter2" not in ended.stdout
+    assert "2 stored (1 of them masked), 2 dropped" in ended.stderr
+
+
+def test_the_rest_of_a_value_that_fills_a_chunk_of_the_collector_is_not_stored(system, http):
+    data = b'password="' + b"s3cr3t " * 20 + b'"\nnext\n'
+
+    first = http.simulate_post("/v1/collect", json=collect_body(data[:80], end="limit"))
+    (result,) = first.json["chunks"]
+    rest = collect_body(data[result["taken"] :], is_first=False, cut=result["cut"])
+
+    assert_nothing_is_revealed(system, first, http.simulate_post("/v1/collect", json=rest))
+    assert "next" == stored(http)[-1]["msg"]
+
+
+def test_both_settings_together_are_refused():
+    with pytest.raises(ConfigError, match="both"):
+        config.check({"storage": {"mask_keys": ["a"], "mask_fields": ["b"]}})

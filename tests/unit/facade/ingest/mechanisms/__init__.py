@@ -1,0 +1,1 @@
+"""How ingestion works inside: bounds, turns, retries, and fast paths that must equal the plain one."""

@@ -1,0 +1,62 @@
+"""Tests of facade.ingest.filters.masking: its cost, what it leaves untouched, and where it lets the collector cut."""
+
+import time
+
+import pytest
+
+from common.errors import RequestError
+from facade.ingest.filters.copies import Copies
+from facade.ingest.filters.masking import Masker
+from facade.ingest.filters.secrets import MASK, Masks
+from facade.ingest.records import DecodedBatch, ExactRecord, LogRecord
+
+NAMES = ("password", "authorization", "user.email", "*token*", "client")
+PATTERNS = (r"\b\d{4}( ?\d{4}){3}\b", r"[\w.+-]+@corp\.example", r"pin=\S+", r"^sk_\w+$", r"/reset/(?P<value>\w+)")
+MASKS_OF_TEST = Masks(NAMES, PATTERNS)
+
+
+def test_a_long_value_among_many_takes_linear_time():
+    long_value = "a" * 60_000 + "b"
+    copies = Copies([long_value, *(f"value{number}" for number in range(200))])
+    start = time.process_time()
+    edits = copies.edits(f"{long_value} {'a' * 120_000}")
+    assert time.process_time() - start < 1
+    assert edits[0].start == 0
+    assert edits[0].end == len(long_value)
+
+
+@pytest.fixture(scope="module")
+def new_masker():
+    """Makes a masker without the name `client`, so that it need not parse lines."""
+    masks = Masks(("password",), (r'"pin":"\d+"', r"\b19\.90\b", r"pin=\S+", r"code=(?P<value>\d\d)"))
+    return lambda **options: Masker(masks, {}, **{"are_read": False} | options)
+
+
+def test_items_without_a_masked_value_pass_unchanged(new_masker):
+    items = [None, ExactRecord("a", '{"n":1}', "k"), RequestError("invalid"), ExactRecord("wrong password")]
+
+    assert items == [*new_masker().masked_items(items)]
+
+
+def test_a_random_key_is_kept_although_it_has_a_masked_value(new_masker):
+    def key(**options):
+        batch = DecodedBatch.of([LogRecord("a", {"password": "4711"}, key="id-4711")])
+        return new_masker().masked_batch(batch, **options).keys[0]
+
+    assert "id-4711" == key(has_random_keys=True)
+    assert "id-4711" != key()
+
+
+def test_labels_are_masked_without_a_change_of_the_rest_and_keep_no_copy_of_a_default():
+    masker = Masker(MASKS_OF_TEST, {"password": "s3cr3t"}, are_read=True)
+    labels = {"app": "of s3cr3t"}
+
+    first, second = (masker.masked(LogRecord("a", {"n": 1}, shared=labels)) for _ in range(2))
+
+    assert LogRecord("a", {"n": 1}, shared={"app": f"of {MASK}"}) == first
+    assert first.shared is second.shared
+
+
+@pytest.mark.parametrize(("cut", "safe"), [(2, 2), (3, 2), (16, 2), (17, 17), (19, 18), (23, 23)])
+def test_a_cut_moves_before_the_name_of_a_masked_value_only_from_within(new_masker, cut, safe):
+    assert safe == new_masker().safe_cut("a password=s3cr3t pin=1 b", cut)
