@@ -1,1 +1,1 @@
-"""Tests of facade.api."""
+"""Tests of ingestion; tests/DESIGN.md explains the three folders."""

@@ -42,7 +42,8 @@ def http(system):
 
 def assert_nothing_is_revealed(system, *answers):
     assert [answer.status_code // 100 for answer in answers] == [2] * len(answers), answers[0].text
-    sent = repr(system.transport.called)
+    # The repr of a packed batch does not show its messages.
+    sent = repr([(call, [*getattr(call, "messages", ())]) for _, call in system.transport.called])
     assert "masked" in sent
     for part in ("cr3t", "1111 1111", "11111111"):
         assert part not in sent

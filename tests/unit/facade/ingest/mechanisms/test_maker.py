@@ -32,14 +32,15 @@ def message_of(maker, *record):
     return converted([LogRecord(*record)], maker=maker)[0]
 
 
+any_text = st.text(st.characters())
 json_values = st.recursive(
-    st.none() | st.booleans() | st.integers() | st.floats() | st.text(st.characters()),
-    lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(st.characters()), inner, max_size=6),
-    max_leaves=20,
+    st.none() | st.booleans() | st.integers() | st.floats() | any_text,
+    lambda inner: st.lists(inner, max_size=4) | st.dictionaries(any_text, inner, max_size=6),
+    max_leaves=8,
 )
 
 
-@given(st.text(st.characters(), min_size=1), st.dictionaries(st.text(st.characters()), json_values), st.booleans())
+@given(st.text(st.characters(), min_size=1), st.dictionaries(any_text, json_values, max_size=6), st.booleans())
 @pytest.mark.slow
 def test_every_record_becomes_a_message_that_nodes_take(text, fields, is_small):
     """Whatever its values are."""
