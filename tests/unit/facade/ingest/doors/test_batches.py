@@ -5,13 +5,13 @@ import time
 
 import pytest
 
-from facade import coding
 from facade.api.write.messages import RESULTS_THAT_FIT
+from tests.support.bodies import JSON, NDJSON
 from tests.support.facade import NODES
 from tests.support.filtering import collect_body
 
 
-@pytest.mark.parametrize("content_type", [coding.JSON, coding.NDJSON])
+@pytest.mark.parametrize("content_type", [JSON, NDJSON])
 def test_each_message_of_a_batch_has_its_own_result(http, content_type):
     """Results are in order; an invalid message is named by its index and the reason, and the others are stored.
 
@@ -19,7 +19,7 @@ def test_each_message_of_a_batch_has_its_own_result(http, content_type):
     """
     sent = [{"msg": "a"}, {"msg": ""}, {"msg": "b"}, 5, {"msg": "x" * 70_000}, {"msg": "c"}]
     lines = [json.dumps(item) for item in sent]
-    text = "\n".join(lines) + "\n\n" if content_type == coding.NDJSON else f"[{','.join(lines)}]"
+    text = "\n".join(lines) + "\n\n" if content_type == NDJSON else f"[{','.join(lines)}]"
     posted = http.simulate_post("/v1/messages", body=text, content_type=content_type)
     results = posted.json["results"]
 
@@ -40,7 +40,7 @@ def test_each_message_of_a_batch_has_its_own_result(http, content_type):
 def test_a_batch_of_ten_thousand_messages_is_stored(http):
     """It takes several requests to a node."""
     lines = '{"msg":"x"}\n' * 10_000
-    posted = http.simulate_post("/v1/messages", body=lines, content_type=coding.NDJSON)
+    posted = http.simulate_post("/v1/messages", body=lines, content_type=NDJSON)
 
     assert 200 == posted.status_code
     assert 10_000 == len({item["id"] for item in posted.json["results"]})
@@ -52,7 +52,7 @@ def test_a_batch_that_no_node_confirmed_has_an_unknown_outcome(system, http):
     """The response is 503: the messages that were sent may be stored, the others were not sent; each has its id."""
     for node in NODES:
         system.transport.hang(node)
-    posted = http.simulate_post("/v1/messages", body='{"msg":"x"}\n' * 8_001, content_type=coding.NDJSON)
+    posted = http.simulate_post("/v1/messages", body='{"msg":"x"}\n' * 8_001, content_type=NDJSON)
     results = posted.json["results"]
 
     assert 503 == posted.status_code

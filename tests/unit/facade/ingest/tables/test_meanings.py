@@ -1,6 +1,7 @@
 """The time, the level, the service and the host that a line gives."""
 
 import json
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -95,7 +96,8 @@ MORE_THAN_TIMES = [
     ({"t": {"$date": TIME, "by": "ann"}}, {"t.$date": TIME, "t.by": "ann"}),
 ]
 INNER = compact({"msg": "a", "ts": EARLIER})
-SYSLOG = "<14>Nov 24 06:00:00 web-1 shop[7]: "
+YESTERDAY = datetime.now(UTC) - timedelta(days=1)
+SYSLOG = f"<14>{YESTERDAY:%b %d} 06:00:00 web-1 shop[7]: "
 
 test_the_most_certain_time_wins = table(
     {
@@ -153,7 +155,7 @@ test_the_most_certain_time_wins = table(
         ],
         "syslog's time belongs only to its record": (
             ship([{"message": f"{SYSLOG}paid"}, {"message": '{"msg":"a"}'}]),
-            Stored(time=Having("-11-24T06:00:00"), fields=Having(program="shop")),
+            Stored(time=f"{YESTERDAY:%Y-%m-%d}T06:00:00.000Z", fields=Having(program="shop")),
             Stored(time=ARRIVAL),
         ),
         "it does not replace a shipper's": (push(f"{SYSLOG}paid"), Stored(time=TIME)),
