@@ -11,7 +11,7 @@ INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
-.PHONY: static javascript simulate audit sbom torture soak fuzz overload bench image docs manifests screenshots lock clean
+.PHONY: static javascript simulate audit sbom torture soak fuzz measure bench image docs manifests screenshots lock clean
 
 install: $(INSTALLED)
 
@@ -141,13 +141,11 @@ SEED ?= 1
 fuzz: $(TESTABLE)
 	$(BIN)/python -m tests.fuzz.run --http 200000 --frames 1000000 --seconds-of-coverage 300 --seed $(SEED)
 
-# A facade under up to five times its peak load.
-overload: $(TESTABLE)
-	$(BIN)/python -m tests.bench.overload
+# Writes the tables of docs/measurements.md; about 7 minutes, on a machine that does nothing else.
+measure: $(INSTALLED)
+	$(BIN)/python -m tests.bench
 
-# Figures beside a bare echo, in one run of about 20 minutes; needs wrk (apt-get install wrk).
-bench: $(TESTABLE)
-	$(BIN)/python -m tests.bench.run
+bench: measure
 
 # Builds the image on a Debian from debootstrap, and runs the tests of containers on it; elsewhere they use an imitation.
 # Needs root, podman, debootstrap and bubblewrap. JAVA=yes builds it with Java.

@@ -3,9 +3,9 @@
 import contextlib
 
 from common.protocol.messages import PAGE_MESSAGES
-from tests.bench import hostile
-from tests.bench.hostile import Node
+from tests.support import hostile
 from tests.support.clusters import fill, running_cluster
+from tests.support.hostile import Node
 
 GROWTH_MB = 30
 CONNECTION_MB = 0.06  # twice what an idle connection of libzmq takes

@@ -17,8 +17,8 @@ from common.rpc.channel import IN_FLIGHT
 from common.rpc.client import PipelinedTransport
 from common.rpc.sockets import HEARTBEAT_MS, PEER_IN_FLIGHT
 from scripts.launcher.ports import free_addresses
-from tests.bench.hostile import GREETING, READY
 from tests.support import servers
+from tests.support.hostile import GREETING, READY
 
 ARRIVAL_S = 0.3  # for libzmq's thread to read what was sent
 SERVER_STANDSTILL_S = 5.5  # the servers of 0.4.0 sent a heartbeat after 5 s

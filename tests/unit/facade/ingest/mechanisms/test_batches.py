@@ -17,9 +17,9 @@ from facade.ingest.loki import layouts
 from facade.ingest.loki.reader import PushReader
 from facade.ingest.parsing import batches
 from facade.ingest.protocols import chunks, inference, logfile
-from tests.bench.load import loggers
-from tests.bench.load.records import generated
+from tests.support import loggers
 from tests.support.json_lines import NOW_S, random_request
+from tests.support.shipped_records import generated
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
 ARRIVAL_ID = "00000000-0000-7000-8000-000000000000"

@@ -1,22 +1,18 @@
-"""`python -m tests.bench.hostile`: attacks the ZeroMQ port of a node, and measures its memory and its latency."""
+"""Misbehaving peers at the ZeroMQ port of a node, and the memory and the latency of that node."""
 
 import contextlib
 import os
 import socket
-import tempfile
 import time
-from pathlib import Path
 from statistics import median
 
-import click
 import psutil
 import zmq
 
 from common.hostport import split
 from common.protocol import codec
 from common.protocol.messages import PAGE_MESSAGES, Ping, Read, Status
-from common.rpc.client import SingleTransport, ask
-from tests.support.clusters import fill, running_cluster
+from common.rpc.client import ask
 
 IDLE = 1_000  # idle connections
 PAGES = 3_000  # requested pages of 300 kB each, which are never read
@@ -89,34 +85,3 @@ def unread_pages(node, held):
     greedy.connect(f"tcp://{node.address}")
     for _ in range(PAGES):
         greedy.send_multipart([b"", codec.encode(Read(after="", limit=PAGE_MESSAGES))])
-
-
-ATTACKS = (
-    garbage,
-    half_handshakes,
-    announced_gigabytes,
-    idle_connections,
-    unread_pages,
-)
-
-
-@click.command()
-def main():
-    """Print memory and the median latency of a ping before each attack, during it, and after its connections closed."""
-    with tempfile.TemporaryDirectory() as folder, running_cluster(Path(folder), engine="embedded") as cluster:
-        transport = SingleTransport()
-        fill(cluster, [f"{number} {'x' * 200}" for number in range(2 * PAGE_MESSAGES)])
-        node = Node(cluster, transport)
-        for attack in ATTACKS:
-            node.ping_ms()
-            figures = [f"before {node.memory_mb():.0f} MB, {node.ping_ms():.1f} ms"]
-            with contextlib.ExitStack() as held:
-                attack(node, held)
-                figures.append(f"meanwhile {node.memory_mb():.0f} MB, {node.ping_ms():.1f} ms")
-            figures.append(f"afterwards {node.memory_mb():.0f} MB, {node.ping_ms():.1f} ms")
-            click.echo(f"{attack.__name__}: {'; '.join(figures)}")
-        transport.close()
-
-
-if __name__ == "__main__":
-    main()
