@@ -22,11 +22,13 @@ from tests.bench.measure.usage import Stopwatch
 from tests.support.served import Foreground
 
 PUSH, POST = "/loki/api/v1/push", "/v1/messages"
+SETTINGS = ("THREEFOLD_", "FACADE_", "OTEL_", "PYTHON")  # prefixes of variables that change a host
 SENDERS = 4
 REQUEST_S = 600  # timeout of a request
 COMMAND_S = 7_200  # timeout of a command, which may work on a user's large file
 SETTLED_CORES = 0.1  # A host that uses less has finished its background work.
-SETTLE_S = 15  # Sealing takes less, but a long log may then be merged for minutes.
+# These limit the wait for that. Sealing is quicker, but merges and new members may keep a host busy for minutes.
+SEALED_A_SECOND, SETTLE_S = 10_000, 15
 
 
 class WrongResultError(Exception):
@@ -64,9 +66,9 @@ class Run:
 
     def start(self, log, *arguments):
         """Start `threefold` with arguments, and without the settings of the user's environment."""
-        environ = {name: os.environ[name] for name in ("PATH", "JAVA_HOME", "LD_LIBRARY_PATH") if name in os.environ}
+        environ = {name: value for name, value in os.environ.items() if not name.startswith(SETTINGS)}
         command = [sys.executable, "-m", "scripts.cli", *arguments]
-        return Foreground(command, log, cwd=self.checkout, env=environ | {"HOME": str(self.folder)})
+        return Foreground(command, log, cwd=self.checkout, env=environ | {"XDG_STATE_HOME": str(self.folder)})
 
 
 class MeasuredHost:
@@ -178,7 +180,7 @@ def wait_until_sealed(hosts, lines):
     if lines < MANY:  # So few would stay in the journal for long.
         return
     time.sleep(PAUSE_S + TICK_S)
-    ends_s = time.monotonic() + SETTLE_S
+    ends_s = time.monotonic() + min(1 + lines / SEALED_A_SECOND, SETTLE_S)
     while time.monotonic() < ends_s:
         with Stopwatch(processes_of(hosts)) as used:
             time.sleep(0.5)

@@ -47,8 +47,7 @@ class Questions:
             counts["word"][line.service] += 1
         if "refused" in line.text or "deadlock" in line.text:
             counts["regex"][line.service] += 1
-        if line.trace_id:
-            self._first_trace = self._first_trace or line.trace_id
+        self._first_trace = self._first_trace or line.trace_id
         if line.path:
             self._took_ms[line.path].append(line.took_ms)
         if line.service == "booking":
