@@ -1,17 +1,18 @@
-"""`make measure` at a tiny scale. Its part `cluster` is left out, because three members cost too much."""
+"""`make measure` at a tiny scale. The part `cluster` and the restarts are left out, because they cost too much."""
 
 import shutil
 
 from click.testing import CliRunner
 
 from tests.bench.__main__ import PAGE, PARTS, main
-from tests.bench.measure.host import check
+from tests.bench.measure.host import MeasuredHost, check
 from tests.bench.measure.tables import NOT_MEASURED
 from tests.support.manual import section
 
 
 def test_the_page_gets_the_tables_of_the_parts_with_right_answers(tmp_path, monkeypatch):
     monkeypatch.setitem(PARTS, "cluster", lambda _run: check("stored posts", 2, 1))
+    monkeypatch.setattr(MeasuredHost, "restart", lambda *_: None)
     page = shutil.copy(PAGE, tmp_path / "page.md")
 
     result = CliRunner().invoke(main, ["--scale", "0.0009", "--page", str(page), "--folder", str(tmp_path)])

@@ -28,7 +28,6 @@ def measure(run):
         click.echo(f"history: stored {pushes['rate']:,.0f} lines a second, at {pushes['cpu_us']:.0f} µs of CPU a line")
         with Meter(host.processes) as merging:
             host.compact()
-        host.stop()
         log = {
             "lines": lines,
             "sent_bytes": questions.sent_bytes / lines,
@@ -38,13 +37,12 @@ def measure(run):
         }
 
         click.echo(f"history: merged in {merging.seconds:.0f} s to {log['disk_bytes']:.1f} bytes a line")
-        host.start()
+        host.restart()
         with Meter(host.processes) as searching:
             times = _ask_all(run, host, questions.usual())
         log["search_peak_mb"] = searching.peak_mb
-        host.stop()
 
-        host.start(f"[memory]\nbudget_mb = {SMALL_BUDGET_MB}\n")
+        host.restart(f"[memory]\nbudget_mb = {SMALL_BUDGET_MB}\n")
         small = _quick_beside_slow(run, host, questions)
     return {"pushes of 1,000": pushes, "log": log, "questions": times, "small host": small}
 

@@ -111,9 +111,10 @@ class MeasuredHost:
         self.launch(config=config)
         self.wait_until_ready()
 
-    def stop(self):
+    def restart(self, config=""):
         self._pool.clear()
         check("the exit code of the host", 0, self._served.stop())
+        self.start(config)
 
     @property
     def processes(self):
@@ -159,7 +160,7 @@ class MeasuredHost:
         check(f"the exit code after {command.log.read_text()!r}", 0, exit_code)
 
     def disk_bytes(self):
-        """The size of the journal and the segments. Stop the host first, so that it has no write-ahead log."""
+        """The size of the journal and the segments, without the write-ahead log, which `compact` empties."""
         files = [*self._folder.glob("data/journal-*.sqlite"), *self._folder.glob("data/journal-*.segments/**/*")]
         check("the host has segments", expected=True, actual=any(file.suffix == ".parquet" for file in files))
         return sum(file.stat().st_size for file in files if file.is_file())

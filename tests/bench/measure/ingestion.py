@@ -44,7 +44,6 @@ def measure_file(run, path):
         host.start()
         figures = _collect(run, host, glob.escape(str(path)))
         host.compact()
-        host.stop()
         lines = figures["lines"]
         return {"file": figures | {"sent_bytes": path.stat().st_size / lines, "disk_bytes": host.disk_bytes() / lines}}
 

@@ -9,7 +9,7 @@ from tests.support.receiver import Receiver
 from tests.support.waiting import eventually
 
 LINES_A_PUSH, PUSHES_A_SECOND = 10, 5
-WARM_S, STEADY_S = 3, 60  # The minute after the first seconds has one sealing, and one evaluation of each window.
+WARM_S, STEADY_S = 5, 60  # The minute after the first seconds has one sealing, and one evaluation of each window.
 REST_S, IDLE_S = 6, 4
 WINDOW = {"window": "5m", "every": "1m"}
 ERROR_RATE = "| stats count() as n, count() if (status>=500) as bad by app | math bad / n as rate | where rate>0.5 n>99"
