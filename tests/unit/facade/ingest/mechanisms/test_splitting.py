@@ -76,3 +76,8 @@ def test_only_lines_with_content_count_towards_the_limit_of_a_large_body(monkeyp
 def test_no_member_of_an_envelope_is_lost_silently(body):
     with pytest.raises(RequestError):
         jsontext.members(body, "a")
+
+
+def test_an_object_is_not_taken_for_an_empty_array():
+    with pytest.raises(RequestError, match="not valid JSON"):
+        list(LENIENT.array(b"{}"))

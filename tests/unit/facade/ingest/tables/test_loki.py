@@ -52,6 +52,10 @@ test_labels_metadata_and_members_become_fields = table(
             for headers in ({}, {"Content-Type": PROTOBUF, "Content-Encoding": "snappy"})
         ],
         "Go's empty stream": (streams({"values": None}, {"values": [[NS, "a"]]}), Stored("a", TIME, {})),
+        "no notes about the stream": (
+            push({"msg": "a", "n": 1}, labels={"app": "web"}, query="labels=fields"),
+            Stored("a", TIME, raw='{"n":1,"app":"web"}'),
+        ),
         "members do not displace labels": (
             push({f"member_{number}": number for number in range(200)}, labels={"job": "web"}),
             Stored(fields=Having(job="web")),

@@ -65,6 +65,7 @@ test_the_structure_of_a_body_is_recognised = table(
         "blanks between objects that are labelled as JSON": (ship('{"msg":"a"} {"msg":"b"}'), "a", "b"),
         "blanks between large objects": (upload(f'{{"msg":"{LONG}"}} {{"msg":"b"}}'), LONG, "b"),
         "a number in an array": (ship([*A, "b", 5]), "a", "b", Answer(rejected=1)),
+        "an array as a line of a file": (upload("up", [*A, "b", 5]), "up", "a", "b", Answer(rejected=1)),
         "an empty array": (ship([]), Answer(stored=0)),
         "a broken line is text, unless it is a batch": (
             upload('{"msg":"a', '{"logs":[{"msg":"a'),
