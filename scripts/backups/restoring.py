@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from common import config, ids
+from common.client import token_copy
 from common.cluster.ids import are_of_different_families
 from common.cluster.roster import RosterFile
 from common.config import data_folder, expanded
@@ -27,6 +28,7 @@ from scripts.backups.advice import (
     show_gaps,
     warn,
 )
+from scripts.launcher import secret
 from scripts.launcher.cluster import Cluster
 
 
@@ -43,6 +45,8 @@ class RestoreCommand:
         self._journal = cluster.journal(node)
         self._command = Commands(cluster.path, cluster.settings)
         self._hosts = RosterFile.of(cluster.settings, cluster.path.parent)
+        roster = self._hosts.roster if self._hosts else None
+        self._has_peers = bool(roster and len(roster.active) > 1)
         self._url = ""  # of the bucket that is read
         self._needs_bucket = True
 
@@ -71,14 +75,21 @@ class RestoreCommand:
                 self._restore_unchecked(error)
             advice = f"Use another backup, or take what is intact with {self._again('--partial')}"
             raise FatalError(f"{failure}: {error}. {advice}") from error
+        self._report(outcome)
 
+    def _report(self, outcome: backups.Restored) -> None:
+        """Say what was restored, and what comes next. Raises FatalError if the restore is partial."""
         if not outcome.gaps:
             click.echo(
                 f"restored {outcome.manifest.messages:,} messages to {self._journal.resolve()}; now start all nodes"
             )
         self._report_archive(outcome)
-        self._report_erasures(outcome)
-        self._report_cluster()
+        had_whole_log = self._had_whole_log(outcome)
+        self._report_erasures(outcome, had_whole_log=had_whole_log)
+        self._report_cluster(had_whole_log=had_whole_log)
+        if not self._settings.serve.host:
+            data_folder.remember(self._cluster.path, self._command.folder, config.without_overrides(os.environ))
+            self._suggest_start()
         if outcome.gaps:
             show_gaps(outcome.gaps)
             raise FatalError(
@@ -202,7 +213,20 @@ class RestoreCommand:
         if "--without-archive" in self._flags and self._settings.archive.url:
             warn("before the start, set [archive] url to an empty prefix on all hosts, or remove that setting")
 
-    def _report_erasures(self, outcome: backups.Restored) -> None:
+    def _had_whole_log(self, outcome: backups.Restored) -> bool:
+        """True if the replaced journal was the only copy of the restored log, so that it saw all later changes.
+
+        A host with peers may have been behind them, and one that has started on an empty disk has another log.
+        """
+        if not outcome.aside or not outcome.knows_erasures or self._has_peers:
+            return False
+        try:
+            replaced = backup.cluster_id_of(outcome.aside / self._journal.name)
+        except (OSError, StoreError, ValueError, sqlite3.Error):  # it may be damaged
+            return False
+        return bool(replaced.family) and replaced.family == backup.cluster_id_of(self._journal).family
+
+    def _report_erasures(self, outcome: backups.Restored, *, had_whole_log: bool) -> None:
         topics = ", ".join(f"{count:,} in {shown_name(topic)}" for topic, count in sorted(outcome.erased.items()))
         count = outcome.erased.total()
         erased = f"{counted(count, 'message')} erased after {self._source} was written ({topics})"
@@ -213,31 +237,41 @@ class RestoreCommand:
         repeat = f"messages that were erased after {self._source} was written may return: erase them again"
         if not outcome.knows_erasures:
             warn(f"some erasures of the previous log cannot be read, so {repeat}")
-        elif not outcome.erased:
+        elif not outcome.erased and not had_whole_log:
             note(f"if the previous journal was lost, so were its erasures, and {repeat}")
         if outcome.aside:
             click.echo(f"the previous log is set aside in {outcome.aside}; delete it when you no longer need it")
 
-    def _report_cluster(self) -> None:
+    def _report_cluster(self, *, had_whole_log: bool) -> None:
         restored = backup.cluster_id_of(self._journal)
         roster = self._hosts.roster if self._hosts else None
-        has_peers = roster and len(roster.active) > 1
-        if roster and has_peers and are_of_different_families(restored.family, roster.cluster_id):
+        if roster and self._has_peers and are_of_different_families(restored.family, roster.cluster_id):
             warn(
                 f"{self._source} is of another cluster (id {restored.text}, not {roster.cluster_id}): "
                 "hosts that still have their journals will refuse this one, "
                 f"unless you run {self._again('--replace', '--merge')} before its first start"
             )
-        if has_peers and "--merge" not in self._flags:
+        if self._has_peers and "--merge" not in self._flags:
             note("other hosts bring back their newer messages and erasures, unless you wipe them")
-        if self._settings.security.tokens or not roster:  # a host that has not started may get tokens from --secrets
+        # A host that has not started may get tokens from --secrets.
+        may_have_tokens = self._settings.security.tokens or not roster
+        knows_revocations = had_whole_log and (self._command.folder / token_copy.FILE).exists()
+        if may_have_tokens and not knows_revocations:
             note(
                 f"tokens that were revoked after {self._source} was last written may be valid again: "
                 "after the start, look for them in `threefold tokens list --cluster`, and remove them again"
             )
-        if not self._settings.serve.host:
-            data_folder.remember(self._cluster.path, self._command.folder, config.without_overrides(os.environ))
-            note(f"to serve this log, run {self._command('serve')}")
+
+    def _suggest_start(self) -> None:
+        """Name the command for the first start. A backup does not record the options of `serve`."""
+        secrets = self._cluster.path.absolute().with_name("secrets")  # where the manual puts them
+        if os.path.lexists(secrets / secret.FILE):
+            note(f"to serve this log, start your service, or run {self._command('serve', '--secrets', secrets)}")
+        else:
+            note(
+                f"to serve this log, start your service, or run {self._command('serve')}. "
+                "If the host had --secrets, add that option, or the log will be open without a token"
+            )
 
     def _is_configured(self) -> bool:
         return self._url.rstrip("/") == self._settings.archive.url.rstrip("/")

@@ -13,6 +13,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from common import last_backup, set_aside
+from common.client import token_copy
 from common.cluster.ids import ClusterId
 from common.cluster.roster import Roster, write_roster
 from common.config import data_folder
@@ -353,6 +354,38 @@ def test_only_a_merge_or_the_configured_bucket_gives_up_the_cluster_id(host, how
     assert (how != "merge") == (host.data / RESTORE_MARKER).exists()
     assert (how == "other bucket") == ("set [archive] url" in said)
     assert "may be valid again" in said
+
+
+@slow
+@pytest.mark.parametrize("folder", ["intact", "without tokens", "with peers", "lost", "started empty"])
+def test_a_restore_warns_of_erasures_and_tokens_only_if_they_may_return(host, folder):
+    def start(cluster_id):
+        host.work(lambda journal: journal.cluster.store_cluster_id(ClusterId(cluster_id, Certainty.FINAL)))
+        if folder != "without tokens":
+            token_copy.save(host.data / token_copy.FILE, [])
+
+    start("a" * 24)
+    host.run("backup", host.backup)
+    if folder in ("lost", "started empty"):
+        shutil.rmtree(host.data)
+    if folder == "started empty":
+        start("b" * 24)
+    if folder == "with peers":
+        host.configure('[serve]\nhost = "a:5000"\n[security]\ntokens = "tokens.toml"')
+        write_roster(host.data, Roster("a:5000").joined().merged(Roster("b:5000").joined().entries))
+    said = host.run("restore", host.backup, "--replace")
+
+    assert ("erase them again" in said) == (folder not in ("intact", "without tokens"))
+    assert ("may be valid again" in said) == (folder != "intact")
+
+
+@slow
+def test_the_start_that_a_restore_suggests_keeps_the_secrets(host):
+    host.run("backup", host.backup)
+    assert "If the host had --secrets" in host.run("restore", host.backup, "--replace")
+    secrets = host.config.with_name("secrets")
+    host.run("keys", "init", secrets)
+    assert f"`threefold serve --secrets '{secrets}' --data" in host.run("restore", host.backup, "--replace")
 
 
 @slow
