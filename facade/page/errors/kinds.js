@@ -44,7 +44,7 @@ export class ErrorKinds {
     const notes = [
       plain.note,
       rows.length === ROWS && "Only the newest errors were counted. Narrow the search or the range.",
-      (plain.more_patterns || raised.length > TOP) && "Older kinds are left out. Narrow the search to see them.",
+      (plain.more_patterns || raised.length > TOP) && "Some kinds are left out. Narrow the search to see them.",
     ];
     const kinds = [...(await this.described(get, raised.slice(0, TOP))), ...others];
     this.answer = { kinds: ranked(kinds, newSince), newSince, notes: notes.filter(Boolean) };
@@ -107,9 +107,9 @@ function kindsIn(rows, steps, end, firstTimes) {
   return [...kinds.values()];
 }
 
-/** The new kinds, the latest first, and then the known ones, the most frequent first. */
+/** The new kinds, and then the known ones. Both go by count, so that later one-off errors do not bury an outage. */
 function ranked(kinds, newSince) {
   return kinds
     .map((kind) => ({ ...kind, isNew: kind.first >= newSince }))
-    .sort((a, b) => (a.isNew || b.isNew ? b.first.localeCompare(a.first) : b.messages - a.messages));
+    .sort((a, b) => b.isNew - a.isNew || b.messages - a.messages || b.first.localeCompare(a.first));
 }

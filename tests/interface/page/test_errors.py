@@ -47,17 +47,17 @@ def test_what_is_broken_and_since_when(strict_page, log):
     page.get_by_role("button", name="Errors", exact=True).click()
 
     kinds = page.locator(".error-kind")
-    expect(kinds.locator("bdi")).to_contain_text([NO_PRICE, "disk <b>full", NO_PRICE, LOCKED, "upstream <*> timed out"])
-    expect(kinds.locator("b")).to_have_text(["1", "1", "2", "9", "3"])
+    expect(kinds.locator("bdi")).to_contain_text([NO_PRICE, NO_PRICE, "disk <b>full", LOCKED, "upstream <*> timed out"])
+    expect(kinds.locator("b")).to_have_text(["2", "1", "1", "9", "3"])
     expect(kinds.locator(".level")).to_have_text(["NEW", "NEW", "NEW", "", ""])
     expect(kinds.nth(3).locator(".place")).to_have_text("worker, shop views.py:stock")
     expect(kinds.nth(4).locator(".place")).to_have_text("nginx")
-    assert [[5, 5], [10, 10], [20, 15], [4_000, 3], [3_000, 1]] == [ages(kind) for kind in kinds.all()]
-    assert 2 == kinds.nth(2).locator("path").get_attribute("d").count("M")
+    assert [[20, 15], [5, 5], [10, 10], [4_000, 3], [3_000, 1]] == [ages(kind) for kind in kinds.all()]
+    assert 2 == kinds.first.locator("path").get_attribute("d").count("M")
     page.set_viewport_size({"width": 360, "height": 740})
     assert_accessible_and_fits(page)
 
-    kinds.nth(2).click()
+    kinds.first.click()
     expect(texts(page)).to_have_text([f"{NO_PRICE} at views.py:checkout · Exception on /api/checkout [POST]"] * 2)
     page.go_back()
     kinds.filter(has_text="upstream").click()
