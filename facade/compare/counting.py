@@ -265,7 +265,7 @@ class ClusterSource:
             if max(values.values()) >= FEWEST_MATCHES:
                 yield name
             else:
-                self._left_out["their values hardly repeat"].append(name)
+                self._left_out["their values hardly repeat among the matches"].append(name)
 
     def _merge_forms(self, cells: Sequence[Columns]) -> None:
         """In the column PATTERN, replace the form of each text by its template. A rare form becomes None."""

@@ -248,7 +248,7 @@ def test_paths_that_hardly_repeat_are_compared_by_their_skeletons(store, get):
     )
     answer = get("compare", q="level>=error")
     assert queries(answer) == ['@shape(path)="/pay/*"']
-    assert "hardly repeat: path" in " ".join(answer["notes"])
+    assert "hardly repeat among the matches: path" in " ".join(answer["notes"])
 
 
 def test_a_range_with_too_many_messages_is_shortened_to_its_newest_part(store, get, monkeypatch):
