@@ -5,6 +5,7 @@ Nobody knows the cost of a query in advance. So each one starts as *quick*, and 
 
 import asyncio
 import contextlib
+import math
 import time
 from collections.abc import AsyncIterator, Iterator
 
@@ -46,7 +47,7 @@ class PrioritySemaphore:
     async def held(self, usage: WorkTime) -> AsyncIterator[None]:
         granted = asyncio.Event()
         self._arrivals += 1
-        self._ranks[granted] = self._arrivals + min(PASSED_BY * usage.turns, MOST_PASSING)
+        self._ranks[granted] = self._rank_of(usage)
         self._grant()
         try:
             await granted.wait()
@@ -57,6 +58,13 @@ class PrioritySemaphore:
                 self._grant()
             else:
                 del self._ranks[granted]
+
+    def _rank_of(self, usage: WorkTime) -> float:
+        if usage.turns >= 1:
+            return self._arrivals + min(PASSED_BY * usage.turns, MOST_PASSING)
+        # It goes first, or it would wait for a turn of each slow query that has arrived just before it.
+        first_rank = min([self._arrivals, *self._ranks.values()])
+        return max(math.nextafter(first_rank, -math.inf), self._arrivals - PASSED_BY)
 
     def _grant(self) -> None:
         if self._free and self._ranks:

@@ -17,7 +17,7 @@ from nodes.query.reducers import counts
 from nodes.query.scan import Scan
 from nodes.query.table import answer
 from nodes.query.table.reducer import TableReducer
-from nodes.query.turns import PASSED_BY, PrioritySemaphore, WorkTime
+from nodes.query.turns import PrioritySemaphore, WorkTime
 from nodes.storage.batch import MessageBatch, ScanWindow
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.query.small_logs import NOW_MS, message, search_of, table_request
@@ -375,12 +375,12 @@ async def test_a_scan_that_has_waited_for_a_thread_still_gets_its_whole_turn(log
     log.scan_s = 2.5
     shared = scanner.Scanner(log)
     replies = await at_once(**{name: shared.scan(Count(step_ms=1_000)) for name in "abcd"})
-    assert replies[0].next > end_of(1)
-    assert replies[-1].next >= replies[0].next
+    assert min(reply.next for reply in replies) == end_of(3)
 
 
 @in_virtual_time
-async def test_new_queries_pass_one_that_has_worked_but_not_for_ever_and_a_cancelled_one_keeps_no_slot():
+async def test_the_newest_query_goes_first_but_none_starves_and_a_cancelled_one_keeps_no_slot(monkeypatch):
+    monkeypatch.setattr("nodes.query.turns.PASSED_BY", 3)
     semaphore, order = PrioritySemaphore(1), []
 
     async def run(name, used_turns=0):
@@ -390,12 +390,12 @@ async def test_new_queries_pass_one_that_has_worked_but_not_for_ever_and_a_cance
             order.append(name)
             await asyncio.sleep(1)
 
-    tasks = [asyncio.create_task(query) for query in (run("a"), run("S", 4 / PASSED_BY), *map(run, "bcdef"))]
+    tasks = [asyncio.create_task(query) for query in (run("a"), run("S", 1), *map(run, "bcdefg"))]
     await asyncio.sleep(0.5)
     tasks[0].cancel()
     tasks[2].cancel()
     await asyncio.wait(tasks)
-    assert "".join(order) == "acdSef"
+    assert "".join(order) == "adcefSg"
 
 
 @in_virtual_time
