@@ -136,7 +136,7 @@ class Scanner:
             while not (job.is_scanned or job.is_large):
                 if is_trial and usage.is_slow:
                     return []
-                await self._run(job.advance, request, usage)
+                await self._advance(job, usage)
             if job.is_large:
                 if is_trial or self._large.locked():
                     pages = await self._pass_large(job, usage)
@@ -144,7 +144,7 @@ class Scanner:
                         return pages
                 await held.enter_async_context(self._large)
                 while not job.is_scanned:
-                    await self._run(job.advance, request, usage)
+                    await self._advance(job, usage)
             return await self._journal.request(job.finish)
 
     async def _pass_large(self, job: "TableJob", usage: WorkTime) -> list[Tabulated]:
@@ -154,13 +154,16 @@ class Scanner:
             if not job.is_scanned:
                 # The threads limit the medium tables. A queue would put a quick one behind those that still grow.
                 async with contextlib.nullcontext() if job.is_medium else self._passing.held(usage):
-                    await self._run(job.advance, job.request, usage)
+                    await self._advance(job, usage)
                     await self._journal.request(job.spill)
             if job.is_scanned:
                 finishing = self._finishing_medium if job.is_medium else self._passing
                 async with finishing.held(usage):
                     return await self._journal.request(job.finish)
         return []
+
+    async def _advance(self, job: "TableJob", usage: WorkTime) -> None:
+        await self._run(job.advance, job.request, usage, merges_much=not job.is_medium)
 
     async def since(self, request: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
         """The first messages that a position lacks, in the order of their arrival.
@@ -203,10 +206,12 @@ class Scanner:
         usage: WorkTime | None = None,
         *,
         is_probe: bool = False,
+        merges_much: bool = False,
     ) -> T:
         """Run `work` on a snapshot that has only the topics in which a request may find something."""
         view = partial(views.of_request, topics=request.topics, search=request.search) if request else None
-        turn = partial(self._turns.turn, usage or WorkTime(self._journal.scan_s))
+        is_alone = usage is not None and self._queries == 1  # Then its windows are large.
+        turn = partial(self._turns.turn, usage or WorkTime(self._journal.scan_s), may_be_long=is_alone or merges_much)
 
         def timed(limits: ScanLimits, snapshot: Snapshot) -> T:
             limits.start_clock()

@@ -82,8 +82,8 @@ class ScanThreads:
         self._shared = PrioritySemaphore(threads - 1)
 
     @contextlib.asynccontextmanager
-    async def turn(self, usage: WorkTime) -> AsyncIterator[None]:
-        is_new = usage.turns < NEW_TURNS
+    async def turn(self, usage: WorkTime, *, may_be_long: bool) -> AsyncIterator[None]:
+        is_new = usage.turns < NEW_TURNS and not may_be_long
         async with contextlib.nullcontext() if is_new else self._shared.held(usage), self._threads.held(usage):
             with usage.measured():
                 yield

@@ -303,7 +303,7 @@ async def test_a_large_table_waits_until_another_has_ended(log, free_bytes, monk
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     ("memory", "trial_turns", "turns"),
-    [(ROOMY, 3, "bbaa"), (ROOMY, 1, "baabb"), (LITTLE_MEMORY, 3, "bbaa")],
+    [(ROOMY, 3, "baba"), (ROOMY, 1, "baabb"), (LITTLE_MEMORY, 3, "baba")],
     ids=["quick", "slow", "large"],
 )
 @in_virtual_time
@@ -396,6 +396,24 @@ async def test_the_newest_query_goes_first_but_none_starves_and_a_cancelled_one_
     tasks[2].cancel()
     await asyncio.wait(tasks)
     assert "".join(order) == "adcefSg"
+
+
+@in_virtual_time
+async def test_a_query_that_began_alone_and_a_table_that_merges_much_leave_a_thread_to_quick_ones(log):
+    async def large():
+        await asyncio.sleep(1)
+        return await shared.table(table_request(f"{BY_HOST} | limit 1"))
+
+    async def quick():
+        await asyncio.sleep(15)  # The large table has had its first turn.
+        async with asyncio.timeout(1):
+            return await shared.scan(Count(step_ms=1_000, after=end_of(11)))
+
+    log.memory, log.scan_s, log.waits_s = LITTLE_MEMORY, 60, {"a": 100, "b": 10}
+    log.lists = [[message(host=f"host {number}") for number in range(9)], WINDOWS[-1]]
+    shared = scanner.Scanner(log)
+    *_, reply = await at_once(a=shared.scan(Count(step_ms=1_000)), b=large(), q=quick())
+    assert reply.steps[0].messages == 3
 
 
 @in_virtual_time
