@@ -22,7 +22,7 @@ from common.query.dimensions import (
     is_field,
     skeleton_field,
 )
-from common.query.labels import may_read_text
+from common.query.labels import label_of, may_read_text
 from nodes.query import errors, grouping, masking, staged
 from nodes.query.reducers import aggregates
 from nodes.storage.batch import Batch, columns_named
@@ -40,6 +40,11 @@ def reads_texts(dimensions: Sequence[str]) -> bool:
     return any(
         skeleton_field(name) == TEXT or name in (PATTERN, *OF_ERRORS) or may_read_text(name) for name in dimensions
     )
+
+
+def is_stored_name(name: str) -> bool:
+    """False for a name whose cells are derived, or that may be stored in several Unicode compositions."""
+    return is_field(name) and name.isascii() and not name.startswith("@") and not label_of(name)
 
 
 def keys(batch: Batch, dimensions: Sequence[str], mask: pa.Array) -> pa.Array:

@@ -238,11 +238,13 @@ def _codes(columns: Sequence[pa.Array]) -> pa.Array:
     """For each row of some dictionary arrays, a number whose digits are its indices. The highest digit means null."""
     if len(columns) == 1:
         return columns[0].indices
-    codes = pa.scalar(0, pa.int64())
+    # Codes of 32 bits are counted and divided faster.
+    kind = pa.int32() if math.prod(len(column.dictionary) + 1 for column in columns) < 2**31 else pa.int64()
+    codes = None
     for column in [column for column in columns if len(column.dictionary)] or columns:  # nulls alone add no digit
-        size, digits = len(column.dictionary), column.indices.cast(pa.int64(), safe=False)
+        size, digits = len(column.dictionary), column.indices.cast(kind, safe=False)
         digits = digits.fill_null(size) if digits.null_count else digits
-        codes = pc.add(pc.multiply(codes, pa.scalar(size + 1, pa.int64())), digits)
+        codes = digits if codes is None else pc.add(pc.multiply(codes, pa.scalar(size + 1, kind)), digits)
     return codes
 
 
@@ -252,8 +254,10 @@ def _decoded(codes: pa.Array, columns: Sequence[pa.Array]) -> list[pa.Array]:
         return [columns[0].dictionary.take(codes)]
     decoded = []
     for column in reversed(columns):
-        values = pa.concat_arrays([column.dictionary, pa.nulls(1, column.dictionary.type)])
-        base = pa.scalar(len(values), pa.int64())
+        values = column.dictionary
+        base = pa.scalar(len(values) + 1, codes.type)
+        if column.null_count:
+            values = pa.concat_arrays([values, pa.nulls(1, values.type)])
         decoded.append(values.take(pc.remainder(codes, base)))
         codes = pc.divide(codes, base)
     return decoded[::-1]

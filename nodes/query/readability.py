@@ -80,11 +80,12 @@ def _has_unreadable(batch: Batch, term: tree.Unreadable, test: tree.Condition, b
         if term.subject in batch.extracted and extracted.evaluate(test, batch.extracted[str(term.subject)]).true_count:
             return True
         batch = batch.stored
-    if batch.index and not pruning.may_match(term, batch.index):
+    if all(piece.index and not pruning.may_match(term, piece.index) for piece in batch.pieces):
         return False
     evaluator = filters.Evaluator(batch, batch.index, budget, 0)
     if (unreadable := evaluator.evaluate(term)).true_count:
         return bool(evaluator.evaluate(test, unreadable).true_count)
-    if batch.index and batch.is_whole_part:
-        parsing_terms.confirm_readable(term, batch.index)
+    for piece in batch.pieces:
+        if piece.index and piece.is_whole_part:
+            parsing_terms.confirm_readable(term, piece.index)
     return False

@@ -29,6 +29,7 @@ from nodes.query.pushed import subjects as pushed_subjects
 from nodes.query.staged import StagedBatch, WrittenField
 from nodes.storage.batch import Batch, MessageBatch, lack_fraction
 
+FEW_ROWS = 8  # So few rows, as a ranking leaves them, mostly lie in a few row groups.
 POSITION_CHARACTERS = 36  # those of an id
 
 
@@ -221,7 +222,7 @@ class BatchRows(Rows):
         if subject == NOW:
             return self.constant(float(ids.now_ms() if self._now_ms is None else self._now_ms))
         if subject == TIME:
-            return self._selected(batch.times()).cast(pa.float64())
+            return batch.stored.times_where(batch.mask).cast(pa.float64())
         if subject == ID:
             return batch.stored.ids_where(batch.mask)
         if not isinstance(subject, str):
@@ -235,6 +236,9 @@ class BatchRows(Rows):
         if label := label_of(subject):
             values = pushed_subjects.column(batch if is_changed else batch.stored, label, batch.mask, self.budget)
             return dimensions.first_of([values], batch.mask)
+        if 0 < len(self) <= FEW_ROWS and not is_changed and dimensions.is_stored_name(subject):
+            cells = batch.stored.field_where(subject, batch.mask)
+            return pa.nulls(len(self), pa.string()) if cells is None else columns.widened(cells)
         cells = dimensions.column(batch if is_changed else batch.stored, subject, batch.mask)
         if subject == PATTERN:
             return pa.array(map(masking.spelled, cells.dictionary.to_pylist()), pa.string()).take(cells.indices)

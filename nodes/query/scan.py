@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from common import ids
 from common.protocol.messages import BaseScanReply, ScanRequest, Unmatched
 from common.protocol.search import NO_SEARCH, condition_of, search_cost, stages_of
-from nodes.query import cuts, pruning, reducers, searching, threads
+from nodes.query import cuts, joining, pruning, reducers, searching, threads
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer, Reducer, WindowOverflowError
 from nodes.storage.batch import Batch, ScanWindow
@@ -76,6 +76,7 @@ class Scan:
         self.is_done = self.fills_cluster = False
         self._began_s = time.perf_counter()
         self._added_windows = 0
+        self._joined_fields = joining.fields_of(reducer)
 
     @classmethod
     def of(cls, request: ScanRequest, limits: ScanLimits, earlier: "Scan | None") -> "Scan":
@@ -138,7 +139,7 @@ class Scan:
             # nodes. That does not pay here. Fields, for example, may be in the cache of this node.
             limits.end_as_usual()
 
-        planned = _windows(snapshot, reducer, self.cursor)
+        planned = _windows(snapshot, reducer, self.cursor, self._joined_fields)
         started = deque[_Window]()
         was_large = reducer.is_large()
         is_first = True
@@ -172,6 +173,8 @@ class Scan:
             return 0
         if searches_texts:
             return min(2 * self._added_windows, threads.THREADS)
+        if self._joined_fields:  # A window has only a few joined batches, so threads would idle at its end.
+            return threads.THREADS
         # Without a search in texts, a reply is often full after a few windows, which wastes those ahead.
         return min(self._added_windows // 2, threads.THREADS)
 
@@ -183,7 +186,8 @@ class Scan:
 
         def after_stages(batch: Batch, limits: ScanLimits = reducer.limits) -> Batch:
             """The batch with the fields that the search's stages add. It also feeds the checks for hints."""
-            reducer.omissions.add(batch, limits.budget)
+            for piece in batch.pieces:
+                reducer.omissions.add(piece, limits.budget)
             if not stages_of(search):
                 reducer.readability.add(batch, limits.budget)
                 return batch
@@ -229,7 +233,9 @@ def _has_room(started: Sequence[_Window], ahead: int) -> bool:
     return len(started) <= ahead and rows_ahead < AHEAD_ROWS
 
 
-def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> Iterator[ScanWindow]:
+def _windows(
+    snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None, joined_fields: Sequence[str]
+) -> Iterator[ScanWindow]:
     """The windows of a reducer's request from a cursor on, without the parts that their indexes rule out."""
     request = reducer.request
     search = request.search
@@ -244,7 +250,12 @@ def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> I
         reducer.omissions.add_part(part)
         return False
 
-    shortcuts = Shortcuts(may_match, cost=pruning.cost_of(indexed_search))
+    shortcuts = Shortcuts(
+        may_match,
+        cost=pruning.cost_of(indexed_search),
+        joined_fields=joined_fields,
+        joined_bytes=reducer.limits.memory.merged_bytes,
+    )
     if not stages_of(search):  # an index knows nothing about extracted fields
         shortcuts = shortcuts._replace(is_summarised=reducer.is_summarised)
 

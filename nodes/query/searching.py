@@ -45,6 +45,23 @@ def reads_texts(search: Search) -> bool:
     return _text_readers(search) > 0
 
 
+@lru_cache(maxsize=256)
+def required_fields(search: Search) -> list[str]:
+    """The fields that each match has."""
+    return sorted(_required_by(condition_of(search)))
+
+
+def _required_by(condition: tree.Condition) -> set[str]:
+    match condition:
+        case tree.And(operands):
+            return set().union(*map(_required_by, operands))
+        case tree.Or(operands):
+            return set.intersection(*map(_required_by, operands)) if operands else set()
+        case tree.Not():
+            return set()
+    return {condition.subject} if isinstance(condition.subject, str) else set()
+
+
 def _matching_stored(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array:
     limits.start_batch(len(batch))
     kept_slices = FOLDED_SLICES if search_cost(search) > UNLIMITED_COST else 0

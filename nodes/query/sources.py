@@ -28,10 +28,13 @@ _ONLY_FIELDS = "only fields name {}"  # a claim about a part
 
 def column(batch: Batch, subject: Subject) -> pa.Array:
     """The service or the host of each stored message, as a dictionary array with null for none."""
-    batch = batch.as_stored()
-    if batch.index and not needs_texts(batch.index, subject):
-        return _derived(batch, subject, reads_texts=False)
-    return batch.cached(f"names of {subject}", lambda whole: _derived(whole, subject, reads_texts=True))
+
+    def of_part(part: Batch) -> pa.Array:
+        if part.index and not needs_texts(part.index, subject):
+            return _derived(part, subject, reads_texts=False)
+        return part.cached(f"names of {subject}", lambda whole: _derived(whole, subject, reads_texts=True))
+
+    return batch.as_stored().by_part(of_part)
 
 
 def needs_texts(part: PartIndex, subject: Subject) -> bool:

@@ -83,6 +83,19 @@ class Batch(ABC):
         """Like `messages`, with only their ids, texts and fields. It also works in a thread that `allows_threads`."""
         return self.messages(rows)
 
+    @property
+    def pieces(self) -> Sequence["Batch"]:
+        """The batches that were joined to this one, in the order of its rows. Only each of them ascends by id."""
+        return (self,)
+
+    def by_part(self, derive: "Callable[[Batch], pa.Array]") -> pa.Array:
+        """A column for which `derive` needs more than a joined batch has, so that it must get each piece singly."""
+        return derive(self)
+
+    def having(self, _fields: Iterable[str], /) -> "Batch":
+        """A batch that may leave out the messages which lack any of some fields. It may have no times."""
+        return self
+
     def as_stored(self) -> "Batch":
         """The same messages without what the stages of a query have changed."""
         return self
@@ -138,6 +151,10 @@ class Batch(ABC):
         """The ids for which a mask is true."""
         return self.ids().filter(mask) if mask.false_count else self.ids()
 
+    def times_where(self, mask: pa.Array) -> pa.Array:
+        """The times for which a mask is true."""
+        return self.times().filter(mask) if mask.false_count else self.times()
+
     def texts_where(self, mask: pa.Array) -> pa.Array:
         """The texts for which a mask is true."""
         return self.texts().filter(mask)
@@ -171,7 +188,7 @@ class ScanWindow(NamedTuple):
     """All messages in a range of ids.
 
     Attributes:
-        batches: each is ascending by id and not empty; they may overlap.
+        batches: none is empty, and their `pieces` ascend by id; they may overlap.
         end: the last id of the range in the direction of the scan; None for the last window.
     """
 

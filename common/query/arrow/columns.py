@@ -40,6 +40,13 @@ def plain(column: pa.Array) -> pa.Array:
     return column.cast(column.type.value_type) if pa.types.is_dictionary(column.type) else column
 
 
+def widened(array: pa.Array) -> pa.Array:
+    """An array whose dictionary indices, if it has any, are int32, so that callers can compute with them."""
+    if not isinstance(array, pa.DictionaryArray) or array.type.index_type == pa.int32():
+        return array
+    return pa.DictionaryArray.from_arrays(array.indices.cast(pa.int32(), safe=False), array.dictionary, safe=False)
+
+
 def only(cells: pa.Array, wanted: pa.Array | None) -> pa.Array:
     """The cells, with null where a mask is false."""
     if wanted is None or not wanted.false_count:

@@ -40,11 +40,16 @@ class Tally:
 
     def add(self, counts: Collection[tuple[str, int]], *, has_more: bool, is_approximate: bool = False) -> None:
         """Add the most frequent values of further messages."""
-        self.has_more |= has_more
-        self.is_approximate |= is_approximate or bool(self.has_more and self.counts and counts)
         added = dict(counts)
-        sums = map(operator.add, added.values(), map(self.counts.get, added, itertools.repeat(0)))
-        dict.update(self.counts, zip(added, sums, strict=True))  # Counter.update adds in Python, at half the speed
+        self.add_distinct(added, added.values(), has_more=has_more)
+        self.is_approximate |= is_approximate
+
+    def add_distinct(self, values: Collection[str], counts: Iterable[int], *, has_more: bool) -> None:
+        """Like `add`, for different values and the count of each."""
+        self.has_more |= has_more
+        self.is_approximate |= bool(self.has_more and self.counts and values)
+        sums = map(operator.add, counts, map(self.counts.get, values, itertools.repeat(0)))
+        dict.update(self.counts, zip(values, sums, strict=True))  # Counter.update adds in Python, at half the speed
         if len(self.counts) > 2 * self.limit:
             self.keep(self.limit)
 

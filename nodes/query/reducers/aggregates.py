@@ -9,6 +9,7 @@ import pyarrow.compute as pc
 
 from common.query import sketch
 from common.query.arrow import quantities
+from common.query.arrow.columns import widened
 from common.query.dimensions import VALUE_CHARACTERS
 from common.query.functions.min import Minimum
 from common.query.functions.sum import Sum
@@ -117,8 +118,8 @@ class NumberTable:
             return
         if numbers.null_count:
             rows = rows.take(pc.indices_nonzero(numbers.indices.is_valid()))
-        groups = compact(rows["group"]) if "group" in rows.column_names else pa.nulls(len(rows), _GROUPS)
-        self._rows.append(pa.table({"number": compact(rows["number"]), "group": groups}))
+        groups = widened(compact(rows["group"])) if "group" in rows.column_names else pa.nulls(len(rows), _GROUPS)
+        self._rows.append(pa.table({"number": widened(compact(rows["number"])), "group": groups}))
         self._waiting += len(rows)
         if self._waiting > WAITING_NUMBERS:
             self._count_waiting()

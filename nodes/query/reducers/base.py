@@ -8,6 +8,7 @@ import pyarrow as pa
 
 from common.protocol.messages import BaseScanReply, ScanRequest
 from common.protocol.tables import Tabulate
+from common.query.tree import Condition, Subject
 from nodes.query import searching
 from nodes.query.limits import ScanLimits
 from nodes.query.omissions import OmissionCheck
@@ -86,6 +87,10 @@ class Reducer(ABC, Generic[RequestT]):
     def is_summarised(self, _part: PartIndex, /) -> bool:
         """True if `add` needs only the index of a batch that is this whole part."""
         return False
+
+    def unordered_inputs(self) -> tuple[Sequence[Subject], Sequence[Condition]] | None:
+        """All that it reads and tests besides the search; None if it needs batches that ascend by id."""
+        return None
 
     def stops(self, _cursor: str | None, /) -> Sequence[str]:
         """The cursors at which a client may truncate the finished reply, in the order of the scan."""

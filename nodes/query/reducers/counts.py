@@ -23,7 +23,9 @@ from common.query.arrow.columns import constant
 from common.query.dimensions import LEVEL, PATTERN, VALUE_CHARACTERS, characters_of, is_field, key_of
 from common.query.reducers.summaries import Summary
 from common.query.sketch import EXACT_POINTS
+from common.query.sources import SUBJECTS
 from common.query.steps import even_ms
+from common.query.tree import Condition, Subject
 from nodes.query import dimensions, grouping, searching, staged
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
@@ -72,7 +74,7 @@ class _BatchSteps(NamedTuple):
             offset += messages
 
 
-class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Count):
+class CountReducer(ParallelReducer[Count, list[_BatchSteps | CubeSteps]], answers=Count):
     """The summary of each step. The first and last may continue in other replies, so they keep over `top` values."""
 
     reads_all = True
@@ -88,6 +90,8 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
             full_ms = ids.time_ms(request.after) + (PAGE_MESSAGES + 1) * length_ms
             self.likely_end = ids.last_id(min(full_ms, ids.HIGHEST_MS))
         names = request.group or ((LEVEL,) if request.by_level else request.by)
+        # Counts of levels add up exactly in pieces. A reply that ended inside a part would make its cubes useless.
+        self._keeps_steps_whole = bool(request.of or request.by) or names != (LEVEL,)
         self._cubes = CubeCounter(request.search, self._steps.at, names)
         self._step_sizes = CubeCounter(NO_SEARCH, self._steps.at, ())
         self._uses_cubes = all(map(is_field, request.by))  # in `by`, even `@level` names a stored field
@@ -102,31 +106,39 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
         self._workspace = Workspace(limits.memory)  # it never spills, because a reply can end early instead
         self._values = grouping.Grouping(["group"], _MERGES, self._workspace)  # not in its summary yet either
 
-    def prepare(self, batch: Batch, limits: ScanLimits) -> _BatchSteps | CubeSteps:
+    def prepare(self, batch: Batch, limits: ScanLimits) -> list[_BatchSteps | CubeSteps]:
         """Count the matches of one batch by step and group, and collect their numbers for statistics."""
         request = self.request
-        counted = None
         cube_steps = self._cube_steps(batch.index) if batch.index and batch.is_whole_part else None
-        if cube_steps is not None:
-            if not cube_steps or not request.of:
-                return cube_steps
-            counted = self._from_cubes([cube_steps])  # The cube has the counts, but statistics still need the rows.
+        if cube_steps is not None and not (cube_steps and request.of):
+            return [cube_steps]
 
+        counts_jointly = len(batch.pieces) > 1 and self._is_one_step(*batch.time_bounds())
+        if counts_jointly:
+            batch = batch.having(searching.required_fields(request.search))
         mask = searching.matching(batch, request.search, limits)
         if not mask.true_count:
-            return _BatchSteps()
+            return []
         groups = _groups(batch, request, mask)
-        if counted is None:
-            counted = self._count(batch, mask, groups)
         number_columns = columns_named(batch, request.of) if request.of else []
-        if not number_columns:
-            return counted
-        return counted._replace(rows=aggregates.rows_of(dimensions.first_of(number_columns, mask), groups))
+        rows = aggregates.rows_of(dimensions.first_of(number_columns, mask), groups) if number_columns else None
 
-    def merge(self, prepared: Sequence[_BatchSteps | CubeSteps]) -> str | None:
+        # A step is one slice only where the ids ascend, so a joined batch with several steps is counted by piece.
+        counted: list[_BatchSteps | CubeSteps] = []
+        matches = slice(0, 0)
+        for piece in [batch] if counts_jointly else batch.pieces:
+            within, mask = mask[: len(piece)], mask[len(piece) :]
+            matches = slice(matches.stop, matches.stop + within.true_count)
+            if within.true_count:
+                steps = self._count(piece, within, groups and groups[matches])
+                counted.append(steps._replace(rows=rows and rows[matches]))
+        return counted
+
+    def merge(self, prepared: Sequence[list[_BatchSteps | CubeSteps]]) -> str | None:
         """Add the batches of one window, step by step. Returns a cursor if the reply ends inside the window."""
-        batches = [steps for steps in prepared if isinstance(steps, _BatchSteps)]
-        from_cubes = (steps for steps in prepared if isinstance(steps, list))
+        counted = list(itertools.chain.from_iterable(prepared))
+        batches = [steps for steps in counted if isinstance(steps, _BatchSteps)]
+        from_cubes = (steps for steps in counted if isinstance(steps, list))
         batches.append(self._from_cubes(from_cubes))
         if not (self.request.is_grouped or self.request.of):
             return self._add_totals(batches)
@@ -136,6 +148,7 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
                 # A late reply ends between two steps, so that no step is sent in pieces. It keeps what has been read,
                 # except for the last step of the last window, which may continue in the next window.
                 is_late = (self.is_last_window and begin_ms == last_step_ms) or self.limits.is_very_late()
+                is_late &= self._keeps_steps_whole
                 has_a_step = self._begin_ms is not None  # Without one, the reply would make no progress.
                 if has_a_step and (self.is_full() or self.is_overdue or is_late):
                     return ids.last_id(begin_ms - 1)
@@ -194,12 +207,22 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
     def is_summarised(self, part: PartIndex) -> bool:
         return not self.request.of and self._cube_steps(part) is not None
 
+    def unordered_inputs(self) -> tuple[Sequence[Subject], Sequence[Condition]] | None:
+        request = self.request
+        stored = [*request.by, request.of] if request.of else request.by
+        if LEVEL in stored or request.of in SUBJECTS:  # There these name stored fields.
+            return None
+        return [*request.group, *stored], ()
+
     def stops(self, cursor: str | None) -> list[str]:
         """The cursor before each step, including the step in which the reply ends, which may have no matches yet."""
         starts = set(self._finished)
         if end := cursor or self.request.before:
             starts.add(self._steps.at(ids.time_ms(end))[0])
         return [ids.last_id(begin_ms - 1) for begin_ms in sorted(starts) if begin_ms]
+
+    def _is_one_step(self, first_ms: int, last_ms: int) -> bool:
+        return last_ms < self._steps.at(first_ms)[1]
 
     def _cube_steps(self, part: PartIndex) -> CubeSteps | None:
         return self._cubes.steps(part) if self._uses_cubes else None
@@ -224,6 +247,8 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
 
     def _count(self, batch: Batch, mask: pa.Array, groups: pa.Array | None) -> _BatchSteps:
         """Count the matches by step and group. One step more than a reply can have is kept, to tell where it ends."""
+        if batch.index and batch.is_whole_part and (cube_steps := self._cube_steps(batch.index)):
+            return self._from_cubes([cube_steps])
         first_ms, last_ms = batch.time_bounds()
         begin_ms, end_ms = self._steps.at(first_ms)
         starts = [begin_ms]

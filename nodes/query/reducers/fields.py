@@ -64,8 +64,7 @@ class FieldReducer(Reducer[Survey], answers=Survey):
             indexed = self._indexed(batch.index, name)
             if indexed:
                 fields[name].messages += indexed.messages
-                counts = list(zip(indexed.values, indexed.counts, strict=True))
-                fields[name].values.add(counts, has_more=indexed.has_more)
+                fields[name].values.add_distinct(indexed.values, indexed.counts, has_more=indexed.has_more)
                 return
         # A name in the request may also be `@service`, `@host` or a label. Any other name is that of a stored field.
         columns = staged.columns_of(batch, name) if self.request.name else [batch.field(name)]

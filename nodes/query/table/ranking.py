@@ -12,16 +12,15 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.query.arrow import columns
-from common.query.dimensions import is_field
-from common.query.labels import label_of
 from common.query.schema import ID, SortKey
 from common.query.stages.base import Stage
 from common.query.stages.fields import SelectFields
 from common.query.stages.limit import Limit
 from common.query.stages.sort import Sort
 from common.query.tree import Subject
+from nodes.query.dimensions import is_stored_name
 from nodes.query.rows import BatchRows
-from nodes.storage.index import FIELD
+from nodes.storage.index import FIELD, PartIndex
 
 MOST_ROWS = 10_000  # With a higher limit, nearly every batch has rows that reach the threshold.
 
@@ -71,7 +70,7 @@ class SortRanking:
     def narrow(self, rows: BatchRows, subject: Subject) -> None:
         """Drop rows that enough others precede, in any thread. `subject` has the cells of the first key."""
         threshold = self._threshold
-        if threshold and self._is_ruled_out(rows, subject, threshold):
+        if self.rules_out(rows.batch.stored.index, subject) and not rows.batch.is_changed(str(subject)):
             rows.keep_none()
             return
 
@@ -104,20 +103,15 @@ class SortRanking:
         elif threshold:
             rows.keep_present(numbers)
 
-    def _is_ruled_out(self, rows: BatchRows, subject: Subject, threshold: _Threshold) -> bool:
-        """True if the index shows that no row reaches the threshold."""
-        part = rows.batch.stored.index
-        if not (part and isinstance(subject, str) and _is_stored_name(subject)) or rows.batch.is_changed(subject):
+    def rules_out(self, part: PartIndex | None, subject: Subject) -> bool:
+        """True if the index shows that no stored value of a subject reaches the threshold."""
+        threshold = self._threshold
+        if not (threshold and part and isinstance(subject, str) and is_stored_name(subject)):
             return False
         if bounds := part.entry.number_bounds.get(FIELD + subject):
             lowest, highest = bounds
             return highest < threshold.number if self.key.descending else lowest > threshold.number
         return part.lacks(subject)
-
-
-def _is_stored_name(name: str) -> bool:
-    """False for a name whose cells are derived, or that may be stored in several Unicode compositions."""
-    return is_field(name) and name.isascii() and not name.startswith("@") and not label_of(name)
 
 
 def _numbers_of(cells: pa.Array) -> pa.Array:

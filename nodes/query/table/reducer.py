@@ -98,11 +98,15 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         self._tests_time = any(TIME in tree.subjects(condition) for condition in self._conditions())
         self._estimate_costs()
         self._cubes = self._cube_counters(plan)
+        self._matches = CubeCounter(request.search, Steps(ALL_MS, "").at, ())
 
     def prepare(self, batch: Batch, limits: ScanLimits) -> _ReducedBatch | _CubeCounts:
         """Reduce a batch in any thread: to the counts from its cubes if possible, else to its partials or its rows."""
         if batch.index and batch.is_whole_part and self.is_summarised(batch.index):
             return {condition: counter.steps(batch.index) or [] for condition, counter in self._cubes.items()}
+        if (outranked := self._count_outranked(batch)) is not None:
+            return _ReducedBatch(outranked, Caveats())
+        batch = batch.having(searching.required_fields(self.request.search))
         mask = searching.matching(batch, self.request.search, limits)
         rows = BatchRows(batch, mask, limits.budget, now_ms=self._context.timeframe.now_ms)
         reduced = _ReducedBatch(len(rows), rows.caveats)
@@ -130,6 +134,12 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
     def is_summarised(self, part: PartIndex) -> bool:
         return bool(self._cubes) and all(counter.steps(part) is not None for counter in self._cubes.values())
 
+    def unordered_inputs(self) -> tuple[Sequence[Subject], Sequence[Condition]] | None:
+        stats = self._stats
+        if not stats or self._row_stages or any(aggregate.implementation().picks_row for aggregate in stats.aggregates):
+            return None
+        return stats.reads(), stats.conditions()
+
     @property
     def nbytes(self) -> int:
         return self._collected.nbytes
@@ -150,6 +160,21 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         table.order_by([SortKey(name) for name in table.schema.dimension_names()])
         self.caveats.approximate |= self._collected.approximate
         return table
+
+    def _count_outranked(self, batch: Batch) -> int | None:
+        """The matches of a part, if its index tells their number, and that none is among the first rows; else None."""
+        ranking = self._collected.ranking if isinstance(self._collected, MessageList) else None
+        if not (ranking and batch.index and batch.is_whole_part and self.request.search):
+            return None
+        match self.scanned:
+            case []:
+                source = ranking.key.subject
+            case [SelectFields() as stage] if ranking.key.column in dict(stage.columns):
+                source = dict(stage.columns)[ranking.key.column]
+            case _:
+                return None
+        steps = self._matches.steps(batch.index) if ranking.rules_out(batch.index, source) else None
+        return None if steps is None else sum(groups[()] for _, groups in steps)
 
     def _apply_stages(self, rows: BatchRows) -> None:
         """Run the row stages within the scan, and drop the rows that the ranking rules out."""

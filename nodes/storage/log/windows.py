@@ -32,6 +32,7 @@ from nodes.storage.log.reader import Course, Log, together
 from nodes.storage.log.streams import Place, decoded, descending_id, merge
 from nodes.storage.segments.arrow.fields import FieldArrays, gathered
 from nodes.storage.segments.arrow.file_batch import FileBatch
+from nodes.storage.segments.arrow.joined_batch import join_parts
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import FileReader
@@ -84,8 +85,8 @@ def windows(
         shortcuts: tests on a part's index, by which the scan skips the rows of that part.
     """
     # Each part is tested several times: to end a window, to plan fetches, and to make batches.
-    may_match, is_summarised, index_cost = shortcuts or Shortcuts()
-    shortcuts = Shortcuts(cache(may_match), cache(is_summarised), index_cost)
+    shortcuts = shortcuts or Shortcuts()
+    shortcuts = shortcuts._replace(may_match=cache(shortcuts.may_match), is_summarised=cache(shortcuts.is_summarised))
     needs_rows = partial(_needs_rows, shortcuts, (after, before))
     # When the scan misses a segment that is in the bucket, `read_ahead` plans the further downloads from this.
     log.course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts, needs_rows=needs_rows)
@@ -346,7 +347,7 @@ def _is_good_end(end_id: str, end: _End, open_parts: Mapping[str, IdRange], work
 def _batches(
     log: Log, segments: Sequence[Segment], after: str, before: str, shortcuts: Shortcuts, *, has_rows: bool
 ) -> Iterator[Batch]:
-    """Yield the messages of one window: a batch of SQLite rows, then one for each part of a file, then the blocks."""
+    """Yield the messages of one window: a batch of SQLite rows, then the parts of files, then the blocks."""
     # All segments are opened first, so that a miss fetches their indexes from the bucket in parallel.
     opened = together(lambda segment: _pieces(log.reader(segment), after, before, shortcuts), segments)
     pieces = list(itertools.chain.from_iterable(opened))
@@ -355,9 +356,8 @@ def _batches(
         (count,) = log.sql.execute(query, (after, before)).fetchone()
         if count:
             yield _row_batch(log, count, after, before)
-    for reader, rows, part in pieces:
-        if isinstance(reader, FileReader) and (batch := FileBatch(reader, rows, log.message, part)):
-            yield batch
+    parts = (FileBatch(file, rows, log.message, part) for file, rows, part in pieces if isinstance(file, FileReader))
+    yield from join_parts(filter(len, parts), shortcuts)
     blocks = [reader for reader, rows, _ in pieces if rows and isinstance(reader, BlockReader)]
     for group in batched(blocks, attrgetter("segment.content_bytes"), max_bytes=BLOCK_BYTES, max_items=len(blocks)):
         if joined := _block_batch(log, group, after, before):

@@ -14,7 +14,7 @@ import heapq
 import itertools
 import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from functools import cached_property, partial
+from functools import cached_property, lru_cache, partial
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -311,18 +311,36 @@ class FileReader(Reader):
         return arrays.chunk(0) if arrays.num_chunks == 1 else arrays.combine_chunks()
 
     def scanned_column(self, name: str, groups: Sequence[int]) -> pa.Array:
-        """Like `column`. A dictionary-encoded one is cached, and its indices have the narrowest type that fits."""
+        """Like `column`. A dictionary-encoded one is a `cached_column`."""
         if name not in self.footer.dictionaries:
             return self.column(name, groups)
 
+        def decode() -> pa.Array:
+            field = dictionaries.EncodedField.of(self.stored_chunks(name, groups)) if name.startswith(FIELD) else None
+            return field.cells() if field else self.column(name, groups)
+
+        return self.cached_column((self.segment.name, name, *groups), decode)
+
+    def cached_column(self, key: tuple[object, ...], decode: Callable[[], pa.Array]) -> pa.Array:
+        """A dictionary array with the narrowest type of indices. It is cached while the files in its key exist."""
+
         def load() -> tuple[pa.Array, int]:
-            array = self._encoded_field(name, groups) or self.column(name, groups)
+            array = decode()
             values = pa.concat_arrays([array.dictionary])  # without spare capacity
             narrowest = next(kind for kind in _INDEX_TYPES if len(values) <= 2**kind.bit_width)
             array = pa.DictionaryArray.from_arrays(array.indices.cast(narrowest, safe=False), values, safe=False)
             return array, array.get_total_buffer_size() + 2 * OBJECT_BYTES
 
-        return self._segments.columns.get((self.segment.name, name, *groups), load)
+        return self._segments.columns.get(key, load)
+
+    def stored_chunks(self, name: str, groups: Sequence[int]) -> list[dictionaries.ColumnChunk]:
+        """The verified chunks of a column."""
+        starts = self.footer.starts
+        with self._verified(groups, [name]) as (image, places):
+            return [
+                dictionaries.ColumnChunk(starts[group + 1] - starts[group], bytes(image[start:end]))
+                for group, (start, end) in zip(groups, places, strict=True)
+            ]
 
     def texts(self, groups: Sequence[int], *, may_cache: bool = True) -> Iterator[pa.Array]:
         """The texts of each row group, decoded on demand. A few are cached, because a page decodes its matches next."""
@@ -380,9 +398,13 @@ class FileReader(Reader):
 
     # Fetching
 
+    @property
+    def is_local(self) -> bool:
+        return not self._segments.is_remote(self.segment)
+
     def require(self, names: Sequence[str] | None, groups: Sequence[int] | None = None) -> None:
         """Raise NotFetchedError unless these columns of these row groups can be read; None stands for all."""
-        if not self._segments.is_remote(self.segment):
+        if self.is_local:
             return
         if names is None and groups is None:
             self._contents([(0, self.segment.size_bytes)], ())
@@ -453,14 +475,11 @@ class FileReader(Reader):
             if zlib.crc32(data) != self.segment.footer_crc:
                 raise self._segments.report(self.segment.name, "the checksum of its footer is wrong")
             footer = _FOOTER.decode(footers.description(data))
-            # Of a large file only the schema is parsed here. `_parquet` parses the row groups of a part when needed.
-            parquet, size = _parse(footers.only(data, footer.offsets, range(0)) if footer.parts else data)
-            leaves: dict[str, list[int]] = {}
-            for number, path in enumerate(parquet.column_paths):
-                leaves.setdefault(path[0], []).append(number)
-            if footer.parts:
-                return _Metadata(data, footer, leaves), size + len(data) + OBJECT_BYTES * len(footer.starts)
-            return _Metadata(parquet.metadata, footer, leaves), size
+            if footer.parts:  # Only its schema is parsed here. `_parquet` parses the row groups of a part when needed.
+                leaves = _leaves_in_schema(footers.schema_only(data, footer.offsets))
+                return _Metadata(data, footer, leaves), len(data) + OBJECT_BYTES * (len(footer.starts) + len(leaves))
+            parquet, size = _parse(data)
+            return _Metadata(parquet.metadata, footer, _leaves_of(parquet)), size
 
         return self._segments.footers.get(self.segment.name, load)
 
@@ -623,18 +642,6 @@ class FileReader(Reader):
 
         return self._segments.decoded.get((self.segment.name, key), load)
 
-    def _encoded_field(self, name: str, groups: Sequence[int]) -> pa.Array | None:
-        """A dictionary-encoded field; None if Arrow should read the column."""
-        if not name.startswith(FIELD):
-            return None
-        starts = self.footer.starts
-        with self._verified(groups, [name]) as (image, places):
-            stored = [
-                dictionaries.ColumnChunk(starts[group + 1] - starts[group], image[start:end])
-                for group, (start, end) in zip(groups, places, strict=True)
-            ]
-            return dictionaries.decode(stored)
-
     def _read(self, groups: Sequence[int], names: Sequence[str]) -> pa.Table:
         tables = list(self._tables(groups, names))
         return tables[0] if len(tables) == 1 else pa.concat_tables(tables)
@@ -795,6 +802,20 @@ def fetch_for(segments: Segments, segment: Segment, read: Callable[[FileReader],
                 fetched.update(fetch.call())
         else:
             return fetched
+
+
+@lru_cache(maxsize=64)
+def _leaves_in_schema(footer: bytes) -> dict[str, list[int]]:
+    """`_leaves_of` a footer without row groups. Most files of a service have the same one."""
+    parquet, _ = _parse(footer)
+    return _leaves_of(parquet)
+
+
+def _leaves_of(parquet: pq.ParquetReader) -> dict[str, list[int]]:
+    leaves: dict[str, list[int]] = {}
+    for number, path in enumerate(parquet.column_paths):
+        leaves.setdefault(path[0], []).append(number)
+    return leaves
 
 
 def _parse(footer: bytes) -> tuple[pq.ParquetReader, int]:

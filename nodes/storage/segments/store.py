@@ -148,7 +148,7 @@ class Segments:
             self.folder.remove(name)
             del self._garbage[name]
         if unlisted:  # Their cached columns may have erased values.
-            self.columns.discard_if(lambda key: key[0] in unlisted)
+            self.columns.discard_if(lambda key: not unlisted.isdisjoint(key))
         return not self._garbage
 
     def look_for(self, listed: Iterable[Segment]) -> None:

@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.protocol.content import Message
+from common.query.arrow.columns import widened
 from common.query.level_fields import is_read
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
@@ -36,7 +37,7 @@ class FileBatch(Batch):
     def __init__(
         self, reader: FileReader, rows: range, message: Callable[[Stored], Message], index: PartIndex | None = None
     ) -> None:
-        self._reader = reader
+        self.reader = reader
         self._rows = rows
         self._message = message
         # This says which of the rows are visible; None if all are.
@@ -50,6 +51,17 @@ class FileBatch(Batch):
     def __len__(self) -> int:
         return len(self._rows) if self._mask is None else int(self._mask.true_count)
 
+    @property
+    def groups(self) -> range:
+        """The row groups that have its rows."""
+        return self.reader.groups_of(self._rows)
+
+    def constant(self, field: str) -> str | None:
+        """The value of a field if the index shows that all messages have it, such as the service of a run."""
+        if self.index and (values := self.index.few_values(field, 1)) and self.index.has_everywhere(field):
+            return values[0]
+        return None
+
     def ids(self) -> pa.Array:
         return self._column("id")
 
@@ -62,7 +74,7 @@ class FileBatch(Batch):
 
     def topics(self) -> pa.Array:
         """Repeats the topic of the segment, so that no column is read."""
-        return _repeated(shown_name(self._reader.segment.topic), len(self))
+        return _repeated(shown_name(self.reader.segment.topic), len(self))
 
     def time_bounds(self) -> tuple[int, int]:
         """The bounds of the whole part, so that no column is read."""
@@ -79,7 +91,7 @@ class FileBatch(Batch):
     def cached(self, name: str, derive: Callable[[Batch], pa.Array], /) -> pa.Array:
         if not (index := self.index):
             return derive(self)
-        whole = FileBatch(self._reader, index.rows, self._message, index)
+        whole = FileBatch(self.reader, index.rows, self._message, index)
         whole._mask = None  # Other snapshots share the cached column, so it must also have the hidden rows.
         return self._visible(index.derived(name.encode(), lambda: derive(whole)), index.rows.start)
 
@@ -88,7 +100,7 @@ class FileBatch(Batch):
         if not 0 < mask.true_count <= RARE_ROWS:
             return self._read_texts(mask)
         rows = self._in_file(pc.indices_nonzero(mask).to_pylist())
-        return self._reader.rare_texts(rows, lambda: self._read_texts(mask))
+        return self.reader.rare_texts(rows, lambda: self._read_texts(mask))
 
     def text_chunks(self, mask: pa.Array, *, keep: bool) -> Iterator[tuple[pa.Array, pa.Array | None]]:
         """Decodes one row group at a time, so that its texts are still in the processor's cache when they are used."""
@@ -97,7 +109,7 @@ class FileBatch(Batch):
             return
         masks = {group: mask[messages] for group, messages in self._group_slices.items()}
         missing = [group for group, within in masks.items() if within.true_count and group not in self._texts]
-        decoded = self._reader.texts(missing, may_cache=self.caches_texts)
+        decoded = self.reader.texts(missing, may_cache=self.caches_texts)
         for group, within in masks.items():
             texts = self._in_group(next(decoded), group) if group in missing else self._texts.get(group)
             if keep and texts is not None:
@@ -107,11 +119,11 @@ class FileBatch(Batch):
     def narrowed(self, mask: pa.Array, column: str, finds: Callable[[memoryview], object], /) -> pa.Array:
         """Clear the mask for each row group in whose undecoded pages of a column `finds` finds nothing."""
         is_decoded = column in self._arrays or (column == TEXT_COLUMN and self._texts)
-        if is_decoded or column in self._reader.footer.dictionaries or len(self._group_slices) == 1:
+        if is_decoded or column in self.reader.footer.dictionaries or len(self._group_slices) == 1:
             return mask
         all_false = pc.and_not(mask, mask)
         wanted_groups = [group for group, rows in self._group_slices.items() if mask[rows].true_count]
-        lacking_groups = self._reader.groups_lacking(column, wanted_groups, finds)
+        lacking_groups = self.reader.groups_lacking(column, wanted_groups, finds)
         if lacking_groups == wanted_groups:
             return all_false
         pieces = []
@@ -129,16 +141,20 @@ class FileBatch(Batch):
         """Reads only the row groups that have such messages, unless most do."""
         return self._column_where("id", mask) if mask.false_count else self.ids()
 
+    def times_where(self, mask: pa.Array) -> pa.Array:
+        """Reads only the row groups that have such messages, unless most do."""
+        return self._column_where("time", mask).view(pa.int64()) if mask.false_count else self.times()
+
     def levels(self) -> pa.Array:
         """The level of each message by the rules of this release. The file may have been written under other rules."""
-        reader = self._reader
+        reader = self.reader
         index = self.index
         are_current = index.has_current_levels() if index else reader.footer.level_rules == RULES
         if are_current:
             return self._column("level")
 
         # The levels are derived again for each row group, and the reader keeps the result for later scans.
-        groups = reader.groups_of(self._rows)
+        groups = self.groups
         unchecked_groups = [group for group in groups if reader.corrected_levels(group) is None]
         if unchecked_groups:
             fields = (FIELD + name for name in self.columns if is_read(name))
@@ -166,13 +182,13 @@ class FileBatch(Batch):
         """The types of a field, from the column `layout`."""
         # The layout of a message has a byte for each of its fields: twice the column's number, plus 1 for a string.
         layout = self._stored_column("layout")
-        code = 2 * self._reader.footer.fields.index(name) + 1
+        code = 2 * self.reader.footer.fields.index(name) + 1
         is_text = pc.match_substring(layout.dictionary, bytes([code]))
         return is_text.take(layout.indices) if is_text.false_count else layout.is_valid()
 
     def layouts(self, mask: pa.Array) -> Iterator[tuple[pa.Array, dict[str, bool] | None]]:
         """The groups of the column `layout`, which does not name the fields in the overflow."""
-        names = self._reader.footer.fields
+        names = self.reader.footer.fields
         for rows, layout in rows_by_code(self._stored_column("layout"), mask):
             has_overflow = any(code // 2 == columns.OVERFLOW for code in layout)
             yield rows, None if has_overflow else {names[code // 2]: bool(code % 2) for code in layout}
@@ -185,22 +201,22 @@ class FileBatch(Batch):
         """Decode whole messages. The columns are freed, because a page may hold the batches of many files."""
         self._arrays.clear()
         self._texts.clear()
-        return list(map(self._message, self._reader.stored(self._in_file(rows)))) if rows else []
+        return list(map(self._message, self.reader.stored(self._in_file(rows)))) if rows else []
 
     def contents(self, rows: Sequence[int]) -> Sequence[Message]:
-        records = (stored.record for stored in self._reader.stored(self._in_file(rows)))
+        records = (stored.record for stored in self.reader.stored(self._in_file(rows)))
         return [Message(record.id, record.msg, record.fields) for record in records]
 
     @cached_property
     def _overflow(self) -> FieldArrays:
-        has_overflow = self.index.entry.may_have_overflow if self.index else self._reader.footer.has_overflow
+        has_overflow = self.index.entry.may_have_overflow if self.index else self.reader.footer.has_overflow
         if not has_overflow:
             return _NO_FIELDS
         return overflow_of(self._column("overflow"))
 
     def _corrected_levels(self, group: int) -> pa.Array:
         """The present levels of all rows of a row group; an empty array if they are the stored ones."""
-        reader = self._reader
+        reader = self.reader
         corrected = reader.corrected_levels(group)
         if corrected is None:
             whole = FileBatch(reader, reader.rows_of(range(group, group + 1)), self._message, self.index)
@@ -222,8 +238,8 @@ class FileBatch(Batch):
         """For each row group, the slice of this batch's arrays that lies in it."""
         slices = {}
         start = 0
-        for group in self._reader.groups_of(self._rows):
-            rows = min(self._reader.footer.starts[group + 1], self._rows.stop) - self._rows.start
+        for group in self.groups:
+            rows = min(self.reader.footer.starts[group + 1], self._rows.stop) - self._rows.start
             stop = rows if self._mask is None else self._mask[:rows].true_count
             slices[group] = slice(start, stop)
             start = stop
@@ -231,10 +247,10 @@ class FileBatch(Batch):
 
     def _in_group(self, array: pa.Array, group: int) -> pa.Array:
         """The elements of this batch in a column of one row group."""
-        base, end = self._reader.footer.starts[group : group + 2]
+        base, end = self.reader.footer.starts[group : group + 2]
         start, stop = max(base, self._rows.start), min(end, self._rows.stop)
         array = array[start - base : stop - base]
-        return array if self._mask is None else array.filter(self._reader.mask()[start:stop])
+        return array if self._mask is None else array.filter(self.reader.mask()[start:stop])
 
     def _in_file(self, rows: Sequence[int]) -> list[int]:
         if self._mask is not None:
@@ -242,7 +258,7 @@ class FileBatch(Batch):
         return [self._rows[row] for row in rows]
 
     def _column(self, name: str) -> pa.Array:
-        self._arrays[name] = _widened(self._stored_column(name))
+        self._arrays[name] = widened(self._stored_column(name))
         return self._arrays[name]
 
     def _read_texts(self, mask: pa.Array) -> pa.Array:
@@ -250,30 +266,23 @@ class FileBatch(Batch):
         return pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
 
     def _column_where(self, name: str, mask: pa.Array) -> pa.Array:
-        reader = self._reader
+        reader = self.reader
         masks = {group: within for group, rows in self._group_slices.items() if (within := mask[rows]).true_count}
         if name in self._arrays or not masks or 2 * len(masks) > len(self._group_slices):
             return self._stored_column(name).filter(mask)
         reader.require([name], list(masks))  # in one round trip to the bucket
         arrays = (self._in_group(reader.scanned_column(name, [group]), group).filter(masks[group]) for group in masks)
-        return pa.concat_arrays(list(map(_widened, arrays)))
+        return pa.concat_arrays(list(map(widened, arrays)))
 
     def _stored_column(self, name: str) -> pa.Array:
         if name not in self._arrays:
-            self._arrays[name] = self._constant_column(name) or self._read_column(name)
+            value = self.constant(name.removeprefix(FIELD)) if name.startswith(FIELD) else None
+            self._arrays[name] = self._read_column(name) if value is None else _repeated(value, len(self))
         return self._arrays[name]
 
-    def _constant_column(self, name: str) -> pa.Array | None:
-        """A field in which the index shows one value for all messages, such as the service of a run; else None."""
-        if not (self.index and name.startswith(FIELD)):
-            return None
-        field = name.removeprefix(FIELD)
-        values = self.index.few_values(field, 1)
-        return _repeated(values[0], len(self)) if values and self.index.has_everywhere(field) else None
-
     def _read_column(self, name: str) -> pa.Array:
-        groups = self._reader.groups_of(self._rows)
-        return self._visible(self._reader.scanned_column(name, groups), self._reader.footer.starts[groups[0]])
+        groups = self.groups
+        return self._visible(self.reader.scanned_column(name, groups), self.reader.footer.starts[groups[0]])
 
     def _visible(self, array: pa.Array, first_row: int) -> pa.Array:
         """The elements of this batch in an array that begins at some row."""
@@ -284,13 +293,6 @@ class FileBatch(Batch):
 def _repeated(value: str, length: int) -> pa.Array:
     indices = pa.Array.from_buffers(pa.int32(), length, [None, pa.py_buffer(bytes(4 * length))])
     return pa.DictionaryArray.from_arrays(indices, pa.array([value], pa.string()), safe=False)
-
-
-def _widened(array: pa.Array) -> pa.Array:
-    """An array whose dictionary indices, if it has any, are int32, so that callers can compute with them."""
-    if not isinstance(array, pa.DictionaryArray) or array.type.index_type == pa.int32():
-        return array
-    return pa.DictionaryArray.from_arrays(array.indices.cast(pa.int32(), safe=False), array.dictionary, safe=False)
 
 
 def overflow_of(lists: pa.Array) -> FieldArrays:

@@ -7,19 +7,22 @@ In that protocol, each field of a struct begins with a header byte. Its high fou
 number, or 0 if the number follows. Its low four bits are the type. A byte 0 ends the struct.
 """
 
+import functools
 import re
 from collections.abc import Sequence
-from typing import Any
 
 from nodes.storage.segments.parquet.columns import FOOTER_KEY
+
+NUMBER = rb"[\x80-\xff]*[\x00-\x7f]"  # matches an encoded integer
 
 _ROW_GROUPS = 4  # the number of that field
 _TRUE, _FALSE, _BYTE, _I16, _I32, _I64, _DOUBLE, _BINARY, _LIST, _SET, _MAP, _STRUCT = range(1, 13)  # Thrift's types
 _LONG_LIST = 15  # in the header of a list whose length follows
+_CONTINUING = bytes(range(0x80, 0x100))  # all bytes of a number but its last
 _ENTRY = bytes([len(FOOTER_KEY), *FOOTER_KEY, 0x10 | _BINARY])  # our key, and the header of its value
 _PATH = b"\x19\x18"  # begins the path of a chunk that is not nested. Names of columns have no control characters.
 # After the path come the codec, the rows, the full and the stored size, and the offsets of the data and the dictionary.
-_AFTER_PATH = re.compile(rb"\x15N\x16N\x16N\x16(N)\x26N\x26(N)".replace(b"N", rb"[\x80-\xff]*[\x00-\x7f]"))
+_AFTER_PATH = re.compile(rb"\x15N\x16N\x16N\x16(N)\x26N\x26(N)".replace(b"N", NUMBER))
 
 
 def row_group_offsets(footer: bytes) -> list[int]:
@@ -47,6 +50,13 @@ def only(footer: bytes, offsets: Sequence[int], groups: range) -> bytes:
     return closed(footer[: offsets[0]] + header + listed + footer[offsets[-1] : -8])
 
 
+def schema_only(footer: bytes, offsets: Sequence[int]) -> bytes:
+    """The footer of an empty file with the same columns."""
+    # The schema is followed by a header, the number of rows, and the header of the row groups.
+    before_rows = footer[: offsets[0] - 2].rstrip(_CONTINUING)
+    return closed(before_rows + bytes([0, 0x10 | _LIST, _STRUCT, 0]))
+
+
 def dictionary_chunks(footer: bytes, offsets: Sequence[int], groups: Sequence[int], name: str) -> list[tuple[int, int]]:
     """The byte ranges of a column in some row groups; none unless each of those chunks has a dictionary."""
     path = _PATH + encode_number(len(name.encode())) + name.encode()
@@ -56,7 +66,7 @@ def dictionary_chunks(footer: bytes, offsets: Sequence[int], groups: Sequence[in
         match = _AFTER_PATH.match(footer, position + len(path)) if position >= 0 else None
         if not match:
             return []
-        size, start = (_decode_number(number, 0)[0] >> 1 for number in match.groups())
+        size, start = map(integer_of, match.groups())
         ranges.append((start, start + size))
     return ranges
 
@@ -74,24 +84,13 @@ def with_description(footer: bytes, value: bytes) -> bytes:
     return closed(footer[:start] + encode_number(len(value)) + value + rest)
 
 
-def decode_struct(data: memoryview, position: int) -> tuple[dict[int, Any], int]:
-    """The booleans, non-negative integers and structs of a page header by field number, and the position after it."""
-    fields: dict[int, Any] = {}
+@functools.lru_cache(maxsize=4_096)
+def integer_of(encoded: bytes) -> int:
+    """The non-negative integer that NUMBER has matched."""
     number = 0
-    while header := data[position]:
-        number += header >> 4
-        kind = header & 15
-        position += 1
-        if kind == _STRUCT:
-            fields[number], position = decode_struct(data, position)
-        elif kind == _I32:
-            zigzag, position = _decode_number(data, position)
-            fields[number] = zigzag >> 1  # The lowest bit is the sign.
-        elif kind in (_TRUE, _FALSE):
-            fields[number] = kind == _TRUE
-        else:
-            position = _skip(data, position, kind)
-    return fields, position + 1
+    for byte in encoded[::-1]:
+        number = number << 7 | byte & 0x7F
+    return number >> 1  # The lowest bit is the sign.
 
 
 def encode_number(number: int) -> bytes:
@@ -108,7 +107,7 @@ def closed(struct: bytes) -> bytes:
     return struct + len(struct).to_bytes(4, "little") + b"PAR1"
 
 
-def _skip(data: bytes | memoryview, position: int, kind: int) -> int:
+def _skip(data: bytes, position: int, kind: int) -> int:
     """Return the position after a value of the type `kind`. A footer has no maps, and no lists of booleans."""
     if kind == _STRUCT:
         while header := data[position]:
@@ -129,12 +128,12 @@ def _skip(data: bytes | memoryview, position: int, kind: int) -> int:
     return position + {_TRUE: 0, _FALSE: 0, _BYTE: 1, _DOUBLE: 8}[kind]  # A boolean is part of its field's header.
 
 
-def _list_header(data: bytes | memoryview, position: int) -> tuple[int, int]:
+def _list_header(data: bytes, position: int) -> tuple[int, int]:
     count = data[position] >> 4
     return _decode_number(data, position + 1) if count == _LONG_LIST else (count, position + 1)
 
 
-def _decode_number(data: bytes | memoryview, position: int) -> tuple[int, int]:
+def _decode_number(data: bytes, position: int) -> tuple[int, int]:
     """A number with 7 bits in each byte, and the position after it."""
     number = shift = 0
     while data[position] & 0x80:

@@ -1,20 +1,28 @@
 """Takes a column chunk apart without decoding its values: for a search that may rule it out, and for `dictionaries`.
 
-The numbers are those of PageHeader and its parts in parquet.thrift.
+The patterns match PageHeader of parquet.thrift in the compact protocol, which `footers` explains. They know only headers
+without statistics, as texts and fields have them. Arrow's own reader gets any other chunk.
 """
 
-from typing import Any, NamedTuple
+import re
+from typing import NamedTuple
 
 import pyarrow as pa
 
-from nodes.storage.segments.parquet import footers
+from nodes.storage.segments.parquet.footers import NUMBER, integer_of
 
-_FULL_BYTES, _STORED_BYTES, _VERSION_1, _DICTIONARY, _VERSION_2 = 2, 3, 5, 7, 8
-_DICTIONARY_VALUES = 1
-_ENCODING_1 = 2
-_ENCODING_2, _DEFINITION_BYTES, _REPETITION_BYTES, _IS_COMPRESSED = 4, 5, 6, 7
-_SEARCHABLE = {0, 6}  # the encodings PLAIN and DELTA_LENGTH_BYTE_ARRAY, which keep the bytes of each value together
-_INDEXED = {2, 8}  # the encodings PLAIN_DICTIONARY and RLE_DICTIONARY
+_SIZES = rb"\x15(?P<full>N)\x15(?P<stored>N)\x15N"  # The third number is a checksum.
+_DICTIONARY = rb"\x15\x04" + _SIZES + rb"\x3c\x15(?P<values>N)\x15N\x12\0\0"
+_DATA_1 = rb"\x15\x00" + _SIZES + rb"\x1c\x15N\x15(?P<encoding>N)\x15N\x15N"
+# Only version 2 has the levels, which mark the nulls, outside of the compressed content. That may also be `raw`.
+_COUNTS = rb"\x4c\x15(?P<rows>N)\x15(?P<nulls>N)\x15N"
+_DATA_2 = rb"\x15\x06" + _SIZES + _COUNTS + rb"\x15(?P<encoding>N)\x15(?P<levels>N)\x15\0(\x11|(?P<raw>\x12))"
+_END = rb"(?:\x1c\0)?\0\0"  # maybe after empty statistics
+_dictionary_header, _header_1, _header_2 = (
+    re.compile(pattern.replace(b"N", NUMBER)).match for pattern in (_DICTIONARY, _DATA_1 + _END, _DATA_2 + _END)
+)
+_SEARCHABLE = {b"\x00", b"\x0c"}  # the encodings PLAIN and DELTA_LENGTH_BYTE_ARRAY, which keep each value together
+_INDEXED = {b"\x04", b"\x10"}  # the encodings PLAIN_DICTIONARY and RLE_DICTIONARY
 
 
 class DictionaryPage(NamedTuple):
@@ -22,41 +30,64 @@ class DictionaryPage(NamedTuple):
 
     values: int
     full_bytes: int
-    content: memoryview
+    content: bytes
     end: int
 
 
-def dictionary_of(chunk: memoryview) -> DictionaryPage | None:
+class DataPage(NamedTuple):
+    """A page of version 2. `content` has its `values`, and `levels` says in which of its `rows` they are."""
+
+    rows: int
+    levels: bytes
+    values: int
+    full_bytes: int
+    content: bytes
+    is_compressed: bool
+
+
+def dictionary_of(chunk: bytes) -> DictionaryPage | None:
     """The dictionary of a verified chunk; None unless all pages use it. A writer gives up one that grows too large."""
-    header, start = footers.decode_struct(chunk, 0)
-    if _DICTIONARY not in header:
+    header = _dictionary_header(chunk)
+    if not header:
         return None
-    end = start + header[_STORED_BYTES]
-    dictionary = DictionaryPage(header[_DICTIONARY][_DICTIONARY_VALUES], header[_FULL_BYTES], chunk[start:end], end)
+    full_bytes, stored_bytes, values = map(integer_of, header.groups())
+    end = header.end() + stored_bytes
+    dictionary = DictionaryPage(values, full_bytes, chunk[header.end() : end], end)
     while end < len(chunk):
-        header, start = footers.decode_struct(chunk, end)
-        if _encoding_of(header) not in _INDEXED:
+        header = _header_2(chunk, end) or _header_1(chunk, end)
+        if not header or header["encoding"] not in _INDEXED:
             return None
-        end = start + header[_STORED_BYTES]
+        end = header.end() + integer_of(header["stored"])
     return dictionary
+
+
+def data_pages(chunk: bytes, start: int) -> list[DataPage]:
+    """The pages of a verified chunk from a position on; none unless all have version 2."""
+    pages = []
+    while start < len(chunk):
+        header = _header_2(chunk, start)
+        if not header:
+            return []
+        numbers = header.group("full", "stored", "levels", "rows", "nulls")
+        full_bytes, stored_bytes, level_bytes, rows, nulls = map(integer_of, numbers)
+        middle, start = header.end() + level_bytes, header.end() + stored_bytes
+        levels, content = chunk[header.end() : middle], chunk[middle:start]
+        pages.append(DataPage(rows, levels, rows - nulls, full_bytes - level_bytes, content, not header["raw"]))
+    return pages
 
 
 def plain_contents(chunk: memoryview) -> list[memoryview] | None:
     """The pages of a verified zstd chunk, which have the bytes of each value unchanged; None for other encodings."""
     contents, end, codec = [], 0, pa.Codec("zstd")
     while end < len(chunk):
-        header, start = footers.decode_struct(chunk, end)
-        end, details = start + header[_STORED_BYTES], header.get(_VERSION_2, {})
-        if _encoding_of(header) not in _SEARCHABLE:
+        header = _header_2(chunk, end) or _header_1(chunk, end)
+        if not header or header["encoding"] not in _SEARCHABLE:
             return None
-        level_bytes = details.get(_DEFINITION_BYTES, 0) + details.get(_REPETITION_BYTES, 0)  # they are not compressed
-        content = chunk[start + level_bytes : end]
-        if details.get(_IS_COMPRESSED, True):
-            content = memoryview(codec.decompress(content, header[_FULL_BYTES] - level_bytes))
+        details = header.groupdict()
+        end = header.end() + integer_of(details["stored"])
+        level_bytes = integer_of(details.get("levels", b""))
+        content = chunk[header.end() + level_bytes : end]
+        if not details.get("raw"):
+            content = memoryview(codec.decompress(content, integer_of(details["full"]) - level_bytes))
         contents.append(content)
     return contents
-
-
-def _encoding_of(header: dict[int, Any]) -> Any:
-    """The encoding of a data page; None for any other page."""
-    return header[_VERSION_2][_ENCODING_2] if _VERSION_2 in header else header.get(_VERSION_1, {}).get(_ENCODING_1)

@@ -13,6 +13,7 @@ from nodes.storage.segments.parquet import chunks, columns, dictionaries, footer
 def chunks_of(values, **options):
     file = io.BytesIO()
     table = pa.table({"field": pa.array(values, pa.string())})
+    options["write_statistics"] = False
     pq.write_table(table, file, row_group_size=200, compression="zstd", write_page_checksum=True, **options)
     metadata = pq.read_metadata(file)
     groups = map(metadata.row_group, range(metadata.num_row_groups))
@@ -23,7 +24,7 @@ def chunks_of(values, **options):
 
 @pytest.mark.sampled
 @pytest.mark.parametrize(
-    "options", [{}, {"data_page_version": "2.0"}, {"version": "1.0"}, {"data_page_size": 1, "write_batch_size": 64}]
+    "options", [{}, {"data_page_version": "1.0"}, {"version": "1.0"}, {"data_page_size": 1, "write_batch_size": 64}]
 )
 def test_row_groups_get_one_dictionary_without_duplicates(options):
     rng = random.Random(1)
@@ -31,9 +32,12 @@ def test_row_groups_get_one_dictionary_without_duplicates(options):
     values[:200] = values[600:800] = [None] * 200
     values[200:400] = ["same"] * 200
 
-    decoded = dictionaries.decode(chunks_of(values, **options))
+    field = dictionaries.EncodedField.of(chunks_of(values, **options))
+    decoded = field.cells()
 
     assert values == decoded.to_pylist()
+    assert [value for value in values if value is not None] == field.values().to_pylist()
+    assert [value is not None for value in values] == field.presence().to_pylist()
     assert sorted(set(values) - {None}) == sorted(decoded.dictionary.to_pylist())
 
 
@@ -41,7 +45,7 @@ def test_row_groups_get_one_dictionary_without_duplicates(options):
     "options", [{"use_dictionary": False}, {"dictionary_pagesize_limit": 9, "write_batch_size": 8}]
 )
 def test_it_declines_values_outside_of_a_dictionary(options):
-    assert dictionaries.decode(chunks_of(["same"] * 200 + list(map(str, range(200))), **options)) is None
+    assert dictionaries.EncodedField.of(chunks_of(["same"] * 200 + list(map(str, range(200))), **options)) is None
 
 
 def test_the_chunks_of_a_field_are_found_without_parsing_the_footer():
