@@ -23,6 +23,7 @@ from common.query.dimensions import (
     skeleton_field,
 )
 from common.query.labels import label_of, may_read_text
+from common.query.schema import INTERNAL
 from nodes.query import errors, grouping, masking, staged
 from nodes.query.reducers import aggregates
 from nodes.storage.batch import Batch, columns_named
@@ -44,7 +45,7 @@ def reads_texts(dimensions: Sequence[str]) -> bool:
 
 def is_stored_name(name: str) -> bool:
     """False for a name whose cells are derived, or that may be stored in several Unicode compositions."""
-    return is_field(name) and name.isascii() and not name.startswith("@") and not label_of(name)
+    return is_field(name) and name.isascii() and not name.startswith(("@", INTERNAL)) and not label_of(name)
 
 
 def keys(batch: Batch, dimensions: Sequence[str], mask: pa.Array) -> pa.Array:

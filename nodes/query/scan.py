@@ -76,7 +76,7 @@ class Scan:
         self.is_done = self.fills_cluster = False
         self._began_s = time.perf_counter()
         self._added_windows = 0
-        self._joined_fields = joining.fields_of(reducer)
+        self._joins = joining.plan(reducer)
 
     @classmethod
     def of(cls, request: ScanRequest, limits: ScanLimits, earlier: "Scan | None") -> "Scan":
@@ -139,7 +139,7 @@ class Scan:
             # nodes. That does not pay here. Fields, for example, may be in the cache of this node.
             limits.end_as_usual()
 
-        planned = _windows(snapshot, reducer, self.cursor, self._joined_fields)
+        planned = _windows(snapshot, reducer, self.cursor, self._joins)
         started = deque[_Window]()
         was_large = reducer.is_large()
         is_first = True
@@ -173,7 +173,7 @@ class Scan:
             return 0
         if searches_texts:
             return min(2 * self._added_windows, threads.THREADS)
-        if self._joined_fields:  # A window has only a few joined batches, so threads would idle at its end.
+        if self._joins.fields:  # A window may be a single batch, which occupies only one thread.
             return threads.THREADS
         # Without a search in texts, a reply is often full after a few windows, which wastes those ahead.
         return min(self._added_windows // 2, threads.THREADS)
@@ -234,7 +234,7 @@ def _has_room(started: Sequence[_Window], ahead: int) -> bool:
 
 
 def _windows(
-    snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None, joined_fields: Sequence[str]
+    snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None, joins: joining.JoinPlan
 ) -> Iterator[ScanWindow]:
     """The windows of a reducer's request from a cursor on, without the parts that their indexes rule out."""
     request = reducer.request
@@ -251,10 +251,7 @@ def _windows(
         return False
 
     shortcuts = Shortcuts(
-        may_match,
-        cost=pruning.cost_of(indexed_search),
-        joined_fields=joined_fields,
-        joined_bytes=reducer.limits.memory.merged_bytes,
+        may_match, cost=pruning.cost_of(indexed_search), joined_fields=joins.fields, joined_rows=joins.rows
     )
     if not stages_of(search):  # an index knows nothing about extracted fields
         shortcuts = shortcuts._replace(is_summarised=reducer.is_summarised)

@@ -462,14 +462,14 @@ class Shortcuts(NamedTuple):
         is_summarised: True if it needs no rows for a batch that is the whole part.
         cost: of these tests, in look-ups of one word. A regular expression takes no longer than its words.
         joined_fields: if it needs only these fields and the levels, in any order, one batch may have several parts.
-        joined_bytes: limit on the memory for such a batch.
+        joined_rows: limit on the length of such a batch.
     """
 
     may_match: Callable[[PartIndex], bool] = lambda _part: True
     is_summarised: Callable[[PartIndex], bool] = lambda _part: False
     cost: int = 1
     joined_fields: Collection[str] = ()
-    joined_bytes: int = 0
+    joined_rows: int = 0
 
 
 class IndexSource(NamedTuple):

@@ -23,7 +23,7 @@ from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.segments.parquet.dictionaries import EncodedField
 
 MOST_PARTS = 64  # The code of a part's constant value must fit into one byte.
-ROW_BYTES = 200  # A row counts at least so much, for the arrays that a query computes from it.
+LONG_ROW_BYTES = 400  # A longer row counts as several, because the wanted fields may be most of it.
 
 
 def join_parts(batches: Iterable[FileBatch], shortcuts: Shortcuts) -> Iterator[Batch]:
@@ -44,7 +44,7 @@ def join_parts(batches: Iterable[FileBatch], shortcuts: Shortcuts) -> Iterator[B
         if not present:
             yield from alike
             continue
-        for pieces in batched(alike, _size_of, max_bytes=shortcuts.joined_bytes, max_items=MOST_PARTS):
+        for pieces in batched(alike, _weight_of, max_bytes=shortcuts.joined_rows, max_items=MOST_PARTS):
             yield JoinedBatch(pieces, present) if len(pieces) > 1 else pieces[0]
 
 
@@ -174,6 +174,5 @@ class _SparseBatch(_FieldBatch):
         return pc.indices_nonzero(field.presence() if field else self._whole.decoded(self._required).is_valid())
 
 
-def _size_of(batch: FileBatch) -> int:
-    """Estimate the memory for a part. In the worst case, the wanted fields are all of its content."""
-    return len(batch) * max(batch.reader.row_bytes(), ROW_BYTES)
+def _weight_of(batch: FileBatch) -> int:
+    return len(batch) * max(batch.reader.row_bytes(), LONG_ROW_BYTES) // LONG_ROW_BYTES

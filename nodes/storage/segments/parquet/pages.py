@@ -1,7 +1,7 @@
 """Takes a column chunk apart without decoding its values: for a search that may rule it out, and for `dictionaries`.
 
-The patterns match PageHeader of parquet.thrift in the compact protocol, which `footers` explains. They know only headers
-without statistics, as texts and fields have them. Arrow's own reader gets any other chunk.
+The patterns match PageHeader of parquet.thrift in the compact protocol, which `footers` explains. They know only
+headers without statistics, as texts and fields have them. Arrow's own reader gets any other chunk.
 """
 
 import re

@@ -13,6 +13,7 @@ from nodes.storage.segments.parquet import chunks, pages
 
 def contents_of(texts, **options):
     file = io.BytesIO()
+    options["write_statistics"] = False
     pq.write_table(pa.table({"msg": texts}), file, compression="zstd", write_page_checksum=True, **options)
     start, end = chunks.range_of(pq.read_metadata(file).row_group(0), 0)
     return pages.plain_contents(memoryview(file.getvalue())[start:end])
