@@ -76,7 +76,7 @@ class Scan:
         self.is_done = self.fills_cluster = False
         self._began_s = time.perf_counter()
         self._added_windows = 0
-        self._joins = joining.plan(reducer)
+        self._has_joined = False
 
     @classmethod
     def of(cls, request: ScanRequest, limits: ScanLimits, earlier: "Scan | None") -> "Scan":
@@ -139,7 +139,8 @@ class Scan:
             # nodes. That does not pay here. Fields, for example, may be in the cache of this node.
             limits.end_as_usual()
 
-        planned = _windows(snapshot, reducer, self.cursor, self._joins)
+        planned = _windows(snapshot, reducer, self.cursor)
+        ahead = partial(self._windows_ahead, searches_texts=searches_texts)
         started = deque[_Window]()
         was_large = reducer.is_large()
         is_first = True
@@ -148,8 +149,7 @@ class Scan:
             # A late scan starts no further window, but still adds those that it has started. So does one whose state
             # has just become large, because it must wait for its turn. Each call makes at least one window's progress.
             if is_first or not (limits.is_late() or (reducer.is_large() and not was_large)):
-                ahead = self._windows_ahead(searches_texts=searches_texts) if is_parallel else 0
-                while _has_room(started, ahead) and (next_window := next(planned, None)):
+                while _has_room(started, ahead() if is_parallel else 0) and (next_window := next(planned, None)):
                     started.append(self._start(next_window, pool if is_parallel else None))
             is_first = False
             if not started:
@@ -173,7 +173,7 @@ class Scan:
             return 0
         if searches_texts:
             return min(2 * self._added_windows, threads.THREADS)
-        if self._joins.fields:  # A window may be a single batch, which occupies only one thread.
+        if self._has_joined:  # Such a window may be a single batch, which occupies only one thread.
             return threads.THREADS
         # Without a search in texts, a reply is often full after a few windows, which wastes those ahead.
         return min(self._added_windows // 2, threads.THREADS)
@@ -213,6 +213,7 @@ class Scan:
             if self._is_worth_a_thread(batch):
                 results.append(pool.submit(work).result)
                 threaded_rows += len(batch)
+                self._has_joined |= len(batch.pieces) > 1
             else:
                 results.append(work)
         return _Window(lambda: reducer.merge([result() for result in results]), window.end, unmatched, threaded_rows)
@@ -233,9 +234,7 @@ def _has_room(started: Sequence[_Window], ahead: int) -> bool:
     return len(started) <= ahead and rows_ahead < AHEAD_ROWS
 
 
-def _windows(
-    snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None, joins: joining.JoinPlan
-) -> Iterator[ScanWindow]:
+def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> Iterator[ScanWindow]:
     """The windows of a reducer's request from a cursor on, without the parts that their indexes rule out."""
     request = reducer.request
     search = request.search
@@ -250,6 +249,7 @@ def _windows(
         reducer.omissions.add_part(part)
         return False
 
+    joins = joining.plan(reducer)
     shortcuts = Shortcuts(
         may_match, cost=pruning.cost_of(indexed_search), joined_fields=joins.fields, joined_rows=joins.rows
     )

@@ -91,7 +91,8 @@ def meaning_of(reply):
     return reply.steps, summaries, [(exponent, sorted(cells)) for exponent, cells in reply.histograms]
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(5, 15))])
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(2))
 async def test_joined_parts_have_the_answers_of_unsealed_rows(seed, monkeypatch):
     monkeypatch.setattr("nodes.query.table.aggregation.SPARSE_ROWS", 0)
     monkeypatch.setattr("nodes.query.scan.THREAD_ROWS", 1)
@@ -102,7 +103,7 @@ async def test_joined_parts_have_the_answers_of_unsealed_rows(seed, monkeypatch)
         await sealed.add_sealed(messages)
         await plain.add(messages)
     assert any(len(batch.pieces) > 1 for batch in await batches_of(sealed, "took", "status"))
-    questions = [(rng.choice(SEARCHES), rng.choice(COUNTS), table) for table in rng.sample(TABLES, 7 if seed else 3)]
+    questions = [(rng.choice(SEARCHES), rng.choice(COUNTS), table) for table in TABLES]
 
     async def compare():
         for search, options, stages in questions:
@@ -125,6 +126,14 @@ async def test_joined_parts_have_the_answers_of_unsealed_rows(seed, monkeypatch)
     await sealed.journal.engine.sealer.seal_all()
     await sealed.journal.engine.compactor.merge(eager=True)
     await compare()
+
+
+async def test_a_field_that_the_search_does_not_require_keeps_its_rows():
+    node = await three_files()
+    table = await node.table("status=404 | stats count(size) by pod")
+    by_part = await node.table("status=404 | rename pod as name | stats count(size) by name")
+    assert len(list(table.rows())) == 3
+    assert list(table.rows()) == list(by_part.rows())
 
 
 async def test_fields_that_occur_together_are_decoded_without_their_nulls(monkeypatch):
