@@ -55,7 +55,8 @@ class RecordIds:
     """Makes ids with the times of records. Records of one time sort in the order of their arrival.
 
     Of the 62 bits after the time, 12 say how late the record arrived, which orders the records of different facades.
-    The other 50 are a counter with a random start, which keeps facades apart and compresses well.
+    The other 50 are a counter with a random start, which keeps facades apart. Within a batch, it counts only the
+    records of one time, so most ids have the same end, which takes almost no space in a segment.
     """
 
     def __init__(self) -> None:
@@ -65,17 +66,28 @@ class RecordIds:
     def ids_at(self, times_ns: Sequence[int], arrival_ms: int) -> list[str]:
         """New ids, laid out as by `id_at`, for records that were made and have arrived at these times since 1970."""
         self._arrival_ns = now_ns = max(self._arrival_ns, arrival_ms * 1_000_000)  # the clock may step back
-        first, self._counter = self._counter, self._counter + len(times_ns)
+        starts = [made_ns * 4_096 // 1_000_000 for made_ns in times_ns]
+        ends = _counted_apart(starts, self._counter)
+        self._counter = max(ends) + 1
 
         def lateness(times_ns: Iterable[int]) -> list[int]:
             steps = [(now_ns - made_ns) // _LATE_NS for made_ns in times_ns]
             return [(_LATEST if late > _LATEST else late if late > 0 else 0) << 50 for late in steps]
 
         most, least = lateness((min(times_ns), max(times_ns)))
-        ends: Sequence[int] = range(first + most, self._counter + most)
-        if most != least:
-            ends = list(map(add, range(first, self._counter), lateness(times_ns)))
-        return _texts([made_ns * 4_096 // 1_000_000 for made_ns in times_ns], ends)
+        return _texts(starts, list(map(add, ends, repeat(most) if most == least else lateness(times_ns))))
+
+
+def _counted_apart(values: Sequence[int], first: int) -> Sequence[int]:
+    """Number the occurrences of each value from `first` on."""
+    following = dict.fromkeys(values, first)
+    if len(following) == len(values):
+        return [first] * len(values)
+    numbers = []
+    for value in values:
+        numbers.append(following[value])
+        following[value] += 1
+    return numbers
 
 
 def _texts(starts: Sequence[int], ends: Sequence[int]) -> list[str]:

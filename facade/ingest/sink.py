@@ -280,7 +280,8 @@ class Upload:
 
     def _send(self, batch: PreparedBatch) -> BatchOutcome:
         reconcile = partial(retries.same_document, limits=self._maker.limits) if self._options.reads_lines else None
-        sender = UploadSender(self._client, self._producer.timing, reconcile)
+        # A push lists its streams one after the other, although their lines were written side by side.
+        sender = UploadSender(self._client, self._producer.timing, reconcile, sorts=self._options.keeps_streams)
         if self._deliver and not all(batch.columns.keys):  # keys recognise a repeat by themselves
             return self._deliver(batch, sender.send)
         return sender.send(batch)

@@ -95,3 +95,11 @@ def test_the_records_of_a_batch_get_their_own_times_and_lateness():
     assert times_ns == [ids.time_ns(record_id) for record_id in made]
     assert [0, 4, 4_095] == [uuid.UUID(record_id).int >> 50 & 0xFFF for record_id in made]
     assert {7} == {uuid.UUID(record_id).version for record_id in made}
+
+
+def test_ids_end_alike_unless_their_times_are_too_close_to_tell_them_apart():
+    maker = ids.RecordIds()
+    times_ns = [10**18, 10**18 + 10**6, 10**18 + 1, 10**18 + 2 * 10**6]
+    made = maker.ids_at(times_ns, 10**12) + maker.ids_at([10**18], 10**12)
+    assert made[0] < made[2] < made[4]
+    assert made[0][18:] == made[1][18:] == made[3][18:]
