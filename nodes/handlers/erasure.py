@@ -7,7 +7,7 @@ from functools import partial
 
 from common.batches import batched
 from common.cluster.settings import UNDECLARED
-from common.errors import Cause
+from common.errors import Cause, StoreError
 from common.protocol.alerts import FindErased, Forget, FoundErased
 from common.protocol.codec import Reply
 from common.protocol.messages import NOT_ERASABLE, Code, Erase, Erased, Failure, failure
@@ -107,7 +107,8 @@ async def room_refusal(journal: SqliteJournal) -> Failure | None:
             while await journal.maintenance.has_unsettled():
                 await asyncio.sleep(POLL_S)
     if journal.health.is_reserve_low():
-        await journal.maintenance.scrub()
+        with contextlib.suppress(StoreError):  # Even this may lack room.
+            await journal.maintenance.scrub()
     if journal.health.is_reserve_low():
         return failure(Code.STARTING, f"the reserve has no room for more erasures; {journal.health.why_full()}")
     return None

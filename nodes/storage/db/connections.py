@@ -22,7 +22,8 @@ BUSY_MS = 900  # wait for a lock that another program, such as a backup, holds; 
 READERS_MS = 50  # wait for readers when the log must be emptied; commits wait meanwhile
 FREED_BYTES = 1_024_000  # freed in one transaction, so that commits get in between
 REBUILT_BYTES = 32_000_000  # limit on the content of a file that is rebuilt in one transaction
-CHECKPOINT_BYTES = 4_096_000  # length of the log at which a checkpoint is due; SQLite's own default
+# A checkpoint is due at this length of the log. At 50 lines a second, rows are sealed first, and so are never copied.
+CHECKPOINT_BYTES = 8_192_000
 LOG_BYTES = 16_777_216  # size above which the log is emptied, because opening a journal reads the whole log
 STATEMENTS = 256  # that stay compiled; `insert_many` has up to eleven for each table
 SIZE_CHECK_COMMITS = 100  # commits between two checks of the size of the log file

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from common.files import flush_folder
-from nodes.storage.db import pages
+from nodes.storage.db import pages, resizing
 from nodes.storage.db.connections import (
     ConnectionPool,
     Database,
@@ -75,6 +75,7 @@ class Files:
         if not is_empty:  # A killed repair or restore leaves a copy of the log, which no erasure would reach.
             for suffix in (REPAIRING, STAGING):
                 shutil.rmtree(f"{self.path}{suffix}", ignore_errors=True)
+            resizing.shrink_pages(self.path)
         self.log = stack.enter_context(contextlib.closing(WriteAheadLog(self.path)))
         self._stack = stack
         self.writer = self._connect(read_only=False)

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
-# A commit writes a whole page for each counter and index that it touches, so small pages halve what a short one writes.
-# With 512 bytes, the keys of the catalog would overflow, and a block would take three times as long to store.
-NEW_PAGE_BYTES = 1_024
+# A commit writes a whole page for each counter and index that it touches. With SQLite's smallest pages, a short one
+# writes a third as much as with 4 KiB. In exchange, a block takes about 30 ms more CPU time for each MB.
+NEW_PAGE_BYTES = 512
 SECTOR_BYTES = 4_096  # A disk loses this much at a time. Journals that 0.5.0 or earlier has created have such pages.
 
 _PAGE_SIZES = (SECTOR_BYTES, NEW_PAGE_BYTES)
@@ -82,13 +82,16 @@ def rows(database: Path) -> Iterator[tuple[int, list[Any]]]:
     return _rows(database, _page_bytes(database))
 
 
+def stated_page_bytes(database: Path) -> int:
+    """The page size in the header; 0 if the file has no header."""
+    with database.open("rb") as file:
+        return int.from_bytes(file.read(2)) if file.read(len(_MAGIC)) == _MAGIC else 0
+
+
 def _page_bytes(database: Path) -> int:
     """The page size in the header. If that is damaged, it is the size with which most rows can be read."""
-    with database.open("rb") as file:
-        header = file.read(len(_MAGIC) + 2)
-    for size in _PAGE_SIZES:
-        if header == _MAGIC + size.to_bytes(2):
-            return size
+    if (stated := stated_page_bytes(database)) in _PAGE_SIZES:
+        return stated
     return max(_PAGE_SIZES, key=lambda size: sum(1 for _, values in _rows(database, size) if values))
 
 

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from nodes.storage.db.connections import is_full
 
-# The write-ahead log is copied into the database at 4 MB, one step of retention writes 2 MB, and a segment has a few.
+# The write-ahead log is copied into the database at 8 MB, one step of retention writes 2 MB, and a segment has a few.
 RESERVE_BYTES = 16 << 20
 DISK_SHARE = 1 / 5  # limit on a small disk
 LOW_SHARE = 1 / 4  # of the reserve that bulk erasures leave for retention and for the next start

@@ -31,14 +31,24 @@ ROW_BYTES = 120  # what a row takes in the file besides its text, fields and key
 INDEXES_DEFAULT = "indexes_default"  # in `meta` if the journal has the DEFAULT_ROW_INDEXES
 STEM_CHARACTERS = 13  # of an id, which are its time
 
+# The first tables share a sector with the root of the schema, without which a repair cannot read these anyway.
+FIRST_TABLES = ("hours", "totals", "topic_totals", "cutoffs", "checksums", "meta")
 SCHEMA = (
-    # The first two tables share a sector with the file's header, so they are ones that a repair does not need.
     # The digest is the sum of the checksums: below 2**63 for up to 2**31 messages.
     """CREATE TABLE IF NOT EXISTS hours (hour INTEGER PRIMARY KEY, messages INTEGER NOT NULL,
         digest INTEGER NOT NULL)""",
     # The sums of each tier of `segments`, and under the name ALL_TIERS the sum of `hours`; see _TRIGGERS.
     """CREATE TABLE IF NOT EXISTS totals (tier TEXT PRIMARY KEY, segments INTEGER, messages INTEGER, size_bytes INTEGER,
         visible_bytes INTEGER, content_bytes INTEGER) WITHOUT ROWID""",
+    # The same for each topic, and as the tier ROWS its rows. The rows of `default` are left out, to spare commits.
+    """CREATE TABLE IF NOT EXISTS topic_totals (topic TEXT, tier TEXT, segments INTEGER, messages INTEGER,
+        size_bytes INTEGER, visible_bytes INTEGER, content_bytes INTEGER, PRIMARY KEY (topic, tier)) WITHOUT ROWID""",
+    # `target` is the incarnation whose records are removed; `pending` is 1 until no row or block has any. `bound` is
+    # an id, then a space and the topic unless that is `default`. Either form compares with ids like the id alone.
+    """CREATE TABLE IF NOT EXISTS cutoffs (origin INTEGER, sequence INTEGER, target INTEGER NOT NULL,
+        upto INTEGER NOT NULL, bound TEXT NOT NULL, pending INTEGER NOT NULL, PRIMARY KEY (origin, sequence))
+        WITHOUT ROWID""",
+    "CREATE TABLE IF NOT EXISTS checksums (name TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID",
     "CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID",
     # `number` represents the incarnation in the other tables; `address` is the node that drew it, "" if unknown; `upto`
     # is its entry of the version vector; `guard` is `incarnation - upto` unless the row is damaged.
@@ -74,13 +84,7 @@ SCHEMA = (
     # The topics of erased messages, except for `default`.
     "CREATE TABLE IF NOT EXISTS erased_topics (id TEXT PRIMARY KEY, topic TEXT NOT NULL) WITHOUT ROWID",
     "CREATE INDEX IF NOT EXISTS erased_by_key ON erased_keys (key)",
-    # `target` is the incarnation whose records are removed; `pending` is 1 until no row or block has any. `bound` is
-    # an id, then a space and the topic unless that is `default`. Either form compares with ids like the id alone.
-    """CREATE TABLE IF NOT EXISTS cutoffs (origin INTEGER, sequence INTEGER, target INTEGER NOT NULL,
-        upto INTEGER NOT NULL, bound TEXT NOT NULL, pending INTEGER NOT NULL, PRIMARY KEY (origin, sequence))
-        WITHOUT ROWID""",
     "CREATE INDEX IF NOT EXISTS cutoffs_by_target ON cutoffs (target)",
-    "CREATE TABLE IF NOT EXISTS checksums (name TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID",
     "CREATE INDEX IF NOT EXISTS messages_by_key ON messages (key, term, arrived_ms) WHERE key IS NOT NULL",
     # See nodes.storage.segments.catalog. `origin` is the incarnation here, as in the files.
     """CREATE TABLE IF NOT EXISTS segments (name TEXT PRIMARY KEY, size_bytes INTEGER, footer_crc INTEGER,
@@ -121,9 +125,6 @@ SCHEMA = (
     """CREATE TABLE IF NOT EXISTS claim_pages (number INTEGER PRIMARY KEY, last_ms INTEGER NOT NULL,
         size_bytes INTEGER NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL)""",
     "CREATE INDEX IF NOT EXISTS claim_pages_by_age ON claim_pages (last_ms, size_bytes)",
-    # The same for each topic, and as the tier ROWS its rows. The rows of `default` are left out, to spare commits.
-    """CREATE TABLE IF NOT EXISTS topic_totals (topic TEXT, tier TEXT, segments INTEGER, messages INTEGER,
-        size_bytes INTEGER, visible_bytes INTEGER, content_bytes INTEGER, PRIMARY KEY (topic, tier)) WITHOUT ROWID""",
     "CREATE INDEX IF NOT EXISTS empty_hours ON hours (hour) WHERE messages = 0",
     "CREATE INDEX IF NOT EXISTS spans_by_start ON spans (origin, after)",
     "CREATE INDEX IF NOT EXISTS spans_by_width ON spans (origin, length(upto - after), after)",

@@ -44,7 +44,7 @@ ATTEMPTS = 50  # A copy tries this often to get all listed segments before the n
 VERIFIED_BYTES = 500_000_000  # Each update verifies this much of the segments that a backup already has.
 VERIFIED = "verified"  # In a larger backup, this file has the name of the last segment that was verified.
 # The suffixes of a journal's files and folders.
-SUFFIXES = ("", "-wal", "-shm", ".lock", ".outdated", ".draft", ".segments", ".snapshots", REPAIRING)
+SUFFIXES = ("", "-wal", "-shm", "-journal", ".lock", ".outdated", ".draft", ".segments", ".snapshots", REPAIRING)
 
 
 class PartialError(StoreError):
@@ -246,7 +246,7 @@ def install(draft: Path, journal: Path) -> None:
             has_same_cluster_id = tables.cluster_id(old_meta).text == tables.cluster_id(tables.meta(connection)).text
             if has_same_cluster_id:
                 tables.set_meta(connection, {tables.HOLDER: old_meta[tables.HOLDER]})
-    for suffix in ("-wal", "-shm"):  # SQLite would apply the log of a deleted database to the new one
+    for suffix in ("-wal", "-shm", "-journal"):  # SQLite would apply the log of a deleted database to the new one
         Path(f"{journal}{suffix}").unlink(missing_ok=True)
     _put_in_place(draft, journal)
 

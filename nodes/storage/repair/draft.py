@@ -167,7 +167,7 @@ def install(journal: Path) -> Path:
                 move_aside(name)
                 Folder(segments).write(name, new.read_bytes())
                 new.unlink()
-        set_aside.move([Path(f"{journal}{suffix}") for suffix in ("", "-wal", "-shm")], aside)
+        set_aside.move([Path(f"{journal}{suffix}") for suffix in ("", "-wal", "-shm", "-journal")], aside)
         draft.replace(journal)
         flush_folder(journal.parent)
     shutil.rmtree(draft.parent)

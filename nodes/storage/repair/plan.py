@@ -162,7 +162,8 @@ class RepairPlan:
         if pages.is_log_damaged(self._journal):
             return "its write-ahead log is damaged"
         _copy_readable(self._journal, self._path)
-        _copy_readable(Path(f"{self._journal}-wal"), Path(f"{self._path}-wal"))
+        for suffix in ("-wal", "-journal"):  # A crash during `db.resizing` leaves the latter.
+            _copy_readable(Path(f"{self._journal}{suffix}"), Path(f"{self._path}{suffix}"))
         try:
             return self._check_pages() or await self._check_content(intact)
         except (FatalError, StoreError, sqlite3.Error, UnicodeDecodeError) as error:

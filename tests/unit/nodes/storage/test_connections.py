@@ -103,9 +103,9 @@ def test_a_snapshot_does_not_see_later_commits_and_the_next_one_does(database, f
 def test_a_checkpoint_is_due_above_a_number_of_pages(database, wal, file, monkeypatch):
     insert(database.connection)
     _, pages, _ = database.connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
-    monkeypatch.setattr(connections, "CHECKPOINT_BYTES", pages * 1_024)
+    monkeypatch.setattr(connections, "CHECKPOINT_BYTES", pages * 512)
     assert not wal.is_due()
-    monkeypatch.setattr(connections, "CHECKPOINT_BYTES", pages * 1_024 - 1)
+    monkeypatch.setattr(connections, "CHECKPOINT_BYTES", pages * 512 - 1)
     assert wal.is_due()
     assert not WriteAheadLog(file.with_name("missing")).is_due()
 

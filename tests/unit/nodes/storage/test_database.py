@@ -197,7 +197,7 @@ async def test_a_commit_of_ten_lines_adds_little_to_the_log(path):
     with opened(path) as journal:
         for number in range(40):
             await journal.commit([range_of(numbered_entries(10, "x" * 350), after=10 * number)], None)
-        assert log.stat().st_size / 40 < 25_000
+        assert log.stat().st_size / 40 < 17_000
 
 
 async def test_a_large_log_is_truncated_once_no_reader_needs_it(path, monkeypatch):
@@ -235,7 +235,7 @@ async def test_a_long_log_is_truncated_although_few_pages_are_in_use(path):
             assert log.stat().st_size > 16_777_216
         for number in range(2 * SIZE_CHECK_COMMITS):
             await journal.commit([range_of(numbered_entries(1), after=1_003 + number)], None)
-        assert log.stat().st_size < 5_000_000  # about CHECKPOINT_BYTES
+        assert log.stat().st_size < 9_000_000  # about CHECKPOINT_BYTES
 
 
 @pytest.mark.slow

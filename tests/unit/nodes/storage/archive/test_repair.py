@@ -12,7 +12,7 @@ import pytest
 from common.errors import FatalError
 from common.protocol.messages import Read
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.db import connections
+from nodes.storage.db import connections, resizing
 from nodes.storage.db.files import segments_of
 from nodes.storage.maintenance import backup
 from nodes.storage.repair import RepairSources, planned
@@ -30,8 +30,9 @@ from tests.support.nodes.journals import (
 from tests.unit.nodes.storage.archive.nodes import objects, restored_journal
 
 
-@pytest.fixture(params=[1_024, 4_096], ids=["new journal", "journal of 0.5.0"])
+@pytest.fixture(params=[512, 4_096], ids=["new journal", "journal of 0.5.0"])
 def each_page_size(request, monkeypatch):
+    monkeypatch.setattr(resizing, "MOST_BYTES", 0)
     monkeypatch.setattr(connections, "_SETTINGS", (f"page_size = {request.param}", *connections._SETTINGS[1:]))
 
 
