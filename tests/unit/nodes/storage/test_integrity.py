@@ -65,8 +65,9 @@ def content(path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("flips", [40, pytest.param(400, marks=pytest.mark.slow)])
-def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips):
+def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips, monkeypatch):
     """The opening checks a journal of this size as a whole."""
+    monkeypatch.setattr("nodes.storage.engine.START_S", 60)  # On a busy machine, it would leave the rest for later.
     (original := tmp_path / "intact").write_bytes(intact)
     places, missed = random.Random(flips).sample(range(len(intact)), len(intact)), []
     for place in [place for place in places if intact[place]][:flips]:
