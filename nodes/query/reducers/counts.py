@@ -24,7 +24,7 @@ from common.query.dimensions import LEVEL, PATTERN, VALUE_CHARACTERS, characters
 from common.query.reducers.summaries import Summary
 from common.query.sketch import EXACT_POINTS
 from common.query.sources import SUBJECTS
-from common.query.steps import even_ms
+from common.query.steps import ALL_MS, even_ms
 from common.query.tree import Condition, Subject
 from nodes.query import dimensions, grouping, searching, staged
 from nodes.query.limits import ScanLimits
@@ -209,6 +209,8 @@ class CountReducer(ParallelReducer[Count, list[_BatchSteps | CubeSteps]], answer
 
     def unordered_inputs(self) -> tuple[Sequence[Subject], Sequence[Condition]] | None:
         request = self.request
+        if request.of and request.step_ms != ALL_MS:  # Its replies end inside parts, so cached joins would not recur.
+            return None
         stored = [*request.by, request.of] if request.of else request.by
         if LEVEL in stored or request.of in SUBJECTS:  # There these name stored fields.
             return None
