@@ -92,8 +92,7 @@ export function Topics({ view }) {
 
 export function Members({ view }) {
   const { summary, members } = view.hazelcast;
-  if (!members.length)
-    return html`<section class="minor"><h2>Hazelcast members</h2><p>None: the engine is ${view.engine || "unknown"}.</p></section>`;
+  if (!members.length) return null;
   const nodes = view.logging_nodes.filter((node) => node.status !== "down").length;
   return html`<section class="minor">
     <h2>Hazelcast members</h2>

@@ -17,6 +17,7 @@ const MORE_CHARACTERS = 12; // A root cause gets room for all of it, and this mu
 const NAME_CHARACTERS = 16; // A key field with a longer name shows only the part after its last dot.
 const CHARACTER_PX = 20; // of the window, for each character of a closed line's text that is certainly in sight
 const EXCESS_DECIMALS = /(\.0*[1-9]\d\d)\d{3,}/; // A duration such as 0.10531876358002037 needs only three of them.
+const PLUMBING = /^(?:stream=std|container_(?:id|image)=|collector\.service=)/; // Only an open line shows these.
 
 /** The fields of a message, each with `name`, `value` and the positions of its `matches`. */
 export function fieldsOf(message) {
@@ -140,7 +141,8 @@ function arrangedFields(message, { members, text, ranks, columns }) {
   const keys = others.filter(({ rank }) => isKeyRank(rank));
   const matching = others.filter(({ rank, matches }) => !isKeyRank(rank) && matches?.length);
   const leading = [...inColumns.map((field) => ({ ...field, isColumn: true })), ...keys, ...matching];
-  const trailing = others.filter((field) => !keys.includes(field) && !matching.includes(field));
+  const isNews = (pair) => !PLUMBING.test(pair) && !` ${text} `.includes(` ${pair} `);
+  const trailing = others.filter((field) => !leading.includes(field) && isNews(`${field.name}=${field.value}`));
   return { leading: leading.slice(0, LINE_FIELDS + columns.length), trailing: trailing.slice(0, LINE_FIELDS) };
 }
 

@@ -74,6 +74,13 @@ test("a closed row leads with path, status, duration and error, and ends with or
   assert.deepEqual(textsOf(row, ".dim"), ["host=h1", "env=prod"]);
 });
 
+test("a closed row omits the pairs that its text has, and the ids of its container", () => {
+  const fields = { order: 7, user: "an", stream: "stdout", container_id: "8d90", "collector.service": "8d90" };
+  const row = rowOf({ msg: "paid order=7 user=ann", fields });
+
+  assert.deepEqual(pairsOf(row, ".trailing"), ["user=an"]);
+});
+
 test("columns come before the key fields, and matching fields after them", () => {
   const content = { fields: { host: "h1", status: 200, user: "ann" }, matches: { fields: { host: [[0, 2]] } } };
   const row = rowOf(content, { columns: ["user", "absent"] });
