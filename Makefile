@@ -174,7 +174,7 @@ manifests: $(CHECKABLE)
 	.ci/kubernetes
 	$(BIN)/python -m tests.tools.manifests
 
-# Pictures of the page for README.md, of a running cluster; needs chromium-headless-shell.
+# Pictures of the web UI, with the logs of tests/stack; takes 6 minutes, and needs root, bwrap and Chromium.
 screenshots: $(TESTABLE)
 	$(BIN)/python -m tests.tools.screenshots
 

@@ -1,4 +1,4 @@
-"""The logs of three incidents, for the page's tests and screenshots. Each is sent as its programs would write it."""
+"""The logs of three incidents, for the tests of the page and of MCP. Each is sent as its programs would write it."""
 
 import json
 import random

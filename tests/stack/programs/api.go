@@ -7,6 +7,7 @@ import (
 	"math/rand"
 	"net/http"
 	"os"
+	"strconv"
 	"time"
 )
 
@@ -20,7 +21,8 @@ func respond(response http.ResponseWriter, request *http.Request) {
 	case "/api/refund":
 		panic("refund without an order")
 	default:
-		time.Sleep(time.Duration(5+rand.Intn(20)) * time.Millisecond)
+		pages, _ := strconv.Atoi(request.URL.Query().Get("pages"))
+		time.Sleep(time.Duration((1+pages)*(5+rand.Intn(20))) * time.Millisecond)
 	}
 	response.WriteHeader(status)
 	json.NewEncoder(os.Stdout).Encode(map[string]any{
