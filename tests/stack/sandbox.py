@@ -19,7 +19,7 @@ def command(module, *arguments, folders):
     """The command that runs a module there. Only `folders`, which maps paths there to paths here, outlive it."""
     options = ["--unshare-net", "--unshare-pid", "--unshare-ipc", "--unshare-uts", "--hostname", NAME]
     options += ["--die-with-parent", "--as-pid-1"]  # so the caller's CPU time includes it
-    options += ["--proc", "/proc", "--dev", "/dev", "--dir", "/tmp", "--dir", "/home/user"]
+    options += ["--proc", "/proc", "--dev", "/dev", "--dir", "/tmp", "--dir", "/home/user"]  # noqa: S108 (its own)
     search_path = [folder for folder in os.get_exec_path() if folder.startswith("/")]
     settings = [path for path in Path("/etc").iterdir() if path.name != "machine-id"]
     system = ["/usr", "/bin", "/sbin", "/lib", "/lib64", "/sys", *settings]

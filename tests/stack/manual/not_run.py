@@ -1,0 +1,73 @@
+"""The examples that test_manual.py does not run, each with its reason. It runs all others."""
+
+import re
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Exemption:
+    """Some examples of one page."""
+
+    page: str  # the name of its file, without .md
+    pattern: str  # is searched in "heading: language: text"
+    count: int  # of the examples that it covers, so that it cannot hide a new one
+    reason: str  # the test that runs them, or why none can
+
+    def covers(self, example):
+        return f"/{example.page}".endswith(f"/{self.page}.md") and bool(re.search(self.pattern, str(example)))
+
+
+ALL = ""
+WALK = "tests/cluster/interface/test_walk.py"
+HOSTS = "tests/cluster/test_host_runbooks.py"
+SERVE = "tests/cluster/test_serve_runbooks.py"
+INDEX = "needs a package index"
+SYSTEMD = "needs systemd and an account"
+
+EXEMPTIONS = [
+    # Another test runs these.
+    Exemption("README", "^Kill two nodes", 6, WALK),
+    Exemption("README", "threefold serve", 2, HOSTS),
+    Exemption("failover", ALL, 15, WALK),
+    Exemption("install", "threefold serve", 1, HOSTS),
+    Exemption("tutorial", ": (sh|toml): (?!pipx)", 20, "tests/cluster/test_tutorial.py"),
+    Exemption("backup", "^(Back up the log|Verify)", 2, SERVE),
+    Exemption("change-hosts", "^(Add a|Remove a|Replace a dead) host", 7, HOSTS),
+    Exemption("change-hosts", "^Replace a disk", 3, SERVE),
+    Exemption("change-hosts", "--moved-from", 1, "tests/cluster/test_identity.py"),
+    Exemption("export", ALL, 2, SERVE),
+    Exemption("full-disk", "cluster compact", 1, SERVE),
+    Exemption("hosts", ALL, 11, HOSTS),
+    Exemption("https", ALL, 2, "tests/interface/http/test_https.py"),
+    Exemption("iceberg", ": sql:", 3, "tests/cluster/log/test_iceberg.py"),
+    Exemption("kubernetes", ": yaml:", 1, "tests/support/kubernetes.py"),
+    Exemption("operation", "threefold serve|^Rolling restart", 2, SERVE),
+    Exemption("restore", "^Restore a", 2, SERVE),
+    Exemption("single-sign-on", ALL, 2, "tests/interface/page/test_single_sign_on.py"),
+    Exemption("tokens", "^Require tokens", 2, "tests/stack/manual/setting.py"),
+    Exemption("tokens", "^(Add and revoke|Rotate)", 6, "tests/cluster/test_runbooks.py"),
+    Exemption("upgrade", "cluster compact", 1, SERVE),
+    # No test runs these as they are written. Try them by hand when they change.
+    Exemption("README", "pipx", 2, INDEX),
+    Exemption("README", "sh: make", 2, "runs the demo or the tests"),
+    Exemption("install", "pipx", 1, INDEX),
+    Exemption("tutorial", "pipx", 1, INDEX),
+    Exemption("python", "pip install", 1, INDEX),
+    Exemption("mcp", "^Set it up", 2, "needs a coding agent"),
+    Exemption("shipping", ": (yaml|alloy):", 4, "needs the shipper"),
+    Exemption("containers", "sh: docker", 6, "needs Docker"),
+    Exemption("kubernetes", "sh: .*(docker|helm)", 5, "needs Docker and Kubernetes"),
+    Exemption("iceberg", ": (sh|yaml):", 3, "needs a catalog, or costs too much here"),
+    Exemption("operation", "runuser", 1, SYSTEMD),
+    Exemption("production", "^[1-5]|-backup", 23, SYSTEMD),
+    Exemption("repair", "threefold repair", 1, "needs a stopped host"),
+    Exemption("restore", "^On a new machine", 5, SYSTEMD),
+    Exemption("upgrade", "^Upgrade: sh", 4, SYSTEMD),
+    # These are not meant to find the stack's lines.
+    Exemption("alerts", "query: staus", 1, "shows a misspelling"),
+    Exemption("compare", "query: .*version=", 1, "continues the output that the page shows"),
+]
+
+
+def is_run(example):
+    return not any(exemption.covers(example) for exemption in EXEMPTIONS)
