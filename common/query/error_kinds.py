@@ -18,7 +18,7 @@ from common.regex import lazy_regex
 
 BEFORE_SIGNATURE = "\t"  # no form has a control character
 BEFORE_NAMES = "\n"  # in a signature
-AFTER_UNTRACED_KEY = " ?"  # ends the signature of a missing key without a trace
+AFTER_DOUBTFUL_NAME = " ?"  # ends a signature whose name is often a user's value
 CACHED_FORMS = 4_096
 
 _DATE_WORD = (
@@ -34,6 +34,8 @@ _QUOTED_OPERAND = lazy_regex(r'(?<=[a-z] )"[^"]*+"(?=: )')  # Go writes `parsing
 # Pairs of logfmt after a text. If the error has escapes, the form ends with a plain copy of it (`masking.with_error`).
 _ERROR_PAIR = lazy_regex(r' err(?:or)?=(?:"([^"\\]*+)\\.*?: (?=\1)|"(?P<quoted>[^"\\]*+)".*)')
 _OTHER_PAIR = lazy_regex(r' (?!(?:msg|message|event)=)[\w.]++=(?:"[^"]*+"|\S*+)')
+# Node.js says the same of `prefs[user]` as of `prefs.ann`.
+_MISSING_OBJECT = ("Cannot read properties", "Cannot set properties")
 _TROUBLE = lazy_regex(wording.TROUBLE)
 
 
@@ -64,14 +66,17 @@ def marks_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool) ->
     if not (cause and cause.type):  # as in the log of a database
         texts = filter(causes.has_clue, (text, masking.error_of(fields)))
         line = " ".join(part[: masking.READ_CHARACTERS].partition("\n")[0] for part in texts)
-        names = _untraced(wording.missing_key(line)) or wording.names_in(line)
+        names = _doubtful(wording.missing_key(line)) or wording.names_in(line)
         place = cause.frame if cause and per_frame else ""
         return ErrorMarks(_signature(place, names), cause.line if cause else "")
 
     names = cause.names
     if per_frame and cause.frame:
-        return ErrorMarks(_signature(cause.kind.removesuffix(names), names), counts_text=False)
-    names = names or (cause.doubtful_key if cause.frame else _untraced(cause.doubtful_key))
+        place = cause.kind.removesuffix(names)
+        if cause.message.startswith(_MISSING_OBJECT):
+            names = _doubtful(names)
+        return ErrorMarks(_signature(place, names), counts_text=False)
+    names = names or (cause.doubtful_key if cause.frame else _doubtful(cause.doubtful_key))
     return ErrorMarks(_signature(cause.type, names), cause.line, counts_text=not per_frame)
 
 
@@ -82,8 +87,8 @@ def kind_text(form: str, cause_form: str, marks: ErrorMarks, *, per_frame: bool)
     return f"{form}{BEFORE_SIGNATURE}{marks.signature}" if marks.signature else form
 
 
-def _untraced(key: str) -> str:
-    return key + AFTER_UNTRACED_KEY if key else ""
+def _doubtful(name: str) -> str:
+    return name + AFTER_DOUBTFUL_NAME if name else ""
 
 
 def _signature(place: str, names: str) -> str:

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from common.query import dimensions
-from common.query.error_kinds import AFTER_UNTRACED_KEY, BEFORE_NAMES, BEFORE_SIGNATURE
+from common.query.error_kinds import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, BEFORE_SIGNATURE
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.plan import Plan
 from common.query.reducers import templates
@@ -26,7 +26,7 @@ COMPARED_FORMS = 1_000  # limit on the known forms of one punctuation that are m
 TEMPLATE_FORMS = 50  # forms that are enough to stand for a template, so that endless names fill no memory
 THINNING_FORMS = 250  # further forms of one punctuation after which those beyond TEMPLATE_FORMS are dropped
 OPEN_NAMES = 50  # An error that is known with so many names has values there, so a further one is not new.
-OPEN_KEYS = 6  # the same for missing keys without a trace, which are often users' values
+DOUBTFUL_NAMES = 6  # the same for missing keys without a trace, and for properties in one function of Node.js
 
 _Group = tuple[str | None, ...]
 _Scope = tuple[_Group, str]
@@ -156,7 +156,7 @@ class KnownKinds:
         """The new kinds among some forms, each with the time at which it has occurred now. The earliest is first."""
         unseen = defaultdict(list)
         for key, time_ms in first_ms.items():
-            most = OPEN_KEYS if key.signature.endswith(AFTER_UNTRACED_KEY) else OPEN_NAMES
+            most = DOUBTFUL_NAMES if key.signature.endswith(AFTER_DOUBTFUL_NAME) else OPEN_NAMES
             if not self.has(key, time_ms) and self._names[key.unnamed_family] < most:
                 unseen[key.family].append(key)
         kinds: list[MessageKind] = []

@@ -10,7 +10,7 @@ from common import ids
 from common.protocol.alert_rules import Group, Rule
 from common.protocol.notifications import CAUSE, FLOOD_KINDS, PATTERN
 from common.query import masking
-from common.query.error_kinds import BEFORE_NAMES
+from common.query.error_kinds import AFTER_DOUBTFUL_NAME, BEFORE_NAMES
 from common.query.reducers.known_kinds import FormRow, KnownKinds, MessageKind, forms_plan
 from facade.api.alerts.bounded import BoundedTables, ExhaustedError, ranges
 from facade.api.alerts.firings import Firing
@@ -82,7 +82,7 @@ def _add_firings(firings: dict[Group, list[Firing]], kinds: Sequence[MessageKind
     for kind in kinds:
         pattern, cause = map(masking.shown, masking.split_cause(kind.template))
         if not pattern:  # only its exception counts
-            pattern = cause or kind.forms[0].signature.replace(BEFORE_NAMES, "")
+            pattern = cause or kind.forms[0].signature.removesuffix(AFTER_DOUBTFUL_NAME).replace(BEFORE_NAMES, "")
             cause = ""
         firing = Firing(time_ms, time_ms, {PATTERN: pattern, CAUSE: cause} if cause else {PATTERN: pattern})
         firings[kind.group].append(firing)

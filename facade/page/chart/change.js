@@ -72,7 +72,7 @@ export function notable(series, { areCounts }) {
  */
 function shiftOf(times, values, sign, areCounts) {
   const { mean, deviations } = centred(values);
-  const { begin, end, excess } = highestRun(deviations.map((deviation) => sign * deviation));
+  const { begin, end, excess } = highestSum(deviations.map((deviation) => sign * deviation));
   if (end - begin === values.length || excess <= (areCounts ? SHIFT.messages : 0)) return null;
   const inside = centred(values.slice(begin, end));
   const outside = centred(values.toSpliced(begin, end - begin));
@@ -96,7 +96,7 @@ function shiftOf(times, values, sign, areCounts) {
 }
 
 /** The consecutive numbers with the highest sum, by Kadane's algorithm: their `begin`, `end` and sum as `excess`. */
-function highestRun(numbers) {
+function highestSum(numbers) {
   let best = { begin: 0, end: 0, excess: 0 };
   let run = best;
   numbers.forEach((number, at) => {

@@ -8,7 +8,7 @@ import pytest
 
 from common.protocol.content import Message
 from common.query import masking
-from common.query.reducers.known_kinds import OPEN_KEYS, OPEN_NAMES, GroupForm, MessageKind
+from common.query.reducers.known_kinds import DOUBTFUL_NAMES, OPEN_NAMES, GroupForm, MessageKind
 from nodes.alerts.conditions import kind_memory, new_kinds
 from nodes.alerts.conditions.kind_reports import RecentReports
 from nodes.alerts.conditions.tables import Tables
@@ -353,7 +353,7 @@ async def reported_after(known, fresh, **options):
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_further_name_is_a_new_kind_and_a_further_date_is_not(per_frame):
-    wordings = [python(NO_ATTRIBUTE), node(NO_PROPERTY), python("KeyError: '{0}'", "{0}")]
+    wordings = [python(NO_ATTRIBUTE), node(NO_PROPERTY, "{0}"), python("KeyError: '{0}'", "{0}")]
     wordings += ['ERROR:  column "{}" does not exist at character 8']
     known = [wording.format(name) for wording in wordings for name in NAMES] + ["no rates for Monday, 3 March 2026"]
     fresh = [wording.format("total") for wording in wordings] + ["no rates for Friday, the 1st of May"]
@@ -390,13 +390,20 @@ async def test_an_error_of_go_is_known_without_its_operand_and_the_other_pairs()
         assert 3 == len(told(world))
 
 
-@pytest.mark.parametrize(("wording", "most"), [("no such column: {}", OPEN_NAMES), ("KeyError: '{}'", OPEN_KEYS)])
+@pytest.mark.parametrize(
+    ("wording", "per_frame", "most"),
+    [
+        ("no such column: {}", False, OPEN_NAMES),
+        ("KeyError: '{}'", False, DOUBTFUL_NAMES),
+        (node(NO_PROPERTY), True, DOUBTFUL_NAMES),
+    ],
+)
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_endless_names_are_values(wording, most):
+async def test_endless_names_are_values(wording, per_frame, most):
     texts = [wording.format(word) for word in WORDS[: most + 1]]
 
-    assert 1 == len(await reported_after(texts[:-2], texts[-2:]))
+    assert 1 == len(await reported_after(texts[:-2], texts[-2:], per_frame=per_frame))
 
 
 @pytest.mark.sampled
