@@ -353,7 +353,7 @@ async def reported_after(known, fresh, **options):
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_further_name_is_a_new_kind_and_a_further_date_is_not(per_frame):
-    wordings = [python(NO_ATTRIBUTE), node(NO_PROPERTY, "{0}"), python("KeyError: '{0}'", "{0}")]
+    wordings = [python(NO_ATTRIBUTE), node(NO_PROPERTY.format("{0}"), "{0}"), python("KeyError: '{0}'", "{0}")]
     wordings += ['ERROR:  column "{}" does not exist at character 8']
     known = [wording.format(name) for wording in wordings for name in NAMES] + ["no rates for Monday, 3 March 2026"]
     fresh = [wording.format("total") for wording in wordings] + ["no rates for Friday, the 1st of May"]
