@@ -8,18 +8,22 @@ import { withUnit } from "./quantities.js";
 import { Value } from "./text.js";
 
 const LEAST = 0.04; // of the height, for a bar that has a message: a single error has to be seen
+const THINNEST = 0.012; // of the height, for a part of a bar: about a pixel
 const GAP = 0.15; // of the width of a bar
 const RHYTHM = 5; // pauses between the points of a line, from which their median counts as usual
 const TIP_SERIES = 16; // the highest ones
 
 /** One path for each series; a bar is 1 wide, and the plot is 1 high. */
-function stacked(times, series) {
+export function stacked(times, series) {
   const bars = times.map((time) => series.map(({ points }) => points.get(time) ?? 0));
   const axis = valueAxis(bars.map(sum));
   const paths = series.map(() => "");
   bars.forEach((counts, at) => {
-    const parts = counts.map((count) => count && Math.max(axis.placeOf(count), LEAST));
-    const scale = sum(parts) / Math.max(axis.placeOf(sum(counts)), LEAST); // the whole bar stays true to the axis
+    const height = Math.max(axis.placeOf(sum(counts)), LEAST);
+    // The minimum shrinks with the bar. Otherwise one error and a dozen would look alike in the bars beside a burst.
+    const leastPart = Math.max(LEAST * height, THINNEST);
+    const parts = counts.map((count) => count && Math.max(axis.placeOf(count), leastPart));
+    const scale = sum(parts) / height; // the whole bar stays true to the axis
     let y = 1;
     parts.forEach((part, index) => {
       if (!part) return;

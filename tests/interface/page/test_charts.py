@@ -150,3 +150,19 @@ def test_a_table_reports_skipped_values_and_mistakes(page, log):
     expect(page.locator(".result")).to_contain_text("not numbers: 5,000")
     page.goto(url(log, q="| stats median(serial)"))  # a link is not corrected
     expect(page.locator(".problem").get_by_role("alert")).to_contain_text("p50(")
+
+
+def test_a_burst_elsewhere_does_not_hide_a_rise_of_errors(strict_page, log):
+    """The burst makes the other bars low. A single error stays visible in them, and twelve look like more."""
+    strict_page.goto(url(log, q="checkout", to=END))
+    path = strict_page.evaluate(
+        """async (counts) => {
+          const { stacked } = await import('./assets/bars.js');
+          return stacked([0, 1, 2], counts.map((points) => ({ points: new Map(points.entries()) }))).paths[0];
+        }""",
+        [[1, 12, 0], [90, 80, 400]],
+    )
+
+    one, twelve = map(float, re.findall(r"v([\d.]+)", path))
+    assert one > 0.01
+    assert twelve > 2 * one
