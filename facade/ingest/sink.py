@@ -280,8 +280,7 @@ class Upload:
 
     def _send(self, batch: PreparedBatch) -> BatchOutcome:
         reconcile = partial(retries.same_document, limits=self._maker.limits) if self._options.reads_lines else None
-        # A push lists its streams one after the other, although their lines were written side by side.
-        sender = UploadSender(self._client, self._producer.timing, reconcile, sorts=self._options.keeps_streams)
+        sender = UploadSender(self._client, self._producer.timing, reconcile)
         if self._deliver and not all(batch.columns.keys):  # keys recognise a repeat by themselves
             return self._deliver(batch, sender.send)
         return sender.send(batch)

@@ -6,7 +6,7 @@ from functools import partial
 
 from common.errors import RequestError, ServiceError
 from common.protocol.content import Message
-from common.protocol.packed import WORTH_PACKING, Packed
+from common.protocol.packed import Packed
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
@@ -28,16 +28,12 @@ class UploadSender:
         timing: collects the time that the upload waits for nodes.
         reconcile: decides whether a message whose key is taken is the retry of one that is stored with other bytes.
             None: `retries.same_record` does.
-        sorts: the order of the upload means nothing, so long chunks are sent in the order of time.
     """
 
-    def __init__(
-        self, client: Client, timing: Timing, reconcile: retries.Reconcile | None, *, sorts: bool = False
-    ) -> None:
+    def __init__(self, client: Client, timing: Timing, reconcile: retries.Reconcile | None) -> None:
         self._client = client
         self._timing = timing
         self._reconcile = reconcile
-        self._sorts = sorts
         self._has_failed = False  # nothing more is sent then, because each attempt would take a whole deadline
 
     def send_one(self, message: Message) -> Acknowledgement:
@@ -103,20 +99,6 @@ class UploadSender:
         return [*outcomes, [NOT_SENT] * (count - sent)]
 
     def _send_chunk(self, chunk: Sequence[Message], batch: PreparedBatch) -> Iterable[Outcome]:
-        """Send a chunk, sorted if that is allowed, and return the outcomes in its original order.
-
-        Segments are sorted by id. Their sequence and arrival numbers take almost no space if they ascend too.
-        """
-        if not (self._sorts and isinstance(chunk, Packed) and len(chunk) >= WORTH_PACKING and not chunk.keys):
-            return self._outcomes_of(chunk, batch)
-        order = sorted(range(len(chunk)), key=chunk.columns.ids.__getitem__)
-        outcomes = self._outcomes_of(chunk.at(order), batch)
-        if isinstance(outcomes, Acknowledgements) and not outcomes.appended.stored_as:
-            return Acknowledgements(chunk, outcomes.appended)
-        by_place = dict(zip(order, outcomes, strict=True))
-        return [by_place[place] for place in range(len(chunk))]
-
-    def _outcomes_of(self, chunk: Sequence[Message], batch: PreparedBatch) -> Iterable[Outcome]:
         """The final outcomes of a chunk. If no node confirms any of it, the upload has failed."""
         posts = self._client.posts
         timing = self._timing

@@ -474,3 +474,12 @@ def test_a_query_learns_that_its_client_has_left_and_then_restores_the_signal(sy
         assert connection_closed.get() is closed
     finally:
         connection_closed.reset(token)
+
+
+def test_a_reader_by_position_gets_a_long_push_in_the_order_in_which_it_was_sent(http):
+    lines = {app: [[str(BEGIN_NS + n % 7 * 10**6), f"{app} {n}"] for n in range(110)] for app in ("web", "db")}
+    streams = [{"stream": {"app": app}, "values": values} for app, values in lines.items()]
+    assert 204 == http.simulate_post("/loki/api/v1/push", json={"streams": streams}).status_code
+
+    arrived = http.simulate_get("/v1/messages?position=&limit=1000").json["messages"]
+    assert [text for _, text in lines["web"] + lines["db"]] == [record["msg"] for record in arrived]
