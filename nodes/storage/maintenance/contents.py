@@ -174,6 +174,8 @@ def connected(database: Path, mode: str = "ro") -> contextlib.closing[sqlite3.Co
         connection.execute("PRAGMA schema_version").fetchone()
     except sqlite3.Error as error:
         connection.close()
+        if mode == "ro" and getattr(error, "sqlite_errorcode", 0) == sqlite3.SQLITE_READONLY_ROLLBACK:
+            return connected(database, "rw")  # Only a writer can undo a rebuild that was killed; see `db.resizing`.
         if not is_full(error):
             raise
         connection = connect_without_room(database)

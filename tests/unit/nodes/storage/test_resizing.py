@@ -12,6 +12,7 @@ import pytest
 
 from nodes.storage.db import connections, pages, resizing, schema
 from nodes.storage.log.salvage import Salvage
+from nodes.storage.maintenance.backup import back_up
 from nodes.storage.repair import RepairSources, planned
 from scripts.launcher.processes import ROOT
 from tests.support.nodes.journals import ORIGIN, check_journal, messages_in, numbered_entries, opened, range_of
@@ -88,4 +89,9 @@ async def test_an_interrupted_rebuild_loses_nothing(path, fault):
     assert Path(f"{path}-journal").exists()
     async with planned(path, "test", "a:1", RepairSources([], None)) as plan:
         assert [] == plan.report.damage
+    copy = path.with_name("copy.sqlite")
+    for suffix in ("", "-journal"):
+        shutil.copy(f"{path}{suffix}", f"{copy}{suffix}")
+    saved, _ = back_up(copy, path.parent / "backup")
+    assert {ORIGIN: len(ENTRIES)} == saved.vector
     await assert_whole(path)
