@@ -164,7 +164,7 @@ class Scan:
             self.is_done = bool(stop_inside) or window.end is None or reducer.is_full()
             if self.is_done or limits.budget.is_cancelled:
                 return
-            if not started and not limits.may_grow(time.monotonic() - began_s):
+            if not started and not limits.may_grow(time.monotonic() - began_s) and reducer.is_heavy():
                 planned = _windows(snapshot, reducer, self.cursor)  # These begin small again.
 
     def _windows_ahead(self, *, searches_texts: bool) -> int:
@@ -263,6 +263,7 @@ def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> I
     elif cursor:
         after = cursor
     filter_cost = search_cost(search) + reducer.condition_cost
+    begins_small = reducer.limits.is_contended() and reducer.is_heavy()
     return snapshot.windows(
         after,
         before,
@@ -271,7 +272,7 @@ def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> I
         usual_cost=reducer.limits.expect(filter_cost) + reducer.cost,
         reads_texts=reducer.reads_texts or searching.reads_texts(search),
         likely_end=reducer.likely_end,
-        reads_all=reducer.reads_all and not reducer.limits.is_contended(),  # It makes even the first window large.
+        reads_all=reducer.reads_all and not begins_small,
         shortcuts=shortcuts,
     )
 

@@ -7,6 +7,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 import pyarrow as pa
 
 from common.protocol.messages import BaseScanReply, ScanRequest
+from common.protocol.search import stages_of
 from common.protocol.tables import Tabulate
 from common.query.tree import Condition, Subject
 from nodes.query import searching
@@ -79,6 +80,10 @@ class Reducer(ABC, Generic[RequestT]):
     def is_large(self) -> bool:
         """True if its state takes so much memory that only one such scan may continue at a time."""
         return False
+
+    def is_heavy(self) -> bool:
+        """True if a window of whole parts may take seconds, because it extracts fields or has a large state."""
+        return self.is_large() or any(stage.cost() for stage in stages_of(self.request.search))
 
     def needs_overtime(self) -> bool:
         """True if ending the reply here would make the result approximate. Only a ParallelReducer can get more time."""

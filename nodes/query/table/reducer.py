@@ -147,6 +147,9 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
     def is_large(self) -> bool:
         return self.nbytes > self._context.workspace.memory.small_bytes
 
+    def is_heavy(self) -> bool:
+        return super().is_heavy() or any(stage.cost() for stage in self.scanned)
+
     def spill(self) -> None:
         """Move the state to the disk; raises TableLimitError if that is full."""
         self._collected.spill()

@@ -27,6 +27,7 @@ WINDOWS = [[message(ms=NOW_MS + 1_000 * second, host=host) for host in HOSTS] fo
 TEXT = search_of("text")
 LITTLE_MEMORY = ROOMY._replace(queries=1_000)  # Three groups are a large state.
 BY_HOST = "| stats count() by host"
+HEAVY = '| regexp "(?P<letter>.?)" | stats count() by letter'
 
 
 class SlowLog:
@@ -348,13 +349,18 @@ async def test_quick_queries_do_not_wait_beside_four_slow_ones(log, memory, slow
 
 
 @pytest.mark.parametrize(
-    ("names", "scan_s", "plans"),
-    [("a", 1.5, [True]), ("ab", 60, [False]), ("ab", 1.5, [False, False])],
-    ids=["alone", "quick windows", "slow windows"],
+    ("names", "query", "scan_s", "plans"),
+    [
+        ("a", HEAVY, 1.5, [True]),
+        ("ab", HEAVY, 60, [False]),
+        ("ab", HEAVY, 1.5, [False, False]),
+        ("ab", BY_HOST, 1.5, [True]),
+    ],
+    ids=["alone", "quick windows", "slow windows", "ordinary panels"],
 )
 @in_virtual_time
-async def test_beside_another_query_the_windows_begin_small_and_grow_only_while_they_are_quick(
-    log, names, scan_s, plans
+async def test_beside_another_query_heavy_windows_begin_small_and_grow_only_while_they_are_quick(
+    log, names, query, scan_s, plans
 ):
     begins_large, windows = [], log.windows
 
@@ -365,7 +371,7 @@ async def test_beside_another_query_the_windows_begin_small_and_grow_only_while_
 
     log.lists, log.scan_s, log.windows = WINDOWS[:2], scan_s, noted_windows
     shared = scanner.Scanner(log)
-    tables = await at_once(**{name: shared.table(table_request(BY_HOST)) for name in names})
+    tables = await at_once(**{name: shared.table(table_request(query)) for name in names})
     assert begins_large == plans
     assert Answer(tables[0]).messages == 6
 
