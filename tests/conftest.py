@@ -16,6 +16,7 @@ from coverage import Coverage
 from common.rpc.client import SingleTransport
 from scripts.prepare import prepare
 from tests.support.clusters import restore, running_cluster
+from tests.support.forking import templates
 from tests.support.selection import suites
 from tests.support.selection.cases import mark_unsampled_as_slow
 from tests.support.selection.costs import Costs
@@ -178,7 +179,8 @@ class SharedClusters:
         """The cluster with an engine."""
         if engine not in self._running:
             stack = ExitStack()
-            self._running[engine] = stack, stack.enter_context(running_cluster(folders.mktemp(engine), engine=engine))
+            cluster = running_cluster(folders.mktemp(engine), engine=engine, forked=False)
+            self._running[engine] = stack, stack.enter_context(cluster)
         return self._running[engine][1]
 
     def end_all_but(self, engines):
@@ -194,6 +196,15 @@ shared = SharedClusters()
 def pytest_runtest_teardown(nextitem):
     """End the clusters that the next test does not use; `sort_key` puts tests of one cluster next to each other."""
     shared.end_all_but(engines_of(nextitem) if nextitem else ())
+    if nextitem and nextitem.nodeid.startswith("tests/unit/"):
+        templates.end()  # `Costs` is slower while this process has children
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _templates():
+    templates.enable()
+    yield
+    templates.end()
 
 
 @pytest.fixture

@@ -24,7 +24,7 @@ def growth_mb(node, attack):
 
 def test_attacks_leave_memory_flat(tmp_path, transport):
     """The node is new and empty, because one with messages grows by its work in the background."""
-    with running_cluster(tmp_path, engine="embedded", nodes=1) as cluster:
+    with running_cluster(tmp_path, engine="embedded", nodes=1, forked=False) as cluster:
         node = Node(cluster, transport)
         assert growth_mb(node, hostile.garbage) < GROWTH_MB
         assert growth_mb(node, hostile.half_handshakes) < GROWTH_MB

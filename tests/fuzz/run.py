@@ -77,7 +77,7 @@ def main(http, count, seconds_of_coverage, seed, engine, report):
     """Fuzz a cluster that is started for this run; exit with 1 if there are findings."""
     real = min(count, max(REAL_LEAST, int(REAL * count)))
     plan = FuzzPlan(seed=seed, http=http, read=http, frames=real, decoded=count - real, coverage_s=seconds_of_coverage)
-    with tempfile.TemporaryDirectory() as folder, running_cluster(Path(folder), engine=engine) as cluster:
+    with tempfile.TemporaryDirectory() as folder, running_cluster(Path(folder), engine=engine, forked=False) as cluster:
         result = on_cluster(cluster, plan)
     shown = msgspec.json.format(msgspec.json.encode(result.document()), indent=2)
     click.echo(shown.decode())

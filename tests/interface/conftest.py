@@ -1,4 +1,4 @@
-"""Real hosts. A start costs 3 s of CPU time, and an idle host 2 % of a core."""
+"""Real hosts. A start costs 0.7 s of CPU time, and an idle host 2 % of a core."""
 
 import pytest
 

@@ -18,12 +18,12 @@ from click.testing import CliRunner
 from common import config
 from common.errors import FatalError
 from scripts import cli
-from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.replay.answers import masked, parsed
 from tests.replay.scenario import CURRENT, FOLDER, RELEASES, RESTART, read_cases
 from tests.support.clusters import up_until_killed
+from tests.support.forking import ForkedCluster
 from tests.support.receiver import Receiver
 from tests.support.versions import checkout_of
 from tests.support.waiting import eventually
@@ -95,7 +95,7 @@ class Player:
         self._environ["PYTHONPATH"] = str(checkout)
         is_today = checkout == ROOT  # its launcher runs in this process
         path = self._folder / "config.toml"
-        with up_until_killed(Cluster(path, environ=self._environ)) if is_today else self._launched(), self._pool:
+        with up_until_killed(ForkedCluster(path, environ=self._environ)) if is_today else self._launched(), self._pool:
             eventually(self._has_full_status, timeout_s=TIMEOUT_S, pause=lambda: time.sleep(POLL_S))
             yield
 

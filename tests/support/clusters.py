@@ -18,6 +18,7 @@ from scripts.launcher.ping import ask_facade
 from scripts.launcher.ports import free_addresses, write_config
 from scripts.launcher.processes import gone
 from tests.chaos.convergence import is_in_sync
+from tests.support.forking import ForkedCluster
 from tests.support.processes import started
 from tests.support.waiting import eventually
 
@@ -31,7 +32,7 @@ def quiet(_line):
 
 
 @contextmanager
-def running_cluster(folder, *, engine, nodes=3, keyed=False, more="", **kwargs):
+def running_cluster(folder, *, engine, nodes=3, keyed=False, more="", forked=True, **kwargs):
     """A whole cluster on free ports, which is killed at the end of the block.
 
     Args:
@@ -40,13 +41,15 @@ def running_cluster(folder, *, engine, nodes=3, keyed=False, more="", **kwargs):
         nodes: the number of logging nodes.
         keyed: True if its processes have keys.
         more: lines that are added to its configuration.
+        forked: False for new interpreters, as with Hazelcast. Tests of the launcher, runbooks and memory need them.
         kwargs: options of Cluster.
     """
     write_config(folder / "config.toml", nodes=nodes, more=('[security]\nkeys = "keys"\n' if keyed else "") + more)
     if keyed:
         for name in keys.all_names(config.load(folder / "config.toml")):
             keys.write_pair(folder / "keys", name)
-    with up_until_killed(Cluster(folder / "config.toml", engine=engine, **kwargs)) as cluster:
+    kind = ForkedCluster if forked and engine == "embedded" else Cluster
+    with up_until_killed(kind(folder / "config.toml", engine=engine, **kwargs)) as cluster:
         yield cluster
 
 

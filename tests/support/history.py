@@ -13,16 +13,16 @@ import psutil
 import urllib3
 
 from scripts.launcher import processes
-from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.commands import threefold
+from tests.support.forking import ForkedCluster
 from tests.support.waiting import eventually
 
 WAIT_S = 120.0  # for anything that takes seconds on an idle machine
 
 
-class HistoryCluster(Cluster):
+class HistoryCluster(ForkedCluster):
     """A cluster on the embedded engine whose settings and version a test can change. Threads may share its requests.
 
     Args:
