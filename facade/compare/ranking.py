@@ -317,6 +317,9 @@ class Ranking:
         if first.kind is FindingKind.RISEN and model.is_new(counts):
             return self._new_pair(pair, first, second)
 
+        if first.kind is second.kind and sum(counts.pooled) >= NESTED * sum(second.counts.pooled):
+            # It is only another name for the second value, such as a country within the one service that logs any.
+            pair.expected = second.expected
         pair.score = model.score(pair.kind, counts, pair.expected)
         # A pair ranks higher if it stands out more sharply than either value, but by no more than its own score.
         added_contrast = pair.contrast - max(first.contrast, second.contrast)
@@ -484,12 +487,12 @@ class Ranking:
         while pending:
             # Accept the best candidate, its source or the part in which its rise lies, and any equally good ones.
             first, *others = pending
-            best = self._source(first, others) or self._detail(first, others)
+            best = self._source(first, others) or self._detail(first, others) or self._overlapping(first, others)
             if not best:
                 best = self._narrowed(first, findings)
                 pending = others
             pending = [candidate for candidate in pending if candidate is not best]
-            rivals = [candidate for candidate in pending if _is_rival(candidate, best)]
+            rivals = [rival for rival in pending if _is_rival(rival, best) and not self._overlapping(rival, [best])]
             findings += [best, *rivals]
             pending = [candidate for candidate in pending if candidate not in rivals]
 
@@ -586,6 +589,21 @@ class Ranking:
             is_nested = shared.matches >= NESTED * part.counts.matches
             if is_nested and excess_score(shared.recent, siblings.recent, FAR_MORE) > NOTABLE:
                 return part
+        return None
+
+    def _overlapping(self, pair: Candidate, others: Sequence[Candidate]) -> Candidate | None:
+        """A pair that has more matches than another one, nearly all of that one's among them, and far higher odds.
+
+        If an incident began before the range, its group varies much in the time before, and so loses evidence.
+        """
+        for other in others:
+            if len(pair.group) == 1 or len(other.group) == 1 or any(map(self._has_only_gained_matches, other.group)):
+                continue
+            is_sharper = excess_score(other.counts.recent, pair.counts.recent, FAR_MORE) > CLEAR
+            if is_sharper and other.counts.matches > pair.counts.matches:
+                shared = self._sample.counts(pair.group + other.group)
+                if shared.matches >= NESTED * pair.counts.matches:
+                    return other
         return None
 
     def _narrowed(self, wide: Candidate, listed: Sequence[Candidate]) -> Candidate:

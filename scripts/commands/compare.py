@@ -48,7 +48,8 @@ def compare(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
         if comparison.findings:
             _print(comparison)
         else:
-            notify("note", "nothing stands out beyond chance")
+            advice = "; if the trouble began before the range, add --against others" if comparison.before else ""
+            notify("note", f"nothing stands out beyond chance{advice}")
     notify_about_query(comparison.hint, 0, comparison.suggestion)
     for note in comparison.notes:
         notify("note", note)

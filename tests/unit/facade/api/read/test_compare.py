@@ -359,3 +359,22 @@ def test_candidates_that_were_not_examined_are_announced(store, get, monkeypatch
 
     assert len(answer["findings"]) == 1
     assert answer["more_findings"] is True
+
+
+@pytest.mark.slow
+def test_a_value_that_only_rises_with_its_service_is_no_finding(store, get):
+    """The incident has begun before the range, and there are more services than countries."""
+
+    def delivery(number):
+        carrier, version, country = "aabcd"[number % 5], number % 2, ("de", "de", "fr")[number % 3]
+        fails = number % 83 == 0 or (number > 2_400 and (carrier, version) == ("a", 1))
+        fields = {"service": "delivery", "carrier": carrier, "version": version, "country": country}
+        if number % 7 == 0:
+            fails, fields = number % 13 == 0, {"service": f"other-{number % 11}"}
+        return fields | {"_msg": "done", "level": "error" if fails else "info"}
+
+    store(map(delivery, range(5_000)), every_ms=1_000)
+
+    answer = get("compare", q="level>=error", **{"from": ids.text_of_ms(BEGIN_MS + 3_000_000)})
+
+    assert ["carrier=a version=1"] == queries(answer)
