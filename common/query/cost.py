@@ -10,6 +10,7 @@ from collections import Counter
 
 from common.errors import OverrunError
 from common.query.tree import (
+    Builtin,
     Condition,
     HasElement,
     HasSkeleton,
@@ -62,6 +63,10 @@ def cost_of(condition: Condition) -> int:
     for term, _ in terms(condition):
         if not isinstance(term, HasElement):  # it adds little to the Equals or Wildcard beside it
             by_subject[term.subject] += term_cost(term)
+    if Builtin.JSON_LINE in by_subject:
+        # A line filter of LogQL has its test once for each form in which a line may be stored.
+        forms = Builtin.JSON_LINE, Builtin.TEXT, Builtin.ANY_TEXT
+        by_subject[Builtin.ANY_TEXT] = max(by_subject.pop(form, 0) for form in forms)
     # Different fields are different bytes of a message, so the work on them does not add up.
     of_fields = [by_subject.pop(subject) for subject in list(by_subject) if isinstance(subject, str)]
     return max(1, by_subject.total() + max(of_fields, default=0) + len(of_fields) // FIELDS_PER_TEXT)

@@ -33,7 +33,30 @@ def column(
     batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget, search: StoredSearch | None = None
 ) -> pa.Array:
     """The value of any label for each message, with null for none. Where `wanted` is false, it is arbitrary."""
-    stored = batch.stored if isinstance(batch, StagedBatch) else batch
+    part = batch.index if batch is batch.as_stored() and batch.is_whole_part else None
+    if not (part and _is_as_sent(label)) or only_source(part, label):
+        return _computed(batch, label, wanted, budget, search)
+
+    def derive(whole: Batch) -> pa.Array:
+        every_row = pa.repeat(pa.scalar(value=True), len(whole))
+        return _computed(whole, label, every_row, budget, None).dictionary_encode()
+
+    # The search for warnings reads these labels before the query does, and so does each panel of a dashboard.
+    return batch.cached(label.subject, derive)
+
+
+def _is_as_sent(label: Label) -> bool:
+    """True for a label that needs neither the line nor a stage."""
+    if label.or_text or not label.reading:
+        return not label.or_text
+    reading = decode_reading(label.reading)
+    return not reading.stages and reading.asked in (Asked.STREAM_LABEL, Asked.LABEL)
+
+
+def _computed(
+    batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget, search: StoredSearch | None
+) -> pa.Array:
+    stored = batch.as_stored()
     plain = label._replace(reading="")
 
     def of_unpushed() -> pa.Array:

@@ -1,0 +1,13 @@
+"""A scan of a costly search cuts the parts of files into small batches, which doubles its time."""
+
+import pytest
+
+from common.protocol.search import search_cost
+from facade.logql.parser import parse
+from facade.logql.translation import Translation
+from nodes.query.limits import UNLIMITED_COST
+
+
+@pytest.mark.parametrize("filters", ['|= "rejected"', '|~ "(?i)timeout|panic"', '|= "error" != "404"'])
+def test_ordinary_line_filters_are_not_costly(filters):
+    assert search_cost(Translation(parse(f'{{app="web"}} {filters}')).search) <= UNLIMITED_COST
