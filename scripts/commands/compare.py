@@ -48,7 +48,8 @@ def compare(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
         if comparison.findings:
             _print(comparison)
         else:
-            advice = "; if the trouble began before the range, add --against others" if comparison.before else ""
+            uses_both = comparison.against == "both"
+            advice = "; if the trouble began before the range, add --against others" if uses_both else ""
             notify("note", f"nothing stands out beyond chance{advice}")
     notify_about_query(comparison.hint, 0, comparison.suggestion)
     for note in comparison.notes:

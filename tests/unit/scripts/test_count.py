@@ -414,3 +414,10 @@ def test_a_finding_is_a_row_on_a_terminal_and_a_line_in_ndjson():
     row = run_on_screen(compare, [], comparison_of(FINDING)).stdout.splitlines()[-1]
     assert ["a=b", "new", "7", "50.0%", "10.0%", "-", "25.0%", "0%"] == row.split()
     assert [FINDING] == objects(run_scripted(compare, [], comparison_of(FINDING), form="ndjson").stdout)
+
+
+@pytest.mark.parametrize("against", ["both", "before", "others"])
+def test_an_empty_comparison_suggests_the_other_messages_only_where_that_can_help(against):
+    ended = run_scripted(compare, [], comparison_of(against=against))
+
+    assert (against == "both") == ("--against others" in ended.stderr)
