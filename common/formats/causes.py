@@ -105,6 +105,12 @@ def root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
     return RootCause(name, message, line, frame, whole, trace)
 
 
+def cause_of(text: str, fields: Mapping[str, object]) -> str:
+    """The printed line of the root cause; "" if there is none. It stays for programs that import it."""
+    cause = root_cause(text, fields)
+    return cause.printed if cause else ""
+
+
 def has_clue(text: str) -> bool:
     """False for a text that says nothing about an exception, nor names an attribute or a column."""
     return "\n" in text or bool(_CLUE.search(text.lower()))

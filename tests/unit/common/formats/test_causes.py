@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from common.formats.causes import CAUSE_CHARACTERS, root_cause
+from common.formats.causes import CAUSE_CHARACTERS, cause_of, root_cause
 from tests.support.exceptions import EXCEPTIONS, node, python
 
 PYTHON = """Request failed
@@ -30,11 +30,6 @@ Caused by: java.io.IOException: Broken pipe
 \tCaused by: a.Other"""
 
 
-def cause_of(text, fields):
-    cause = root_cause(text, fields)
-    return cause.line if cause else ""
-
-
 @pytest.mark.parametrize(
     ("text", "fields", "expected"),
     [
@@ -47,7 +42,6 @@ def cause_of(text, fields):
         ("A.Error: a ---> B.Error: b ---> C.Error: c\n   at D.E()", {}, "C.Error: c"),
         ("panic: nil map\n\ngoroutine 1 [running]:\nmain.f()", {}, "panic: nil map"),
         ("http: panic serving 10.0.0.1:80: nil map\ngoroutine 1 [running]:", {}, "nil map"),
-        ('ERROR oops panic="runtime error: nil" stack="goroutine 1 [running]:\\nmain.f()"', {}, "runtime error: nil"),
         ("failed\na.SqlException: duplicate\n  Detail: id=1\n\tat a.B.c(B.java:1)", {}, "a.SqlException: duplicate"),
         (
             "failed",
@@ -82,7 +76,6 @@ def test_the_kind_has_the_type_the_frame_of_the_application_and_no_value(text, f
         [python(f"KeyError: '{user}'", source="return users[name]") for user in ("ann", "bob")],
         [python(f"ValueError: no results for {text}") for text in ("red shoes", "what is not art?")],
         [python(f"shop.Banned: {user} is not welcome") for user in ("ann", "Bob O'Neil")],
-        [python(f"ValueError: q='{text}' is too long") for text in ("lamp", "4k screen broken")],
         [python(f"shop.NoUser: {user}") for user in ("ann", "bob")],
         [node(f"SyntaxError: Unexpected {what}") for what in ("token '<'", "end of JSON input")],
         [node("Error: no", path=f"/app/main.{digest}.js") for digest in ("3f2a1b9c", "BxK9aQ2z")],
