@@ -34,7 +34,7 @@ _QUOTED_OPERAND = lazy_regex(r'(?<=[a-z] )"[^"]*+"(?=: )')  # Go writes `parsing
 # Pairs of logfmt after a text. If the error has escapes, the form ends with a plain copy of it (`masking.with_error`).
 _ERROR_PAIR = lazy_regex(r' err(?:or)?=(?:"([^"\\]*+)\\.*?: (?=\1)|"(?P<quoted>[^"\\]*+)".*)')
 _OTHER_PAIR = lazy_regex(r' (?!(?:msg|message|event)=)[\w.]++=(?:"[^"]*+"|\S*+)')
-# Node.js says the same of `prefs[user]` as of `prefs.ann`.
+# Node.js prints the same message for `prefs[user]` and `prefs.ann`.
 _MISSING_OBJECT = ("Cannot read properties", "Cannot set properties")
 _TROUBLE = lazy_regex(wording.TROUBLE)
 

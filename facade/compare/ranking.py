@@ -544,10 +544,10 @@ class Ranking:
         if not any(map(self._has_only_gained_matches, outcome.group)):
             return None
         for source in others:
+            if any(map(self._has_only_gained_matches, source.group)):
+                continue
             shared = self._sample.counts(source.group + outcome.group)
-            if shared.matches < NESTED * outcome.counts.matches or any(
-                map(self._has_only_gained_matches, source.group)
-            ):
+            if shared.matches < NESTED * outcome.counts.matches:
                 continue
             recent, earlier = self._among_others(source.counts - shared)
             if excess_score(earlier, recent, LEAST_RATIO) > NOTABLE:
@@ -592,7 +592,7 @@ class Ranking:
         return None
 
     def _overlapping(self, pair: Candidate, others: Sequence[Candidate]) -> Candidate | None:
-        """A pair that has more matches than another one, nearly all of that one's among them, and far higher odds.
+        """Another pair that contains nearly all matches of `pair`, and has more matches and far higher odds.
 
         If an incident began before the range, its group varies much in the time before, and so loses evidence.
         """

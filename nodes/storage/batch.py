@@ -85,11 +85,11 @@ class Batch(ABC):
 
     @property
     def pieces(self) -> Sequence["Batch"]:
-        """The batches that were joined to this one, in the order of its rows. Only each of them ascends by id."""
+        """The batches that make up this one, in row order. Ids ascend within a piece, but not across pieces."""
         return (self,)
 
     def by_part(self, derive: "Callable[[Batch], pa.Array]") -> pa.Array:
-        """A column for which `derive` needs more than a joined batch has, so that it must get each piece singly."""
+        """Apply `derive` to each piece and concatenate the results. A joined batch itself has no texts or index."""
         return derive(self)
 
     def having(self, _fields: Iterable[str], /) -> "Batch":

@@ -38,7 +38,7 @@ def column(
         return _computed(batch, label, wanted, budget, search)
 
     def derive(whole: Batch) -> pa.Array:
-        every_row = pa.repeat(pa.scalar(value=True), len(whole))
+        every_row = columns.constant(len(whole), value=True)
         return _computed(whole, label, every_row, budget, None).dictionary_encode()
 
     # The search for warnings reads these labels before the query does, and so does each panel of a dashboard.
@@ -152,9 +152,7 @@ def _of_pushed(batch: Batch, label: Label, mask: pa.Array, budget: TimeBudget, s
         return pa.nulls(len(batch), pa.string())
     pieces = [pipeline.read(records, reading) for records in PushedRecords(batch, mask, budget, search).slices()]
     values = pa.concat_arrays(list(map(columns.plain, pieces))) if len(pieces) > 1 else pieces[0]
-    if isinstance(values, pa.DictionaryArray) and values.type.index_type != pa.int32():
-        values = pa.DictionaryArray.from_arrays(values.indices.cast(pa.int32()), values.dictionary, safe=False)
-    return spread(values, mask)
+    return spread(columns.widened(values), mask)
 
 
 def _sent_fields(
