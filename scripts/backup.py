@@ -6,7 +6,7 @@ import click
 
 from common import process, processor
 from common.config import config_option, expanded
-from scripts.backups.advice import quoted
+from scripts.recovery.advice import quoted
 
 
 @click.command()
@@ -22,7 +22,7 @@ def main(folder: Path, node: int | None, path: Path, *, full: bool = False, veri
     are damaged, it saves all the rest, keeps the previous backup, and exits with 1.
     """
     processor.check()
-    from scripts.backups import saving, verifying  # noqa: PLC0415 (they import pyarrow)
+    from scripts.recovery import saving, verifying  # noqa: PLC0415 (they import pyarrow)
 
     folder = expanded(folder)
     if not verify:

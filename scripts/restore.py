@@ -26,7 +26,7 @@ def main(source: str, node: int, path: Path, **flags: bool) -> None:
     when they start. Messages that they still have are kept.
     """
     processor.check()
-    from scripts.backups.restoring import RestoreCommand  # noqa: PLC0415 (imports pyarrow)
+    from scripts.recovery.restoring import RestoreCommand  # noqa: PLC0415 (imports pyarrow)
 
     with closing(Cluster(path)) as cluster:
         RestoreCommand(source, node, cluster, [f"--{name.replace('_', '-')}" for name in flags if flags[name]]).run()

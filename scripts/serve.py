@@ -41,7 +41,7 @@ from common.rpc.client import SingleTransport
 from common.security import keyring
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
-from nodes.storage.maintenance import backup
+from nodes.storage import recovery
 from scripts.launcher import file_system, host_files, processes, reachability, secret
 from scripts.launcher.admin_token import AdminToken
 from scripts.launcher.admission import MOVE_MESSAGES, check_own_archive
@@ -358,7 +358,7 @@ def _enter(
     this_host = settings.serve.host
     shared = shared_settings(settings)
     journal = folder / journal_name(ports_of(this_host).node)
-    if stored and len(stored.active) == 1 and backup.has_vanished(journal):  # No peer would fill an empty log.
+    if stored and len(stored.active) == 1 and recovery.has_vanished(journal):  # No peer would fill an empty log.
         option = f"--data {shlex.quote(str(folder))}"
         raise FatalError(
             f"{journal} is missing or empty: put the file back, or run `threefold repair {option}`. "
@@ -387,12 +387,12 @@ def _enter(
 def _prepare_merge(journal: Path) -> None:
     """Let the journal of a host that has served alone join another cluster; raises FatalError if it cannot."""
     try:
-        if backup.manifest_of(journal).needs_archive:
+        if recovery.manifest_of(journal).needs_archive:
             raise FatalError(
                 "this host has moved messages to an archive of its own, and two archives cannot merge. "
                 f"Keep that archive, use its [archive] url for the export, and {MOVE_MESSAGES}"
             )
-        backup.make_cluster_id_provisional(journal)
+        recovery.make_cluster_id_provisional(journal)
     except StoreError as error:
         raise FatalError(
             f"{journal} is damaged: {error}; run `threefold repair --data {shlex.quote(str(journal.parent))}`"
@@ -404,8 +404,8 @@ def _prepare_merge(journal: Path) -> None:
 def _origin_of(journal: Path) -> tuple[ClusterId, set[str]]:
     """The cluster id in a journal, and the hosts that it knows; none if it is unreadable, which its node reports."""
     try:
-        cluster_id = backup.cluster_id_of(journal)
-        nodes = backup.nodes_of(journal) if cluster_id.text else ()
+        cluster_id = recovery.cluster_id_of(journal)
+        nodes = recovery.nodes_of(journal) if cluster_id.text else ()
     except sqlite3.Error:
         return NO_ID, set()
     return cluster_id, {host_of_node(node) for node in nodes}

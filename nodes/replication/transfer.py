@@ -25,8 +25,8 @@ from common.rpc.client import Network, expected
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
+from nodes.storage import recovery
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import backup
 from nodes.storage.values import covers
 
 log = structlog.get_logger()
@@ -61,12 +61,12 @@ class SnapshotSource:
             if len(self._snapshots) >= SNAPSHOTS:
                 return failure(Code.OVERLOADED, f"{SNAPSHOTS} snapshots are being read")
             name = secrets.token_hex(8)
-            database = self._folder / name / backup.DATABASE
+            database = self._folder / name / recovery.DATABASE
             try:
-                manifest = await asyncio.to_thread(backup.link, self._journal, database.parent)
+                manifest = await asyncio.to_thread(recovery.link, self._journal, database.parent)
             except (OSError, sqlite3.Error) as error:
                 raise StoreError(f"no snapshot could be made: {error}") from error
-            segments = {segment: backup.segment_path(database, segment) for segment in manifest.segments}
+            segments = {segment: recovery.segment_path(database, segment) for segment in manifest.segments}
             self._snapshots[name] = _Snapshot({"": database, **segments})
         return SnapshotTaken(snapshot=name)
 
@@ -170,9 +170,9 @@ class Download:
     async def run(self) -> bool:
         """Copy and install the snapshot; False if that failed."""
         try:
-            with backup.drafted(self._journal) as draft:
+            with recovery.drafted(self._journal) as draft:
                 manifest = await self._copy(draft)
-                backup.install(draft, self._journal)
+                recovery.install(draft, self._journal)
         except (PeerError, StoreError, OSError, sqlite3.Error) as error:
             log.warning("the files of another node could not be copied", peer=self._source, reason=str(error))
             return False
@@ -184,7 +184,7 @@ class Download:
         )
         return True
 
-    async def _copy(self, draft: Path) -> backup.Manifest:
+    async def _copy(self, draft: Path) -> recovery.Manifest:
         connected = asyncio.Event()  # a request alone would wait only briefly for a new connection
         self._transport.watch(self._source, lambda _address, _up: connected.set())
         await asyncio.wait_for(connected.wait(), CHUNK_S)
@@ -192,10 +192,10 @@ class Download:
         with draft.open("wb") as file:
             async for chunk in self._chunks(snapshot, ""):
                 file.write(chunk)
-        manifest = backup.manifest_of(draft)
+        manifest = recovery.manifest_of(draft)
         for name in manifest.segments:
             data = b"".join([chunk async for chunk in self._chunks(snapshot, name)])
-            await asyncio.to_thread(backup.write_segment, self._journal, name, data)
+            await asyncio.to_thread(recovery.write_segment, self._journal, name, data)
         return manifest
 
     async def _take(self, request: TakeSnapshot) -> str:

@@ -36,8 +36,8 @@ from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.retention import RetentionJob
 from nodes.service import LoggingNode
+from nodes.storage import recovery
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import backup
 from nodes.storage.values import Retention, SegmentLimits
 
 if TYPE_CHECKING:
@@ -290,7 +290,7 @@ def _following(hosts: RosterFile, identity: IdKeeper, replicator: Replicator, pe
 
 async def _refuse_early_conversion(path: Path, peers: Sequence[str], keys: keyring.Keyring | None) -> None:
     """Raise FatalError if the journal would be converted while peers run that this version cannot join."""
-    if not backup.must_be_converted(path):
+    if not recovery.must_be_converted(path):
         return
     with contextlib.closing(PipelinedTransport(keys)) as transport:
         for peer in peers:

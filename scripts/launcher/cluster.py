@@ -22,7 +22,7 @@ from common.protocol.messages import Code, Ping, State, Status
 from common.protocol.replication import Verified, Verify
 from common.rpc.client import SingleTransport, ask
 from common.security import keyring
-from nodes.storage.maintenance import backup
+from nodes.storage import recovery
 from scripts.launcher import ports, processes
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.ping import ask_facade
@@ -184,13 +184,13 @@ class Cluster:
         names = sorted(journal_name(spec.address) for spec in specs)
         with contextlib.ExitStack() as locks:
             for name in names:
-                locks.enter_context(backup.locked_for_removal(self.folder / name))
+                locks.enter_context(recovery.locked_for_removal(self.folder / name))
             for name in names:
-                if not backup.keep_erasures(self.folder / name):
+                if not recovery.keep_erasures(self.folder / name):
                     warn(f"not all erasures of {name} could be kept, so a restore may bring erased messages back")
             if len(specs) == len(self._nodes):
-                names += backup.EMBEDDED_FILES  # else the next start would adopt an earlier version's messages
-            return [path for name in names for path in backup.remove(self.folder / name)]
+                names += recovery.EMBEDDED_FILES  # else the next start would adopt an earlier version's messages
+            return [path for name in names for path in recovery.remove(self.folder / name)]
 
     def verify(self) -> list[Verified]:
         """Let each logging node that answers compare its journal with those of the others, and repair it.

@@ -9,7 +9,7 @@ import structlog
 from common.config import data_folder
 from common.errors import FatalError
 from common.protocol.notifications import RESTORE_MARKER
-from nodes.storage.maintenance import backup
+from nodes.storage import recovery
 
 log = structlog.get_logger()
 
@@ -22,10 +22,10 @@ def choose_folder(path: Path, given: Path | None, journal: str) -> Path:
     """
     default = data_folder.default_folder(path, os.environ).resolve()
     folder = given.resolve() if given else default
-    if os.path.lexists(folder / f"{journal}{backup.STAGING}") and not os.path.lexists(folder / journal):
+    if os.path.lexists(folder / f"{journal}{recovery.STAGING}") and not os.path.lexists(folder / journal):
         raise FatalError(
             f"a restore into {folder} has not finished: run it again with --replace. "
-            f"To start with an empty log instead, delete {folder / journal}{backup.STAGING}"
+            f"To start with an empty log instead, delete {folder / journal}{recovery.STAGING}"
         )
     for other in dict.fromkeys([default.parent, default, *data_folder.remembered(path, os.environ)]):
         if other == folder or not os.path.lexists(other / RESTORE_MARKER):

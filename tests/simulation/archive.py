@@ -10,7 +10,8 @@ import pyarrow.parquet as pq
 from common.errors import StoreError
 from common.protocol.replication import Verified, Verify
 from nodes.retention import GB
-from nodes.storage.archive import manifest, restore, slots
+from nodes.storage.archive import manifest, slots
+from nodes.storage.recovery import from_bucket
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, SEALED
 from tests.simulation import lifecycle, topics
@@ -125,7 +126,7 @@ def restored(simulation, objects):
     bucket = SimulatedBucket(store, "", process)
     journal = MemoryJournal(tables, lambda: simulation.world.random.getrandbits(62) | 1, remote=bucket)
     try:
-        finish(simulation, process, restore.fill(journal, bucket))
+        finish(simulation, process, from_bucket.fill(journal, bucket))
         finish(simulation, process, check_journal(journal))
     finally:
         process.end()

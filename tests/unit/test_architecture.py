@@ -42,15 +42,18 @@ MAY_IMPORT_LOKI = {  # who may import each of Loki's packages
 }
 
 STORAGE = "nodes/storage/"
-EARLIER_NAMES = {f"{CLIENT}api.py", f"{STORAGE}sqlite.py"}  # for other programs; they import upwards
+EARLIER_NAMES = {  # for other programs; they import upwards
+    f"{CLIENT}api.py",
+    *(f"{STORAGE}{name}.py" for name in ("sqlite", "backups", "repair", "maintenance/backup")),
+}
 READ_INTERFACE = {"nodes.storage.snapshot", "nodes.storage.batch", "nodes.storage.index"}
 STORAGE_INTERFACE = READ_INTERFACE | {
     "nodes.storage.journal",
     "nodes.storage.values",
-    "nodes.storage.maintenance.backup",
     "nodes.storage.archive",
-    "nodes.storage.backups",
-    "nodes.storage.repair",
+    "nodes.storage.recovery",
+    "nodes.storage.recovery.backups",
+    "nodes.storage.recovery.repair",
 }
 JOURNAL_MEMBERS = {
     "state": "name opened changes erased folder memory scan_s scan_threads shares_machine",
@@ -74,8 +77,7 @@ STORAGE_LAYERS = (
     ("engine",),
     ("journal",),
     ("archive",),
-    ("backups",),
-    ("repair",),
+    ("recovery",),
 )
 
 # The formatter starts each statement on a line of its own. Parsing only these lines is much cheaper than whole files.
@@ -225,6 +227,15 @@ def test_the_examples_of_ingestion_name_none_of_its_modules():
     assert [] == [path for path in examples + helpers if internals.search(path.read_text())]
 
 
+def test_earlier_names_stay_importable_and_unused():
+    modules = [module_of(file) for file in EARLIER_NAMES]
+    for module in modules:
+        import_module(module)
+
+    assert import_module("nodes.storage.archive").restore_journal
+    assert set() == importers_of(*modules)
+
+
 def test_storage_has_layers():
     """Each module of nodes.storage imports only from its own layer and those below."""
 
@@ -281,6 +292,7 @@ def test_the_public_members_of_the_journal_are_those_agreed(tmp_path):
 def test_messages_are_read_through_the_log():
     """No layer above `log` queries the tables that say which messages are visible."""
     found = files_with(r"(FROM|INTO|UPDATE|JOIN) +(messages|blocks|segments|segment_\w+|spans|hours)\b")
+    found.remove(f"{STORAGE}recovery/repair/salvage.py")  # A damaged file cannot be opened as a log.
 
     assert {"db", "segments", "log"} == {file.removeprefix(STORAGE).partition("/")[0] for file in found}
 

@@ -1,7 +1,7 @@
 """The archive: history in a bucket. Importing this package loads obstore and pyarrow.
 
 A node opens a `Bucket`, passes it to its journal as `remote`, and runs an `Archiver` with its `ArchiveLimits` and its
-`ArchiveRole`. `restore_journal` makes a journal from a bucket alone. The modules of this package are private.
+`ArchiveRole`. The modules of this package are private.
 
 One node, the *uploader*, encodes the messages that the archive lacks as Parquet *objects*, and stores them in the
 bucket. It then creates the next *manifest*, a numbered file that lists the change. Creating one fails if it exists, so
@@ -16,8 +16,17 @@ transaction it hides those messages in its own files, and shows them in the obje
 - A *checkpoint* is the sum of all manifests up to one.
 """
 
+from importlib import import_module
+from typing import Any
+
 from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.archive.restore import restore_journal
 
-__all__ = ["ArchiveLimits", "ArchiveRole", "Archiver", "Bucket", "restore_journal"]
+__all__ = ["ArchiveLimits", "ArchiveRole", "Archiver", "Bucket"]
+
+
+def __getattr__(name: str) -> Any:
+    """Keep `restore_journal` importable from its earlier place. It now lies in a higher layer."""
+    if name != "restore_journal":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return import_module("nodes.storage.recovery.from_bucket").restore_journal

@@ -1,4 +1,4 @@
-"""Background jobs, and what happens to a closed journal: opening, migrations and backups.
+"""Background jobs, and what happens at a start: opening and migrations.
 
 A commit stores messages in SQLite and defers everything slow. `seal` later moves them into segment files, `compaction`
 applies removals to those files and merges them, and `damage` checks and repairs them. A job reads from a snapshot in a

@@ -11,9 +11,9 @@ from pathlib import Path
 import psutil
 
 from common.errors import FatalError
+from nodes.storage import recovery
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.reserve import reserve_of
-from nodes.storage.maintenance import backup
 from scripts.launcher import processes
 from tests.chaos.faults.stage import DEAD_S, NODES, stopped
 from tests.support.clusters import quiet
@@ -40,7 +40,7 @@ def wipe(stage):
     stage.recorder.mark("wipe")
     stage.recorder.excuse(SAFE_S)  # messages that only the deleted journal had
     with stopped([node]):  # else it may write a segment into the folder that is being removed
-        backup.remove(stage.cluster.journal(victim))
+        recovery.remove(stage.cluster.journal(victim))
     _await_end(stage, victim, node)
     time.sleep(WIPED_S)
     stage.recorder.mark("kill")
@@ -91,7 +91,7 @@ def segments(stage):
     """Delete one segment of a serving node and overwrite another one; the node must rebuild both from its peers."""
     journal = stage.cluster.journal(number := stage.chance.choice(NODES)).resolve()
     folder = segments_of(journal)
-    eventually(lambda: len(backup.manifest_of(journal).segments) > 1)
+    eventually(lambda: len(recovery.manifest_of(journal).segments) > 1)
     stage.recorder.mark("damage")
     with stopped([stage.node(number)]):
         deleted, overwritten = sorted(folder.glob("*.parquet"))[:2]

@@ -19,9 +19,9 @@ from common.errors import PeerError, StoreError
 from common.protocol.admin import Inspect, Report
 from common.protocol.messages import WIRE
 from common.rpc.client import ask
-from nodes.storage.archive import restore_journal as restore_archive
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db.files import segments_of
+from nodes.storage.recovery.from_bucket import restore_journal as restore_archive
 from nodes.storage.segments.catalog import topic_of
 from scripts.client import Client
 from scripts.launcher.ports import free_addresses

@@ -6,7 +6,8 @@ from contextlib import suppress
 import pytest
 
 from common import ids
-from nodes.storage.maintenance.backup import back_up, restore
+from nodes.storage.recovery.backups.updating import back_up
+from nodes.storage.recovery.snapshots import copy_to_journal
 from scripts.client import Client, RefusedError
 from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.commands import operate, run, url
@@ -41,7 +42,7 @@ def test_nothing_brings_an_erased_message_back(embedded_cluster, tmp_path):
         wait_for_all_nodes(cluster)
         cluster.kill([1, 2])
         cluster.wipe([1, 2])
-        restore(backup, cluster.journal(1))
+        copy_to_journal(backup, cluster.journal(1))
         cluster.start([1, 2], quiet)
         operate(cluster, "import", stdin=exported[0])
         wait_for_all_nodes(cluster)

@@ -7,7 +7,7 @@ import pytest
 
 from common.errors import PeerError
 from common.protocol.messages import Ping
-from nodes.storage.maintenance.backup import must_be_converted
+from nodes.storage.recovery.contents import must_be_converted
 from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.history import history_cluster, wait_until

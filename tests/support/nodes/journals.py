@@ -12,10 +12,10 @@ from common.protocol.messages import Read
 from common.protocol.packed import Packed
 from common.protocol.replication import PackedRecords, Record
 from nodes.query.scanner import Scanner
+from nodes.storage import recovery
 from nodes.storage.db.files import segments_of
 from nodes.storage.engine import SHORT_S
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import backup
 from nodes.storage.maintenance.excess import ExcessSearch
 from nodes.storage.segments.catalog import is_intact
 from nodes.storage.values import Matches, Range
@@ -99,7 +99,7 @@ def is_whole(path):
     """True if every segment that a journal lists has an intact file."""
     try:
         return all(
-            is_intact(name, (segments_of(path) / name).read_bytes()) for name in backup.manifest_of(path).segments
+            is_intact(name, (segments_of(path) / name).read_bytes()) for name in recovery.manifest_of(path).segments
         )
     except FileNotFoundError:
         return False

@@ -20,12 +20,14 @@ from common.config import data_folder
 from common.errors import FatalError
 from common.protocol.identity import Certainty
 from common.protocol.notifications import RESTORE_MARKER
+from nodes.storage import recovery
 from nodes.storage.archive import ArchiveLimits, Archiver, ArchiveRole, Bucket, copies
 from nodes.storage.db.connections import exclusive
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.reserve import Reserve, reserve_of
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import backup, kept_erasures
+from nodes.storage.recovery import kept_erasures, snapshots
+from nodes.storage.recovery.backups import updating
 from scripts.launcher import host_files
 from scripts.launcher.cluster import Cluster
 from scripts.launcher.restored import choose_folder
@@ -190,7 +192,7 @@ def test_erased_text_leaves_the_backup_before_the_host_has_rewritten_its_files(h
     host.erase(ENTRIES[0])
     assert "backed up 9 messages" in host.run("backup", host.backup)
 
-    assert [entry.msg for entry in ENTRIES[1:10]] == sealed_texts(host.backup / backup.DATABASE)
+    assert [entry.msg for entry in ENTRIES[1:10]] == sealed_texts(host.backup / recovery.DATABASE)
     assert [] == list(host.backup.glob("*draft*"))
 
 
@@ -282,7 +284,7 @@ def test_verify_and_restore_find_damage_and_change_nothing(host, victim):
     assert before == files_in(host.backup)
 
     if victim == "table":
-        execute(host.backup / backup.DATABASE, "UPDATE spans SET upto = 3")
+        execute(host.backup / recovery.DATABASE, "UPDATE spans SET upto = 3")
     else:
         flip(next((host.bucket if host.url else host.backup).rglob("*.parquet")))
     assert "is damaged" in host.run("backup", "--verify", host.backup, code=1)
@@ -320,7 +322,7 @@ def test_a_partial_backup_saves_the_rest_and_keeps_the_previous_one(host):
 @pytest.mark.parametrize("when", ["first", pytest.param("meanwhile", marks=slow)])
 def test_a_backup_that_does_not_fit_leaves_nothing(host, monkeypatch, when):
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=1, free=9 if when == "first" else 10**9))
-    monkeypatch.setattr(backup, "check", lambda draft: backup.require_room(draft, 10**10))
+    monkeypatch.setattr(updating, "check", lambda draft: snapshots.require_room(draft, 10**10))
     assert "does not fit" in host.run("backup", host.backup, code=1)
     assert not host.backup.exists()
 
@@ -349,7 +351,7 @@ def test_only_a_merge_or_the_configured_bucket_gives_up_the_cluster_id(host, how
     said = host.run("restore", host.url or host.backup, "--replace", *(["--merge"] if how == "merge" else []))
 
     gives_up = how in ("merge", "own bucket")
-    assert gives_up == (backup.cluster_id_of(host.journal).certainty is Certainty.PROVISIONAL)
+    assert gives_up == (recovery.cluster_id_of(host.journal).certainty is Certainty.PROVISIONAL)
     assert gives_up != ("is of another cluster" in said)
     assert (how != "merge") == (host.data / RESTORE_MARKER).exists()
     assert (how == "other bucket") == ("set [archive] url" in said)
@@ -392,7 +394,7 @@ def test_the_start_that_a_restore_suggests_keeps_the_secrets(host):
 @pytest.mark.parametrize("name", ["50c0d90-embedded", "b5032b9-embedded", "b5032b9-erasure"])
 def test_the_copy_of_an_early_journal_is_verified_and_restored(host, name):
     shutil.rmtree(host.data)
-    for database in (host.journal, host.backup / backup.DATABASE):
+    for database in (host.journal, host.backup / recovery.DATABASE):
         unpack(name, database)
         execute(database, "UPDATE meta SET value = 'test' WHERE name = 'cluster'")
     said = host.run("backup", "--verify", host.backup) + host.run("restore", host.backup, "--replace")
@@ -424,7 +426,7 @@ def test_a_host_does_not_start_empty_after_an_interrupted_restore(host, monkeypa
     host.run("backup", host.backup)
     host.erase(ENTRIES[0])
     with monkeypatch.context() as patch:
-        patch.setattr(backup, "install", lambda draft, _journal: backup.require_room(draft, 10**20))
+        patch.setattr(snapshots, "install", lambda draft, _journal: snapshots.require_room(draft, 10**20))
         said = host.run("restore", host.backup, "--replace", code=1)
     with pytest.raises(FatalError, match="has not finished"):
         choose_folder(host.config, host.data, host.journal.name)
@@ -447,7 +449,7 @@ def test_the_named_commands_lead_from_a_faulty_backup_to_a_readable_log_on_a_new
     host.store(ENTRIES[15:18])
     host.run("backup", host.backup, code=int(fault != "database"))
     if fault == "database":
-        (host.backup / backup.DATABASE).write_bytes(b"rot" * 1_000)
+        (host.backup / recovery.DATABASE).write_bytes(b"rot" * 1_000)
     shutil.rmtree(host.data)
 
     said = host.run("restore", host.backup, "--partial", code=1)

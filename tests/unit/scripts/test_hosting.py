@@ -135,10 +135,10 @@ def test_the_configuration_that_a_host_has_written_is_no_input(host):
 def journal_of_b(monkeypatch):
     """The journal has the id `b` and knows the host B. The list has it once it has given up that id."""
     provisional = []
-    monkeypatch.setattr(serve.backup, "cluster_id_of", lambda _: ClusterId("b", Certainty.FINAL))
-    monkeypatch.setattr(serve.backup, "nodes_of", lambda _: {ports_of(B).node})
-    monkeypatch.setattr(serve.backup, "manifest_of", lambda _: serve.backup.Manifest("logs", {}, 0, []))
-    monkeypatch.setattr(serve.backup, "make_cluster_id_provisional", provisional.append)
+    monkeypatch.setattr(serve.recovery, "cluster_id_of", lambda _: ClusterId("b", Certainty.FINAL))
+    monkeypatch.setattr(serve.recovery, "nodes_of", lambda _: {ports_of(B).node})
+    monkeypatch.setattr(serve.recovery, "manifest_of", lambda _: serve.recovery.Manifest("logs", {}, 0, []))
+    monkeypatch.setattr(serve.recovery, "make_cluster_id_provisional", provisional.append)
     return provisional
 
 

@@ -344,8 +344,8 @@ def test_a_host_keeps_the_users_facade_address_and_finds_its_keys_beside_the_con
 @pytest.mark.parametrize(("needs_archive", "merges"), [(False, True), (True, False)])
 def test_a_host_with_an_archive_of_its_own_does_not_merge(monkeypatch, needs_archive, merges):
     changed = []
-    monkeypatch.setattr(serve.backup, "manifest_of", lambda _: SimpleNamespace(needs_archive=needs_archive))
-    monkeypatch.setattr(serve.backup, "make_cluster_id_provisional", changed.append)
+    monkeypatch.setattr(serve.recovery, "manifest_of", lambda _: SimpleNamespace(needs_archive=needs_archive))
+    monkeypatch.setattr(serve.recovery, "make_cluster_id_provisional", changed.append)
     with nullcontext() if merges else pytest.raises(FatalError, match="two archives"):
         serve._prepare_merge(Path("journal"))
     assert merges == bool(changed)

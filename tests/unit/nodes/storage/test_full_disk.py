@@ -13,7 +13,7 @@ from nodes.handlers import erasure
 from nodes.storage.db import reserve
 from nodes.storage.db.reserve import reserve_of
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import backup
+from nodes.storage.recovery.backups import updating
 from scripts.launcher import host_files
 from tests.support.disks import fill, small_disk
 from tests.support.nodes.journals import check_journal, commit_own, range_of, sealed_texts
@@ -110,7 +110,7 @@ async def test_a_journal_without_a_reserve_is_read_until_there_is_room(path, tmp
     """That includes those of earlier versions, whose upgrade waits. A backup works meanwhile."""
     unpack(version, path)
     fill(path.parent)
-    manifest, _ = backup.back_up(path, tmp_path / "backup")
+    manifest, _ = updating.back_up(path, tmp_path / "backup")
     with opened(path, manifest.cluster) as journal:
         messages, _ = await journal.read("", 1_000)
         assert journal.health.is_in_memory is True

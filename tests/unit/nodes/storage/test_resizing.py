@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from nodes.storage.db import connections, pages, resizing, schema
-from nodes.storage.log.salvage import Salvage
-from nodes.storage.maintenance.backup import back_up
-from nodes.storage.repair import RepairSources, planned
+from nodes.storage.recovery.backups.updating import back_up
+from nodes.storage.recovery.repair import RepairSources, planned
+from nodes.storage.recovery.repair.salvage import Salvage
 from scripts.launcher.processes import ROOT
 from tests.support.nodes.journals import ORIGIN, check_journal, messages_in, numbered_entries, opened, range_of
 

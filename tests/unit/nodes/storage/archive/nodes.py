@@ -8,13 +8,14 @@ import pyarrow.parquet as pq
 
 from common import ids
 from common.errors import StoreError
-from nodes.storage.archive import restore, slots
+from nodes.storage import recovery
+from nodes.storage.archive import slots
 from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import backup
+from nodes.storage.recovery import from_bucket
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY
 
@@ -89,7 +90,7 @@ class Node:
 
     @property
     def vector(self):
-        return backup.manifest_of(self.path).vector
+        return recovery.manifest_of(self.path).vector
 
     async def settle(self):
         """Archive everything, and let the grace period pass."""
@@ -145,7 +146,7 @@ async def restored_journal(folder):
     """A journal in memory that is made from the bucket alone."""
     bucket = Bucket(f"file://{folder}/bucket")
     journal = MemoryJournal(MemoryTables(), _incarnations.__next__, remote=bucket)
-    await restore.fill(journal, bucket)
+    await from_bucket.fill(journal, bucket)
     return journal
 
 

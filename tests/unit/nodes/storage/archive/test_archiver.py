@@ -16,12 +16,14 @@ from common.errors import StoreError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count
 from nodes.query.scanner import Scanner
-from nodes.storage.archive import copies, manifest, restore_journal
+from nodes.storage.archive import copies, manifest
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.bucket import PAGE_NAMES, Bucket
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.db.files import segments_of
-from nodes.storage.maintenance import backup
+from nodes.storage.recovery import snapshots
+from nodes.storage.recovery.backups import updating
+from nodes.storage.recovery.from_bucket import restore_journal
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, expire, range_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, without_rewrites
@@ -584,11 +586,11 @@ async def test_a_foreign_or_replaced_archive_is_refused(node, tmp_path):
 async def test_a_snapshot_has_no_history_and_needs_the_bucket(node, tmp_path):
     """A joiner downloads only the newest object. Without [archive], reads fail instead of being short."""
     first, _ = await archived(node, local_bytes=10**9)
-    made, copied = backup.back_up(first.path, tmp_path / "backup")
+    made, copied = updating.back_up(first.path, tmp_path / "backup")
     assert 50 == made.messages
     assert 50 == made.archived
     assert 0 == copied
-    backup.restore(tmp_path / "backup", tmp_path / "third" / "journal.sqlite")
+    snapshots.copy_to_journal(tmp_path / "backup", tmp_path / "third" / "journal.sqlite")
     with sealing(tmp_path / "third" / "journal.sqlite") as journal, pytest.raises(StoreError, match="url is not set"):
         await everything(journal)
     third = node("third", local_bytes=10**9)

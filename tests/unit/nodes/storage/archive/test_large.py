@@ -12,8 +12,8 @@ from common.protocol.search import Search
 from common.query.parser import parse
 from common.query.steps import ALL_MS
 from nodes.query.scanner import Scanner
-from nodes.storage.archive import restore_journal
 from nodes.storage.archive.bucket import Bucket
+from nodes.storage.recovery.from_bucket import restore_journal
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.segments.remote import Downloads

@@ -1,4 +1,4 @@
-"""Tests of nodes.storage.repair, on real files and a bucket in a folder. `REPAIR_SEEDS=500` tries more damage."""
+"""Tests of the repair, on real files and a bucket in a folder. `REPAIR_SEEDS=500` tries more damage."""
 
 import contextlib
 import itertools
@@ -11,11 +11,13 @@ import pytest
 
 from common.errors import FatalError
 from common.protocol.messages import Read
+from nodes.storage import recovery
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import connections, resizing
 from nodes.storage.db.files import segments_of
-from nodes.storage.maintenance import backup
-from nodes.storage.repair import RepairSources, planned
+from nodes.storage.recovery import contents
+from nodes.storage.recovery.backups import updating
+from nodes.storage.recovery.repair import RepairSources, planned
 from tests.support.disks import flip_bit
 from tests.support.nodes.journals import (
     ORIGIN,
@@ -43,7 +45,7 @@ async def fill(host, *, archives=False):
     entries[3::4] = [entry._replace(topic="audit") for entry in entries[3::4]]
     await journal.commit([range_of(entries[:20])], None)
     await journal.engine.sealer.seal_all()
-    await journal.request(lambda: backup.back_up(host.path, host.folder / "backup"))
+    await journal.request(lambda: updating.back_up(host.path, host.folder / "backup"))
     await journal.commit([range_of(entries[20:30], after=20)], None)
     await commit_own(journal, await journal.plan_erasure(entries[5].id))
     await expire(journal, entries[1].id)
@@ -56,7 +58,7 @@ async def fill(host, *, archives=False):
 
 
 async def repair(host, *, with_backup=False, archives=False, find_peer=None):
-    backups = [host.folder / "backup" / backup.DATABASE] if with_backup else []
+    backups = [host.folder / "backup" / recovery.DATABASE] if with_backup else []
     sources = RepairSources(backups, Bucket(host.url) if archives else None, find_peer=find_peer)
     async with planned(host.path, "test", "a:1", sources) as plan:
         if plan.report.damage:
@@ -144,7 +146,7 @@ async def test_commits_behind_damage_in_the_write_ahead_log_are_not_dropped(node
         file.write_bytes(content)
     flip_bit(log, offset)
 
-    assert not backup.must_be_converted(host.path)
+    assert not recovery.must_be_converted(host.path)
     with pytest.raises(FatalError, match="threefold repair --data"):
         host.open()
     await repair(host)
@@ -262,7 +264,7 @@ async def test_any_damage_costs_what_is_reported(node, tmp_path, seed):
 async def test_a_flipped_bit_in_any_copy_of_a_topic_moves_no_message(node, tree):
     host = node("a")
     kept = await fill(host)
-    with backup.connected(host.path) as connection:
+    with contents.connected(host.path) as connection:
         (page,) = connection.execute("SELECT rootpage FROM sqlite_master WHERE name = ?", (tree,)).fetchone()
         (size,) = connection.execute("PRAGMA page_size").fetchone()
     content = host.path.read_bytes()

@@ -16,7 +16,8 @@ from common.topics import key_prefix
 from nodes.storage.archive import archiver, checkpoints, manifest
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db.files import segments_of
-from nodes.storage.maintenance import backup
+from nodes.storage.recovery import snapshots
+from nodes.storage.recovery.backups import updating
 from nodes.storage.segments.catalog import topic_of
 from nodes.storage.values import Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, range_of
@@ -278,7 +279,7 @@ async def test_a_backup_needs_the_archive_for_internal_records_but_does_not_coun
     for topic, count in (("_internal", 1), ("audit", 4)):  # the cluster starts with one message
         await cluster.send([topic] * 3)
         await cluster.first.settle()
-        made, _ = backup.back_up(cluster.first.path, tmp_path / "backup")
+        made, _ = updating.back_up(cluster.first.path, tmp_path / "backup")
 
         assert count == made.messages
         assert count == made.archived
@@ -291,8 +292,8 @@ async def test_a_backup_has_the_objects_files_and_rows_of_each_topic(node, tmp_p
     cluster = await TwoNodes.started(node)
     await cluster.flood("audit", "_internal")
     await cluster.first.journal.engine.sealer.seal("audit")
-    backup.back_up(cluster.first.path, tmp_path / "backup")
-    restored_manifest = backup.restore(tmp_path / "backup", tmp_path / "copy" / "journal.sqlite")
+    updating.back_up(cluster.first.path, tmp_path / "backup")
+    restored_manifest = snapshots.copy_to_journal(tmp_path / "backup", tmp_path / "copy" / "journal.sqlite")
 
     assert len(cluster.sent) - 1 == restored_manifest.messages
     assert ["audit"] == list(map(topic_of, restored_manifest.segments))

@@ -8,15 +8,15 @@ from typing import NamedTuple
 
 from common.errors import DamagedError, StoreError
 from common.protocol.replication import ERASURE, Record
-from nodes.storage.archive import copies, manifest, restore, slots
+from nodes.storage.archive import copies, manifest, slots
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
-from nodes.storage.backups import drafts
 from nodes.storage.db import tables
 from nodes.storage.db.files import segments_of
 from nodes.storage.engine import StorageEngine
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import backup, contents
+from nodes.storage.recovery import contents, from_bucket, wiping
+from nodes.storage.recovery.backups import drafts
 from nodes.storage.values import covers
 
 ATTEMPTS = 4  # Each downloads only the objects that are new, so it is less likely to meet another change.
@@ -84,7 +84,7 @@ async def _join_once(draft: Path, bucket: Bucket, verified: set[str], *, tolerat
                 return CheckedDraft(draft, None, await _unreadable(engine, bucket, held.objects, verified), erasures)
 
             continued = draft.with_name("continued.sqlite")
-            backup.remove(continued)  # An earlier attempt may have left it.
+            wiping.remove(continued)  # An earlier attempt may have left it.
             try:
                 head = await _continue(saved, bucket, continued)
             except DamagedError:
@@ -119,7 +119,7 @@ async def _continue(saved: SqliteJournal, bucket: Bucket, path: Path) -> Head:
     """Make a journal from the bucket, and add the records that only the backup has, as a peer would."""
     meta = saved.engine.meta_at_opening
     with contextlib.closing(SqliteJournal(path, meta["cluster"], meta["address"], remote=bucket)) as journal:
-        head = await restore.fill(journal, bucket, allows_missing=True)
+        head = await from_bucket.fill(journal, bucket, allows_missing=True)
         journal.maintenance.sealing = True
         unsealed = 0
         for origin, upto in saved.opened.vector.items():

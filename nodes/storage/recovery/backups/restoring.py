@@ -19,16 +19,16 @@ from common.files import flush_folder
 from common.protocol.replication import Record
 from common.topics import is_internal
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.archive.restore import restore_journal
-from nodes.storage.backups import drafts, sources
 from nodes.storage.db import reserve, tables
 from nodes.storage.db.connections import exclusive
 from nodes.storage.db.files import STAGING, segments_of
 from nodes.storage.db.folder import Folder
 from nodes.storage.engine import StorageEngine
 from nodes.storage.log.reader import Log
-from nodes.storage.maintenance import backup, contents, kept_erasures
-from nodes.storage.maintenance.contents import Gap, Manifest
+from nodes.storage.recovery import contents, kept_erasures, snapshots, wiping
+from nodes.storage.recovery.backups import drafts, with_bucket
+from nodes.storage.recovery.contents import Gap, Manifest
+from nodes.storage.recovery.from_bucket import restore_journal
 from nodes.storage.segments.catalog import HISTORY
 
 
@@ -101,10 +101,10 @@ def restore_unchecked(source: Path, journal: Path) -> None:
     """Copy a backup whose database is damaged, as the input of a repair. A present journal is set aside."""
     target = journal.resolve()
     target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    saved = Folder(segments_of(source.with_name(backup.DATABASE)))
+    saved = Folder(segments_of(source.with_name(contents.DATABASE)))
     sizes = saved.sizes() | saved.sizes(f"{HISTORY}/")
     with exclusive(target), reserve.borrowed(target):
-        backup.require_room(target.parent, source.stat().st_size + sum(sizes.values()))
+        snapshots.require_room(target.parent, source.stat().st_size + sum(sizes.values()))
         kept_erasures.save(journal)
         _set_aside(target)
         target.touch(mode=0o600)
@@ -116,9 +116,9 @@ def restore_unchecked(source: Path, journal: Path) -> None:
 def verify(source: Path, options: RestoreOptions) -> Restored:
     """Rehearse the restore of a backup's database. It reads every file and object, but copies only the database."""
     with tempfile.TemporaryDirectory(prefix="threefold-verify-") as staging:
-        draft = Path(staging, backup.DATABASE)
+        draft = Path(staging, contents.DATABASE)
         _copy_database(source, draft)
-        segments = segments_of(source.with_name(backup.DATABASE))
+        segments = segments_of(source.with_name(contents.DATABASE))
         segments_of(draft).symlink_to(segments)
         unreadable: dict[str, str] = {}
         for name in contents.manifest_of(draft).segments:
@@ -132,7 +132,7 @@ def _prepare(source: Path | str, journal: Path, staging: Path, options: RestoreO
     """Make the draft that is to become the journal."""
     data = journal.parent
     url = source if isinstance(source, str) else options.archive_url
-    draft = staging / backup.DATABASE
+    draft = staging / contents.DATABASE
     if isinstance(source, str):
         joined = asyncio.run(_from_bucket(Bucket(source), draft, options))
     else:
@@ -153,7 +153,7 @@ def _prepare(source: Path | str, journal: Path, staging: Path, options: RestoreO
 
 
 def _copy_database(source: Path, draft: Path) -> None:
-    backup.require_room(draft.parent, source.stat().st_size)
+    snapshots.require_room(draft.parent, source.stat().st_size)
     draft.touch(mode=0o600)
     with contents.connected(source) as original, contents.connected(draft, "rw") as copy:
         original.backup(copy)
@@ -163,18 +163,18 @@ def _copy_database(source: Path, draft: Path) -> None:
 
 def _copy_segments(source: Path, draft: Path, journal: Path) -> dict[str, str]:
     """Give a draft its files; returns why some cannot be read. Those that the journal has are linked, to save room."""
-    saved = segments_of(source.with_name(backup.DATABASE))
+    saved = segments_of(source.with_name(contents.DATABASE))
     staged = Folder(segments_of(draft))
     staged.path.mkdir(mode=0o700)
     held = contents.manifest_of(draft)
     for name in held.segments:
         with contextlib.suppress(OSError):
-            if backup.has_segment(segments_of(journal), name):
+            if snapshots.has_segment(segments_of(journal), name):
                 os.link(segments_of(journal) / name, staged.path / name)
     wanted = [name for name in held.segments if not staged.has(name)]
-    wanted += [name for name in held.objects if backup.has_segment(saved, name)]  # The bucket had lost them.
+    wanted += [name for name in held.objects if snapshots.has_segment(saved, name)]  # The bucket had lost them.
     sizes = contents.sizes_of(draft)
-    backup.require_room(staged.path, sum(sizes[name] for name in wanted))
+    snapshots.require_room(staged.path, sum(sizes[name] for name in wanted))
     unreadable: dict[str, str] = {}
     for name in wanted:
         if data := _read(saved, name, unreadable):
@@ -185,7 +185,7 @@ def _copy_segments(source: Path, draft: Path, journal: Path) -> dict[str, str]:
 def _read(segments: Path, name: str, unreadable: dict[str, str]) -> bytes | None:
     """The content of a segment; None if it cannot be read, for which it notes the reason."""
     try:
-        return backup.read_segment(segments, name)
+        return snapshots.read_segment(segments, name)
     except FileNotFoundError:
         unreadable[name] = f"the segment {segments / name} is missing"
     except DamagedError as error:
@@ -193,33 +193,35 @@ def _read(segments: Path, name: str, unreadable: dict[str, str]) -> bytes | None
     return None
 
 
-def _with_bucket(draft: Path, unreadable: dict[str, str], options: RestoreOptions) -> sources.CheckedDraft:
+def _with_bucket(draft: Path, unreadable: dict[str, str], options: RestoreOptions) -> with_bucket.CheckedDraft:
     """Check a draft against its bucket, if it has one. `unreadable` has its own damaged files."""
     held = contents.manifest_of(draft)
     if held.needs_archive and not options.archive_url:
-        raise sources.ArchiveError("the backup refers to an archive, but [archive] url is not set")
-    joined = sources.CheckedDraft(draft, None, {}, [])
+        raise with_bucket.ArchiveError("the backup refers to an archive, but [archive] url is not set")
+    joined = with_bucket.CheckedDraft(draft, None, {}, [])
     try:
         if options.archive_url:
             tolerates_loss = options.partial or bool(unreadable)
-            joined = asyncio.run(sources.join(draft, Bucket(options.archive_url), tolerates_loss=tolerates_loss))
-    except sources.ArchiveError as error:
+            joined = asyncio.run(with_bucket.join(draft, Bucket(options.archive_url), tolerates_loss=tolerates_loss))
+    except with_bucket.ArchiveError as error:
         if not (options.partial and held.objects):
             raise
         joined = joined._replace(unreadable=dict.fromkeys(held.objects, str(error)))
     return joined._replace(unreadable=unreadable | joined.unreadable)
 
 
-async def _from_bucket(bucket: Bucket, draft: Path, options: RestoreOptions) -> sources.CheckedDraft:
+async def _from_bucket(bucket: Bucket, draft: Path, options: RestoreOptions) -> with_bucket.CheckedDraft:
     try:
         held, head = await restore_journal(bucket, options.cluster, draft, allows_missing=True)
         missing = set(held.objects).difference(bucket.names(HISTORY))
     except StoreError as error:
-        raise sources.ArchiveError(str(error)) from error
-    return sources.CheckedDraft(draft, head, {name: f"the object {name} is missing" for name in sorted(missing)}, [])
+        raise with_bucket.ArchiveError(str(error)) from error
+    return with_bucket.CheckedDraft(
+        draft, head, {name: f"the object {name} is missing" for name in sorted(missing)}, []
+    )
 
 
-def _outcome(joined: sources.CheckedDraft) -> Restored:
+def _outcome(joined: with_bucket.CheckedDraft) -> Restored:
     gaps = contents.gaps_in(joined.draft, joined.unreadable)
     return Restored(contents.manifest_of(joined.draft), gaps, joined.head.until_ms if joined.head else None)
 
@@ -247,7 +249,7 @@ async def _later_erasures(
 
 
 def _set_aside(journal: Path) -> Path | None:
-    paths = [Path(f"{journal}{suffix}") for suffix in backup.SUFFIXES if suffix != ".lock"]
+    paths = [Path(f"{journal}{suffix}") for suffix in wiping.SUFFIXES if suffix != ".lock"]
     if not any(map(os.path.lexists, paths)):
         return None
     folder = set_aside.make(journal.parent, "restore")
@@ -267,4 +269,4 @@ def _install(draft: Path, journal: Path) -> None:
             flush_folder(segments_of(journal) / subfolder)
     with contents.connected(draft, "rw") as connection:
         connection.execute("PRAGMA journal_mode = DELETE").fetchone()
-    backup.install(draft, journal)
+    snapshots.install(draft, journal)

@@ -12,9 +12,11 @@ from common import last_backup, memory
 from common.config import data_folder
 from common.errors import FatalError, StoreError
 from common.wording import counted
-from nodes.storage import backups
-from nodes.storage.maintenance import backup
-from scripts.backups.advice import (
+from nodes.storage import recovery
+from nodes.storage.recovery import backups
+from scripts.launcher import ports
+from scripts.launcher.cluster import Cluster
+from scripts.recovery.advice import (
     ARCHIVE_ADVICE,
     Commands,
     is_damage,
@@ -24,8 +26,6 @@ from scripts.backups.advice import (
     show_gaps,
     warn,
 )
-from scripts.launcher import ports
-from scripts.launcher.cluster import Cluster
 
 
 def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
@@ -49,7 +49,7 @@ def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
     for journal in candidates:  # The first one that can be copied whole is enough.
         try:
             if journal not in running:  # A log that is being written may look damaged.
-                backup.check_log(journal)
+                recovery.check_log(journal)
             outcomes[journal] = backups.save(
                 journal, folder, settings.archive.url, full=full, memory=memory.shares(settings)
             )
@@ -126,16 +126,16 @@ def _with_advice(error: Exception, folder: Path, command: Commands, *, full: boo
     """Why a backup has failed, and what to do."""
     flags = ["--full"] if full else []
     again = command("backup", folder, *flags)
-    if isinstance(error, backup.OccupiedError):
+    if isinstance(error, backups.OccupiedError):
         others = (f"{folder.resolve()}-{number}" for number in itertools.count(2))
         return f"{error}: {command('backup', next(itertools.filterfalse(os.path.exists, others)), *flags)}"
     if isinstance(error, backups.ArchiveError):
         return f"{error}. {ARCHIVE_ADVICE}, and run {again}"
-    if backup.is_disk_full(error):
+    if recovery.is_disk_full(error):
         reason = error.strerror if isinstance(error, OSError) else error
         return f"the backup does not fit into {folder}: {reason}. Free some space there, and run {again}"
     if is_damage(error):
-        sources = ["--from", str(folder)] if (folder / backup.DATABASE).exists() else []
+        sources = ["--from", str(folder)] if (folder / recovery.DATABASE).exists() else []
         return f"{error}. Nothing was saved or deleted. Stop the host, and run {command('repair', *sources)}"
     return f"{error}. Check that this user can read the journal and write to {folder}, and run {again}"
 
@@ -143,7 +143,7 @@ def _with_advice(error: Exception, folder: Path, command: Commands, *, full: boo
 def _is_full(folder: Path) -> bool:
     """True if a folder has a full backup. It stays one, so that a forgotten flag does not delete its history."""
     try:
-        databases = filter(Path.exists, (folder / backup.DATABASE, folder / backup.PARTIAL))
+        databases = filter(Path.exists, (folder / recovery.DATABASE, folder / recovery.PARTIAL))
         return any(backups.label_of(database).is_full for database in databases)
     except (StoreError, OSError, sqlite3.Error):
         return False
@@ -152,6 +152,6 @@ def _is_full(folder: Path) -> bool:
 def _records(journal: Path) -> int:
     """How many records a journal has received; -1 if it cannot be read."""
     try:
-        return sum(backup.manifest_of(journal).vector.values())
+        return sum(recovery.manifest_of(journal).vector.values())
     except (StoreError, sqlite3.Error):
         return -1

@@ -8,8 +8,8 @@ from pathlib import Path
 from common.errors import DamagedError
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.folder import Folder
-from nodes.storage.log.salvage import Salvage
-from nodes.storage.maintenance.backup import DATABASE
+from nodes.storage.recovery.contents import DATABASE
+from nodes.storage.recovery.repair.salvage import Salvage
 from nodes.storage.segments import catalog, writer
 from nodes.storage.segments.catalog import HISTORY, Entry, Segment
 from nodes.storage.segments.file_reader import FileReader

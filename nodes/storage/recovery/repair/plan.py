@@ -15,13 +15,13 @@ from nodes.storage.db import pages, reserve, schema
 from nodes.storage.db.connections import exclusive, is_damage, is_full, reason_of
 from nodes.storage.db.files import approval_of, segments_of
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log.salvage import Salvage
-from nodes.storage.repair import draft as drafts
-from nodes.storage.repair import segments, sources
-from nodes.storage.repair.archive import ArchiveRepair
-from nodes.storage.repair.database import DatabaseRebuild, PeerHas
-from nodes.storage.repair.draft import DraftJournal
-from nodes.storage.repair.findings import RepairReport
+from nodes.storage.recovery.repair import draft as drafts
+from nodes.storage.recovery.repair import segments, sources
+from nodes.storage.recovery.repair.archive import ArchiveRepair
+from nodes.storage.recovery.repair.database import DatabaseRebuild, PeerHas
+from nodes.storage.recovery.repair.draft import DraftJournal
+from nodes.storage.recovery.repair.findings import RepairReport
+from nodes.storage.recovery.repair.salvage import Salvage
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY
 

@@ -26,7 +26,7 @@ from nodes.storage.engine import StorageEngine
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.maintenance import backup
+from nodes.storage.recovery import contents, snapshots
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment, Tier
 from nodes.storage.segments.sums import Sums
@@ -45,17 +45,17 @@ class _RepeatedRows(NamedTuple):
 
 async def restore_journal(
     bucket: Bucket, cluster: str, path: Path, *, allows_missing: bool = False
-) -> tuple[backup.Manifest, Head]:
+) -> tuple[contents.Manifest, Head]:
     """Make the journal at a path; returns what it holds, and the head of the archive. The bucket is only read.
 
     Raises:
-        StoreError: the archive is empty, incomplete or cannot be read. Also see nodes.storage.maintenance.backup.
+        StoreError: the archive is empty, incomplete or cannot be read.
     """
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=path.parent, prefix=f"{path.name}.restore-") as folder:
-        with contextlib.closing(SqliteJournal(Path(folder, backup.DATABASE), cluster, "", remote=bucket)) as journal:
+        with contextlib.closing(SqliteJournal(Path(folder, contents.DATABASE), cluster, "", remote=bucket)) as journal:
             head = await fill(journal, bucket, allows_missing=allows_missing)
-        return backup.restore(Path(folder), path), head
+        return snapshots.copy_to_journal(Path(folder), path), head
 
 
 async def fill(journal: SqliteJournal, bucket: Bucket, *, allows_missing: bool = False) -> Head:

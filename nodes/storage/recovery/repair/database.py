@@ -12,16 +12,16 @@ from common.errors import StoreError
 from common.protocol.replication import Record
 from common.topics import is_internal, shown_name
 from common.wording import counted
-from nodes.storage.archive import manifest, restore
+from nodes.storage.archive import manifest
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import tables
 from nodes.storage.log import totals
 from nodes.storage.log.reader import Log
-from nodes.storage.log.salvage import Salvage
-from nodes.storage.maintenance import kept_erasures
-from nodes.storage.repair import sources
-from nodes.storage.repair.draft import DraftJournal
-from nodes.storage.repair.findings import Loss, RepairReport
+from nodes.storage.recovery import from_bucket, kept_erasures
+from nodes.storage.recovery.repair import sources
+from nodes.storage.recovery.repair.draft import DraftJournal
+from nodes.storage.recovery.repair.findings import Loss, RepairReport
+from nodes.storage.recovery.repair.salvage import Salvage
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment
 from nodes.storage.values import ABOVE_ALL, HOUR_MS, Stored, covers, hour_of
@@ -92,7 +92,7 @@ class DatabaseRebuild:
         entries = self._remains.catalog() or []
         await self._keep_identity()
         if bucket and manifest.numbers(bucket):
-            await restore.fill(draft.journal, bucket, allows_missing=True)
+            await from_bucket.fill(draft.journal, bucket, allows_missing=True)
             self._report.remedies.append(f"the archived messages come from {bucket.url}")
         elif not bucket and any(entry.segment.is_archived for entry in entries):
             raise StoreError("it has archived messages: set [archive] url as it was, and repeat this command")

@@ -9,9 +9,9 @@ import click
 from common import config, ids
 from common.errors import FatalError, StoreError
 from common.wording import counted
-from nodes.storage import backups
-from nodes.storage.maintenance import backup
-from scripts.backups.advice import ARCHIVE_ADVICE, Commands, database_in, lost_messages, quoted, show_gaps
+from nodes.storage import recovery
+from nodes.storage.recovery import backups
+from scripts.recovery.advice import ARCHIVE_ADVICE, Commands, database_in, lost_messages, quoted, show_gaps
 
 
 def verify(folder: Path, path: Path) -> None:
@@ -21,7 +21,7 @@ def verify(folder: Path, path: Path) -> None:
     command = Commands(path, settings) if settings.serve.host else quoted
     anew = f"If the host still has the log, make a new backup there with {command('backup', f'{folder.resolve()}-new')}"
     try:
-        label, held = backups.label_of(database), backup.manifest_of(database)
+        label, held = backups.label_of(database), recovery.manifest_of(database)
         url = (settings.archive.url or label.archive_url) if held.objects else ""
         rehearsed = backups.verify(database, backups.RestoreOptions(held.cluster, url))
     except backups.ArchiveError as error:
@@ -48,7 +48,7 @@ def verify(folder: Path, path: Path) -> None:
         )
     made = f" of {ids.text_of_ms(label.time_ms)}" if label.time_ms else ""
     verdict = f"the backup{made} would restore {counted(rehearsed.manifest.messages, 'message')}"
-    if (folder / backup.PARTIAL).exists():
+    if (folder / recovery.PARTIAL).exists():
         raise FatalError(
             f"the latest backup in {folder} is partial. Before it, {verdict}. {mend}. "
             f"If the host is lost, {the_rest} restores the latest one"

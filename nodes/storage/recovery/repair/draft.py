@@ -21,7 +21,7 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compaction import rewriting
-from nodes.storage.repair import sources
+from nodes.storage.recovery.repair import sources
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Entry, Segment
 from nodes.storage.segments.parquet.columns import records_of

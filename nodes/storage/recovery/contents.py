@@ -10,7 +10,7 @@ import msgspec
 
 from common.cluster.ids import NO_ID, ClusterId
 from common.errors import DamagedError, StoreError
-from nodes.storage.db import checksums, erasure_pages, schema, tables
+from nodes.storage.db import checksums, erasure_pages, pages, schema, tables
 from nodes.storage.db.connections import (
     UnusableError,
     connect_without_room,
@@ -18,12 +18,15 @@ from nodes.storage.db.connections import (
     snapshot,
     suspecting_damage,
 )
+from nodes.storage.db.reserve import reserve_of
 from nodes.storage.log import totals
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.maintenance.damage import integrity
 from nodes.storage.segments import catalog
 from nodes.storage.values import covers
 
+DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot
+PARTIAL = "partial.sqlite"  # the database of a partial backup beside an earlier backup, whose segments it shares
 LABEL = "backup_label"  # in the table `meta` of a backup
 
 
@@ -83,6 +86,44 @@ def manifest_of(database: Path) -> Manifest:
 def meta_of(database: Path) -> dict[str, str]:
     with connected(database) as connection:
         return tables.meta(connection)
+
+
+def cluster_id_of(database: Path) -> ClusterId:
+    """The cluster id in a journal or a snapshot of any format."""
+    with connected(database) as connection:
+        return tables.cluster_id(schema.format_of(connection)[1])
+
+
+def nodes_of(database: Path) -> set[str]:
+    """The host:port of the node that held the cluster id of a journal, and of those in its last in-sync set."""
+    with connected(database) as connection:
+        in_sync = tables.in_sync_set(connection)
+        holder = tables.meta(connection).get(tables.HOLDER)
+    addresses = {member.address for member in in_sync.members} if in_sync else set()
+    if holder:
+        addresses.add(holder)
+    return addresses
+
+
+def has_vanished(journal: Path) -> bool:
+    """True if a database is missing or empty, although a node has used it and no wipe has removed its other files."""
+    was_used = reserve_of(journal).exists() and Path(f"{journal}.lock").exists()
+    return was_used and not (journal.exists() and journal.stat().st_size)
+
+
+def check_log(journal: Path) -> None:
+    """Raise DamagedError if a copy of a closed journal would lack the commits behind damage in its write-ahead log."""
+    if pages.is_log_damaged(journal.resolve()):
+        raise DamagedError("its write-ahead log is damaged")
+
+
+def must_be_converted(path: Path) -> bool:
+    """True if opening the journal would convert it, so that the version which wrote it could not open it again."""
+    try:  # A connection that may write would discard a damaged write-ahead log.
+        with connected(path) as connection:
+            return schema.format_of(connection)[0] == schema.FORMAT_1
+    except sqlite3.Error:  # there is none, or the opening says what is wrong
+        return False
 
 
 def label_of(database: Path) -> BackupLabel:

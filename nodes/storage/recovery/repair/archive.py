@@ -14,10 +14,10 @@ from nodes.storage.archive import checkpoints, copies, manifest, slots, uploads
 from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.archive.manifest import CHECKPOINTS, MANIFESTS, TOPICS_FORMAT, ArchiveManifest, Head, Slot
 from nodes.storage.log.reader import Log
-from nodes.storage.log.salvage import Salvage
-from nodes.storage.repair import segments, sources
-from nodes.storage.repair.draft import DraftJournal
-from nodes.storage.repair.findings import RepairReport
+from nodes.storage.recovery.repair import segments, sources
+from nodes.storage.recovery.repair.draft import DraftJournal
+from nodes.storage.recovery.repair.findings import RepairReport
+from nodes.storage.recovery.repair.salvage import Salvage
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment
 from nodes.storage.values import IdRange

@@ -11,13 +11,13 @@ from common.errors import StoreError
 from common.memory import ROOMY, MemoryShares
 from nodes.storage.archive import manifest, slots
 from nodes.storage.archive.bucket import LONG_S, Bucket
-from nodes.storage.backups import drafts
-from nodes.storage.backups.sources import ArchiveError
 from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.maintenance import backup, contents
-from nodes.storage.maintenance.contents import BackupLabel, Gap, Manifest
+from nodes.storage.recovery import contents
+from nodes.storage.recovery.backups import drafts, updating
+from nodes.storage.recovery.backups.with_bucket import ArchiveError
+from nodes.storage.recovery.contents import BackupLabel, Gap, Manifest
 from nodes.storage.segments import catalog
 
 
@@ -86,7 +86,7 @@ def save(
 ) -> Saved:
     """Create or update the backup in a folder. A `full` one also has the archived messages."""
     label = BackupLabel(ids.now_ms(), archive_url, is_full=full)
-    segments = segments_of(folder / backup.DATABASE)
+    segments = segments_of(folder / contents.DATABASE)
     objects = _Objects(archive_url, segments) if archive_url else None
 
     def finish(draft: Path) -> None:
@@ -98,14 +98,14 @@ def save(
                 asyncio.run(_finish(copy, full=full))
 
     try:
-        held, copied = backup.back_up(journal, folder, label, objects=objects, finish=finish)
+        held, copied = updating.back_up(journal, folder, label, objects=objects, finish=finish)
         gaps = []
-    except backup.PartialError as error:
+    except updating.PartialError as error:
         held, copied, gaps = error.manifest, 0, error.gaps
     problem = ""
     if held.needs_archive:
         problem = objects.problem if objects else "[archive] url is not set"
-    has_erased_text = contents.has_erased_text(folder / backup.DATABASE)
+    has_erased_text = contents.has_erased_text(folder / contents.DATABASE)
     is_archive_damaged = bool(problem and objects and objects.is_damaged)
     return Saved(held, label.time_ms, copied, gaps, problem, has_erased_text, is_archive_damaged)
 

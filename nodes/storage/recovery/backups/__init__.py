@@ -1,10 +1,10 @@
-"""What `threefold backup` and `restore` do beyond copying files: they see to the bucket and to erasures.
+"""The work of `threefold backup` and `restore`. Importing this package loads obstore and pyarrow.
 
 Both work on a *draft*, a copy of the database that is put in place last. All functions block, and raise StoreError,
 OSError, sqlite3.Error, or FatalError if a file is locked. The modules of this package are private.
 """
 
-from nodes.storage.backups.restoring import (
+from nodes.storage.recovery.backups.restoring import (
     IncompleteError,
     Restored,
     RestoreOptions,
@@ -12,14 +12,16 @@ from nodes.storage.backups.restoring import (
     restore_unchecked,
     verify,
 )
-from nodes.storage.backups.saving import Saved, save
-from nodes.storage.backups.sources import ArchiveError
-from nodes.storage.maintenance.contents import Gap, label_of
+from nodes.storage.recovery.backups.saving import Saved, save
+from nodes.storage.recovery.backups.updating import OccupiedError
+from nodes.storage.recovery.backups.with_bucket import ArchiveError
+from nodes.storage.recovery.contents import Gap, label_of
 
 __all__ = [
     "ArchiveError",
     "Gap",
     "IncompleteError",
+    "OccupiedError",
     "RestoreOptions",
     "Restored",
     "Saved",

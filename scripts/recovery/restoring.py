@@ -16,9 +16,11 @@ from common.files import write_flushed
 from common.protocol.notifications import RESTORE_MARKER
 from common.topics import shown_name
 from common.wording import counted
-from nodes.storage import backups
-from nodes.storage.maintenance import backup
-from scripts.backups.advice import (
+from nodes.storage import recovery
+from nodes.storage.recovery import backups
+from scripts.launcher import secret
+from scripts.launcher.cluster import Cluster
+from scripts.recovery.advice import (
     ARCHIVE_ADVICE,
     Commands,
     database_in,
@@ -28,8 +30,6 @@ from scripts.backups.advice import (
     show_gaps,
     warn,
 )
-from scripts.launcher import secret
-from scripts.launcher.cluster import Cluster
 
 
 class RestoreCommand:
@@ -67,7 +67,7 @@ class RestoreCommand:
                 advice += f". If the bucket is lost or damaged, run {self._again('--partial')}"
             raise FatalError(f"{failure}: {error}. {advice}") from error
         except (OSError, StoreError, sqlite3.Error) as error:
-            if backup.is_disk_full(error):
+            if recovery.is_disk_full(error):
                 raise FatalError(f"{failure}: {error}. Free some space, and run {self._again()}") from error
             if isinstance(error, OSError):
                 raise FatalError(f"{failure}: {error}. Correct that, and run {self._again()}") from error
@@ -113,8 +113,8 @@ class RestoreCommand:
         journal = self._journal.resolve()
         merges = "--merge" in self._flags
         # The configured archive is this cluster's own, even if it has got a new id after the loss of all disks.
-        if (merges or (self._is_bucket and self._is_configured())) and backup.cluster_id_of(journal).family:
-            backup.make_cluster_id_provisional(journal)
+        if (merges or (self._is_bucket and self._is_configured())) and recovery.cluster_id_of(journal).family:
+            recovery.make_cluster_id_provisional(journal)
         if not merges:
             write_flushed(self._cluster.folder / RESTORE_MARKER, b"")
         return outcome
@@ -123,7 +123,7 @@ class RestoreCommand:
         """Copy a backup with a damaged database, and raise the FatalError that names its repair."""
         self._check_target()
         database = database_in(Path(self._source))
-        latest = database.with_name(backup.PARTIAL)
+        latest = database.with_name(recovery.PARTIAL)
         try:
             backups.restore_unchecked(latest if latest.exists() else database, self._journal)
         except OSError as error:
@@ -143,7 +143,7 @@ class RestoreCommand:
     def _backup_source(self) -> Path:
         """Choose the database in the backup's folder, and the bucket that goes with it."""
         database = database_in(Path(self._source))
-        latest = database.with_name(backup.PARTIAL)
+        latest = database.with_name(recovery.PARTIAL)
         if latest.exists() and "--partial" in self._flags:
             database = latest
         elif latest.exists():
@@ -151,7 +151,7 @@ class RestoreCommand:
                 f"the latest backup in {self._source} is partial, so this restores the one before it. "
                 f"To get the newer messages, run {self._again('--replace', '--partial')}"
             )
-        held, label = backup.manifest_of(database), backups.label_of(database)
+        held, label = recovery.manifest_of(database), backups.label_of(database)
         if held.cluster != (name := self._settings.hazelcast.cluster_name):
             raise FatalError(
                 f"{self._source} is a backup of cluster {held.cluster!r}, but hazelcast-cluster-name is {name!r}: "
@@ -178,9 +178,9 @@ class RestoreCommand:
             return
         try:
             if self._journal.exists():
-                has_messages = bool(backup.manifest_of(self._journal).vector)
+                has_messages = bool(recovery.manifest_of(self._journal).vector)
             else:  # A node would delete the segments that its journal does not list.
-                has_messages = any(backup.segment_path(self._journal, "").glob("*.parquet"))
+                has_messages = any(recovery.segment_path(self._journal, "").glob("*.parquet"))
         except (StoreError, sqlite3.Error):
             has_messages = True
         if has_messages:
@@ -221,10 +221,10 @@ class RestoreCommand:
         if not outcome.aside or not outcome.knows_erasures or self._has_peers:
             return False
         try:
-            replaced = backup.cluster_id_of(outcome.aside / self._journal.name)
+            replaced = recovery.cluster_id_of(outcome.aside / self._journal.name)
         except (OSError, StoreError, ValueError, sqlite3.Error):  # it may be damaged
             return False
-        return bool(replaced.family) and replaced.family == backup.cluster_id_of(self._journal).family
+        return bool(replaced.family) and replaced.family == recovery.cluster_id_of(self._journal).family
 
     def _report_erasures(self, outcome: backups.Restored, *, had_whole_log: bool) -> None:
         topics = ", ".join(f"{count:,} in {shown_name(topic)}" for topic, count in sorted(outcome.erased.items()))
@@ -243,7 +243,7 @@ class RestoreCommand:
             click.echo(f"the previous log is set aside in {outcome.aside}; delete it when you no longer need it")
 
     def _report_cluster(self, *, had_whole_log: bool) -> None:
-        restored = backup.cluster_id_of(self._journal)
+        restored = recovery.cluster_id_of(self._journal)
         roster = self._hosts.roster if self._hosts else None
         if roster and self._has_peers and are_of_different_families(restored.family, roster.cluster_id):
             warn(

@@ -5,13 +5,13 @@ from collections.abc import Callable, Iterator, Sequence
 
 from common import ids
 from common.wording import counted
-from nodes.storage.log.salvage import Salvage
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.maintenance import contents
-from nodes.storage.maintenance.backup import DATABASE
-from nodes.storage.repair import sources
-from nodes.storage.repair.draft import DraftJournal, TopicHours
-from nodes.storage.repair.findings import Loss, RepairReport
+from nodes.storage.recovery import contents
+from nodes.storage.recovery.contents import DATABASE
+from nodes.storage.recovery.repair import sources
+from nodes.storage.recovery.repair.draft import DraftJournal, TopicHours
+from nodes.storage.recovery.repair.findings import Loss, RepairReport
+from nodes.storage.recovery.repair.salvage import Salvage
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Entry, Segment
 from nodes.storage.values import HOUR_MS, IdRange, Stored, hour_of

@@ -9,7 +9,7 @@ from common.memory import ROOMY, MemoryShares
 from nodes.storage.db.files import Files
 from nodes.storage.db.folder import Folder
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import contents
+from nodes.storage.recovery import contents
 from nodes.storage.segments.remote import Remote
 
 

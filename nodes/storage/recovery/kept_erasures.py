@@ -24,7 +24,7 @@ from nodes.storage.db.connections import UnusableError, snapshot, suspecting_dam
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.folder import Folder
 from nodes.storage.log.reader import Log
-from nodes.storage.maintenance.contents import connected
+from nodes.storage.recovery.contents import connected
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import Range
 from nodes.storage.write import erasures

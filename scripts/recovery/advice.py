@@ -13,10 +13,10 @@ from common import config, ids
 from common.errors import DamagedError, FatalError
 from common.topics import is_internal, shown_name
 from common.wording import counted
-from nodes.storage.maintenance import backup
+from nodes.storage import recovery
 
 if TYPE_CHECKING:
-    from nodes.storage.backups import Gap
+    from nodes.storage.recovery.backups import Gap
 
 SHOWN_GAPS = 10
 ARCHIVE_ADVICE = "Check [archive] url, and that this shell has the AWS_* variables of the service"
@@ -42,15 +42,17 @@ def quoted(*words: object) -> str:
 
 def database_in(folder: Path) -> Path:
     """The database of the backup in a folder; raises FatalError if it has none."""
-    database = folder / backup.DATABASE
+    database = folder / recovery.DATABASE
     try:
         if database.is_file():
             return database
     except OSError as error:
         raise FatalError(f"cannot read {folder}: {error.strerror}; run this as the user who made the backup") from error
-    nearby = [*folder.glob(f"*/{backup.DATABASE}"), *folder.parent.glob(backup.DATABASE)]
+    nearby = [*folder.glob(f"*/{recovery.DATABASE}"), *folder.parent.glob(recovery.DATABASE)]
     example = f", such as {max(nearby).parent}" if nearby else ""
-    raise FatalError(f"{folder} has no {backup.DATABASE}: expected a folder made by `threefold backup FOLDER`{example}")
+    raise FatalError(
+        f"{folder} has no {recovery.DATABASE}: expected a folder made by `threefold backup FOLDER`{example}"
+    )
 
 
 def is_damage(error: Exception) -> bool:

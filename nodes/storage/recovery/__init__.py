@@ -1,0 +1,54 @@
+"""Everything that works on a closed journal, a backup or a restore. DESIGN.md in this folder describes it.
+
+This module has what nodes and the launcher need, and loads no pyarrow. The packages `backups` and `repair` do.
+All other modules are private.
+
+The functions block. They raise OSError, sqlite3.Error or StoreError, and FatalError if a database is locked.
+"""
+
+from nodes.storage.db.files import STAGING
+from nodes.storage.recovery.contents import (
+    DATABASE,
+    PARTIAL,
+    Manifest,
+    check_log,
+    cluster_id_of,
+    has_vanished,
+    manifest_of,
+    must_be_converted,
+    nodes_of,
+)
+from nodes.storage.recovery.snapshots import (
+    drafted,
+    install,
+    is_disk_full,
+    link,
+    make_cluster_id_provisional,
+    segment_path,
+    write_segment,
+)
+from nodes.storage.recovery.wiping import EMBEDDED_FILES, keep_erasures, locked_for_removal, remove
+
+__all__ = [
+    "DATABASE",
+    "EMBEDDED_FILES",
+    "PARTIAL",
+    "STAGING",
+    "Manifest",
+    "check_log",
+    "cluster_id_of",
+    "drafted",
+    "has_vanished",
+    "install",
+    "is_disk_full",
+    "keep_erasures",
+    "link",
+    "locked_for_removal",
+    "make_cluster_id_provisional",
+    "manifest_of",
+    "must_be_converted",
+    "nodes_of",
+    "remove",
+    "segment_path",
+    "write_segment",
+]

@@ -1,0 +1,215 @@
+"""Creates or updates the files in the folder of a backup. `saving` adds what needs the bucket or an open journal."""
+
+import contextlib
+import sqlite3
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Protocol
+
+import msgspec
+
+from common.cluster.ids import are_of_different_families
+from common.errors import DamagedError, StoreError
+from nodes.storage.db import tables
+from nodes.storage.db.files import segments_of
+from nodes.storage.db.folder import Folder
+from nodes.storage.recovery import contents, wiping
+from nodes.storage.recovery.contents import (
+    DATABASE,
+    LABEL,
+    PARTIAL,
+    BackupLabel,
+    Gap,
+    Manifest,
+    check,
+    connected,
+    manifest_of,
+)
+from nodes.storage.recovery.snapshots import copy_state, drafted, has_segment, put_in_place, read_segment, require_room
+from nodes.storage.segments import catalog
+
+NO_LABEL = BackupLabel()
+VERIFIED_BYTES = 500_000_000  # Each update verifies this much of the segments that a backup already has.
+VERIFIED = "verified"  # In a larger backup, this file has the name of the last segment that was verified.
+
+
+class PartialError(StoreError):
+    """A backup was saved, but without the files in `gaps`. `manifest` still counts their messages."""
+
+    def __init__(self, manifest: Manifest, gaps: list[Gap]) -> None:
+        super().__init__(gaps[0].reason)
+        self.manifest = manifest
+        self.gaps = gaps
+
+
+class OccupiedError(StoreError):
+    """A folder has a backup that this journal must not replace."""
+
+
+class ArchivedObjects(Protocol):
+    """What a backup needs of the bucket."""
+
+    def lacks(self, name: str) -> bool: ...
+
+    def get(self, name: str) -> bytes | None: ...
+
+
+def back_up(
+    journal: Path,
+    folder: Path,
+    label: BackupLabel = NO_LABEL,
+    *,
+    objects: ArchivedObjects | None = None,
+    finish: Callable[[Path], object] = lambda _draft: None,
+) -> tuple[Manifest, int]:
+    """Create or update the backup in a folder, while the journal may be in use.
+
+    `objects` is the bucket, if there is one. `finish` may change the copied database before it is put in place.
+
+    Returns: what the backup holds, and the number of segments that were copied.
+
+    Raises:
+        PartialError: all else is saved, and the previous backup is still there.
+    """
+    target = folder / DATABASE
+    source, saved = segments_of(journal), Folder(segments_of(target))
+    copied: list[str] = []
+    lost: dict[str, str] = {}
+
+    def copy_segment(name: str) -> None:
+        is_archived = name.startswith(catalog.HISTORY)
+        if is_archived and not label.is_full:
+            if objects and objects.lacks(name):
+                if has_segment(source, name) and not has_segment(saved.path, name):  # It may be the last copy.
+                    saved.write(name, read_segment(source, name))
+                rescue = ", but a copy is saved for the repair" if saved.has(name) else ""
+                raise DamagedError(f"the object {label.archive_url}/{name} is missing{rescue}")
+            return
+        saved_name = contents.local_name(name)
+        if saved_name in trusted or has_segment(saved.path, saved_name):
+            return
+        saved.write(saved_name, _content(source, name, objects if is_archived else None))
+        copied.append(name)
+
+    with _updating(folder) as draft:
+        if target.exists():
+            _check_replaces(manifest_of(journal), folder)
+        require_room(folder, _needed_bytes(journal, saved, is_full=label.is_full))
+        trusted, last_verified = _trusted(target)
+        copy_state(journal, draft, copy_segment, lost)
+        check(draft)
+        gaps = contents.gaps_in(draft, lost)
+        finish(draft)
+        with connected(draft, "rw") as connection:
+            marked = msgspec.structs.replace(label, is_partial=bool(gaps))
+            tables.set_meta(connection, {LABEL: msgspec.json.encode(marked).decode()})
+        manifest = manifest_of(draft)
+        put_in_place(draft, folder / PARTIAL if gaps and target.exists() else target)
+        if gaps:
+            raise PartialError(manifest, gaps)
+        (folder / PARTIAL).unlink(missing_ok=True)
+        _remove_unlisted(target, manifest)
+        if last_verified:
+            (folder / VERIFIED).touch(mode=0o600)
+            (folder / VERIFIED).write_text(last_verified)
+    return manifest, len(copied)
+
+
+@contextlib.contextmanager
+def _updating(folder: Path) -> Iterator[Path]:
+    """Yield the draft of a backup's next database. A failure before it is put in place removes all new files."""
+    is_new = not folder.exists()
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    target = folder / DATABASE
+    segments = Folder(segments_of(target))
+    with drafted(target) as draft:
+        earlier = set(segments.names())
+        try:
+            yield draft
+        except (StoreError, OSError, sqlite3.Error):
+            if draft.exists():
+                draft.unlink()
+                for name in set(segments.names()) - earlier:
+                    segments.remove(name)
+                if not earlier and not target.exists():
+                    wiping.remove(target)
+                if is_new and not any(folder.iterdir()):
+                    folder.rmdir()
+            raise
+
+
+def _content(source: Path, name: str, objects: ArchivedObjects | None) -> bytes:
+    """A verified segment from a node's folder, or else from the bucket."""
+    if not objects or has_segment(source, name):
+        return read_segment(source, name)
+    data = objects.get(name) or b""
+    if not catalog.is_intact(name, data):
+        raise DamagedError(f"the object {name} is {'damaged' if data else 'missing'}")
+    return data
+
+
+def _needed_bytes(journal: Path, saved: Folder, *, is_full: bool) -> int:
+    """The size of a journal's database, and of the segments that its backup does not have yet."""
+    with connected(journal) as connection:
+        query = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
+        database_bytes = int(connection.execute(query).fetchone()[0])
+        sizes = catalog.file_sizes(connection)
+        if is_full:
+            sizes |= catalog.object_sizes(connection)
+    return database_bytes + sum(size for name, size in sizes.items() if not saved.has(contents.local_name(name)))
+
+
+def _check_replaces(new: Manifest, folder: Path) -> None:
+    """Raise OccupiedError unless a journal may replace the backups in a folder."""
+    for database in filter(Path.exists, (folder / DATABASE, folder / PARTIAL)):
+        try:
+            old = manifest_of(database)
+        except (StoreError, sqlite3.Error) as error:
+            raise OccupiedError(f"{database} cannot be read ({error}), so use another folder") from error
+        if not new.includes(old):
+            raise OccupiedError(f"the backup in {folder} has records that this journal lacks, so use another folder")
+        if are_of_different_families(new.cluster_id.family, old.cluster_id.family):
+            raise OccupiedError(
+                f"the backup in {folder} is of another cluster (id {old.cluster_id.text}), so use another folder"
+            )
+
+
+def _trusted(backup: Path) -> tuple[set[str], str]:
+    """Choose the segments of an existing backup that this update need not verify.
+
+    Each update verifies VERIFIED_BYTES, and goes on where the last one ended. A file whose size or time has changed is
+    always verified.
+
+    Returns: the names of the segments to skip, and that of the last one to verify in turn; "" if none is skipped.
+    """
+    if not backup.exists():
+        return set(), ""
+    with connected(backup) as connection:
+        sizes = catalog.file_sizes(connection)
+    folder = segments_of(backup)
+    backed_up_ns = backup.stat().st_mtime_ns
+    cursor_file = backup.with_name(VERIFIED)
+    cursor = cursor_file.read_text(errors="replace") if cursor_file.exists() else ""
+    names = sorted(sizes)
+    in_turn = [name for name in names if name > cursor] + [name for name in names if name <= cursor]
+
+    trusted = set()
+    last_verified = ""
+    budget_bytes = VERIFIED_BYTES
+    for name in in_turn:
+        if budget_bytes > 0:
+            last_verified = name
+            budget_bytes -= sizes[name]
+            continue
+        with contextlib.suppress(FileNotFoundError):
+            status = (folder / name).stat()
+            if status.st_size == sizes[name] and status.st_mtime_ns <= backed_up_ns:
+                trusted.add(name)
+    return trusted, last_verified if trusted else ""
+
+
+def _remove_unlisted(database: Path, manifest: Manifest) -> None:
+    """Remove the segments that were merged, have expired, or were rewritten without their erased messages."""
+    folder = Folder(segments_of(database))
+    for name in {*folder.names(), *folder.names(f"{catalog.HISTORY}/")}.difference(manifest.segments):
+        folder.remove(name)

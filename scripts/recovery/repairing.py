@@ -1,0 +1,207 @@
+"""Chooses the nodes and the sources of a repair, shows its plan, and asks before it is applied."""
+
+import asyncio
+import os
+import shlex
+import sqlite3
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
+
+import click
+import structlog
+
+from common import hostport, ids, last_backup, memory
+from common.cluster.gate import BlockingGate
+from common.cluster.identity import IdFollower
+from common.cluster.roster import RosterFile
+from common.config import data_folder, expanded
+from common.errors import FatalError, PeerError, RefusedError, StoreError
+from common.protocol.messages import Code, Ping, State, Status
+from common.protocol.transfer import FetchedRecords, FetchRecords
+from common.rpc.client import ask
+from common.topics import is_internal, shown_name
+from common.wording import counted
+from nodes.storage import recovery
+from nodes.storage.archive import Bucket
+from nodes.storage.recovery.repair import RepairReport, RepairSources, planned
+from scripts.launcher import ports
+from scripts.launcher.cluster import Cluster, journal_name
+
+PEER_S = 10.0  # timeout for one answer of a peer
+ROOM_ADVICE = "Free space for two copies of the SQLite file and of the damaged files, and repeat this command"
+SHOWN_LINES = 10  # of each kind; an emptied bucket has thousands of missing objects
+
+
+def run(
+    path: Path, folders: Sequence[str], node: int | None, *, dry_run: bool, quick: bool, without_peers: bool, yes: bool
+) -> None:
+    """Repair each stopped node, or the one with this number. Exits with 1 if a dry run has found damage."""
+    click.get_current_context().call_on_close(partial(structlog.configure, **structlog.get_config()))
+    structlog.configure(logger_factory=structlog.ReturnLoggerFactory())  # The report says all that the log would.
+
+    async def repair(cluster: Cluster, number: int) -> bool:
+        """Repair one node; False if a dry run has found damage."""
+        settings, journal = cluster.settings, cluster.journal(number)
+        address = settings.service_ips.logging_service[number - 1]
+        peers = [] if without_peers else _peers(cluster, address)
+        options = [word for folder in folders for word in ("--from", folder)]
+        options += ["--node", str(node)] if node else []
+        options += [flag for flag, is_set in (("--quick", quick), ("--without-peers", without_peers)) if is_set]
+        command = shlex.join(["threefold", "repair", "--data", str(cluster.folder), *options])
+        sources = RepairSources(
+            backups=_backups(cluster.folder, folders),
+            bucket=Bucket(settings.archive.url) if settings.archive.url else None,
+            downloads=not quick,
+            find_peer=partial(_find_peer, cluster, peers, command) if peers else None,
+        )
+        click.echo(f"checking {journal} and its segments{', also in the archive' if sources.bucket else ''}", err=True)
+        async with planned(journal, settings.hazelcast.cluster_name, address, sources, memory.shares(settings)) as plan:
+            if not plan.report.damage:
+                click.echo(f"{journal} needs no repair")
+                return True
+            _show(plan.report)
+            if peers and (plan.drops_objects or plan.report.losses):
+                if (
+                    plan.drops_objects
+                    and not dry_run
+                    and (yes or click.confirm("Upload this host's copies?", err=True))
+                ):
+                    click.echo(f"uploaded {counted(plan.put_back_objects(), 'object')} again")
+                raise FatalError(_left_to_peers(command, is_archived=plan.drops_objects))
+            if dry_run:
+                click.echo(f"nothing was changed; to repair, run `{command}`")
+                return False
+            if not yes:
+                _confirm(command)
+            aside = plan.apply()
+        click.echo(f"repaired {journal}; now start the host")
+        click.echo(f"the old files are in {aside}, which no erasure reaches: delete it when you no longer need them")
+        if without_peers:
+            click.echo("when all hosts run, `threefold cluster verify` copies whatever another one still has")
+        return True
+
+    with closing(Cluster(path)) as cluster:
+        try:
+            results = [asyncio.run(repair(cluster, number)) for number in _stopped_nodes(cluster, node)]
+        except (StoreError, PeerError, OSError, sqlite3.Error) as error:
+            advice = ROOM_ADVICE if recovery.is_disk_full(error) else "The repair is safe to repeat"
+            raise FatalError(f"cannot repair {cluster.folder}: {error}. {advice}") from error
+    if not all(results):
+        sys.exit(1)
+
+
+def _stopped_nodes(cluster: Cluster, node: int | None) -> list[int]:
+    """The numbers of the nodes to repair; raises FatalError if there is none, or if this user must not write there."""
+    folder, addresses = cluster.folder, cluster.settings.service_ips.logging_service
+    numbers = range(1, len(addresses) + 1) if node is None else [node]
+    present = [number for number in numbers if any(folder.glob(f"{cluster.journal(number).name}*"))]
+    if not present:
+        raise FatalError(f"there is no journal in {folder}: check --data, or use `threefold restore BACKUP`")
+    if os.geteuid() == 0 and (owner := folder.stat().st_uid):
+        raise FatalError(f"the host could not read files of root: repeat this command after `sudo -u '#{owner}'`")
+    if data_folder.is_running(folder):
+        raise FatalError(f"`threefold serve` is running in {folder}: stop it, and repeat this command")
+    stopped = [number for number in present if cluster.settings.serve.host or ports.is_free(addresses[number - 1])]
+    if not stopped:
+        raise FatalError("the logging nodes are running: stop the damaged one, as with `threefold cluster kill 1`")
+    return stopped
+
+
+def _peers(cluster: Cluster, address: str) -> list[str]:
+    """The other nodes that may have messages. A folder that was just restored has none of the configured ones."""
+    others = [node for node in cluster.logging_nodes() if node != address]
+    is_one_machine = all(hostport.split(node)[0] == hostport.split(address)[0] for node in others)
+    if cluster.settings.serve.host or not is_one_machine:
+        return others
+    return [node for node in others if (cluster.folder / journal_name(node)).exists() or not ports.is_free(node)]
+
+
+def _backups(data: Path, named: Sequence[str]) -> list[Path]:
+    """The databases of the named backups, the last one and the last full one, each followed by its partial update."""
+    folders = [expanded(folder).resolve() for folder in named]
+    for folder in folders:
+        if not any((folder / name).is_file() for name in (recovery.DATABASE, recovery.PARTIAL)):
+            raise FatalError(
+                f"{folder} has no {recovery.DATABASE}: expected a folder made by `threefold backup FOLDER`"
+            )
+    if last := last_backup.read(data):
+        for folder in map(Path, dict.fromkeys([last.folder, last.full_folder or last.folder])):
+            if os.access(folder / recovery.DATABASE, os.R_OK):
+                folders.append(folder)
+            else:
+                click.echo(
+                    f"warning: cannot read the backup in {folder}: mount it, allow this user to read it, or use --from",
+                    err=True,
+                )
+    databases = (folder / name for folder in folders for name in (recovery.DATABASE, recovery.PARTIAL))
+    return [database for database in dict.fromkeys(databases) if database.is_file()]
+
+
+def _find_peer(cluster: Cluster, peers: Sequence[str], command: str) -> Callable[[int, int], bool]:
+    """Return a test of whether a serving peer has received a record; raises FatalError if none serves."""
+    hosts = RosterFile.of(cluster.settings, cluster.path.parent)
+    gate = BlockingGate(IdFollower.of(cluster.settings, hosts), cluster.transport)
+
+    def has_record(peer: str, origin: int, sequence: int) -> bool:
+        # With this range of ids, the peer opens no segment.
+        request = FetchRecords(origin=origin, after=sequence - 1, upto=sequence, last_id=ids.first_id(0))
+        try:
+            ask(gate, peer, request, FetchedRecords, timeout_s=PEER_S)
+        except RefusedError as error:
+            if error.code != Code.BEHIND:
+                raise
+            return False
+        return True
+
+    for peer in peers:
+        with suppress(PeerError):
+            if ask(gate, peer, Ping(), Status, timeout_s=PEER_S).state is State.READY:
+                return partial(has_record, peer)
+    raise FatalError(
+        f"the journal is damaged, and no other node serves ({', '.join(peers)}): start one, and run `{command}` again. "
+        f"If they are lost too, run `{command} --without-peers`"
+    )
+
+
+def _left_to_peers(command: str, *, is_archived: bool) -> str:
+    if is_archived:
+        first = "Stop all hosts, and repair each, which uploads its copies of the objects"
+    else:
+        first = "Start this host, which fetches them from its peers"
+    return (
+        f"this damage is left as it is, because other hosts may have the messages. {first}. "
+        f"If the damage remains, run `{command} --without-peers`"
+    )
+
+
+def _show(report: RepairReport) -> None:
+    for label, lines in (("found", report.damage), ("plan", report.remedies)):
+        for line in lines[:SHOWN_LINES]:
+            click.echo(f"{label}: {line}")
+        if len(lines) > SHOWN_LINES:
+            click.echo(f"{label}: and {len(lines) - SHOWN_LINES:,} more")
+    for loss in report.losses:
+        count = f"{'' if loss.is_exact else 'up to '}{counted(loss.messages, 'message')}"
+        times = f"from {ids.text_of_ms(loss.first_ms)} to {ids.text_of_ms(loss.last_ms)}"
+        click.echo(f"lost: {count} of the topic {shown_name(loss.topic)}, {times}")
+    for doubt in report.doubts:
+        click.echo(f"warning: {doubt}")
+    if report.doubts or any(is_internal(loss.topic) for loss in report.losses):
+        click.echo(
+            "note: the cluster's own records may be affected: after the start, check `threefold alerts list` and "
+            "`threefold tokens list --cluster`"
+        )
+    if report.losses or report.doubts:
+        click.echo("note: if another backup may have more, add `--from BACKUP` before you agree")
+    else:
+        click.echo("no message is lost")
+
+
+def _confirm(command: str) -> None:
+    with suppress(click.Abort):
+        if click.confirm("Repair, and set the damaged files aside?", err=True):
+            return
+    raise FatalError(f"nothing was changed; to repair without this question, run `{command} --yes`")
