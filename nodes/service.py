@@ -286,6 +286,7 @@ class LoggingNode:
         # Only a ready node vouches for the in-sync set; any other may hold an outdated one.
         in_sync = tuple(replica.address for replica in core.in_sync.listed) if state is State.READY else ()
         sealing_reason = self._gate.reason or self._journal.maintenance.error
+        strays = self._journal.repairs.strays
         folder = self._journal.folder
         backup = last_backup.read(folder)
         return report(
@@ -317,6 +318,8 @@ class LoggingNode:
             backup_ms=backup.time_ms if backup else 0,
             folder=str(folder).encode(errors="replace").decode(),
             set_aside=tuple(path.name for path in set_aside.folders(folder)[-REPORTED_FOLDERS:]),
+            strays=len(strays),
+            first_stray=strays[0].encode(errors="replace").decode() if strays else "",
             synced_ms=size.flushed_ms,
             term=core.in_sync.term,
             in_sync=in_sync,

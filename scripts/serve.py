@@ -361,7 +361,7 @@ def _enter(
     if stored and len(stored.active) == 1 and recovery.has_vanished(journal):  # No peer would fill an empty log.
         option = f"--data {shlex.quote(str(folder))}"
         raise FatalError(
-            f"{journal} is missing or empty: put the file back, or run `threefold repair {option}`. "
+            f"{journal} is missing or empty: run `threefold repair {option}`. "
             f"If you meant to delete the whole log, run `threefold cluster wipe {option}`"
         )
     journal_id, journal_hosts = _origin_of(journal)

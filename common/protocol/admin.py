@@ -213,12 +213,13 @@ class Report(WireReply, frozen=True, kw_only=True):
         has_alerts: it stores entries of alert rules, so the messages nodes are worth asking about them.
         backup_ms: when the last whole backup of its journal began.
         folder, set_aside: its data folder, and the names of the newest folders that were set aside there.
+        strays, first_stray: the number of unlisted files and objects that it keeps, and the path or URL of one.
     """
 
     ADDED = (
         *("map", "key_bytes", "retention_bytes", "archive", "profile", "topics", "has_alerts", "erasure_bytes"),
         *("segments", "sealed_messages", "sealed_bytes", "damaged_segments", "sealing", "sealing_reason", "inherited"),
-        *("backup_ms", "folder", "set_aside"),
+        *("backup_ms", "folder", "set_aside", "strays", "first_stray"),
     )
 
     service: Name
@@ -257,6 +258,8 @@ class Report(WireReply, frozen=True, kw_only=True):
     backup_ms: Since = 0
     folder: FilePath = ""
     set_aside: Annotated[tuple[FilePath, ...], Meta(max_length=REPORTED_FOLDERS)] = ()
+    strays: Count = 0
+    first_stray: FilePath = ""
 
 
 HEALTH = "health"  # a logging node answers a Lookup of this name with its Health

@@ -333,6 +333,7 @@ class StatusCollector:
                 *sealing_warnings(reports),
                 *archive_warnings(reports),
                 *recovery.set_aside_warnings(reports),
+                *recovery.stray_warnings(reports),
                 *member_warnings(steady),
                 *feeder_warnings(nodes, steady),
                 *map_warnings(reports),

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from common import set_aside
 from common.protocol.admin import Report, TopicReport
+from common.wording import counted
 from facade.status.schema import LogStatus
 
 
@@ -30,4 +31,15 @@ def set_aside_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
             yield (
                 f"{address} has data that was set aside, which may hold erased text: "
                 f"when you no longer need it, run `rm -r {shlex.join(paths)}` there"
+            )
+
+
+def stray_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """The unlisted files that nodes keep, because they have no proof that those are redundant."""
+    for address, report in reports.items():
+        if report.strays:
+            yield (
+                f"{address} keeps {counted(report.strays, 'unlisted file')}, such as {report.first_stray}, that may "
+                "have the only copy of some messages. Reads and erasures do not reach them: stop that host, and run "
+                f"`threefold repair --data {shlex.quote(report.folder)}` there"
             )

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import shlex
 import sys
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from pathlib import Path
@@ -138,6 +139,11 @@ async def _serve(  # noqa: PLR0915 (it assembles the whole node, from top to bot
         bucket = await archiving.bucket_of(settings.archive)
         journal = await asyncio.to_thread(_open_journal, settings, options, metrics, bucket)
         stack.push_async_callback(asyncio.to_thread, journal.close)
+        if not peers and (name := await journal.repairs.newer_file()):  # No peer would send what it lacks.
+            raise FatalError(
+                f"{options.journal} is older than its segments, so reads would miss the messages of {name} and others: "
+                f"run `threefold repair --data {shlex.quote(str(journal.folder))}`"
+            )
         roster = options.hosts.roster if options.hosts else None
         identity = IdKeeper(profile_of(settings, options.address, roster), journal, roster)
         transport = stack.enter_context(contextlib.closing(PipelinedTransport(options.keys)))

@@ -28,6 +28,7 @@ from nodes.storage.archive.manifest import ArchiveManifest, Head
 from nodes.storage.archive.slots import PendingSlot
 from nodes.storage.archive.spool import Unarchived
 from nodes.storage.archive.uploader import Uploader
+from nodes.storage.db.advice import repair_advice
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import ChangedError
@@ -256,7 +257,7 @@ class Archiver:
                 return f"messages were removed from {self._bucket.url} without this node: does another cluster use it?"
             return (
                 f"{self._bucket.url} has records that this node lacks; if no node has them, "
-                "run `threefold restore` with this URL, or use another prefix"
+                f"{repair_advice(self._engine.folder)}, in a cluster with --without-peers; or use another prefix"
             )
         if lag_s > self._limits.interval_s + LATE_S or self._unpublished_s() > BEHIND_S:
             return "the first listed node does not upload" if self._engine.sealing else "this node does not seal"

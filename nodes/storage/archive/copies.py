@@ -90,13 +90,14 @@ async def keep(engine: StorageEngine, fetched: Fetched) -> None:
         for (name, _), data in fetched.items():
             with contextlib.suppress(OSError):
                 if not engine.segments.folder.has(name):
+                    engine.segments.mark_for_sweep([name])  # in case it is never listed
                     engine.segments.folder.write(name, data)
 
     await engine.in_thread(write)
 
 
 async def trim(engine: StorageEngine, bucket: Bucket, limit_bytes: int, verified: Collection[str] = ()) -> None:
-    """Delete the copies that are not listed, and the oldest ones while all segment files exceed a size.
+    """Delete the oldest copies while all segment files exceed a size.
 
     Only topics that take more than their share lose copies, so a flood does not push out those of a small topic.
     Each object is downloaded before its copy is deleted, unless the caller has just `verified` it.
@@ -107,18 +108,15 @@ async def trim(engine: StorageEngine, bucket: Bucket, limit_bytes: int, verified
     segments = engine.segments
 
     def survey(log: Log) -> tuple[list[Segment], Segment | None, Counter[str]]:
-        """Delete the unlisted copies, and look at the rest.
+        """Look at the listed copies.
 
         Returns: the objects with a copy, the oldest first; the newest of all objects; each topic's bytes on the disk.
         """
-        entries = {name: catalog.find(log.sql, name) for name in segments.folder.names(f"{HISTORY}/")}
-        for name, entry in entries.items():
-            if not entry:
-                segments.folder.remove(name)
+        entries = [catalog.find(log.sql, name) for name in segments.folder.names(f"{HISTORY}/")]
         newest = None
         if catalog.totals(log.sql, Tier.OBJECT).messages:
             newest = next(catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=[Tier.OBJECT]), None)
-        listed = sorted((entry for entry in entries.values() if entry), key=lambda segment: segment.last_id)
+        listed = sorted(filter(None, entries), key=lambda segment: segment.last_id)
         totals = catalog.topic_totals(log.sql).items()
         used_bytes = Counter({topic: tiers[Tier.FILE].size_bytes for topic, tiers in totals if Tier.FILE in tiers})
         for segment in listed:

@@ -113,6 +113,11 @@ def is_object_name(name: str) -> bool:
     return bool(re.match(rf"({HISTORY}|{SPOOL})/\d{{12}}_", name))
 
 
+def number_in(object_name: str) -> int:
+    """The number of the manifest that was next when an object or a spool was uploaded."""
+    return int(object_name.partition("/")[2].partition("_")[0])
+
+
 def merged(first: Mapping[int, int], second: Mapping[int, int]) -> dict[int, int]:
     """The smallest version vector that covers two others."""
     return {origin: max(first.get(origin, 0), second.get(origin, 0)) for origin in {*first, *second}}

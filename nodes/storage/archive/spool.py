@@ -203,14 +203,14 @@ def download(bucket: Bucket, name: str) -> bytes:
 
 def read(bucket: Bucket, name: str) -> Spooled:
     """The records of a spool; raises StoreError."""
-    return _decode(download(bucket, name))
+    return decode(download(bucket, name))
 
 
 def read_if_intact(bucket: Bucket, name: str) -> Spooled:
     """The records of a spool; none if it is missing or damaged, so that the next spool can replace it."""
     data = bucket.get(name, timeout_s=LONG_S)
-    return _decode(data) if data and has_content(name, data) else {}
+    return decode(data) if data and has_content(name, data) else {}
 
 
-def _decode(data: bytes) -> Spooled:
+def decode(data: bytes) -> Spooled:
     return msgspec.json.decode(gzip.decompress(data), type=Spooled)

@@ -11,7 +11,7 @@ import asyncio
 import itertools
 import math
 import secrets
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -23,7 +23,7 @@ from common.errors import DamagedError
 from common.protocol.replication import Record
 from common.telemetry import logs
 from common.topics import is_internal
-from nodes.storage.archive import copies, manifest, slots, spool, uploads
+from nodes.storage.archive import copies, manifest, slots, spool, strays, uploads
 from nodes.storage.archive.bucket import PAGE_NAMES, Bucket
 from nodes.storage.archive.manifest import (
     FORMAT,
@@ -37,6 +37,7 @@ from nodes.storage.archive.manifest import (
 )
 from nodes.storage.engine import StorageEngine
 from nodes.storage.log.reader import Log
+from nodes.storage.maintenance import proof
 from nodes.storage.maintenance.compaction import merge_policy
 from nodes.storage.maintenance.compaction.compactor import EXPIRED_S, WASTE
 from nodes.storage.maintenance.compaction.indexing import UnindexedSegments
@@ -109,7 +110,8 @@ class Uploader:
         self._planner = MergePlanner(engine, Tier.OBJECT, self._may_merge)
         self._unindexed = UnindexedSegments(engine, Tier.OBJECT)
         self._large_pace = LargeMergePace(engine.last_arrival, clock)
-        self._unlisted: set[str] = set()  # objects of failed jobs, and of the listing, that may be orphans
+        self._unlisted: set[str] = set()  # objects that may be deleted unless a manifest lists them
+        self._strays: set[str] = set()  # unlisted objects of the listing that are not proven redundant yet
         self._sent_twins: dict[str, str] = {}
         self._damaged_since_s: dict[str, float] = {}  # by the name of a local file
         self.held_up: list[slots.PendingSlot] = []
@@ -123,6 +125,7 @@ class Uploader:
     def step_down(self) -> None:
         """Note that another node uploads. Whichever node takes over lists the bucket to find the garbage."""
         self._garbage = {}
+        self._forget_strays(self._strays)
         self._listing = None
         self._list_at_s = -math.inf
         self._cached_spool_name = ""
@@ -244,6 +247,8 @@ class Uploader:
         engine = self._engine
         if self.head.number and self._clock() >= self._list_at_s:
             await self._list_next_page()
+        if self._strays:
+            await self._judge_strays()
         if self.head.number and self._unlisted:
             names = set(self._unlisted)
             orphans = await engine.in_background(lambda log: slots.unlisted(log.sql, names))
@@ -380,17 +385,33 @@ class Uploader:
         return name
 
     async def _list_next_page(self) -> None:
-        """Add the names on the next full page of the bucket's listing to `_unlisted`, and schedule the next page."""
+        """Add the names on the next full page of the bucket's listing to `_strays`, and schedule the next page."""
         pages = (page for folder in (SPOOL, HISTORY) for page in self._bucket.pages(folder) if page)
         listing = self._listing or pages
         self._listing = None  # After an error, the listing begins again.
         while names := await self._engine.request(partial(next, listing, list[str]())):
-            self._unlisted.update(filter(manifest.is_object_name, names))
+            self._strays.update(filter(manifest.is_object_name, names))
             if len(names) >= PAGE_NAMES:
                 self._listing = listing
                 self._list_at_s = self._clock() + PAGE_S
                 return
         self._list_at_s = self._clock() + LIST_S
+
+    async def _judge_strays(self) -> None:
+        """Leave the redundant strays to the sweep. The others stay, as in a bucket that has lost manifests."""
+        engine = self._engine
+        names = self._strays - self._unlisted - self._garbage.keys()
+        unlisted = await engine.in_background(lambda log: slots.unlisted(log.sql, names))
+        self._forget_strays(self._strays - unlisted)
+        for name in sorted(unlisted):
+            if await proof.may_delete_stray(engine, self._bucket.url_of(name), strays.messages_in(self._bucket, name)):
+                self._strays.discard(name)
+                self._unlisted.add(name)
+
+    def _forget_strays(self, names: Set[str]) -> None:
+        for name in names:
+            self._engine.segments.strays.pop(self._bucket.url_of(name), None)
+        self._strays = self._strays - names
 
     async def _replace(self, merge: Merge, *, only_wasteful: bool = True) -> bool:
         """Replace the input objects of a merge by new ones without their erased and expired messages.

@@ -40,6 +40,12 @@ class Folder:
     def read(self, name: str) -> bytes:
         return (self.path / name).read_bytes()
 
+    def read_if_exists(self, name: str) -> bytes | None:
+        try:
+            return self.read(name)
+        except FileNotFoundError:
+            return None
+
     def read_at(self, name: str, start: int, end: int) -> bytes:
         """The bytes of a file in [start, end)."""
         descriptor = os.open(f"{self.path}/{name}", os.O_RDONLY)

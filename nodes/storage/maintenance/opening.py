@@ -49,10 +49,10 @@ def open_tables(
         FatalError: the tables are damaged or lost, belong to another cluster, or have another format.
     """
     has_segments = any(files.folder.names()) or any(files.folder.names(f"{catalog.HISTORY}/"))
-    if has_segments and not schema.columns(connection, "messages"):  # a new journal would delete them
+    if has_segments and not schema.columns(connection, "messages"):
         raise FatalError(
             f"{files.path} is missing or empty, but {files.folder.path} has segments, which may be the only copy of "
-            f"their messages: put the file back, or {repair_advice(files.path.parent)}"
+            f"their messages: {repair_advice(files.path.parent)}"
         )
     name = _identify(connection, files.path, cluster_name, address)
     catalog.complete_states(connection)

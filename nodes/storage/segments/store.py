@@ -72,6 +72,7 @@ class Segments:
         reserve: the space with which `write` succeeds on a full disk.
         damaged: why each missing or damaged local segment cannot be read, by name. The dict is replaced, never changed.
         lost: the same for objects in the bucket, as sentences; the one that has failed last comes last.
+        strays: the path or URL of each unlisted file that is kept for lack of proof, and when it is read again.
         changed: for files and for objects, where their catalog has changed.
         last_id: no id in a block or a segment is higher; "" if there are none. Reads use their snapshot's instead.
         unfinished: the names of the segments into which the sealer is moving messages.
@@ -89,6 +90,7 @@ class Segments:
         self.reserve = Reserve(None)
         self.lost: dict[str, str] = {}
         self.damaged: dict[str, str] = {}
+        self.strays: dict[str, float] = {}
         self.last_id = ""
         self.history_bytes = 0
         self.cache_budget = budget = CacheBudget()
@@ -112,9 +114,16 @@ class Segments:
         self.reserve.fit(len(data))
 
     def mark_for_sweep(self, names: Iterable[str]) -> None:
-        """Have the next sweep delete some files unless the catalog lists them then."""
+        """Have the next sweep delete some files unless the catalog lists them then.
+
+        The caller must have proof that their messages are stored elsewhere or removed; see `maintenance.proof`.
+        """
         with self._lock:
-            self._suspects.update(name for name in names if not name.startswith((BLOCK, HISTORY)))
+            self._suspects.update(name for name in names if not name.startswith(BLOCK))
+
+    def is_marked(self, name: str) -> bool:
+        """True if a sweep will see to a file."""
+        return name in self._suspects or name in self._garbage
 
     @property
     def needs_sweep(self) -> bool:

@@ -71,6 +71,9 @@ class MemoryFolder:
             raise FileNotFoundError(name)
         return self.files[name]
 
+    def read_if_exists(self, name):
+        return self.files.get(name)
+
     def read_into(self, name, ranges, image):
         for start, end in ranges:
             if len(data := self.read_at(name, start, end)) < end - start:

@@ -174,6 +174,7 @@ class Compactor:
         finally:
             self._compactions.remove(arrival)
             self._journal.changes.note()
+        self._segments.strays.update(dict.fromkeys(self._segments.strays, -math.inf))  # Their next check is due.
         await patrol.look_over(self._journal, 0)
         for _ in range(int(RELEASE_S / 0.1)):
             if await self.sweep() and await self._journal.scrub():

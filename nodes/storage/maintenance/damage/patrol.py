@@ -1,14 +1,18 @@
 """Finds missing, damaged and stray segment files, at a rate that does not depend on their number."""
 
 import asyncio
+import contextlib
 import itertools
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from functools import partial
 
+from common.errors import DamagedError, StoreError
+from nodes.storage.db.folder import Folder
 from nodes.storage.log.reader import Log
+from nodes.storage.maintenance import proof
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import Segment
+from nodes.storage.segments.catalog import HISTORY, Segment
 
 STEP_FILES = 100  # One step looks for this many files, in about 2 ms.
 STEP_S = 15.0  # A round pauses this long between two steps.
@@ -20,40 +24,46 @@ BURST_S = 30.0  # Files are verified in bursts, each with the bytes of this time
 async def look_over(journal: JobHost, pause_s: float) -> None:
     """Compare the catalog and the folder once, with a pause after each full step; raises StoreError.
 
-    Missing and truncated files are noted in `Segments.damaged`. Unlisted ones are left to the next sweep.
+    Missing and truncated files are noted in `Segments.damaged`. Strays are left to the next sweep if they are
+    redundant, and are noted in `Segments.strays` otherwise.
     """
     segments = journal.segments
-    file_names = segments.folder.names()  # an iterator, which the steps consume
-    strays = set[str]()  # the files that the catalog does not list
+    file_names = _names(segments.folder)  # an iterator, which the steps consume
+    in_folder = f"{segments.folder.path}/"
+    unseen = {location for location in segments.strays if location.startswith(in_folder)}
 
-    def step(log: Log, before: int | None) -> tuple[int, bool]:
+    def step(log: Log, before: int | None) -> tuple[int, list[str], bool]:
         """Check one page of the catalog below the rowid `before`, and one page of the folder.
 
-        Returns: the next value of `before`, and whether either of the two may have more.
+        Returns: the next value of `before`, the strays, and whether either of the two may have more.
         """
         entries = catalog.page(log.sql, before, STEP_FILES)
         present = list(itertools.islice(file_names, STEP_FILES))
         segments.look_for(segment for _, segment in entries)
         listed = {segment.name for _, segment in entries}
-        strays.update(name for name in present if name not in listed and not catalog.find(log.sql, name))
+        unlisted = [name for name in present if name not in listed and not catalog.find(log.sql, name)]
         lowest_rowid = min((rowid for rowid, _ in entries), default=0)
-        return lowest_rowid, len(entries) == STEP_FILES or len(present) == STEP_FILES
-
-    def missing_files() -> set[str]:
-        return {name for name in segments.damaged if not segments.folder.has(name)}
+        return lowest_rowid, unlisted, len(entries) == STEP_FILES or len(present) == STEP_FILES
 
     before = None
     while True:
         damaged_before = len(segments.damaged)
-        before, has_more = await journal.in_background(partial(step, before=before))
+        before, unlisted, has_more = await journal.in_background(partial(step, before=before))
+        for name in itertools.filterfalse(segments.is_marked, unlisted):
+            unseen.discard(in_folder + name)
+            await _judge_stray(journal, name, in_folder + name)
         if not has_more:
             break
         # Files are seldom lost alone, so the next step follows at once if this one has found damage.
         await asyncio.sleep(pause_s if len(segments.damaged) == damaged_before else 0)
-    # If only an old SQLite file was restored, the strays have the data of the missing files, and stay until the repair.
-    if strays and not await journal.in_thread(missing_files):
-        segments.mark_for_sweep(strays)
-        journal.changes.note()
+    for location in unseen:  # It was listed or removed meanwhile.
+        segments.strays.pop(location, None)
+
+
+def newer_file(log: Log) -> str:
+    """The name of a file that proves the SQLite file older than its segments, or ""."""
+    folder = log.segments.folder
+    return proof.newer_file(folder, (name for name in _names(folder) if not catalog.find(log.sql, name)), log.vector)
 
 
 async def verify_slowly(journal: JobHost, start: float) -> None:
@@ -75,7 +85,24 @@ def verify_listed(log: Log, name: str) -> None:
     if catalog.find(log.sql, name):
         log.segments.verify(name)
     else:
-        log.segments.mark_for_sweep([name])  # the sweep forgets its damage
+        log.segments.clear_damage([name])
+
+
+def _names(folder: Folder) -> Iterator[str]:
+    return itertools.chain(folder.names(), folder.names(f"{HISTORY}/"))
+
+
+async def _judge_stray(journal: JobHost, name: str, location: str) -> None:
+    def read(name: str) -> bytes | None:
+        try:
+            return journal.segments.folder.read_if_exists(name)
+        except OSError as error:  # The engine would take it for a failure of the journal.
+            raise DamagedError(f"{location} cannot be read: {error.strerror}") from error
+
+    with contextlib.suppress(StoreError):  # The bucket may be away. The next round tries again.
+        if await proof.may_delete_stray(journal, location, proof.messages_in(name, read)):
+            journal.segments.mark_for_sweep([name])
+            journal.changes.note()
 
 
 async def _from_place(journal: JobHost, start: float) -> AsyncIterator[Segment]:

@@ -24,7 +24,7 @@ from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compaction.compactor import Compactor
 from nodes.storage.maintenance.compaction.merge_policy import Merge, is_large
-from nodes.storage.maintenance.damage.patrol import verify_listed
+from nodes.storage.maintenance.damage import patrol
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.read import lookups
 from nodes.storage.segments import catalog
@@ -46,6 +46,15 @@ class Repairs:
     def damaged(self) -> Collection[str]:
         """The names of the segments that are known to be damaged or missing."""
         return self._segments.damaged
+
+    @property
+    def strays(self) -> list[str]:
+        """The paths and URLs of the unlisted files that are kept, because the log may lack their messages."""
+        return sorted(self._segments.strays)
+
+    async def newer_file(self) -> str:
+        """The name of a segment with records that the SQLite file has never seen, or ""."""
+        return await self._journal.in_background(patrol.newer_file)
 
     @property
     def advice(self) -> str:
@@ -83,7 +92,7 @@ class Repairs:
         journal = self._journal
         files = await journal.in_background(lambda log: catalog.file_sizes(log.sql))
         for name in [*files, *await journal.in_thread(self._segments.copies)]:
-            await journal.in_background(partial(verify_listed, name=name))
+            await journal.in_background(partial(patrol.verify_listed, name=name))
 
     async def spans(self, name: str) -> list[Span]:
         """The ranges of records from which a segment can be rebuilt."""

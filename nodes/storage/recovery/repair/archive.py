@@ -3,24 +3,44 @@
 import gzip
 import secrets
 import zlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
+from pathlib import Path
 
 from msgspec.structs import replace
 
-from common.errors import StoreError
+from common.errors import DamagedError, StoreError
 from common.wording import counted
-from nodes.storage.archive import checkpoints, copies, manifest, slots, uploads
+from nodes.storage.archive import checkpoints, copies, manifest, slots, strays, uploads
 from nodes.storage.archive.bucket import LONG_S, Bucket
-from nodes.storage.archive.manifest import CHECKPOINTS, MANIFESTS, TOPICS_FORMAT, ArchiveManifest, Head, Slot
+from nodes.storage.archive.manifest import CHECKPOINTS, MANIFESTS, SPOOL, TOPICS_FORMAT, ArchiveManifest, Head, Slot
+from nodes.storage.db.folder import Folder
 from nodes.storage.log.reader import Log
-from nodes.storage.recovery.repair import segments, sources
+from nodes.storage.maintenance import proof
+from nodes.storage.recovery.repair import segments
 from nodes.storage.recovery.repair.draft import DraftJournal
 from nodes.storage.recovery.repair.findings import RepairReport
 from nodes.storage.recovery.repair.salvage import Salvage
-from nodes.storage.segments import catalog
+from nodes.storage.segments import catalog, loose
 from nodes.storage.segments.catalog import HISTORY, Segment
-from nodes.storage.values import IdRange
+from nodes.storage.values import IdRange, covers
+
+
+def is_ahead(bucket: Bucket, cluster: str, known: Head, vector: Mapping[int, int]) -> bool:
+    """True if the bucket is the archive of a journal, and has records that this lacks.
+
+    `known` is the last manifest that the journal has read. `ArchiveRepair.examine` reports a damaged or foreign bucket.
+    """
+    try:
+        numbers = manifest.numbers(bucket)
+        if not numbers or (known.number and manifest.require(bucket, cluster, known.number).head != known):
+            return False
+        archived = manifest.require(bucket, cluster, numbers[-1]).head.vector
+    except StoreError:
+        if bucket.failure:
+            raise
+        return False
+    return bool(vector.keys() & archived.keys()) and not covers(vector, archived)
 
 
 class ArchiveRepair:
@@ -39,7 +59,13 @@ class ArchiveRepair:
         self._rebuilt: ArchiveManifest | None = None  # the journal's copy of that, if manifests are lost
         self._latest: ArchiveManifest | None = None  # a later sum, if a peer has changed the bucket since
         self._copied: list[str] = []  # the lost objects of which the draft has a copy
+        self._damaged_strays: list[str] = []
+        self._known_number = 0  # of the last manifest that the journal has read
         self.emptied: set[int] = set()
+
+    @property
+    def changes_bucket(self) -> bool:
+        return bool(self._copied or self.emptied or self._rebuilt or self._damaged_strays)
 
     async def examine(self, backups: Sequence[Salvage], *, downloads: bool) -> list[Segment]:
         """Check the manifests and the objects; returns the draft's objects that must be replaced."""
@@ -47,6 +73,7 @@ class ArchiveRepair:
         known = await draft.engine.in_background(self._from_journal)
         if not known.head.number:
             return []
+        self._known_number = known.head.number
         await self._read_manifests(known)
         if self._archive.head == known.head:  # An interrupted repair has dropped these from the catalog only.
             followed = await draft.engine.in_background(lambda log: slots.followed(log.sql))
@@ -82,6 +109,39 @@ class ArchiveRepair:
             if old.is_archived and old.name not in staying
             if any(IdRange(old.first_id, old.last_id).overlaps(lost.first_id, lost.last_id) for lost in gone)
         ]
+
+    async def add_strays(self, *, has_peers: bool) -> None:
+        """Give the draft the messages that only unlisted objects have. The uploader then deletes those objects."""
+        draft, bucket = self._draft, self._bucket
+        if not self._known_number:
+            return
+        listed = {self._archive.head.spool, *(slot.name for slot in self._archive.slots), *await draft.listed()}
+        # A peer may be uploading or replacing the objects with these numbers, and would send their messages anyway.
+        recent = range(self._known_number + 1, self._archive.head.number + 2) if has_peers else ()
+        for name in filter(manifest.is_object_name, [*bucket.names(HISTORY), *bucket.names(SPOOL)]):
+            if name in listed or manifest.number_in(name) in recent:
+                continue
+            count = 0
+            try:
+                for batch in draft.in_batches(strays.messages_in(bucket, name)):
+                    # Under their own origins, they would leave holes in the version vector.
+                    if lacking := await draft.engine.in_background(partial(proof.lacking, messages=batch)):
+                        count += await draft.append(stored.record for stored in lacking)
+            except DamagedError:
+                if catalog.is_intact(name, self.download(name)):  # Then the damage is in the log.
+                    raise
+                self._damaged_strays.append(name)
+                self._report.damage.append(f"{bucket.url_of(name)} is damaged, and no manifest lists it")
+            if count:
+                self._report.damage.append(
+                    f"{bucket.url_of(name)} is in no manifest, and has {counted(count, 'record')} that the log lacks"
+                )
+
+    def move_damaged_strays(self, aside: Path) -> None:
+        """Move the unlisted objects that cannot be read from the bucket into a folder."""
+        for name in self._damaged_strays:
+            Folder(aside / "archive").write(name, self.download(name))
+            self._bucket.delete(name)
 
     def download(self, name: str) -> bytes:
         """An object, damaged or not; empty if it is missing."""
@@ -166,7 +226,7 @@ class ArchiveRepair:
     def _unmasked(self, slot: Slot) -> Slot:
         """A slot without the state that its segment has at this node."""
         if slot.segment and slot.segment.mask and catalog.is_intact(slot.name, data := self.download(slot.name)):
-            segment, _, sums = sources.entry_of(slot.name, data)
+            segment, _, sums = loose.entry_of(slot.name, data)
             return replace(slot, segment=segment, hours=list(sums))
         return replace(slot, segment=slot.segment and slot.segment._replace(urgent=False))
 

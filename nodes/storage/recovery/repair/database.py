@@ -22,21 +22,34 @@ from nodes.storage.recovery.repair import sources
 from nodes.storage.recovery.repair.draft import DraftJournal
 from nodes.storage.recovery.repair.findings import Loss, RepairReport
 from nodes.storage.recovery.repair.salvage import Salvage
-from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import HISTORY, Segment
+from nodes.storage.segments import catalog, loose
+from nodes.storage.segments.catalog import HISTORY, Entry, Segment
 from nodes.storage.values import ABOVE_ALL, HOUR_MS, Stored, covers, hour_of
 from nodes.storage.write import erasures, retention
 
 PeerHas = Callable[[int, int], bool]  # takes an origin and a sequence number
 
 COMPARED_IDS = 50_000  # So many ids of a file are looked up at once.
+LOST_ERASURES = "it lacks the later erasures, whose messages may return: after the start, repeat them"
 _KEPT_META = (tables.CLUSTER_ID, tables.CERTAINTY, tables.HOLDER, tables.PEER_TOPICS, kept_erasures.UNDONE)
 
 
 class DatabaseRebuild:
-    """Makes a journal from the segments and the `remains` of its database. `intact` names the intact files."""
+    """Makes a journal from the segments and the `remains` of its database. `intact` names the intact files.
 
-    def __init__(self, draft: DraftJournal, remains: Salvage, intact: Collection[str], report: RepairReport) -> None:
+    If the database `is_outdated`, it was put back or copied from an earlier time, and the other files are newer.
+    """
+
+    def __init__(
+        self,
+        draft: DraftJournal,
+        remains: Salvage,
+        intact: Collection[str],
+        report: RepairReport,
+        *,
+        is_outdated: bool = False,
+    ) -> None:
+        self._is_outdated = is_outdated
         self._draft = draft
         self._remains = remains
         self._intact = intact
@@ -67,7 +80,7 @@ class DatabaseRebuild:
             stored
             for segment, spans, _ in entries
             if any(span.upto > reached(span.origin) for span in spans)
-            for stored in sources.messages_of(segment, sources.content_of(draft.original, segment.name))
+            for stored in loose.messages_of(segment, sources.content_of(draft.original, segment.name))
         )
         await self._keep_identity()
         erased, _ = remains.erasures()
@@ -97,7 +110,7 @@ class DatabaseRebuild:
         elif not bucket and any(entry.segment.is_archived for entry in entries):
             raise StoreError("it has archived messages: set [archive] url as it was, and repeat this command")
         else:  # These entries spare decoding the files. An archive may be ahead of them, and so share their messages.
-            if bucket or any(entry.segment.name not in self._intact for entry in entries):
+            if bucket or self._has_lost_files(entries):
                 self._seems_whole = False
             await draft.add_entries([entry for entry in entries if entry.segment.name in self._local_files])
 
@@ -119,11 +132,11 @@ class DatabaseRebuild:
         was_removed = await self._infer_removals(listed.values()) if backups else lambda _stored: False
         count = (await draft.absorb(remains.messages())).total()
         for entry, data in sources.intact_files(draft.original, sorted(set(self._intact) - listed.keys())):
-            count += (await draft.absorb(sources.messages_of(entry.segment, data))).total()
+            count += (await draft.absorb(loose.messages_of(entry.segment, data))).total()
         for segment, _, _ in remains.catalog() or ():
             if segment.name not in listed and segment.name not in self._intact:
                 data = sources.content_of(draft.original, segment.name)
-                count += (await draft.absorb(sources.messages_of(segment, data))).total()
+                count += (await draft.absorb(loose.messages_of(segment, data))).total()
         self._report.remedies.append(f"{counted(count, 'record')} will come from the intact parts of the old journal")
 
         def backed_up(backup: Salvage) -> Iterable[Stored]:
@@ -148,9 +161,22 @@ class DatabaseRebuild:
             return
         newest = await draft.engine.in_background(_newest_by_topic)
         self._report.doubts.append(
-            "the journal's counts are damaged, so an unknown number of messages may be lost, as may changes to alert "
-            "rules, saved searches and tokens: those that no intact segment or backup has, usually of the last hour. "
+            f"the journal's counts are {'outdated' if self._is_outdated else 'damaged'}, so an unknown number of "
+            "messages may be lost, as may changes to alert rules, saved searches and tokens: those that no intact "
+            "segment or backup has, usually of the last hour. "
             f"The newest kept message of each topic: {', '.join(newest) or 'none'}"
+        )
+
+    def _has_lost_files(self, entries: Sequence[Entry]) -> bool:
+        """True if some files of the old catalog are gone, and no later merge or rewrite can have replaced them."""
+        gone = [entry.segment for entry in entries if entry.segment.name not in self._intact]
+        if not (gone and self._is_outdated):
+            return bool(gone)
+        unlisted = self._local_files - {entry.segment.name for entry in entries}
+        later = [entry.segment for entry, _ in sources.intact_files(self._draft.original, unlisted)]
+        return not all(
+            any(new.topic == old.topic and new.first_id <= old.last_id and old.first_id <= new.last_id for new in later)
+            for old in gone
         )
 
     async def _infer_removals(self, listed: Collection[Segment]) -> Callable[[Stored], bool]:
@@ -195,7 +221,9 @@ class DatabaseRebuild:
             )
         records = {tombstone.id: erasures.record_of(tombstone) for _, _, tombstone in erased}
         cutoffs = self._remains.cutoffs()
-        self._knows_removals = is_complete and cutoffs is not None
+        self._knows_removals = is_complete and cutoffs is not None and not self._is_outdated
+        if self._is_outdated:
+            self._report.doubts.append(f"the SQLite file is from an earlier time, so {LOST_ERASURES}")
         if cutoffs is None:
             cutoffs = [cutoff for backup in backups for cutoff in backup.cutoffs() or ()]
             self._report.doubts.append(
@@ -231,7 +259,7 @@ class DatabaseRebuild:
 
 def _shares_messages(log: Log, segment: Segment, data: bytes) -> bool:
     """True if the log has any message of a file."""
-    messages = sources.messages_of(segment, data)
+    messages = loose.messages_of(segment, data)
     while message_ids := [stored.record.id for stored in itertools.islice(messages, COMPARED_IDS)]:
         if len(log.unknown(message_ids)) < len(message_ids):
             return True

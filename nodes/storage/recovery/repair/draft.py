@@ -18,15 +18,14 @@ from nodes.storage.db import tables
 from nodes.storage.db.files import approval_of, segments_of
 from nodes.storage.db.folder import Folder
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance import proof
 from nodes.storage.maintenance.compaction import rewriting
 from nodes.storage.recovery.repair import sources
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Entry, Segment
 from nodes.storage.segments.parquet.columns import records_of
 from nodes.storage.values import RECORD_COLUMNS, Range, Stored, hour_of
-from nodes.storage.write import retention
 
 TopicHours = Counter[tuple[str, int]]  # numbers of messages by topic and hour
 
@@ -104,7 +103,7 @@ class DraftJournal:
         """
         counts = TopicHours()
         for batch in self.in_batches(messages):
-            lacking = await self.engine.in_background(partial(self._lacking, messages=batch))
+            lacking = await self.engine.in_background(partial(proof.lacking, messages=batch))
             counts.update((record.topic, hour_of(record.id)) for record, _, _ in lacking)
             numbered = sorted((stored for stored in lacking if stored.origin), key=_topic)
             for _, of_topic in itertools.groupby(numbered, _topic):
@@ -116,17 +115,9 @@ class DraftJournal:
     async def lacks_any(self, messages: Iterable[Stored]) -> bool:
         """True if `absorb` would store any of these messages."""
         for batch in self.in_batches(messages):
-            if await self.engine.in_background(partial(self._lacking, messages=batch)):
+            if await self.engine.in_background(partial(proof.lacking, messages=batch)):
                 return True
         return False
-
-    def _lacking(self, log: Log, messages: Sequence[Stored]) -> list[Stored]:
-        kept: dict[str, Stored] = {}
-        by_origin = sorted(messages, key=lambda stored: stored.origin)
-        for origin, of_origin in itertools.groupby(by_origin, lambda stored: stored.origin):
-            by_record = {stored.record: stored for stored in of_origin if stored.record.id not in self.engine.erased}
-            kept |= {record.id: by_record[record] for record in retention.surviving(log.sql, origin, by_record)}
-        return [kept[message_id] for message_id in sorted(log.unknown(kept))]
 
     async def _write(self, messages: Sequence[Stored]) -> None:
         records, origins, arrivals = zip(*messages, strict=True)

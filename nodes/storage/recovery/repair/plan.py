@@ -10,19 +10,23 @@ from typing import NamedTuple
 
 from common.errors import FatalError, StoreError
 from common.memory import ROOMY, MemoryShares
+from common.wording import counted
+from nodes.storage.archive import slots
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import pages, reserve, schema
 from nodes.storage.db.connections import exclusive, is_damage, is_full, reason_of
 from nodes.storage.db.files import approval_of, segments_of
+from nodes.storage.db.folder import Folder
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import proof
 from nodes.storage.recovery.repair import draft as drafts
 from nodes.storage.recovery.repair import segments, sources
-from nodes.storage.recovery.repair.archive import ArchiveRepair
-from nodes.storage.recovery.repair.database import DatabaseRebuild, PeerHas
+from nodes.storage.recovery.repair.archive import ArchiveRepair, is_ahead
+from nodes.storage.recovery.repair.database import LOST_ERASURES, DatabaseRebuild, PeerHas
 from nodes.storage.recovery.repair.draft import DraftJournal
 from nodes.storage.recovery.repair.findings import RepairReport
 from nodes.storage.recovery.repair.salvage import Salvage
-from nodes.storage.segments import catalog
+from nodes.storage.segments import catalog, loose
 from nodes.storage.segments.catalog import HISTORY
 
 
@@ -83,6 +87,7 @@ class RepairPlan:
         self._path = drafts.path_of(journal)
         self._archive: ArchiveRepair | None = None
         self._unused: list[str] = []
+        self._is_outdated = False  # The database is intact, but older than the segments or the archive.
         self.report = RepairReport()
         self.drops_objects = False
 
@@ -102,19 +107,30 @@ class RepairPlan:
             draft = DraftJournal(journal, opened)
             draft.link(intact)
             if not remains:
+                files = {name for name, segment in (await draft.listed()).items() if not segment.is_archived}
+                if files.difference(names) and any(not name.startswith(HISTORY) for name in intact - files):
+                    report.doubts.append(f"the SQLite file may be older than its segments. If so, {LOST_ERASURES}")
                 await self._mend_segments(draft, backups)
+                await self._add_strays(draft, intact)
             elif available.find_peer:
                 await DatabaseRebuild(draft, remains, intact, report).for_rejoining(available.find_peer())
             else:
-                rebuild = DatabaseRebuild(draft, remains, intact, report)
+                rebuild = DatabaseRebuild(draft, remains, intact, report, is_outdated=self._is_outdated)
                 backups = self._of_this_log(backups, remains, intact)
                 await rebuild.list_segments(available.bucket, backups)
                 await self._mend_segments(draft, backups)
                 await rebuild.add_rest(backups)
+            if self._archive:
+                await self._archive.add_strays(has_peers=bool(available.find_peer))
             if report.damage:
                 await opened.maintenance.check_database()
             listed = await draft.listed()
             self._unused = [name for name in names if name not in listed or not draft.folder.has(name)]
+
+    @property
+    def changes_bucket(self) -> bool:
+        """True if `apply` would write to the archive."""
+        return bool(self._archive and self._archive.changes_bucket)
 
     def put_back_objects(self) -> int:
         """Do only the step of `apply` that uploads exact copies of lost objects; returns their number."""
@@ -129,6 +145,7 @@ class RepairPlan:
         aside = drafts.install(self._journal)
         if self._archive:
             self._archive.write_manifests()
+            self._archive.move_damaged_strays(aside)
         return aside
 
     async def _mend_segments(self, draft: DraftJournal, backups: Sequence[Salvage]) -> None:
@@ -149,6 +166,16 @@ class RepairPlan:
             raise StoreError("it has archived messages: set [archive] url as it was, and repeat this command")
         if damaged:
             await segments.replace(draft, damaged, self._content_of, backups, self.report)
+
+    async def _add_strays(self, draft: DraftJournal, intact: set[str]) -> None:
+        """Take the messages that only unlisted files have."""
+        strays = sorted(intact - (await draft.listed()).keys())
+        for entry, data in sources.intact_files(self._journal, strays):
+            if count := (await draft.absorb(loose.messages_of(entry.segment, data))).total():
+                file = segments_of(self._journal) / entry.segment.name
+                self.report.damage.append(
+                    f"{file} is not listed, and has {counted(count, 'record')} that the log lacks"
+                )
 
     def _content_of(self, name: str) -> bytes:
         remote = self._archive.download(name) if self._archive and name.startswith(HISTORY) else b""
@@ -187,11 +214,17 @@ class RepairPlan:
         with self._opened() as opened:
             await opened.maintenance.check_database()
             listed = await DraftJournal(self._journal, opened).listed()
-        unlisted = [name for name in intact if name not in listed and not name.startswith(HISTORY)]
-        spans = (span for entry, _ in sources.intact_files(self._journal, unlisted) for span in entry.spans)
-        if any(span.upto > opened.opened.vector.get(span.origin, 0) for span in spans):
-            return "the file is older than its segments"
-        return ""
+            head = await opened.engine.in_background(lambda log: slots.head(log.sql))
+        bucket = self._available.bucket
+        vector = opened.opened.vector
+        if proof.newer_file(Folder(segments_of(self._journal)), intact - listed.keys(), vector):
+            newer = "segments"
+        elif bucket and not self._available.find_peer and is_ahead(bucket, self._cluster, head, vector):
+            newer = "archive"
+        else:
+            return ""
+        self._is_outdated = True
+        return f"the file is older than its {newer}"
 
     def _salvage(self) -> Salvage:
         """Empty the draft, and open a copy of the damaged database with its log applied."""

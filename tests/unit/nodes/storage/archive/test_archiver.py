@@ -261,14 +261,18 @@ async def test_a_paused_uploader_cannot_list_an_object_that_was_swept(node, tmp_
     """The sweeper takes the number of its manifest first."""
     first, second = await archived(node)
     await first.journal.commit([range_of(messages(55)[50:], after=50)], None)
+    await second.catch_up(first)
     loop, second.leads = asyncio.get_running_loop(), True
 
     def pause(name):
         if name.startswith("manifest"):
             first.bucket.before_create = lambda _name: None
+            paused = set(objects(tmp_path)) - earlier
             asyncio.run_coroutine_threadsafe(second.settle(), loop).result()
-            assert IDS == archived_ids(tmp_path)
+            assert paused
+            assert paused.isdisjoint(objects(tmp_path))
 
+    earlier = set(objects(tmp_path))
     first.bucket.before_create = pause
     await first.archiver.flush()
 

@@ -48,9 +48,9 @@ async def test_a_trim_stops_at_the_limit_although_a_topic_has_more_than_its_shar
     assert [1, 2, 3] == kept(first, entries)
 
 
-async def test_a_node_without_copies_fetches_only_the_newest_and_deletes_an_unlisted_one(memory_node):
+async def test_a_node_without_copies_fetches_only_the_newest(memory_node):
     first, entries = await with_copies(memory_node, "", "")
-    first.tables.folder.files = {manifest.object_name(1, 9, DATA): DATA}
+    first.tables.folder.files = {}
     for _ in range(2):
         await copies.trim(first.journal.engine, first.bucket, 100)
         assert [entries[1].name] == list(first.tables.folder.files)

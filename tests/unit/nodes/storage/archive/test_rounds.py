@@ -70,7 +70,7 @@ async def test_an_erasure_is_published_at_once_and_its_old_object_stays_for_the_
 async def test_a_sweep_deletes_orphans_and_leaves_foreign_files(memory_node, tmp_path):
     first = await uploader(memory_node)
     (listed,) = objects(tmp_path)
-    first.bucket.create(manifest.object_name(1, 7, b"orphan"), b"orphan")
+    first.bucket.create(manifest.object_name(1, 7, listed.read_bytes()), listed.read_bytes())
     first.bucket.create("history/notes.txt", b"foreign")
     first.now_s += LIST_S
     await first.settle()

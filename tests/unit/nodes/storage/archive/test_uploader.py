@@ -35,7 +35,7 @@ def uploader_of(node, head=FIRST):
 
 
 def orphan_in(node, index=0):
-    node.bucket.create(name := manifest.object_name(1, index, b"orphan"), b"orphan")
+    node.bucket.create(name := manifest.object_name(1, index, b"orphan") + ".partial", b"orphan")
     return name
 
 
@@ -106,7 +106,7 @@ async def test_the_bucket_is_listed_with_a_short_pause_after_each_full_page_and_
     monkeypatch.setattr(uploader, "PAGE_NAMES", 1)
     first = memory_node("first")
     orphan_in(first)
-    first.bucket.create(spool.new_name(1, b"spool"), b"spool")
+    first.bucket.create(spool.new_name(1, b"spool") + ".partial", b"spool")
     jobs = uploader_of(first)
     for first.now_s, finds in [(0, True), (PAGE_S - 1, False), (PAGE_S, True), (2 * PAGE_S, False)]:
         assert finds == await jobs.sweep()

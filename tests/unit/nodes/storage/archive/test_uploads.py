@@ -250,7 +250,7 @@ async def test_a_sweep_creates_a_manifest_before_it_deletes_and_lists_the_bucket
     first = await uploader(memory_node, [A])
     listed = objects(tmp_path)
     for index in (1, 2):
-        first.bucket.create(manifest.object_name(2, index, b"orphan"), b"orphan")
+        first.bucket.create(manifest.object_name(2, index, listed[0].read_bytes()), listed[0].read_bytes())
     first.open()
     for _ in range(3 + GRACE_S // int(PAGE_S)):
         await first.rounds()
@@ -265,7 +265,8 @@ async def test_a_node_that_takes_over_again_lists_the_bucket_at_once(memory_node
     first = await uploader(memory_node, [A])
     first.leads = False
     await first.rounds()
-    first.bucket.create(manifest.object_name(2, 0, b"orphan"), b"orphan")
+    content = objects(tmp_path)[0].read_bytes()
+    first.bucket.create(manifest.object_name(2, 0, content), content)
     first.leads = True
     await first.settle()
 

@@ -441,15 +441,15 @@ async def test_unlisted_files_stay_while_a_listed_one_is_missing():
     """If only an old SQLite file was restored, they have its messages."""
     journal, name = await with_file(range_of(ENTRIES[:1]))
     files = journal.tables.folder.files
-    files["1-unlisted.parquet"] = data = files[name]
+    unlisted = f"9-{name.partition('-')[2]}"
+    files[unlisted] = data = files[name]
     journal = lose(journal, name)
     await patrol.look_over(journal.engine, 0)
     await journal.engine.compactor.sweep()
-    assert ["1-unlisted.parquet"] == list(files)
+    assert [unlisted] == list(files)
 
     files[name] = data
-    await patrol.look_over(journal.engine, 0)
-    await journal.engine.compactor.sweep()
+    await journal.maintenance.compact()
     assert [name] == list(files)
 
 

@@ -1,0 +1,122 @@
+"""The rule for deleting a file: only with proof that its messages are stored elsewhere, or were removed on purpose.
+
+A process has that proof for a file that it has dropped from the catalog, or that it has written and never listed. Any
+other unlisted file is a *stray*. A crash leaves strays that repeat the log. But after an older SQLite file was put
+back, or in a folder that was copied while its host ran, a stray has the only copy of its messages. So a stray is read,
+and is kept unless the log has, has erased or has expired each of them.
+"""
+
+import asyncio
+import itertools
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+
+import structlog
+
+from common.errors import DamagedError
+from nodes.storage.db.folder import Folder
+from nodes.storage.log import tombstones
+from nodes.storage.log.reader import Log
+from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Tier
+from nodes.storage.values import Stored, covers
+from nodes.storage.write import retention
+
+logger = structlog.get_logger()
+
+BATCH_MESSAGES = 8_192  # So many messages are looked up on one snapshot.
+RECHECK_S = 5.0  # A kept stray is read again after this time, because peers may have sent its messages since.
+RECHECK_REST = 200  # The pause is longer if need be: all kept strays together take 1/200 of the time.
+
+
+def lacking(log: Log, messages: Sequence[Stored]) -> list[Stored]:
+    """Those of some messages that the log neither has nor has removed, in id order."""
+    unexpired: dict[str, Stored] = {}
+    by_origin = sorted(messages, key=lambda stored: stored.origin)
+    for origin, of_origin in itertools.groupby(by_origin, lambda stored: stored.origin):
+        by_record = {stored.record: stored for stored in of_origin}
+        unexpired |= {record.id: by_record[record] for record in retention.surviving(log.sql, origin, by_record)}
+    unknown = log.unknown(unexpired.keys() - tombstones.find(log, unexpired).keys())
+    return [unexpired[message_id] for message_id in sorted(unknown)]
+
+
+async def is_redundant(journal: JobHost, messages: Iterable[Stored]) -> bool:
+    """True if a journal has each of some messages in an intact place, or has removed it.
+
+    Raises:
+        StoreError: the journal cannot be read now, as in an outage of the bucket.
+    """
+    remaining = iter(messages)
+    verified = set[str]()
+
+    def are_redundant(log: Log, batch: Sequence[Stored]) -> bool:
+        for segment in log.containing([stored.record.id for stored in batch], [Tier.FILE]):
+            if segment.name not in verified:  # A look-up alone would read only its ids.
+                log.segments.verify(segment.name)
+                log.segments.require_intact(segment.name)
+                verified.add(segment.name)
+        return not lacking(log, batch)
+
+    try:
+        while batch := await journal.in_thread(lambda: list(itertools.islice(remaining, BATCH_MESSAGES))):
+            if not await journal.in_background(partial(are_redundant, batch=batch)):
+                return False
+    except DamagedError:
+        return False
+    return True
+
+
+async def may_delete_stray(journal: JobHost, location: str, messages: Iterable[Stored]) -> bool:
+    """True if a stray is redundant. Otherwise it is noted in `Segments.strays`, which the status shows.
+
+    Args:
+        journal: the log.
+        location: the path or URL of the stray.
+        messages: its messages. They are not read while its next check is not due.
+    """
+    strays = journal.segments.strays
+    clock = asyncio.get_running_loop().time
+    began_s = clock()
+    if began_s < strays.get(location, began_s):
+        return False
+    if await is_redundant(journal, messages):
+        strays.pop(location, None)
+        return True
+    if location not in strays:
+        logger.warning(
+            "an unlisted file is kept, because it may have the only copy of some messages",
+            path=location,
+            advice=journal.segments.advice,
+        )
+    strays[location] = clock() + max(RECHECK_S, RECHECK_REST * (len(strays) + 1) * (clock() - began_s))
+    return False
+
+
+def messages_in(name: str, read: Callable[[str], bytes | None]) -> Iterator[Stored]:
+    """The messages of a segment, which `read` returns when the first is needed. Raises DamagedError.
+
+    A missing file has none. Neither has one whose writing was interrupted, because no journal ever relied on it.
+    """
+    if not name.endswith(".parquet") or (data := read(name)) is None:
+        return
+    if not catalog.is_intact(name, data):
+        raise DamagedError(f"{name} is damaged")
+    from nodes.storage.segments import loose  # noqa: PLC0415 (imports pyarrow)
+
+    yield from loose.all_messages(name, data)
+
+
+def newer_file(folder: Folder, unlisted: Iterable[str], vector: Mapping[int, int]) -> str:
+    """The first of some files that has records beyond a journal's version vector, or "". Raises OSError.
+
+    Such a file proves that the SQLite file is older than the folder.
+    """
+    for name in unlisted:
+        data = folder.read_if_exists(name) if name.endswith(".parquet") else None
+        if data and catalog.is_intact(name, data):
+            from nodes.storage.segments import loose  # noqa: PLC0415 (imports pyarrow)
+
+            if not covers(vector, loose.vector_of(data)):
+                return name
+    return ""

@@ -1,0 +1,199 @@
+"""An unlisted file is deleted only with proof that it is redundant, and a repair brings back what the others have."""
+
+import shutil
+
+import pytest
+
+from nodes.storage.archive import manifest
+from nodes.storage.db.files import segments_of
+from tests.support.disks import flip_bit
+from tests.support.nodes.journals import commit_own, expire, numbered_entries, range_of
+from tests.unit.nodes.storage.archive.nodes import objects
+from tests.unit.nodes.storage.archive.test_repair import repair, served
+
+ENTRIES = numbered_entries(30)
+
+
+async def seal(host, first, last):
+    await host.journal.commit([range_of(ENTRIES[first:last], after=first)], None)
+    await host.journal.engine.sealer.seal_all()
+
+
+def files_of(host):
+    return {file: file.read_bytes() for file in segments_of(host.path).rglob("*.parquet")}
+
+
+def put_back(files):
+    for file, content in files.items():
+        file.write_bytes(content)
+
+
+def database_of(host):
+    """The SQLite file of a host as it is now, for `put_back`."""
+    host.close()
+    files = {host.path: host.path.read_bytes()}
+    host.open()
+    return files
+
+
+async def erase(host, entry):
+    await commit_own(host.journal, await host.journal.plan_erasure(entry.id))
+
+
+async def test_a_file_whose_messages_are_stored_erased_or_expired_is_deleted(node):
+    """A crash after a rewrite leaves such a file."""
+    host = node("a")
+    await seal(host, 0, 10)
+    earlier = files_of(host)
+    await erase(host, ENTRIES[5])
+    await expire(host.journal, ENTRIES[1].id)
+    await host.journal.maintenance.compact()
+    rewritten = files_of(host)
+    put_back(earlier)
+    host.open()
+
+    await host.journal.maintenance.compact()
+
+    assert earlier != rewritten
+    assert rewritten == files_of(host)
+    assert [] == host.journal.repairs.strays
+
+
+async def test_segments_outlive_an_older_sqlite_file_and_a_repair_lists_them_again(node):
+    host = node("a")
+    await seal(host, 0, 20)
+    older, first_files = database_of(host), files_of(host)
+    await seal(host, 20, 30)
+    host.close()
+    put_back(older)
+    (newer,) = files_of(host).keys() - first_files.keys()
+    host.open()
+
+    await host.journal.maintenance.compact()
+
+    assert newer.name == await host.journal.repairs.newer_file()
+    assert [str(newer)] == host.journal.repairs.strays
+    host.close()
+    report = await repair(host)
+    assert "older than its segments" in report.damage[0]
+    assert ENTRIES == await served(host)
+
+
+async def test_a_repair_of_an_older_sqlite_file_takes_no_erased_message_from_the_backup(node):
+    host = node("a")
+    await seal(host, 0, 10)
+    host.close()
+    shutil.copytree(host.path.parent, host.folder / "backup")
+    older = database_of(host)
+    await seal(host, 10, 30)
+    await erase(host, ENTRIES[5])
+    await host.journal.maintenance.compact()
+    host.close()
+    put_back(older)
+
+    report = await repair(host, with_backup=True)
+
+    assert ENTRIES[:5] + ENTRIES[6:] == await served(host)
+    assert any("erasures" in doubt for doubt in report.doubts)
+
+
+async def test_a_file_that_turns_up_after_a_repair_gave_it_up_is_kept_and_taken_in(node):
+    """The version vector covers its records, so only its messages can tell."""
+    host = node("a")
+    await seal(host, 0, 20)
+    lost = files_of(host)
+    await seal(host, 20, 30)
+    await erase(host, ENTRIES[5])
+    host.close()
+    for file in lost:
+        file.unlink()
+    await repair(host)
+    put_back(lost)
+    host.open()
+
+    await host.journal.maintenance.compact()
+
+    assert list(map(str, lost)) == host.journal.repairs.strays
+    host.close()
+    await repair(host)
+    assert ENTRIES[:5] + ENTRIES[6:] == await served(host)
+    assert [] == host.journal.repairs.strays
+
+
+async def test_a_stray_stays_while_the_file_that_replaced_it_is_damaged(node):
+    host = node("a")
+    await seal(host, 0, 10)
+    earlier = files_of(host)
+    await erase(host, ENTRIES[5])
+    await host.journal.maintenance.compact()
+    (rewritten,) = files_of(host)
+    flip_bit(rewritten, rewritten.stat().st_size // 3)
+    put_back(earlier)
+    host.open()
+
+    await host.journal.maintenance.compact()
+
+    assert list(map(str, earlier)) == host.journal.repairs.strays
+
+
+async def test_a_damaged_stray_stays_until_it_is_removed_by_hand(node):
+    host = node("a")
+    await seal(host, 0, 10)
+    stray = segments_of(host.path) / "000000000099-0123456789abcdef.parquet"
+    stray.write_bytes(b"half of a segment")
+
+    await host.journal.maintenance.compact()
+    assert [str(stray)] == host.journal.repairs.strays
+
+    stray.unlink()
+    await host.journal.maintenance.compact()
+    assert [] == host.journal.repairs.strays
+
+
+@pytest.mark.parametrize("local_bytes", [0, 10**9], ids=["in the bucket alone", "with copies"])
+async def test_a_repair_continues_an_older_sqlite_file_from_the_archive(node, local_bytes):
+    host = node("a", leads=True, local_bytes=local_bytes)
+    await seal(host, 0, 20)
+    await host.settle()
+    older = database_of(host)
+    await seal(host, 20, 30)
+    await host.settle()
+    host.close()
+    put_back(older)
+    files = files_of(host)
+    host.open()
+
+    await host.settle()
+    await host.journal.maintenance.compact()
+
+    assert files == files_of(host)
+    host.close()
+    assert "older than its" in (await repair(host, archives=True)).damage[0]
+    assert ENTRIES == await served(host)
+
+
+async def test_a_new_log_keeps_the_objects_of_a_bucket_that_has_lost_its_manifests(node, tmp_path):
+    """A repair takes their messages in. Only then are they deleted."""
+    earlier = node("earlier", leads=True)
+    await seal(earlier, 0, 20)
+    await earlier.settle()
+    earlier.close()
+    shutil.rmtree(tmp_path / "bucket" / manifest.MANIFESTS)
+    (stray,) = objects(tmp_path)
+    damaged = stray.with_name(f"{stray.name[:14]}-0123456789abcdef.parquet")
+    damaged.write_bytes(b"half of an object")
+    host = node("a", leads=True)
+    await commit_own(host.journal, range_of(ENTRIES[20:]).records)
+
+    await host.settle()
+    await host.settle()
+
+    assert sorted(f"file://{file}" for file in (stray, damaged)) == host.journal.repairs.strays
+    host.close()
+    await repair(host, archives=True)
+    assert ENTRIES == await served(host)
+    assert [b"half of an object"] == [file.read_bytes() for file in host.path.parent.rglob(damaged.name)]
+    await host.settle()
+    await host.settle()
+    assert {stray, damaged}.isdisjoint(objects(tmp_path))
+    assert ENTRIES == await served(host)
