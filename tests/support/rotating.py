@@ -20,9 +20,10 @@ class Log:
         may_write: false while a write would be lost by the rotation itself.
     """
 
-    def __init__(self, path, chance, *, suffix, banner):
+    def __init__(self, path, chance, *, suffix, banner, is_seen):
         self.path, self.copies, self.may_write = path, [], True
         self._chance, self._suffix, self._banner = chance, suffix, banner
+        self._is_seen = is_seen
         self._steps, self._count = iter(()), 0
         path.touch()
 
@@ -90,7 +91,9 @@ class Log:
             self.copies[self.copies.index(copy)] = archive
 
     def _back_up(self):
-        yield from _written_in_steps(self._new_name(), self.path.read_bytes())
+        """Under an unrelated name, the backup of a log that no collector has seen could be the log of a worker."""
+        if self._is_seen():
+            yield from _written_in_steps(self._new_name(), self.path.read_bytes())
 
     def _shift(self):
         """Each copy takes the name of the previous one, and the newest name becomes free."""

@@ -3,8 +3,9 @@
 Equal bytes are the same lines only if the file was copied. A job may print the same in each run, and so may another
 job. `originals_of` rules these files out, and the other functions judge the pairs that remain.
 
-Unique bytes prove a copy. In a log without times, it takes more: the file's name says that it is a copy of this log, or
-it takes over from a file that has just lost those bytes, as in a rotation.
+Unique bytes were written at one moment, but several workers may have written them, each into its own log. So they prove
+a copy unless the file `is_own_log`. In a log without times, it takes more: the file's name says that it is a copy of
+this log, or it takes over from a file that has just lost those bytes, as in a rotation.
 Where a doubt remains, the file is no copy: a line that is stored twice does less harm than a lost one.
 """
 
@@ -15,7 +16,16 @@ from typing import NamedTuple
 
 from .catalog import Catalog
 from .content import PIECE_BYTES, PREFIX_BYTES, SAMPLE_BYTES, OpenFile
-from .names import has_date, has_rotated_name, has_stem_of, is_named_after, is_rotated_name_of, uncompressed, unrotated
+from .names import (
+    has_date,
+    has_rotated_name,
+    has_stem_of,
+    is_copy_name_of,
+    is_named_after,
+    is_rotated_name_of,
+    uncompressed,
+    unrotated,
+)
 from .streams import Stream
 from .uniqueness import has_distinctive_content, is_unique, repeats_itself
 
@@ -23,11 +33,14 @@ SECOND_NS = 10**9
 ROTATION_S = 5.0  # a rotation truncates or deletes the original within this time after copying it
 # On a slow machine, a rotation may take this long. A file waits so long only if it is likely to be a copy.
 SLOW_ROTATION_S = 60.0
+TOGETHER_NS = SECOND_NS // 2  # Workers that log the same event have written it within this time of each other.
+COPY_BYTES_PER_S = 2**20  # Making a copy takes at most a second, and another for so many bytes.
 
 
 class Rank(NamedTuple):
     """Orders the pairs of a file and a stream that it `continues`. The highest is the likeliest."""
 
+    is_no_own_log: bool  # the equal log of another worker comes last
     is_deleted: bool  # a deleted file goes first, because it hands the stream on to the next copy
     is_certain: bool  # by unique bytes, or by the same time and length
     stream_length: int  # a longer stream fits fewer files, so it chooses earlier
@@ -41,7 +54,36 @@ class Rank(NamedTuple):
 
 def originals_of(file: OpenFile, streams: Catalog) -> list[Stream]:
     """The streams of which a file may be a copy. Without any, its lines are new, whatever other files have."""
-    return [stream for stream in streams.starting_like(file) if _may_be_copy(file, stream, streams.labels)]
+    return [
+        stream
+        for stream in streams.starting_like(file)
+        if _may_be_copy(file, stream, streams.labels) and not _is_rotated_from_other_log(file, stream)
+    ]
+
+
+def is_own_log(file: OpenFile, stream: Stream) -> bool:
+    """True if a file was written under its own name, so that it is no copy of an intact stream, whatever it holds.
+
+    A copy shows itself by its name, or by its times: it was created after the stream began, and was written in one go.
+    """
+    if not file.name.pattern:
+        return False
+    is_written_in_one_go = file.mtime_ns - file.birth_ns <= (1 + file.size / COPY_BYTES_PER_S) * SECOND_NS
+    if not is_named_as_copy(file, stream):
+        return not (_is_created_later(file, stream) and is_written_in_one_go)
+    is_beside_live_log = bool(file.birth_ns) and not stream.is_moved and not stream.was_truncated
+    return (
+        _is_numbered(file) and is_beside_live_log and not _is_created_later(file, stream) and not is_written_in_one_go
+    )
+
+
+def is_named_as_copy(file: OpenFile, stream: Stream) -> bool:
+    """True if the name of a file is that of a copy of the stream's log, or of the stream's current file."""
+    logs = [stream.label, stream.path]
+    live_log = unrotated(stream.label)
+    if stream.label.startswith(live_log) and file.name.label != live_log and not _is_numbered(file):
+        logs.append(live_log)  # for `app.log.bak`, if the stream was first seen in `app.log.1`
+    return any(is_copy_name_of(name, log) for name in (file.name.label, file.name.path) for log in logs)
 
 
 def is_proven(file: OpenFile, stream: Stream, *, is_compared: bool = False) -> bool:
@@ -51,9 +93,9 @@ def is_proven(file: OpenFile, stream: Stream, *, is_compared: bool = False) -> b
     """
     common_length = min(file.length(), stream.length) if is_compared else stream.sampled_length(file)
     if is_unique(file, common_length):
-        return True
-    may_be_later_run = _is_newer_rotated_file(file, stream)
-    if may_be_later_run or not _has_rotated_name_of(file, stream) or not has_distinctive_content(file):
+        return not is_own_log(file, stream)
+    may_be_other_output = _is_newer_rotated_file(file, stream) or is_own_log(file, stream)
+    if may_be_other_output or not _has_rotated_name_of(file, stream) or not has_distinctive_content(file):
         return False
 
     # Only its name says that it is a copy. But the next generation of a log may begin with the same banner, and a job
@@ -76,8 +118,8 @@ def continues(file: OpenFile, stream: Stream) -> bool:
     has_unique_bytes = is_unique(file, stream.length)
     if not (is_trusted(file, stream) or has_unique_bytes or stream.unsent_bytes):
         return False
-    is_copy = has_unique_bytes or _has_same_time(file, stream) or _takes_over(file, stream)
-    return is_copy and stream.is_all_in(file)
+    is_same_log = (has_unique_bytes or _has_same_time(file, stream)) and not _is_written_alongside(file, stream)
+    return (is_same_log or _takes_over(file, stream)) and stream.is_all_in(file)
 
 
 def is_trusted(file: OpenFile, stream: Stream) -> bool:
@@ -105,6 +147,7 @@ def is_short_copy(file: OpenFile, stream: Stream) -> bool:
 def rank(file: OpenFile, stream: Stream) -> Rank:
     has_unique_bytes = is_unique(file, stream.length)
     return Rank(
+        is_no_own_log=not is_own_log(file, stream),
         is_deleted=file.is_deleted(),
         is_certain=has_unique_bytes or _has_same_time(file, stream),
         stream_length=stream.length,
@@ -117,11 +160,13 @@ def rank(file: OpenFile, stream: Stream) -> Rank:
     )
 
 
-def rotation_timeout_s(file: OpenFile) -> float:
+def rotation_timeout_s(file: OpenFile, stream: Stream) -> float:
     """How long a file that repeats another, without proof, waits for the rotation that would show it to be a copy."""
     if repeats_itself(file):
         return ROTATION_S
     is_unfinished = b"\n" not in file.read(max(0, file.length() - 2), 2)
+    if not is_unfinished and is_own_log(file, stream) and is_unique(file, file.length()):
+        return ROTATION_S
     is_long = file.length() >= SAMPLE_BYTES
     return SLOW_ROTATION_S if is_unfinished or is_long or _looks_rotated(file) else ROTATION_S
 
@@ -150,8 +195,40 @@ def _may_be_copy(file: OpenFile, stream: Stream, labels: Container[str]) -> bool
     may_be_its_archive = file.compression and not stream.is_compressed
     is_later_run = _is_newer_rotated_file(file, stream) and not may_be_its_archive
     if is_later_run or _is_other_log(file, stream, labels):
-        return is_unique(file, stream.length)
+        is_other_worker = _is_written_alongside(file, stream) and not _was_just_emptied(stream)
+        return is_unique(file, stream.length) and not is_other_worker
     return True
+
+
+def _is_numbered(file: OpenFile) -> bool:
+    """True for a matched plain `app.log.2`, whose number may be that of a rotation or of a worker."""
+    return file.name.is_matched and not file.compression and file.name.path.rpartition(".")[2].isdigit()
+
+
+def _is_created_later(file: OpenFile, stream: Stream) -> bool:
+    """True if a file was created when the first lines of a stream were already there. False without a birth time."""
+    is_stream_imported = not stream.is_copied and 0 < stream.first_mtime_ns < stream.created_ns
+    if is_stream_imported and file.mtime_ns < file.birth_ns:
+        return False  # both were written elsewhere and brought here, as by `scp -p`, so their order says nothing
+    return file.birth_ns > stream.first_mtime_ns + TOGETHER_NS
+
+
+def _is_written_alongside(file: OpenFile, stream: Stream) -> bool:
+    """True for a log of its own that got the lines of a stream when the stream did, and not later from a rotation."""
+    if file.compression or not is_own_log(file, stream) or _is_created_later(file, stream):
+        return False
+    return file.length() > stream.length or file.mtime_ns <= stream.mtime_ns + TOGETHER_NS
+
+
+def _is_rotated_from_other_log(file: OpenFile, stream: Stream) -> bool:
+    """True for `b.log.1` beside a `b.log`, if the stream is that of `a.log`."""
+    if not file.name.pattern:
+        return False
+    log = unrotated(file.name.label) if file.name.is_matched else file.name.label
+    is_rotated = os.path.basename(log) != os.path.basename(file.name.path)
+    if not is_rotated or is_named_as_copy(file, stream) or log in (stream.label, unrotated(stream.label)):
+        return False
+    return os.path.exists(log)
 
 
 def _is_newer_rotated_file(file: OpenFile, stream: Stream) -> bool:
@@ -190,7 +267,7 @@ def _takes_over(file: OpenFile, stream: Stream) -> bool:
     if stream.gone_at or file.mtime_ns < stream.mtime_ns - ROTATION_S * SECOND_NS:
         return False
     if file.compression or not file.name.is_matched or _has_rotated_name_of(file, stream):
-        return True
+        return stream.was_truncated or not _is_written_alongside(file, stream)
     # Any other file that appears while one is deleted is more likely the next run of a daily job.
     return stream.was_truncated and not was_empty_for_long(file)
 

@@ -36,6 +36,17 @@ def is_rotated_name_of(path: str, log: str) -> bool:
     return name != log_name and log_name in (unrotated(name), uncompressed(name))
 
 
+def is_copy_name_of(path: str, log: str) -> bool:
+    """True for `app.log.1`, `app.log.orig` and `app-2026-11-24.log` in the folder of the log `app.log`.
+
+    False for `app-2.log` and `app.2.log`, because workers have such logs.
+    """
+    if path.startswith(log):
+        suffix = path[len(log) :]
+        return not suffix[:1].isalnum() and "/" not in suffix
+    return unrotated(path) == log and has_date(os.path.basename(path))
+
+
 def has_stem_of(path: str, log: str) -> bool:
     """True for `app-1.log` and `app.debug` if the log is `app.log`, but not for `app2.log`."""
     name, stem = os.path.basename(path), _stem(log)

@@ -7,7 +7,8 @@ Such a file is, in this order:
 3. undecided for a while, if it repeats a stream without proof, because a rotation may be under way;
 4. a new stream. A rewritten file and the log of another program become one at once: see `copies.originals_of`.
 
-A skipped file is looked at again when it changes, so one that only began like another is stored from its start then.
+A skipped file is looked at again when it changes. If it then differs, or turns out to be written under its own name, it
+is stored from its start.
 """
 
 from collections.abc import Mapping
@@ -105,12 +106,15 @@ class Newcomers:
         is_proven = self._is_proven_copy(file, stream)
         is_longer = file.length() > stream.length
         if is_proven and not is_longer:
+            self._waits.pop(file, None)
             self._assignments.skip(file, stream)
-        elif is_proven:
+            if not copies.is_named_as_copy(file, stream):
+                self._assignments.reports.warn(f"{file.name.path} is skipped, because it is a copy of {stream.path}")
+        elif is_proven and (stream.is_moved or copies.is_named_as_copy(file, stream)):
             self._begin(file, offset=stream.length)
         elif is_longer or not original:
             self._begin(file)
-        elif self._waited_s(file, stream) >= copies.rotation_timeout_s(file):
+        elif self._waited_s(file, stream) >= copies.rotation_timeout_s(file, stream):
             if file.length() >= SAMPLE_BYTES and has_distinctive_content(file) and not is_unique(file, file.length()):
                 self._assignments.reports.doubt(
                     f"{file.name.path} repeats {stream.path}, but it has too few times to prove that it is a copy, "
@@ -130,7 +134,7 @@ class Newcomers:
     def _waited_s(self, file: OpenFile, stream: Stream) -> float:
         """How long a file has waited for a rotation. The wait starts again while it is still being copied."""
         wait = self._waits.get(file)
-        if not wait or wait.stream is not stream:
+        if not wait or not wait.stream.agrees_with(file):  # one wait holds for all equal streams
             wait = self._waits[file] = _Wait(stream, stream.length, file.inode_changed_s)
         elif file.length() < wait.length:
             wait.since_s = file.inode_changed_s

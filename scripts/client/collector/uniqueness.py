@@ -1,7 +1,7 @@
-"""Says whether the bytes of a log are unique, so that no two programs would write them independently.
+"""Says whether the bytes of a log are unique, so that no program would write them again at another moment.
 
 The times of its lines make them so. A time in a banner does not, nor do the few lines that two replicas print when they
-start in the same second.
+start in the same second. Workers may still write unique bytes at the same moment: see `copies.is_own_log`.
 """
 
 import calendar

@@ -7,6 +7,7 @@ from contextlib import suppress
 import pytest
 
 from scripts.client import RefusedError, UnavailableError
+from scripts.client.collector import copies
 from scripts.client.collector.content import OpenFile
 from scripts.client.collector.delivery import Delivery
 from scripts.client.collector.files import Files
@@ -112,6 +113,13 @@ def machine(tmp_path):
     yield (machine := Machine(tmp_path))
     machine.kill()
     machine.system.scheduler.close()
+
+
+@pytest.fixture
+def files_created_apart(monkeypatch):
+    """No test can set the birth time of a file. With this, only its order counts, as if seconds lay between steps."""
+    monkeypatch.setattr(copies, "TOGETHER_NS", -1)
+    monkeypatch.setattr(copies, "COPY_BYTES_PER_S", 1)
 
 
 @pytest.fixture

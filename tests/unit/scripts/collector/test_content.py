@@ -91,6 +91,7 @@ def test_an_unlisted_file_with_the_same_header_is_not_collected(machine):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("files_created_apart")
 def test_a_file_that_only_began_like_another_is_stored_from_its_start(machine):
     machine.write(lines(0, 1))
     machine.write(lines(0), "other.log")

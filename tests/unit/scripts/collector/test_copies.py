@@ -151,7 +151,7 @@ def test_of_two_logs_that_fit_a_copy_the_longer_one_gets_it(opened):
     ids=["short", "unfinished", "long", "rotated", "repetitive"],
 )
 def test_only_a_likely_copy_waits_a_minute_for_its_rotation(opened, name, data, waits_s):
-    assert waits_s == copies.rotation_timeout_s(opened(name, data))
+    assert waits_s == copies.rotation_timeout_s(opened(name, data), stream_in(opened("a.log", data)))
 
 
 def test_files_are_compared_in_their_whole_start_and_at_their_end(opened):
@@ -308,7 +308,7 @@ def test_an_archive_or_an_unmatched_file_looks_like_a_copy_whatever_its_name(ope
     stream = stream_in(opened("app.log", STEPS))
     whole = opened("x", compress(STEPS), WRITTEN_S + 1, is_matched=is_matched)
     short = opened("y", compress(STEPS[:170]), is_matched=is_matched)
-    assert waits_s == copies.rotation_timeout_s(short)
+    assert waits_s == copies.rotation_timeout_s(short, stream)
     assert (waits_s == 60) == copies.continues(whole, stream)
     assert (waits_s == 60) == copies.is_short_copy(short, stream)
 

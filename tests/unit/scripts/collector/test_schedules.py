@@ -7,11 +7,13 @@ import os
 import random
 import re
 from collections import Counter
+from functools import partial
 
 import pytest
 
 from tests.support.rotating import BANNER, Log
 
+pytestmark = pytest.mark.usefixtures("files_created_apart")
 QUICK_SEEDS = 1
 SEEDS = [
     pytest.param(seed, marks=[pytest.mark.slow] * (seed >= QUICK_SEEDS))
@@ -19,10 +21,18 @@ SEEDS = [
 ]
 
 
+def has_seen_logs(machine):
+    machine.run(1, 0.5)
+    return machine.state and not machine.is_disk_full
+
+
 def run_schedule(machine, chance, banners, *, destroy=None):
     """Return how often each line was written. Sometimes `destroy` is called with a log."""
+    is_seen = partial(has_seen_logs, machine)
     banner = chance.choice(banners)
-    logs = [Log(machine.logs / name, chance, suffix=".log", banner=banner) for name in ("a.log", "b.log")]
+    logs = [
+        Log(machine.logs / name, chance, suffix=".log", banner=banner, is_seen=is_seen) for name in ("a.log", "b.log")
+    ]
     pattern, written = chance.choice(["*.log", "*.log*"]), []
     machine.write("\n".join([*banner, "a neighbour that nobody asked for\n"]), "private.txt")
     machine.start(pattern)

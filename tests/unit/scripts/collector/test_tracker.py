@@ -411,10 +411,11 @@ def test_the_wait_for_a_rotation_starts_again_while_the_copy_grows(logs):
     [
         pytest.param(timed(0, 1), timed(0, 1), {}, id="a proven copy"),
         pytest.param(timed(0, 1, 2), timed(0, 1), {}, id="a proven short copy"),
-        pytest.param(timed(0, 1), timed(0, 1, 2), {"other.log": timed(2)}, id="a proven longer copy"),
+        pytest.param(timed(0, 1), timed(0, 1, 2), {"other.log": timed(0, 1, 2)}, id="longer than its original"),
         pytest.param(b"up\n", b"up\ndown\n", {"other.log": b"up\ndown\n"}, id="longer without proof"),
     ],
 )
+@pytest.mark.usefixtures("files_created_apart")
 def test_of_a_file_that_begins_like_a_log_only_the_proven_repeats_are_left_out(logs, first, second, expected):
     stored_log(logs, first)
     logs.write(second, "other.log")
@@ -425,7 +426,7 @@ def test_of_a_file_that_begins_like_a_log_only_the_proven_repeats_are_left_out(l
 
 def test_a_file_continues_after_the_longest_log_that_it_repeats(logs):
     stored_log(logs, timed(0, 1))
-    for name, count in {"b.log": 3, "c.log": 4}.items():
+    for name, count in {"app.log.b.log": 3, "app.log.b.log.c.log": 4}.items():
         logs.write(timed(*range(count)), name)
         logs.poll(0)
         assert {name: timed(count - 1)} == logs.store()
@@ -436,6 +437,7 @@ def test_a_file_continues_after_the_longest_log_that_it_repeats(logs):
     [("b.txt", bytes, {"b.txt": timed(*range(40))}), ("b.txt.1", bytes, {}), ("b.txt", gzip.compress, {})],
     ids=["a log", "a rotated copy", "an archive"],
 )
+@pytest.mark.usefixtures("files_created_apart")
 def test_a_copy_for_another_topic_is_stored_only_if_it_is_a_plain_log(logs, name, compress, expected):
     stored_log(
         logs, timed(*range(40)), "*.log", "*.txt", tracking={"destinations": {f"{logs.folder}/*.txt": "topic=b"}}
@@ -700,6 +702,7 @@ def test_a_rotated_name_proves_a_copy_without_times_unless_it_is_older_than_the_
     assert is_stored == bool(logs.store())
 
 
+@pytest.mark.usefixtures("files_created_apart")
 def test_a_file_waits_at_most_a_minute_for_a_deleted_log_that_is_still_written(logs):
     path = stored_log(logs, timed(0, 1))
     with path.open("ab", buffering=0) as writer:
