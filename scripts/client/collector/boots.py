@@ -8,6 +8,7 @@ own position. A boot without a position is read from its start.
 A pass reads the boots that may have new entries, and then follows the latest one until another boot gets an entry.
 """
 
+import glob
 import itertools
 import threading
 import time
@@ -18,6 +19,7 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from .journalctl import ENTRY_BYTES, FOLDERS, Cursor, Entry, Header, Journalctl, header_of, machine_of, running_boot
+from .listing import obstacle_to
 from .reports import Reports
 
 WATCH_S = 1.0  # The time between two looks at the headers of the files.
@@ -142,9 +144,12 @@ class BootReader:
         """Look at the files, and turn any Start into positions. None if the files have no entries."""
         files = self._journal.files()
         if not files:  # journalctl would print nothing and succeed
-            raise ValueError(f"no journal file is visible in {self._journal.folder or FOLDERS[0]}")
+            folder = self._journal.folder or FOLDERS[0]
+            raise ValueError(f"no journal file is visible in {folder}{obstacle_to(f'{glob.escape(folder)}/*')}")
         headers = self._read_headers(files)
         if not headers:
+            if not self.has_looked:
+                self._reports.warn(f"no readable journal file in {files[0].parent} has an entry yet")
             return None
         listed = self._journal.boots()
         if not listed:

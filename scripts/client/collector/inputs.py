@@ -10,7 +10,7 @@ from .files import Files
 from .group import Group
 from .journal import JournalOptions, open_journals
 from .labels import report_other_drivers
-from .listing import REPEAT
+from .listing import REPEAT, Origin
 from .options import DOCKER_FOLDER
 from .plan import Plan
 from .reports import Reports
@@ -40,6 +40,7 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
     listeners: list[Syslog] = []
     journals: dict[str, JournalOptions] = {}  # by folder
     owners: dict[str, str] = {}  # the name of each pattern's source
+    origins: dict[str, Origin] = {}
     uses = Counter[str]()  # of each pattern
     since_s: dict[str, float] = {}  # by the name of a source
     for name, source in plan.sources.items():
@@ -50,8 +51,9 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
             listeners.append(stack.enter_context(closing(listener)))
         if (folder := source.journal_folder()) is not None:
             journals[folder] = JournalOptions(source.source_query(), int(since_s.get(name, 0) * 10**6))
-        for pattern in dict.fromkeys(source.file_patterns()):
+        for pattern, option in source.options_by_pattern().items():
             owners[pattern + REPEAT * uses[pattern]] = name  # a later source gets what the earlier ones exclude
+            origins[pattern + REPEAT * uses[pattern]] = Origin(name, option)
             uses[pattern] += 1
     for source in plan.sources.values():
         if source.docker or source.docker_dir:
@@ -65,6 +67,7 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
         reports,
         time.monotonic,
         excluded_from={pattern: plan.sources[name].excluded() for pattern, name in owners.items()},
+        origins=origins,
         destinations={pattern: plan.sources[name].query() for pattern, name in owners.items()},
         deleted_bytes=plan.general.deleted_bytes(),
         since={pattern: since_s[name] for pattern, name in owners.items() if name in since_s},

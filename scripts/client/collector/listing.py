@@ -4,11 +4,14 @@ import fnmatch
 import glob
 import heapq
 import itertools
+import math
 import os
 import re
+import stat
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from pathlib import PurePath
 from typing import NamedTuple
 
 from .names import has_date, has_rotated_name, uncompressed, unrotated
@@ -17,6 +20,7 @@ from .reports import Reports
 RECENT_NS = 2 * 10**9  # a folder that changed so lately may change again within the same tick of its clock
 MAX_ENTRIES = 100_000  # limit on the files in and below a folder that the search for a copy looks at
 MAX_NEIGHBOURS = 10_000  # limit on the files that it reads; it prefers those that changed last
+ABSENT_S = 60.0  # A pattern that has had files is not reported sooner, because a rotation leaves none for a moment.
 
 # Several sources may have the same pattern, each with its own exclusions. This suffix keeps such patterns apart.
 REPEAT = "\0"
@@ -41,10 +45,18 @@ class Name(NamedTuple):
     is_matched: bool = False
 
 
+class Origin(NamedTuple):
+    """What has asked for a pattern: the name of a source in the file of sources, and an option such as --docker."""
+
+    source: str = ""
+    option: str = ""
+
+
 class Listing:
     """Lists the files of absolute `patterns`, without those whose path or name matches one of `excluded`.
 
-    `excluded_from` has further such patterns that hold for only one of `patterns`.
+    `excluded_from` has further such patterns that hold for only one of `patterns`. A pattern that yields no file is
+    reported with its entry in `origins`, once for each kind of reason.
     """
 
     def __init__(
@@ -53,13 +65,18 @@ class Listing:
         excluded: Sequence[str],
         reports: Reports,
         excluded_from: Mapping[str, Sequence[str]],
+        *,
+        origins: Mapping[str, Origin] | None = None,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._patterns, self._reports = dict.fromkeys(patterns), reports
-        self._exclusions = {
-            pattern: _any_of([*excluded, *excluded_from.get(pattern, ())]) for pattern in ("", *patterns)
-        }
+        self._origins = dict.fromkeys(patterns, Origin()) | dict(origins or {})
+        self._clock = clock
+        self._excluded = {pattern: [*excluded, *excluded_from.get(pattern, ())] for pattern in ("", *patterns)}
+        self._exclusions = {pattern: _any_of(texts) for pattern, texts in self._excluded.items()}
         self._folders: dict[str, int | None] = {}  # their modification times; None if that proves nothing
-        self._is_first = True
+        self._had_files_s = dict.fromkeys(patterns, -math.inf)
+        self._reported: set[tuple[str, str]] = set()  # a pattern, and the kind of reason why it had no file
 
     def has_changed(self) -> bool:
         """True if a file may have come or gone in a folder of the last listing."""
@@ -70,19 +87,26 @@ class Listing:
         self._folders = {}
         names: list[Name] = []
         scanned: dict[str, _Entries] = {}
+        owners: dict[str, str] = {}  # the source that gets each path
         for pattern in self._patterns:
-            count_before = len(names)
+            candidates: list[Name] = []
             text = pattern.rstrip(REPEAT)
             folder_pattern, name_pattern = os.path.split(f"{text}/*" if text.endswith("/**") else text)
             # The last folder before any wildcard is scanned, too, so that `has_changed` notices new folders in it.
             before_wildcard = re.split(r"[*?[]", text)[0]
             self._scan(os.path.dirname(before_wildcard), scanned)
             for folder in glob.glob(os.path.join(folder_pattern, ""), recursive=True):
-                names += self._in_folder(os.path.normpath(folder), name_pattern, pattern, scanned)
-            if self._is_first and len(names) == count_before:
-                self._reports.warn(f"no file matches {text} yet")
-        self._is_first = False
-        return [name for name in names if not self._is_excluded(name.path, name.label, name.pattern)]
+                candidates += self._in_folder(os.path.normpath(folder), name_pattern, pattern, scanned)
+            included = [name for name in candidates if not self._is_excluded(name.path, name.label, pattern)]
+            names += included
+
+            source = self._origins[pattern].source
+            own = [name for name in included if name.is_matched and owners.setdefault(name.path, source) == source]
+            if any(map(_is_file, own)):
+                self._had_files_s[pattern] = self._clock()
+            elif self._clock() - self._had_files_s[pattern] >= ABSENT_S:
+                self._report_no_file(pattern, candidates, owners)
+        return names
 
     def neighbours(self, folder: str, changed_after_ns: int) -> list[str]:
         """The files in a folder and its direct subfolders that were written or renamed lately, whatever their name."""
@@ -98,6 +122,29 @@ class Listing:
         """The first pattern that matches a label or is its `earlier` one, and does not exclude it; else ""."""
         asking = (pattern for pattern in self._patterns if pattern == earlier or matches_path(pattern, label))
         return next((pattern for pattern in asking if not self._is_excluded(label, pattern=pattern)), "")
+
+    def _report_no_file(self, pattern: str, candidates: list[Name], owners: Mapping[str, str]) -> None:
+        """Say why a pattern yields no file. `candidates` are its names before the exclusions."""
+        text = pattern.rstrip(REPEAT)
+        matched = [name for name in candidates if name.is_matched]
+        files = list(filter(_is_file, matched))
+        included = [name for name in files if not self._is_excluded(name.path, name.label, pattern)]
+        kind = "taken" if included else "excluded" if files else "absent"
+        if (pattern, kind) in self._reported:
+            return
+        self._reported.add((pattern, kind))
+
+        if included:
+            reason = f"the files that match {text} belong to an earlier source: {owners[included[0].path]}"
+        elif files:
+            spellings = [spelling for name in files for spelling in _spellings(name.path, name.label)]
+            causes = [repr(cause) for cause in self._excluded[pattern] if fnmatch.filter(spellings, cause)]
+            reason = f"every file that matches {text} is excluded by {' or '.join(dict.fromkeys(causes))}"
+        elif matched:
+            reason = f"no file matches {text} yet, only folders or broken links, such as {matched[0].label}"
+        else:
+            reason = f"no file matches {text} yet{obstacle_to(text)}"
+        self._reports.warn(": ".join(filter(None, (*self._origins[pattern], reason))))
 
     def _in_folder(self, folder: str, wanted: str, pattern: str, scanned: dict[str, _Entries]) -> Iterator[Name]:
         real, shown = os.path.join(os.path.realpath(folder), ""), os.path.join(folder, "")
@@ -149,10 +196,7 @@ class Listing:
         return scanned[folder]
 
     def _is_excluded(self, path: str, label: str = "", pattern: str = "") -> bool:
-        """The rotated copies of an excluded file are excluded, too."""
-        folder, _, name = path.rpartition("/")
-        spellings = (path, name, label or path, unrotated(name), f"{folder}/{unrotated(name)}")
-        return any(map(self._exclusions[pattern].match, spellings))
+        return any(map(self._exclusions[pattern].match, _spellings(path, label)))
 
 
 def matches_path(pattern: str, path: str) -> bool:
@@ -160,6 +204,32 @@ def matches_path(pattern: str, path: str) -> bool:
     if "/**" in pattern:
         return fnmatch.fnmatchcase(path, pattern.replace("/**/", "/*"))
     return pattern.count("/") == path.count("/") and fnmatch.fnmatchcase(path, pattern)
+
+
+def obstacle_to(pattern: str) -> str:
+    """A clause about the first folder of a pattern that is missing or unreadable, which `glob` passes over; or ""."""
+    for parent in reversed(PurePath(f"{pattern}/*" if pattern.endswith("/**") else pattern).parents):
+        folders = glob.glob(os.path.join(parent, ""), recursive=True)
+        if not folders:
+            return f", because there is no folder {parent}"
+        for folder in folders:
+            if not os.access(folder, os.R_OK | os.X_OK, effective_ids=True):
+                return f", and this user may not read {os.path.normpath(folder)}"
+    return ""
+
+
+def _spellings(path: str, label: str) -> tuple[str, ...]:
+    """What an exclusion is compared with. The rotated copies of an excluded file are excluded, too."""
+    folder, _, name = path.rpartition("/")
+    return path, name, label or path, unrotated(name), f"{folder}/{unrotated(name)}"
+
+
+def _is_file(name: Name) -> bool:
+    """False for a folder and a broken link. Whatever else cannot be read is reported when it is opened."""
+    try:
+        return not stat.S_ISDIR(os.stat(name.path).st_mode)
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError)
 
 
 def _any_of(patterns: Sequence[str]) -> re.Pattern[str]:

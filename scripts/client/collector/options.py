@@ -110,15 +110,20 @@ class Settings:
         return any(getattr(self, key) for key in INPUTS)
 
     def file_patterns(self) -> list[str]:
-        patterns = []
+        return list(self.options_by_pattern())
+
+    def options_by_pattern(self) -> dict[str, str]:
+        """The absolute patterns of all files, each with the option that stands for it, or ""."""
+        patterns = {}
         for given in self.patterns:
             if os.path.isdir(path := _absolute(given)):
                 raise ValueError(f"{given} is a folder; name its files, such as '{path}/*.log'")
-            patterns.append(glob.escape(path) if os.path.lexists(path) else path)
+            patterns[glob.escape(path) if os.path.lexists(path) else path] = ""
         if self.docker or self.docker_dir:
-            patterns.append(f"{glob.escape(_absolute(self.docker_dir or DOCKER_FOLDER))}/containers/*/*-json.log*")
+            folder = glob.escape(_absolute(self.docker_dir or DOCKER_FOLDER))
+            patterns[f"{folder}/containers/*/*-json.log*"] = "--docker-dir" if self.docker_dir else "--docker"
         if self.kubernetes:
-            patterns.append(POD_LOGS)
+            patterns[POD_LOGS] = "--kubernetes"
         return patterns
 
     def excluded(self) -> list[str]:

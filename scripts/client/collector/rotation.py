@@ -15,7 +15,7 @@ from .catalog import Catalog
 from .content import SETTLED_S, OpenFile
 from .deleted import DeletedFiles
 from .first_use import FirstUse
-from .listing import Listing
+from .listing import Listing, Origin
 from .missing import MissingStreams
 from .newcomers import Newcomers
 from .open_files import OpenFiles
@@ -37,6 +37,7 @@ class Tracker:
         reports: gets the losses and doubts.
         clock: monotonic seconds.
         excluded_from: by pattern, further exclusions that hold only for it.
+        origins: by pattern, what has asked for it.
         since: by pattern, the time before which files are not read; it counts only at the pattern's first use.
         destinations: by pattern, a text such as its topic. Where these differ, equal files are all stored.
         deleted_bytes: the budget of `DeletedFiles`.
@@ -56,6 +57,7 @@ class Tracker:
         clock: Callable[[], float],
         *,
         excluded_from: Mapping[str, Sequence[str]] | None = None,
+        origins: Mapping[str, Origin] | None = None,
         since: Mapping[str, float] | None = None,
         destinations: Mapping[str, str] | None = None,
         deleted_bytes: int | None = None,
@@ -64,7 +66,9 @@ class Tracker:
         self._reports = reports
         self._clock = clock
         state_files = f"{glob.escape(str(state.folder.resolve()))}/state.*"  # a broad pattern might match them
-        listing = Listing(patterns, [*excluded, state_files], reports, excluded_from or {})
+        listing = Listing(
+            patterns, [*excluded, state_files], reports, excluded_from or {}, origins=origins, clock=clock
+        )
         self.streams = Catalog(state)
         for stream in self.streams:  # the patterns may have changed since the last run
             stream.pattern = listing.pattern_of(stream.label, stream.pattern)

@@ -75,3 +75,39 @@ def test_a_saved_request_of_syslog_returns_to_the_source_with_its_address(start,
     opened = start(Settings(syslog=["a:1"], topic="a"), Settings(syslog=["b:2"], topic="b"))
     assert ["b"] == parse_qs(opened.sources["syslog"].query_for(Batch([], ("b", 2))))["topic"]
     assert "" == opened.sources["syslog"].query_for(Batch([], ("c", 3)))
+
+
+def warnings_of(opened, capsys):
+    for _ in range(2):
+        opened.sources["files"].poll(is_sending=False)
+    return capsys.readouterr().err.splitlines()
+
+
+@pytest.fixture
+def container(tmp_path):
+    (folder := tmp_path / "containers/abc").mkdir(parents=True)
+    (folder / "abc-json.log").touch()
+    (tmp_path / "app.log").touch()
+
+
+@pytest.mark.usefixtures("container")
+def test_an_exclusion_that_turns_off_all_containers_is_named_once(start, tmp_path, capsys):
+    source = Settings([f"{tmp_path}/**/*.log"], docker_dir=str(tmp_path), exclude=["*.tmp", "*-json.log"])
+    [warning] = warnings_of(start(source), capsys)
+    assert "--docker-dir" in warning
+    assert warning.endswith("excluded by '*-json.log'")
+
+
+@pytest.mark.usefixtures("container")
+def test_a_source_whose_files_all_go_to_an_earlier_source_is_named(start, tmp_path, capsys):
+    assert [] == warnings_of(start(Settings([f"{tmp_path}/**/*.log"], docker_dir=str(tmp_path))), capsys)
+    [warning] = warnings_of(start(Settings([f"{tmp_path}/**/*.log"]), Settings(docker_dir=str(tmp_path))), capsys)
+    assert "1: --docker-dir" in warning
+    assert "earlier source: 0" in warning
+
+
+def test_a_machine_without_pods_is_named(start, tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr("scripts.client.collector.options.POD_LOGS", f"{tmp_path}/pods/*/*/*.log*")
+    [warning] = warnings_of(start(Settings(kubernetes=True)), capsys)
+    assert "--kubernetes" in warning
+    assert f"no folder {tmp_path}/pods" in warning

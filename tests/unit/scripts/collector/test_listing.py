@@ -7,6 +7,7 @@ import pytest
 from scripts.client.collector import names
 from scripts.client.collector.listing import Listing, matches_path
 from scripts.client.collector.reports import Reports
+from tests.support.waiting import ManualClock
 from tests.unit.scripts.collector.fakes import MemoryState
 
 
@@ -152,3 +153,38 @@ def test_a_stream_gets_the_first_pattern_that_asks_for_it_or_keeps_its_earlier_o
     assert "/a/*" == listing.pattern_of("/a/debug.log", "/a/*.log")
     assert "/a/*" == listing.pattern_of("/b/app.log", "/a/*")
     assert "" == listing.pattern_of("/b/app.log", "/b/*")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "files", "reason"),
+    [
+        ("*.log", ["a.txt"], "*.log yet"),
+        ("*.log", ["a.log.1"], "*.log yet"),
+        ("*.log", ["a.log/inner"], "only folders"),
+        ("*/logs/*.log", ["a/b.log"], "/*/logs"),
+        ("*.log", ["debug.log", "a.log.1"], "excluded by 'debug.log'"),
+        ("*.log", ["debug.log", "trace.log"], "excluded by 'debug.log' or 'tr*'"),
+    ],
+)
+def test_a_pattern_without_files_is_named_with_the_reason(tmp_path, capsys, pattern, files, reason):
+    listing_of(tmp_path, pattern, files, excluded=["debug.log", "*.tmp", "tr*"]).names()
+    [warning] = capsys.readouterr().err.splitlines()
+    assert reason in warning
+
+
+def test_a_pattern_that_loses_its_files_is_named_after_a_minute_and_once_for_each_reason(tmp_path, capsys):
+    def warnings_after(*pauses_s):
+        for pause_s in pauses_s:
+            clock.now_s += pause_s
+            listing.names()
+        return capsys.readouterr().err.splitlines()
+
+    clock = ManualClock(0.0)
+    listing = Listing([f"{tmp_path}/*.log"], ["debug.log"], Reports(MemoryState(), clock), {}, clock=clock)
+    (tmp_path / "a.log").touch()
+    assert [] == warnings_after(0)
+    (tmp_path / "a.log").unlink()
+    assert [] == warnings_after(59)
+    assert 1 == len(warnings_after(1, 3_600, 86_400))
+    (tmp_path / "debug.log").touch()
+    assert 1 == len(warnings_after(1, 3_600, 86_400))
