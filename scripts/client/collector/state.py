@@ -4,6 +4,7 @@ The values are in SQLite. Small commits go to `RecentChanges` instead, until a c
 """
 
 import json
+import os
 import secrets
 import sqlite3
 import threading
@@ -39,6 +40,7 @@ class State:
         self._needs_checkpoint = True  # what a start saves, such as the first use of a pattern, must be on disk
         self._db, self._saved, self._row_checksums = _open_sqlite(folder, lock_s)
         try:
+            _create_file(folder / "state.recent")
             self._recent = RecentChanges(folder / "state.recent", _seed(self._row_checksums))
             recent_values = _replayed(self._recent.read())
         except OSError as error:
@@ -130,8 +132,11 @@ def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[
     """The locked database, its values, and the checksums of their JSON."""
     path = folder / "state.sqlite"
     try:
-        folder.mkdir(0o700, parents=True, exist_ok=True)
-        path.touch(0o600)  # it holds lines of the logs
+        _create_folder(folder, 0o700)
+        _create_file(path)  # SQLite gives its write-ahead log the owner of this file
+        for file in folder.glob("state.sqlite*"):
+            if not os.access(file, os.R_OK | os.W_OK, effective_ids=True) and file.exists():
+                os.close(os.open(file, os.O_RDWR))  # raises the reason, which SQLite would not name
         db = sqlite3.connect(path, timeout=lock_s)
     except (OSError, sqlite3.Error) as error:
         raise _unusable_folder(folder, error) from error
@@ -153,8 +158,40 @@ def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[
     return db, values, {name: zlib.crc32(text.encode()) for name, text in texts.items()}
 
 
+def _create_folder(folder: Path, mode: int = 0o777) -> None:
+    """Create a folder and its parents, unless they exist."""
+    if not folder.parent.exists():
+        _create_folder(folder.parent)
+    with suppress(FileExistsError):
+        folder.mkdir(mode)
+        _give_to_owner_of(folder.parent, os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW))
+
+
+def _create_file(path: Path) -> None:
+    """Create a file unless it exists. Only its owner may read it, because it holds lines of the logs."""
+    with suppress(FileExistsError):
+        _give_to_owner_of(path.parent, os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600))
+
+
+def _give_to_owner_of(folder: Path, descriptor: int) -> None:
+    """Close a new file. If root has made it, it goes to the folder's owner, whose service must still start."""
+    try:
+        status = folder.stat()
+        if os.geteuid() == 0 and status.st_uid != 0:
+            with suppress(PermissionError):  # root may lack this right, in a container or on NFS
+                os.fchown(descriptor, status.st_uid, status.st_gid)
+    finally:
+        os.close(descriptor)
+
+
 def _unusable_folder(folder: Path, error: Exception) -> StateError:
-    return StateError(f"cannot keep the state in {folder}: {error}; choose a folder with --state")
+    advice = "choose a folder with --state"
+    if isinstance(error, PermissionError):
+        advice = (
+            f"this user ({os.geteuid()}) must own the folder and its state.* files: use chown, or run as their owner. "
+            "With another --state, all logs are sent again"
+        )
+    return StateError(f"cannot keep the state in {folder}: {error}; {advice}")
 
 
 def _seed(row_checksums: dict[str, int]) -> int:
