@@ -4,6 +4,7 @@ from pathlib import Path
 
 import msgspec
 
+from common import ownership
 from common.files import write_flushed
 from common.protocol.admin import Since
 
@@ -33,8 +34,9 @@ def write(data: Path, backup: LastBackup) -> None:
     """Replace the note atomically. Raises OSError."""
     draft = data / f"{FILE}.new"
     try:
-        write_flushed(draft, msgspec.json.encode(backup))
-        draft.chmod(0o644)  # The node must read it even if root runs the backups.
+        with ownership.as_owner_of(data):
+            write_flushed(draft, msgspec.json.encode(backup))
+        draft.chmod(0o644)  # The node must read it even if another user runs the backups.
         draft.replace(data / FILE)
     finally:
         draft.unlink(missing_ok=True)

@@ -16,9 +16,10 @@ from functools import partial, wraps
 from pathlib import Path
 from typing import Any, ParamSpec, TextIO
 
+import click
 import structlog
 
-from common import startup
+from common import ownership, startup
 from common.config import CONFIG_FILE, Config
 from common.errors import ConfigError, FatalError
 from common.rpc import sockets
@@ -38,7 +39,6 @@ _OUTPUT_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBAD
 DESCRIPTORS = 16_384
 RESERVED_DESCRIPTORS = 1_024  # descriptors for files and for connections to other processes, which take three each
 PRIVATE_UMASK, SHARED_UMASK = 0o077, 0o022
-_PR_SET_PDEATHSIG = 1  # <sys/prctl.h>
 
 
 def entry(name: str, main: Callable[P, None], *, serves: bool = False, umask: int = PRIVATE_UMASK) -> Callable[P, None]:
@@ -188,6 +188,11 @@ def _open_standard_streams() -> None:
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")
 
 
+def write_as_owner_of(folder: Path) -> None:
+    """If root runs the present command, let all files that it creates from now on belong to a data folder's owner."""
+    click.get_current_context().with_resource(ownership.as_owner_of(folder))
+
+
 def keyring_of(settings: Config, folder: Path, own: str) -> Keyring | None:
     """The keyring of the process at `own` (host:port, or OPERATOR); None if `[security] keys` is not set.
 
@@ -248,7 +253,8 @@ def die_with_parent() -> Callable[[], None] | None:
     prctl, parent = ctypes.CDLL(None).prctl, os.getpid()
 
     def in_child() -> None:  # pragma: no cover (runs between fork and exec)
-        prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        ownership.reset()
+        prctl(ownership.PR_SET_PDEATHSIG, signal.SIGKILL)
         if os.getppid() != parent:  # the parent died before prctl
             os._exit(1)
 

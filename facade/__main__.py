@@ -36,6 +36,7 @@ SENDING_S = 2.0  # A facade that stops gives each request this long beyond its d
 def main(port: int | None, workers: int | None, path: Path) -> None:
     """Store and read messages over HTTP."""
     settings = config.load(path, os.environ)
+    process.write_as_owner_of(path.parent / settings.storage.directory)
     logs.set_shows_writes(shown=settings.logs_writes)
     connections = process.connections_for_clients(settings.limits.connections)  # no more than there are descriptors
     settings = replace(settings, limits=replace(settings.limits, connections=connections))

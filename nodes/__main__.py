@@ -49,6 +49,7 @@ def run_messages(port: int, host: str, path: Path) -> None:
     from nodes.run import messages_node
 
     settings = config.load(path, os.environ)
+    process.write_as_owner_of(path.parent / settings.storage.directory)
     logs.set_shows_writes(shown=settings.logs_writes)
     address = _reachable(host, port)
     keys = process.keyring_of(settings, path.parent, address)
@@ -76,6 +77,7 @@ def run_logging(*, port: int, host: str, path: Path, name: str | None, member: s
     processor.check()
     sys.modules.update(dict.fromkeys(UNUSED_ARROW_MODULES))  # type: ignore[arg-type]  # None makes an import fail
     settings, address = config.load(path, os.environ), _reachable(host, port)
+    process.write_as_owner_of(path.parent / settings.storage.directory)
     logs.set_shows_writes(shown=settings.logs_writes)
     keys = process.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):

@@ -38,6 +38,7 @@ OBSERVE_S = 0.25  # interval at which the in-sync directory checks its leases
 def main(port: int | None, host: str | None, service_ips: str | None, path: Path) -> None:
     """Run a registry, with the addresses in config.toml or --service-ips."""
     settings = config.load(path, os.environ)
+    process.write_as_owner_of(path.parent / settings.storage.directory)
     if service_ips is not None:
         settings = config.with_service_ips(settings, parse_service_ips(service_ips))
     first_host, first_port = hostport.split(settings.registry.addresses[0])

@@ -44,6 +44,7 @@ def _with_cluster(command: Callable[..., None]) -> Callable[..., None]:
     @wraps(command)
     def run(engine: str | None, **arguments: Any) -> None:
         with contextlib.closing(click.get_current_context().obj(engine)) as cluster:
+            process.write_as_owner_of(cluster.folder)
             command(cluster, **arguments)
 
     return run

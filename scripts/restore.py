@@ -29,6 +29,7 @@ def main(source: str, node: int, path: Path, **flags: bool) -> None:
     from scripts.recovery.restoring import RestoreCommand  # noqa: PLC0415 (imports pyarrow)
 
     with closing(Cluster(path)) as cluster:
+        process.write_as_owner_of(cluster.folder)
         RestoreCommand(source, node, cluster, [f"--{name.replace('_', '-')}" for name in flags if flags[name]]).run()
 
 

@@ -18,7 +18,7 @@ import click
 import msgspec
 import structlog
 
-from common import config, hostport, memory, process, processor
+from common import config, home, hostport, memory, process, processor
 from common.cluster.ids import NO_ID, ClusterId
 from common.cluster.roster import (
     FILE,
@@ -89,6 +89,9 @@ _folder = click.Path(file_okay=False, path_type=Path)
 )
 @click.option("--moved-from", metavar="ADDRESS", help="The earlier --host of this host, after its address has changed.")
 @click.option(
+    "--take-over", is_flag=True, help="Let a copy of a data folder replace its original, with its archive and peers."
+)
+@click.option(
     "--port",
     type=click.IntRange(1, HIGHEST_FIRST_PORT),
     default=FIRST_PORT,
@@ -121,6 +124,7 @@ def main(
     peers: str,
     founder: str | None = None,
     moved_from: str | None = None,
+    take_over: bool = False,
     port: int,
     data: Path | None,
     engine: str | None,
@@ -149,6 +153,7 @@ def main(
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
     folder = choose_folder(path, expanded(data) if data else None, journal_name(ports_of(this_host).node))
+    process.write_as_owner_of(folder)
     _check_reachable(this_host, others, folder, moved_from=old_address)
     file_system.warn_if_on_network(folder)
     secrets = expanded(secrets).resolve() if secrets else None
@@ -169,6 +174,10 @@ def main(
             engine = given.storage.engine
         engine = choose_engine(engine, given, folder, this_host, prepare_java=partial(prepare, log.info))
         settings = _settings(given, path, this_host, folder, engine=engine, secrets=secrets, tokens=admin.file)
+        # A host that moves or joins has named its peers, so it may use them and their archive.
+        takes_over = take_over or bool(old_address) or (not stored and bool({*others} - {this_host}))
+        known_folders = data_folder.all_known(path, os.environ)
+        home.settle(folder, settings, known_folders, takes_over=takes_over, advice="add --take-over once")
         _check_listeners(settings)
         if stored:
             host_files.keep_earlier_limits(folder, stored)

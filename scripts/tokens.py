@@ -213,6 +213,8 @@ def _file(path: Path, folder: Path | None, data: Path | None) -> Path:
     context = click.get_current_context(silent=True)
     if context and f"{PROGRAM}.url" in context.meta:
         raise click.UsageError("--url needs --cluster; without it, the command uses a token file on this machine")
+    if data:
+        process.write_as_owner_of(config.expanded(data))
     return folder / FILE if folder else selection.token_file(path, data, path.parent / FILE)
 
 

@@ -8,12 +8,14 @@ import socket
 from collections.abc import Mapping
 from pathlib import Path
 
-from common import config, hostport
+from common import config, hostport, ownership
+from common.config.loading import SERVED
 from common.errors import ConfigError
 
-CONFIG = "serve.toml"  # the effective configuration of the host, rewritten at each start
+CONFIG = SERVED
 SUBFOLDER = "serve"  # of the folder of `cluster up`: the default data folder
 SERVED_HERE = "served-here"  # a file in the former, if `serve` has taken over the log that was restored there
+KEYS = "serve-keys"  # the folder with the keys that a host derives from `--secrets`
 LOCK = "serve.lock"
 EARLIER_LIMITS = "earlier-limits.json"  # from `serve` for its logging node; see `host_files.keep_earlier_limits`
 LINKS = "data-folders"  # in the state folder: a symbolic link to each data folder, named after its configuration file
@@ -50,7 +52,7 @@ def is_running(folder: Path) -> bool:
 def remember(path: Path, folder: Path, environ: Mapping[str, str]) -> None:
     """Note that a host with the configuration at `path` uses a folder, if the state folder can be written."""
     links = config.state_folder(environ) / LINKS
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(OSError), ownership.as_owner_of(links):
         if folder.resolve() != default_folder(path, environ).resolve():
             links.mkdir(mode=0o700, parents=True, exist_ok=True)
             for link in (link for link in links.iterdir() if not os.path.exists(link)):  # noqa: PTH110 (never raises)
@@ -69,6 +71,15 @@ def remembered(path: Path, environ: Mapping[str, str]) -> list[Path]:
     return [link.resolve() for link in links]
 
 
+def all_known(path: Path, environ: Mapping[str, str]) -> list[Path]:
+    """The default folder of a configuration, and those that `remember` has noted for any configuration."""
+    folders = []
+    with contextlib.suppress(OSError, ConfigError):
+        folders += sorted((config.state_folder(environ) / LINKS).glob("*"))
+        folders.append(default_folder(path, environ))
+    return [*dict.fromkeys(Path(os.path.realpath(folder)) for folder in folders)]
+
+
 def folders_of(path: Path, environ: Mapping[str, str]) -> list[Path]:
     """The readable data folders of the hosts that this account has started with a configuration; the default first.
 
@@ -77,6 +88,18 @@ def folders_of(path: Path, environ: Mapping[str, str]) -> list[Path]:
     """
     folders = [default_folder(path, environ), *remembered(path, environ)]
     return [*dict.fromkeys(folder.resolve() for folder in folders if os.access(folder / CONFIG, os.R_OK))]
+
+
+def table_of_last_start(folder: Path, name: str) -> Mapping[str, object]:
+    """A table of the effective configuration in a data folder; empty if there is none.
+
+    It is not validated, because another release may have written it.
+    """
+    try:
+        table = config.tables_in(folder / CONFIG).get(name)
+    except ConfigError:
+        return {}
+    return table if isinstance(table, dict) else {}
 
 
 def started_with_line(path: Path) -> str:

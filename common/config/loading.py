@@ -26,6 +26,7 @@ from common.files import read_text
 log = structlog.get_logger()
 
 NAME = "config.toml"
+SERVED = "serve.toml"  # the effective configuration in a data folder, which `threefold serve` writes at each start
 PACKAGED = Path(__file__).parents[1] / "default.toml"  # the configuration of an installation without a config.toml
 CHECKOUT = Path(__file__).parents[2] / NAME
 CONFIG_FILE = "THREEFOLD_CONFIG"  # names the configuration file
@@ -55,6 +56,8 @@ def load(path: Path = PACKAGED, environ: Mapping[str, str] = NO_ENVIRONMENT) -> 
     """
     found = overrides(environ)
     tables = tables_in(file := readable(path, environ))
+    if (target := file.resolve()).name == SERVED:
+        _relocate(tables, target.parent)
     for override in found:
         table = tables.get(override.table, {})
         if isinstance(table, dict):  # else the check of the whole names it
@@ -63,6 +66,18 @@ def load(path: Path = PACKAGED, environ: Mapping[str, str] = NO_ENVIRONMENT) -> 
         return check(tables)
     except ConfigError as error:
         raise ConfigError(f"{', '.join([str(file), *(override.variable for override in found)])}: {error}") from error
+
+
+def _relocate(tables: dict[str, object], folder: Path) -> None:
+    """Point the paths in a SERVED at the folder in which it lies now. That may be a copy, or may have been moved."""
+    storage = tables.get("storage")
+    if "serve" not in tables or not isinstance(storage, dict) or not (earlier := storage.get("directory")):
+        return
+    inside = re.compile(f"(file://)?{re.escape(str(earlier))}(?=/|$)")
+    for table in (storage, tables.get("security"), tables.get("archive")):
+        for key, value in table.items() if isinstance(table, dict) else ():
+            if isinstance(value, str) and (match := inside.match(value)):
+                table[key] = f"{match[1] or ''}{folder}{value[match.end() :]}"  # type: ignore[index]
 
 
 def is_set(path: Path, environ: Mapping[str, str], table: str, key: str) -> bool:
@@ -123,6 +138,8 @@ def tables_in(path: Path) -> dict[str, object]:
         text = read_text(path)
     except (OSError, ValueError) as error:
         raise ConfigError(f"cannot read the configuration {path}: {getattr(error, 'strerror', error)}") from error
+    if not text.strip() and path.name == SERVED:
+        raise ConfigError(f"{path} is empty, as after a failed write: start the host, which writes it again")
     if not text.strip():
         raise ConfigError(f"{path} is empty, as after a failed write; for the defaults, write a comment into it")
     try:

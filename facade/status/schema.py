@@ -116,6 +116,9 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     backup_age_s: Annotated[
         int | None, Meta(description="Seconds since the last whole backup of a node that answers; null: none is known")
     ]
+    unlisted_files: Annotated[
+        int, Meta(description="Files that nodes keep for a repair, and that reads and erasures do not reach")
+    ] = 0
 
 
 class StatusEvent(Struct, frozen=True, kw_only=True):

@@ -8,9 +8,11 @@ from typing import Any, BinaryIO
 
 import click
 
+from common.wording import counted
 from scripts.api import ApiError
 from scripts.client import Client
 from scripts.client.erasures import MESSAGE_ID
+from scripts.client.errors import Error
 from scripts.client.printing import Format
 from scripts.commands.search import notify, query, time_options
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
@@ -77,18 +79,31 @@ def erase(
     if at_most is not None and not (queries or id_files):
         raise click.UsageError("--at-most applies only to --query and --ids, such as --query order=4711 --at-most 20")
     client = terminal.client()
+    if lists:
+        _list(list(client.erasures(by_id=by_id)), _BY_ID_COLUMNS if by_id else _COLUMNS, terminal.form)
+        return
     if message_id is not None:
         client.erase(message_id)
         click.echo(f"erased {message_id}")
     elif id_files:
         _erase_ids(client, _ids_in(id_files[0]), terminal.form, at_most)
-    elif lists:
-        _list(list(client.erasures(by_id=by_id)), _BY_ID_COLUMNS if by_id else _COLUMNS, terminal.form)
     else:
         bounds = query((), **times)
         _erase_matches(
             client, queries[0], bounds.get("from", ""), bounds.get("to", ""), terminal.form, yes=yes, at_most=at_most
         )
+    _warn_of_unlisted_files(client)
+
+
+def _warn_of_unlisted_files(client: Client) -> None:
+    """Say if the cluster keeps files that an erasure does not reach. They may also be why nothing has matched."""
+    with contextlib.suppress(Error):  # The erasure has succeeded, even if this token may not read the status.
+        if count := client.cluster().get("log", {}).get("unlisted_files"):
+            notify(
+                "warning",
+                f"erasures do not reach {counted(count, 'file')} that the cluster keeps for a repair: run the "
+                "`threefold repair` that `threefold status` names, and repeat this command",
+            )
 
 
 def _ids_in(file: BinaryIO) -> list[str]:

@@ -12,10 +12,11 @@ from typing import NamedTuple
 import psutil
 from msgspec import structs
 
-from common import config, hostport, ids, process
+from common import config, home, hostport, ids, process
 from common.cluster.gate import BlockingGate
 from common.cluster.identity import IdFollower, profile_of
 from common.cluster.roster import Roster, RosterFile
+from common.config import data_folder
 from common.errors import DisconnectedError, FatalError, PeerError, RefusedError, TimedOutError, UnreachableError
 from common.protocol.admin import Compact, Compacted, ConfirmLimits, Report
 from common.protocol.messages import Code, Ping, State, Status
@@ -177,7 +178,7 @@ class Cluster:
             FatalError: a node runs or does not exist, or a repair or restore runs; then nothing is removed.
         """
         specs = self._logging(numbers) or self._nodes
-        running = [spec.name for spec in specs if self.process(spec) or not ports.is_free(spec.address)]
+        running = [spec.name for spec in specs if self.process(spec) or self.is_in_use(self._nodes.index(spec) + 1)]
         if running:
             how = f", with SIGTERM to the `threefold serve` of {self.folder}" if self.settings.serve.host else ""
             raise FatalError(f"{', '.join(running)} is running: stop it first{how}")
@@ -253,10 +254,26 @@ class Cluster:
     def is_ready(self, number: int) -> bool:
         """True if a logging node serves, whoever started it."""
         (spec,) = self._logging([number])
+        if self.settings.serve.host and not self.is_in_use(number):
+            return False
         try:
             return ask(self.transport, spec.address, Ping(), Status, timeout_s=BUSY_S).state is State.READY
         except PeerError:
             return False
+
+    def is_in_use(self, number: int) -> bool:
+        """True if a logging node runs in this folder, ready or not.
+
+        A host shows that by the lock of its folder, also to another container. Its port may be that of a copy.
+        """
+        if data_folder.is_running(self.folder):
+            return True
+        (spec,) = self._logging([number])
+        return not self.settings.serve.host and not ports.is_free(spec.address)
+
+    def original(self) -> home.Original | None:
+        """The folder of which that of this cluster is a copy, if it is one."""
+        return home.original_of(self.folder, data_folder.all_known(self.path, self._environ))
 
     def hosts_client(self, roster: Roster) -> HostsClient:
         """A client for the hosts of `threefold serve` that calls only those of the cluster of a roster."""
@@ -359,6 +376,8 @@ class Cluster:
 
     def _start(self, specs: list[ProcessSpec], progress: Progress) -> None:
         """Start processes that do not run, and wait until they are ready."""
+        advice = f"delete {self.folder / home.FILE}"
+        home.settle(self.folder.resolve(), self.settings, (), takes_over=False, advice=advice)
         for spec in specs:
             for address in filter(None, (spec.address, spec.member)):
                 if reason := processes.why_taken(address):

@@ -8,10 +8,10 @@ import structlog
 from msgspec.structs import replace
 
 from common import config, hostport, memory
+from common.config import data_folder
 from common.config.schema import Serve
 from common.errors import FatalError
 from nodes.hazelcast import java
-from scripts.launcher import host_files
 
 log = structlog.get_logger()
 
@@ -55,7 +55,7 @@ def _has_wanted_hazelcast(folder: Path) -> bool:
     """True if the last start ran Hazelcast or tried to. The machine's Java and a cached jar may suffice for that."""
     if (folder / RETRY_MARKER).exists():
         return True
-    storage = host_files.table_of_last_start(folder, "storage")
+    storage = data_folder.table_of_last_start(folder, "storage")
     return bool(storage) and storage.get("engine", HAZELCAST) == HAZELCAST  # the file leaves out defaults
 
 

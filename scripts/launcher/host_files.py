@@ -17,7 +17,7 @@ from common.cluster.roster import Roster, ports_of
 from common.cluster.settings import LIMIT_KEYS
 from common.config.data_folder import CONFIG, EARLIER_LIMITS, LOCK, STARTED_WITH, started_with_line
 from common.config.live import IGNORED_EDIT
-from common.errors import ConfigError, FatalError
+from common.errors import FatalError
 from common.files import read_text, write_private
 from scripts.launcher.processes import wait_until
 
@@ -98,18 +98,6 @@ def write_config(
     with contextlib.suppress(OSError):
         (folder / CONFIG).touch()  # `threefold config` compares its time with that of the source
     return folder / CONFIG
-
-
-def table_of_last_start(folder: Path, name: str) -> Mapping[str, object]:
-    """A table of the effective configuration in a data folder; empty if there is none.
-
-    It is not validated, because another release may have written it.
-    """
-    try:
-        table = config.tables_in(folder / CONFIG).get(name)
-    except ConfigError:
-        return {}
-    return table if isinstance(table, dict) else {}
 
 
 def absolute_files(table: Mapping[str, object], source: Path) -> dict[str, str]:

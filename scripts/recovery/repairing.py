@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 import structlog
 
-from common import hostport, ids, last_backup, memory
+from common import config, hostport, ids, last_backup, memory, process
 from common.cluster.gate import BlockingGate
 from common.cluster.identity import IdFollower
 from common.cluster.roster import RosterFile
@@ -63,6 +63,7 @@ def run(
                 click.echo(f"{journal} needs no repair")
                 return True
             _show(plan.report)
+            _check_archive_is_own(cluster, command, changes_it=plan.changes_bucket and not dry_run)
             if peers and (plan.drops_objects or plan.report.losses):
                 if (
                     plan.drops_objects
@@ -84,6 +85,7 @@ def run(
         return True
 
     with closing(Cluster(path)) as cluster:
+        process.write_as_owner_of(cluster.folder)
         try:
             results = [asyncio.run(repair(cluster, number)) for number in _stopped_nodes(cluster, node)]
         except (StoreError, PeerError, OSError, sqlite3.Error) as error:
@@ -94,20 +96,29 @@ def run(
 
 
 def _stopped_nodes(cluster: Cluster, node: int | None) -> list[int]:
-    """The numbers of the nodes to repair; raises FatalError if there is none, or if this user must not write there."""
+    """The numbers of the nodes to repair; raises FatalError if there is none."""
     folder, addresses = cluster.folder, cluster.settings.service_ips.logging_service
     numbers = range(1, len(addresses) + 1) if node is None else [node]
     present = [number for number in numbers if any(folder.glob(f"{cluster.journal(number).name}*"))]
     if not present:
         raise FatalError(f"there is no journal in {folder}: check --data, or use `threefold restore BACKUP`")
-    if os.geteuid() == 0 and (owner := folder.stat().st_uid):
-        raise FatalError(f"the host could not read files of root: repeat this command after `sudo -u '#{owner}'`")
     if data_folder.is_running(folder):
         raise FatalError(f"`threefold serve` is running in {folder}: stop it, and repeat this command")
     stopped = [number for number in present if cluster.settings.serve.host or ports.is_free(addresses[number - 1])]
     if not stopped:
         raise FatalError("the logging nodes are running: stop the damaged one, as with `threefold cluster kill 1`")
     return stopped
+
+
+def _check_archive_is_own(cluster: Cluster, command: str, *, changes_it: bool) -> None:
+    """Raise FatalError if the repair of a copy would change the archive of its original."""
+    original = cluster.original() if changes_it else None
+    if original and original.has_archive(cluster.settings.archive.url):
+        raise FatalError(
+            f"nothing was changed, because {cluster.folder} is a copy of {original.folder}, and the repair would "
+            f"change the archive of that host. Repair the original; or copy {original.archive_url}, set "
+            f"{config.variable_of('archive', 'url')} to that copy, and run `{command}`"
+        )
 
 
 def _peers(cluster: Cluster, address: str) -> list[str]:

@@ -9,12 +9,10 @@ from pathlib import Path
 import click
 
 from common import last_backup, memory
-from common.config import data_folder
 from common.errors import FatalError, StoreError
 from common.wording import counted
 from nodes.storage import recovery
 from nodes.storage.recovery import backups
-from scripts.launcher import ports
 from scripts.launcher.cluster import Cluster
 from scripts.recovery.advice import (
     ARCHIVE_ADVICE,
@@ -35,7 +33,7 @@ def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
         settings = cluster.settings
         numbers = range(1, len(settings.service_ips.logging_service) + 1) if node is None else [node]
         ready = {cluster.journal(number).resolve() for number in numbers if cluster.is_ready(number)}
-        running = ready | {cluster.journal(number).resolve() for number in numbers if _is_running(cluster, number)}
+        running = {cluster.journal(number).resolve() for number in numbers if cluster.is_in_use(number)}
         distinct_files = dict.fromkeys(cluster.journal(number).resolve() for number in numbers)
         journals = [file for file in distinct_files if file.is_file()]
     if not journals:
@@ -71,12 +69,6 @@ def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
         warn(failure)
     _report(saved, journal, folder, settings.archive.url, command)
     _remember(journal.parent, folder.resolve(), saved.time_ms, full=full)
-
-
-def _is_running(cluster: Cluster, number: int) -> bool:
-    """True if a node runs, ready or not. From another container, only the lock of the folder shows that."""
-    address = cluster.settings.service_ips.logging_service[number - 1]
-    return data_folder.is_running(cluster.folder) or not ports.is_free(address)
 
 
 def _remember(data: Path, folder: Path, time_ms: int, *, full: bool) -> None:

@@ -6,22 +6,24 @@
 
 import contextlib
 import os
+import re
 import shlex
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import click
 
-from common import config
-from common.cluster.roster import FIRST_PORT
+from common import config, home
+from common.cluster import roster
 from common.config import data_folder, expanded
 from common.config.data_folder import CONFIG
-from common.errors import FatalError
+from common.errors import ConfigError, FatalError
 
 # The commands by what they act on. STARTS apply only to the cluster of `cluster up`, not to a host of `serve`.
 STARTS = ("cluster up", "cluster start", "cluster kill")
 USES_PROCESSES = ("cluster down", "cluster status")
-USES_FILES = ("backup", "restore", "repair", "cluster wipe", *USES_PROCESSES)
+CHANGES_FILES = ("restore", "repair", "cluster wipe")
+USES_FILES = ("backup", *CHANGES_FILES, *USES_PROCESSES)
 USES_NODES = ("export", "import", "cluster verify", "cluster compact", "cluster remove")
 ELSEWHERE = "If `threefold serve` was started with --data or --config, add that option to this command"
 DATA_HELP = "Data folder of `threefold serve`. Default: that of the host that runs on this machine."
@@ -56,41 +58,39 @@ def select(path: Path, data: Path | None, command: str) -> None:
     Raises:
         FatalError: the command would act on the wrong folder, or needs a host that is stopped.
     """
-    directory = config.variable_of("storage", "directory")
+    folder = expanded(data).resolve() if data else None
+    if folder and command in CHANGES_FILES and (original := _original_of(folder, path)):
+        home.check_no_shared_files(folder, original)
+    if folder and command in USES_FILES and _has_lost_config(folder):
+        _use_remains(folder, path)
+        return
+
     # A folder without the configuration of `threefold serve` is new, restored, or that of `cluster up`.
-    is_unserved = data and not os.path.lexists(expanded(data) / CONFIG)
-    if (
-        data
-        and is_unserved
-        and (command in ("restore", "repair") or (command in USES_FILES and _journals(expanded(data))))
-    ):
-        if command in USES_PROCESSES and expanded(data).resolve() != _launcher_folder(path):
+    is_unserved = folder and not os.path.lexists(folder / CONFIG)
+    if folder and is_unserved and (command in ("restore", "repair") or (command in USES_FILES and _journals(folder))):
+        if command in USES_PROCESSES and folder != _launcher_folder(path):
             raise FatalError(
                 f"nothing runs in {data}: `threefold {command}` acts on the cluster of {_launcher_folder(path)}"
             )
-        os.environ[directory] = str(expanded(data).resolve())
+        _set("storage", "directory", folder)
         return
 
     file = served_config(path, data)
     # If no host was found, the command would act on the folder of `cluster up`, which may not be what the user means.
     if file == path and command in (*USES_FILES, *USES_NODES) and not config.load(path, os.environ).serve.host:
         file = _without_running_host(path, command)
-    if file != path:
-        os.environ.pop(directory, None)  # `--data` may have overridden it
+    if data or file != path:
+        _unset("storage", "directory")  # It may name another folder.
         os.environ[config.CONFIG_FILE] = str(file)
 
     if file.name == CONFIG and command not in ("restore", "repair") and not data_folder.is_running(file.parent):
-        # The host is stopped. Commands other than these can still use its files, or the other hosts.
-        if command in (*STARTS, "cluster down", "export", "import"):
-            raise FatalError(_stopped(file.parent))
-        if command in USES_NODES:
-            check_no_other_cluster(file)
+        _check_works_while_stopped(file, path, command)
         click.echo(f"note: {_stopped(file.parent)}", err=True)
 
 
 def select_if_served(data: Path | None) -> None:
     """For a command that needs no host: use the configuration of the host in `data`, if there is one."""
-    if data and os.access(file := expanded(data) / CONFIG, os.R_OK):
+    if data and os.access(file := expanded(data) / CONFIG, os.R_OK) and not _has_lost_config(file.parent):
         os.environ[config.CONFIG_FILE] = str(file)
 
 
@@ -158,6 +158,77 @@ def why_no_facade(path: Path, data: Path | str | None) -> str:
     return _nothing_runs(path, folder)
 
 
+def _check_works_while_stopped(file: Path, path: Path, command: str) -> None:
+    """Raise FatalError unless a command can use the files of a stopped host, or the other hosts of its cluster."""
+    if command in (*STARTS, "cluster down", "export", "import"):
+        raise FatalError(_stopped(file.parent))
+    if command in USES_NODES:
+        check_no_other_cluster(file)
+    if command not in USES_FILES and (original := _original_of(file.parent, path)):
+        raise FatalError(
+            f"{file.parent} is a stopped copy of {original.folder}, so this command would act on the cluster of that "
+            f"folder. If you mean that, use {_data_options([original.folder])}"
+        )
+
+
+def _original_of(folder: Path, path: Path) -> home.Original | None:
+    return home.original_of(folder, data_folder.all_known(path, os.environ))
+
+
+def _has_lost_config(folder: Path) -> bool:
+    """True if `threefold serve` has run in a folder, whose serve.toml is missing, empty or damaged now."""
+    if not os.path.lexists(folder / CONFIG):
+        return os.path.lexists(folder / roster.FILE)
+    if not os.access(folder / CONFIG, os.R_OK):  # That is no damage, and `served_config` reports it.
+        return False
+    try:
+        return not config.load(folder / CONFIG, {}).serve.host
+    except ConfigError:
+        return True
+
+
+def _use_remains(folder: Path, path: Path) -> None:
+    """Do without the serve.toml of a host: add what its other files know to the configuration at `path`."""
+    click.echo(f"note: {folder / CONFIG} is missing or damaged; the next start writes it again", err=True)
+    if path.resolve() == folder / CONFIG:
+        path = config.default_path(os.environ)
+        os.environ[config.CONFIG_FILE] = str(path)
+    _set("storage", "directory", folder)
+    try:
+        host = roster.read_roster(folder).own
+    except FatalError:  # The names of the journal's files still have the port of its node.
+        ports = {match[1] for name in os.listdir(folder) if (match := re.match(r"journal-(\d+)\.sqlite", name))}  # noqa: PTH208
+        nodes = [f"127.0.0.1:{port}" for port in sorted(ports)]
+    else:
+        _set("serve", "host", host)
+        nodes = [roster.ports_of(host).node]
+    if nodes:
+        _set("service_ips", "logging-service", ",".join(nodes))
+        _set("metrics", "logging-service", "")
+        _set("storage", "engine", "embedded")
+    if os.path.isdir(keys := folder / data_folder.KEYS):  # noqa: PTH112
+        _set("security", "keys", keys)
+    if last := home.read(folder):
+        for table, key, value in (
+            ("archive", "url", last.archive_url),
+            ("hazelcast", "hazelcast-cluster-name", last.cluster_name),
+        ):
+            if value and not config.is_set(path, os.environ, table, key):
+                _set(table, key, value)
+
+
+def _set(table: str, key: str, value: object) -> None:
+    """Override a setting for the running command."""
+    _unset(table, key)
+    os.environ[config.variable_of(table, key)] = str(value)
+
+
+def _unset(table: str, key: str) -> None:
+    """Remove the variable of a setting, in whichever case it is written."""
+    for variable in [name for name in os.environ if name.upper() == config.variable_of(table, key)]:
+        del os.environ[variable]
+
+
 def _without_running_host(path: Path, command: str) -> Path:
     """The configuration for a command without `--data` while no host runs in the default folder.
 
@@ -223,7 +294,7 @@ def _other_host(hosts: list[Path], command: str, looked_at: Path) -> str:
     option = f"--data {shlex.quote(str(hosts[0]))}"
     text = f"nothing runs in {looked_at}, but `threefold serve` {'runs' if is_running else 'last ran'} in "
     text += f"{' and '.join(map(str, hosts))}: add `{option}` to this command"
-    if not is_running and command not in ("backup", "restore", "repair", "cluster wipe"):
+    if not is_running and command not in ("backup", *CHANGES_FILES):
         text += f", after you have started the host with {_start_command(hosts[0])}"
     if command in USES_FILES and _journals(looked_at):
         text += f". For the cluster of `threefold cluster up`, add `--data {shlex.quote(str(looked_at))}`"
@@ -244,7 +315,7 @@ def _stopped(folder: Path) -> str:
 
 def _start_command(folder: Path) -> str:
     settings = config.load(folder / CONFIG, {})
-    words = ["threefold", "serve", "--host", settings.serve.host.removesuffix(f":{FIRST_PORT}")]
+    words = ["threefold", "serve", "--host", settings.serve.host.removesuffix(f":{roster.FIRST_PORT}")]
     words += ["--data", str(folder.resolve())]
     if _has_secrets(folder):
         words += ["--secrets", str(Path(settings.security.tokens).parent)]

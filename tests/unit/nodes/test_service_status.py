@@ -106,7 +106,7 @@ async def test_a_report_has_the_most_urgent_reason(monkeypatch):
     assert "no space" in await reason()
     parts.node.leave()
     assert "" == await reason()
-    parts.journal.repairs = SimpleNamespace(damaged={"one.parquet"}, advice="run the repair")
+    parts.journal.repairs = SimpleNamespace(damaged={"one.parquet"}, strays=[], advice="run the repair")
     assert "one.parquet" in await reason()
     assert 1 == (await parts.node.report()).damaged_segments
 

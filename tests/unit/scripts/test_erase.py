@@ -31,6 +31,14 @@ def client(url):
         yield made
 
 
+@pytest.fixture(autouse=True)
+def log_status(monkeypatch):
+    """The part of the status that the command reads after an erasure. Scripted connections need not answer that."""
+    status = {"unlisted_files": 0}
+    monkeypatch.setattr(Client, "cluster", lambda _client: {"log": status})
+    return status
+
+
 @pytest.fixture
 def on_terminal(monkeypatch):
     """Lets the command ask for a confirmation."""
@@ -260,3 +268,12 @@ def test_the_list_has_the_topics_of_each_erasure_and_is_also_json():
     rows = table(run_scripted(erase_command, ["--list"], page))[1:]
     assert [["-", "complete", "-", topics, "2", "2"] for topics in ("a,b", "-")] == rows
     assert page["erasures"] == objects(run_scripted(erase_command, ["--list"], page, form="ndjson").stdout)
+
+
+def test_an_erasure_says_that_it_does_not_reach_unlisted_files(url, client, log_status):
+    log_status["unlisted_files"] = 2
+
+    done = threefold("erase", "--url", url, "--query", "order=4711", "--yes")
+
+    assert ["served"] == texts(client)
+    assert "do not reach 2 files" in done.stderr

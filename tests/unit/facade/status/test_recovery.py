@@ -4,7 +4,7 @@ import msgspec
 
 from common.protocol.admin import Report, TopicReport
 from common.protocol.messages import State
-from facade.status.recovery import log_status, set_aside_warnings
+from facade.status.recovery import log_status, set_aside_warnings, stray_warnings
 from scripts.shared import output
 
 
@@ -25,3 +25,10 @@ def test_the_summary_has_all_topics_and_the_latest_backup_of_any_node(capsys):
 def test_data_that_was_set_aside_is_named_with_the_command_that_deletes_it():
     (warning,) = set_aside_warnings({"a:1": report(folder="/my data", set_aside=("x",)), "b:1": report()})
     assert "`rm -r '/my data/set-aside/x'`" in warning
+
+
+def test_unlisted_files_are_named_with_the_repair_that_takes_them_in():
+    keeping = report(folder="/my data", strays=2, first_stray="/my data/x.parquet")
+    (warning,) = stray_warnings({"a:1": keeping, "b:1": report()})
+    assert "2 unlisted files" in warning
+    assert "`threefold repair --data '/my data'`" in warning

@@ -1,0 +1,59 @@
+"""Makes the files that root creates belong to the owner of the folder, as after `sudo threefold restore`.
+
+Linux takes the owner of a new file from the thread's *file system* user and group. Setting only those covers every
+library, leaves no file of root behind after a kill, and lets root still read what only root may read.
+"""
+
+import contextlib
+import ctypes
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+# <linux/prctl.h> and <linux/capability.h>
+PR_SET_PDEATHSIG, _PR_GET_PDEATHSIG = 1, 2
+_CAPABILITY_VERSION_3 = 0x20080522
+_CAP_DAC_OVERRIDE, _CAP_SETGID, _CAP_SETUID = 1, 6, 7
+_NEEDED = 1 << _CAP_DAC_OVERRIDE | 1 << _CAP_SETGID | 1 << _CAP_SETUID
+
+_libc = ctypes.CDLL(None)
+
+
+@contextlib.contextmanager
+def as_owner_of(folder: Path) -> Iterator[None]:
+    """In the block, new files of this thread, and of the threads and forks that it starts, belong to a folder's owner.
+
+    A folder that does not exist yet has the owner of its nearest parent. For other users than root, nothing changes.
+    """
+    if sys.platform != "linux" or os.geteuid() != 0:
+        yield
+        return
+    absolute = folder.absolute()
+    status = next(path for path in (absolute, *absolute.parents) if os.path.exists(path)).stat()  # noqa: PTH110
+    earlier = _create_files_as(status.st_uid, status.st_gid if status.st_uid else os.getegid())
+    try:
+        yield
+    finally:
+        _create_files_as(*earlier)
+
+
+def reset() -> None:
+    """Undo `as_owner_of` in a fork. If `exec` undid it, that would clear the signal for the parent's death."""
+    if os.geteuid() == 0:
+        _create_files_as(0, os.getegid())
+
+
+def _create_files_as(user: int, group: int) -> tuple[int, int]:
+    """Set the file system user and group, if root has the capabilities for that; returns the earlier ones."""
+    header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
+    capabilities = (ctypes.c_uint32 * 6)()  # begins with the lower half of the effective set
+    if _libc.capget(header, capabilities) or capabilities[0] & _NEEDED != _NEEDED:  # as in a restricted container
+        return user, group
+    death_signal = ctypes.c_int()
+    _libc.prctl(_PR_GET_PDEATHSIG, ctypes.byref(death_signal))
+    earlier = _libc.setfsuid(user), _libc.setfsgid(group)
+    # With that change, the kernel has dropped root's access to all files, and the signal for the parent's death.
+    _libc.capset(header, capabilities)
+    _libc.prctl(PR_SET_PDEATHSIG, death_signal.value)
+    return earlier
