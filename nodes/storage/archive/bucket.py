@@ -134,9 +134,6 @@ class Bucket:
         """The names of all objects in a folder."""
         return [name for page in self.pages(folder) for name in page]
 
-    def url_of(self, name: str) -> str:
-        return f"{self.url}/{name}"
-
     def pages(self, folder: str) -> Iterator[list[str]]:
         """List a folder lazily, PAGE_NAMES names at a time. The iterator ends with its first error."""
         with self._translating_errors():

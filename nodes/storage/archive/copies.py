@@ -15,6 +15,7 @@ from common.errors import DamagedError
 from nodes.storage.archive import checkpoints, manifest, slots
 from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.archive.manifest import ArchiveManifest
+from nodes.storage.db.folder import DAMAGED
 from nodes.storage.engine import StorageEngine
 from nodes.storage.log.reader import Log
 from nodes.storage.segments import catalog
@@ -106,13 +107,15 @@ async def trim(engine: StorageEngine, bucket: Bucket, limit_bytes: int, verified
         StoreError: the bucket cannot be used, or an object and its copy are both damaged, which holds up no other.
     """
     segments = engine.segments
+    names = await engine.in_thread(lambda: list(segments.folder.names(f"{HISTORY}/")))
+    await _delete_damaged(engine, bucket, [name.removesuffix(DAMAGED) for name in names if name.endswith(DAMAGED)])
 
     def survey(log: Log) -> tuple[list[Segment], Segment | None, Counter[str]]:
         """Look at the listed copies.
 
         Returns: the objects with a copy, the oldest first; the newest of all objects; each topic's bytes on the disk.
         """
-        entries = [catalog.find(log.sql, name) for name in segments.folder.names(f"{HISTORY}/")]
+        entries = [catalog.find(log.sql, name) for name in names]
         newest = None
         if catalog.totals(log.sql, Tier.OBJECT).messages:
             newest = next(catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=[Tier.OBJECT]), None)
@@ -162,6 +165,21 @@ async def _delete(engine: StorageEngine, bucket: Bucket, surplus: Sequence[Segme
                 failure = error
     if failure:
         raise failure
+
+
+async def _delete_damaged(engine: StorageEngine, bucket: Bucket, names: Iterable[str]) -> None:
+    """Delete the damaged copies of objects that are intact, or were replaced. A repair salvages the others."""
+    for name in names:
+        with contextlib.suppress(DamagedError):  # The status shows that, and names the repair.
+            if await engine.in_background(partial(_is_listed, name=name)):
+                if name in engine.segments.lost:
+                    continue
+                await engine.request(partial(download, engine, bucket, name))
+            await engine.in_thread(partial(engine.segments.folder.remove, name + DAMAGED))
+
+
+def _is_listed(log: Log, name: str) -> bool:
+    return catalog.find(log.sql, name) is not None
 
 
 def _fair_share(sizes: Collection[int], limit_bytes: int) -> float:

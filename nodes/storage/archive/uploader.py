@@ -404,13 +404,14 @@ class Uploader:
         unlisted = await engine.in_background(lambda log: slots.unlisted(log.sql, names))
         self._forget_strays(self._strays - unlisted)
         for name in sorted(unlisted):
-            if await proof.may_delete_stray(engine, self._bucket.url_of(name), strays.messages_in(self._bucket, name)):
+            read = partial(engine.request, partial(strays.download, self._bucket, name))
+            if await proof.may_delete_stray(engine, f"{self._bucket.url}/{name}", read):
                 self._strays.discard(name)
                 self._unlisted.add(name)
 
     def _forget_strays(self, names: Set[str]) -> None:
         for name in names:
-            self._engine.segments.strays.pop(self._bucket.url_of(name), None)
+            self._engine.segments.strays.pop(f"{self._bucket.url}/{name}", None)
         self._strays = self._strays - names
 
     async def _replace(self, merge: Merge, *, only_wasteful: bool = True) -> bool:

@@ -10,6 +10,7 @@ from common.files import flush_folder, write_flushed
 
 _PATTERN = "[0-9]*-*.parquet*"
 _PARTIAL = ".partial"  # suffix of a file that is being written, so that readers of *.parquet do not see it
+DAMAGED = ".damaged"  # suffix of an unreadable copy of an object, which stays until the object is known to be intact
 
 
 class Folder:
@@ -74,6 +75,9 @@ class Folder:
             partial.unlink(missing_ok=True)
         flush_folder(partial.parent)
         flush_folder(partial.parent.parent)
+
+    def rename(self, name: str, new_name: str) -> None:
+        (self.path / name).replace(self.path / new_name)
 
     def remove(self, name: str) -> None:
         """Delete a file if it exists."""

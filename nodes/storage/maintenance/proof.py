@@ -8,7 +8,7 @@ and is kept unless the log has, has erased or has expired each of them.
 
 import asyncio
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
 import structlog
@@ -67,20 +67,20 @@ async def is_redundant(journal: JobHost, messages: Iterable[Stored]) -> bool:
     return True
 
 
-async def may_delete_stray(journal: JobHost, location: str, messages: Iterable[Stored]) -> bool:
+async def may_delete_stray(journal: JobHost, location: str, read: Callable[[], Awaitable[Iterable[Stored]]]) -> bool:
     """True if a stray is redundant. Otherwise it is noted in `Segments.strays`, which the status shows.
 
     Args:
         journal: the log.
         location: the path or URL of the stray.
-        messages: its messages. They are not read while its next check is not due.
+        read: returns its messages. It is not called while the next check of a kept stray is not due.
     """
     strays = journal.segments.strays
     clock = asyncio.get_running_loop().time
     began_s = clock()
     if began_s < strays.get(location, began_s):
         return False
-    if await is_redundant(journal, messages):
+    if await is_redundant(journal, await read()):
         strays.pop(location, None)
         return True
     if location not in strays:
@@ -93,12 +93,12 @@ async def may_delete_stray(journal: JobHost, location: str, messages: Iterable[S
     return False
 
 
-def messages_in(name: str, read: Callable[[str], bytes | None]) -> Iterator[Stored]:
-    """The messages of a segment, which `read` returns when the first is needed. Raises DamagedError.
+def messages_in(name: str, data: bytes | None) -> Iterator[Stored]:
+    """The messages of a segment, lazily; raises DamagedError.
 
     A missing file has none. Neither has one whose writing was interrupted, because no journal ever relied on it.
     """
-    if not name.endswith(".parquet") or (data := read(name)) is None:
+    if data is None or not name.endswith(".parquet"):
         return
     if not catalog.is_intact(name, data):
         raise DamagedError(f"{name} is damaged")

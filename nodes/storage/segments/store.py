@@ -11,7 +11,7 @@ import structlog
 from common.errors import DamagedError, StoreError
 from nodes.storage.db.advice import repair_advice
 from nodes.storage.db.erasure_pages import ErasureIndex
-from nodes.storage.db.folder import Folder
+from nodes.storage.db.folder import DAMAGED, Folder
 from nodes.storage.db.reserve import Reserve
 from nodes.storage.segments.cache import Cache, CacheBudget
 from nodes.storage.segments.catalog import BLOCK, HISTORY, SEALED, Segment, is_intact
@@ -280,11 +280,11 @@ class Segments:
         return {(name, part): content for part, content in received.items()}
 
     def _report_archived(self, name: str, reason: str) -> StoreError:
-        """Drop a damaged copy, so that the next read uses the bucket. Without a copy, the object itself is damaged."""
+        """Rename a damaged copy, so that the next read uses the bucket. Without a copy, the object is damaged."""
         sentence = f"the archived segment {name} cannot be read: {reason}"
         if not self.folder.has(name):
             return self.report_lost(name, sentence)
         logger.error("an archived segment cannot be read", name=name, reason=reason, is_copy=True)
         with contextlib.suppress(OSError):
-            self.folder.remove(name)
+            self.folder.rename(name, name + DAMAGED)
         return DamagedError(sentence)

@@ -69,6 +69,7 @@ FAULTS = {
     "kill-expiring": Faults.kill_expiring,
     "kill": Faults.kill,
     "kill-in-outage": Faults.kill_in_outage,
+    "rewind-database": Faults.rewind_database,
 }
 OPTIONAL = ("topics", *ACTIVITIES, *FAULTS)
 MIN_FAULTS = 3  # A run has these even on a slow machine.

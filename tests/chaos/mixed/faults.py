@@ -6,6 +6,7 @@ import subprocess
 import threading
 import time
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import psutil
 
@@ -85,6 +86,19 @@ class Faults:
                     start = self._chance.randrange(file.stat().st_size - DAMAGED_BYTES)
                     _overwrite(file, start, start + DAMAGED_BYTES)
             self._repair(victims[0])
+
+    def rewind_database(self):
+        """Put an older SQLite file back at one node, and start it without a repair. Its peers send what it lacks."""
+        cluster, victims = self._stage.cluster, [self._chance.choice(NODES)]
+        files = [Path(f"{cluster.journal(victims[0])}{suffix}") for suffix in ("", "-wal")]
+        with self._restarting(victims):
+            cluster.kill(victims)
+            earlier = {file: file.read_bytes() if file.exists() else b"" for file in files}
+        time.sleep(self._chance.uniform(*DEAD_S))
+        with self._restarting(victims):
+            cluster.kill(victims)
+            for file, content in earlier.items():
+                file.write_bytes(content)
 
     def mistype(self):
         """Run one node for some seconds with a hundredth of `retention_gb`. The limit of the others stays in force."""

@@ -90,6 +90,10 @@ class MemoryFolder:
         self.files[name] = data
         self.written.add(name)
 
+    def rename(self, name, new_name):
+        self.files[new_name] = self.read(name)
+        self.remove(name)
+
     def remove(self, name):
         self.files.pop(name, None)
 

@@ -6,13 +6,14 @@ import itertools
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
 
-from common.errors import DamagedError, StoreError
-from nodes.storage.db.folder import Folder
+from common.errors import StoreError
+from nodes.storage.db.folder import DAMAGED, Folder
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance import proof
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment
+from nodes.storage.values import Stored
 
 STEP_FILES = 100  # One step looks for this many files, in about 2 ms.
 STEP_S = 15.0  # A round pauses this long between two steps.
@@ -89,18 +90,21 @@ def verify_listed(log: Log, name: str) -> None:
 
 
 def _names(folder: Folder) -> Iterator[str]:
-    return itertools.chain(folder.names(), folder.names(f"{HISTORY}/"))
+    """The files and the copies of objects. The archiver sees to damaged copies, because that takes the bucket."""
+    copies = (name for name in folder.names(f"{HISTORY}/") if not name.endswith(DAMAGED))
+    return itertools.chain(folder.names(), copies)
 
 
 async def _judge_stray(journal: JobHost, name: str, location: str) -> None:
-    def read(name: str) -> bytes | None:
+    def read() -> Iterator[Stored]:
         try:
-            return journal.segments.folder.read_if_exists(name)
-        except OSError as error:  # The engine would take it for a failure of the journal.
-            raise DamagedError(f"{location} cannot be read: {error.strerror}") from error
+            data = journal.segments.folder.read_if_exists(name)
+        except OSError:  # It is kept like a damaged one.
+            data = b""
+        return proof.messages_in(name, data)
 
     with contextlib.suppress(StoreError):  # The bucket may be away. The next round tries again.
-        if await proof.may_delete_stray(journal, location, proof.messages_in(name, read)):
+        if await proof.may_delete_stray(journal, location, partial(journal.in_thread, read)):
             journal.segments.mark_for_sweep([name])
             journal.changes.note()
 

@@ -123,7 +123,7 @@ class ArchiveRepair:
                 continue
             count = 0
             try:
-                for batch in draft.in_batches(strays.messages_in(bucket, name)):
+                for batch in draft.in_batches(strays.download(bucket, name)):
                     # Under their own origins, they would leave holes in the version vector.
                     if lacking := await draft.engine.in_background(partial(proof.lacking, messages=batch)):
                         count += await draft.append(stored.record for stored in lacking)
@@ -131,10 +131,10 @@ class ArchiveRepair:
                 if catalog.is_intact(name, self.download(name)):  # Then the damage is in the log.
                     raise
                 self._damaged_strays.append(name)
-                self._report.damage.append(f"{bucket.url_of(name)} is damaged, and no manifest lists it")
+                self._report.damage.append(f"{bucket.url}/{name} is damaged, and no manifest lists it")
             if count:
                 self._report.damage.append(
-                    f"{bucket.url_of(name)} is in no manifest, and has {counted(count, 'record')} that the log lacks"
+                    f"{bucket.url}/{name} is in no manifest, and has {counted(count, 'record')} that the log lacks"
                 )
 
     def move_damaged_strays(self, aside: Path) -> None:

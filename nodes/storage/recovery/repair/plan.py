@@ -16,7 +16,7 @@ from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import pages, reserve, schema
 from nodes.storage.db.connections import exclusive, is_damage, is_full, reason_of
 from nodes.storage.db.files import approval_of, segments_of
-from nodes.storage.db.folder import Folder
+from nodes.storage.db.folder import DAMAGED, Folder
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import proof
 from nodes.storage.recovery.repair import draft as drafts
@@ -179,7 +179,7 @@ class RepairPlan:
 
     def _content_of(self, name: str) -> bytes:
         remote = self._archive.download(name) if self._archive and name.startswith(HISTORY) else b""
-        return remote or sources.content_of(self._journal, name)
+        return remote or sources.content_of(self._journal, name) or sources.content_of(self._journal, name + DAMAGED)
 
     async def _copy_database(self, intact: set[str]) -> str:
         """Make the draft a copy of the database, and check that. Returns what is wrong with it, or ""."""

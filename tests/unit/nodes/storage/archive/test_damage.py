@@ -180,7 +180,7 @@ async def test_a_damaged_copy_does_not_replace_a_damaged_object(node, tmp_path):
     second.close()
     await work(second := node("second"))
     assert before == damaged.read_bytes()
-    assert 0 == second.local_bytes()
+    assert [f"{damaged.name}.damaged"] == [file.name for file in second.path.parent.rglob("*.parquet*")]
     assert damaged.name in (await second.report()).problem
 
 

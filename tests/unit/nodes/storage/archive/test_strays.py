@@ -1,15 +1,18 @@
 """An unlisted file is deleted only with proof that it is redundant, and a repair brings back what the others have."""
 
+import contextlib
 import shutil
 
 import pytest
 
+from common.errors import DamagedError
 from nodes.storage.archive import manifest
 from nodes.storage.db.files import segments_of
 from tests.support.disks import flip_bit
 from tests.support.nodes.journals import commit_own, expire, numbered_entries, range_of
 from tests.unit.nodes.storage.archive.nodes import objects
 from tests.unit.nodes.storage.archive.test_repair import repair, served
+from tests.unit.nodes.storage.segments.journals import TINY
 
 ENTRIES = numbered_entries(30)
 
@@ -197,3 +200,24 @@ async def test_a_new_log_keeps_the_objects_of_a_bucket_that_has_lost_its_manifes
     await host.settle()
     assert {stray, damaged}.isdisjoint(objects(tmp_path))
     assert ENTRIES == await served(host)
+
+
+@pytest.mark.parametrize("has_object", [True, False])
+async def test_a_damaged_copy_is_deleted_only_if_its_object_is_intact(node, tmp_path, has_object):
+    """Otherwise a repair takes its intact row groups."""
+    host = node("a", leads=True, local_bytes=10**9)
+    await seal(host, 0, 20)
+    await host.settle()
+    (copy,) = files_of(host)
+    flip_bit(copy, 10)
+    if not has_object:
+        objects(tmp_path)[0].unlink()
+
+    await host.journal.repairs.verify()
+    with contextlib.suppress(DamagedError):
+        await host.settle()
+
+    assert has_object == (not any(copy.parent.glob("*.damaged")))
+    host.close()
+    await repair(host, archives=True)
+    assert ENTRIES[0 if has_object else TINY.group_rows : 20] == await served(host)

@@ -86,12 +86,6 @@ def test_a_sweep_forgets_the_damage_and_the_cached_columns_of_a_deleted_file(seg
     assert segments.columns.peek((FILE, "msg")) is None
 
 
-def test_a_sweep_leaves_the_copies_of_objects_to_the_archiver(segments):
-    segments.write(OBJECT, DATA)
-    segments.sweep(nothing_is_listed)
-    assert {OBJECT: len(DATA)} == segments.copies()
-
-
 def test_a_missing_or_truncated_file_is_damage_and_a_missing_copy_is_not(segments):
     segments.write("intact", DATA)
     segments.write("short", DATA[:-1])
@@ -119,7 +113,7 @@ def test_a_shortage_of_memory_or_descriptors_is_no_damage(segments, shortage):
     assert not segments.is_damaged(FILE)
 
 
-def test_a_damaged_copy_is_deleted_and_does_not_count_against_its_object(segments):
+def test_a_damaged_copy_is_renamed_and_does_not_count_against_its_object(segments):
     segments.write(OBJECT, DATA[::-1])
     segments.verify(OBJECT)
     assert segments.is_remote(listed(OBJECT))
@@ -252,8 +246,8 @@ def test_an_object_is_damaged_if_any_of_its_parts_is_short(segments, monkeypatch
         segments.fetch(listed(OBJECT), [(0, 2), (8, 10)])
 
 
-def test_a_damaged_copy_that_cannot_be_deleted_is_still_reported_as_damage():
-    segments = Segments(Mock(path=Path("segments"), remove=Mock(side_effect=PermissionError)))
+def test_a_damaged_copy_that_cannot_be_renamed_is_still_reported_as_damage():
+    segments = Segments(Mock(path=Path("segments"), rename=Mock(side_effect=PermissionError)))
     assert isinstance(segments.report(OBJECT, "its checksum is wrong"), DamagedError)
     assert not segments.is_damaged(OBJECT)
 
