@@ -1,8 +1,10 @@
 """Files that people save: text in whatever encoding, read again when it changes, and written for its owner only."""
 
 import codecs
+import fnmatch
 import itertools
 import os
+import shlex
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -130,6 +132,33 @@ def version_of(file: Path) -> tuple[int, int, int] | None:
     except OSError:
         return None
     return status.st_ctime_ns, status.st_size, status.st_ino
+
+
+def matching(folder: Path, pattern: str = "*") -> list[Path]:
+    """The sorted entries of a folder whose names match a pattern; none if the folder is missing.
+
+    Raises:
+        OSError: it cannot be read. `Path.glob` would take such a folder for an empty one.
+    """
+    try:
+        return sorted(entry for entry in folder.iterdir() if fnmatch.fnmatchcase(entry.name, pattern))
+    except FileNotFoundError:
+        return []
+
+
+def explained(error: Exception) -> str:
+    """The text of an error. If this user may not use a file, it also has the command that mends that."""
+    if not isinstance(error, PermissionError) or not error.filename:
+        return str(error)
+    path = Path(os.fsdecode(error.filename)).absolute()
+    while not os.path.lexists(path):  # The fault is then in a folder above it.
+        path = path.parent
+    failure = f"user {os.geteuid()} may not use {path}"
+    # A folder that lacks only the right to write may be one such as /var/lib, whose content must keep its owners.
+    flags = "" if os.access(path, os.R_OK, effective_ids=True) else "-R "
+    if path.lstat().st_uid == os.geteuid():
+        return f"{failure}: run `chmod {flags}u+rwX {shlex.quote(str(path))}`"
+    return f"{failure}: if only Threefold uses it, run `sudo chown {flags}{os.geteuid()} {shlex.quote(str(path))}`"
 
 
 def write_private(path: Path, text: str) -> None:

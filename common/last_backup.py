@@ -5,6 +5,7 @@ from pathlib import Path
 import msgspec
 
 from common import ownership
+from common.errors import DamagedError
 from common.files import write_flushed
 from common.protocol.admin import Since
 
@@ -23,11 +24,13 @@ class LastBackup(msgspec.Struct, frozen=True):
 
 
 def read(data: Path) -> LastBackup | None:
-    """The note in a data folder; None if it has no readable one."""
+    """The note in a data folder; None if it has none. Raises OSError, or DamagedError for a wrong content."""
     try:
         return msgspec.json.decode((data / FILE).read_bytes(), type=LastBackup)
-    except (OSError, ValueError, msgspec.DecodeError):
+    except FileNotFoundError:
         return None
+    except (ValueError, msgspec.DecodeError) as error:
+        raise DamagedError(f"{data / FILE} is damaged, until the next `threefold backup` writes it again") from error
 
 
 def write(data: Path, backup: LastBackup) -> None:

@@ -22,6 +22,7 @@ import structlog
 from common import ownership, startup
 from common.config import CONFIG_FILE, Config
 from common.errors import ConfigError, FatalError
+from common.files import explained
 from common.rpc import sockets
 from common.security.keyring import PUBLIC, SECRET, Keyring
 from common.security.tokens import Tokens
@@ -74,16 +75,23 @@ def entry(name: str, main: Callable[P, None], *, serves: bool = False, umask: in
         except FatalError as error:
             sys.exit(f"{name}: {printable(str(error), sys.stderr)}")
         except OSError as error:
-            if error.errno == errno.EPIPE and not serves:  # Nobody reads the output any more, which is no failure.
-                discard_output()
-                sys.exit(0)
-            # Nothing marks an error as one of stdout. So any write error that names no file counts as one.
-            if error.errno in _OUTPUT_ERRORS and error.filename is None:
-                discard_output()
-                sys.exit(f"{name}: the output cannot be written: {error.strerror}")
+            _exit_for(error, name, serves=serves)
             raise
 
     return run
+
+
+def _exit_for(error: OSError, name: str, *, serves: bool) -> None:
+    """Exit with one sentence if an error is about permissions or the output. Any other is a defect."""
+    if isinstance(error, PermissionError) and error.filename:
+        sys.exit(f"{name}: {printable(explained(error), sys.stderr)}")
+    if error.errno == errno.EPIPE and not serves:  # Nobody reads the output any more, which is no failure.
+        discard_output()
+        sys.exit(0)
+    # Nothing marks an error as one of stdout. So any write error that names no file counts as one.
+    if error.errno in _OUTPUT_ERRORS and error.filename is None:
+        discard_output()
+        sys.exit(f"{name}: the output cannot be written: {error.strerror}")
 
 
 def _with_early_config(arguments: list[str]) -> list[str]:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
-from common.files import flush_folder
+from common.files import flush_folder, matching
 
 FOLDER = "set-aside"
 
@@ -37,8 +37,5 @@ def move(paths: Iterable[Path], folder: Path) -> None:
 
 
 def folders(data: Path) -> list[Path]:
-    """The folders that were set aside in a data folder, the oldest first."""
-    try:
-        return sorted((data / FOLDER).iterdir())
-    except OSError:
-        return []
+    """The folders that were set aside in a data folder, the oldest first. Raises OSError."""
+    return matching(data / FOLDER)

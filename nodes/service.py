@@ -7,12 +7,11 @@ from typing import TYPE_CHECKING, Any, get_args
 
 from msgspec import json, structs
 
-from common import ids, last_backup, set_aside
+from common import ids
 from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.admin import (
     HEALTH,
     HOST_SETTINGS,
-    REPORTED_FOLDERS,
     TOPIC_SETTINGS,
     Compact,
     Compacted,
@@ -49,6 +48,7 @@ from common.protocol.replication import Digest, ListEntries, ListErasures, Verif
 from common.protocol.tables import Tabulate, Tabulated
 from common.protocol.transfer import FetchRecords, ReadSnapshot, TakeSnapshot
 from common.rpc.server import IN_FLIGHT
+from nodes import folder_notes
 from nodes.agreement import Agreement
 from nodes.handlers import forecast, topic_reports
 from nodes.handlers.appends import AppendHandler
@@ -288,7 +288,7 @@ class LoggingNode:
         sealing_reason = self._gate.reason or self._journal.maintenance.error
         strays = self._journal.repairs.strays
         folder = self._journal.folder
-        backup = last_backup.read(folder)
+        notes = folder_notes.read(folder)
         return report(
             "logging-service",
             state,
@@ -315,9 +315,10 @@ class LoggingNode:
             topics=await topic_reports.of_journal(self._journal, size, self._agreement, self._retention),
             has_alerts=ALERTS_TOPIC in await self._journal.stored_topics(),
             archive=self._archiver.report(size) if self._archiver else None,
-            backup_ms=backup.time_ms if backup else 0,
+            backup_ms=notes.backup_ms,
             folder=str(folder).encode(errors="replace").decode(),
-            set_aside=tuple(path.name for path in set_aside.folders(folder)[-REPORTED_FOLDERS:]),
+            set_aside=notes.set_aside,
+            unreadable=notes.unreadable,
             strays=len(strays),
             first_stray=strays[0].encode(errors="replace").decode() if strays else "",
             synced_ms=size.flushed_ms,

@@ -6,7 +6,6 @@ import click
 
 from common import process, processor
 from common.config import config_option, expanded
-from scripts.recovery.advice import quoted
 
 
 @click.command()
@@ -22,13 +21,14 @@ def main(folder: Path, node: int | None, path: Path, *, full: bool = False, veri
     are damaged, it saves all the rest, keeps the previous backup, and exits with 1.
     """
     processor.check()
-    from scripts.recovery import saving, verifying  # noqa: PLC0415 (they import pyarrow)
+    from scripts.recovery import advice, saving, verifying  # noqa: PLC0415 (they import pyarrow)
 
     folder = expanded(folder)
     if not verify:
         saving.back_up(folder, node, path, full=full)
     elif full or node is not None:
-        raise click.UsageError(f"--verify makes no backup, so run it by itself: {quoted('backup', '--verify', folder)}")
+        alone = advice.quoted("backup", "--verify", folder)
+        raise click.UsageError(f"--verify makes no backup, so run it by itself: {alone}")
     else:
         verifying.verify(folder, path)
 

@@ -141,12 +141,17 @@ def start(cluster: Cluster, numbers: tuple[int, ...]) -> None:
 def wipe(cluster: Cluster, numbers: tuple[int, ...], yes: bool) -> None:
     """Remove the journals of NUMBERS, or of all logging nodes. The nodes must be down."""
     whose = f"of logging node {', '.join(map(str, numbers))}" if numbers else "of this cluster"
+    # A journal may be a symbolic link to another disk.
+    every_number = range(1, len(cluster.settings.service_ips.logging_service) + 1)
+    folders = dict.fromkeys(str(cluster.journal(number).resolve().parent) for number in numbers or every_number)
+    where = " and ".join(folders)
+    aside = set_aside.folders(cluster.folder)
     if not yes:
-        click.confirm(f"Remove every message {whose} in {cluster.folder}?", abort=True)
+        click.confirm(f"Remove every message {whose} in {where}?", abort=True)
     removed = cluster.wipe(numbers, lambda text: output.warnings([text]))
-    click.echo(f"removed {len(removed)} file{'' if len(removed) == 1 else 's'}")
-    for folder in set_aside.folders(cluster.folder):
-        click.echo(f"note: the wipe leaves the messages that were set aside in {folder}", err=True)
+    click.echo(f"removed {len(removed)} file{'' if len(removed) == 1 else 's'} from {where}")
+    for folder in aside:
+        click.echo(f"note: the wipe leaves the messages that were set aside in {folder.resolve()}", err=True)
 
 
 @main.command()

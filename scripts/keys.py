@@ -10,7 +10,7 @@ from rich.table import Table
 from common import config, hostport, process
 from common.config import config_option, expanded
 from common.errors import FatalError
-from common.files import write_private
+from common.files import matching, write_private
 from common.rpc import sockets
 from common.security.keyring import OPERATOR, PUBLIC, SECRET
 from common.security.tokens import Scope
@@ -78,7 +78,7 @@ def list_keys(path: Path) -> None:
     """Show all names with their public keys."""
     folder = _folder(config.load(path, os.environ), path)
     table = Table("name", "public key", "secret key here")
-    for file in sorted(folder.glob(f"*{PUBLIC}")):
+    for file in matching(folder, f"*{PUBLIC}"):
         name = file.name.removesuffix(PUBLIC)
         table.add_row(name, file.read_text().strip(), "yes" if (folder / f"{name}{SECRET}").exists() else "no")
     output.PlainConsole().print(table)

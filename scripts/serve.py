@@ -36,6 +36,7 @@ from common.cluster.settings import shared_settings
 from common.config import config_option, data_folder, expanded
 from common.config.loading import FOUNDER
 from common.errors import FatalError, StoreError
+from common.files import matching
 from common.idle_memory import IdleMemory
 from common.rpc.client import SingleTransport
 from common.security import keyring
@@ -423,7 +424,7 @@ def _origin_of(journal: Path) -> tuple[ClusterId, set[str]]:
 def _stored_roster(folder: Path, this_host: str, moved_from: str = "") -> Roster | None:
     """The roster of the last start, at `this_host` or `moved_from`. Raises FatalError for another host's folder."""
     journal = journal_name(ports_of(this_host).node)
-    if foreign := sorted(file.name for file in folder.glob("journal-*.sqlite") if file.name != journal):
+    if foreign := [file.name for file in matching(folder, "journal-*.sqlite") if file.name != journal]:
         raise FatalError(
             f"{folder} has {foreign[0]}, which belongs to another --port or to `threefold cluster up`: "
             "use that port, or another folder with --data"

@@ -12,6 +12,7 @@ from common import config, process
 from common.client import token_copy
 from common.config import config_option
 from common.errors import FatalError
+from common.files import explained
 from common.security.tokens import NAME, Scope, Token, TokenFile, digest_of, load, new_secret, write
 from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
 from common.topics import NAME as TOPIC_NAME
@@ -205,7 +206,9 @@ def _revoked_hashes(folders: Sequence[Path]) -> set[str]:
             entries = token_copy.load(folder / token_copy.FILE).values()
             revoked.update(entry.token.sha256 for entry in entries if entry.is_revoked)
         except (OSError, ValueError) as error:
-            notify("warning", f"cannot read the revoked tokens in {folder} ({error}); add --cluster to see them")
+            notify(
+                "warning", f"cannot read the revoked tokens in {folder} ({explained(error)}); add --cluster to see them"
+            )
     return revoked
 
 

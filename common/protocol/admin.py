@@ -214,12 +214,13 @@ class Report(WireReply, frozen=True, kw_only=True):
         backup_ms: when the last whole backup of its journal began.
         folder, set_aside: its data folder, and the names of the newest folders that were set aside there.
         strays, first_stray: the number of unlisted files and objects that it keeps, and the path or URL of one.
+        unreadable: why it cannot read the note of the last backup or the folder of set-aside data, and what to do.
     """
 
     ADDED = (
         *("map", "key_bytes", "retention_bytes", "archive", "profile", "topics", "has_alerts", "erasure_bytes"),
         *("segments", "sealed_messages", "sealed_bytes", "damaged_segments", "sealing", "sealing_reason", "inherited"),
-        *("backup_ms", "folder", "set_aside", "strays", "first_stray"),
+        *("backup_ms", "folder", "set_aside", "strays", "first_stray", "unreadable"),
     )
 
     service: Name
@@ -260,6 +261,7 @@ class Report(WireReply, frozen=True, kw_only=True):
     set_aside: Annotated[tuple[FilePath, ...], Meta(max_length=REPORTED_FOLDERS)] = ()
     strays: Count = 0
     first_stray: FilePath = ""
+    unreadable: Reason = ""
 
 
 HEALTH = "health"  # a logging node answers a Lookup of this name with its Health

@@ -16,6 +16,7 @@ from common.client import token_copy
 from common.client.object_kinds import TOKENS
 from common.client.objects import ObjectTable
 from common.errors import RequestError, ServiceError
+from common.files import explained
 from common.protocol.messages import PAGE_MESSAGES, Arrived, ReadSince, State
 from common.protocol.position import BEGINNING
 from common.security.tokens import TokenEntry, Tokens
@@ -46,7 +47,6 @@ class ClusterTokens:
         self, client: Client, tokens: Tokens, copy: Path | None, *, clock: Callable[[], float] = time.monotonic
     ) -> None:
         self.tokens = tokens
-        self.entries = _load(copy) if copy else {}
         self._client = client
         self._copy = copy
         self._clock = clock
@@ -55,6 +55,8 @@ class ClusterTokens:
         self._read_s = -math.inf  # when the last successful read began
         self._failures = 0  # consecutive reads that failed although a node was ready
         self._copy_error = ""
+        self._load_error = ""  # while it is set, the copy may have revocations that `entries` lacks
+        self.entries = self._load()
         scheduler = client.scheduler
         # A shared read has a greenlet of its own, so that it goes on when the client that caused it disconnects.
         self._reads = SingleFlight(scheduler, lambda: scheduler.wait(scheduler.started(self._update)), clock=clock)
@@ -91,6 +93,8 @@ class ClusterTokens:
         warnings = []
         if self._failures > TOLERATED_FAILURES:
             warnings.append("this server cannot read the cluster's tokens, so it may accept a recently revoked one")
+        if self._load_error:
+            warnings.append(f"this server may accept tokens that were revoked before a restore: {self._load_error}")
         if self._copy_error:
             warnings.append(f"this server cannot keep revoked tokens for a restore in {self._copy}: {self._copy_error}")
         return warnings
@@ -118,9 +122,11 @@ class ClusterTokens:
         self._failures = 0
 
         # A known revocation is kept even if the log has lost it. `poll` then stores it again.
-        revocations = {name: entry for name, entry in self.entries.items() if entry.is_revoked}
+        was_unread = bool(self._load_error)
+        known = self._load() | self.entries if was_unread else self.entries
+        revocations = {name: entry for name, entry in known.items() if entry.is_revoked}
         entries = revocations | in_log
-        if entries != self.entries or self._copy_error:
+        if entries != self.entries or self._copy_error or was_unread:
             self.entries = entries
             self.tokens.apply(entries.values())
             self._save()
@@ -139,7 +145,7 @@ class ClusterTokens:
                 return position, earlier | table.entries
 
     def _save(self) -> None:
-        if self._copy is None:
+        if self._copy is None or self._load_error:
             return
         try:
             token_copy.save(self._copy, self.entries.values())
@@ -147,10 +153,17 @@ class ClusterTokens:
         except OSError as error:
             self._copy_error = error.strerror or str(error)
 
-
-def _load(copy: Path) -> dict[str, TokenEntry]:
-    try:
-        return token_copy.load(copy)
-    except (OSError, ValueError) as error:
-        log.warning("the copy of the cluster's tokens is unreadable; using the log alone", path=str(copy), reason=error)
+    def _load(self) -> dict[str, TokenEntry]:
+        """The entries of the copy; none if it is damaged, or if it cannot be read, which sets `_load_error`."""
+        self._load_error = ""
+        try:
+            return token_copy.load(self._copy) if self._copy else {}
+        except OSError as error:
+            self._load_error = explained(error)
+        except ValueError as error:
+            log.warning(
+                "the copy of the cluster's tokens is unreadable; using the log alone",
+                path=str(self._copy),
+                reason=error,
+            )
         return {}

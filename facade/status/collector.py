@@ -334,6 +334,7 @@ class StatusCollector:
                 *archive_warnings(reports),
                 *recovery.set_aside_warnings(reports),
                 *recovery.stray_warnings(reports),
+                *recovery.unreadable_warnings(reports),
                 *member_warnings(steady),
                 *feeder_warnings(nodes, steady),
                 *map_warnings(reports),

@@ -44,3 +44,10 @@ def stray_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
                 "have the only copy of some messages. Reads and erasures do not reach them: stop that host, and run "
                 f"`threefold repair --data {shlex.quote(report.folder)}` there"
             )
+
+
+def unreadable_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """The files that nodes cannot read, without which the status would look better or worse than it is."""
+    for address, report in reports.items():
+        if report.unreadable:
+            yield f"{address} may not show its last backup, or data that was set aside: {report.unreadable}"

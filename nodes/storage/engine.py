@@ -17,6 +17,7 @@ import structlog
 
 from common import ids
 from common.errors import FatalError, StoreError
+from common.files import explained
 from common.memory import MemoryShares
 from common.pacing import Pacer
 from common.protocol.replication import InSyncSet, PackedRecords
@@ -193,7 +194,8 @@ class StorageEngine:
                 advice = f"; {repair_advice(self.folder)}"
             elif is_full(error):
                 advice = f"; {DISK_FULL}: free some space"
-            raise FatalError(f"cannot use {path} as a journal: {reason_of(error)}{advice}") from error
+            reason = explained(error) if isinstance(error, OSError) else reason_of(error)
+            raise FatalError(f"cannot use {path} as a journal: {reason}{advice}") from error
 
     def _open(self, files: Files, cluster_name: str) -> None:
         """Create or upgrade the tables, load the journal's state, and make the checks that take little time."""

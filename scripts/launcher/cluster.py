@@ -18,6 +18,7 @@ from common.cluster.identity import IdFollower, profile_of
 from common.cluster.roster import Roster, RosterFile
 from common.config import data_folder
 from common.errors import DisconnectedError, FatalError, PeerError, RefusedError, TimedOutError, UnreachableError
+from common.files import explained
 from common.protocol.admin import Compact, Compacted, ConfirmLimits, Report
 from common.protocol.messages import Code, Ping, State, Status
 from common.protocol.replication import Verified, Verify
@@ -172,10 +173,11 @@ class Cluster:
     def wipe(self, numbers: Iterable[int], warn: Progress = lambda _text: None) -> list[Path]:
         """Remove the journals of logging nodes, of all nodes if `numbers` is empty; returns the removed files.
 
-        Their erasures are kept for a later restore. `warn` is told if that fails.
+        Their erasures are kept for a later restore. `warn` is told if damage hides some.
 
         Raises:
-            FatalError: a node runs or does not exist, or a repair or restore runs; then nothing is removed.
+            FatalError: a node runs or does not exist, a repair or restore runs, or the erasures cannot be saved;
+                then nothing is removed.
         """
         specs = self._logging(numbers) or self._nodes
         running = [spec.name for spec in specs if self.process(spec) or self.is_in_use(self._nodes.index(spec) + 1)]
@@ -187,7 +189,15 @@ class Cluster:
             for name in names:
                 locks.enter_context(recovery.locked_for_removal(self.folder / name))
             for name in names:
-                if not recovery.keep_erasures(self.folder / name):
+                try:
+                    has_kept_all = recovery.keep_erasures(self.folder / name)
+                except OSError as error:
+                    reason = "the disk is full: free some space" if recovery.is_disk_full(error) else explained(error)
+                    raise FatalError(
+                        f"nothing was removed, because the erasures of {name} cannot be saved in "
+                        f"{self.folder.resolve()}: {reason}, and repeat this command"
+                    ) from error
+                if not has_kept_all:
                     warn(f"not all erasures of {name} could be kept, so a restore may bring erased messages back")
             if len(specs) == len(self._nodes):
                 names += recovery.EMBEDDED_FILES  # else the next start would adopt an earlier version's messages

@@ -4,19 +4,19 @@ import os
 import shlex
 import sqlite3
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
+import structlog
 
 from common import config, ids
 from common.errors import DamagedError, FatalError
+from common.files import explained
 from common.topics import is_internal, shown_name
 from common.wording import counted
 from nodes.storage import recovery
-
-if TYPE_CHECKING:
-    from nodes.storage.recovery.backups import Gap
+from nodes.storage.recovery.backups import Gap, unlisted_files
 
 SHOWN_GAPS = 10
 ARCHIVE_ADVICE = "Check [archive] url, and that this shell has the AWS_* variables of the service"
@@ -47,7 +47,9 @@ def database_in(folder: Path) -> Path:
         if database.is_file():
             return database
     except OSError as error:
-        raise FatalError(f"cannot read {folder}: {error.strerror}; run this as the user who made the backup") from error
+        raise FatalError(
+            f"cannot read {folder}: {explained(error)}, or run this as the user who made the backup"
+        ) from error
     nearby = [*folder.glob(f"*/{recovery.DATABASE}"), *folder.parent.glob(recovery.DATABASE)]
     example = f", such as {max(nearby).parent}" if nearby else ""
     raise FatalError(
@@ -61,17 +63,36 @@ def is_damage(error: Exception) -> bool:
     return isinstance(error, DamagedError) or type(error) is sqlite3.DatabaseError or lacks_table
 
 
-def lost_messages(gaps: Sequence["Gap"]) -> int:
+def lost_messages(gaps: Sequence[Gap]) -> int:
     """The number of clients' messages in some unreadable files."""
     return sum(gap.messages for gap in gaps if not is_internal(gap.topic))
 
 
-def show_gaps(gaps: Sequence["Gap"]) -> None:
+def show_gaps(gaps: Sequence[Gap]) -> None:
     for gap in gaps[:SHOWN_GAPS]:
         first, last = (ids.text_of_ms(ids.time_ms(bound)) for bound in (gap.first_id, gap.last_id))
         warn(f"{gap.reason}: {counted(gap.messages, 'message')} in {shown_name(gap.topic)}, from {first} to {last}")
     if others := gaps[SHOWN_GAPS:]:
         warn(f"{counted(len(others), 'more file')} with {counted(lost_messages(others), 'message')} cannot be read")
+
+
+def show_unlisted(folder: Path, journal: Path, command: Commands) -> None:
+    """Warn of the files that a whole backup has beside those that it lists, and say how to get their messages."""
+    if files := unlisted_files(folder / recovery.DATABASE):
+        target = f"{recovery.segment_path(journal, '')}/"
+        copy = shlex.join(["install", "-D", "-m", "600", "-t", target, *map(str, files[:SHOWN_GAPS])])
+        which = "them" if len(files) <= SHOWN_GAPS else f"the first {SHOWN_GAPS}"
+        warn(
+            f"the backup in {folder} keeps {counted(len(files), 'unlisted file')}, which may have the only copy of "
+            f"some messages. Restores and erasures do not reach these. To add {which} to the log, stop the host, and "
+            f"run `{copy}` and {command('repair')}. If you do not need them, delete them"
+        )
+
+
+def silence_log() -> None:
+    """Discard the log lines of drafts until the command ends. Its own report says more, and names the right folder."""
+    click.get_current_context().call_on_close(partial(structlog.configure, **structlog.get_config()))
+    structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
 
 
 def warn(text: str) -> None:

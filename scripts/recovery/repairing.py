@@ -1,7 +1,6 @@
 """Chooses the nodes and the sources of a repair, shows its plan, and asks before it is applied."""
 
 import asyncio
-import os
 import shlex
 import sqlite3
 import sys
@@ -11,14 +10,14 @@ from functools import partial
 from pathlib import Path
 
 import click
-import structlog
 
 from common import config, hostport, ids, last_backup, memory, process
 from common.cluster.gate import BlockingGate
 from common.cluster.identity import IdFollower
 from common.cluster.roster import RosterFile
 from common.config import data_folder, expanded
-from common.errors import FatalError, PeerError, RefusedError, StoreError
+from common.errors import DamagedError, FatalError, PeerError, RefusedError, StoreError
+from common.files import explained, matching
 from common.protocol.messages import Code, Ping, State, Status
 from common.protocol.transfer import FetchedRecords, FetchRecords
 from common.rpc.client import ask
@@ -29,6 +28,7 @@ from nodes.storage.archive import Bucket
 from nodes.storage.recovery.repair import RepairReport, RepairSources, planned
 from scripts.launcher import ports
 from scripts.launcher.cluster import Cluster, journal_name
+from scripts.recovery.advice import silence_log, warn
 
 PEER_S = 10.0  # timeout for one answer of a peer
 ROOM_ADVICE = "Free space for two copies of the SQLite file and of the damaged files, and repeat this command"
@@ -39,8 +39,7 @@ def run(
     path: Path, folders: Sequence[str], node: int | None, *, dry_run: bool, quick: bool, without_peers: bool, yes: bool
 ) -> None:
     """Repair each stopped node, or the one with this number. Exits with 1 if a dry run has found damage."""
-    click.get_current_context().call_on_close(partial(structlog.configure, **structlog.get_config()))
-    structlog.configure(logger_factory=structlog.ReturnLoggerFactory())  # The report says all that the log would.
+    silence_log()
 
     async def repair(cluster: Cluster, number: int) -> bool:
         """Repair one node; False if a dry run has found damage."""
@@ -51,8 +50,9 @@ def run(
         options += ["--node", str(node)] if node else []
         options += [flag for flag, is_set in (("--quick", quick), ("--without-peers", without_peers)) if is_set]
         command = shlex.join(["threefold", "repair", "--data", str(cluster.folder), *options])
+        backups, denied = _backups(cluster.folder, folders)
         sources = RepairSources(
-            backups=_backups(cluster.folder, folders),
+            backups=backups,
             bucket=Bucket(settings.archive.url) if settings.archive.url else None,
             downloads=not quick,
             find_peer=partial(_find_peer, cluster, peers, command) if peers else None,
@@ -64,6 +64,7 @@ def run(
                 return True
             _show(plan.report)
             _check_archive_is_own(cluster, command, changes_it=plan.changes_bucket and not dry_run)
+            _require_all_backups(plan.report, denied, command)
             if peers and (plan.drops_objects or plan.report.losses):
                 if (
                     plan.drops_objects
@@ -90,7 +91,7 @@ def run(
             results = [asyncio.run(repair(cluster, number)) for number in _stopped_nodes(cluster, node)]
         except (StoreError, PeerError, OSError, sqlite3.Error) as error:
             advice = ROOM_ADVICE if recovery.is_disk_full(error) else "The repair is safe to repeat"
-            raise FatalError(f"cannot repair {cluster.folder}: {error}. {advice}") from error
+            raise FatalError(f"cannot repair {cluster.folder}: {explained(error)}. {advice}") from error
     if not all(results):
         sys.exit(1)
 
@@ -99,7 +100,7 @@ def _stopped_nodes(cluster: Cluster, node: int | None) -> list[int]:
     """The numbers of the nodes to repair; raises FatalError if there is none."""
     folder, addresses = cluster.folder, cluster.settings.service_ips.logging_service
     numbers = range(1, len(addresses) + 1) if node is None else [node]
-    present = [number for number in numbers if any(folder.glob(f"{cluster.journal(number).name}*"))]
+    present = [number for number in numbers if matching(folder, f"{cluster.journal(number).name}*")]
     if not present:
         raise FatalError(f"there is no journal in {folder}: check --data, or use `threefold restore BACKUP`")
     if data_folder.is_running(folder):
@@ -130,25 +131,44 @@ def _peers(cluster: Cluster, address: str) -> list[str]:
     return [node for node in others if (cluster.folder / journal_name(node)).exists() or not ports.is_free(node)]
 
 
-def _backups(data: Path, named: Sequence[str]) -> list[Path]:
-    """The databases of the named backups, the last one and the last full one, each followed by its partial update."""
+def _backups(data: Path, named: Sequence[str]) -> tuple[list[Path], list[str]]:
+    """The databases of the named backups, the last one and the last full one, each followed by its partial update.
+
+    Also returns a sentence for each file that this user may not read. No message may be given up for that.
+    """
     folders = [expanded(folder).resolve() for folder in named]
     for folder in folders:
         if not any((folder / name).is_file() for name in (recovery.DATABASE, recovery.PARTIAL)):
             raise FatalError(
                 f"{folder} has no {recovery.DATABASE}: expected a folder made by `threefold backup FOLDER`"
             )
-    if last := last_backup.read(data):
-        for folder in map(Path, dict.fromkeys([last.folder, last.full_folder or last.folder])):
-            if os.access(folder / recovery.DATABASE, os.R_OK):
-                folders.append(folder)
-            else:
-                click.echo(
-                    f"warning: cannot read the backup in {folder}: mount it, allow this user to read it, or use --from",
-                    err=True,
-                )
+    denied = []
+    try:
+        last = last_backup.read(data)
+    except PermissionError as error:
+        last = None
+        denied.append(explained(error))
+    except DamagedError as error:
+        last = None
+        warn(f"{error}: name the last backup with --from")
+    for folder in map(Path, dict.fromkeys([last.folder, last.full_folder or last.folder] if last else [])):
+        try:
+            (folder / recovery.DATABASE).open("rb").close()
+            folders.append(folder)
+        except PermissionError as error:
+            denied.append(explained(error))
+        except OSError:
+            warn(f"cannot read the backup in {folder}: mount it, or use --from")
+    for reason in denied:
+        warn(f"a backup is not used, because {reason}")
     databases = (folder / name for folder in folders for name in (recovery.DATABASE, recovery.PARTIAL))
-    return [database for database in dict.fromkeys(databases) if database.is_file()]
+    return [database for database in dict.fromkeys(databases) if database.is_file()], denied
+
+
+def _require_all_backups(report: RepairReport, denied: Sequence[str], command: str) -> None:
+    """Raise FatalError if a repair would give up messages only because this user may not read a backup."""
+    if denied and (report.losses or report.doubts):
+        raise FatalError(f"nothing was changed, because a backup may have more, but {denied[0]}. Then run `{command}`")
 
 
 def _find_peer(cluster: Cluster, peers: Sequence[str], command: str) -> Callable[[int, int], bool]:

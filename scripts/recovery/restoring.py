@@ -12,7 +12,7 @@ from common.cluster.ids import are_of_different_families
 from common.cluster.roster import RosterFile
 from common.config import data_folder, expanded
 from common.errors import FatalError, StoreError
-from common.files import write_flushed
+from common.files import explained, write_flushed
 from common.protocol.notifications import RESTORE_MARKER
 from common.topics import shown_name
 from common.wording import counted
@@ -28,6 +28,7 @@ from scripts.recovery.advice import (
     lost_messages,
     note,
     show_gaps,
+    show_unlisted,
     warn,
 )
 
@@ -70,7 +71,7 @@ class RestoreCommand:
             if recovery.is_disk_full(error):
                 raise FatalError(f"{failure}: {error}. Free some space, and run {self._again()}") from error
             if isinstance(error, OSError):
-                raise FatalError(f"{failure}: {error}. Correct that, and run {self._again()}") from error
+                raise FatalError(f"{failure}: {explained(error)}. Correct that, and run {self._again()}") from error
             if "--partial" in self._flags and not self._is_bucket and is_damage(error):
                 self._restore_unchecked(error)
             advice = f"Use another backup, or take what is intact with {self._again('--partial')}"
@@ -83,6 +84,8 @@ class RestoreCommand:
             click.echo(
                 f"restored {outcome.manifest.messages:,} messages to {self._journal.resolve()}; now start all nodes"
             )
+        if not self._is_bucket and not Path(self._source, recovery.PARTIAL).exists():
+            show_unlisted(Path(self._source), self._journal, self._command)
         self._report_archive(outcome)
         had_whole_log = self._had_whole_log(outcome)
         self._report_erasures(outcome, had_whole_log=had_whole_log)
@@ -128,7 +131,7 @@ class RestoreCommand:
             backups.restore_unchecked(latest if latest.exists() else database, self._journal)
         except OSError as error:
             raise FatalError(
-                f"cannot copy {self._source}: {error}. Correct that, and run {self._again('--replace')}"
+                f"cannot copy {self._source}: {explained(error)}. Correct that, and run {self._again('--replace')}"
             ) from error
         warn(f"messages that were erased after {self._source} was written may return: erase them again")
         raise FatalError(
@@ -175,18 +178,13 @@ class RestoreCommand:
         if data_folder.is_running(folder):
             raise FatalError(f"the host of {folder} is running: stop it, and run {self._again('--replace')}")
         if "--replace" in self._flags:
+            note(f"this replaces the log in {self._journal.resolve().parent}")
             return
-        try:
-            if self._journal.exists():
-                has_messages = bool(recovery.manifest_of(self._journal).vector)
-            else:  # A node would delete the segments that its journal does not list.
-                has_messages = any(recovery.segment_path(self._journal, "").glob("*.parquet"))
-        except (StoreError, sqlite3.Error):
-            has_messages = True
-        if has_messages:
+        if recovery.may_have_messages(self._journal):
             raise FatalError(
                 f"{self._journal} has messages, which {self._source} may lack. To set them aside, and keep erased "
-                f"messages erased, run {self._again('--replace')}. To undo an erasure instead, export the newer "
+                f"messages erased, run {self._again('--replace')}. To keep them, if the files are damaged, run "
+                f"{self._repair()}. To undo an erasure instead, export the newer "
                 f"messages, run {self._command('cluster', 'wipe')}, and repeat this command"
             )
 

@@ -3,13 +3,14 @@
 import itertools
 import os
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import click
 
 from common import last_backup, memory
-from common.errors import FatalError, StoreError
+from common.errors import DamagedError, FatalError, StoreError
+from common.files import explained
 from common.wording import counted
 from nodes.storage import recovery
 from nodes.storage.recovery import backups
@@ -22,12 +23,15 @@ from scripts.recovery.advice import (
     note,
     quoted,
     show_gaps,
+    show_unlisted,
+    silence_log,
     warn,
 )
 
 
 def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
     """Create or update a backup; raises FatalError unless it is whole."""
+    silence_log()
     full = full or _is_full(folder)
     with closing(Cluster(path)) as cluster:
         settings = cluster.settings
@@ -68,17 +72,20 @@ def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
     for failure in failures:
         warn(failure)
     _report(saved, journal, folder, settings.archive.url, command)
+    show_unlisted(folder, journal, command)
     _remember(journal.parent, folder.resolve(), saved.time_ms, full=full)
 
 
 def _remember(data: Path, folder: Path, time_ms: int, *, full: bool) -> None:
     """Note a whole backup in the data folder, for the status and for a repair."""
-    previous = last_backup.read(data)
-    full_folder = previous.full_folder if previous else ""
     try:
+        previous = None
+        with suppress(DamagedError):
+            previous = last_backup.read(data)
+        full_folder = previous.full_folder if previous else ""
         last_backup.write(data, last_backup.LastBackup(str(folder), time_ms, str(folder) if full else full_folder))
     except OSError as error:
-        warn(f"the status will not show this backup: cannot write to {data}: {error.strerror}")
+        warn(f"the status will not show this backup: cannot write to {data}: {explained(error)}")
 
 
 def _report(saved: backups.Saved, journal: Path, folder: Path, url: str, command: Commands) -> None:
@@ -121,6 +128,11 @@ def _with_advice(error: Exception, folder: Path, command: Commands, *, full: boo
     if isinstance(error, backups.OccupiedError):
         others = (f"{folder.resolve()}-{number}" for number in itertools.count(2))
         return f"{error}: {command('backup', next(itertools.filterfalse(os.path.exists, others)), *flags)}"
+    if isinstance(error, backups.UnprovenError):
+        return (
+            f"the backup in {folder} is kept, because it may have the only copy of some messages: {error}. If the host "
+            f"reports damage, stop it, and run {command('repair', '--from', folder)}. {ARCHIVE_ADVICE}, and run {again}"
+        )
     if isinstance(error, backups.ArchiveError):
         return f"{error}. {ARCHIVE_ADVICE}, and run {again}"
     if recovery.is_disk_full(error):
@@ -129,7 +141,7 @@ def _with_advice(error: Exception, folder: Path, command: Commands, *, full: boo
     if is_damage(error):
         sources = ["--from", str(folder)] if (folder / recovery.DATABASE).exists() else []
         return f"{error}. Nothing was saved or deleted. Stop the host, and run {command('repair', *sources)}"
-    return f"{error}. Check that this user can read the journal and write to {folder}, and run {again}"
+    return f"{explained(error)}. Check that this user can read the journal and write to {folder}, and run {again}"
 
 
 def _is_full(folder: Path) -> bool:
@@ -145,5 +157,5 @@ def _records(journal: Path) -> int:
     """How many records a journal has received; -1 if it cannot be read."""
     try:
         return sum(recovery.manifest_of(journal).vector.values())
-    except (StoreError, sqlite3.Error):
+    except (StoreError, OSError, sqlite3.Error):
         return -1

@@ -8,6 +8,7 @@ import click
 
 from common import config, ids
 from common.errors import FatalError, StoreError
+from common.files import explained
 from common.wording import counted
 from nodes.storage import recovery
 from nodes.storage.recovery import backups
@@ -30,8 +31,8 @@ def verify(folder: Path, path: Path) -> None:
         ) from error
     except OSError as error:
         raise FatalError(
-            f"cannot verify {folder}: {error}. This user must be able to read it, and $TMPDIR must have room for "
-            f"{database}. Then run {command('backup', '--verify', folder)}"
+            f"cannot verify {folder}: {explained(error)}. This user must be able to read it, and $TMPDIR must have "
+            f"room for {database}. Then run {command('backup', '--verify', folder)}"
         ) from error
     except (StoreError, sqlite3.Error) as error:
         raise FatalError(f"{folder} would not restore: {error}. {anew}") from error

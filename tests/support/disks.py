@@ -1,6 +1,7 @@
-"""Damaged files, and small file systems that tests can fill; those need root."""
+"""Damaged or unreadable files, and small file systems that tests can fill; those need root."""
 
 import contextlib
+import ctypes
 import shutil
 
 from tests.support.processes import run_command
@@ -15,6 +16,25 @@ def small_disk(folder):
         yield folder
     finally:
         run_command("umount", "--lazy", str(folder))
+
+
+@contextlib.contextmanager
+def unreadable(path):
+    """Take all permissions from a file or a folder. Meanwhile root obeys them too, in this thread and in new ones."""
+    libc = ctypes.CDLL(None)
+    header = (ctypes.c_uint32 * 2)(0x20080522, 0)  # version 3 of capget(2), and this thread
+    capabilities = (ctypes.c_uint32 * 6)()
+    assert 0 == libc.capget(header, capabilities)
+    effective, mode = capabilities[0], path.stat().st_mode
+    capabilities[0] &= ~0b110  # CAP_DAC_OVERRIDE and CAP_DAC_READ_SEARCH
+    assert 0 == libc.capset(header, capabilities)
+    path.chmod(0)
+    try:
+        yield
+    finally:
+        capabilities[0] = effective
+        libc.capset(header, capabilities)
+        path.chmod(mode)
 
 
 def fill(disk):

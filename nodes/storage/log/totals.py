@@ -120,6 +120,11 @@ def hours(log: Log, first: int, last: int) -> list[Sums]:
     return total([*_stored_hours(log, first, last), *corrections])
 
 
+def stored_hours(log: Log) -> list[Sums]:
+    """The sums of all hours that have messages, before the pending removals. It reads no segment."""
+    return total(_stored_hours(log, 0, hour_of(ids.last_id(ids.HIGHEST_MS))))
+
+
 def hour_after(log: Log, first: int, count: int) -> int | None:
     """The hour that follows the first `count` hours with messages from `first` on; None if there are no more."""
     query = "SELECT hour FROM hours WHERE hour >= ? AND messages ORDER BY hour LIMIT 1 OFFSET ?"

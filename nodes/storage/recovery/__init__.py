@@ -15,6 +15,7 @@ from nodes.storage.recovery.contents import (
     cluster_id_of,
     has_vanished,
     manifest_of,
+    may_have_messages,
     must_be_converted,
     nodes_of,
 )
@@ -46,6 +47,7 @@ __all__ = [
     "locked_for_removal",
     "make_cluster_id_provisional",
     "manifest_of",
+    "may_have_messages",
     "must_be_converted",
     "nodes_of",
     "remove",

@@ -1,6 +1,8 @@
 """Describes and checks the database of a journal or a backup of any version, without opening it as a journal."""
 
 import contextlib
+import errno
+import os
 import sqlite3
 from collections.abc import Mapping
 from pathlib import Path
@@ -18,6 +20,8 @@ from nodes.storage.db.connections import (
     snapshot,
     suspecting_damage,
 )
+from nodes.storage.db.files import approval_of, segments_of
+from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import reserve_of
 from nodes.storage.log import totals
 from nodes.storage.log.verification import MessageCheck
@@ -111,10 +115,34 @@ def has_vanished(journal: Path) -> bool:
     return was_used and not (journal.exists() and journal.stat().st_size)
 
 
+def has_orphaned_log(journal: Path) -> bool:
+    """True if a database is missing or empty, but its write-ahead log has commits, which only a repair can read."""
+    return not (journal.exists() and journal.stat().st_size) and pages.has_commits(journal.resolve())
+
+
 def check_log(journal: Path) -> None:
-    """Raise DamagedError if a copy of a closed journal would lack the commits behind damage in its write-ahead log."""
+    """Raise DamagedError if a closed journal's write-ahead log has commits that SQLite would ignore."""
+    if has_orphaned_log(journal):
+        raise DamagedError("it is missing or empty, but its write-ahead log has messages")
     if pages.is_log_damaged(journal.resolve()):
         raise DamagedError("its write-ahead log is damaged")
+
+
+def may_have_messages(journal: Path) -> bool:
+    """False only if no file of a closed journal has a record. Raises OSError."""
+    if segment_names(journal) or approval_of(journal).exists():
+        return True
+    try:
+        check_log(journal)
+        return journal.exists() and bool(manifest_of(journal).vector)
+    except (StoreError, sqlite3.Error):
+        return True
+
+
+def segment_names(database: Path) -> set[str]:
+    """The names of the files and of the copies of objects beside a database, whether it lists them or not."""
+    folder = Folder(segments_of(database))
+    return {*folder.names(), *folder.names(f"{catalog.HISTORY}/")}
 
 
 def must_be_converted(path: Path) -> bool:
@@ -122,7 +150,7 @@ def must_be_converted(path: Path) -> bool:
     try:  # A connection that may write would discard a damaged write-ahead log.
         with connected(path) as connection:
             return schema.format_of(connection)[0] == schema.FORMAT_1
-    except sqlite3.Error:  # there is none, or the opening says what is wrong
+    except (OSError, sqlite3.Error):  # there is none, or the opening says what is wrong
         return False
 
 
@@ -209,7 +237,14 @@ def check(database: Path) -> None:
 
 
 def connected(database: Path, mode: str = "ro") -> contextlib.closing[sqlite3.Connection]:
-    uri = f"{database.resolve().as_uri()}?mode={mode}"
+    """Open a database of any release. Raises sqlite3.Error, or OSError if this user may not read it."""
+    database = database.resolve()
+    for file in filter(Path.exists, (database, Path(f"{database}-wal"))):
+        if not os.access(file, os.R_OK, effective_ids=True):  # SQLite's error would look like damage.
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(file))
+    if database.exists() and has_orphaned_log(database):  # Even a connection that only reads would delete the log.
+        raise sqlite3.DatabaseError(f"{database} is empty, but its write-ahead log has messages")
+    uri = f"{database.as_uri()}?mode={mode}"
     connection = sqlite3.connect(uri, uri=True, isolation_level=None)
     try:
         connection.execute("PRAGMA schema_version").fetchone()

@@ -15,7 +15,7 @@ import msgspec
 import structlog
 
 from common.batches import batched
-from common.files import flush_folder, write_flushed
+from common.files import flush_folder, matching, write_flushed
 from common.protocol.content import content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
 from common.protocol.replication import InSyncSet, Record
@@ -24,7 +24,7 @@ from nodes.storage.db.connections import UnusableError, snapshot, suspecting_dam
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.folder import Folder
 from nodes.storage.log.reader import Log
-from nodes.storage.recovery.contents import connected
+from nodes.storage.recovery.contents import connected, has_orphaned_log
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import Range
 from nodes.storage.write import erasures
@@ -52,7 +52,7 @@ class ErasureTarget(Protocol):
 def save(journal: Path) -> bool:
     """Keep the erasures of a closed journal beside it; False if damage may have hidden some. Raises OSError."""
     if not journal.exists():
-        return True
+        return not has_orphaned_log(journal)
     if not journal.stat().st_size:
         return False
     content = bytearray()
@@ -68,27 +68,30 @@ def save(journal: Path) -> bool:
     if not content:
         return is_complete
 
-    earlier = files(journal.parent)
+    earlier = list(filter(is_intact, files(journal.parent)))
     folder = journal.parent / FOLDER
     folder.mkdir(mode=0o700, exist_ok=True)
     write_flushed(folder / "draft", bytes(content))
     (folder / "draft").replace(folder / f"{secrets.token_hex(8)}.jsonl.gz")
     flush_folder(folder)
     flush_folder(folder.parent)
-    for file in filter(is_intact, earlier):
+    for file in earlier:
         if all(erasure.id in saved_ids for erasure in _in_file(file)):
             file.unlink()
     return is_complete
 
 
 def files(data: Path) -> list[Path]:
-    """The files with erasures in a data folder."""
-    return sorted((data / FOLDER).glob("*.jsonl.gz"))
+    """The files with erasures in a data folder. Raises OSError."""
+    return matching(data / FOLDER, "*.jsonl.gz")
 
 
 def is_intact(file: Path) -> bool:
+    """False if a file is damaged. Raises PermissionError, because nothing may be given up for that."""
     try:
         return sum(1 for _ in _in_file(file)) > 0
+    except PermissionError:
+        raise
     except (OSError, EOFError, zlib.error, msgspec.DecodeError):
         return False
 

@@ -16,6 +16,7 @@ from common.errors import DamagedError, StoreError
 from common.files import flush_folder
 from common.protocol.identity import Certainty
 from nodes.storage.db import tables
+from nodes.storage.db.advice import repair_advice
 from nodes.storage.db.connections import exclusive, is_full, snapshot
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.folder import Folder
@@ -24,6 +25,7 @@ from nodes.storage.recovery.contents import (
     LABEL,
     Manifest,
     check,
+    check_log,
     connected,
     manifest_of,
     read_manifest,
@@ -76,6 +78,10 @@ def install(draft: Path, journal: Path) -> None:
     The journal gets a new name, because followers remember arrival numbers by name. If it exists, it keeps its own
     in-sync set: founders of the next set rely on what each replica remembers.
     """
+    try:
+        check_log(journal)
+    except DamagedError as error:
+        raise DamagedError(f"{journal} is kept, because {error}: {repair_advice(journal.parent)}") from error
     old_meta: dict[str, str] = {}
     if journal.exists():
         if not manifest_of(draft).includes(manifest_of(journal)):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from nodes.storage.db.connections import exclusive
 from nodes.storage.db.files import REPAIRING, STAGING
-from nodes.storage.db.reserve import reserve_of
+from nodes.storage.db.reserve import borrowed, reserve_of
 from nodes.storage.maintenance.migrations import ADOPTED, EMBEDDED
 from nodes.storage.recovery import kept_erasures
 
@@ -23,12 +23,13 @@ def locked_for_removal(journal: Path) -> contextlib.AbstractContextManager[None]
 
 
 def keep_erasures(journal: Path) -> bool:
-    """Save the erasures of a closed journal that is about to be removed; False if some may be missing."""
-    reserve_of(journal).unlink(missing_ok=True)  # This makes room on a full disk.
-    try:
+    """Save the erasures of a closed journal that is about to be removed; False if damage may have hidden some.
+
+    Raises:
+        OSError: they cannot be read or written, so the journal must stay.
+    """
+    with borrowed(journal):  # This makes room on a full disk.
         return kept_erasures.save(journal)
-    except OSError:
-        return False
 
 
 def remove(journal: Path) -> list[Path]:

@@ -164,7 +164,7 @@ def test_a_wipe_needs_a_yes(config, down):
 
     assert "removed 1 file" in run(config, "wipe", "1", answer="y\n").output
     assert not journal.exists()
-    assert "removed 0 files\n" == run(config, "wipe", "--yes").output
+    assert f"removed 0 files from {down.folder}\n" == run(config, "wipe", "--yes").output
 
 
 def test_the_engine_may_come_before_or_after_the_subcommand(config, down):

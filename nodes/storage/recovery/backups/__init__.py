@@ -4,6 +4,7 @@ Both work on a *draft*, a copy of the database that is put in place last. All fu
 OSError, sqlite3.Error, or FatalError if a file is locked. The modules of this package are private.
 """
 
+from nodes.storage.recovery.backups.redundancy import UnprovenError
 from nodes.storage.recovery.backups.restoring import (
     IncompleteError,
     Restored,
@@ -13,7 +14,7 @@ from nodes.storage.recovery.backups.restoring import (
     verify,
 )
 from nodes.storage.recovery.backups.saving import Saved, save
-from nodes.storage.recovery.backups.updating import OccupiedError
+from nodes.storage.recovery.backups.updating import OccupiedError, unlisted_files
 from nodes.storage.recovery.backups.with_bucket import ArchiveError
 from nodes.storage.recovery.contents import Gap, label_of
 
@@ -25,9 +26,11 @@ __all__ = [
     "RestoreOptions",
     "Restored",
     "Saved",
+    "UnprovenError",
     "label_of",
     "restore",
     "restore_unchecked",
     "save",
+    "unlisted_files",
     "verify",
 ]

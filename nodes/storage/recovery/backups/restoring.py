@@ -81,8 +81,11 @@ def restore(source: Path | str, journal: Path, options: RestoreOptions) -> Resto
     target = journal.resolve()
     target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     staging = Path(f"{target}{STAGING}")
+    if isinstance(source, Path) and source.resolve().is_relative_to(staging):
+        raise OSError(f"a restore would delete {staging}, its own working folder: move the backup elsewhere")
     with exclusive(target), reserve.borrowed(target):
-        shutil.rmtree(staging, ignore_errors=True)  # of a command that was killed
+        with contextlib.suppress(FileNotFoundError):
+            shutil.rmtree(staging)  # A killed command has left this copy of a backup.
         staging.mkdir(mode=0o700)
         try:
             draft, outcome = _prepare(source, journal, staging, options)

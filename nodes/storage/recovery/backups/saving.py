@@ -54,6 +54,10 @@ class _Objects:
     def _listed(self) -> set[str]:
         return set(self.bucket.names(catalog.HISTORY))
 
+    @property
+    def remote(self) -> Bucket | None:
+        return None if self.problem else self.bucket
+
     def lacks(self, name: str) -> bool:
         if not self.problem:
             try:  # An object may be newer than the listing.
@@ -98,7 +102,7 @@ def save(
                 asyncio.run(_finish(copy, full=full))
 
     try:
-        held, copied = updating.back_up(journal, folder, label, objects=objects, finish=finish)
+        held, copied = updating.back_up(journal, folder, label, objects=objects, finish=finish, memory=memory)
         gaps = []
     except updating.PartialError as error:
         held, copied, gaps = error.manifest, 0, error.gaps

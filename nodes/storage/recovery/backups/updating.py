@@ -2,7 +2,7 @@
 
 import contextlib
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Protocol
 
@@ -10,10 +10,13 @@ import msgspec
 
 from common.cluster.ids import are_of_different_families
 from common.errors import DamagedError, StoreError
-from nodes.storage.db import tables
-from nodes.storage.db.files import segments_of
+from common.memory import ROOMY, MemoryShares
+from nodes.storage.db import pages, tables
+from nodes.storage.db.files import STAGING, segments_of
 from nodes.storage.db.folder import Folder
+from nodes.storage.maintenance import proof
 from nodes.storage.recovery import contents, wiping
+from nodes.storage.recovery.backups import redundancy
 from nodes.storage.recovery.contents import (
     DATABASE,
     LABEL,
@@ -27,6 +30,7 @@ from nodes.storage.recovery.contents import (
 )
 from nodes.storage.recovery.snapshots import copy_state, drafted, has_segment, put_in_place, read_segment, require_room
 from nodes.storage.segments import catalog
+from nodes.storage.segments.remote import Remote
 
 NO_LABEL = BackupLabel()
 VERIFIED_BYTES = 500_000_000  # Each update verifies this much of the segments that a backup already has.
@@ -49,6 +53,10 @@ class OccupiedError(StoreError):
 class ArchivedObjects(Protocol):
     """What a backup needs of the bucket."""
 
+    @property
+    def remote(self) -> Remote | None:
+        """The bucket itself; None if it has failed."""
+
     def lacks(self, name: str) -> bool: ...
 
     def get(self, name: str) -> bytes | None: ...
@@ -61,16 +69,21 @@ def back_up(
     *,
     objects: ArchivedObjects | None = None,
     finish: Callable[[Path], object] = lambda _draft: None,
+    memory: MemoryShares = ROOMY,
 ) -> tuple[Manifest, int]:
     """Create or update the backup in a folder, while the journal may be in use.
 
     `objects` is the bucket, if there is one. `finish` may change the copied database before it is put in place.
+    An unlisted file stays in the folder unless it is proven to be redundant.
 
     Returns: what the backup holds, and the number of segments that were copied.
 
     Raises:
         PartialError: all else is saved, and the previous backup is still there.
+        OccupiedError, UnprovenError: the previous backup has messages that the journal lacks, or may lack.
     """
+    _check_is_no_journal(folder, journal)
+    _check_is_not_outdated(journal)
     target = folder / DATABASE
     source, saved = segments_of(journal), Folder(segments_of(target))
     copied: list[str] = []
@@ -91,51 +104,105 @@ def back_up(
         saved.write(saved_name, _content(source, name, objects if is_archived else None))
         copied.append(name)
 
-    with _updating(folder) as draft:
-        if target.exists():
-            _check_replaces(manifest_of(journal), folder)
+    with _updating(folder) as (draft, earlier):
+        _check_replaces(manifest_of(journal), folder)
         require_room(folder, _needed_bytes(journal, saved, is_full=label.is_full))
         trusted, last_verified = _trusted(target)
         copy_state(journal, draft, copy_segment, lost)
         check(draft)
         gaps = contents.gaps_in(draft, lost)
         finish(draft)
+        destination = folder / PARTIAL if gaps and target.exists() else target
+        replaced = [database for database in dict.fromkeys([destination, folder / PARTIAL]) if database.exists()]
+        unneeded = _unneeded(draft, replaced, earlier, lost=lost if gaps else (), objects=objects, memory=memory)
         with connected(draft, "rw") as connection:
             marked = msgspec.structs.replace(label, is_partial=bool(gaps))
             tables.set_meta(connection, {LABEL: msgspec.json.encode(marked).decode()})
         manifest = manifest_of(draft)
-        put_in_place(draft, folder / PARTIAL if gaps and target.exists() else target)
+        put_in_place(draft, destination)
         if gaps:
             raise PartialError(manifest, gaps)
         (folder / PARTIAL).unlink(missing_ok=True)
-        _remove_unlisted(target, manifest)
+        for name in unneeded:
+            saved.remove(name)
         if last_verified:
             (folder / VERIFIED).touch(mode=0o600)
             (folder / VERIFIED).write_text(last_verified)
     return manifest, len(copied)
 
 
+def unlisted_files(database: Path) -> list[Path]:
+    """The files in the folder of a whole backup that it does not list. Its updates have kept them for a repair."""
+    names = contents.segment_names(database).difference(manifest_of(database).segments)
+    return [segments_of(database) / name for name in sorted(names) if name.endswith(".parquet")]
+
+
 @contextlib.contextmanager
-def _updating(folder: Path) -> Iterator[Path]:
-    """Yield the draft of a backup's next database. A failure before it is put in place removes all new files."""
+def _updating(folder: Path) -> Iterator[tuple[Path, set[str]]]:
+    """Yield the draft of a backup's next database, and the names of its present files.
+
+    A failure before the draft is put in place removes all new files.
+    """
     is_new = not folder.exists()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     target = folder / DATABASE
     segments = Folder(segments_of(target))
     with drafted(target) as draft:
-        earlier = set(segments.names())
+        earlier = contents.segment_names(target)
         try:
-            yield draft
+            yield draft, earlier
         except (StoreError, OSError, sqlite3.Error):
             if draft.exists():
                 draft.unlink()
-                for name in set(segments.names()) - earlier:
+                for name in contents.segment_names(target) - earlier:
                     segments.remove(name)
-                if not earlier and not target.exists():
-                    wiping.remove(target)
-                if is_new and not any(folder.iterdir()):
-                    folder.rmdir()
+                if not target.exists():
+                    Path(f"{target}.lock").unlink()
+                for emptied in (segments.path / catalog.HISTORY, segments.path, *([folder] if is_new else [])):
+                    with contextlib.suppress(OSError):  # It has other files.
+                        emptied.rmdir()
             raise
+
+
+def _check_is_no_journal(folder: Path, journal: Path) -> None:
+    """Raise OccupiedError if a backup in a folder would replace the files of a node, or be removed with them."""
+    target, journal = (folder / DATABASE).resolve(), journal.resolve()
+    if any(target.is_relative_to(f"{journal}{suffix}") for suffix in (*wiping.SUFFIXES, STAGING)):
+        raise OccupiedError(f"{target} belongs to the files of this journal, so use another folder")
+    if pages.has_commits(target):  # A backup has no such log, and SQLite would apply it to the new database.
+        raise OccupiedError(f"{target} has a write-ahead log, as the journal of a node has, so use another folder")
+
+
+def _check_is_not_outdated(journal: Path) -> None:
+    """Raise DamagedError if a database is older than its segments, so that its copy would lack their messages."""
+    folder = Folder(segments_of(journal))
+    names = set(folder.names())  # before the snapshot, because a running node goes on sealing
+    held = manifest_of(journal)
+    if name := proof.newer_file(folder, sorted(names.difference(held.segments)), held.vector):
+        raise DamagedError(f"it is older than its segments, such as {folder.path / name}")
+
+
+def _unneeded(
+    draft: Path,
+    replaced: Sequence[Path],
+    earlier: set[str],
+    *,
+    lost: Collection[str],
+    objects: ArchivedObjects | None,
+    memory: MemoryShares,
+) -> set[str]:
+    """The files that may be deleted once a draft has replaced some databases. `earlier` are those of earlier runs."""
+    held = manifest_of(draft)
+    unlisted = contents.segment_names(draft.with_name(DATABASE)).difference(held.segments)
+    # The copy of a lost object is needed until the bucket is seen to have it again. That is so if there is no gap.
+    copies = unlisted.intersection(held.objects)
+    doubtful = set() if lost else (unlisted & earlier) - copies
+    remote = objects.remote if objects else None
+    try:
+        redundant = redundancy.redundant_files(draft, replaced, doubtful, lost=lost, remote=remote, memory=memory)
+    except redundancy.LackingError as error:
+        raise OccupiedError(f"{error}, so use another folder") from error
+    return redundant | (unlisted - earlier) | (copies if objects else set())
 
 
 def _content(source: Path, name: str, objects: ArchivedObjects | None) -> bytes:
@@ -206,10 +273,3 @@ def _trusted(backup: Path) -> tuple[set[str], str]:
             if status.st_size == sizes[name] and status.st_mtime_ns <= backed_up_ns:
                 trusted.add(name)
     return trusted, last_verified if trusted else ""
-
-
-def _remove_unlisted(database: Path, manifest: Manifest) -> None:
-    """Remove the segments that were merged, have expired, or were rewritten without their erased messages."""
-    folder = Folder(segments_of(database))
-    for name in {*folder.names(), *folder.names(f"{catalog.HISTORY}/")}.difference(manifest.segments):
-        folder.remove(name)

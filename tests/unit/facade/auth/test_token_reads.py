@@ -11,6 +11,7 @@ from common.protocol.content import Message
 from common.protocol.messages import State
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from facade.auth.cluster_tokens import MAX_AGE_S, OUTAGE_S, POLL_S, ClusterTokens
+from tests.support.disks import unreadable
 from tests.support.facade import InstantScheduler
 from tests.support.waiting import ManualClock
 
@@ -154,6 +155,22 @@ def test_a_server_with_a_damaged_copy_starts_and_uses_the_log(log):
     log.restart()
     log.poll()
     assert APP == log.tokens.find("app")
+
+
+def test_an_unreadable_copy_is_a_warning_and_keeps_its_revocations_until_it_can_be_read(log):
+    log.entries = [ADDED, REVOKED]
+    log.poll()
+    log.entries = [ADDED, OTHER]  # as after a restore
+    with unreadable(log.folder / "copy"):
+        log.restart()
+        log.poll()
+        (warning,) = log.cluster.warnings()
+    assert f"u+rwX {log.folder / 'copy'}" in warning
+
+    log.poll()
+    assert [] == log.cluster.warnings()
+    assert REVOKED in log.entries
+    assert log.tokens.find("app") is None
 
 
 def test_while_reads_succeed_a_request_needs_none_and_a_poll_reads_only_what_is_new(log):

@@ -1,11 +1,15 @@
 """The status shows the log's size, its retention, its last backup, and data that was set aside."""
 
 import msgspec
+import pytest
 
+from common import last_backup, set_aside
 from common.protocol.admin import Report, TopicReport
 from common.protocol.messages import State
-from facade.status.recovery import log_status, set_aside_warnings, stray_warnings
+from facade.status.recovery import log_status, set_aside_warnings, stray_warnings, unreadable_warnings
+from nodes import folder_notes
 from scripts.shared import output
+from tests.support.disks import unreadable
 
 
 def report(**fields):
@@ -32,3 +36,16 @@ def test_unlisted_files_are_named_with_the_repair_that_takes_them_in():
     (warning,) = stray_warnings({"a:1": keeping, "b:1": report()})
     assert "2 unlisted files" in warning
     assert "`threefold repair --data '/my data'`" in warning
+
+
+@pytest.mark.parametrize("name", [set_aside.FOLDER, last_backup.FILE])
+def test_an_unreadable_file_of_the_data_folder_is_named_with_the_command_that_mends_it(tmp_path, name):
+    set_aside.make(tmp_path, "restore")
+    last_backup.write(tmp_path, last_backup.LastBackup("/backups", 5))
+    assert [] == list(unreadable_warnings({"a:1": report(**folder_notes.read(tmp_path)._asdict())}))
+
+    with unreadable(tmp_path / name):
+        notes = folder_notes.read(tmp_path)
+    (warning,) = unreadable_warnings({"a:1": report(**notes._asdict())})
+    assert f"u+rwX {tmp_path / name}`" in warning
+    assert notes.backup_ms or notes.set_aside

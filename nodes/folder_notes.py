@@ -1,0 +1,38 @@
+"""What commands have left in a node's data folder, for the status: the last backup, and data that was set aside."""
+
+from pathlib import Path
+from typing import NamedTuple
+
+from common import last_backup, set_aside
+from common.errors import DamagedError
+from common.files import explained
+from common.protocol.admin import REPORTED_FOLDERS
+from common.protocol.messages import REASON_CHARACTERS
+
+
+class FolderNotes(NamedTuple):
+    """The fields of a Report with these names."""
+
+    backup_ms: int
+    set_aside: tuple[str, ...]
+    unreadable: str
+
+
+def read(data: Path) -> FolderNotes:
+    """Look at a data folder. A file that cannot be read is reported, and does not hide the other."""
+    backup = None
+    aside = []
+    unreadable = ""
+    try:
+        backup = last_backup.read(data)
+    except (OSError, DamagedError) as error:
+        unreadable = explained(error)
+    try:
+        aside = set_aside.folders(data)
+    except OSError as error:
+        unreadable = explained(error)
+    return FolderNotes(
+        backup_ms=backup.time_ms if backup else 0,
+        set_aside=tuple(path.name for path in aside[-REPORTED_FOLDERS:]),
+        unreadable=unreadable.encode(errors="replace").decode()[:REASON_CHARACTERS],
+    )

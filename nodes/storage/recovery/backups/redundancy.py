@@ -1,0 +1,206 @@
+"""Proves that an update of a backup loses nothing, by the rule in `maintenance.proof`.
+
+An update replaces a database, which has the unsealed messages, and deletes the files that the new one does not list.
+A higher version vector is no proof for that, because a repair gives messages up and keeps the vector. But most of the
+proof is cheap: an hour with the same sums in both databases has the same messages, and the catalog shows which segments
+have expired. Only the rest is looked up by id, which is usually the last hour of the previous backup.
+"""
+
+import asyncio
+import contextlib
+import itertools
+import shutil
+import sqlite3
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from common import ids
+from common.errors import DamagedError, StoreError
+from common.memory import MemoryShares
+from nodes.storage.db import checksums, schema
+from nodes.storage.db.connections import UnusableError
+from nodes.storage.db.files import STAGING, segments_of
+from nodes.storage.db.folder import Folder
+from nodes.storage.engine import StorageEngine
+from nodes.storage.log import pending, tombstones, totals
+from nodes.storage.log.reader import Log
+from nodes.storage.maintenance import proof
+from nodes.storage.recovery import contents
+from nodes.storage.recovery.backups import drafts
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Segment, Span, Tier
+from nodes.storage.segments.remote import Remote
+from nodes.storage.segments.store import Segments
+from nodes.storage.values import HOUR_MS, Stored, hour_of, last_id_of
+
+T = TypeVar("T")
+
+
+class LackingError(StoreError):
+    """An earlier database lists messages that the new one neither has nor has removed, or it cannot be read."""
+
+
+class UnprovenError(StoreError):
+    """An earlier database lists messages that the new one may lack: the object or file that would have them fails."""
+
+
+def redundant_files(
+    draft: Path,
+    replaced: Sequence[Path],
+    unlisted: Collection[str],
+    *,
+    lost: Collection[str],
+    remote: Remote | None,
+    memory: MemoryShares,
+) -> set[str]:
+    """Check that a draft may replace some databases in its folder, and choose the files that may be deleted then.
+
+    Args:
+        draft: the new database of a backup.
+        replaced: the databases that will be deleted.
+        unlisted: the files in the backup that the draft does not list.
+        lost: the files and objects that the draft lists, but that cannot be read.
+        remote: the bucket, if it can be reached.
+        memory: the limits for opening the draft.
+
+    Raises:
+        LackingError, UnprovenError: it must not replace them.
+    """
+    if not replaced and not unlisted:
+        return set()
+    segments = segments_of(draft.with_name(contents.DATABASE))
+
+    async def choose(new: StorageEngine) -> set[str]:
+        redundant = set[str]()
+        for database in replaced:
+            try:
+                with _in_current_format(database, segments) as current, contents.connected(current) as connection:
+                    old = Log(connection, Segments(Folder(segments)))
+                    redundant |= await _Comparison(old, new).check(lost)
+            except (UnusableError, sqlite3.Error) as error:
+                raise LackingError(f"{database} cannot be read ({error})") from error
+        for name in sorted(set(unlisted) - redundant):
+            with contextlib.suppress(StoreError):  # Without the bucket, the file stays until a later update.
+                if await proof.is_redundant(new, proof.messages_in(name, Folder(segments).read_if_exists)):
+                    redundant.add(name)
+        return redundant.intersection(unlisted)
+
+    with (
+        _in_current_format(draft, segments) as current,
+        drafts.opened(current, segments, remote, memory) as opened,
+        ThreadPoolExecutor(1) as thread,  # The caller's thread may have an event loop already.
+    ):
+        return thread.submit(asyncio.run, choose(opened.engine)).result()
+
+
+class _Comparison:
+    """Looks for the messages of an earlier state of a log in a later one."""
+
+    def __init__(self, old: Log, new: StorageEngine) -> None:
+        self._old = old
+        self._new = new
+        self._missing = Counter[int]()  # by hour: how many fewer messages the new state has, erased ones aside
+        self._unchecked: dict[int, StoreError] = {}  # the hours in which a look-up has failed for the bucket
+
+    async def check(self, lost: Collection[str]) -> set[str]:
+        """Return the names of the old files that are redundant; raises LackingError or UnprovenError."""
+        old, new = self._old, self._new
+        old_sums = totals.stored_hours(old)
+        new_sums = await new.in_background(totals.stored_hours)
+        changed = {hour for hour, _, _ in set(old_sums) - set(new_sums)}
+        changed.update(hour for hour, _, _ in await new.in_background(lambda log: catalog.total_hours(log.sql, lost)))
+        self._missing.update({hour: messages for hour, messages, _ in old_sums})
+        self._missing.subtract({hour: messages for hour, messages, _ in new_sums})
+
+        for rows in _batches(stored for stored in old.rows() if hour_of(stored.record.id) in changed):
+            by_id = {stored.record.id: stored for stored in rows}
+            await self._require_removed([by_id[message_id] for message_id in await self._unknown(by_id.keys())])
+
+        redundant = set[str]()
+        listed = await new.in_background(lambda log: catalog.file_sizes(log.sql))
+        for segment in [*catalog.in_tier(old.sql, Tier.BLOCK), *catalog.in_tier(old.sql, Tier.FILE)]:
+            if segment.name not in listed:
+                with contextlib.suppress(DamagedError):  # Then the old file stays, if it is there at all.
+                    await self._check_segment(segment, changed)
+                    redundant.add(segment.name)
+
+        # A scheduled backup often has no access to the bucket. Then the counts in the catalog must do.
+        for hour, error in self._unchecked.items():
+            if self._missing[hour] > 0:
+                raise UnprovenError(str(error)) from error
+        return redundant
+
+    async def _check_segment(self, segment: Segment, changed: set[int]) -> None:
+        sums = [sums for sums in catalog.hours(self._old.sql, segment.name) if sums[0] in changed]
+        if not sums:
+            return
+        spans = catalog.spans(self._old.sql, segment.name)
+        has_expired = await self._new.in_background(partial(_has_expired, segment=segment, spans=spans))
+        if spans and has_expired:
+            self._missing.subtract({hour: messages for hour, messages, _ in sums})
+            return
+        reader = self._old.stored_reader(segment)
+        for hour, _, _ in sums:
+            after, before = ids.previous(ids.first_id(hour * HOUR_MS)), f"{last_id_of(hour)}~"
+            for row_by_id in map(dict, _batches(reader.by_id(after, before, newest_first=False))):
+                if unknown := await self._unknown(row_by_id.keys()):
+                    await self._require_removed(reader.stored(sorted(row_by_id[message_id] for message_id in unknown)))
+
+    async def _unknown(self, message_ids: Collection[str]) -> set[str]:
+        """The ids that the new state neither has nor has erased. Those that only the bucket could confirm are noted."""
+        erased = await self._new.in_background(partial(tombstones.find, message_ids=message_ids))
+        self._missing.subtract(map(hour_of, erased))
+        unerased = [message_id for message_id in message_ids if message_id not in erased]
+        try:
+            return await self._new.in_background(partial(Log.unknown, message_ids=unerased))
+        except DamagedError as error:  # Its text advises a repair of the backup's folder.
+            raise UnprovenError("a segment of the journal that may have them is damaged or missing") from error
+        except StoreError as error:
+            remote = self._new.segments.remote
+            if remote and not remote.failure:
+                raise UnprovenError(str(error)) from error
+            self._unchecked |= dict.fromkeys(map(hour_of, unerased), error)
+            return set()
+
+    async def _require_removed(self, messages: Sequence[Stored]) -> None:
+        if messages and (lacking := await self._new.in_background(partial(proof.lacking, messages=messages))):
+            raise LackingError(
+                f"the backup has messages that this journal lacks, such as one of {ids.time_text(lacking[0].record.id)}"
+                ". A `threefold repair` without this backup may have given them up. The backup is kept"
+            )
+        self._missing.subtract(hour_of(stored.record.id) for stored in messages)
+
+
+def _has_expired(log: Log, segment: Segment, spans: Collection[Span]) -> bool:
+    """True if the cut-offs of a log cover a whole segment, which it need not list."""
+    return pending.covers_all(pending.cutoffs_within(log.sql, segment, spans), segment, spans)
+
+
+def _batches(items: Iterable[T]) -> Iterator[list[T]]:
+    remaining = iter(items)
+    while batch := list(itertools.islice(remaining, proof.BATCH_MESSAGES)):
+        yield batch
+
+
+@contextlib.contextmanager
+def _in_current_format(database: Path, segments: Path) -> Iterator[Path]:
+    """A database, or else an upgraded copy of it, so that the release which wrote it can still restore it."""
+    copy = Path(f"{database}{STAGING}")
+    copy.unlink(missing_ok=True)  # A killed command may have left it.
+    with contents.connected(database) as connection:
+        is_current = checksums.has_checksums(connection) and schema.is_current(connection)
+    if is_current:
+        yield database
+        return
+    try:
+        copy.touch(mode=0o600)
+        shutil.copyfile(database, copy)
+        with drafts.opened(copy, segments):
+            pass
+        yield copy
+    finally:
+        copy.unlink(missing_ok=True)
