@@ -110,7 +110,7 @@ def object_name(manifest: int, index: int, data: bytes, topic: str = "", run_set
 
 def is_object_name(name: str) -> bool:
     """False for a name in the bucket that Threefold did not generate."""
-    return bool(re.match(rf"({HISTORY}|{SPOOL})/\d{{12}}_", name))
+    return bool(re.fullmatch(rf"({HISTORY}|{SPOOL})/\d{{12}}_.*\.(parquet|json\.gz|partial)", name))
 
 
 def number_in(object_name: str) -> int:

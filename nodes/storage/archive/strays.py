@@ -6,6 +6,7 @@ from common.errors import DamagedError
 from nodes.storage.archive import spool
 from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.maintenance import proof
+from nodes.storage.segments import catalog
 from nodes.storage.values import Stored
 
 
@@ -13,6 +14,11 @@ def download(bucket: Bucket, name: str) -> Iterator[Stored]:
     """Download a segment or a spool; raises StoreError. Its messages are decoded lazily, which raises DamagedError."""
     data = bucket.get(name, timeout_s=LONG_S)
     return _in_spool(name, data) if data is not None and name.endswith(".json.gz") else proof.messages_in(name, data)
+
+
+def is_intact(name: str, data: bytes) -> bool:
+    """True if a segment or a spool has the content that its name promises."""
+    return catalog.is_intact(name, data) or spool.has_content(name, data)
 
 
 def _in_spool(name: str, data: bytes) -> Iterator[Stored]:

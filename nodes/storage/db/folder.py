@@ -1,14 +1,14 @@
 """The folder with a journal's segment files. All methods raise OSError."""
 
 import contextlib
-import fnmatch
 import os
+import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from common.files import flush_folder, write_flushed
 
-_PATTERN = "[0-9]*-*.parquet*"
+_OWN_NAME = re.compile(r"[0-9].*-.*\.parquet(\.partial|\.damaged)?")  # An operator's `….parquet.bak` is left alone.
 _PARTIAL = ".partial"  # suffix of a file that is being written, so that readers of *.parquet do not see it
 DAMAGED = ".damaged"  # suffix of an unreadable copy of an object, which stays until the object is known to be intact
 
@@ -22,7 +22,7 @@ class Folder:
     def names(self, prefix: str = "") -> Iterator[str]:
         """The names of the segment files, including partial ones, lazily; `prefix` is a subfolder and a slash."""
         with contextlib.suppress(FileNotFoundError, NotADirectoryError), os.scandir(self.path / prefix) as entries:
-            yield from (prefix + entry.name for entry in entries if fnmatch.fnmatchcase(entry.name, _PATTERN))
+            yield from (prefix + entry.name for entry in entries if _OWN_NAME.fullmatch(entry.name))
 
     def size(self, name: str) -> int | None:
         """The size of a file; None if it is missing."""

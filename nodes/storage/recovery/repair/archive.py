@@ -118,7 +118,10 @@ class ArchiveRepair:
         listed = {self._archive.head.spool, *(slot.name for slot in self._archive.slots), *await draft.listed()}
         # A peer may be uploading or replacing the objects with these numbers, and would send their messages anyway.
         recent = range(self._known_number + 1, self._archive.head.number + 2) if has_peers else ()
-        for name in filter(manifest.is_object_name, [*bucket.names(HISTORY), *bucket.names(SPOOL)]):
+        names = [*bucket.names(HISTORY), *bucket.names(SPOOL)]
+        if not self._is_lost(self._archive.head.number + 1):  # A serving peer may just have listed some of them.
+            return
+        for name in filter(manifest.is_object_name, names):
             if name in listed or manifest.number_in(name) in recent:
                 continue
             count = 0
@@ -128,8 +131,8 @@ class ArchiveRepair:
                     if lacking := await draft.engine.in_background(partial(proof.lacking, messages=batch)):
                         count += await draft.append(stored.record for stored in lacking)
             except DamagedError:
-                if catalog.is_intact(name, self.download(name)):  # Then the damage is in the log.
-                    raise
+                if strays.is_intact(name, self.download(name)):  # The damage is in the log, so it stays for now.
+                    continue
                 self._damaged_strays.append(name)
                 self._report.damage.append(f"{bucket.url}/{name} is damaged, and no manifest lists it")
             if count:

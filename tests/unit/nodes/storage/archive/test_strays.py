@@ -1,6 +1,7 @@
 """An unlisted file is deleted only with proof that it is redundant, and a repair brings back what the others have."""
 
 import contextlib
+import os
 import shutil
 
 import pytest
@@ -221,3 +222,17 @@ async def test_a_damaged_copy_is_deleted_only_if_its_object_is_intact(node, tmp_
     host.close()
     await repair(host, archives=True)
     assert ENTRIES[0 if has_object else TINY.group_rows : 20] == await served(host)
+
+
+async def test_files_that_an_operator_has_named_are_left_alone(node, tmp_path):
+    host = node("a", leads=True, local_bytes=10**9)
+    await seal(host, 0, 20)
+    await host.settle()
+    kept = [shutil.copy(file, f"{file}.bak") for file in (*files_of(host), *objects(tmp_path))]
+    host.open()
+
+    await host.settle()
+    await host.journal.maintenance.compact()
+
+    assert [] == host.journal.repairs.strays
+    assert all(map(os.path.exists, kept))
