@@ -68,6 +68,8 @@ Report = Callable[[int], object]  # gets the number of messages that are done
 @click.option("--cluster", metavar="NAME", help="This cluster's name in the table, from its first run on; else its id.")
 @click.option("--follow", is_flag=True, help="Keep the table up to date until interrupted.")
 @click.option("--every", metavar="DURATION", help=f"The pause between the rounds of --follow; by default {EVERY}.")
+@click.option("--maintain", is_flag=True, help="Also merge the table's small files, and expire its old snapshots.")
+@click.option("--keep-snapshots", metavar="DURATION", help="How long --maintain keeps a replaced one; by default 1h.")
 @config_option
 def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **table_options: Any) -> None:
     """Write every message to stdout as NDJSON (id, time, msg, fields, topic), in id order.
@@ -84,7 +86,7 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
             export_table(client.within(topics or None))
         return
     if given := [name for name, value in table_options.items() if value]:
-        raise click.UsageError(f"--{given[0]} needs a table, as in --iceberg logs.shop")
+        raise click.UsageError(f"--{given[0].replace('_', '-')} needs a table, as in --iceberg logs.shop")
 
     visible = sys.stderr.isatty() and not sys.stdout.isatty()  # else the messages move on the same screen
     with connected(settings, path.parent) as client, output.copy_progress(None, visible=visible) as progress:
@@ -141,7 +143,14 @@ def _masking(settings: config.Config) -> Callable[[Message], Message]:
 
 
 def _table_export(
-    table: str, *, catalog: str | None, cluster: str | None, follow: bool, every: str | None
+    table: str,
+    *,
+    catalog: str | None,
+    cluster: str | None,
+    follow: bool,
+    every: str | None,
+    maintain: bool = False,
+    keep_snapshots: str | None = None,
 ) -> Callable[[Client], None]:
     """Validate the options of --iceberg, and return the export that they describe."""
     if not re.fullmatch(r"[\w-]+(\.[\w-]+)+", table):
@@ -151,6 +160,9 @@ def _table_export(
     every_ms = typed_ms(every or EVERY, bare_seconds=True)
     if not every_ms or (every and not follow):
         raise click.UsageError("--every needs --follow and a duration, as in --follow --every 5m")
+    keep_ms = None if keep_snapshots is None else typed_ms(keep_snapshots)
+    if keep_snapshots is not None and (keep_ms is None or not maintain):
+        raise click.UsageError("--keep-snapshots needs --maintain and a duration, as in --maintain --keep-snapshots 6h")
     try:
         from scripts.iceberg.command import export_table  # noqa: PLC0415 (optional, and slow to import)
     except ImportError as error:
@@ -159,7 +171,9 @@ def _table_export(
     except Exception as error:  # pyiceberg parses its configuration when it is imported.
         raise FatalError(f"pyiceberg cannot start; check .pyiceberg.yaml and PYICEBERG_*: {error}") from error
     every_s = every_ms / 1_000 if follow else None
-    return partial(export_table, name=table, catalog=catalog, cluster=cluster, every_s=every_s)
+    return partial(
+        export_table, name=table, catalog=catalog, cluster=cluster, every_s=every_s, maintains=maintain, keep_ms=keep_ms
+    )
 
 
 def _check_topics(client: Client, settings: config.Config, topics: Iterable[str]) -> None:

@@ -1,9 +1,14 @@
 """`threefold export --iceberg`: copies the log into an Apache Iceberg table. It needs the extra `iceberg`.
 
 `exporter` takes messages and erasures from the `feed`, converts them to `rows`, and commits them to the `table` of a
-`catalog`, together with a `checkpoint`. Three rules keep the table exact:
+`catalog`, together with a `checkpoint`. `start` decides whether a round can continue from that. `maintenance` keeps the
+table small, by `merging` and `expiry`. All of them use `files` and `commits`.
+
+These rules keep the table exact:
 
 1. A commit succeeds only if its checkpoint, and the files that may have its ids, are unchanged since it was prepared.
 2. An id that the table has is not appended again. So it is always safe to read the log from its beginning.
 3. Each round lists the erasures before it reads messages, so no row arrives after its erasure was applied.
+4. A checkpoint counts only with proof that neither the table nor the log has gone back since it was committed.
+5. A file is deleted only with proof that no snapshot uses it, and that no writer will commit it.
 """

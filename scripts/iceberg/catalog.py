@@ -79,6 +79,22 @@ def check_table(table: Table) -> None:
     raise FatalError(f"the table {name} {problem}, so it is left alone; name a new one, as in --iceberg {name}_2")
 
 
+def has_changed(table: Table) -> bool:
+    """Refresh a table, and return whether somebody has committed since it was last loaded."""
+    before = table.metadata_location
+    return table.refresh().metadata_location != before
+
+
+def check_not_copied(table: Table, folder: Path) -> None:
+    """Raise FatalError if the local catalog is a copy. Its tables still have their files in the original folder."""
+    location = Path(table.location().removeprefix("file://"))
+    if not location.resolve().is_relative_to(folder.resolve()):
+        raise FatalError(
+            f"the catalog in {folder} has its table in {location}, so it seems to be a copy, and --maintain would "
+            "delete files of the original; maintain the original instead"
+        )
+
+
 def query_hint(table: Table, folder: Path) -> str:
     """Tell a person how to query a table of the local catalog."""
     return f"""no Iceberg catalog is configured, so the table is in {folder}. Query it in Python, with DuckDB:

@@ -1,14 +1,27 @@
-"""What an exporter keeps in the table. It uses properties, because these outlive compactions and expired snapshots."""
+"""What an exporter keeps in the table, and the proof that it still holds.
+
+Checkpoints are properties, because these outlive compactions and expired snapshots. But they outlive a rollback, too.
+So a checkpoint counts only if its snapshot is in the table's history. If an engine has expired that part of the
+history, a row of the checkpoint's last append proves it instead.
+"""
 
 import hashlib
+from collections.abc import Mapping, Sequence
 
 import msgspec
+import pyarrow as pa
+from msgspec.structs import replace
 from pyiceberg.table import Table
-from pyiceberg.table.snapshots import ancestors_of
+from pyiceberg.table.snapshots import Snapshot
 
 from common.cluster.ids import family_of
 from common.protocol.position import BEGINNING
 from common.topics import Topics, shown_name
+from scripts.iceberg import files
+
+PREFIX = "threefold.checkpoint."
+UNPROVEN = 2**62  # the sequence number of a checkpoint without proof; no release finds it in a history
+WITNESSES = 8  # so many that some usually remain when rows are erased
 
 
 class Checkpoint(msgspec.Struct, frozen=True):
@@ -16,15 +29,25 @@ class Checkpoint(msgspec.Struct, frozen=True):
 
     Attributes:
         position: the table has the messages up to here.
-        erasures_position: the erasures up to here are applied.
+        erasures_position: the erasures up to here are applied. At BEGINNING, all must be applied again.
         erasure_digests: a hash of the applied erasures for each day, since 1970, that has erased messages.
-        sequence_number: that of the snapshot with which it was committed.
+        sequence_number: that of a snapshot in which all this was true, or UNPROVEN.
+        witnesses: some ascending ids of the rows that were appended last.
+        highest_erased_id: of the applied erasures; empty in a checkpoint of 0.6.0.
+        lost_erasures: the days with applied erasures that the cluster has lost since, each with a bound on their ids.
     """
 
     position: str = BEGINNING
     erasures_position: str = BEGINNING
     erasure_digests: dict[int, str] = {}
     sequence_number: int = 0
+    witnesses: tuple[str, ...] = ()
+    highest_erased_id: str = ""
+    lost_erasures: dict[int, str] = {}
+
+    @property
+    def is_proven(self) -> bool:
+        return self.sequence_number != UNPROVEN
 
 
 def name_property(cluster_id: str) -> str:
@@ -37,16 +60,67 @@ def checkpoint_property(cluster_id: str, topics: Topics) -> str:
     selection = "all"
     if topics:
         selection = hashlib.sha256(",".join(sorted(map(shown_name, topics))).encode()).hexdigest()[:16]
-    return f"threefold.checkpoint.{cluster_id}.{selection}"
+    return f"{PREFIX}{cluster_id}.{selection}"
+
+
+def parse_property(key: str) -> tuple[str, str]:
+    """The cluster id and the selection in the name of a checkpoint's property."""
+    cluster_id, _, selection = key.removeprefix(PREFIX).rpartition(".")
+    return cluster_id, selection
+
+
+def cluster_of(table: Table, key: str) -> str:
+    """The name of the cluster to which a checkpoint's property belongs."""
+    cluster_id, _ = parse_property(key)
+    return table.properties.get(name_property(cluster_id), family_of(cluster_id))
+
+
+def read_checkpoints(table: Table) -> dict[str, Checkpoint]:
+    """All checkpoints by their property. The sequence number of each is in the table's history, or UNPROVEN."""
+    numbers = [snapshot.sequence_number or 0 for snapshot in history(table)]
+    checkpoints = {}
+    for key, text in table.properties.items():
+        if not key.startswith(PREFIX):
+            continue
+        checkpoint = msgspec.json.decode(text, type=Checkpoint)
+        has_expired = bool(numbers) and checkpoint.sequence_number < numbers[-1]
+        if has_expired and _has_any(table, cluster_of(table, key), checkpoint.witnesses):
+            # The witnesses prove the appends. A rollback may still have undone the deletions that followed them.
+            checkpoint = replace(checkpoint, sequence_number=numbers[0], erasures_position=BEGINNING)
+        elif checkpoint.sequence_number not in numbers:
+            checkpoint = replace(checkpoint, sequence_number=UNPROVEN)
+        checkpoints[key] = checkpoint
+    return checkpoints
 
 
 def read_checkpoint(table: Table, key: str) -> Checkpoint:
-    """The checkpoint in a property; the beginning if there is none, or if a rollback has undone its snapshot."""
-    checkpoint = msgspec.json.decode(table.properties.get(key, "{}"), type=Checkpoint)
-    for snapshot in ancestors_of(table.current_snapshot(), table.metadata):
-        if snapshot.sequence_number == checkpoint.sequence_number:
-            return checkpoint
-        if (snapshot.sequence_number or 0) < checkpoint.sequence_number or snapshot.parent_snapshot_id is None:
-            return Checkpoint()
-    # The history ends at expired snapshots, and the checkpoint is older than the remaining ones.
-    return checkpoint if table.current_snapshot() else Checkpoint()
+    """The checkpoint in a property; the beginning if there is none, or if it has no proof."""
+    checkpoint = read_checkpoints(table).get(key, Checkpoint())
+    return checkpoint if checkpoint.is_proven else Checkpoint()
+
+
+def as_properties(checkpoints: Mapping[str, Checkpoint]) -> dict[str, str]:
+    return {key: msgspec.json.encode(checkpoint).decode() for key, checkpoint in checkpoints.items()}
+
+
+def history(table: Table) -> list[Snapshot]:
+    """The current snapshot and its ancestors, the newest first. pyiceberg's `ancestors_of` takes quadratic time."""
+    by_id: dict[int | None, Snapshot] = {snapshot.snapshot_id: snapshot for snapshot in table.snapshots()}
+    snapshots = []
+    snapshot = by_id.get(table.metadata.current_snapshot_id)
+    while snapshot:
+        snapshots.append(snapshot)
+        snapshot = by_id.get(snapshot.parent_snapshot_id)
+    return snapshots
+
+
+def choose_witnesses(appended_ids: pa.Array) -> tuple[str, ...]:
+    """Some of at least one ascending ids, evenly spread."""
+    places = {place * (len(appended_ids) - 1) // (WITNESSES - 1) for place in range(WITNESSES)}
+    return tuple(appended_ids[place].as_py() for place in sorted(places))
+
+
+def _has_any(table: Table, cluster: str, witnesses: Sequence[str]) -> bool:
+    message_ids = pa.array(witnesses, pa.large_string())
+    tasks = files.candidates(table, cluster, message_ids)
+    return any(len(known_ids) for task in tasks for known_ids in files.find(table, task, cluster, message_ids))

@@ -2,23 +2,41 @@
 
 import gc
 import logging
+import math
 import os
 import sys
 from functools import partial
+from pathlib import Path
 
 import click
+from pyiceberg.table import Table
 
 from common.errors import FatalError, ServiceError
 from facade.client.client import Client
-from scripts.iceberg.catalog import explained, open_catalog, open_table, query_hint
+from scripts.iceberg.catalog import check_not_copied, explained, open_catalog, open_table, query_hint
 from scripts.iceberg.exporter import IcebergExporter
+from scripts.iceberg.maintenance import Maintenance
 from scripts.shared import output
+
+SLOW_SNAPSHOTS = 500  # With this many, a commit takes several times as long as on a new table.
+MAINTENANCE_S = 60.0  # After this long, --follow interrupts its maintenance to export what is new.
 
 _say = partial(click.echo, err=True)
 
 
-def export_table(client: Client, name: str, *, catalog: str | None, cluster: str | None, every_s: float | None) -> None:
+def export_table(
+    client: Client,
+    name: str,
+    *,
+    catalog: str | None,
+    cluster: str | None,
+    every_s: float | None,
+    maintains: bool = False,
+    keep_ms: int | None = None,
+) -> None:
     """Export the topics of a client to a table; with `every_s`, again after each such pause.
+
+    If it `maintains` the table, it keeps a replaced snapshot for `keep_ms`, if that is given.
 
     Raises:
         FatalError: the export has failed, or a single run has met a gap.
@@ -28,6 +46,8 @@ def export_table(client: Client, name: str, *, catalog: str | None, cluster: str
     opened, local_folder = open_catalog(catalog)
     with opened:
         table = open_table(opened, name)
+        maintenance = _maintenance(table, keep_ms, local_folder) if maintains else None
+        upkeep = _Upkeep(table, maintenance, is_following=every_s is not None)
         gc.freeze()  # Large commits collect garbage, which need not scan the libraries.
         is_first_round = True
         while True:
@@ -45,10 +65,10 @@ def export_table(client: Client, name: str, *, catalog: str | None, cluster: str
                     client.scheduler.sleep(every_s)
                     continue
             if is_first_round or exporter.appended or exporter.deleted:
-                erased = f", and erased {exporter.deleted}" if exporter.deleted else ""
-                _say(f"exported {exporter.appended} messages of the cluster {exporter.known_as} to {name}{erased}")
+                _say(_outcome(exporter, name))
             if is_first_round and local_folder:
                 _say(query_hint(table, local_folder))
+            upkeep.after_round()
             if every_s is None:
                 break
             if is_first_round:
@@ -57,3 +77,40 @@ def export_table(client: Client, name: str, *, catalog: str | None, cluster: str
             client.scheduler.sleep(every_s)
     if exporter.has_gap:
         raise FatalError("the table lacks the messages of a gap; all others are exported, and the next run continues")
+
+
+def _maintenance(table: Table, keep_ms: int | None, local_folder: Path | None) -> Maintenance:
+    if local_folder:
+        check_not_copied(table, local_folder)
+    return Maintenance(table, keep_ms, _say)
+
+
+def _outcome(exporter: IcebergExporter, name: str) -> str:
+    erased = f", and erased {exporter.deleted}" if exporter.deleted else ""
+    return f"exported {exporter.appended} messages of the cluster {exporter.known_as} to {name}{erased}"
+
+
+class _Upkeep:
+    """Maintains a table if the user has asked for that, and warns when it has too many snapshots."""
+
+    def __init__(self, table: Table, maintenance: Maintenance | None, *, is_following: bool) -> None:
+        self._table = table
+        self._maintenance = maintenance
+        self._is_following = is_following
+        self._warning_at = SLOW_SNAPSHOTS
+
+    def after_round(self) -> None:
+        name = ".".join(self._table.name())
+        advice = "add --maintain to expire them"
+        if self._maintenance:
+            advice = "lower --keep-snapshots, or raise --every"
+            try:
+                with explained(f"the messages are exported, but the maintenance of {name} stopped"):
+                    self._maintenance.run_if_due(MAINTENANCE_S if self._is_following else math.inf)
+            except FatalError as error:
+                if not self._is_following:
+                    raise
+                _say(f"warning: {error}")  # A damaged old file must not keep new messages out of the table.
+        if (snapshots := len(self._table.snapshots())) >= self._warning_at:
+            _say(f"warning: {name} has {snapshots} snapshots, which slow down each export; {advice}")
+            self._warning_at = 2 * snapshots

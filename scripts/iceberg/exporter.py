@@ -1,25 +1,32 @@
 """One round of the export: apply the new erasures, then append the new messages."""
 
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import suppress
+from functools import partial
 
 import pyarrow as pa
 from msgspec.structs import replace
 from pyiceberg.table import Table
+from pyiceberg.table.refs import MAIN_BRANCH
 
+from common import ids
 from common.protocol.content import Message
+from common.protocol.position import BEGINNING
 from facade.client.client import Client
+from scripts.iceberg.catalog import has_changed
 from scripts.iceberg.checkpoint import Checkpoint
+from scripts.iceberg.commits import OvertakenError
 from scripts.iceberg.feed import ClusterFeed
-from scripts.iceberg.rows import rows_of
-from scripts.iceberg.table import OvertakenError, TableWriter
+from scripts.iceberg.rows import DAY_MS, ids_between, rows_of
+from scripts.iceberg.start import Start, find_start
+from scripts.iceberg.table import TableWriter
 
 PART_SIZE = 4_000_000  # Messages with about this many characters are converted at once.
 ROW_SIZE = 150  # what a row takes beside its text and its fields
 COMMIT_PARTS = 8  # A commit has this many parts. Two commits are in memory: one is read while the other is written.
 GAP = "gap: retention has removed messages before they were exported; export more often, or keep them longer"
+POSSIBLE_GAP = "gap: retention has removed messages that the table may lack; export more often, or keep them longer"
 
 
 class IcebergExporter:
@@ -50,6 +57,7 @@ class IcebergExporter:
         self._say = say
         self._report = report
         self._read = 0
+        self._said: set[str] = set()
         self.appended = 0
         self.deleted = 0
         self.has_gap = False
@@ -58,35 +66,82 @@ class IcebergExporter:
     def catch_up(self) -> None:
         """Bring the table up to date. If another exporter of this cluster commits first, continue from there."""
         while True:
-            feed = ClusterFeed(self._client)
-            writer = TableWriter(self._table, feed.cluster_id(), self._cluster, self._client.topics)
-            self.known_as = writer.cluster
-            checkpoint = writer.checkpoint
-            if feed.is_behind(checkpoint.position):  # A restore may have brought erased messages back.
-                self._say("the cluster has an earlier state than at the last export, so its whole log is read again")
-                checkpoint = Checkpoint()
-            with suppress(OvertakenError):
-                has_erasures = feed.may_have_erasures(checkpoint.erasures_position)
-                if has_erasures:
-                    checkpoint = replace(checkpoint, erasure_digests=self._erase(feed, writer, checkpoint))
-                self._copy(feed, writer, replace(checkpoint, erasures_position=feed.end), must_commit=has_erasures)
+            try:
+                self._round()
+            except OvertakenError:
+                continue
+            except FileNotFoundError:
+                if not has_changed(self._table):  # Otherwise, an expiry may have deleted the file.
+                    raise
+            else:
                 return
 
-    def _erase(self, feed: ClusterFeed, writer: TableWriter, checkpoint: Checkpoint) -> dict[int, str]:
-        """Delete the erased rows of each day whose erasures have changed, and return the digests of all days."""
+    def _round(self) -> None:
+        feed = ClusterFeed(self._client)
+        writer = TableWriter(self._table, feed.cluster_id(), self._cluster, self._client.topics)
+        self.known_as = writer.cluster
+        start = find_start(feed, writer)
+        for sentence in start.notices:
+            self._say_once(sentence)
+
+        checkpoint = start.checkpoint
+        has_erasures = feed.may_have_erasures(checkpoint.erasures_position)
+        if has_erasures:
+            checkpoint = self._erase(feed, writer, start)
+        self._copy(feed, writer, start, replace(checkpoint, erasures_position=feed.end), must_commit=has_erasures)
+        if start.unproven_position is not None:
+            self._say(
+                f"read the log again: the table lacked {self.appended} messages, and had {self.deleted} erased ones"
+            )
+
+    def _erase(self, feed: ClusterFeed, writer: TableWriter, start: Start) -> Checkpoint:
+        """Delete the erased rows of each day whose erasures have changed, and return a checkpoint that records it."""
+        checkpoint = start.checkpoint
+        applied = {} if checkpoint.erasures_position == BEGINNING else checkpoint.erasure_digests
         digests = {}
+        highest_id = ""
         for day, message_ids in feed.erased_by_day():
             _, _, characters = message_ids.buffers()
             digests[day] = hashlib.blake2b(characters, digest_size=8).hexdigest()
-            if digests[day] != checkpoint.erasure_digests.get(day):
+            highest_id = message_ids[-1].as_py()
+            if digests[day] != applied.get(day):
                 self.deleted += writer.delete(message_ids)
-        return digests
+        if self.deleted and (names := sorted(self._table.refs().keys() - {MAIN_BRANCH})):
+            self._say_once(f"warning: erased rows may stay in these tags or branches: {', '.join(names)}")
+        lost = start.lost_erasures(digests)
+        return replace(checkpoint, erasure_digests=digests, highest_erased_id=highest_id, lost_erasures=lost)
 
-    def _copy(self, feed: ClusterFeed, writer: TableWriter, checkpoint: Checkpoint, *, must_commit: bool) -> None:
+    def _warn_of_returning_rows(self, lost_erasures: Mapping[int, str], new_ids: pa.Array) -> None:
+        """Warn if some ascending ids may be among those whose erasures the cluster has lost."""
+        suspects = []
+        for day, highest_id in sorted(lost_erasures.items()):
+            highest_id_of_day = min(highest_id, ids.first_id((day + 1) * DAY_MS))
+            if len(of_day := ids_between(new_ids, ids.first_id(day * DAY_MS), highest_id_of_day)):
+                suspects.append(of_day)
+        if suspects:
+            first, last = ids.time_text(suspects[0][0].as_py()), ids.time_text(suspects[-1][-1].as_py())
+            self._say_once(
+                f"warning: up to {sum(map(len, suspects))} erased messages from {first} to {last} return to the table, "
+                "because the cluster has lost erasures; repeat these with `threefold erase`, and export again"
+            )
+
+    def _say_once(self, sentence: str) -> None:
+        if sentence not in self._said:
+            self._said.add(sentence)
+            self._say(sentence)
+
+    def _copy(
+        self, feed: ClusterFeed, writer: TableWriter, start: Start, checkpoint: Checkpoint, *, must_commit: bool
+    ) -> None:
         """Append the messages after a checkpoint. A thread converts and commits them while the next ones are read."""
 
         def commit(parts: Sequence[Future[pa.Table]], position: str) -> None:
-            self.appended += writer.append([part.result() for part in parts], replace(checkpoint, position=position))
+            self.appended += writer.append(
+                [part.result() for part in parts],
+                replace(checkpoint, position=position),
+                partial(self._warn_of_returning_rows, checkpoint.lost_erasures),
+                is_repeat=start.unproven_position is not None,
+            )
 
         position = checkpoint.position
         messages: list[Message] = []
@@ -97,9 +152,11 @@ class IcebergExporter:
             last_commit = thread.submit(lambda: None)
             while has_more:
                 page = feed.page(position)
+                # A read from the beginning never reports a gap. From its second page on, it is like any other.
+                may_have_gap = position == BEGINNING and start.has_gap(feed)
                 position, has_more = page.next, page.more
-                if page.truncated:
-                    self._say(GAP)
+                if page.truncated or may_have_gap:
+                    self._say_once(POSSIBLE_GAP if may_have_gap else GAP)
                     self.has_gap = True
                     must_commit = True
                 messages += page.entries

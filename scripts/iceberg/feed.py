@@ -41,6 +41,10 @@ class ClusterFeed:
         self._node = page.node
         return page
 
+    def has_gap_after(self, position: str) -> bool:
+        """True if retention has removed records that a position has not passed."""
+        return self._client.ask(LOGGING, ReadSince(position=position, limit=1), Arrived, first=self._node).truncated
+
     def is_behind(self, position: str) -> bool:
         """True if the log lacks records that a position has passed, as after a restore."""
         passed = Position.parse(position).named
@@ -52,6 +56,8 @@ class ClusterFeed:
         """False if nothing was erased between an earlier `end` and this one. It spares listing all erasures."""
         earlier, end = Position.parse(position), Position.parse(self.end)
         if position == BEGINNING or earlier.folds != end.folds:
+            return True
+        if end.named.keys() - earlier.named.keys():  # A node has started, maybe after a restore that added erasures.
             return True
         for origin, upto in end.named.items():
             after = earlier.named.get(origin, 0)

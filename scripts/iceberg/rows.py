@@ -1,5 +1,6 @@
 """The schema of the table, and messages as its rows."""
 
+import bisect
 from collections.abc import Iterator, Sequence
 
 import pyarrow as pa
@@ -65,3 +66,9 @@ def by_day(rows: pa.Table) -> Iterator[tuple[int, pa.Table]]:
 def row_time_ms(message_id: str) -> int:
     """The value of the column `time` for an id."""
     return min(ids.time_ms(message_id), ids.LAST_TEXT_MS)
+
+
+def ids_between(message_ids: pa.Array, lowest: str, highest: str) -> pa.Array:
+    """Those of some ascending ids that lie within inclusive bounds."""
+    start = bisect.bisect_left(message_ids, lowest, key=str)
+    return message_ids[start : bisect.bisect_right(message_ids, highest, key=str)]

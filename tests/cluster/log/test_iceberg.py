@@ -9,6 +9,7 @@ from contextlib import ExitStack
 
 import pytest
 import urllib3
+from pyarrow.fs import FileSelector
 from pyiceberg.catalog import load_catalog
 from pyiceberg.exceptions import NoSuchTableError
 
@@ -20,6 +21,7 @@ from tests.support.served import Foreground
 from tests.support.waiting import eventually
 
 EXPORT = ("--iceberg", "logs.shop", "--catalog", "lake")
+MAINTAIN = ("--maintain", "--keep-snapshots", "5s")
 TABLES = {  # a query, and the same columns in SQL
     "stats count() by @service, @host": "service, host, count(*)",
     "stats count() by level": "level, count(*)",
@@ -61,7 +63,7 @@ def stored(cluster):
 def exported(catalog, condition):
     try:
         rows = catalog.load_table("logs.shop").scan(condition, ("id", "msg")).to_arrow()
-    except NoSuchTableError:
+    except (NoSuchTableError, FileNotFoundError):  # A follower may have expired the snapshot meanwhile.
         return []
     return sorted([row["id"], row["msg"]] for row in rows.to_pylist())
 
@@ -80,9 +82,9 @@ def export_under_faults(clusters, catalog, folder):
 
     followers = []
     with ExitStack() as stack:
-        for number, name in enumerate(("us", "eu", "eu")):
+        for number, (name, more) in enumerate([("us", MAINTAIN), ("eu", ()), ("eu", MAINTAIN)]):
             options = ["--config", clusters[name].path, "--cluster", name, "--follow", "--every", "1s"]
-            command = [sys.executable, "-m", "scripts.export", *EXPORT, *options]
+            command = [sys.executable, "-m", "scripts.export", *EXPORT, *options, *more]
             followers.append(Foreground(command, folder / f"exporter-{number}.log", env=os.environ))
             stack.callback(followers[-1].kill)
         for step in range(2):
@@ -154,6 +156,12 @@ def test_a_table_in_a_bucket(embedded_cluster, tmp_path, monkeypatch):
             for step in ("a", "b"):
                 erase(embedded_cluster, "u5")
                 write(embedded_cluster, step)
-                operate(embedded_cluster, "export", *EXPORT)
+                operate(embedded_cluster, "export", *EXPORT, "--maintain", "--keep-snapshots", "0s")
 
             assert stored(embedded_cluster) == exported(catalog, "true")
+            table = catalog.load_table("logs.shop")
+            listed = table.io.fs_by_scheme("s3", seaweedfs.BUCKET).get_file_info(
+                FileSelector(f"{table.location()}/data".removeprefix("s3://"), recursive=True)
+            )
+            in_bucket = {f"s3://{info.path}" for info in listed if info.is_file}
+            assert {task.file.file_path for task in table.scan().plan_files()} == in_bucket

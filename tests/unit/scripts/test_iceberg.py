@@ -1,121 +1,20 @@
 """Tests of `threefold export --iceberg`, with a node in memory and a real table."""
 
-import asyncio
-import random
-from contextlib import nullcontext
+import json
 
 import duckdb
 import pytest
-from msgspec.structs import replace
-from pyiceberg.catalog import load_catalog
 
-from common import ids
-from common.client.log import RetryPolicy
-from common.protocol.admin import Inspect
-from common.protocol.content import Message
-from common.protocol.identity import Profile
-from common.protocol.messages import Erase
-from common.protocol.replication import ListedErasures, ListErasures
-from common.protocol.transfer import FetchedRecords, FetchRecords
-from facade.client.client import Client
-from facade.scheduler import Scheduler
-from nodes.storage.values import Range
-from registry.directory import Directory
-from scripts import export
 from scripts.iceberg import exporter
 from scripts.iceberg.rows import BY_DAY, SCHEMA
-from scripts.iceberg.table import TableWriter
-from tests.support.commands import threefold
+from tests.support.lake import Node, local_lake, message
 from tests.support.manual import blocks
-from tests.support.memory_node import MemoryNode, register_nodes
-from tests.support.memory_transport import MemoryTransport
-
-
-class Node(MemoryNode):
-    """The only node of a cluster."""
-
-    def __init__(self, *messages, cluster_id="c1"):
-        super().__init__("node:1")
-        self.cluster_id = cluster_id
-        self.add(*messages)
-
-    async def handle(self, request):
-        match request:
-            case Inspect():
-                profile = Profile(address="", name="test", cluster_id=self.cluster_id, nodes=(), registries=())
-                return replace(await super().handle(request), profile=profile)
-            case ListErasures():
-                return ListedErasures(records=tuple(await self.journal.removals(request.after)))
-            case FetchRecords():
-                loaded = await self.journal.load(request.origin, request.after, request.upto, topics=request.topics)
-                return FetchedRecords(upto=loaded.upto, records=tuple(loaded.records))
-        return await super().handle(request)
-
-    def add(self, *messages):
-        asyncio.run(self.store(messages))
-
-    def remove(self, erased):
-        asyncio.run(self.erase(Erase(id=erased.id)))
-
-    def expire(self, last):
-        (cutoff,) = asyncio.run(self.journal.plan_cutoffs(last.id))
-        after, self._sequence = self._sequence, self._sequence + 1
-        asyncio.run(self.commit(Range(self.incarnation, after, after + 1, (cutoff._replace(sequence=after + 1),))))
-
-    def client(self):
-        directory = Directory({}, {}, clock=lambda: 0.0)
-        asyncio.run(register_nodes(directory, [self.address]))
-        transport = MemoryTransport({self.address: self.handle, "registry:1": directory.handle})
-        return Client(Scheduler(), transport, ["registry:1"], RetryPolicy(30.0, 30.0, rounds=1))
-
-
-class Lake:
-    """The local catalog, and the command that writes to it."""
-
-    def __init__(self, catalog, monkeypatch):
-        self.catalog, self._monkeypatch = catalog, monkeypatch
-
-    def run(self, node, *options, **environ):
-        self._monkeypatch.setattr(export, "connected", lambda *_: nullcontext(node.client()))
-        return threefold("export", *options, **environ)
-
-    def export(self, node, *options, code=0, **environ):
-        ended = self.run(node, "--iceberg", "logs.shop", *options, **environ)
-        assert code == ended.returncode, ended.stderr
-        return ended.stderr
-
-    def table(self):
-        return self.catalog.load_table("logs.shop")
-
-    def texts(self):
-        return sorted(self.table().scan().to_arrow()["msg"].to_pylist())
-
-    def before_next_commit(self, act):
-        commit = TableWriter._commit_once
-
-        def delayed(*arguments):
-            self._monkeypatch.setattr(TableWriter, "_commit_once", commit)
-            act()
-            commit(*arguments)
-
-        self._monkeypatch.setattr(TableWriter, "_commit_once", delayed)
 
 
 @pytest.fixture
 def lake(tmp_path, monkeypatch):
-    (tmp_path / "config.toml").write_text("[topics.audit]")
-    (tmp_path / ".pyiceberg.yaml").write_text("max-workers: 1")  # It hides the catalogs of the user.
-    monkeypatch.setenv("THREEFOLD_CONFIG", str(tmp_path / "config.toml"))
-    for variable in ("XDG_STATE_HOME", "PYICEBERG_HOME"):
-        monkeypatch.setenv(variable, str(tmp_path))
-    monkeypatch.setattr("scripts.shared.selection.select", lambda *_: None)
-    (folder := tmp_path / "threefold/iceberg").mkdir(parents=True)
-    with load_catalog("default", type="sql", uri=f"sqlite:///{folder}/catalog.db", warehouse=str(folder)) as catalog:
-        yield Lake(catalog, monkeypatch)
-
-
-def message(text, fields="", *, day=20_000, topic=""):
-    return Message(ids.id_at(day * 86_400 * 10**9, random.getrandbits(62)), text, fields, topic=topic)
+    with local_lake(tmp_path, monkeypatch) as lake:
+        yield lake
 
 
 def test_rows_have_the_names_of_queries_and_the_fields_as_sent(lake, capsys):
@@ -214,10 +113,167 @@ def test_other_topics_a_rollback_a_restore_and_a_wipe_neither_skip_nor_double(la
     assert ["a", "b", "c"] == lake.texts()
 
 
+def compact_and_expire(lake):
+    """Leave the metadata as Spark does: one new snapshot with the same rows, which names its expired parent."""
+    with lake.edited_metadata() as metadata:
+        (last,) = (each for each in metadata["snapshots"] if each["snapshot-id"] == metadata["current-snapshot-id"])
+        number = metadata["last-sequence-number"] = metadata["last-sequence-number"] + 1
+        last |= {"snapshot-id": number, "parent-snapshot-id": last["snapshot-id"], "sequence-number": number}
+        last["summary"] = {name: value for name, value in last["summary"].items() if "threefold" not in name}
+        metadata |= {"snapshots": [last], "snapshot-log": [], "current-snapshot-id": number}
+        metadata["refs"]["main"]["snapshot-id"] = number
+
+
+def roll_back(lake, snapshot):
+    lake.table().manage_snapshots().rollback_to_snapshot(snapshot.snapshot_id).commit()
+
+
+@pytest.mark.parametrize("has_new_message", [True, pytest.param(False, marks=pytest.mark.slow)])
+def test_a_rollback_is_noticed_after_its_snapshots_have_expired(lake, has_new_message):
+    node = Node(secret := message("secret"), message("first"))
+    lake.export(node)
+    first = lake.table().current_snapshot()
+    if has_new_message:
+        node.add(message("paid"))
+    node.remove(secret)
+    lake.export(node)
+    roll_back(lake, first)
+    compact_and_expire(lake)
+    said = lake.export(node)
+
+    assert ["first", *["paid"] * has_new_message] == lake.texts()
+    assert has_new_message == ("the table lacked 1 messages, and had 1 erased ones" in said)
+
+
+@pytest.mark.slow
+def test_rows_that_the_engine_has_deleted_stay_out_after_its_maintenance(lake):
+    node = Node(message("ada"), message("bob"))
+    lake.export(node)
+    lake.delete_in_engine("ada")
+    compact_and_expire(lake)
+
+    assert "read again" not in lake.export(node)
+    assert ["bob"] == lake.texts()
+
+
+@pytest.mark.slow
+def test_rows_of_another_exporter_do_not_hide_a_rollback(lake):
+    node = Node(message("first"))
+    lake.export(node)
+    first = lake.table().current_snapshot()
+    for each in (message("plain"), message("audited", topic="audit")):
+        node.add(each)
+        lake.export(node)
+    roll_back(lake, first)
+    compact_and_expire(lake)
+    lake.export(node, "--topic", "audit")
+    lake.export(node)
+
+    assert ["audited", "first", "plain"] == lake.texts()
+
+
+@pytest.mark.slow
+def test_a_rollback_during_a_round_leaves_no_erased_row(lake):
+    node = Node(secret := message("secret"), message("kept"))
+    lake.export(node)
+    first = lake.table().current_snapshot()
+    node.remove(secret)
+    lake.before_next_commit(lambda: lake.before_next_commit(lambda: roll_back(lake, first)))
+    lake.export(node)
+
+    assert ["kept"] == lake.texts()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_a_rollback_reports_a_gap_only_if_retention_has_removed_its_rows(lake, is_lost):
+    node = Node(old := message("old", day=1))
+    lake.export(node)
+    first = lake.table().current_snapshot()
+    node.add(undone := message("undone", day=2), message("new"))
+    lake.export(node)
+    node.expire(undone if is_lost else old)
+    roll_back(lake, first)
+
+    assert is_lost == ("gap:" in lake.export(node, code=int(is_lost)))
+    assert is_lost == ("undone" not in lake.texts())
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("cluster_id", ["c1", "c1.elsewhere", "wiped"])
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_a_restore_hides_no_gap_and_invents_none(lake, cluster_id, is_lost):
+    saved = message("saved", day=1)
+    lake.export(Node(saved, message("after the backup")), "--cluster", "eu")
+    restored = Node(saved, cluster_id=cluster_id).restarted()
+    restored.add(missed := message("missed", day=2), message("new"))
+    restored.expire(missed if is_lost else saved)
+    said = lake.export(restored, "--cluster", "eu", code=int(is_lost))
+
+    assert is_lost == ("gap:" in said)
+    assert ["after the backup", *["missed"] * (not is_lost), "new", "saved"] == lake.texts()
+    assert "read again" not in lake.export(restored)
+
+
+@pytest.mark.parametrize(
+    ("cluster_id", "options"),
+    [
+        ("c1", ()),
+        pytest.param("c1.elsewhere", (), marks=pytest.mark.slow),
+        pytest.param("c1", ("--topic", "default"), marks=pytest.mark.slow),
+    ],
+)
+def test_erased_rows_do_not_return_silently_after_a_restore_on_a_new_disk(lake, cluster_id, options):
+    saved = [message("kept"), secret := message("secret")]
+    node = Node(*saved)
+    node.remove(secret)
+    lake.export(node)
+    restored = Node(*saved, cluster_id=cluster_id).restarted()
+
+    assert "up to 1 erased messages from 2024-10-04" in lake.export(restored, *options)
+    restored.remove(secret)
+    restored.add(message("new", day=20_001))
+    assert "warning" not in lake.export(restored, *options)
+    assert ["kept", "new"] == lake.texts()
+
+
+@pytest.mark.slow
+def test_erased_rows_do_not_return_silently_when_a_wiped_cluster_imports_them_later(lake):
+    node = Node(secret := message("secret"))
+    node.remove(secret)
+    lake.export(node, "--cluster", "eu")
+    wiped = Node(message("new", day=20_001), cluster_id="c2", address="node:2")
+    assert "warning" not in lake.export(wiped, "--cluster", "eu")
+    wiped.add(secret)
+
+    assert "up to 1 erased messages" in lake.export(wiped)
+
+
+@pytest.mark.slow
+def test_a_checkpoint_of_release_0_6_is_continued(lake):
+    node = Node(secret := message("secret"), message("deleted in the engine"))
+    lake.export(node)
+    with lake.edited_metadata() as metadata:
+        (key,) = (key for key in metadata["properties"] if "checkpoint" in key)
+        stored = json.loads(metadata["properties"][key])
+        names = ("position", "erasures_position", "erasure_digests", "sequence_number")
+        metadata["properties"][key] = json.dumps({name: stored[name] for name in names})
+    lake.delete_in_engine("deleted in the engine")
+    node.remove(secret)
+    node.add(message("new"))
+    lake.export(node, "--maintain", "--keep-snapshots", "0s")
+
+    assert ["new"] == lake.texts_on_disk()
+    assert "read again" not in lake.export(node)
+
+
 def test_mistakes_are_named_and_write_nothing(lake):
     node = Node(message("a"))
     assert "logs.shop" in lake.run(node, "--iceberg", "shop").stderr
     assert "--iceberg" in lake.run(node, "--follow").stderr
+    assert "--iceberg" in lake.run(node, "--maintain").stderr
+    assert "--maintain" in lake.export(node, "--keep-snapshots", "1h", code=2)
+    assert "6h" in lake.export(node, "--maintain", "--keep-snapshots", "100", code=2)
     assert "no catalog 'prod'" in lake.export(node, "--catalog", "prod", code=1)
     assert "one of prod" in lake.export(node, code=1, PYICEBERG_CATALOG__PROD__URI="nonsense")
     assert "nonsense" in lake.export(node, code=1, PYICEBERG_CATALOG__DEFAULT__URI="nonsense")

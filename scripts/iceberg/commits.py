@@ -1,0 +1,136 @@
+"""Commits snapshots beside other writers. This is the only module that relies on pyiceberg's private parts."""
+
+import random
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+
+from pyiceberg.exceptions import CommitFailedException, ValidationException
+from pyiceberg.manifest import DataFile
+from pyiceberg.table import Table, Transaction
+from pyiceberg.table.metadata import TableMetadata
+from pyiceberg.table.snapshots import Operation, Summary
+from pyiceberg.table.update import AssertRefSnapshotId, RemoveSnapshotsUpdate
+from pyiceberg.table.update.snapshot import _OverwriteFiles, _SnapshotProducer
+from pyiceberg.typedef import EMPTY_DICT
+
+from scripts.iceberg import files
+from scripts.iceberg.catalog import check_table
+
+COMMIT_S = 300.0  # A commit is repeated for this long while other writers come first.
+FENCE_PROPERTY = "threefold.fence"  # No exporter commits a file that it has named below this sequence number.
+CONFLICTS = (CommitFailedException, ValidationException)  # They guarantee that nothing was committed.
+
+
+class OvertakenError(Exception):
+    """Another writer has changed what a commit was based on. Nothing was committed."""
+
+
+def commit_with_retries(
+    table: Table, commit: Callable[[], object], check: Callable[[], object], added: Sequence[DataFile]
+) -> None:
+    """Call `commit` until no other writer comes first. After each conflict, `check` gets the refreshed table.
+
+    Raises:
+        OvertakenError: from `check` or `commit`. The `added` files are then deleted.
+    """
+    deadline_s = time.monotonic() + COMMIT_S
+    try:
+        while True:
+            try:
+                commit()
+            except CONFLICTS:
+                if time.monotonic() > deadline_s:
+                    raise
+            else:
+                return
+            time.sleep(random.uniform(0, 0.2))  # Writers that have collided must not stay in step.
+            check_table(table.refresh())
+            check()
+    except OvertakenError:
+        for file in added:
+            with suppress(OSError):
+                table.io.delete(file.file_path)
+        raise
+
+
+def commit_snapshot(
+    table: Table,
+    *,
+    added: Sequence[DataFile] = (),
+    removed: Sequence[DataFile] = (),
+    is_merge: bool = False,
+    expired_ids: Collection[int] = (),
+    properties: Mapping[str, str] = EMPTY_DICT,
+    summary: Mapping[str, str] = EMPTY_DICT,
+) -> None:
+    """Add a snapshot to the table as it was last loaded.
+
+    Even a commit without files makes a snapshot, because catalogs detect no conflict between properties.
+
+    Raises:
+        one of CONFLICTS: another writer has committed since.
+        OvertakenError: maintenance may have deleted one of the added files.
+    """
+    if any(is_fenced(table, file.file_path) for file in added):
+        raise OvertakenError
+    with _TransactionWithoutRebase(table) as transaction:
+        update = transaction.update_snapshot(snapshot_properties=dict(summary))
+        snapshot: _SnapshotProducer  # type: ignore[type-arg]
+        if is_merge:
+            snapshot = _ReplaceFiles(Operation.OVERWRITE, transaction, table.io)
+        else:
+            snapshot = update.overwrite() if removed else update.merge_append()
+        snapshot.commit_uuid = files.new_file_id(table)  # It names the manifests.
+        for file in removed:
+            snapshot.delete_data_file(file)
+        for file in added:
+            snapshot.append_data_file(file)
+        snapshot.commit()
+        if properties:
+            transaction.set_properties(dict(properties))
+        if expired_ids:
+            unchanged = _AssertUnchangedRefs(ref="main", snapshot_id=table.metadata.current_snapshot_id)
+            unchanged._refs = table.metadata.refs
+            transaction._requirements += (unchanged,)
+            transaction._apply((RemoveSnapshotsUpdate(snapshot_ids=list(expired_ids)),))
+
+
+def fence_of(table: Table) -> int:
+    return int(table.properties.get(FENCE_PROPERTY, 0))
+
+
+def is_fenced(table: Table, path: str) -> bool:
+    """True for a file of an exporter that either was committed already, or never will be."""
+    sequence_number = files.written_at(table, files.name_of(path))
+    return sequence_number is not None and sequence_number < fence_of(table)
+
+
+class _TransactionWithoutRebase(Transaction):
+    """After a conflict, pyiceberg would repeat an append on the new snapshot, which may have the same rows already.
+
+    It calls this method for that, once it has made sure that the commit has really failed.
+    """
+
+    def _rebuild_snapshot_updates(self) -> None:
+        raise ValidationException("other writers keep changing the table")
+
+
+class _ReplaceFiles(_OverwriteFiles):
+    """The operation `replace`, which pyiceberg lacks. It tells incremental readers that no row has changed."""
+
+    def _summary(self, snapshot_properties: dict[str, str] = EMPTY_DICT) -> Summary:
+        return Summary(Operation.REPLACE, **super()._summary(snapshot_properties).additional_properties)
+
+
+class _AssertUnchangedRefs(AssertRefSnapshotId):
+    """An expiry would silently remove a tag that was created meanwhile on one of its snapshots.
+
+    A REST catalog gets only the assertion about `main`, because its protocol has none about all tags.
+    """
+
+    _refs: object = None
+
+    def validate(self, base_metadata: TableMetadata | None) -> None:  # type: ignore[override]
+        if base_metadata is None or base_metadata.refs != self._refs:
+            raise CommitFailedException("a tag or a branch has changed")

@@ -1,0 +1,202 @@
+"""Expires snapshots, and deletes the files that only they use.
+
+An expiry first writes a *plan*, which names the manifest lists of its snapshots, and commits its path. The plan is
+deleted after all other files, so whoever maintains the table next finishes the work of a killed exporter.
+
+The same commit raises the *fence* to the oldest snapshot of the remaining history. An exporter refuses to commit a file
+that it has named below the fence. So such a file is garbage unless a snapshot uses it. The uncommitted files of other
+programs are never deleted, because nothing proves that those have given up.
+"""
+
+import itertools
+import re
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+from pyarrow.fs import FileSelector
+from pyiceberg.io.pyarrow import PyArrowFileIO
+from pyiceberg.manifest import ManifestFile, read_manifest_list
+from pyiceberg.table import Table
+from pyiceberg.table.refs import MAIN_BRANCH, SnapshotRefType
+from pyiceberg.table.snapshots import ancestors_of
+from pyiceberg.utils.properties import property_as_bool
+
+from scripts.iceberg import files
+from scripts.iceberg.checkpoint import as_properties, history, read_checkpoints
+from scripts.iceberg.commits import FENCE_PROPERTY, commit_snapshot, fence_of, is_fenced
+
+PLAN_PROPERTY = "threefold.expiry"  # Also a key in the summary of the snapshot that an expiry makes.
+STAGED_MS = 5 * 86_400_000  # A snapshot that was never current may await publication. This is Iceberg's default age.
+STEP_SNAPSHOTS = 200  # The files of this many snapshots are deleted in one step.
+METADATA_FILE = re.compile(r"([0-9]+)-[0-9a-f-]{36}\.metadata\.json")
+
+
+def expirable_ids(table: Table, before_ms: int) -> set[int]:
+    """The snapshots that were replaced by a time, and that no tag or branch needs.
+
+    The time of the replacement counts, because a query may have begun on a snapshot just before it.
+    """
+    main = history(table)
+    replaced_ms = {parent.snapshot_id: child.timestamp_ms for child, parent in itertools.pairwise(main)}
+    for entry, successor in itertools.pairwise(table.metadata.snapshot_log):  # It also knows of rollbacks.
+        replaced_ms[entry.snapshot_id] = max(successor.timestamp_ms, replaced_ms.get(entry.snapshot_id, 0))
+
+    least_kept = int(table.properties.get("history.expire.min-snapshots-to-keep", 1))
+    kept = {snapshot.snapshot_id for snapshot in main[: max(least_kept, 1)]}
+    main_ids = {snapshot.snapshot_id for snapshot in main}
+    for name, ref in table.metadata.refs.items():
+        kept.add(ref.snapshot_id)
+        if name != MAIN_BRANCH and ref.snapshot_ref_type == SnapshotRefType.BRANCH:
+            for snapshot in ancestors_of(table.snapshot_by_id(ref.snapshot_id), table.metadata):
+                if snapshot.snapshot_id in main_ids:
+                    break
+                kept.add(snapshot.snapshot_id)
+
+    expirable = {
+        snapshot.snapshot_id
+        for snapshot in table.snapshots()
+        if snapshot.snapshot_id not in kept
+        and replaced_ms.get(snapshot.snapshot_id, snapshot.timestamp_ms + STAGED_MS) <= before_ms
+    }
+    # An expiry adds a snapshot. Exchanging that for another one would keep an idle table busy for ever.
+    follows_expiry = bool(main and main[0].summary and main[0].summary[PLAN_PROPERTY])
+    if follows_expiry and expirable == {main[0].parent_snapshot_id}:
+        return set()
+    return expirable
+
+
+def expire(table: Table, expired_ids: set[int]) -> None:
+    """Remove snapshots from the table as it was last loaded. The previous plan must be finished.
+
+    Raises:
+        one of CONFLICTS: another writer has committed since.
+    """
+    remaining = list(itertools.takewhile(lambda snapshot: snapshot.snapshot_id not in expired_ids, history(table)))
+    oldest = (remaining[-1].sequence_number or 0) if remaining else table.metadata.next_sequence_number()
+    # The checkpoints of all clusters move to a snapshot that remains, and so keep their proof.
+    checkpoints = {
+        key: replace(checkpoint, sequence_number=max(checkpoint.sequence_number, oldest))
+        for key, checkpoint in read_checkpoints(table).items()
+    }
+    plan_path = table.location_provider().new_metadata_location(f"expiry-{files.new_file_id(table)}.json")
+    manifest_lists = [snapshot.manifest_list for snapshot in table.snapshots() if snapshot.snapshot_id in expired_ids]
+    with table.io.new_output(plan_path).create() as stream:
+        stream.write(msgspec.json.encode(manifest_lists))
+    properties = as_properties(checkpoints) | {
+        PLAN_PROPERTY: plan_path,
+        FENCE_PROPERTY: str(max(oldest, fence_of(table))),
+    }
+    commit_snapshot(table, expired_ids=expired_ids, properties=properties, summary={PLAN_PROPERTY: "true"})
+
+
+class Sweep:
+    """Deletes what the last expiry has made garbage. Any number of exporters may do that at once, or in turns.
+
+    Attributes:
+        deleted: the number of files that it has deleted.
+    """
+
+    def __init__(self, table: Table) -> None:
+        self._table = table
+        self._used: set[str] = set()
+        self._present: dict[str, str] = {}
+        self.deleted = 0
+
+    def run(self, has_time: Callable[[], bool]) -> bool:
+        """Work on the table's plan, and return whether that is finished.
+
+        Raises:
+            FileNotFoundError: a remaining snapshot cannot be read, so nothing is proven to be unused.
+        """
+        plan_path = self._table.properties.get(PLAN_PROPERTY)
+        plan = self._read(plan_path) if plan_path else None
+        if not plan_path or plan is None:
+            return True
+        self._used = self._used_names()
+        self._present = dict(self._listed())
+
+        manifest_lists = [path for path in msgspec.json.decode(plan, type=list[str]) if self._may_delete(path)]
+        for start in range(0, len(manifest_lists), STEP_SNAPSHOTS):
+            if start and not has_time():
+                return False
+            self._delete_snapshots(manifest_lists[start : start + STEP_SNAPSHOTS])
+        abandoned = [path for path in self._present.values() if is_fenced(self._table, path)]
+        self._delete(path for path in abandoned if files.name_of(path) != files.name_of(plan_path))
+        self._delete(self._stale_metadata())
+        self._delete([plan_path])
+        return True
+
+    def _used_names(self) -> set[str]:
+        """The names of all files that the table's snapshots use."""
+        paths = [snapshot.manifest_list for snapshot in self._table.snapshots()]
+        manifests = {manifest for path in paths for manifest in self._manifests(path)}
+        for manifest in manifests:
+            paths += [manifest.manifest_path, *self._files_in(manifest)]
+        return set(map(files.name_of, paths))
+
+    def _delete_snapshots(self, manifest_lists: list[str]) -> None:
+        """Delete a file only after those that it names. So a missing one means that these are gone already."""
+        manifests: set[ManifestFile] = set()
+        for path in manifest_lists:
+            with suppress(FileNotFoundError):
+                manifests.update(self._manifests(path))
+        for manifest in manifests:
+            if self._may_delete(manifest.manifest_path):
+                with suppress(FileNotFoundError):
+                    self._delete([*self._files_in(manifest), manifest.manifest_path])
+        self._delete(manifest_lists)
+
+    def _stale_metadata(self) -> Iterator[str]:
+        """Yield the metadata files below the versions that the table keeps. Lost races and kills leave these."""
+        metadata = self._table.metadata
+        if not property_as_bool(metadata.properties, "write.metadata.delete-after-commit.enabled", default=False):
+            return
+        logged = [METADATA_FILE.fullmatch(files.name_of(entry.metadata_file)) for entry in metadata.metadata_log]
+        oldest_version = min((int(match[1]) if match else 0 for match in logged), default=0)
+        for name, path in self._present.items():
+            match = METADATA_FILE.fullmatch(name)
+            # A table that was renamed shares its folder with the next one of its old name.
+            if (
+                match
+                and int(match[1]) < oldest_version
+                and str(metadata.table_uuid).encode() in (self._read(path) or b"")
+            ):
+                yield path
+
+    def _listed(self) -> Iterator[tuple[str, str]]:
+        """Yield the name and the path of each file in the table's folders."""
+        io = self._table.io
+        if not isinstance(io, PyArrowFileIO):  # The interface FileIO cannot list.
+            io = PyArrowFileIO(io.properties)
+        provider = self._table.location_provider()
+        for folder in (provider.data_path, provider.metadata_path):
+            scheme, host, root = io.parse_location(folder, io.properties)
+            selector = FileSelector(root, allow_not_found=True, recursive=True)
+            for info in io.fs_by_scheme(scheme, host).get_file_info(selector):
+                if info.is_file:
+                    yield info.base_name, folder + info.path.removeprefix(root)
+
+    def _may_delete(self, path: str) -> bool:
+        """False also for a file outside the table's folders, which an engine has only registered."""
+        name = files.name_of(path)
+        return name in self._present and name not in self._used
+
+    def _delete(self, paths: Iterable[str]) -> None:
+        for path in list(paths):
+            if self._may_delete(path):
+                with suppress(FileNotFoundError):
+                    self._table.io.delete(self._present.pop(files.name_of(path)))
+                    self.deleted += 1
+
+    def _manifests(self, manifest_list: str) -> Iterator[ManifestFile]:
+        return read_manifest_list(self._table.io.new_input(manifest_list))
+
+    def _files_in(self, manifest: ManifestFile) -> list[str]:
+        return [entry.data_file.file_path for entry in manifest.fetch_manifest_entry(self._table.io)]
+
+    def _read(self, path: str) -> bytes | None:
+        with suppress(FileNotFoundError), self._table.io.new_input(path).open() as stream:
+            return stream.read()
+        return None

@@ -1,0 +1,112 @@
+"""`--maintain`: decides when snapshots expire and files are merged."""
+
+import math
+import random
+import time
+from collections.abc import Callable
+
+from pyiceberg.table import Table
+from pyiceberg.utils.properties import property_as_bool
+
+from common import ids
+from common.errors import FatalError
+from scripts.iceberg.catalog import check_table, has_changed
+from scripts.iceberg.commits import COMMIT_S, CONFLICTS, OvertakenError, fence_of
+from scripts.iceberg.expiry import Sweep, expirable_ids, expire
+from scripts.iceberg.merging import merge, plan_merges
+
+KEEP_MS = 3_600_000  # Each snapshot adds about a millisecond to each commit, and --follow makes 120 an hour.
+KEEP_PROPERTY = "history.expire.max-snapshot-age-ms"
+PAUSE_MS = 900_000  # between two passes of --follow, unless snapshots are kept for less
+VERSIONS_PROPERTY, VERSIONS = "write.metadata.previous-versions-max", 10  # Each version lists all snapshots.
+
+
+class Maintenance:
+    """Keeps a table small, whichever cluster has written its files.
+
+    Args:
+        keep_ms: how long a replaced snapshot stays; if None, as the table's property says, or KEEP_MS.
+        say: gets sentences for the user.
+    """
+
+    def __init__(self, table: Table, keep_ms: int | None, say: Callable[[str], object]) -> None:
+        self._table = table
+        self._given_keep_ms = keep_ms
+        self._say = say
+        self._last_pass_ms = -math.inf
+        self._deadline_s = math.inf
+        self._expired = self._deleted = self._merged = 0
+
+    def run_if_due(self, limit_s: float = math.inf) -> None:
+        """Make a pass, unless the last one was recent. After `limit_s`, leave the rest to the next call."""
+        if 0 <= ids.now_ms() - self._last_pass_ms < min(PAUSE_MS, self._keep_ms()):
+            return
+        self._last_pass_ms = ids.now_ms()  # A pass that fails is not repeated at once either.
+        self._deadline_s = time.monotonic() + limit_s
+        self._expired = self._deleted = self._merged = 0
+        is_finished = self._despite_other_writers(self._expire)  # It comes first, because it speeds up all commits.
+        is_finished &= self._despite_other_writers(self._merge)
+        if is_finished and self._merged:  # If no snapshots are kept, the merged files can go at once.
+            is_finished = self._despite_other_writers(self._expire)
+        if not is_finished:
+            self._last_pass_ms = -math.inf
+        if self._expired or self._deleted or self._merged:
+            self._say(
+                f"maintenance: expired {self._expired} snapshots, deleted {self._deleted} files, "
+                f"and merged {self._merged} small files"
+            )
+
+    def _despite_other_writers(self, step: Callable[[], bool]) -> bool:
+        """Repeat a step on the refreshed table while others come first, and return whether it is finished."""
+        give_up_s = time.monotonic() + COMMIT_S
+        while True:
+            check_table(self._table.refresh())
+            try:
+                return step()
+            except (*CONFLICTS, OvertakenError):
+                if time.monotonic() > give_up_s:
+                    raise
+            except FileNotFoundError:
+                if not has_changed(self._table):  # Otherwise, another expiry may have deleted the file.
+                    raise
+            if not self._has_time():
+                return False
+            time.sleep(random.uniform(0, 0.2))
+
+    def _expire(self) -> bool:
+        if not property_as_bool(self._table.properties, "gc.enabled", default=True):
+            raise FatalError("the table has gc.enabled=false, so others may use its files; leave out --maintain")
+        if VERSIONS_PROPERTY not in self._table.properties:
+            self._table.transaction().set_properties({VERSIONS_PROPERTY: str(VERSIONS)}).commit_transaction()
+        if not self._sweep():
+            return False
+        expired_ids = expirable_ids(self._table, ids.now_ms() - self._keep_ms())
+        needs_first_fence = self._table.snapshots() and not fence_of(self._table)  # The first run may have been killed.
+        if not expired_ids and not needs_first_fence:
+            return True
+        expire(self._table, expired_ids)
+        self._expired += len(expired_ids)
+        return self._sweep()
+
+    def _sweep(self) -> bool:
+        sweep = Sweep(self._table)
+        is_finished = sweep.run(self._has_time)
+        self._deleted += sweep.deleted
+        return is_finished
+
+    def _merge(self) -> bool:
+        while groups := list(plan_merges(self._table, ids.now_ms())):
+            for group in groups:
+                merge(self._table, group)
+                self._merged += len(group)
+                if not self._has_time():
+                    return False
+        return True
+
+    def _keep_ms(self) -> int:
+        if self._given_keep_ms is not None:
+            return self._given_keep_ms
+        return int(self._table.properties.get(KEEP_PROPERTY, KEEP_MS))
+
+    def _has_time(self) -> bool:
+        return time.monotonic() < self._deadline_s

@@ -1,0 +1,94 @@
+"""Decides where a round starts: at its checkpoint if that is proven, and otherwise at the beginning of the log."""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from common import ids
+from common.protocol.position import Position
+from scripts.iceberg.checkpoint import Checkpoint, parse_property
+from scripts.iceberg.feed import ClusterFeed
+from scripts.iceberg.table import TableWriter
+
+NOTHING_READ = Position({}).text()  # Unlike BEGINNING, this position is told of each gap.
+TABLE_WENT_BACK = (
+    "the table was rolled back, or nothing proves that it was not, so the whole log is read again; "
+    "rows that were deleted only in the table return"
+)
+LOG_WENT_BACK = (
+    "the cluster has an earlier state or another log than at the last export, so its whole log is read again; "
+    "rows that it has lost stay in the table, where no erasure reaches them"
+)
+ERASURES_UNDONE = (
+    "warning: a rollback may have brought back erased rows whose erasures the cluster has lost; "
+    "delete these in the table again"
+)
+
+
+class Start(NamedTuple):
+    """Where a round starts, and what it must compare with earlier exports.
+
+    Attributes:
+        checkpoint: the round continues from here.
+        earlier: the checkpoints of this log whose erasures the cluster should still have.
+        of_other_logs: the same for checkpoints from before a restore or a wipe.
+        unproven_position: if the log is read again, how far the table has certainly got.
+        notices: sentences that tell the user why the log is read again.
+    """
+
+    checkpoint: Checkpoint
+    earlier: Sequence[Checkpoint]
+    of_other_logs: Sequence[Checkpoint] = ()
+    unproven_position: str | None = None
+    notices: Sequence[str] = ()
+
+    def has_gap(self, feed: ClusterFeed) -> bool:
+        """True if the log is read again, and retention has removed messages that the table may lack."""
+        return self.unproven_position is not None and feed.has_gap_after(self.unproven_position)
+
+    def lost_erasures(self, digests: Mapping[int, str]) -> dict[int, str]:
+        """Compare the cluster's erasures with those that were applied, for `Checkpoint.lost_erasures`."""
+        lost: dict[int, str] = {}
+        for checkpoint in (*self.earlier, *self.of_other_logs):
+            days = [day for day in checkpoint.erasure_digests if day not in digests]
+            if checkpoint in self.of_other_logs:  # Within one log, a digest changes only by further erasures.
+                days = [day for day, digest in checkpoint.erasure_digests.items() if digests.get(day) != digest]
+            highest_id = checkpoint.highest_erased_id or ids.first_id(ids.now_ms())
+            for day, bound in (*checkpoint.lost_erasures.items(), *dict.fromkeys(days, highest_id).items()):
+                lost[day] = max(bound, lost.get(day, ""))
+        return lost
+
+
+def find_start(feed: ClusterFeed, writer: TableWriter) -> Start:
+    checkpoints = writer.checkpoints_of_cluster()
+    checkpoint = checkpoints.get(writer.key)
+    if checkpoint and checkpoint.is_proven and not feed.is_behind(checkpoint.position):
+        return Start(checkpoint, earlier=[checkpoint])
+
+    cluster_id, selection = parse_property(writer.key)
+    other_keys = [
+        key
+        for key, each in checkpoints.items()
+        if parse_property(key)[0] != cluster_id or feed.is_behind(each.position)
+    ]
+    start = Start(
+        Checkpoint(),
+        earlier=[each for key, each in checkpoints.items() if key not in other_keys],
+        of_other_logs=[checkpoints[key] for key in other_keys],
+    )
+
+    # A cluster that has a new id, after a wipe or a restore elsewhere, continues the export of its predecessor.
+    same_topics = [key for key in checkpoints if parse_property(key)[1] == selection]
+    if not same_topics:
+        return start
+    key = writer.key if checkpoint else max(same_topics, key=lambda key: checkpoints[key].sequence_number)
+    position = checkpoints[key].position
+    notices = []
+    if key in other_keys:
+        notices.append(LOG_WENT_BACK)
+    if not checkpoints[key].is_proven:
+        position = writer.position_in_history(key) or NOTHING_READ
+        notices.append(TABLE_WENT_BACK)
+        has_lost_erasures = any(each.lost_erasures for each in checkpoints.values())
+        if has_lost_erasures or (key in other_keys and checkpoints[key].erasure_digests):
+            notices.append(ERASURES_UNDONE)
+    return start._replace(unproven_position=position, notices=notices)
