@@ -135,6 +135,19 @@ def test_many_commits_within_an_hour_keep_few_metadata_files_and_few_files_of_to
 
 
 @pytest.mark.slow
+def test_late_records_do_not_rewrite_a_large_file(lake, monkeypatch):
+    monkeypatch.setattr(merging, "TINY_BYTES", 10_000)
+    node = Node(*(message(f"order {number}") for number in range(3_000)))
+    lake.export(node)
+    large = lake.files("*.parquet")
+    export_each(lake, node, "ab")
+    lake.export(node, *AT_ONCE)
+
+    assert large < lake.files("*.parquet")
+    assert [2, 3_000] == sorted(task.file.record_count for task in lake.table().scan().plan_files())
+
+
+@pytest.mark.slow
 def test_without_the_option_snapshots_stay_and_a_warning_names_it(lake, clock):
     node = Node()
     export_each(lake, node, "a")
