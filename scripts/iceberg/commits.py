@@ -90,10 +90,12 @@ def commit_snapshot(
         if properties:
             transaction.set_properties(dict(properties))
         if expired_ids:
-            unchanged = _AssertUnchangedRefs(ref="main", snapshot_id=table.metadata.current_snapshot_id)
+            unchanged = _AssertUnchangedRefs.model_validate(
+                {"ref": "main", "snapshot-id": table.metadata.current_snapshot_id}
+            )
             unchanged._refs = table.metadata.refs
             transaction._requirements += (unchanged,)
-            transaction._apply((RemoveSnapshotsUpdate(snapshot_ids=list(expired_ids)),))
+            transaction._apply((RemoveSnapshotsUpdate.model_validate({"snapshot-ids": list(expired_ids)}),))
 
 
 def fence_of(table: Table) -> int:

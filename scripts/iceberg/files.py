@@ -36,7 +36,8 @@ def new_file_id(table: Table) -> uuid.UUID:
 
     So maintenance recognises the files that a killed exporter has left, also if another table has the same folder.
     """
-    return uuid.UUID(f"{table.metadata.last_sequence_number:08x}{_mark(table)}{secrets.token_hex(6)}")
+    sequence_number = table.metadata.next_sequence_number() - 1
+    return uuid.UUID(f"{sequence_number:08x}{_mark(table)}{secrets.token_hex(6)}")
 
 
 def written_at(table: Table, name: str) -> int | None:
