@@ -85,7 +85,8 @@ def redundant_files(
                 raise LackingError(f"{database} cannot be read ({error})") from error
         for name in sorted(set(unlisted) - redundant):
             with contextlib.suppress(StoreError):  # Without the bucket, the file stays until a later update.
-                if await proof.is_redundant(new, proof.messages_in(name, Folder(segments).read_if_exists)):
+                data = Folder(segments).read_if_exists(name)
+                if await proof.is_redundant(new, proof.messages_in(name, data)):
                     redundant.add(name)
         return redundant.intersection(unlisted)
 
