@@ -107,15 +107,14 @@ async def trim(engine: StorageEngine, bucket: Bucket, limit_bytes: int, verified
         StoreError: the bucket cannot be used, or an object and its copy are both damaged, which holds up no other.
     """
     segments = engine.segments
-    names = await engine.in_thread(lambda: list(segments.folder.names(f"{HISTORY}/")))
-    await _delete_damaged(engine, bucket, [name.removesuffix(DAMAGED) for name in names if name.endswith(DAMAGED)])
+    await _delete_damaged(engine, bucket, await engine.in_thread(partial(segments.folder.damaged_names, f"{HISTORY}/")))
 
     def survey(log: Log) -> tuple[list[Segment], Segment | None, Counter[str]]:
         """Look at the listed copies.
 
         Returns: the objects with a copy, the oldest first; the newest of all objects; each topic's bytes on the disk.
         """
-        entries = [catalog.find(log.sql, name) for name in names]
+        entries = [catalog.find(log.sql, name) for name in segments.folder.names(f"{HISTORY}/")]
         newest = None
         if catalog.totals(log.sql, Tier.OBJECT).messages:
             newest = next(catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=[Tier.OBJECT]), None)

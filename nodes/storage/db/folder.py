@@ -8,7 +8,8 @@ from pathlib import Path
 
 from common.files import flush_folder, write_flushed
 
-_OWN_NAME = re.compile(r"[0-9].*-.*\.parquet(\.partial|\.damaged)?")  # An operator's `….parquet.bak` is left alone.
+_OWN_NAME = re.compile(r"[0-9].*-.*\.parquet(\.partial)?")  # An operator's `….parquet.bak` is left alone.
+_DAMAGED_NAME = re.compile(r"[0-9].*-.*\.parquet\.damaged")
 _PARTIAL = ".partial"  # suffix of a file that is being written, so that readers of *.parquet do not see it
 DAMAGED = ".damaged"  # suffix of an unreadable copy of an object, which stays until the object is known to be intact
 
@@ -21,8 +22,11 @@ class Folder:
 
     def names(self, prefix: str = "") -> Iterator[str]:
         """The names of the segment files, including partial ones, lazily; `prefix` is a subfolder and a slash."""
-        with contextlib.suppress(FileNotFoundError, NotADirectoryError), os.scandir(self.path / prefix) as entries:
-            yield from (prefix + entry.name for entry in entries if _OWN_NAME.fullmatch(entry.name))
+        return self._matching(prefix, _OWN_NAME)
+
+    def damaged_names(self, prefix: str) -> list[str]:
+        """The earlier names of the files in a subfolder that were renamed with the suffix DAMAGED."""
+        return [name.removesuffix(DAMAGED) for name in self._matching(prefix, _DAMAGED_NAME)]
 
     def size(self, name: str) -> int | None:
         """The size of a file; None if it is missing."""
@@ -82,3 +86,7 @@ class Folder:
     def remove(self, name: str) -> None:
         """Delete a file if it exists."""
         (self.path / name).unlink(missing_ok=True)
+
+    def _matching(self, prefix: str, pattern: re.Pattern[str]) -> Iterator[str]:
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError), os.scandir(self.path / prefix) as entries:
+            yield from (prefix + entry.name for entry in entries if pattern.fullmatch(entry.name))

@@ -58,7 +58,10 @@ class MemoryFolder:
         return {name: len(data) for name, data in self.files.items() if name[: name.rfind("/") + 1] == prefix}
 
     def names(self, prefix=""):
-        return iter(self.sizes(prefix))
+        return (name for name in self.sizes(prefix) if not name.endswith(".damaged"))
+
+    def damaged_names(self, prefix):
+        return [name.removesuffix(".damaged") for name in self.sizes(prefix) if name.endswith(".damaged")]
 
     def size(self, name):
         return len(self.files[name]) if name in self.files else None

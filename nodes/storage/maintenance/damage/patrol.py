@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Iterator
 from functools import partial
 
 from common.errors import StoreError
-from nodes.storage.db.folder import DAMAGED, Folder
+from nodes.storage.db.folder import Folder
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance import proof
 from nodes.storage.maintenance.jobs import JobHost
@@ -90,9 +90,8 @@ def verify_listed(log: Log, name: str) -> None:
 
 
 def _names(folder: Folder) -> Iterator[str]:
-    """The files and the copies of objects. The archiver sees to damaged copies, because that takes the bucket."""
-    copies = (name for name in folder.names(f"{HISTORY}/") if not name.endswith(DAMAGED))
-    return itertools.chain(folder.names(), copies)
+    """The names of the segment files, and of the copies of objects."""
+    return itertools.chain(folder.names(), folder.names(f"{HISTORY}/"))
 
 
 async def _judge_stray(journal: JobHost, name: str, location: str) -> None:

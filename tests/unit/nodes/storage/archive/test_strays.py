@@ -229,6 +229,8 @@ async def test_files_that_an_operator_has_named_are_left_alone(node, tmp_path):
     await seal(host, 0, 20)
     await host.settle()
     kept = [shutil.copy(file, f"{file}.bak") for file in (*files_of(host), *objects(tmp_path))]
+    renamed = segments_of(host.path) / "1-0123456789abcdef.parquet.damaged"  # Only in history/ is this suffix ours.
+    kept.append(shutil.copy(kept[0], renamed))
     host.open()
 
     await host.settle()
