@@ -99,7 +99,7 @@ def settle(folder: Path, settings: config.Config, others: Iterable[Path], *, tak
         remedies = []
         if original.has_archive(settings.archive.url):
             remedies.append(f"copy the archive {original.archive_url}, and set [archive] url to that copy")
-        if (roster := _roster(folder)) and len(roster.active) > 1:
+        if _shares_peers(_roster(folder), _roster(original.folder)):
             remedies.append(f"delete {folder / 'hosts.json'}, and start it with another --host and without --peers")
         if remedies:
             raise FatalError(
@@ -130,6 +130,14 @@ def _roster(folder: Path) -> Roster | None:
     with contextlib.suppress(FatalError):
         return read_roster(folder)
     return None
+
+
+def _shares_peers(copy: Roster | None, original: Roster | None) -> bool:
+    """True if a copy lists other hosts of its original's cluster. Hosts that have joined only the copy are its own."""
+    peers = set(copy.active) - {copy.own} if copy else set()
+    if original is None:  # It cannot be read, so it may list them.
+        return bool(peers)
+    return not peers.isdisjoint(original.active)
 
 
 def _are_different_logs(first: Roster | None, second: Roster | None) -> bool:

@@ -104,6 +104,17 @@ def test_a_copy_does_not_join_the_peers_of_its_original_nor_commands_them(host):
     assert [] == host.peers.shared
 
 
+def test_a_copy_of_a_single_host_restarts_after_other_hosts_have_joined_it(host):
+    """The log was brought to a larger disk with `cp -a`, and the old folder is still there."""
+    found_log(host)
+    switch_to_copy(host)
+    host.start()
+    host.peers = Peers(A, B)
+    write_roster(host.data, replace(founded(A, A, B), cluster_id=read_roster(host.data).cluster_id))
+
+    assert REFUSAL not in host.run("serve")
+
+
 def test_a_copy_takes_over_for_good_when_it_is_asked_to(host):
     use_archive(host)
     found_log(host)
