@@ -147,7 +147,7 @@ def matching(folder: Path, pattern: str = "*") -> list[Path]:
 
 
 def explained(error: Exception) -> str:
-    """The text of an error. If this user may not use a file, it also has the command that mends that."""
+    """The text of an error. For a denied permission on a file, it names the `chmod` or `chown` that grants it."""
     if not isinstance(error, PermissionError) or not error.filename:
         return str(error)
     path = Path(os.fsdecode(error.filename)).absolute()

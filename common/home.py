@@ -146,13 +146,13 @@ def _are_different_logs(first: Roster | None, second: Roster | None) -> bool:
 
 
 def _are_same_host(first: Roster | None, second: Roster | None) -> bool:
-    """True if two folders are known to have the same log, and not as two hosts of its cluster."""
+    """True if two rosters are known to be of the same log, and do not belong to two different hosts of its cluster."""
     if not (first and second and first.cluster_id and second.cluster_id) or _are_different_logs(first, second):
         return False
     return first.own == second.own or second.own not in first.active
 
 
 def _location(url: str) -> str:
-    """The spelling of an archive's URL by which two are compared."""
+    """Normalise the URL of an archive, so that two spellings of one location are equal."""
     path = url.removeprefix("file://")
     return url.rstrip("/") if path == url else os.path.realpath(path)

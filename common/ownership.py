@@ -24,7 +24,7 @@ _libc = ctypes.CDLL(None)
 def as_owner_of(folder: Path) -> Iterator[None]:
     """In the block, new files of this thread, and of the threads and forks that it starts, belong to a folder's owner.
 
-    A folder that does not exist yet has the owner of its nearest parent. For other users than root, nothing changes.
+    A folder that does not exist yet has the owner of its nearest parent. It has an effect only for root on Linux.
     """
     if sys.platform != "linux" or os.geteuid() != 0:
         yield

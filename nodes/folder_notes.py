@@ -11,7 +11,7 @@ from common.protocol.messages import REASON_CHARACTERS
 
 
 class FolderNotes(NamedTuple):
-    """The fields of a Report with these names."""
+    """The values for the fields of the same names in a node's `Report`."""
 
     backup_ms: int
     set_aside: tuple[str, ...]

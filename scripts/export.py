@@ -69,7 +69,7 @@ Report = Callable[[int], object]  # gets the number of messages that are done
 @click.option("--follow", is_flag=True, help="Keep the table up to date until interrupted.")
 @click.option("--every", metavar="DURATION", help=f"The pause between the rounds of --follow; by default {EVERY}.")
 @click.option("--maintain", is_flag=True, help="Also merge the table's small files, and expire its old snapshots.")
-@click.option("--keep-snapshots", metavar="DURATION", help="How long --maintain keeps a replaced one; by default 1h.")
+@click.option("--keep-snapshots", metavar="DURATION", help="How long --maintain keeps old snapshots; by default 1h.")
 @config_option
 def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **table_options: Any) -> None:
     """Write every message to stdout as NDJSON (id, time, msg, fields, topic), in id order.

@@ -69,7 +69,7 @@ def load(path: Path = PACKAGED, environ: Mapping[str, str] = NO_ENVIRONMENT) -> 
 
 
 def _relocate(tables: dict[str, object], folder: Path) -> None:
-    """Point the paths in a SERVED at the folder in which it lies now. That may be a copy, or may have been moved."""
+    """Point the paths in a serve.toml at the folder that now contains it, which may have been copied or moved."""
     storage = tables.get("storage")
     if "serve" not in tables or not isinstance(storage, dict) or not (earlier := storage.get("directory")):
         return

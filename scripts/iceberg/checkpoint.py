@@ -21,7 +21,7 @@ from scripts.iceberg import files
 
 PREFIX = "threefold.checkpoint."
 UNPROVEN = 2**62  # the sequence number of a checkpoint without proof; no release finds it in a history
-WITNESSES = 8  # so many that some usually remain when rows are erased
+WITNESSES = 8  # A checkpoint notes this many ids, so that one usually remains when rows are erased.
 
 
 class Checkpoint(msgspec.Struct, frozen=True):
@@ -115,7 +115,7 @@ def history(table: Table) -> list[Snapshot]:
 
 
 def choose_witnesses(appended_ids: pa.Array) -> tuple[str, ...]:
-    """Some of at least one ascending ids, evenly spread."""
+    """Choose up to WITNESSES evenly spread ids. `appended_ids` is ascending, and not empty."""
     places = {place * (len(appended_ids) - 1) // (WITNESSES - 1) for place in range(WITNESSES)}
     return tuple(appended_ids[place].as_py() for place in sorted(places))
 

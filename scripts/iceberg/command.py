@@ -36,7 +36,7 @@ def export_table(
 ) -> None:
     """Export the topics of a client to a table; with `every_s`, again after each such pause.
 
-    If it `maintains` the table, it keeps a replaced snapshot for `keep_ms`, if that is given.
+    With `maintains`, it also keeps the table small. `keep_ms` then overrides how long a replaced snapshot stays.
 
     Raises:
         FatalError: the export has failed, or a single run has met a gap.

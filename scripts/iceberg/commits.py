@@ -18,7 +18,7 @@ from scripts.iceberg import files
 from scripts.iceberg.catalog import check_table
 
 COMMIT_S = 300.0  # A commit is repeated for this long while other writers come first.
-FENCE_PROPERTY = "threefold.fence"  # No exporter commits a file that it has named below this sequence number.
+FENCE_PROPERTY = "threefold.fence"  # No exporter commits a file whose name has a sequence number below this one.
 CONFLICTS = (CommitFailedException, ValidationException)  # They guarantee that nothing was committed.
 
 

@@ -3,9 +3,10 @@
 An expiry first writes a *plan*, which names the manifest lists of its snapshots, and commits its path. The plan is
 deleted after all other files, so whoever maintains the table next finishes the work of a killed exporter.
 
-The same commit raises the *fence* to the oldest snapshot of the remaining history. An exporter refuses to commit a file
-that it has named below the fence. So such a file is garbage unless a snapshot uses it. The uncommitted files of other
-programs are never deleted, because nothing proves that those have given up.
+The same commit raises the *fence* to the oldest snapshot of the remaining history. The name of each file of an exporter
+contains the table's sequence number at that time, and no exporter commits a file whose number is below the fence. So
+such a file is garbage unless a snapshot uses it. The uncommitted files of other programs are never deleted, because
+nothing proves that those programs have given up.
 """
 
 import itertools

@@ -69,6 +69,6 @@ def row_time_ms(message_id: str) -> int:
 
 
 def ids_between(message_ids: pa.Array, lowest: str, highest: str) -> pa.Array:
-    """Those of some ascending ids that lie within inclusive bounds."""
+    """The slice of an ascending array of ids that lies within inclusive bounds."""
     start = bisect.bisect_left(message_ids, lowest, key=str)
     return message_ids[start : bisect.bisect_right(message_ids, highest, key=str)]

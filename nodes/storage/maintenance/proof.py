@@ -3,7 +3,7 @@
 A process has that proof for a file that it has dropped from the catalog, or that it has written and never listed. Any
 other unlisted file is a *stray*. A crash leaves strays that repeat the log. But after an older SQLite file was put
 back, or in a folder that was copied while its host ran, a stray has the only copy of its messages. So a stray is read,
-and is kept unless the log has, has erased or has expired each of them.
+and is kept unless each of its messages is stored in the log, was erased, or has expired.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ RECHECK_REST = 200  # The pause is longer if need be: all kept strays together t
 
 
 def lacking(log: Log, messages: Sequence[Stored]) -> list[Stored]:
-    """Those of some messages that the log neither has nor has removed, in id order."""
+    """Return the given messages that are not stored in the log, not erased and not expired, in id order."""
     unexpired: dict[str, Stored] = {}
     by_origin = sorted(messages, key=lambda stored: stored.origin)
     for origin, of_origin in itertools.groupby(by_origin, lambda stored: stored.origin):
@@ -42,7 +42,7 @@ def lacking(log: Log, messages: Sequence[Stored]) -> list[Stored]:
 
 
 async def is_redundant(journal: JobHost, messages: Iterable[Stored]) -> bool:
-    """True if a journal has each of some messages in an intact place, or has removed it.
+    """True if each message is stored intact in a journal, or was erased or has expired there.
 
     Raises:
         StoreError: the journal cannot be read now, as in an outage of the bucket.
@@ -96,7 +96,7 @@ async def may_delete_stray(journal: JobHost, location: str, read: Callable[[], A
 def messages_in(name: str, data: bytes | None) -> Iterator[Stored]:
     """The messages of a segment, lazily; raises DamagedError.
 
-    A missing file has none. Neither has one whose writing was interrupted, because no journal ever relied on it.
+    A missing file (`data` is None) has none. Neither has a `.partial` one, because no journal ever relied on it.
     """
     if data is None or not name.endswith(".parquet"):
         return
@@ -108,7 +108,7 @@ def messages_in(name: str, data: bytes | None) -> Iterator[Stored]:
 
 
 def newer_file(folder: Folder, unlisted: Iterable[str], vector: Mapping[int, int]) -> str:
-    """The first of some files that has records beyond a journal's version vector, or "". Raises OSError.
+    """The name of the first unlisted file with records beyond a journal's version vector, or "". Raises OSError.
 
     Such a file proves that the SQLite file is older than the folder.
     """

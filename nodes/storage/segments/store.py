@@ -122,7 +122,7 @@ class Segments:
             self._suspects.update(name for name in names if not name.startswith(BLOCK))
 
     def is_marked(self, name: str) -> bool:
-        """True if a sweep will see to a file."""
+        """True if a file is already marked for a sweep, which deletes it unless the catalog lists it."""
         return name in self._suspects or name in self._garbage
 
     @property

@@ -207,7 +207,10 @@ def matches_path(pattern: str, path: str) -> bool:
 
 
 def obstacle_to(pattern: str) -> str:
-    """A clause about the first folder of a pattern that is missing or unreadable, which `glob` passes over; or ""."""
+    """The end of a sentence that names the first missing or unreadable folder of a pattern; "" if there is none.
+
+    `glob` skips such a folder silently.
+    """
     for parent in reversed(PurePath(f"{pattern}/*" if pattern.endswith("/**") else pattern).parents):
         folders = glob.glob(os.path.join(parent, ""), recursive=True)
         if not folders:

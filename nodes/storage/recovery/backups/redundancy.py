@@ -41,11 +41,11 @@ T = TypeVar("T")
 
 
 class LackingError(StoreError):
-    """An earlier database lists messages that the new one neither has nor has removed, or it cannot be read."""
+    """An earlier database cannot be read, or lists messages that the new one lacks and has not removed."""
 
 
 class UnprovenError(StoreError):
-    """An earlier database lists messages that the new one may lack: the object or file that would have them fails."""
+    """The new database may lack messages of an earlier one: the segment that should have them cannot be read."""
 
 
 def redundant_files(
@@ -152,7 +152,10 @@ class _Comparison:
                     await self._require_removed(reader.stored(sorted(row_by_id[message_id] for message_id in unknown)))
 
     async def _unknown(self, message_ids: Collection[str]) -> set[str]:
-        """The ids that the new state neither has nor has erased. Those that only the bucket could confirm are noted."""
+        """The ids that are neither stored nor erased in the new state.
+
+        If the look-up needs the bucket and cannot reach it, this returns none, and notes their hours in `_unchecked`.
+        """
         erased = await self._new.in_background(partial(tombstones.find, message_ids=message_ids))
         self._missing.subtract(map(hour_of, erased))
         unerased = [message_id for message_id in message_ids if message_id not in erased]

@@ -191,10 +191,14 @@ def _unneeded(
     objects: ArchivedObjects | None,
     memory: MemoryShares,
 ) -> set[str]:
-    """The files that may be deleted once a draft has replaced some databases. `earlier` are those of earlier runs."""
+    """The files that may be deleted once a draft has replaced some databases.
+
+    `earlier` names the files that the backup had before this run. Only they need a proof.
+    """
     held = manifest_of(draft)
     unlisted = contents.segment_names(draft.with_name(DATABASE)).difference(held.segments)
-    # The copy of a lost object is needed until the bucket is seen to have it again. That is so if there is no gap.
+    # The copy of a lost object is needed until the bucket has that object again. Until then the backup has a gap, and
+    # `back_up` deletes nothing.
     copies = unlisted.intersection(held.objects)
     doubtful = set() if lost else (unlisted & earlier) - copies
     remote = objects.remote if objects else None

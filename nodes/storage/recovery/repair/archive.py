@@ -27,7 +27,7 @@ from nodes.storage.values import IdRange, covers
 
 
 def is_ahead(bucket: Bucket, cluster: str, known: Head, vector: Mapping[int, int]) -> bool:
-    """True if the bucket is the archive of a journal, and has records that this lacks.
+    """True if the bucket is the archive of a journal, and has records beyond that journal's version `vector`.
 
     `known` is the last manifest that the journal has read. `ArchiveRepair.examine` reports a damaged or foreign bucket.
     """
