@@ -13,8 +13,9 @@ RELEASES = {
     "0.3.0": "7f07e3c2",
     "0.4.0": "02387516",
     "0.5.0": "658bf219",
+    "0.6.0": "8aca96bf",
 }
-CURRENT = "0.6.0"  # the working tree; the changelog calls it "Unreleased" until its release
+CURRENT = "0.7.0"  # the working tree; the changelog calls it "Unreleased" until its release
 RESTART = "restart"  # the line of a case that stops and starts the cluster
 VERSIONS = (*RELEASES, CURRENT)
 FOLDER = Path(__file__).parent / "scenarios"
