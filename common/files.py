@@ -1,9 +1,11 @@
 """Files that people save: text in whatever encoding, read again when it changes, and written for its owner only."""
 
 import codecs
+import contextlib
 import fnmatch
 import itertools
 import os
+import pwd
 import shlex
 import threading
 import time
@@ -154,6 +156,9 @@ def explained(error: Exception) -> str:
     while not os.path.lexists(path):  # The fault is then in a folder above it.
         path = path.parent
     failure = f"user {os.geteuid()} may not use {path}"
+    with contextlib.suppress(KeyError):
+        if (owner := pwd.getpwuid(path.lstat().st_uid)).pw_uid != os.geteuid() and Path(owner.pw_dir) == path:
+            return f"{failure}, the home of {owner.pw_name}: run this as that user, or use another folder"
     # A folder that lacks only the right to write may be one such as /var/lib, whose content must keep its owners.
     flags = "" if os.access(path, os.R_OK, effective_ids=True) else "-R "
     if path.lstat().st_uid == os.geteuid():

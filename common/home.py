@@ -1,7 +1,7 @@
 """Tells a copied data folder from a moved one, so that a copy leaves its original's archive and peers alone.
 
-A folder notes its *home*, the path at which it has run. If it lies elsewhere, and its log is still at home, it is a
-copy. Otherwise it was moved, and its next start makes the new path its home.
+A folder notes its *home*, the path at which it has last run. If it lies elsewhere, and its log is still at home, it is
+a copy, and remembers that original. Otherwise it was moved.
 """
 
 import contextlib
@@ -9,11 +9,10 @@ import os
 import shlex
 from collections.abc import Iterable
 from pathlib import Path
-from typing import NamedTuple
 
 import msgspec
 
-from common import config
+from common import config, ids
 from common.cluster.ids import are_of_different_families
 from common.cluster.roster import Roster, read_roster
 from common.config import data_folder
@@ -23,22 +22,30 @@ from common.files import write_private
 FILE = "home.json"  # in the data folder
 
 
+class Original(msgspec.Struct, frozen=True):
+    """A folder of which another one is a copy, and its archive."""
+
+    path: str
+    archive_url: str = ""
+
+    def has_archive(self, url: str) -> bool:
+        return bool(url) and _location(url) == _location(self.archive_url)
+
+
 class Home(msgspec.Struct, frozen=True):
-    """Where a data folder belongs, and the settings there that a repair needs if serve.toml is lost."""
+    """Where a data folder belongs.
+
+    Attributes:
+        archive_url, cluster_name: the settings that a repair needs if serve.toml is lost.
+        originals: the folders of which it is a copy.
+        took_over_ms: when it replaced its original, which counts as a copy from then on; 0 if it never has.
+    """
 
     path: str
     archive_url: str = ""
     cluster_name: str = ""
-
-
-class Original(NamedTuple):
-    """The folder of which another one is a copy, and its archive."""
-
-    folder: Path
-    archive_url: str
-
-    def has_archive(self, url: str) -> bool:
-        return bool(url) and _location(url) == _location(self.archive_url)
+    originals: tuple[Original, ...] = ()
+    took_over_ms: int = 0
 
 
 def read(folder: Path) -> Home | None:
@@ -50,64 +57,89 @@ def read(folder: Path) -> Home | None:
     return Home(str(path), str(data_folder.table_of_last_start(folder, "archive").get("url", "")))
 
 
-def original_of(folder: Path, others: Iterable[Path] = ()) -> Original | None:
-    """The original of a copy; None for any other folder.
+def is_at_home(folder: Path) -> bool:
+    home = read(folder)
+    return home is not None and _is_same(Path(home.path), folder)
 
-    `others` are further data folders of this machine, because the original may have moved since it was copied.
+
+def originals_of(folder: Path, others: Iterable[Path] = ()) -> list[Original]:
+    """The original of a copy, and the originals of that; none for any other folder.
+
+    `others` are further data folders of this machine, because an original may have moved since it was copied.
     """
     home = read(folder)
-    if not home or _is_same(Path(home.path), folder):
-        return None
+    noted = [Original(home.path, home.archive_url), *home.originals] if home else []
+    noted = [original for original in noted if not _is_same(Path(original.path), folder)]
     roster = _roster(folder)
-    if _may_have_journal(path := Path(home.path)) and not _are_different_logs(roster, _roster(path)):
-        return Original(path, (read(path) or home).archive_url)
+    originals = {}
+    for original in noted:
+        path = Path(original.path)
+        if _may_have_journal(path) and not _are_different_logs(roster, _roster(path)):
+            originals[path] = Original(original.path, (read(path) or original).archive_url)
+    may_have_moved = not home or len(originals) < len(noted)
     for other in others:
-        its_home, its_roster = read(other), _roster(other)
-        is_at_home = its_home and _is_same(Path(its_home.path), other) and _may_have_journal(other)
-        if its_home and is_at_home and _are_same_host(roster, its_roster):
-            return Original(other, its_home.archive_url)
-    return None
+        its_home = read(other)
+        if not its_home or its_home.originals or _is_same(other, folder):
+            continue
+        has_taken_over = home and its_home.took_over_ms > home.took_over_ms
+        is_in_use = is_at_home(other) and _may_have_journal(other)
+        if (may_have_moved or has_taken_over) and is_in_use and _are_same_host(roster, _roster(other)):
+            originals[other] = Original(str(other), its_home.archive_url)
+    return list(originals.values())
 
 
 def check_no_shared_files(folder: Path, original: Original) -> None:
     """Raise FatalError if a copy has links to the journal of its original, so that a change would reach both."""
     for file in sorted(folder.glob("journal-*.sqlite*")):
-        if _is_same(file, original.folder / file.name):
-            command = shlex.join(["cp", "-aL", str(original.folder), f"{folder}-2"])
+        if _is_same(file, Path(original.path, file.name)):
+            command = shlex.join(["cp", "-aL", original.path, f"{folder}-2"])
             raise FatalError(
-                f"{file} is a link to the same file as in {original.folder}, so a change would reach that folder. "
+                f"{file} is a link to the same file as in {original.path}, so a change would reach that folder. "
                 f"Make a real copy with `{command}`"
             )
 
 
-def settle(folder: Path, settings: config.Config, others: Iterable[Path], *, takes_over: bool, advice: str) -> None:
-    """Note the home of a folder whose processes are about to start. A copy keeps that of its original.
+def settle(
+    folder: Path,
+    settings: config.Config,
+    others: Iterable[Path],
+    *,
+    advice: str,
+    takes_over: bool = False,
+    joins: bool = False,
+) -> None:
+    """Note the home of a folder whose processes are about to start.
 
     Args:
         folder: the data folder.
         settings: the configuration of its processes.
-        others: see `original_of`.
+        others: see `originals_of`.
+        advice: how to ask for `takes_over`.
         takes_over: the operator wants this folder to replace its original, if it has one.
-        advice: how to ask for that.
+        joins: the operator adds it to a cluster as a further host, which uses the same archive.
 
     Raises:
         FatalError: it is a copy that would change its original, or the original's archive or peers.
     """
-    home = Home(str(folder), settings.archive.url, settings.hazelcast.cluster_name)
-    if not takes_over and (original := original_of(folder, others)):
+    originals = [] if joins else originals_of(folder, others)
+    took_over_ms = earlier.took_over_ms if (earlier := read(folder)) else 0
+    if takes_over and originals:
+        originals = []
+        took_over_ms = ids.now_ms()
+    for original in originals:
         check_no_shared_files(folder, original)
         remedies = []
         if original.has_archive(settings.archive.url):
             remedies.append(f"copy the archive {original.archive_url}, and set [archive] url to that copy")
-        if _shares_peers(_roster(folder), _roster(original.folder)):
+        if _shares_peers(_roster(folder), _roster(Path(original.path))):
             remedies.append(f"delete {folder / 'hosts.json'}, and start it with another --host and without --peers")
         if remedies:
             raise FatalError(
-                f"{folder} is a copy of {original.folder}, and would change the archive or the peers of that host. "
+                f"{folder} is a copy of {original.path}, and would change the archive or the peers of that host. "
                 f"To try it out, {'; also '.join(remedies)}. To let it replace the original for good, {advice}"
             )
-        home = msgspec.structs.replace(home, path=str(original.folder), archive_url=original.archive_url)
-    if home != read(folder):
+    home = Home(str(folder), settings.archive.url, settings.hazelcast.cluster_name, tuple(originals), took_over_ms)
+    if home != earlier:
         with contextlib.suppress(FatalError):  # A restart must not need room on the disk.
             write_private(folder / FILE, msgspec.json.encode(home).decode() + "\n")
 

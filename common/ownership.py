@@ -26,7 +26,7 @@ def as_owner_of(folder: Path) -> Iterator[None]:
 
     A folder that does not exist yet has the owner of its nearest parent. It has an effect only for root on Linux.
     """
-    if sys.platform != "linux" or os.geteuid() != 0:
+    if not is_supported():
         yield
         return
     absolute = folder.absolute()
@@ -38,22 +38,35 @@ def as_owner_of(folder: Path) -> Iterator[None]:
         _create_files_as(*earlier)
 
 
+def is_supported() -> bool:
+    """True for root on Linux, unless it lacks the capabilities, as in a restricted container."""
+    return sys.platform == "linux" and os.geteuid() == 0 and _capabilities()[0] & _NEEDED == _NEEDED
+
+
 def reset() -> None:
     """Undo `as_owner_of` in a fork. If `exec` undid it, that would clear the signal for the parent's death."""
-    if os.geteuid() == 0:
+    if is_supported():
         _create_files_as(0, os.getegid())
 
 
+def _header() -> "ctypes.Array[ctypes.c_uint32]":
+    return (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
+
+
+def _capabilities() -> "ctypes.Array[ctypes.c_uint32]":
+    """The capabilities of this thread, beginning with the lower half of the effective set; none on a failure."""
+    capabilities = (ctypes.c_uint32 * 6)()
+    _libc.capget(_header(), capabilities)
+    return capabilities
+
+
 def _create_files_as(user: int, group: int) -> tuple[int, int]:
-    """Set the file system user and group, if root has the capabilities for that; returns the earlier ones."""
-    header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
-    capabilities = (ctypes.c_uint32 * 6)()  # begins with the lower half of the effective set
-    if _libc.capget(header, capabilities) or capabilities[0] & _NEEDED != _NEEDED:  # as in a restricted container
-        return user, group
+    """Set the file system user and group; returns the earlier ones."""
+    capabilities = _capabilities()
     death_signal = ctypes.c_int()
     _libc.prctl(_PR_GET_PDEATHSIG, ctypes.byref(death_signal))
     earlier = _libc.setfsuid(user), _libc.setfsgid(group)
     # With that change, the kernel has dropped root's access to all files, and the signal for the parent's death.
-    _libc.capset(header, capabilities)
+    _libc.capset(_header(), capabilities)
     _libc.prctl(PR_SET_PDEATHSIG, death_signal.value)
     return earlier

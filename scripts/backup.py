@@ -1,5 +1,6 @@
 """`threefold backup FOLDER`: saves the log of a logging node on this machine, or verifies such a backup."""
 
+import os
 from pathlib import Path
 
 import click
@@ -25,6 +26,8 @@ def main(folder: Path, node: int | None, path: Path, *, full: bool = False, veri
 
     folder = expanded(folder)
     if not verify:
+        if os.path.isdir(folder):  # noqa: PTH112 (Its owner must be able to update it again after `sudo`.)
+            process.write_as_owner_of(folder)
         saving.back_up(folder, node, path, full=full)
     elif full or node is not None:
         alone = advice.quoted("backup", "--verify", folder)

@@ -175,10 +175,9 @@ def main(
             engine = given.storage.engine
         engine = choose_engine(engine, given, folder, this_host, prepare_java=partial(prepare, log.info))
         settings = _settings(given, path, this_host, folder, engine=engine, secrets=secrets, tokens=admin.file)
-        # A host that moves or joins has named its peers, so it may use them and their archive.
-        takes_over = take_over or bool(old_address) or (not stored and bool({*others} - {this_host}))
         known_folders = data_folder.all_known(path, os.environ)
-        home.settle(folder, settings, known_folders, takes_over=takes_over, advice="add --take-over once")
+        joins = not stored and bool({*others} - {this_host})
+        home.settle(folder, settings, known_folders, advice="add --take-over once", takes_over=take_over, joins=joins)
         _check_listeners(settings)
         if stored:
             host_files.keep_earlier_limits(folder, stored)

@@ -85,7 +85,7 @@ def add(
         click.echo(added["secret"])
         notify("warning", added.get("warning", ""))
         return
-    file = _file(path, folder, data)
+    file = _file_to_change(path, folder, data)
     click.echo(append(file, name, [Scope(scope) for scope in scopes], topics))
     if folder:
         return
@@ -133,7 +133,7 @@ def remove(name: str, folder: Path | None, path: Path, *, data: Path | None = No
         notify("warning", _client(folder).revoke_token(name).get("warning", ""))
         click.echo(f"revoked {name}")
         return
-    file = _file(path, folder, data)
+    file = _file_to_change(path, folder, data)
     content = _content(file)
     rest = [token for token in content.token if token.name != name]
     if len(rest) == len(content.token):
@@ -216,9 +216,15 @@ def _file(path: Path, folder: Path | None, data: Path | None) -> Path:
     context = click.get_current_context(silent=True)
     if context and f"{PROGRAM}.url" in context.meta:
         raise click.UsageError("--url needs --cluster; without it, the command uses a token file on this machine")
-    if data:
-        process.write_as_owner_of(config.expanded(data))
     return folder / FILE if folder else selection.token_file(path, data, path.parent / FILE)
+
+
+def _file_to_change(path: Path, folder: Path | None, data: Path | None) -> Path:
+    file = _file(path, folder, data)
+    if data and not folder:
+        selection.check_token_file_is_own(path, data, file)
+        process.write_as_owner_of(file.parent)
+    return file
 
 
 def _content(file: Path) -> TokenFile:

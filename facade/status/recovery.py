@@ -22,6 +22,7 @@ def log_status(topics: Sequence[TopicReport], reports: Mapping[str, Report], now
         retention_gb=default.retention_gb,
         backup_age_s=max(now_ms - backup_ms, 0) // 1_000 if backup_ms else None,
         unlisted_files=sum(report.strays for report in reports.values()),
+        set_aside_folders=sum(len(report.set_aside) for report in reports.values()),
     )
 
 

@@ -119,6 +119,9 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     unlisted_files: Annotated[
         int, Meta(description="Files that nodes keep for a repair, and that reads and erasures do not reach")
     ] = 0
+    set_aside_folders: Annotated[
+        int, Meta(description="Folders that restores and repairs have set aside, and that erasures do not reach")
+    ] = 0
 
 
 class StatusEvent(Struct, frozen=True, kw_only=True):

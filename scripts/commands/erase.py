@@ -92,18 +92,27 @@ def erase(
         _erase_matches(
             client, queries[0], bounds.get("from", ""), bounds.get("to", ""), terminal.form, yes=yes, at_most=at_most
         )
-    _warn_of_unlisted_files(client)
+    _warn_of_unreached_files(client)
 
 
-def _warn_of_unlisted_files(client: Client) -> None:
+def _warn_of_unreached_files(client: Client) -> None:
     """Say if the cluster keeps files that an erasure does not reach. They may also be why nothing has matched."""
-    with contextlib.suppress(Error):  # The erasure has succeeded, even if this token may not read the status.
-        if count := client.cluster().get("log", {}).get("unlisted_files"):
-            notify(
-                "warning",
-                f"erasures do not reach {counted(count, 'file')} that the cluster keeps for a repair: run the "
-                "`threefold repair` that `threefold status` names, and repeat this command",
-            )
+    try:
+        log = client.cluster().get("log", {})
+    except Error:  # The erasure has succeeded, even if this token may not read the status.
+        return
+    if count := log.get("unlisted_files"):
+        notify(
+            "warning",
+            f"erasures do not reach {counted(count, 'file')} that the cluster keeps for a repair: run the "
+            "`threefold repair` that `threefold status` names, and repeat this command",
+        )
+    if count := log.get("set_aside_folders"):
+        notify(
+            "warning",
+            f"erasures do not reach {counted(count, 'folder')} that a restore or a repair has set aside: "
+            "delete what `threefold status` names",
+        )
 
 
 def _ids_in(file: BinaryIO) -> list[str]:

@@ -281,9 +281,9 @@ class Cluster:
         (spec,) = self._logging([number])
         return not self.settings.serve.host and not ports.is_free(spec.address)
 
-    def original(self) -> home.Original | None:
-        """The folder of which that of this cluster is a copy, if it is one."""
-        return home.original_of(self.folder, data_folder.all_known(self.path, self._environ))
+    def originals(self) -> list[home.Original]:
+        """The folders of which that of this cluster is a copy."""
+        return home.originals_of(self.folder, data_folder.all_known(self.path, self._environ))
 
     def hosts_client(self, roster: Roster) -> HostsClient:
         """A client for the hosts of `threefold serve` that calls only those of the cluster of a roster."""
@@ -387,7 +387,7 @@ class Cluster:
     def _start(self, specs: list[ProcessSpec], progress: Progress) -> None:
         """Start processes that do not run, and wait until they are ready."""
         advice = f"delete {self.folder / home.FILE}"
-        home.settle(self.folder.resolve(), self.settings, (), takes_over=False, advice=advice)
+        home.settle(self.folder.resolve(), self.settings, (), advice=advice)
         for spec in specs:
             for address in filter(None, (spec.address, spec.member)):
                 if reason := processes.why_taken(address):

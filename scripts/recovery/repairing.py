@@ -1,6 +1,7 @@
 """Chooses the nodes and the sources of a repair, shows its plan, and asks before it is applied."""
 
 import asyncio
+import os
 import shlex
 import sqlite3
 import sys
@@ -11,7 +12,7 @@ from pathlib import Path
 
 import click
 
-from common import config, hostport, ids, last_backup, memory, process
+from common import hostport, ids, last_backup, memory, ownership, process
 from common.cluster.gate import BlockingGate
 from common.cluster.identity import IdFollower
 from common.cluster.roster import RosterFile
@@ -103,6 +104,8 @@ def _stopped_nodes(cluster: Cluster, node: int | None) -> list[int]:
     present = [number for number in numbers if matching(folder, f"{cluster.journal(number).name}*")]
     if not present:
         raise FatalError(f"there is no journal in {folder}: check --data, or use `threefold restore BACKUP`")
+    if os.geteuid() == 0 and (owner := folder.stat().st_uid) and not ownership.is_supported():
+        raise FatalError(f"the host could not read files of root: repeat this command after `sudo -u '#{owner}'`")
     if data_folder.is_running(folder):
         raise FatalError(f"`threefold serve` is running in {folder}: stop it, and repeat this command")
     stopped = [number for number in present if cluster.settings.serve.host or ports.is_free(addresses[number - 1])]
@@ -113,13 +116,13 @@ def _stopped_nodes(cluster: Cluster, node: int | None) -> list[int]:
 
 def _check_archive_is_own(cluster: Cluster, command: str, *, changes_it: bool) -> None:
     """Raise FatalError if the repair of a copy would change the archive of its original."""
-    original = cluster.original() if changes_it else None
-    if original and original.has_archive(cluster.settings.archive.url):
-        raise FatalError(
-            f"nothing was changed, because {cluster.folder} is a copy of {original.folder}, and the repair would "
-            f"change the archive of that host. Repair the original; or copy {original.archive_url}, set "
-            f"{config.variable_of('archive', 'url')} to that copy, and run `{command}`"
-        )
+    for original in cluster.originals() if changes_it else ():
+        if original.has_archive(cluster.settings.archive.url):
+            raise FatalError(
+                f"nothing was changed, because {cluster.folder} is a copy of {original.path}, and the repair would "
+                f"change the archive of that host. Repair the original; or copy {original.archive_url}, set "
+                f"[archive] url to that copy, and run `{command}`"
+            )
 
 
 def _peers(cluster: Cluster, address: str) -> list[str]:

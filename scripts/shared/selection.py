@@ -59,8 +59,8 @@ def select(path: Path, data: Path | None, command: str) -> None:
         FatalError: the command would act on the wrong folder, or needs a host that is stopped.
     """
     folder = expanded(data).resolve() if data else None
-    if folder and command in CHANGES_FILES and (original := _original_of(folder, path)):
-        home.check_no_shared_files(folder, original)
+    if folder and command in USES_FILES:
+        _prepare_copy(folder, path, command)
     if folder and command in USES_FILES and _has_lost_config(folder):
         _use_remains(folder, path)
         return
@@ -83,7 +83,7 @@ def select(path: Path, data: Path | None, command: str) -> None:
         _unset("storage", "directory")  # It may name another folder.
         os.environ[config.CONFIG_FILE] = str(file)
 
-    if file.name == CONFIG and command not in ("restore", "repair") and not data_folder.is_running(file.parent):
+    if file.name == CONFIG and command not in CHANGES_FILES and not data_folder.is_running(file.parent):
         _check_works_while_stopped(file, path, command)
         click.echo(f"note: {_stopped(file.parent)}", err=True)
 
@@ -141,6 +141,18 @@ def token_file(path: Path, data: Path | None, default: Path) -> Path:
     return chosen
 
 
+def check_token_file_is_own(path: Path, data: Path, file: Path) -> None:
+    """Raise FatalError if a folder is a copy, and a token file is the one that its original uses."""
+    for original in _originals_of(expanded(data).resolve(), path):
+        used = data_folder.table_of_last_start(Path(original.path), "security").get("tokens")
+        if used and Path(str(used)).resolve() == file.resolve():
+            raise FatalError(
+                f"{data} is a copy of {original.path}, which uses {file} too. To change the tokens of both, use "
+                f"{_data_options([Path(original.path)])}. If the copy has replaced the original for good, start it "
+                "once with --take-over"
+            )
+
+
 def data_folders(path: Path, data: Path | None) -> list[Path]:
     """The folder `data` if it is given, or else all data folders of a configuration on this machine."""
     return [expanded(data)] if data else [_launcher_folder(path), *data_folder.folders_of(path, os.environ)]
@@ -164,15 +176,31 @@ def _check_works_while_stopped(file: Path, path: Path, command: str) -> None:
         raise FatalError(_stopped(file.parent))
     if command in USES_NODES:
         check_no_other_cluster(file)
-    if command not in USES_FILES and (original := _original_of(file.parent, path)):
+    if command not in USES_FILES and (originals := _originals_of(file.parent, path)):
         raise FatalError(
-            f"{file.parent} is a stopped copy of {original.folder}, so this command would act on the cluster of that "
-            f"folder. If you mean that, use {_data_options([original.folder])}"
+            f"{file.parent} is a stopped copy of {originals[0].path}, so this command would act on the cluster of "
+            f"that folder. If you mean that, use {_data_options([Path(originals[0].path)])}"
         )
 
 
-def _original_of(folder: Path, path: Path) -> home.Original | None:
-    return home.original_of(folder, data_folder.all_known(path, os.environ))
+def _originals_of(folder: Path, path: Path) -> list[home.Original]:
+    return home.originals_of(folder, data_folder.all_known(path, os.environ))
+
+
+def _prepare_copy(folder: Path, path: Path, command: str) -> None:
+    """If a folder is a copy, check that it shares no file, and select the archive that it was given for itself.
+
+    Its serve.toml may still be that of the original.
+    """
+    originals = _originals_of(folder, path)
+    for original in originals if command in CHANGES_FILES else ():
+        home.check_no_shared_files(folder, original)
+    if not originals or config.variable_of("archive", "url") in map(str.upper, os.environ):
+        return
+    if home.is_at_home(folder) and (its_home := home.read(folder)):
+        _set("archive", "url", its_home.archive_url)
+    elif config.is_set(path, os.environ, "archive", "url"):
+        _set("archive", "url", config.load(path, os.environ).archive.url)
 
 
 def _has_lost_config(folder: Path) -> bool:
@@ -196,7 +224,11 @@ def _use_remains(folder: Path, path: Path) -> None:
     _set("storage", "directory", folder)
     try:
         host = roster.read_roster(folder).own
-    except FatalError:  # The names of the journal's files still have the port of its node.
+    except FatalError as error:
+        if isinstance(error.__cause__, PermissionError):
+            raise
+        click.echo(f"note: without {folder / roster.FILE}, this command knows of no other hosts", err=True)
+        # The names of the journal's files still have the port of its node.
         ports = {match[1] for name in os.listdir(folder) if (match := re.match(r"journal-(\d+)\.sqlite", name))}  # noqa: PTH208
         nodes = [f"127.0.0.1:{port}" for port in sorted(ports)]
     else:
@@ -310,6 +342,8 @@ def _nothing_runs(path: Path, folder: Path) -> str:
 
 
 def _stopped(folder: Path) -> str:
+    if not home.is_at_home(folder) and (originals := home.originals_of(folder)):
+        return f"the host of {folder.resolve()} is stopped; it is a copy of {originals[0].path}"
     return f"the host of {folder.resolve()} is stopped: start it with {_start_command(folder)}"
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from common.files import flush_folder
-from nodes.storage.db import pages, resizing
+from nodes.storage.db import pages, resizing, stale_log
 from nodes.storage.db.connections import (
     ConnectionPool,
     Database,
@@ -69,6 +69,8 @@ class Files:
             raise UnusableError("its repair was interrupted")
         if pages.is_log_damaged(self.path):
             raise UnusableError("its write-ahead log is damaged")
+        if stale_log.is_stale(self.path):
+            raise UnusableError(stale_log.REASON)
         is_empty = not self.path.exists() or not self.path.stat().st_size
         if is_empty and pages.has_commits(self.path):  # SQLite would delete the log.
             raise UnusableError("it is missing or empty, but its write-ahead log has messages")

@@ -12,7 +12,7 @@ import msgspec
 
 from common.cluster.ids import NO_ID, ClusterId
 from common.errors import DamagedError, StoreError
-from nodes.storage.db import checksums, erasure_pages, pages, schema, tables
+from nodes.storage.db import checksums, erasure_pages, pages, schema, stale_log, tables
 from nodes.storage.db.connections import (
     UnusableError,
     connect_without_room,
@@ -126,6 +126,8 @@ def check_log(journal: Path) -> None:
         raise DamagedError("it is missing or empty, but its write-ahead log has messages")
     if pages.is_log_damaged(journal.resolve()):
         raise DamagedError("its write-ahead log is damaged")
+    if stale_log.is_stale(journal.resolve()):
+        raise DamagedError(stale_log.REASON)
 
 
 def may_have_messages(journal: Path) -> bool:

@@ -19,7 +19,7 @@ from common.files import flush_folder, matching, write_flushed
 from common.protocol.content import content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
 from common.protocol.replication import InSyncSet, Record
-from nodes.storage.db import checksums, pages, schema
+from nodes.storage.db import checksums, pages, schema, stale_log
 from nodes.storage.db.connections import UnusableError, snapshot, suspecting_damage
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.folder import Folder
@@ -57,7 +57,8 @@ def save(journal: Path) -> bool:
         return False
     content = bytearray()
     saved_ids = set[str]()
-    is_complete = not pages.is_log_damaged(journal.resolve())  # SQLite ignores the commits behind the damage.
+    # SQLite ignores the commits behind damage in the log, and a stale log hides the later ones.
+    is_complete = not (pages.is_log_damaged(journal.resolve()) or stale_log.is_stale(journal.resolve()))
     try:
         for page in _pages_in_journal(journal):
             line = msgspec.json.encode(page)

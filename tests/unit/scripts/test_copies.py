@@ -9,7 +9,10 @@ import pytest
 
 from common import config, home
 from common.cluster.roster import read_roster, write_roster
+from common.security.tokens import Scope
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.recovery.contents import label_of
+from scripts.tokens import append
 from tests.unit.scripts.hosts import Peers, founded
 
 A, B = "127.0.0.1:5000", "127.0.0.2:5000"
@@ -117,11 +120,15 @@ def test_a_copy_of_a_single_host_restarts_after_other_hosts_have_joined_it(host)
 
 def test_a_copy_takes_over_for_good_when_it_is_asked_to(host):
     use_archive(host)
-    found_log(host)
+    original = found_log(host)
     switch_to_copy(host)
 
     assert REFUSAL not in host.run("serve", "--take-over")
     assert REFUSAL not in host.run("serve")
+
+    copy, host.data = host.data, original
+    assert f"{REFUSAL} {copy}" in host.run("serve")
+    assert REFUSAL not in host.run("serve", "--take-over")
 
 
 def test_a_moved_folder_starts_also_if_a_new_log_has_begun_at_its_old_path(host):
@@ -165,3 +172,56 @@ def test_the_commands_for_files_need_no_serve_toml(host, content):
         (host.data / "serve.toml").write_text(content)
 
     assert f"{journal} needs no repair" in host.run("repair")
+
+
+def test_a_copy_of_a_copy_uses_the_archive_of_neither(host):
+    use_archive(host)
+    original = found_log(host)
+    switch_to_copy(host, "first")
+    use_archive(host, "copied-bucket")
+    host.start()
+    switch_to_copy(host, "second")
+    assert f"{REFUSAL} {host.folder / 'first'}" in host.run("serve")
+
+    use_archive(host)
+    assert f"{REFUSAL} {original}" in host.run("serve")
+
+
+def test_a_copy_that_has_lost_its_notes_is_recognised_by_its_log(host):
+    use_archive(host)
+    found_log(host)
+    switch_to_copy(host)
+    for name in (home.FILE, "serve.toml"):
+        (host.data / name).write_text("")
+
+    assert REFUSAL in host.run("serve")
+
+
+def test_a_new_address_does_not_make_a_copy_replace_its_original(host):
+    write_roster(host.data, founded(A, A, B))
+    found_log(host)
+    switch_to_copy(host)
+
+    assert REFUSAL in host.run("serve", "--host", "127.0.0.3", "--moved-from", A)
+
+
+def test_a_copy_does_not_edit_the_token_file_that_it_shares_with_its_original(host):
+    append(tokens := host.folder / "tokens.toml", "admin", [Scope.ADMIN])
+    (host.folder / "config.toml").write_text('[storage]\nengine = "embedded"\n[security]\ntokens = "tokens.toml"')
+    found_log(host)
+    switch_to_copy(host)
+    before = tokens.read_text()
+
+    assert REFUSAL in host.run("tokens", "add", "ci", "--scope", "write")
+    assert before == tokens.read_text()
+
+
+def test_the_commands_for_the_files_of_a_copy_use_the_archive_that_it_was_given(host):
+    use_archive(host)
+    found_log(host)
+    switch_to_copy(host)
+    use_archive(host, "copied-bucket")
+
+    host.run("backup", host.folder / "backup")
+
+    assert f"file://{host.folder}/copied-bucket" == label_of(host.folder / "backup/journal.sqlite").archive_url

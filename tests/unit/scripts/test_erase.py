@@ -270,10 +270,10 @@ def test_the_list_has_the_topics_of_each_erasure_and_is_also_json():
     assert page["erasures"] == objects(run_scripted(erase_command, ["--list"], page, form="ndjson").stdout)
 
 
-def test_an_erasure_says_that_it_does_not_reach_unlisted_files(url, client, log_status):
-    log_status["unlisted_files"] = 2
+@pytest.mark.parametrize(("kept", "named"), [("unlisted_files", "2 files"), ("set_aside_folders", "2 folders")])
+def test_an_erasure_says_which_files_it_does_not_reach(log_status, kept, named):
+    log_status[kept] = 2
 
-    done = threefold("erase", "--url", url, "--query", "order=4711", "--yes")
+    ended = run_scripted(erase_command, ["--query=a", "-y"], {**PREVIEW, "messages": 0})
 
-    assert ["served"] == texts(client)
-    assert "do not reach 2 files" in done.stderr
+    assert f"do not reach {named}" in ended.stderr

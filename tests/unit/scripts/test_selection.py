@@ -124,12 +124,12 @@ def test_a_stopped_host_gets_the_command_that_starts_it(machine):
         ("export", 1),
         ("cluster down", 1),
         ("backup copy", 0),
-        ("cluster wipe -y", 0),
     ):
         code, text = machine.run(f"{line} --data {folder}")
         assert expected == code, text
         assert "`threefold serve --host 127." in text, text
         assert "cluster up" not in text, text
+    assert 0 == machine.run(f"cluster wipe -y --data {folder}")[0]
 
     assert [] == list(folder.glob("journal*"))
 

@@ -13,7 +13,7 @@ from common.memory import ROOMY, MemoryShares
 from common.wording import counted
 from nodes.storage.archive import slots
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.db import pages, reserve, schema
+from nodes.storage.db import pages, reserve, schema, stale_log
 from nodes.storage.db.connections import exclusive, is_damage, is_full, reason_of
 from nodes.storage.db.files import approval_of, segments_of
 from nodes.storage.db.folder import DAMAGED, Folder
@@ -87,6 +87,7 @@ class RepairPlan:
         self._path = drafts.path_of(journal)
         self._archive: ArchiveRepair | None = None
         self._unused: list[str] = []
+        self._is_log_stale = False
         self._is_outdated = False  # The database is intact, but older than the segments or the archive.
         self.report = RepairReport()
         self.drops_objects = False
@@ -191,6 +192,11 @@ class RepairPlan:
         _copy_readable(self._journal, self._path)
         for suffix in ("-wal", "-journal"):  # A crash during `db.resizing` leaves the latter.
             _copy_readable(Path(f"{self._journal}{suffix}"), Path(f"{self._path}{suffix}"))
+        if stale_log.is_stale(self._path):
+            self.report.damage.append(f"{self._journal}: {stale_log.REASON}")
+            self._is_log_stale = True
+            for suffix in ("-wal", "-shm"):
+                Path(f"{self._path}{suffix}").unlink(missing_ok=True)
         try:
             return self._check_pages() or await self._check_content(intact)
         except (FatalError, StoreError, sqlite3.Error, UnicodeDecodeError) as error:
@@ -231,7 +237,8 @@ class RepairPlan:
         self._clear()
         copy = self._path.with_name("damaged.sqlite")
         _copy_readable(self._journal, copy)
-        pages.apply_log(self._journal, copy)
+        if not self._is_log_stale:
+            pages.apply_log(self._journal, copy)
         pages.reset_header(copy)
         return Salvage(copy)
 

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from common.errors import DamagedError
+from common.errors import DamagedError, FatalError
 from nodes.storage.archive import manifest
 from nodes.storage.db.files import segments_of
 from tests.support.disks import flip_bit
@@ -238,3 +238,22 @@ async def test_files_that_an_operator_has_named_are_left_alone(node, tmp_path):
 
     assert [] == host.journal.repairs.strays
     assert all(map(os.path.exists, kept))
+
+
+async def test_an_older_write_ahead_log_is_not_applied(node):
+    """Its pages would overwrite the newer rows for good."""
+    host = node("a")
+    await host.journal.commit([range_of(ENTRIES[:5])], None)
+    log = host.path.with_name(f"{host.path.name}-wal")
+    older = {log: log.read_bytes()}
+    await host.journal.commit([range_of(ENTRIES[5:], after=5)], None)
+    host.close()
+    put_back(older)
+    database = host.path.read_bytes()
+
+    with pytest.raises(FatalError, match="threefold repair"):
+        host.open()
+
+    assert database == host.path.read_bytes()
+    assert not (await repair(host)).losses
+    assert ENTRIES == await served(host)

@@ -1,0 +1,43 @@
+"""Recognises a write-ahead log that is older than its database, as after it was put back from a snapshot.
+
+Nothing in a log says to which state of the database it belongs. So SQLite applies any log, and its next checkpoint
+overwrites the newer pages for good.
+"""
+
+import contextlib
+import sqlite3
+from pathlib import Path
+
+from nodes.storage.db import tables
+from nodes.storage.values import covers
+
+REASON = "its write-ahead log is older than the file itself"
+
+
+def is_stale(database: Path) -> bool:
+    """True if a closed database is intact by itself, and would lose records by its log. It changes neither file."""
+    log = Path(f"{database}-wal")
+    if not (log.exists() and log.stat().st_size and database.exists() and database.stat().st_size):
+        return False
+    uri = database.resolve().as_uri()
+    with (
+        contextlib.suppress(sqlite3.Error),  # Other checks report damage, and a full disk.
+        contextlib.closing(sqlite3.connect(f"{uri}?mode=ro", uri=True)) as with_log,
+        contextlib.closing(sqlite3.connect(f"{uri}?immutable=1", uri=True)) as without_log,
+    ):
+        later = tables.vector(without_log)
+        # After a crash during a checkpoint, the file alone may hold anything. So it must be intact to count.
+        is_ahead = all(type(upto) is int for upto in later.values()) and not covers(_vector_by(with_log), later)
+        return is_ahead and without_log.execute("PRAGMA quick_check(1)").fetchone() == ("ok",)
+    return False
+
+
+def _vector_by(with_log: sqlite3.Connection) -> dict[int, int]:
+    """The version vector that a log gives its database; empty if the two do not fit together at all."""
+    with_log.execute("PRAGMA writable_schema = ON")  # SQLite then accepts a header that states another size.
+    try:
+        return tables.vector(with_log)
+    except sqlite3.DatabaseError as error:
+        if error.sqlite_errorcode != sqlite3.SQLITE_CORRUPT:
+            raise
+        return {}
