@@ -1,12 +1,14 @@
 """Finds the catalog, and opens or creates the table."""
 
 import os
+import sqlite3
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 from pyiceberg.catalog import Catalog, load_catalog
 from pyiceberg.exceptions import NoSuchNamespaceError, NoSuchTableError
+from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import Table
 from pyiceberg.utils.config import Config
 from sqlalchemy.exc import OperationalError
@@ -16,6 +18,7 @@ from common.errors import FatalError
 from scripts.iceberg.rows import BY_DAY, SCHEMA
 
 DEFAULT = "default"  # the name of the local catalog, and pyiceberg's default
+CATALOG_FILE = "catalog.db"
 FORMAT_PROPERTY, FORMAT = "threefold.format", "1"
 ICEBERG_FORMAT = 2
 PROPERTIES = {
@@ -86,13 +89,18 @@ def has_changed(table: Table) -> bool:
 
 
 def check_not_copied(table: Table, folder: Path) -> None:
-    """Raise FatalError if the local catalog is a copy. Its tables still have their files in the original folder."""
-    location = Path(table.location().removeprefix("file://"))
-    if not location.resolve().is_relative_to(folder.resolve()):
-        raise FatalError(
-            f"the catalog in {folder} has its table in {location}, so it seems to be a copy, and --maintain would "
-            "delete files of the original; maintain the original instead"
-        )
+    """Raise FatalError if the local catalog is a copy, and the original catalog still has the table.
+
+    A table keeps the folder in which it was created, so each commit of the copy would change the original's files.
+    """
+    original = _path(table.location()).parent.parent / CATALOG_FILE
+    with explained(f"the catalog in {folder} may be a copy of {original}, which cannot be read"):
+        if original.exists() and not original.samefile(folder / CATALOG_FILE) and _has_table(original, table):
+            raise FatalError(
+                f"the catalog in {folder} seems to be a copy of {original}, and an export would damage the table that "
+                f"they share; use the original, or name a new table, as in --iceberg {'.'.join(table.name())}_2. "
+                f"If the copy replaces the original, rename {original}, and leave the other files there"
+            )
 
 
 def query_hint(table: Table, folder: Path) -> str:
@@ -121,6 +129,21 @@ def _columns(table: Table) -> list[tuple[int, str]]:
     return [(field.field_id, field.name) for field in table.schema().fields]
 
 
+def _has_table(database: Path, table: Table) -> bool:
+    """True if a catalog in SQLite has this table under any name. Unlike pyiceberg, this never writes to it."""
+    with closing(sqlite3.connect(f"{database.absolute().as_uri()}?mode=ro", uri=True)) as connection:
+        locations = [location for (location,) in connection.execute("SELECT metadata_location FROM iceberg_tables")]
+    return any(
+        FromInputFile.table_metadata(table.io.new_input(location)).table_uuid == table.metadata.table_uuid
+        for location in locations
+        if location and _path(location).parent == _path(table.metadata_location).parent and _path(location).exists()
+    )
+
+
+def _path(location: str) -> Path:
+    return Path(location.removeprefix("file://").removeprefix("file:"))
+
+
 def _local_catalog(folder: Path) -> Catalog:
     folder.mkdir(parents=True, exist_ok=True)
     properties = {"uri": _uri(folder), "warehouse": f"file://{folder}"}
@@ -131,4 +154,4 @@ def _local_catalog(folder: Path) -> Catalog:
 
 
 def _uri(folder: Path) -> str:
-    return f"sqlite:///{folder}/catalog.db"
+    return f"sqlite:///{folder}/{CATALOG_FILE}"

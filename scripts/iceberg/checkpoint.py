@@ -2,14 +2,13 @@
 
 Checkpoints are properties, because these outlive compactions and expired snapshots. But they outlive a rollback, too.
 So a checkpoint counts only if its snapshot is in the table's history. If an engine has expired that part of the
-history, a row of the checkpoint's last append proves it instead.
+history, one of the rows that entered the table last proves it instead.
 """
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 import msgspec
-import pyarrow as pa
 from msgspec.structs import replace
 from pyiceberg.table import Table
 from pyiceberg.table.snapshots import Snapshot
@@ -17,11 +16,10 @@ from pyiceberg.table.snapshots import Snapshot
 from common.cluster.ids import family_of
 from common.protocol.position import BEGINNING
 from common.topics import Topics, shown_name
-from scripts.iceberg import files
+from scripts.iceberg.witnesses import has_witness
 
 PREFIX = "threefold.checkpoint."
 UNPROVEN = 2**62  # the sequence number of a checkpoint without proof; no release finds it in a history
-WITNESSES = 8  # A checkpoint notes this many ids, so that one usually remains when rows are erased.
 
 
 class Checkpoint(msgspec.Struct, frozen=True):
@@ -32,9 +30,10 @@ class Checkpoint(msgspec.Struct, frozen=True):
         erasures_position: the erasures up to here are applied. At BEGINNING, all must be applied again.
         erasure_digests: a hash of the applied erasures for each day, since 1970, that has erased messages.
         sequence_number: that of a snapshot in which all this was true, or UNPROVEN.
-        witnesses: some ascending ids of the rows that were appended last.
+        witnesses: some ascending ids of the rows that entered the table last; empty in a checkpoint of 0.6.0.
         highest_erased_id: of the applied erasures; empty in a checkpoint of 0.6.0.
         lost_erasures: the days with applied erasures that the cluster has lost since, each with a bound on their ids.
+        has_expired: it is UNPROVEN because its snapshot is older than the history, which itself shows no rollback.
     """
 
     position: str = BEGINNING
@@ -44,6 +43,7 @@ class Checkpoint(msgspec.Struct, frozen=True):
     witnesses: tuple[str, ...] = ()
     highest_erased_id: str = ""
     lost_erasures: dict[int, str] = {}
+    has_expired: bool = False
 
     @property
     def is_proven(self) -> bool:
@@ -84,11 +84,11 @@ def read_checkpoints(table: Table) -> dict[str, Checkpoint]:
             continue
         checkpoint = msgspec.json.decode(text, type=Checkpoint)
         has_expired = bool(numbers) and checkpoint.sequence_number < numbers[-1]
-        if has_expired and _has_any(table, cluster_of(table, key), checkpoint.witnesses):
+        if has_expired and has_witness(table, cluster_of(table, key), checkpoint.witnesses):
             # The witnesses prove the appends. A rollback may still have undone the deletions that followed them.
             checkpoint = replace(checkpoint, sequence_number=numbers[0], erasures_position=BEGINNING)
-        elif checkpoint.sequence_number not in numbers:
-            checkpoint = replace(checkpoint, sequence_number=UNPROVEN)
+        elif checkpoint.is_proven and checkpoint.sequence_number not in numbers:
+            checkpoint = replace(checkpoint, sequence_number=UNPROVEN, has_expired=has_expired)
         checkpoints[key] = checkpoint
     return checkpoints
 
@@ -112,15 +112,3 @@ def history(table: Table) -> list[Snapshot]:
         snapshots.append(snapshot)
         snapshot = by_id.get(snapshot.parent_snapshot_id)
     return snapshots
-
-
-def choose_witnesses(appended_ids: pa.Array) -> tuple[str, ...]:
-    """Choose up to WITNESSES evenly spread ids. `appended_ids` is ascending, and not empty."""
-    places = {place * (len(appended_ids) - 1) // (WITNESSES - 1) for place in range(WITNESSES)}
-    return tuple(appended_ids[place].as_py() for place in sorted(places))
-
-
-def _has_any(table: Table, cluster: str, witnesses: Sequence[str]) -> bool:
-    message_ids = pa.array(witnesses, pa.large_string())
-    tasks = files.candidates(table, cluster, message_ids)
-    return any(len(known_ids) for task in tasks for known_ids in files.find(table, task, cluster, message_ids))

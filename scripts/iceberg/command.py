@@ -6,7 +6,6 @@ import math
 import os
 import sys
 from functools import partial
-from pathlib import Path
 
 import click
 from pyiceberg.table import Table
@@ -46,7 +45,9 @@ def export_table(
     opened, local_folder = open_catalog(catalog)
     with opened:
         table = open_table(opened, name)
-        maintenance = _maintenance(table, keep_ms, local_folder) if maintains else None
+        if local_folder:
+            check_not_copied(table, local_folder)
+        maintenance = Maintenance(table, keep_ms, _say) if maintains else None
         upkeep = _Upkeep(table, maintenance, is_following=every_s is not None)
         gc.freeze()  # Large commits collect garbage, which need not scan the libraries.
         is_first_round = True
@@ -77,12 +78,6 @@ def export_table(
             client.scheduler.sleep(every_s)
     if exporter.has_gap:
         raise FatalError("the table lacks the messages of a gap; all others are exported, and the next run continues")
-
-
-def _maintenance(table: Table, keep_ms: int | None, local_folder: Path | None) -> Maintenance:
-    if local_folder:
-        check_not_copied(table, local_folder)
-    return Maintenance(table, keep_ms, _say)
 
 
 def _outcome(exporter: IcebergExporter, name: str) -> str:

@@ -135,12 +135,13 @@ class IcebergExporter:
     ) -> None:
         """Append the messages after a checkpoint. A thread converts and commits them while the next ones are read."""
 
-        def commit(parts: Sequence[Future[pa.Table]], position: str) -> None:
+        def commit(parts: Sequence[Future[pa.Table]], position: str, *, is_last: bool) -> None:
             self.appended += writer.append(
                 [part.result() for part in parts],
                 replace(checkpoint, position=position),
                 partial(self._warn_of_returning_rows, checkpoint.lost_erasures),
                 is_repeat=start.unproven_position is not None,
+                is_last=is_last,
             )
 
         position = checkpoint.position
@@ -171,6 +172,6 @@ class IcebergExporter:
                     size = 0
                 if len(parts) == COMMIT_PARTS or (not has_more and (parts or must_commit)):
                     last_commit.result()  # If it has failed, no later position may be committed.
-                    last_commit = thread.submit(commit, parts, position)
+                    last_commit = thread.submit(commit, parts, position, is_last=not has_more)
                     parts = []
             last_commit.result()

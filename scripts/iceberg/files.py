@@ -26,6 +26,7 @@ GARBAGE_BYTES = 16_000_000  # Below this much Arrow memory, a garbage collection
 READ_ROWS = 1_024  # Even with the longest messages, this many rows fit into memory.
 _FILE_SCHEMA = schema_to_pyarrow(SCHEMA, include_field_ids=True)
 _ID_FIELD = SCHEMA.find_field("id").field_id
+_CLUSTER_FIELD = SCHEMA.find_field("cluster").field_id
 
 
 # Names
@@ -82,6 +83,23 @@ def find(table: Table, task: FileScanTask, cluster: str, message_ids: pa.Array) 
         known_ids = rows["id"].filter(is_among(rows, cluster, possible_ids))
         if len(known_ids):
             yield known_ids
+
+
+def absent(table: Table, tasks: Iterable[FileScanTask], cluster: str, message_ids: pa.Array) -> pa.Array:
+    """Those of some ascending ids that none of the files has for a cluster."""
+    for task in tasks:
+        if len(ids_between(message_ids, *id_bounds(task.file))):
+            for known_ids in find(table, task, cluster, message_ids):
+                message_ids = message_ids.filter(pc.invert(pc.is_in(message_ids, known_ids)))
+    return message_ids
+
+
+def may_have_cluster(file: DataFile, cluster: str) -> bool:
+    """False if the bounds of a file exclude a cluster."""
+    name = cluster.encode()
+    lowest = (file.lower_bounds or {}).get(_CLUSTER_FIELD, name)
+    highest = (file.upper_bounds or {}).get(_CLUSTER_FIELD, name)
+    return lowest <= name <= highest
 
 
 def is_among(rows: pa.Table, cluster: str, message_ids: pa.Array) -> pa.ChunkedArray:

@@ -7,6 +7,7 @@ from common import ids
 from common.protocol.position import Position
 from scripts.iceberg.checkpoint import Checkpoint, parse_property
 from scripts.iceberg.feed import ClusterFeed
+from scripts.iceberg.rows import ids_between
 from scripts.iceberg.table import TableWriter
 
 NOTHING_READ = Position({}).text()  # Unlike BEGINNING, this position is told of each gap.
@@ -17,6 +18,9 @@ TABLE_WENT_BACK = (
 LOG_WENT_BACK = (
     "the cluster has an earlier state or another log than at the last export, so its whole log is read again; "
     "rows that it has lost stay in the table, where no erasure reaches them"
+)
+RETENTION_UNCHECKED = (
+    "nothing shows a rollback; if there was one, the table may lack messages that retention has removed since"
 )
 ERASURES_UNDONE = (
     "warning: a rollback may have brought back erased rows whose erasures the cluster has lost; "
@@ -31,7 +35,7 @@ class Start(NamedTuple):
         checkpoint: the round continues from here.
         earlier: the checkpoints of this log whose erasures the cluster should still have.
         of_other_logs: the same for checkpoints from before a restore or a wipe.
-        unproven_position: if the log is read again, how far the table has certainly got.
+        unproven_position: if the log is read again, the position after which removed messages count as a gap.
         notices: sentences that tell the user why the log is read again.
     """
 
@@ -86,9 +90,22 @@ def find_start(feed: ClusterFeed, writer: TableWriter) -> Start:
     if key in other_keys:
         notices.append(LOG_WENT_BACK)
     if not checkpoints[key].is_proven:
-        position = writer.position_in_history(key) or NOTHING_READ
         notices.append(TABLE_WENT_BACK)
+        if _shows_rollback(feed, checkpoints[key]):
+            position = writer.position_in_history(key) or NOTHING_READ
+        elif feed.has_gap_after(NOTHING_READ):
+            notices.append(RETENTION_UNCHECKED)
         has_lost_erasures = any(each.lost_erasures for each in checkpoints.values())
         if has_lost_erasures or (key in other_keys and checkpoints[key].erasure_digests):
             notices.append(ERASURES_UNDONE)
     return start._replace(unproven_position=position, notices=notices)
+
+
+def _shows_rollback(feed: ClusterFeed, unproven: Checkpoint) -> bool:
+    """False if an engine's ordinary maintenance explains why a checkpoint has no proof."""
+    if not unproven.has_expired:
+        return True
+    missing = set(unproven.witnesses)
+    for _, erased_ids in feed.erased_by_day():
+        missing = {each for each in missing if not len(ids_between(erased_ids, each, each))}
+    return bool(missing)

@@ -17,7 +17,6 @@ from scripts.iceberg.checkpoint import (
     Checkpoint,
     as_properties,
     checkpoint_property,
-    choose_witnesses,
     cluster_of,
     history,
     name_property,
@@ -25,6 +24,7 @@ from scripts.iceberg.checkpoint import (
 )
 from scripts.iceberg.commits import OvertakenError, commit_snapshot, commit_with_retries
 from scripts.iceberg.rows import ARROW_SCHEMA, by_day
+from scripts.iceberg.witnesses import choose_witnesses, has_witness, search_witnesses
 
 
 class TableWriter:
@@ -73,6 +73,7 @@ class TableWriter:
         announce: Callable[[pa.Array], object] = lambda _new_ids: None,
         *,
         is_repeat: bool = False,
+        is_last: bool = True,
     ) -> int:
         """Commit a checkpoint with the rows whose ids are new, and return their number.
 
@@ -81,29 +82,25 @@ class TableWriter:
             checkpoint: its sequence number and its witnesses are set here.
             announce: gets the ascending new ids before they are committed.
             is_repeat: the table may have had these rows before. So they do not prove this commit.
+            is_last: no commit follows in this round, so a search for witnesses is worth its time.
         """
         check_table(self._table.refresh())
         self._check()
         rows = pa.concat_tables([ARROW_SCHEMA.empty_table(), *parts])
         message_ids = rows["id"].unique().sort()
         candidates = files.candidates(self._table, self.cluster, message_ids)
-        new_ids = message_ids
-        for task in candidates:
-            for known_ids in files.find(self._table, task, self.cluster, message_ids):
-                new_ids = new_ids.filter(pc.invert(pc.is_in(new_ids, known_ids)))
+        new_ids = files.absent(self._table, candidates, self.cluster, message_ids)
         if len(new_ids) < len(rows):
             rows = rows.take(pc.index_in(new_ids, rows["id"]))
         announce(new_ids)
 
-        if is_repeat:
-            witnesses: tuple[str, ...] = ()
-        elif len(new_ids):
-            witnesses = choose_witnesses(new_ids)
-        elif len(message_ids):  # Another exporter has appended these rows, maybe later than our witnesses.
-            witnesses = ()
-        else:
-            witnesses = self.checkpoint.witnesses
         added = self._write(rows)
+        witnesses = self.checkpoint.witnesses
+        if len(new_ids) and not is_repeat:
+            witnesses = choose_witnesses(new_ids)
+        elif is_repeat or len(message_ids) or not has_witness(self._table, self.cluster, witnesses):
+            # These rows may have entered the table later than the previous witnesses, or those were erased.
+            witnesses = search_witnesses(self._table, self.cluster, added) if is_last else ()
         self._commit(replace(checkpoint, witnesses=witnesses), message_ids, candidates, added=added, removed=[])
         return len(rows)
 

@@ -1,6 +1,7 @@
 """Tests of `threefold export --iceberg`, with a node in memory and a real table."""
 
 import json
+import shutil
 
 import duckdb
 import pytest
@@ -122,6 +123,14 @@ def compact_and_expire(lake):
         last["summary"] = {name: value for name, value in last["summary"].items() if "threefold" not in name}
         metadata |= {"snapshots": [last], "snapshot-log": [], "current-snapshot-id": number}
         metadata["refs"]["main"]["snapshot-id"] = number
+
+
+def as_release_0_6(lake):
+    with lake.edited_metadata() as metadata:
+        (key,) = (key for key in metadata["properties"] if "checkpoint" in key)
+        stored = json.loads(metadata["properties"][key])
+        names = ("position", "erasures_position", "erasure_digests", "sequence_number")
+        metadata["properties"][key] = json.dumps({name: stored[name] for name in names})
 
 
 def roll_back(lake, snapshot):
@@ -253,11 +262,7 @@ def test_erased_rows_do_not_return_silently_when_a_wiped_cluster_imports_them_la
 def test_a_checkpoint_of_release_0_6_is_continued(lake):
     node = Node(secret := message("secret"), message("deleted in the engine"))
     lake.export(node)
-    with lake.edited_metadata() as metadata:
-        (key,) = (key for key in metadata["properties"] if "checkpoint" in key)
-        stored = json.loads(metadata["properties"][key])
-        names = ("position", "erasures_position", "erasure_digests", "sequence_number")
-        metadata["properties"][key] = json.dumps({name: stored[name] for name in names})
+    as_release_0_6(lake)
     lake.delete_in_engine("deleted in the engine")
     node.remove(secret)
     node.add(message("new"))
@@ -265,6 +270,107 @@ def test_a_checkpoint_of_release_0_6_is_continued(lake):
 
     assert ["new"] == lake.texts_on_disk()
     assert "read again" not in lake.export(node)
+
+
+@pytest.mark.parametrize(
+    "log", ["idle", *(pytest.param(log, marks=pytest.mark.slow) for log in ("grown", "empty", "erased"))]
+)
+def test_a_log_is_read_again_only_once_and_without_a_false_gap(lake, log):
+    node = Node(old := message("old", day=1), message("ada", day=2), bob := message("bob", day=3))
+    lake.export(node)
+    node.expire(bob if log == "empty" else old)
+    if log == "erased":
+        node.add(secret := message("secret"))
+        lake.export(node)
+        node.remove(secret)
+        lake.delete_in_engine("secret")
+    else:
+        as_release_0_6(lake)
+    if log == "grown":
+        node.add(message("new"))
+    compact_and_expire(lake)
+    assert "read again" in lake.export(node)
+    lake.delete_in_engine("ada")
+    compact_and_expire(lake)
+
+    assert "read again" not in lake.export(node)
+    assert ["bob", *["new"] * (log == "grown"), "old"] == lake.texts()
+
+
+@pytest.mark.slow
+def test_a_position_keeps_its_proof_when_its_last_rows_are_erased(lake):
+    node = Node(message("kept"))
+    lake.export(node)
+    node.add(secret := message("secret"))
+    lake.export(node)
+    node.remove(secret)
+    lake.export(node)
+    compact_and_expire(lake)
+
+    assert "read again" not in lake.export(node)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("second_target", [0, 1])
+def test_a_rollback_is_noticed_after_the_log_was_read_again(lake, second_target):
+    node = Node()
+    snapshots = []
+    for each in (message("a", day=2), message("b", day=3), message("late", day=1)):
+        node.add(each)
+        lake.export(node)
+        snapshots.append(lake.table().current_snapshot())
+    roll_back(lake, snapshots[0])
+    lake.export(node)
+    lake.table().manage_snapshots().set_current_snapshot(snapshots[second_target].snapshot_id).commit()
+    compact_and_expire(lake)
+    lake.export(node)
+
+    assert ["a", "b", "late"] == lake.texts()
+
+
+@pytest.mark.slow
+def test_a_gap_after_a_rollback_is_reported_once_although_the_snapshots_have_expired(lake):
+    node = Node(message("old", day=1))
+    lake.export(node)
+    first = lake.table().current_snapshot()
+    node.add(undone := message("undone", day=2))
+    lake.export(node)
+    node.expire(undone)
+    roll_back(lake, first)
+    compact_and_expire(lake)
+    assert "gap:" in lake.export(node, code=1)
+    compact_and_expire(lake)
+
+    assert "read again" not in lake.export(node)
+
+
+@pytest.mark.slow
+def test_a_copied_catalog_is_refused_and_changes_nothing(lake, tmp_path):
+    node = Node(message("a"))
+    lake.export(node)
+    shutil.copytree(tmp_path / "threefold", tmp_path / "copy/threefold")
+    before = lake.files()
+    node.add(message("b"))
+
+    assert "seems to be a copy" in lake.export(node, code=1, XDG_STATE_HOME=str(tmp_path / "copy"))
+    assert before == lake.files()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("original", ["moved", "linked", "replaced"])
+def test_a_catalog_whose_table_lies_in_another_folder_keeps_working(lake, tmp_path, original):
+    node = Node(message("a"))
+    lake.export(node)
+    old, new = tmp_path / "threefold/iceberg/catalog.db", tmp_path / "new/threefold/iceberg/catalog.db"
+    new.parent.mkdir(parents=True)
+    old.rename(new)
+    if original == "linked":
+        old.symlink_to(new)
+    elif original == "replaced":
+        lake.export(node)  # A new catalog gets another table in the same folder.
+    node.add(message("b"))
+
+    assert "exported 1 messages" in lake.export(node, "--maintain", XDG_STATE_HOME=str(tmp_path / "new"))
 
 
 def test_mistakes_are_named_and_write_nothing(lake):

@@ -1,0 +1,60 @@
+"""Chooses and finds witnesses: the ids of rows that a rollback would remove before any other row of their cluster."""
+
+from collections.abc import Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+from pyiceberg.manifest import DataFile, ManifestContent
+from pyiceberg.table import FileScanTask, Table
+
+from scripts.iceberg import files
+from scripts.iceberg.rows import SCHEMA
+
+WITNESSES = 8  # A checkpoint notes this many ids, so that one usually remains when rows are erased.
+
+
+def choose_witnesses(appended_ids: pa.Array) -> tuple[str, ...]:
+    """Choose up to WITNESSES evenly spread ids. `appended_ids` is ascending, and not empty."""
+    places = {place * (len(appended_ids) - 1) // (WITNESSES - 1) for place in range(WITNESSES)}
+    return tuple(appended_ids[place].as_py() for place in sorted(places))
+
+
+def has_witness(table: Table, cluster: str, witnesses: Sequence[str]) -> bool:
+    message_ids = pa.array(witnesses, pa.large_string())
+    return len(files.absent(table, files.candidates(table, cluster, message_ids), cluster, message_ids)) < len(
+        witnesses
+    )
+
+
+def search_witnesses(table: Table, cluster: str, added: Sequence[DataFile]) -> tuple[str, ...]:
+    """Choose among the rows that entered the table last, once `added` is committed. Empty if the cluster has no rows.
+
+    A row counts from the first snapshot that had it, also from one that was rolled back. So neither a compaction nor
+    a repeated export makes it newer.
+    """
+    uncommitted = [FileScanTask(file) for file in added]
+    older = [FileScanTask(file) for file in _files_by_age(table) if files.may_have_cluster(file, cluster)] + uncommitted
+    while older:
+        for rows in files.read(table, [older.pop()], SCHEMA.select("id", "cluster")):
+            message_ids = rows["id"].filter(pc.equal(rows["cluster"], cluster)).unique().sort()
+            first_seen = files.absent(table, older, cluster, message_ids)
+            current = files.candidates(table, cluster, first_seen) + uncommitted
+            deleted = files.absent(table, current, cluster, first_seen)
+            if len(deleted) < len(first_seen):
+                return choose_witnesses(first_seen.filter(pc.invert(pc.is_in(first_seen, deleted))))
+    return ()
+
+
+def _files_by_age(table: Table) -> list[DataFile]:
+    """The data files of all snapshots, ordered by the first snapshot that has them, and then by their highest id."""
+    seen_manifests: set[str] = set()
+    by_name: dict[str, DataFile] = {}
+    for snapshot in sorted(table.snapshots(), key=lambda snapshot: snapshot.sequence_number or 0):
+        listed: list[DataFile] = []
+        for manifest in snapshot.manifests(table.io):
+            if manifest.content == ManifestContent.DATA and manifest.manifest_path not in seen_manifests:
+                seen_manifests.add(manifest.manifest_path)
+                listed += (entry.data_file for entry in manifest.fetch_manifest_entry(table.io))
+        for file in sorted(listed, key=lambda file: files.id_bounds(file)[1]):
+            by_name.setdefault(files.name_of(file.file_path), file)
+    return list(by_name.values())
