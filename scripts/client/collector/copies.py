@@ -197,7 +197,10 @@ def _may_be_copy(file: OpenFile, stream: Stream, labels: Container[str]) -> bool
     if is_later_run or _is_other_log(file, stream, labels):
         is_other_worker = _is_written_alongside(file, stream) and not _was_just_emptied(stream)
         return is_unique(file, stream.length) and not is_other_worker
-    return True
+
+    # A worker's log that a rotation has deleted must not wait any longer, or its archive would get a stream, too.
+    is_deleted_worker_log = _is_written_alongside(file, stream) and file.is_deleted()
+    return stream.was_truncated or not is_deleted_worker_log
 
 
 def _is_numbered(file: OpenFile) -> bool:

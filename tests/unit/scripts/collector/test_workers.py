@@ -155,3 +155,27 @@ def test_a_log_that_is_always_rotated_onto_the_same_matched_file_is_stored_once(
         logs.poll(0)
         os.truncate(path, 0)
         assert {} == collected(logs)
+
+
+@pytest.mark.parametrize("is_rename_seen", [False, True], ids=["at once", "in steps"])
+@pytest.mark.parametrize("pattern", ["**/*.log", "**/*.log*"])
+@pytest.mark.parametrize("kind", ["services", "workers", "folders"])
+def test_logs_that_are_compressed_just_after_their_first_lines_are_stored_once(logs, kind, pattern, is_rename_seen):
+    """The equal logs still wait for a rotation of the first when logrotate's `compress` replaces them."""
+    names, lines = NAMES[kind], timed(0, 1)
+    collected(logs, pattern)
+    write_all(logs, names, lines)
+    logs.poll(0.5)
+    stored = list(logs.store().values())
+    for name in names:
+        rename(logs.folder / name)
+    if is_rename_seen:
+        logs.poll(0.5)
+    for name in names:
+        rotated, archive = logs.folder / f"{name}.1", logs.folder / f"{name}.1.gz"
+        archive.write_bytes(gzip.compress(rotated.read_bytes()))
+        shutil.copystat(rotated, archive)
+        rotated.unlink()
+    logs.poll(0.5, 2, 2, 2, 2, 2, 60, 5, 5)
+    stored += logs.store().values()
+    assert lines * len(names) == b"".join(stored)
