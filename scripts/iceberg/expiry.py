@@ -126,7 +126,9 @@ class Sweep:
         abandoned = [path for path in self._present.values() if is_fenced(self._table, path)]
         self._delete(path for path in abandoned if files.name_of(path) != files.name_of(plan_path))
         self._delete(self._stale_metadata())
-        self._delete([plan_path])
+        if self._may_delete(plan_path):
+            with suppress(FileNotFoundError):
+                self._table.io.delete(plan_path)  # It is no file of the table, so it is not counted.
         return True
 
     def _used_names(self) -> set[str]:

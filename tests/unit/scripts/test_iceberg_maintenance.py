@@ -89,6 +89,11 @@ def test_files_are_merged_erased_text_leaves_and_an_idle_cluster_keeps_its_posit
     assert before == lake.table().metadata_location
 
 
+def test_the_first_run_reports_no_deleted_file(lake):
+    assert "deleted" not in lake.export(Node(message("a")), "--maintain")
+    assert set() == unused_files(lake)
+
+
 @pytest.mark.slow
 def test_the_table_stops_growing_while_it_is_followed(lake, clock):
     """A week, with a round every six hours. Only a data file for each day remains."""
