@@ -13,9 +13,9 @@ from pathlib import Path
 import click
 
 from common import hostport, ids, last_backup, memory, ownership, process
+from common.cluster import roster
 from common.cluster.gate import BlockingGate
 from common.cluster.identity import IdFollower
-from common.cluster.roster import RosterFile
 from common.config import data_folder, expanded
 from common.errors import DamagedError, FatalError, PeerError, RefusedError, StoreError
 from common.files import explained, matching
@@ -58,7 +58,8 @@ def run(
             downloads=not quick,
             find_peer=partial(_find_peer, cluster, peers, command) if peers else None,
         )
-        click.echo(f"checking {journal} and its segments{', also in the archive' if sources.bucket else ''}", err=True)
+        also = f", also in the archive {settings.archive.url}" if sources.bucket else ""
+        click.echo(f"checking {journal} and its segments{also}", err=True)
         async with planned(journal, settings.hazelcast.cluster_name, address, sources, memory.shares(settings)) as plan:
             if not plan.report.damage:
                 click.echo(f"{journal} needs no repair")
@@ -66,6 +67,7 @@ def run(
             _show(plan.report)
             _check_archive_is_own(cluster, command, changes_it=plan.changes_bucket and not dry_run)
             _require_all_backups(plan.report, denied, command)
+            _check_peers_are_known(cluster, command, needs_them=not (without_peers or dry_run or plan.report.is_whole))
             if peers and (plan.drops_objects or plan.report.losses):
                 if (
                     plan.drops_objects
@@ -125,6 +127,17 @@ def _check_archive_is_own(cluster: Cluster, command: str, *, changes_it: bool) -
             )
 
 
+def _check_peers_are_known(cluster: Cluster, command: str, *, needs_them: bool) -> None:
+    """Raise FatalError if a host has lost its list of hosts. It would pass for complete without what it gives up."""
+    was_served = (cluster.folder / data_folder.LOCK).exists()
+    if needs_them and was_served and not cluster.settings.serve.host:
+        raise FatalError(
+            f"nothing was changed, because {cluster.folder / roster.FILE} is lost, and other hosts may have the "
+            f"messages. For a single host, run `{command} --without-peers`. In a cluster, delete that file, and start "
+            "the host with --peers"
+        )
+
+
 def _peers(cluster: Cluster, address: str) -> list[str]:
     """The other nodes that may have messages. A folder that was just restored has none of the configured ones."""
     others = [node for node in cluster.logging_nodes() if node != address]
@@ -176,7 +189,7 @@ def _require_all_backups(report: RepairReport, denied: Sequence[str], command: s
 
 def _find_peer(cluster: Cluster, peers: Sequence[str], command: str) -> Callable[[int, int], bool]:
     """Return a test of whether a serving peer has received a record; raises FatalError if none serves."""
-    hosts = RosterFile.of(cluster.settings, cluster.path.parent)
+    hosts = roster.RosterFile.of(cluster.settings, cluster.path.parent)
     gate = BlockingGate(IdFollower.of(cluster.settings, hosts), cluster.transport)
 
     def has_record(peer: str, origin: int, sequence: int) -> bool:
@@ -228,7 +241,7 @@ def _show(report: RepairReport) -> None:
             "note: the cluster's own records may be affected: after the start, check `threefold alerts list` and "
             "`threefold tokens list --cluster`"
         )
-    if report.losses or report.doubts:
+    if not report.is_whole:
         click.echo("note: if another backup may have more, add `--from BACKUP` before you agree")
     else:
         click.echo("no message is lost")

@@ -225,3 +225,13 @@ def test_the_commands_for_the_files_of_a_copy_use_the_archive_that_it_was_given(
     host.run("backup", host.folder / "backup")
 
     assert f"file://{host.folder}/copied-bucket" == label_of(host.folder / "backup/journal.sqlite").archive_url
+
+
+def test_a_repair_that_cannot_know_the_peers_gives_up_nothing_unasked(host):
+    """The host would count as in sync without those messages."""
+    found_log(host)
+    for name in ("serve.toml", "hosts.json", JOURNAL):
+        (host.data / name).write_text("")
+
+    assert "--without-peers`" in host.run("repair", "--yes")
+    assert "repaired" in host.run("repair", "--yes", "--without-peers")

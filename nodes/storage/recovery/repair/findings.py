@@ -28,3 +28,8 @@ class RepairReport:
     remedies: list[str] = field(default_factory=list)
     losses: list[Loss] = field(default_factory=list)
     doubts: list[str] = field(default_factory=list)
+
+    @property
+    def is_whole(self) -> bool:
+        """True if the repair is known to lose nothing."""
+        return not (self.losses or self.doubts)
