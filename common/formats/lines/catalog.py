@@ -30,16 +30,18 @@ class FormatCatalog:
 
     Attributes:
         configured: the tables of `[formats]`.
+        detects: the setting `[storage] detect_formats`.
         has_services: some format applies by the service of a record.
         unmatched: by format, the number of records since the start that it was chosen for but did not fit.
     """
 
-    def __init__(self, configured: Mapping[str, FormatDescription] | None = None) -> None:
+    def __init__(self, configured: Mapping[str, FormatDescription] | None = None, *, detects: bool = False) -> None:
         self.configured = configured or {}
+        self.detects = detects
         self._formats: dict[str, CompiledFormat] = {}
         for name, description in self.configured.items():
             try:
-                self._formats[name] = CompiledFormat(name, _with_base(name, description))
+                self._formats[name] = CompiledFormat(name, _with_base(name, description, builtins(detects=detects)))
             except ValueError as error:
                 raise ConfigError(f"[formats.{name}] {error}") from error
         # An exact name comes before any with a star.
@@ -56,7 +58,7 @@ class FormatCatalog:
             return self._formats[name]
         if name not in builtins():
             raise RequestError(f"unknown format {name[:40]!r}; {suggestion(name[:40], [*self._formats, *builtins()])}")
-        return _builtin_format(name)
+        return _builtin_format(name, detects=self.detects)
 
     def of_service(self, service: str) -> CompiledFormat | None:
         return self._cached_format(service[:SERVICE_CHARACTERS])
@@ -91,7 +93,7 @@ class FormatCatalog:
         return name in self.configured and not self.configured[name].services
 
     def _automatic(self, name: str) -> CompiledFormat:
-        return self._formats[name] if self.is_confirmed(name) else _builtin_format(name)
+        return self._formats[name] if self.is_confirmed(name) else _builtin_format(name, detects=self.detects)
 
     def _first_format(self, service: str) -> CompiledFormat | None:
         names = (name for glob, name in self._rules if fnmatch.fnmatchcase(service.lower(), glob))
@@ -106,8 +108,8 @@ def marked_formats(text: str) -> list[str]:
 
 
 @functools.cache
-def builtins() -> dict[str, BuiltinDescription]:
-    """The built-in formats by name."""
+def builtins(*, detects: bool = False) -> dict[str, BuiltinDescription]:
+    """The built-in formats by name. With `detects`, they are as `[storage] detect_formats` makes them."""
     descriptions = {}
     for path in sorted(Path(builtin.__file__).parent.glob("[a-z0-9]*")):
         if path.suffix == ".py":
@@ -115,6 +117,8 @@ def builtins() -> dict[str, BuiltinDescription]:
         elif path.suffix == ".toml":
             try:
                 keys = tomli.loads(path.read_text("utf-8"))
+                if detects:
+                    keys |= keys.get("with_detection", {})
                 keys |= {key: [keys[key]] for key in ("pattern", "regexp", "extras") if isinstance(keys.get(key), str)}
                 descriptions[path.stem] = msgspec.convert(keys, BuiltinDescription)
             except (ValueError, msgspec.ValidationError) as error:
@@ -123,8 +127,8 @@ def builtins() -> dict[str, BuiltinDescription]:
 
 
 @functools.cache
-def _builtin_format(name: str) -> CompiledFormat:
-    return CompiledFormat(name, builtins()[name])
+def _builtin_format(name: str, *, detects: bool) -> CompiledFormat:
+    return CompiledFormat(name, builtins(detects=detects)[name])
 
 
 @functools.cache
@@ -133,7 +137,7 @@ def _marks() -> tuple[Any, list[str]]:
     marks = re2.Set.SearchSet()
     names = []
     for name, description in builtins().items():
-        if description.mark and (description.pattern or description.regexp):
+        if description.mark and (description.pattern or description.regexp) and not description.needs_detection:
             marks.Add(description.mark)
             names.append(name)
     marks.Compile()
@@ -142,16 +146,17 @@ def _marks() -> tuple[Any, list[str]]:
 
 @functools.cache
 def _member_marks() -> list[tuple[str, frozenset[str], str]]:
-    return [(kind.members[0], frozenset(kind.members), name) for name, kind in builtins().items() if kind.members]
+    marked = {name: kind for name, kind in builtins().items() if kind.members and not kind.needs_detection}
+    return [(kind.members[0], frozenset(kind.members), name) for name, kind in marked.items()]
 
 
-def _with_base(name: str, description: FormatDescription) -> FormatDescription:
+def _with_base(name: str, description: FormatDescription, bases: Mapping[str, BuiltinDescription]) -> FormatDescription:
     """A description with the keys that it inherits. By default its base is the built-in format of the same name."""
     has_pattern = description.pattern or description.regexp
-    if not description.base and (has_pattern or name not in builtins()):
+    if not description.base and (has_pattern or name not in bases or bases[name].needs_detection):
         return description
     with located("base", description.base):
-        base = builtins().get(description.base or name)
+        base = bases.get(description.base or name)
         if not base:
             raise ValueError("`threefold formats` lists no such built-in format")
     given = {key: value for key, value in msgspec.structs.asdict(description).items() if value}

@@ -1,6 +1,6 @@
 """The keys that describe a line format, in `[formats.NAME]` and in the files of the built-in formats."""
 
-from typing import Annotated
+from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
@@ -38,12 +38,14 @@ class FormatExample(Struct, frozen=True, forbid_unknown_fields=True):
         fields: some of its fields.
         time: in RFC 3339, if the text has one. It must be in the past.
         level: its normalised level, if it has one.
+        needs_detection: it is read so only with `[storage] detect_formats`.
     """
 
     text: str
     fields: dict[str, str | int | float | bool] = {}
     time: str = ""
     level: str = ""
+    needs_detection: bool = False
 
 
 class BuiltinDescription(FormatDescription, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -54,9 +56,17 @@ class BuiltinDescription(FormatDescription, frozen=True, kw_only=True, forbid_un
         mark: a short RE2 expression that is found in its lines, and in those of no other program. It is searched in
             whole batches and behind prefixes, so it has neither `^` nor `$`.
         members: the mark of a format of JSON. An object must have all these members, of which the rarest is first.
+        names: with `[storage] detect_formats`, it applies to the lines that fit it if their service, their file or
+            their container's image has one of these names, in which `*` stands for any text.
+        needs_detection: its mark applies only with that setting, and a user's table of the same name does not inherit
+            its keys. The reading without the setting is finished, so every new format has this.
+        with_detection: the keys that replace the others with that setting. An older format improves only here.
     """
 
     summary: str
     examples: Annotated[tuple[FormatExample, ...], Meta(min_length=1)]
     mark: str = ""
     members: Annotated[tuple[str, ...], Meta(min_length=FEWEST_MEMBERS)] = ()
+    names: tuple[str, ...] = ()
+    needs_detection: bool = False
+    with_detection: dict[str, Any] = {}
