@@ -133,7 +133,8 @@ class Assembly:
             days_in_force=collector.retention_days,
         )
         filters = Filters(settings.filters, has_topics=bool(settings.topics))
-        self.sink = Sink(client, maker, filters, FormatCatalog(settings.formats))
+        formats = FormatCatalog(settings.formats, detects=settings.storage.detect_formats)
+        self.sink = Sink(client, maker, filters, formats)
 
         # The application itself.
         sso = SingleSignOn(settings.sso, settings.roles.values()) if settings.sso.secret_sha256 else None

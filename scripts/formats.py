@@ -22,7 +22,8 @@ from scripts.shared import output
 @click.pass_context
 def main(context: click.Context, name: str | None, path: Path, form: Format | None) -> None:
     """List the line formats of the configuration and the built-in ones. With NAME, show its keys and examples."""
-    catalog = FormatCatalog(config.load(path, os.environ).formats)
+    settings = config.load(path, os.environ)
+    catalog = FormatCatalog(settings.formats, detects=settings.storage.detect_formats)
     if name:
         try:
             _show(name, catalog.named(name).description)

@@ -16,6 +16,7 @@ ROLES = "[roles]"  # a digest, because they may be long
 # These are digests, too. They also cover the topic `default`, whose settings are in `[storage]`.
 DROP, MASKS = "[topics] drop", "[topics] mask_fields and mask_patterns"
 FORMATS = "[formats]"  # a digest
+DETECT_FORMATS = "[storage] detect_formats"
 NOT_SET = "not set"
 NO_ARCHIVE = json.dumps("")  # the value of ARCHIVE_URL
 LIMIT_KEYS: tuple[LimitKey, ...] = ("retention_days", "retention_gb")
@@ -33,6 +34,7 @@ FILTERED = {
     DROP: "whether a record is stored depends on the host that receives it",
     MASKS: "some hosts store values that others mask",
     FORMATS: "the fields of a record depend on the host that receives it",
+    DETECT_FORMATS: "how a line is read depends on the host that receives it",
 }
 # If one of these differs, the status warns.
 ADVISED = {
@@ -62,6 +64,7 @@ def shared_settings(config: Config) -> dict[str, str]:
     texts = {
         ARCHIVE_URL: as_written(config.archive.url.rstrip("/")),
         MIN_IN_SYNC: as_written(config.storage.min_in_sync),
+        DETECT_FORMATS: as_written(config.storage.detect_formats),
     }
     for table, keys in ADVISED.items():
         for key in keys:

@@ -8,7 +8,7 @@ from common.query.level_fields import LEVELS, NAMES
 
 def check_formats(config: Config) -> None:
     """Raise ConfigError for a description that is not valid."""
-    FormatCatalog(config.formats)
+    FormatCatalog(config.formats, detects=config.storage.detect_formats)
     owners: dict[str, str] = {}  # by service
     for name, description in config.formats.items():
         if name in ("auto", "none"):

@@ -62,7 +62,7 @@ class DryRun:
         options = FormatOptions(reads_lines=False, drop=conditions)
         self._pipeline = IngestPipeline(self._maker, filters, options, topic=self._topic)
         self._counts = Counter[str]()
-        self._catalog = FormatCatalog(settings.formats)
+        self._catalog = FormatCatalog(settings.formats, detects=settings.storage.detect_formats)
         self._formats: FormatReport | None = None
 
     def choose_formats(self, name: str | None, fields: Mapping[str, str]) -> FormatChoice:

@@ -42,7 +42,8 @@ def formats_of_server(client: Client) -> FormatCatalog:
         answer, _ = connection_of(client).answer("GET", "/v1/formats")
     except RefusedError:  # An earlier release has none. Any other refusal comes again with the first record.
         return FormatCatalog()
-    return FormatCatalog(convert(answer.get("formats", {}), dict[str, FormatDescription]))
+    configured = convert(answer.get("formats", {}), dict[str, FormatDescription])
+    return FormatCatalog(configured, detects=bool(answer.get("detect_formats")))
 
 
 def format_choice(catalog: FormatCatalog, name: str | None, fields: Mapping[str, str]) -> FormatChoice:

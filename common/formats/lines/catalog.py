@@ -5,7 +5,7 @@ import functools
 import importlib
 import re
 from collections import Counter
-from collections.abc import Mapping, Set
+from collections.abc import Iterable, Mapping, Set
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,7 @@ from common.formats.colours import ESCAPE, without_colours
 from common.formats.lines import builtin
 from common.formats.lines.description import BuiltinDescription, FormatDescription
 from common.formats.lines.matching import CompiledFormat, LineFit, located
+from common.formats.lines.names import NAME_CHARACTERS, names_of
 from common.formats.prefixes import NO_HOSTS, Hosts
 from common.formats.timestamps import Timestamps
 
@@ -62,6 +63,16 @@ class FormatCatalog:
 
     def of_service(self, service: str) -> CompiledFormat | None:
         return self._cached_format(service[:SERVICE_CHARACTERS])
+
+    def detected(self, names: Iterable[str]) -> tuple[CompiledFormat, ...]:
+        """The built-in formats for a source, in the order in which they are tried; none without the setting.
+
+        `names` are its service, the absolute path of its file and its container's image, as far as they are known.
+        """
+        if not self.detects:
+            return ()
+        matching = (name for source in names for name in _formats_named(source[-NAME_CHARACTERS:]))
+        return tuple(map(self._automatic, dict.fromkeys(matching)))
 
     def may_name_service(self, text: str) -> bool:
         """False if no part of a text is a service that has a format."""
@@ -129,6 +140,18 @@ def builtins(*, detects: bool = False) -> dict[str, BuiltinDescription]:
 @functools.cache
 def _builtin_format(name: str, *, detects: bool) -> CompiledFormat:
     return CompiledFormat(name, builtins(detects=detects)[name])
+
+
+@functools.lru_cache(CACHED_SERVICES)
+def _formats_named(source: str) -> list[str]:
+    """The built-in formats that list one of the names in a service, a path or an image."""
+    return [name for known in names_of(source) for name, listed in _name_patterns().items() if listed.match(known)]
+
+
+@functools.cache
+def _name_patterns() -> dict[str, re.Pattern[str]]:
+    globs = {name: description.names for name, description in builtins(detects=True).items() if description.names}
+    return {name: re.compile("|".join(map(fnmatch.translate, names)), re.IGNORECASE) for name, names in globs.items()}
 
 
 @functools.cache

@@ -14,7 +14,9 @@ class FormatList(Struct, frozen=True):
     """The response to `GET /v1/formats`."""
 
     formats: Annotated[dict[str, FormatDescription], Meta(description="The tables of `[formats]` by name")]
+    detect_formats: Annotated[bool, Meta(description="The setting `[storage] detect_formats`")] = False
 
 
 def get(services: Services, _request: falcon.Request, response: falcon.Response) -> None:
-    response.data = msgspec.json.encode(FormatList(dict(services.sink.formats.configured)))
+    catalog = services.sink.formats
+    response.data = msgspec.json.encode(FormatList(dict(catalog.configured), catalog.detects))

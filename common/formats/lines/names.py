@@ -1,0 +1,28 @@
+"""The names of a source of lines, which are compared with the `names` of the built-in formats."""
+
+import re
+
+NAME_CHARACTERS = 512  # Only so much of the end of a path or an image is looked at.
+
+_PLAIN_FOLDERS = ("log", "logs")  # The folder above such a one may name the program.
+_ROTATION = re.compile(r"(?:[._-]\d[\d_t-]*+|\.(?:gz|bz2|xz|zst|zip|old))++(?=\.[a-z]++$|$)")
+_EXTENSION = re.compile(r"\.(?:log|txt|out|err|service)$")
+_ABSOLUTE = re.compile(r"/|[a-z]:/")
+
+
+def names_of(source: str) -> list[str]:
+    """The names in a service, the absolute path of a file, or a container's image. The most telling one is first.
+
+    `/var/log/nginx/error.log.2.gz` has `error.log.2.gz`, `error.log`, `error` and `nginx`.
+    `docker.io/library/redis:7` has `redis`.
+    """
+    source = source[-NAME_CHARACTERS:].lower().replace("\\", "/")
+    *folders, last = source.split("/")
+    if not _ABSOLUTE.match(source):
+        folders = []  # a registry, or the namespace of a job
+        last = last.partition("@")[0].partition(":")[0]
+    unrotated = _ROTATION.sub("", last)
+    names = [last, unrotated, _EXTENSION.sub("", unrotated)]
+    if folders and folders[-1] in _PLAIN_FOLDERS:
+        folders.pop()
+    return list(dict.fromkeys(filter(None, names + folders[-1:])))
