@@ -122,7 +122,7 @@ def test_a_single_host_rolls_back_with_all_that_this_release_has_stored(host, tm
 
     host.start(previous, "previous")
     store(host, "old", erasures=10)
-    switch(host, ROOT, "upgraded", labels=["old"])
+    switch(host, ROOT, "upgraded", labels=["old"], moves_to=tmp_path / "moved")
 
     store(host, "new", erasures=PACKED_ERASURES)
     with closing(connect(next(host.data.glob("journal-*.sqlite")))) as journal:
@@ -226,10 +226,14 @@ def complete(host, path, query):
     return document.get("counts", document)
 
 
-def switch(host, checkout, name, *, labels):
-    """Restart with another release. It must show the same data, and find nothing damaged."""
+def switch(host, checkout, name, *, labels, moves_to=None):
+    """Restart with another release, perhaps in a moved folder. It must show the same data, and find nothing damaged."""
     before = stored(host, labels)
     assert 0 == host.running.stop()
+    if moves_to:
+        host.data = host.data.rename(moves_to)
+        host.run("repair", "--dry-run", "--data", host.data)
+        host.run("backup", host.folder / "backup", "--data", host.data)
     host.start(checkout, name)
 
     assert before == stored(host, labels)

@@ -10,6 +10,7 @@ from common.protocol.messages import Ping
 from nodes.storage.recovery.contents import must_be_converted
 from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
+from tests.support.commands import operate
 from tests.support.history import history_cluster, wait_until
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.nodes.journals import execute
@@ -59,6 +60,7 @@ def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, rele
 
 @pytest.mark.parametrize("release", ["db34e4d", "50c0d90", "b5032b9"])
 def test_the_journal_of_a_release_keeps_its_messages_and_keys(tmp_path, release):
+    """Also if its folder has moved, and commands get that folder before the first start."""
     with stopped_cluster(tmp_path, nodes=1) as cluster:
         checkout, address = checkout_of(release, tmp_path), cluster.settings.facade.address
         registry, _, node, facade = cluster.specs
@@ -66,6 +68,13 @@ def test_the_journal_of_a_release_keeps_its_messages_and_keys(tmp_path, release)
             start_unready(cluster, spec, checkout)
         ids = [post_with_key(address, text) for text in TEXTS]
         cluster.end()
+
+        moved = cluster.folder.rename(tmp_path / "moved")
+        (cluster.folder / "logs").mkdir(parents=True)
+        if release != "db34e4d":  # Its messages.sqlite becomes a journal only at the first start.
+            assert str(moved) in operate(cluster, "repair", "--dry-run", "--data", moved)
+            assert str(moved) in operate(cluster, "backup", tmp_path / "backup", "--data", moved)
+        cluster.path.write_text(cluster.path.read_text() + '[storage]\ndirectory = "moved"\n')
         for spec in (registry, node, facade):
             start_unready(cluster, spec)
 

@@ -20,6 +20,7 @@ GROUPS = (
     ("tests/stack/", "browser-2"),
     ("tests/interface/http/test_https.py", "browser-2"),
     *((f"tests/cluster/test_{name}.py", "serve") for name in ("demo", "serve", "rollback", "small_host")),
+    *((f"tests/cluster/test_{name}_folders.py", "chaos") for name in ("data", "moved")),
     ("tests/cluster/chaos/", "chaos"),
     *((f"tests/cluster/hazelcast/test_{name}.py", "nodes") for name in ("budget", "map")),
     ("tests/cluster/test_", "nodes"),

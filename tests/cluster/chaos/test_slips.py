@@ -1,0 +1,14 @@
+"""Some seeds of `python -m tests.chaos.slips`."""
+
+import pytest
+
+from tests.chaos.slips.story import Story
+from tests.support.machine import NEEDS
+
+pytestmark = pytest.mark.needs(*NEEDS)
+
+
+@pytest.mark.parametrize("seed", range(4, 8))
+def test_no_slip_costs_a_line_or_changes_another_folder(machine, seed):
+    """And the commands that errors and warnings name bring back all that the files have."""
+    Story(machine, seed, print).play(rounds=3)

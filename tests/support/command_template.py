@@ -1,0 +1,72 @@
+"""A process that imports the product, and then forks a command of `threefold` for each request on its input.
+
+A request is a line of JSON. A list starts a command, and is answered with its process id. That id as a request waits
+for the command, and is answered with its exit code.
+"""
+
+import ctypes
+import gc
+import importlib
+import json
+import multiprocessing
+import os
+import pkgutil
+import sys
+
+import psutil
+
+from common.process import die_with_parent
+from scripts import cli, shortcut
+from tests.support.forking import MODULES
+
+COMMANDS = ("serve", "backup", "restore", "repair", "cluster", "tokens", "export")
+PR_SET_DUMPABLE = 4  # <sys/prctl.h>
+
+
+def main():
+    inherited = set(os.environ)
+    storage = pkgutil.walk_packages(importlib.import_module("nodes.storage").__path__, "nodes.storage.")
+    modules = [module for modules in MODULES.values() for module in modules]
+    for module in (*modules, *(f"scripts.{name}" for name in COMMANDS), *(module.name for module in storage)):
+        importlib.import_module(module)
+    assert 1 == psutil.Process().num_threads(), "a process with threads must not fork"
+    gc.freeze()
+    defaults = {name: os.environ[name] for name in os.environ.keys() - inherited}  # Imports have set these.
+
+    children = {}
+    for line in sys.stdin:
+        match json.loads(line):
+            case [arguments, environ, folder, log, user]:
+                options = arguments, defaults | environ, folder, log, user, die_with_parent()
+                child = multiprocessing.get_context("fork").Process(target=run, args=options)
+                child.start()
+                children[child.pid] = child
+                os.write(1, b"%d\n" % child.pid)
+            case pid:
+                children[pid].join()
+                os.write(1, b"%d\n" % children.pop(pid).exitcode)
+    for child in children.values():
+        child.kill()
+
+
+def run(arguments, environ, folder, log, user, bind_to_parent):
+    output = os.open(log, os.O_WRONLY | os.O_APPEND)
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    os.dup2(output, 1)
+    os.dup2(output, 2)
+    if user != os.geteuid():
+        os.setgroups([])
+        os.setgid(user)
+        os.setuid(user)
+        ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 1)  # as after an exec; or its files in /proc would be root's
+    bind_to_parent()  # A change of the user undoes this.
+    os.chdir(folder)
+    os.environ.clear()
+    os.environ.update(environ)
+    sys.argv = ["threefold", *arguments]
+    shortcut.serve_if_named()
+    cli.run()
+
+
+if __name__ == "__main__":
+    main()
