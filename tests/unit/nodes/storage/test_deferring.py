@@ -264,7 +264,7 @@ async def test_each_change_of_a_segment_updates_the_sums_and_is_noted_for_merges
     assert not log.segments.needs_sweep
     log.drop(name)
     check([])
-    assert (tier is Tier.FILE) == log.segments.needs_sweep
+    assert log.segments.needs_sweep
     with pytest.raises(ChangedError, match="removed"):
         log.hide_all(name)
 

@@ -173,7 +173,7 @@ async def test_compact_seals_and_leaves_no_erased_text_and_no_stray_file():
     journal, _ = await with_file(range_of(ENTRIES[:2]))
     await journal.commit([range_of(ENTRIES[2:3], after=2)], None)
     await commit_own(journal, await journal.plan_erasure(IDS[0]))
-    journal.tables.folder.files["1-stray.parquet"] = b""
+    journal.tables.folder.files["1-stray.parquet.partial"] = b""
     await journal.engine.compactor.compact()
 
     assert 1 == len(journal.tables.folder.files)
@@ -384,7 +384,7 @@ async def test_the_patrol_finds_each_stray_file_and_wakes_the_compactor(monkeypa
     await patrol.look_over(journal.engine, 10)
     assert seen == journal.engine.changes.count
 
-    journal.tables.folder.files |= {f"{number}-stray.parquet": b"" for number in range(5)}
+    journal.tables.folder.files |= {f"{number}-stray.parquet.partial": b"" for number in range(5)}
     await patrol.look_over(journal.engine, 10)
     assert 20 == now_s()
     assert seen < journal.engine.changes.count
