@@ -5,6 +5,7 @@ import secrets
 import struct
 import time
 import uuid
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from itertools import repeat
@@ -18,6 +19,7 @@ HIGHEST_MS = (1 << 48) - 1  # the highest time that an id can carry
 _SECONDS, _MILLISECONDS = [f"{second:02}" for second in range(60)], [f".{ms:03}Z" for ms in range(1_000)]
 LAST_TEXT_MS = 253_402_300_799_999  # the last millisecond of the year 9999
 _LATE_NS, _LATEST = 250_000_000, 4_095  # the unit of lateness in `RecordIds`; over 17 minutes count as 17
+_PROMPT = 16  # Most records arrive with less than this lateness.
 _FEWEST_BY_DIGIT = 16  # Fewer ids are written faster one by one.
 _TEMPLATE = b"tttttttt-tttt-7ttt-eeee-eeeeeeeeeeee "
 _TIME_COLUMNS, _END_COLUMNS = ([index for index, byte in enumerate(_TEMPLATE) if byte == mark] for mark in b"te")
@@ -76,6 +78,23 @@ class RecordIds:
 
         most, least = lateness((min(times_ns), max(times_ns)))
         return _texts(starts, list(map(add, ends, repeat(most) if most == least else lateness(times_ns))))
+
+
+def with_record_times(message_ids: Sequence[str]) -> set[str]:
+    """Those of some ids of one sender that `RecordIds` has made. The others have the time of their arrival.
+
+    No bit says so. But the end of an id from `new_id` is random, so only about one in 400 passes for a record's.
+    """
+    ends = {message_id: uuid.UUID(message_id).int & (1 << 62) - 1 for message_id in message_ids}
+    counters = {message_id: end >> 24 & (1 << 26) - 1 for message_id, end in ends.items()}  # without their last bits
+    moments = Counter(counter for counter, _ in {(counter, time_ms(each)) for each, counter in counters.items()})
+
+    def is_of_record(message_id: str) -> bool:
+        lateness = ends[message_id] >> 50
+        is_usual = lateness < _PROMPT or lateness == _LATEST or message_id[15:18] == "000"  # no fraction of a ms
+        return not counters[message_id] >> 25 and (is_usual or moments[counters[message_id]] > 1)
+
+    return set(filter(is_of_record, message_ids))
 
 
 def _counted_apart(values: Sequence[int], first: int) -> Sequence[int]:

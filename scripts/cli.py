@@ -44,6 +44,7 @@ from scripts.commands.patterns import patterns
 from scripts.commands.read import FOLLOW_S, get, read, tail
 from scripts.commands.search import query
 from scripts.commands.send import bench, send
+from scripts.commands.sources import sources
 from scripts.commands.status import DEGRADED, REFRESH_S, status, top
 from scripts.commands.table import table
 from scripts.commands.terminal import NAME, Duration, Terminal, connection_options, form_option
@@ -68,7 +69,7 @@ __all__ = [
 SHELLS = ("bash", "zsh", "fish")
 # The sections of `threefold --help`. Each command is in one of them.
 TASKS = {
-    "Store messages": ("send", "collect", "formats"),
+    "Store messages": ("send", "collect", "sources", "formats"),
     "Read messages": ("read", "search", "tail", "get"),
     "Analyse messages": ("count", "query", "fields", "patterns", "compare", "alerts", "mcp"),
     "Run and watch a cluster": ("serve", "status", "top", "config", "cluster"),
@@ -99,6 +100,7 @@ CLIENT_COMMANDS = (
     fields,
     patterns,
     compare,
+    sources,
     get,
     erase,
     alerts,

@@ -33,6 +33,7 @@ from facade.api.read import suggestions, table
 from facade.api.read.compare import Comparison, Reference, compare_messages
 from facade.api.read.counts import PERCENTILES, SORT
 from facade.api.read.feed import WAIT_S
+from facade.api.read.sources import SourceList, list_sources
 from facade.api.route import TOPICS, ErrorFormat, Named, Operation, Route
 from facade.api.schema import (
     EVENTS,
@@ -386,6 +387,17 @@ ROUTES: Mapping[str, Route] = {
                 "top": (_Top, "Maximum findings, by default 10"),
                 **_SELECTION,
             },
+        ),
+    ),
+    "/v1/sources": Route(
+        get=Operation(
+            list_sources,
+            Scope.READ,
+            "listSources",
+            "The services with their files or containers, how their lines are read, and what would read them better",
+            {200: {JSON: SourceList}},
+            (400, 414, 503),
+            query={"top": (_Top, "Maximum sources, by default 100"), **_SELECTION},
         ),
     ),
     "/v1/topics": Route(

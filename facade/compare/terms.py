@@ -77,17 +77,17 @@ def _term(value: Trait) -> str:
     """The term of a query that selects one value, such as `status=500`."""
     name, text = value
     if name == PATTERN:
-        return f"{name}={_quoted(masking.spelled(text))}"
+        return f"{name}={quoted(masking.spelled(text))}"
     if skeleton_field(name):
-        return f"{name}={_quoted(text)}"
+        return f"{name}={quoted(text)}"
     if name in ("level", "msg") or not _BARE_NAME.fullmatch(name):
-        name = _quoted(name)
+        name = quoted(name)
     if len(text) > TERM_CHARACTERS:
-        return f"{name}={_quoted(text[:TERM_CHARACTERS])}*"
-    return f"{name}={text if _BARE_VALUE.fullmatch(text) else _quoted(text)}"
+        return f"{name}={quoted(text[:TERM_CHARACTERS])}*"
+    return f"{name}={text if _BARE_VALUE.fullmatch(text) else quoted(text)}"
 
 
-def _quoted(text: str) -> str:
+def quoted(text: str) -> str:
     """A phrase in which all unprintable characters are escaped, so that it can be copied from a terminal."""
     escapes = {"\b": r"\u0008", "\f": r"\u000c"}  # queries lack these two of JSON
     pieces = (escapes.get(piece) or json.dumps(piece, ensure_ascii=not piece.isprintable())[1:-1] for piece in text)

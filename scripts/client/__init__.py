@@ -19,6 +19,7 @@ from .errors import Error, HintWarning, RefusedError, TruncatedWarning, Unavaila
 from .handler import Handler, configuration, exits, sender
 from .messages import Message, Sent
 from .search import Results
+from .sources import Remedy, Source, Sources
 from .suggestions import Suggestion
 from .summaries import Bin, Counts, Field, Fields, Group, Pattern, Patterns, Step
 from .tables import Table
@@ -39,8 +40,11 @@ __all__ = [
     "Pattern",
     "Patterns",
     "RefusedError",
+    "Remedy",
     "Results",
     "Sent",
+    "Source",
+    "Sources",
     "Step",
     "Suggestion",
     "Table",

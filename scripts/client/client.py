@@ -33,6 +33,7 @@ from .search import (
     stored_context,
     time_parameters,
 )
+from .sources import SOURCES, SOURCES_TIMEOUT_S, Sources
 from .summaries import (
     GROUPS,
     PATTERNS,
@@ -463,6 +464,10 @@ class Client:
             asked["new_since"] = time_parameters(new_since, "")["from"]
         return Patterns.of(self.find_patterns(asked | time_parameters(since, until)))
 
+    def sources(self, query: str = "", *, since: Time = "", until: Time = "", top: int = SOURCES) -> Sources:
+        """Each service with its files or containers, how their lines are read, and what would read them better."""
+        return Sources.of(self.find_sources({"q": query, "top": str(top)} | time_parameters(since, until)))
+
     def find(self, query: Parameters, limit: int | None = None, on_progress: OnProgress | None = None) -> Search:
         """As `read`, with the parameters and the JSON objects of `GET /v1/messages`."""
         return Search(self._connection, {**self._topics, **query}, limit, on_progress)
@@ -489,6 +494,10 @@ class Client:
     def find_patterns(self, query: Parameters) -> dict[str, Any]:
         """As `patterns`, with the parameters and the JSON of `GET /v1/patterns`."""
         return self._connection.answer("GET", self._path("patterns", query), timeout_s=PATTERNS_TIMEOUT_S)[0]
+
+    def find_sources(self, query: Parameters) -> dict[str, Any]:
+        """As `sources`, with the parameters and the JSON of `GET /v1/sources`."""
+        return self._connection.answer("GET", self._path("sources", query), timeout_s=SOURCES_TIMEOUT_S)[0]
 
     def follow(
         self,

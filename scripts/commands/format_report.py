@@ -4,14 +4,11 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from common.formats.lines.builtin.access import access_line
-from common.formats.lines.catalog import builtins
 from common.formats.lines.description import FORMAT_FIELD
-from common.formats.timestamps import Timestamps
-from common.formats.wrappers import PLAIN, layers, unwrapped
+from common.formats.wrappers import unwrapped
 from common.query.levels import level_of
-from facade.ingest.jsontext import json_in
 from facade.ingest.parsing.choice import FormatChoice
+from facade.sources.reading import fitting_formats, format_name
 
 TRIED_RECORDS = 200  # All formats are tried on so many of the records that have none.
 SUGGESTIONS = 3
@@ -28,7 +25,7 @@ class FormatReport:
 
     def explain(self, text: str, fields: Mapping[str, Any]) -> dict[str, str]:
         """A record's `format` and `level`, and in `unmatched` why it does not fit the format chosen for it."""
-        name = str(fields.get(FORMAT_FIELD) or _guessed_format(text))
+        name = format_name(text, fields)
         self._used[name] += 1
         remarks = {"format": name}
         if level := level_of(text, fields):
@@ -39,10 +36,7 @@ class FormatReport:
             remarks["unmatched"] = f"{chosen.name}: {chosen.why_unmatched(line)}"
         if FORMAT_FIELD not in fields and name != "access" and self._tried < TRIED_RECORDS:
             self._tried += 1
-            catalog = self._formats.catalog
-            for other in map(catalog.named, {**catalog.configured, **builtins()}):
-                if other.fit(text, Timestamps()) or other.fit(line, Timestamps()):
-                    self._fitting[other.name] += 1
+            self._fitting.update(other.name for other in fitting_formats(self._formats.catalog, text))
         return remarks
 
     def notes(self) -> Iterator[str]:
@@ -50,11 +44,3 @@ class FormatReport:
             yield "records by format: " + ", ".join(f"{name} {count}" for name, count in self._used.most_common())
         for name, count in self._fitting.most_common(SUGGESTIONS):
             yield f"try --format {name}, which fits {count} of {self._tried} records that no description has read"
-
-
-def _guessed_format(text: str) -> str:
-    """`auto` stands for plain text, and for the text that remains of JSON or CSV."""
-    innermost = layers(text, json_in, skips_colours=True)[-1]
-    if innermost.syntax is not PLAIN:
-        return innermost.syntax.name.lower()
-    return "access" if access_line(innermost.source.partition("\n")[0]) else "auto"

@@ -47,7 +47,8 @@ class Tools:
         self._client = client
 
     def all(self) -> list[Callable[..., str]]:
-        return [self.search, self.context, self.fields, self.table, self.patterns, self.compare, self.alerts]
+        analyses: list[Callable[..., str]] = [self.fields, self.table, self.patterns, self.compare, self.sources]
+        return [self.search, self.context, *analyses, self.alerts]
 
     def description(self, tool: Callable[..., str]) -> str:
         """What an agent reads about a tool."""
@@ -256,6 +257,28 @@ class Tools:
             has_more=has_more,
             advice=_NARROW,
             left_out=["Not all messages or fields were examined; see `notes`."] if response["approximate"] else [],
+        ).render()
+
+    def sources(
+        self, *, query: Query = "", since: Since = "", until: Until = "", topic: Topic = "", limit: Limit = 30
+    ) -> str:
+        """List each service with its files or containers, and how their lines are read; those with a `remedy` first.
+
+        Lines without a level escape `level>=error`, and those without a time of their own may be out of order.
+        Give the user a remedy's `config`. Its `query`, or an `older_query`, reads the stored lines better in `table`.
+        """
+        selection = _selection(query, since, until, topic)
+        response = self._client.find_sources(selection | {"top": str(limit)})
+        listed, has_more = response.pop("sources"), response.pop("more_sources")
+        listed.sort(key=lambda source: not source["remedy"])
+        return ToolResult(
+            name="sources",
+            items=[{name: value for name, value in source.items() if value not in (None, "")} for source in listed],
+            details=response,
+            link=self._link(selection, "sources"),
+            has_more=has_more,
+            advice=_NARROW,
+            left_out=["Not all sources were examined; see `notes`."] if response["notes"] else [],
         ).render()
 
     def alerts(self, *, name: Annotated[str, Field(description="Only this rule, with more groups.")] = "") -> str:

@@ -16,6 +16,7 @@ RESULTS = {
     "/v1/fields": "fields",
     "/v1/patterns": "patterns",
     "/v1/compare": "findings",
+    "/v1/sources": "sources",
 }
 
 

@@ -1,0 +1,135 @@
+"""Drafts the description of a format from lines: where their time and their level stand. Pure."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from common.formats.colours import without_colours
+from common.formats.lines.description import FormatDescription
+from common.formats.prefixes import program_lines
+from common.formats.wrappers import unwrapped
+from common.query.level_fields import NAMES
+
+HEAD_CHARACTERS = 160  # The time and the level are searched in so much of a line.
+HEAD_WORDS = 8
+WORDS_BEFORE_TIME = 4  # A later time is rather something that the message speaks of.
+
+_LEVELS = NAMES | {
+    **dict.fromkeys(("t", "v", "trc", "vrb", "finer", "finest"), "trace"),
+    **dict.fromkeys(("d", "dbg", "deb", "debu", "fine"), "debug"),
+    **dict.fromkeys(("i", "n", "inf", "note"), "info"),
+    **dict.fromkeys(("w", "wrn", "war"), "warn"),
+    **dict.fromkeys(("e", "err", "erro"), "error"),
+    **dict.fromkeys(("f", "c", "ftl", "crt", "fata"), "fatal"),
+}
+_MONTH = "(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
+_TIME = re.compile(
+    r"(?P<weekday>(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]{0,6},? )?"
+    rf"(?P<date>(?:\d{{1,4}}|{_MONTH})(?:[-/. ]{_MONTH}|[-/.]\d\d?| +\d\d?(?=[, ]))(?:(?:[-/.]|,? )(?:\d{{4}}|\d\d))??"
+    r"|20\d{6}|\d{6}(?= \d\d?:))"
+    r"(?P<between>[T_:@-]|,? +| [-@|] )(?P<clock>\d\d?[:.-]\d\d[:.-]\d\d|\d\d?:\d\d|\d{6})(?P<fraction>[.,:]\d{1,9})?"
+    r"(?P<half> ?[AP]M)?(?P<zone> ?(?:Z|UTC|GMT|[+-]\d\d:?\d\d))?(?!\w)",
+    re.ASCII,
+)
+_WORD = re.compile(r"\d\d?:\d\d:[\d.,]*\d|[\w$@#][\w.$@#-]*")
+_SEPARATOR = re.compile(r"[ -~\t]{0,12}")
+
+
+class _Head(NamedTuple):
+    """The start of a line: its template, the possible layouts of its time, and its word for the level."""
+
+    pattern: str
+    layouts: tuple[str, ...]
+    level: str
+
+
+def drafts(texts: Sequence[str]) -> Iterator[FormatDescription]:
+    """Descriptions that may fit most of the texts: one for each possible layout of their time. They are not tried."""
+    heads = [head for head in map(_head_of, texts) if head]
+    if not heads:
+        return
+    ((pattern, _),) = Counter(head.pattern for head in heads).most_common(1)
+    words = {head.level for head in heads if head.level}
+    if any(len(word) == 1 for word in words):
+        words |= set("DIWE")  # The sample may have no warning and no error.
+    levels = {word: _LEVELS[word.lower()] for word in sorted(words)} if "<level>" in pattern else {}
+    layouts = Counter(layout for head in heads if head.pattern == pattern for layout in head.layouts)
+    for layout in [layout for layout, _ in layouts.most_common(3)] or [""]:
+        yield FormatDescription(pattern=(pattern,), time=layout, levels=levels)
+
+
+def _head_of(text: str) -> _Head | None:
+    """None for a line that shows neither a time nor a level."""
+    line = program_lines(without_colours(unwrapped(text)[0]).partition("\n")[0])[0][:HEAD_CHARACTERS]
+    pattern = head = level = previous = ""
+    layouts: tuple[str, ...] = ()
+    position = 0
+    for number in range(HEAD_WORDS):
+        word = _WORD.search(line, position)
+        if not word or not _SEPARATOR.fullmatch(separator := line[position : word.start()]):
+            break
+        pattern += re.sub(" +", " ", separator)
+        if previous in ("<time>", "<level>"):
+            head = pattern
+        time = None if layouts or number > WORDS_BEFORE_TIME else _TIME.match(line, word.start())
+        position = (time or word).end()
+        # Between blanks, a word such as `error` may belong to a sentence.
+        is_column = previous in ("", "<time>") or bool(separator.strip(" ")) or word[0].isupper()
+        if time:
+            layouts = _layouts_of(time)
+            previous = "<time>"
+        elif not level and is_column and _is_level(word[0]):
+            level = word[0]
+            previous = "<level>"
+        else:
+            previous = "<_>"
+        pattern += previous
+    if not head:
+        return None
+    # The message may begin with a sign, such as `[` or `"`, which other lines lack.
+    return _Head(re.sub(r"(?<= )[^ <>]+\Z", "", head) + "<msg>", layouts, level)
+
+
+def _is_level(word: str) -> bool:
+    return word.lower() in _LEVELS and (len(word) > 1 or word.isupper())
+
+
+def _layouts_of(time: re.Match[str]) -> tuple[str, ...]:
+    """The layouts that a time may have, the most usual first."""
+    clock = time["clock"]
+    clock = "%H%M%S" if clock.isdigit() else _filled(clock, ("%I" if time["half"] else "%H", "%M", "%S"))
+    if (time["fraction"] or "").startswith(":"):  # A fraction after a point or a comma needs no directive.
+        clock += ":%f"
+    for part, directive in (("half", "%p"), ("zone", "%z")):
+        if time[part]:
+            clock += f" {directive}" if time[part].startswith(" ") else directive
+    weekday = _filled(time["weekday"] or "", ("%a",))
+    between = re.sub(" +", " ", time["between"])
+    return tuple(f"{weekday}{date}{between}{clock}" for date in _date_layouts(re.sub(" +", " ", time["date"])))
+
+
+def _date_layouts(date: str) -> list[str]:
+    if date.isdigit():
+        return ["%Y%m%d" if len(date) == len("20261124") else "%y%m%d"]
+    first, second, *rest = re.findall(r"\w+", date)
+    has_long_year = bool(rest) and len(rest[0]) == len("2026")
+    year = "%Y" if has_long_year else "%y"
+    month = "%b" if second.isalpha() else "%m"
+    if len(first) == len("2026") and first.isdigit():
+        orders = [("%Y", month, "%d")]
+    elif first.isalpha():
+        orders = [("%b", "%d", year)]
+    else:
+        orders = [("%d", month, year)]
+        if second.isdigit():
+            orders.append(("%m", "%d", year))
+        if rest and not has_long_year:
+            orders.append(("%y", month, "%d"))
+    return [_filled(date, order) for order in orders]
+
+
+def _filled(text: str, directives: Sequence[str]) -> str:
+    """A text with a directive in place of each number and word."""
+    remaining = iter(directives)
+    return re.sub(r"\w+", lambda _: next(remaining), text)

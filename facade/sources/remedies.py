@@ -1,0 +1,284 @@
+"""Finds what would read a source better. Each remedy has been tried on the source's sample."""
+
+import glob
+import itertools
+import re
+import shlex
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Annotated, Literal, NamedTuple
+
+import msgspec
+from msgspec import Meta, Struct
+
+from common.formats.colours import without_colours
+from common.formats.lines.catalog import SERVICE_CHARACTERS, FormatCatalog, builtins
+from common.formats.lines.description import FORMAT_FIELD, FormatDescription
+from common.formats.lines.matching import CompiledFormat
+from common.formats.timestamps import Timestamps
+from common.formats.wrappers import unwrapped
+from common.query.sources import COLLECTOR_HOST
+from common.query.text import NOTES
+from facade.compare.terms import quoted
+from facade.ingest.parsing.choice import FormatChoice
+from facade.sources.drafts import drafts
+from facade.sources.reading import PLAIN_TEXT, LineReading, fitting_formats
+from facade.sources.sample import FILE_FIELDS, SampledLine
+
+SETTING = "[storage]\ndetect_formats = true\n"
+TRIED_LINES = 4  # All formats are tried on so many lines of a sample, and only the best ones on all.
+TRIED_FORMATS = 3
+LEAST_SHARE = 0.3  # A format must improve this share of a sample. Fewer lines are rather a banner or a crash.
+EXAMPLE_CHARACTERS = 300
+
+
+class Remedy(Struct, frozen=True):
+    """What would read a source better."""
+
+    kind: Annotated[Literal["setting", "format", "description"], Meta(description="What `config` has")]
+    advice: Annotated[str, Meta(description="What is missing and what to do, in sentences for people")]
+    config: Annotated[str, Meta(description="TOML for the configuration of each host; empty if it needs no change")]
+    format: Annotated[str, Meta(description="The format that then reads the lines")]
+    example: Annotated[str, Meta(description="The start of a stored line that it reads better")]
+    query: Annotated[str, Meta(description="A table query that reads the stored lines with that format")]
+    command: Annotated[str, Meta(description="If times or boundaries are wrong: the command that reads a file again")]
+
+
+@dataclass(frozen=True, slots=True)
+class SourceSample:
+    """A source with its newest lines. `query` selects all its lines, and `service` is "" if it has none."""
+
+    service: str
+    query: str
+    lines: Sequence[SampledLine]
+
+
+class _Improvement(NamedTuple):
+    """A line that a format reads better, and what it gains."""
+
+    line: SampledLine
+    reading: LineReading
+    gains_level: bool
+    gains_time: bool
+    new_fields: list[str]
+
+
+class RemedyFinder:
+    """Finds remedies that can all be pasted into one configuration: no table and no service stands twice in them.
+
+    Call `add` for each source, and then `remedies`.
+    """
+
+    def __init__(self, catalog: FormatCatalog) -> None:
+        self._catalog = catalog
+        self._detecting = None if catalog.detects else FormatChoice(FormatCatalog(catalog.configured, detects=True))
+        self._tables: dict[str, FormatDescription] = {}  # the proposed ones by name, without their services
+        self._owners: dict[str, str] = {}  # by service, the name of its proposed table
+        self._found: list[tuple[Remedy | None, str]] = []  # each with the name of its table
+
+    def add(self, source: SourceSample) -> None:
+        self._found.append(self._setting(source) or self._format(source) or self._description(source) or (None, ""))
+
+    def remedies(self) -> Iterator[Remedy | None]:
+        """The remedy of each added source. Those that share a table have the same `config`."""
+        for remedy, table in self._found:
+            if remedy and table:
+                services = tuple(glob.escape(service) for service, owner in self._owners.items() if owner == table)
+                description = msgspec.structs.replace(self._tables[table], services=services)
+                yield msgspec.structs.replace(remedy, config=_toml(table, description))
+            else:
+                yield remedy
+
+    def _setting(self, source: SourceSample) -> tuple[Remedy, str] | None:
+        improvements = _improvements(source.lines, self._detecting) if self._detecting else []
+        if not self._detecting or not improvements:
+            return None
+        ((name, _),) = Counter(improved.reading.format for improved in improvements).most_common(1)
+        advice = f"With detect_formats, the format {name} {_summary(improvements, source)}."
+        return _remedy("setting", advice, SETTING, self._detecting.catalog.named(name), source, improvements), ""
+
+    def _format(self, source: SourceSample) -> tuple[Remedy, str] | None:
+        """A built-in or configured format that needs only to be named."""
+        unread = _unread(source)
+        tried = unread[:: max(1, len(unread) // TRIED_LINES)][:TRIED_LINES]
+        scores = Counter[CompiledFormat]()
+        for line in tried:
+            for candidate in fitting_formats(self._catalog, line.text):
+                scores[candidate] += _score(_improvements([line], FormatChoice(self._catalog, candidate)))
+        results = [
+            (candidate, _improvements(unread, FormatChoice(self._catalog, candidate)))
+            for candidate, _ in (+scores).most_common(TRIED_FORMATS)
+        ]
+        results = [result for result in results if len(result[1]) >= LEAST_SHARE * len(source.lines)]
+        if not results:
+            return None
+        best, improvements = max(results, key=lambda result: _score(result[1]))
+
+        advice = f"The format {best.name} {_summary(improvements, source)}."
+        table = ""
+        if best.name in self._catalog.configured:
+            if self._is_free(source.service, best.name):
+                advice += f" Add {_string(glob.escape(source.service))} to `services` in its table."
+            else:
+                advice += self._naming_advice(source, best.name)
+        elif self._is_free(source.service, best.name):
+            table = best.name
+            self._tables[table] = FormatDescription(base=table if builtins()[table].needs_detection else "")
+            self._owners[source.service] = table
+        else:
+            advice += self._naming_advice(source, best.name)
+        return _remedy("format", advice, "", best, source, improvements), table
+
+    def _description(self, source: SourceSample) -> tuple[Remedy, str] | None:
+        lacking = [line for line in _unread(source) if not (line.has_level and line.has_time)]
+        least = max(LEAST_SHARE * len(source.lines), 1)
+        if len(lacking) < least:
+            return None
+        results = []
+        for draft in drafts([line.text for line in lacking]):
+            try:
+                candidate = CompiledFormat(self._name_for(source.service, draft), draft)
+            except ValueError:  # The signs between the words of a line may be no valid template.
+                continue
+            improvements = _improvements(lacking, FormatChoice(self._catalog, candidate))
+            if len(improvements) >= least and 2 * len(improvements) > len(lacking):
+                results.append((candidate, improvements))
+        if not results:
+            return None
+        most = max(len(improvements) for _, improvements in results)
+        results = [result for result in results if len(result[1]) == most]
+        best, improvements = min(results, key=lambda result: _distance_ms(*result))
+
+        advice = f"This start of a description {_summary(improvements, source)}."
+        if len(results) > 1:
+            advice += " Check the order of day, month and year in `time`, which these lines do not show."
+        self._tables[best.name] = best.description
+        if self._is_free(source.service, best.name):
+            self._owners[source.service] = best.name
+        else:
+            advice += self._naming_advice(source, best.name)
+        return _remedy("description", advice, "", best, source, improvements), best.name
+
+    def _is_free(self, service: str, table: str) -> bool:
+        """True if a table can list a service, because no other one applies to it."""
+        is_valid = service and len(glob.escape(service)) <= SERVICE_CHARACTERS
+        return bool(is_valid) and not self._catalog.of_service(service) and self._owners.get(service, table) == table
+
+    def _naming_advice(self, source: SourceSample, name: str) -> str:
+        configured = self._catalog.of_service(source.service)
+        other = configured.name if configured else self._owners.get(source.service)
+        reason = f"The service has the format {other}" if other else "No service can select these lines"
+        return f" {reason}, so name this one where they are sent: --format {shlex.quote(name)}, or ?parse={name}."
+
+    def _name_for(self, service: str, draft: FormatDescription) -> str:
+        """A name for a table that no other format has."""
+        stem = "-".join(re.findall("[a-z0-9]+", service.lower()))[:40].lstrip("0123456789-") or "mine"
+        taken = {"auto", "none", *builtins(), *self._catalog.configured}
+        names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
+        return next(name for name in names if name not in taken and self._tables.get(name, draft) == draft)
+
+
+def format_query(query: str, name: str) -> str:
+    """The table query that applies a format to the stored lines of a source."""
+    return f"{query} | format {name if re.fullmatch(r'[A-Za-z][A-Za-z0-9_-]*', name) else quoted(name)}".lstrip()
+
+
+def again_command(line: SampledLine) -> str:
+    """The command that reads the file of a line from its start; "" unless the collector has read it from one."""
+    path = line.stored_fields.get(FILE_FIELDS[0])
+    if COLLECTOR_HOST not in line.stored_fields or not isinstance(path, str) or not path.startswith("/"):
+        return ""
+    return f"threefold collect --once --again {shlex.quote(glob.escape(path))}"
+
+
+def _unread(source: SourceSample) -> list[SampledLine]:
+    """The lines of plain text that no format reads."""
+    return [line for line in source.lines if line.reading.format == PLAIN_TEXT]
+
+
+def _improvements(lines: Sequence[SampledLine], formats: FormatChoice) -> list[_Improvement]:
+    """The lines in which some formats find more than the present configuration, without losing anything."""
+    improvements = []
+    for line in lines:
+        before, after = line.reading, line.read_by(formats)
+        if FORMAT_FIELD not in after.fields or before.has_time > after.has_time or (before.level and not after.level):
+            continue
+        known = {FORMAT_FIELD, "level", *NOTES, *before.fields, *line.stored_fields}
+        new_fields = [name for name in after.fields if name not in known]
+        gains_level = bool(after.level) and not line.has_level
+        gains_time = after.has_time and not line.has_time
+        if gains_level or gains_time or new_fields:
+            improvements.append(_Improvement(line, after, gains_level, gains_time, new_fields))
+    return improvements
+
+
+def _score(improvements: Sequence[_Improvement]) -> int:
+    """A level or a time is worth more than a few fields."""
+    return sum(5 * (each.gains_level + each.gains_time) + len(each.new_fields) for each in improvements)
+
+
+def _distance_ms(line_format: CompiledFormat, improvements: Sequence[_Improvement]) -> float:
+    """How far the time that a format finds in the newest line is from its stored one, usually that of its arrival."""
+    line = improvements[0].line
+    fit = line_format.fit(unwrapped(line.text)[0], Timestamps())
+    return abs((fit.time_ns or 0) / 1e6 - line.time_ms) if fit else 0.0
+
+
+def _summary(improvements: Sequence[_Improvement], source: SourceSample) -> str:
+    """The end of a sentence, such as `finds the level and the field pid in 90 of 100 sampled lines`."""
+    gains = []
+    if any(improved.gains_time for improved in improvements):
+        gains.append("the time")
+    if any(improved.gains_level for improved in improvements):
+        gains.append("the level")
+    fields = Counter(name[:40] for improved in improvements for name in improved.new_fields)
+    if fields:
+        gains.append(f"fields ({', '.join(name for name, _ in fields.most_common(6))})")
+    return f"finds {' and '.join(gains)} in {len(improvements)} of {len(source.lines)} sampled lines"
+
+
+def _remedy(  # noqa: PLR0917 (the parts of one answer)
+    kind: Literal["setting", "format", "description"],
+    advice: str,
+    config: str,
+    line_format: CompiledFormat,
+    source: SourceSample,
+    improvements: Sequence[_Improvement],
+) -> Remedy:
+    example = max(improvements, key=lambda improved: _score([improved])).line
+    has_wrong_times = any(improved.gains_time for improved in improvements)
+    has_wrong_boundaries = bool(line_format.description.start) and not all(
+        line_format.starts_record(unwrapped(line.text)[0]) for line in source.lines
+    )
+    return Remedy(
+        kind=kind,
+        advice=advice,
+        config=config,
+        format=line_format.name,
+        example=without_colours(example.text).partition("\n")[0][:EXAMPLE_CHARACTERS],
+        query=format_query(source.query, line_format.name),
+        command=again_command(example) if has_wrong_times or has_wrong_boundaries else "",
+    )
+
+
+def _toml(name: str, description: FormatDescription) -> str:
+    lines = [f"[formats.{name}]"]
+    if description.base:
+        lines.append(f"base = {_string(description.base)}")
+    if description.services:
+        lines.append(f"services = [{', '.join(map(_string, description.services))}]")
+    if description.pattern:
+        lines.append(f"pattern = {_string(description.pattern[0])}")
+    if description.time:
+        lines.append(f"time = {_string(description.time)}")
+    if description.levels:
+        pairs = ", ".join(f"{word} = {_string(level)}" for word, level in description.levels.items())
+        lines.append(f"levels = {{ {pairs} }}")
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _string(text: str) -> str:
+    """A string of TOML in which all unprintable characters are escaped, so that it can be copied from a terminal."""
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
+    return '"' + "".join(sign if sign.isprintable() else f"\\U{ord(sign):08x}" for sign in escaped) + '"'

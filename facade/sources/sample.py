@@ -1,0 +1,99 @@
+"""The newest stored lines of a source, as the present configuration reads them."""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from common import ids
+from common.formats.lines.catalog import FormatCatalog, builtins
+from common.formats.lines.description import FORMAT_FIELD
+from common.formats.lines.matching import CompiledFormat
+from common.formats.plain import LINE_CHARACTERS
+from common.formats.timestamps import Timestamps
+from common.formats.wrappers import unwrapped
+from common.protocol.content import Message
+from common.query import sources
+from common.query.levels import level_of
+from common.query.text import GUESS_END, as_text, fields_of
+from common.query.tree import Builtin
+from facade.ingest.parsing.choice import FormatChoice
+from facade.ingest.turns import checkpoint
+from facade.sources.reading import LineReading, read_text
+
+FILE_FIELDS = ("log.file.path", "filename")  # The second is Loki's label, but programs name their source code so, too.
+CONTAINER_FIELDS = ("container_name", "CONTAINER_NAME", "container.name", "kubernetes.container_name", "container")
+
+_NAMING_FIELDS = frozenset((*sources.FIELDS[Builtin.SERVICE], *FILE_FIELDS))
+
+
+class SampledLine(NamedTuple):
+    """A stored line.
+
+    Attributes:
+        source_fields: those of its stored fields that choose a format.
+        reading: what the present configuration finds in its text.
+        has_level, has_time: it has them as it is stored, or would have them if it arrived now.
+        was_dated: it is stored with a time of its own.
+    """
+
+    text: str
+    time_ms: int
+    stored_fields: Mapping[str, Any]
+    source_fields: Mapping[str, Any]
+    reading: LineReading
+    has_level: bool
+    has_time: bool
+    was_dated: bool
+
+    def read_by(self, formats: FormatChoice) -> LineReading:
+        return read_text(self.text, self.source_fields, formats)
+
+
+def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[SampledLine]:
+    """Read the consecutive messages of one source again, the newest first."""
+    all_fields = []
+    varying = set[str]()  # the fields that are no labels of the whole source
+    for message in messages:
+        checkpoint()
+        all_fields.append(fields_of(message.fields))
+        varying.update(name for name, value in all_fields[-1].items() if value != all_fields[0].get(name))
+    formats = FormatChoice(catalog, _named_format(messages, all_fields, catalog))
+    times_ms = Counter(ids.time_ms(message.id) for message in messages)
+    dated_ids = ids.with_record_times([message.id for message in messages])
+
+    lines = []
+    for message, fields in zip(messages, all_fields, strict=True):
+        text = message.msg[:LINE_CHARACTERS]
+        source_fields = {name: value for name, value in fields.items() if _names_source(name)}
+        reading = read_text(text, source_fields, formats)
+        stored_level = level_of(text, fields)
+        time_ms = ids.time_ms(message.id)
+        # The time of JSON, a container or a shipper is not kept in the text, so only the id shows that there was one.
+        # An undated line of a file has such an id too, but it shares its time, and has no data beside its text.
+        has_own_fields = any(name in varying and name not in reading.fields for name in fields)
+        is_structured = has_own_fields or "stream" in fields or bool(stored_level and not reading.level)
+        was_dated = message.id in dated_ids and (reading.has_time or is_structured or times_ms[time_ms] == 1)
+        has_level = bool(reading.level or stored_level)
+        has_time = reading.has_time or was_dated
+        lines.append(SampledLine(text, time_ms, fields, source_fields, reading, has_level, has_time, was_dated))
+    return lines
+
+
+def _names_source(field: str) -> bool:
+    return field in _NAMING_FIELDS or "image" in field
+
+
+def _named_format(
+    messages: Sequence[Message], all_fields: Sequence[Mapping[str, Any]], catalog: FormatCatalog
+) -> CompiledFormat | None:
+    """The format that the sender names, as with `--format`. Only the newest line that has a format tells that."""
+    for message, fields in zip(messages, all_fields, strict=True):
+        if FORMAT_FIELD not in fields:
+            continue
+        name = as_text(fields[FORMAT_FIELD])
+        if GUESS_END in fields or not (name in catalog.configured or name in builtins()):
+            return None
+        of_service = FormatChoice(catalog).of_fields(fields)
+        is_replaced = of_service and of_service.fit(unwrapped(message.msg)[0], Timestamps())
+        return None if is_replaced else catalog.named(name)
+    return None

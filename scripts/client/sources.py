@@ -1,0 +1,103 @@
+"""The sources of the stored lines, and how each is read."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, fields
+from datetime import datetime
+from typing import Any, Self
+
+from .suggestions import NO_SUGGESTION, Suggestion
+
+SOURCES = 100  # by default
+SOURCES_TIMEOUT_S = 120.0  # a table, and a sample of each source
+
+
+@dataclass(frozen=True, slots=True)
+class Remedy:
+    """What would read a source better.
+
+    Attributes:
+        kind: "setting", "format" or "description".
+        advice: what is missing and what to do.
+        config: TOML for the configuration of each host; "" if it needs no change.
+        format: the format that then reads the lines.
+        example: the start of a stored line that it reads better.
+        query: a table query that reads the stored lines with that format.
+        command: reads the file again if its times or the boundaries of its records are wrong; else "".
+    """
+
+    kind: str
+    advice: str
+    config: str
+    format: str
+    example: str
+    query: str
+    command: str
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The lines of one service from one file or container, or those of it that name neither.
+
+    Attributes:
+        query: the terms that select its lines.
+        lines, last_seen, level_share: their number, the time of the newest, and the share that has a level.
+        sampled: the number of its newest lines that were read again. If it is 0, the next three are None.
+        time_share: the share of these that is stored with a time of its own.
+        format: what reads most of these now; "auto" for the usual rules.
+        remedy: None if nothing would read them better.
+        older_query, older_command: as in a remedy, for lines that were stored before `format` applied; else "".
+    """
+
+    service: str | None
+    file: str | None
+    container: str | None
+    query: str
+    lines: int
+    last_seen: datetime
+    level_share: float
+    sampled: int
+    time_share: float | None
+    format: str | None
+    remedy: Remedy | None
+    older_query: str
+    older_command: str
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """The result of `Client.sources`.
+
+    Attributes:
+        sources: by service, the largest of each first.
+        messages: the number of matching messages.
+        more_sources: smaller sources were left out.
+        notes: what was left out.
+        hint, suggestion: as in `Results`.
+    """
+
+    sources: Sequence[Source]
+    messages: int
+    more_sources: bool
+    notes: Sequence[str]
+    hint: str
+    suggestion: Suggestion = NO_SUGGESTION
+
+    @classmethod
+    def of(cls, document: Mapping[str, Any]) -> Self:
+        """Convert a response of `GET /v1/sources`."""
+        return cls(
+            sources=[_source(listed) for listed in document["sources"]],
+            messages=document["messages"],
+            more_sources=document["more_sources"],
+            notes=document["notes"],
+            hint=document.get("hint", ""),
+            suggestion=Suggestion.of(document),
+        )
+
+
+def _source(listed: Mapping[str, Any]) -> Source:
+    known = {field.name: listed[field.name] for field in fields(Source)}
+    known["last_seen"] = datetime.fromisoformat(listed["last_seen"])
+    if remedy := listed["remedy"]:
+        known["remedy"] = Remedy(**{field.name: remedy[field.name] for field in fields(Remedy)})
+    return Source(**known)

@@ -1,0 +1,119 @@
+"""`threefold sources`: how the lines of each service, file and container are read, and what would read them better."""
+
+import math
+import shlex
+import sys
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+import click
+from rich.table import Column, Table
+
+from scripts.client.search import Parameters
+from scripts.client.sources import SOURCES, Source, Sources
+from scripts.commands import corrections
+from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
+from scripts.commands.terminal import Terminal, form_option, read_topics_option
+from scripts.shared import output
+
+COLUMNS = ("service", "file or container", "lines", "last seen", "format", "level", "time", "remedy")
+AGAIN = "to mend their times or boundaries, erase them, and run this where the file is"
+
+
+@click.command(cls=SearchCommand)
+@click.option("--top", type=click.IntRange(1, 1_000), default=SOURCES, show_default=True, help="Number of sources.")
+@time_options
+@read_topics_option
+@form_option
+@click.pass_obj
+def sources(terminal: Terminal, /, search: Parameters, top: int, **given: str | None) -> None:
+    """List each service with its files or containers, how their lines are read, and what would read them better.
+
+    `level` is the share of the lines that have a level. `time` is the share of the newest ones that have a time of
+    their own. Each remedy has been tried on the newest lines.
+    """
+    with SearchProgress():
+        document = terminal.client().find_sources({**search, **query((), top=str(top), **given)})
+    answer = Sources.of(document)
+    if not answer.messages:
+        corrections.run_instead(answer.suggestion, answer.hint)
+    if terminal.form != "table":
+        output.listing(document, "sources", terminal.form)
+    elif answer.sources:
+        _print_table(answer.sources)
+        for line in _remedies(answer.sources):
+            click.echo(line)
+    else:
+        notify("note", "no message matches")
+    notify_about_query(answer.hint, 0, answer.suggestion)
+    for note in answer.notes:
+        notify("note", note)
+
+
+def _print_table(listed: Sequence[Source]) -> None:
+    rows = [
+        [
+            _visible(source.service or "-"),
+            _visible(source.file or source.container or "-"),
+            str(source.lines),
+            f"{source.last_seen.astimezone():%Y-%m-%d %H:%M:%S}",
+            _visible(source.format or "-"),
+            _percent(source.level_share),
+            _percent(source.time_share),
+            source.remedy.kind if source.remedy else "-",
+        ]
+        for source in listed
+    ]
+    if not sys.stdout.isatty():
+        output.rows(COLUMNS, rows)
+        return
+    numbers = ("lines", "level", "time")
+    columns = (Column(name, justify="right" if name in numbers else "left", overflow="fold") for name in COLUMNS)
+    table = Table(*columns, box=None, pad_edge=False)
+    for row in rows:
+        table.add_row(*row)
+    output.PlainConsole().print(table)
+
+
+def _remedies(listed: Sequence[Source]) -> Iterator[str]:
+    """The lines below the table. They are valid TOML together: all but the configuration is a comment."""
+    by_config = defaultdict[str, list[Source]](list)
+    for source in listed:
+        if source.remedy:
+            by_config[source.remedy.config].append(source)
+    for config, group in by_config.items():
+        yield ""
+        for source in group:
+            if remedy := source.remedy:
+                yield f"# {_title(source)}: {_visible(remedy.advice)}"
+                yield f"#   example: {_visible(remedy.example)}"
+                yield from _for_stored_lines(remedy.query, remedy.command)
+        yield from config.splitlines()
+    if any(by_config):
+        yield "\n# Add these keys to the configuration of each host, and restart it. A table may stand only once there."
+    for source in listed:
+        if source.older_query:
+            yield f"\n# {_title(source)}: older lines are stored without the format {_visible(source.format or '')}."
+            yield from _for_stored_lines(source.older_query, source.older_command)
+
+
+def _for_stored_lines(table_query: str, command: str) -> Iterator[str]:
+    yield f"#   to read the stored lines: threefold query {_visible(shlex.quote(table_query))}"
+    if command:
+        yield f"#   {AGAIN}: {_visible(command)}"
+
+
+def _title(source: Source) -> str:
+    return _visible(", ".join(filter(None, (source.service, source.file, source.container))) or "no service")
+
+
+def _visible(text: str) -> str:
+    """A text as one cell or comment, which no line break ends, and which sends no command to a terminal."""
+    return "".join(sign if sign.isprintable() else sign.encode("unicode_escape").decode() for sign in text)
+
+
+def _percent(share: float | None) -> str:
+    """Rounded down, so that 100% means all."""
+    if share is None:
+        return "-"
+    return "<1%" if 0 < 100 * share < 1 else f"{math.floor(round(100 * share, 9))}%"

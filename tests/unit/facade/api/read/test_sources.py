@@ -1,0 +1,160 @@
+"""`/v1/sources`: how each source is read, and remedies that work when they are pasted."""
+
+import json
+import shlex
+import tomllib
+
+import pytest
+
+from common import config
+from common.formats.lines.catalog import FormatCatalog
+from facade.api.read import sources as route
+from tests.support.filtering import collect_body
+from tests.support.ingest import http_with
+
+POSTGRESQL = [f"2025-11-04 08:00:0{n}.000 UTC [147] LOG:  duration: {n}.5 ms  statement: SELECT 1" for n in range(5)]
+GITEA = [f"2025/11/04 08:00:0{n} cmd/web.go:7:listen() [E] the port is in use" for n in range(5)]
+SHOP = [f"04/11/2025 08:00:0{n} | {level} | ann | card declined" for n, level in enumerate("EIIWI")]
+ACCESS = [f'192.0.2.7 - - [04/Nov/2025:08:00:0{n} +0000] "GET / HTTP/1.1" 200 5 "-" "curl"' for n in range(5)]
+
+
+def collect(http, service, lines, path="/var/log/a.log", parse=None, **fields):
+    fields |= {"collector.service": service, "collector.host": "a", "log.file.path": path}
+    body = collect_body("".join(f"{line}\n" for line in lines).encode(), fields=fields)
+    assert 200 == http.simulate_post("/v1/collect", json=body, params={"parse": parse} if parse else {}).status_code
+
+
+def listed(http, **params):
+    response = http.simulate_get("/v1/sources", params=params)
+    assert 200 == response.status_code, response.text
+    return response.json["sources"]
+
+
+def restarted(system, *tables):
+    """A facade whose configuration has these texts."""
+    settings = config.check(tomllib.loads("".join(dict.fromkeys(tables))))
+    return http_with(system, formats=FormatCatalog(settings.formats, detects=settings.storage.detect_formats))
+
+
+def test_each_file_and_container_of_a_service_is_listed_with_its_lines(http):
+    collect(http, "web", ACCESS, "/var/log/access.log")
+    collect(http, "web", ["starting", "2025-11-04T08:00:00Z ERROR full"], "/var/log/error.log")
+    for fields in ({"container_name": "web-1"}, {"filename": "views.py"}, {}):
+        http.simulate_post("/v1/messages", json={"msg": "hello", "fields": {"service": "web", **fields}})
+    http.simulate_post("/v1/messages", json={"msg": "nameless"})
+
+    sources = listed(http)
+
+    names = ("service", "file", "container", "lines", "format", "level_share", "time_share", "remedy")
+    assert ("web", "/var/log/access.log", None, 5, "access", 0, 1, None) == tuple(map(sources[0].get, names))
+    assert "2025-11-04T08:00:04.000Z" == sources[0]["last_seen"]
+    assert {("/var/log/error.log", None, 2, 0.5), (None, None, 2, 0), (None, "web-1", 1, 0), (None, None, 1, 0)} == {
+        (source["file"], source["container"], source["lines"], source["level_share"]) for source in sources[1:]
+    }
+    for source in sources:
+        found = http.simulate_get("/v1/messages", params={"q": source["query"]}).json["messages"]
+        assert source["lines"] == source["sampled"] == len(found)
+
+
+@pytest.mark.parametrize(
+    ("lines", "level_share", "time_share"),
+    [
+        ([json.dumps({"time": "2025-11-04T08:00:00Z", "level": "info", "msg": "paid"})] * 5, 1, 1),
+        ([json.dumps({"ts": 1_762_243_200.5, "msg": "paid", "order": n}) for n in range(5)], 0, 1),
+        ([f"ts=2025-11-04T08:00:0{n}Z msg=paid order={n}" for n in range(5)], 0, 1),
+        (ACCESS, 0, 1),
+        (["2025-11-04 08:00:00 INFO paid"] * 5, 1, 1),
+        (["hello", "thanks", "2025-11-04 08:00:00 paid", "2025-11-04 08:00:01 paid"], 0, 0.5),
+        (["I am here", "retry after error 7", "done"], 0, 0),
+        ([json.dumps({"level": "info", "msg": "paid"})] * 5, 1, 0),
+    ],
+)
+def test_a_source_for_which_nothing_better_exists_has_no_remedy(http, lines, level_share, time_share):
+    collect(http, "shop", lines)
+
+    (source,) = listed(http)
+
+    assert (level_share, time_share, None) == (source["level_share"], source["time_share"], source["remedy"])
+
+
+@pytest.mark.parametrize(
+    ("service", "lines", "kind", "name"),
+    [
+        ("db", POSTGRESQL, "format", "postgresql"),
+        ("git", GITEA, "format", "gitea"),
+        ("shop", SHOP, "description", "shop"),
+        ("redis", SHOP, "description", "redis-2"),
+        ('a"*[b]\\ \u202e\n[storage]', SHOP, "description", "a-b-storage"),
+        ("shop", [f"W [main] 2025-11-04T08:00:0{n}Z: slow" for n in range(5)], "description", "shop"),
+        ("shop", [f"[25.11.24 8:00:0{n}:120 PM] (E) <7> failed" for n in range(5)], "description", "shop"),
+        ("shop", [f"2025-11-04 08:00:0{n}\tworker-{n}\tI\tdone" for n in range(5)], "description", "shop"),
+    ],
+)
+def test_a_remedy_mends_new_lines_and_then_goes_away(system, http, service, lines, kind, name):
+    collect(http, service, lines)
+    (source,) = listed(http)
+    remedy = source["remedy"]
+
+    assert (kind, name) == (remedy["kind"], remedy["format"])
+    assert remedy["example"] in lines
+    assert f"{source['query']} | format {name}" == remedy["query"]
+
+    mended = restarted(system, remedy["config"])
+    collect(mended, service, lines, "/var/log/b.log")
+    older, newer = sorted(listed(mended), key=lambda source: source["file"])
+
+    assert (name, None, remedy["query"]) == (older["format"], older["remedy"], older["older_query"])
+    assert (name, None, "") == (newer["format"], newer["remedy"], newer["older_query"])
+    assert (1, 1) == (newer["level_share"], newer["time_share"])
+
+
+def test_only_wrong_times_or_boundaries_need_the_file_again(system, http):
+    collect(http, "shop", SHOP, "/logs/it's [1].log")
+    collect(http, "git", GITEA)
+
+    git, shop = listed(http)
+
+    assert "" == git["remedy"]["command"]
+    assert ["threefold", "collect", "--once", "--again", "/logs/it's [[]1].log"] == shlex.split(
+        shop["remedy"]["command"]
+    )
+    assert "Check the order" in shop["remedy"]["advice"]
+    assert shop["remedy"]["command"] == listed(restarted(system, shop["remedy"]["config"]))[1]["older_command"]
+
+
+def test_all_remedies_make_one_valid_configuration(system, http):
+    collect(http, "db", POSTGRESQL)
+    collect(http, "db", SHOP[:4], "/var/log/b.log")
+    collect(http, "replica", POSTGRESQL)
+
+    mended = restarted(system, *(source["remedy"]["config"] for source in listed(http)))
+    db, other_file, replica = listed(mended)
+
+    assert (None, None) == (db["remedy"], replica["remedy"])
+    assert "--format db" in other_file["remedy"]["advice"]
+
+    collect(mended, "db", SHOP, "/var/log/b.log", parse="db")
+    assert [None] * 3 == [source["remedy"] for source in listed(mended)]
+
+
+def test_many_files_hide_no_service_and_omissions_are_named(http, store, monkeypatch):
+    store([{"service": "jobs", "log.file.path": f"/{n % 20}.log"} for n in range(40)] + [{"service": "rare"}])
+    monkeypatch.setattr(route, "SAMPLES_S", 0)
+
+    answer = http.simulate_get("/v1/sources?top=3").json
+
+    assert ["jobs", "jobs", "rare"] == [source["service"] for source in answer["sources"]]
+    assert answer["more_sources"]
+    assert "18" in answer["notes"][0]
+    assert "not sampled" in answer["notes"][1]
+
+
+def test_a_query_and_a_range_select_the_lines(http):
+    collect(http, "db", POSTGRESQL)
+    collect(http, "web", ACCESS)
+
+    (source,) = listed(http, q="@service=db", to="2025-11-04T08:00:02Z")
+
+    assert (2, 2) == (source["lines"], source["sampled"])
+    assert [] == listed(http, q="nothing")
+    assert 400 == http.simulate_get("/v1/sources?limit=1").status_code
