@@ -10,7 +10,8 @@ next are divided into *blocks* (see `blocks`), and `_OpenEntry` decides whether 
 
 The last two are guesses, so a drop query is tested on each of an entry's `doubtful_parts`.
 
-A line that fits a line format is a header, too. A format with the key `start` replaces all these rules.
+A line that fits a line format is a header, too. A format with the key `start` replaces all these rules, unless
+it is only detected: then its `start` makes a header, and its `continuation` makes a line part of that header's block.
 """
 
 import enum
@@ -31,7 +32,7 @@ from common.formats.blocks import (
 )
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.lines.catalog import FormatCatalog
-from common.formats.lines.matching import CompiledFormat, LineFit
+from common.formats.lines.matching import CompiledFormat, LineFit, first_fit
 from common.formats.plain import SQL
 from common.formats.prefixes import is_unmistakable, split_prefix
 from common.formats.timestamps import Timestamps, starts_with_timestamp
@@ -61,7 +62,12 @@ class FormatsOfLines(Protocol):
     @property
     def is_active(self) -> bool: ...
 
+    @property
+    def detects(self) -> bool: ...
+
     def of_line(self, line: str) -> CompiledFormat | None: ...
+
+    def detected_for(self, line: str) -> tuple[CompiledFormat, ...]: ...
 
 
 class _FirstLine(enum.Enum):
@@ -135,10 +141,13 @@ class EntryJoiner:
     ) -> None:
         self._catalog = formats.catalog if formats else None
         self._format_of = formats.of_line if formats and formats.is_active else None
+        self._detected_for = formats.detected_for if formats and formats.detects else None
         self._entry_bytes = entry_bytes
         self._timestamps = timestamps
         self._time_of_record = time_of_record
-        self._level_of = partial(_level_by_format, self._format_of, level_of) if self._format_of else level_of
+        self._level_of = level_of
+        if formats and (formats.is_active or formats.detects):
+            self._level_of = partial(_level_by_format, formats, level_of)
         self.may_have_marks = True
         self.time_ns: int | None = None
         self._record = ""  # the latest record, whose time is read only if an undated line follows
@@ -146,6 +155,7 @@ class EntryJoiner:
         self._lines: list[str] = []  # the waiting lines, whose entries a further line may change
         self._bytes = 0  # of these
         self._head = _FirstLine.PLAIN
+        self._started_by: CompiledFormat | None = None  # the detected format whose `start` the first of them matches
         self._blocks: list[Block] = []  # made only when a line that is no header follows the first
         self._service = ""  # in the prefix of Docker Compose that they all have
         self._flat = 0  # the number of single lines at the end of the blocks, below the first
@@ -163,7 +173,7 @@ class EntryJoiner:
             if _DOTNET.match(start):  # a time in the lines below is a value
                 return
             time_ns = self._timestamps.leading(start) if self._timestamps else None
-            if not time_ns and (fit := self._automatic_fit(line)):
+            if not time_ns and (fit := self._automatic_fit(line) or self._detected_fit(line)):
                 time_ns = fit.time_ns
             if time_ns or _RECORD.match(start) or shows_time(start):
                 self.time_ns = time_ns or self._time_of_record(line)
@@ -189,7 +199,7 @@ class EntryJoiner:
                 self._append(line, size)
             return []
 
-        if self._format_of and (described := self._add_described(line, size, self._format_of(line))) is not None:
+        if (self._format_of or self._detected_for) and (described := self._add_by_format(line, size)) is not None:
             return described
         start = _start(line)
         if self._lines and DOTNET_INDENT in line and self._is_text_of_dotnet(line):
@@ -235,6 +245,14 @@ class EntryJoiner:
         """Give undated lines no time until the next dated line."""
         self.time_ns, self._record = None, ""
 
+    def _add_by_format(self, line: str, size: int) -> list[LogEntry] | None:
+        """Take a line by the format that was chosen for it, or else by detected ones; None if none decides."""
+        chosen = self._format_of(line) if self._format_of else None
+        entries = self._add_described(line, size, chosen) if self._format_of else None
+        if entries is None and not chosen and self._detected_for and (detected := self._detected_for(line)):
+            return self._add_detected(line, size, detected)
+        return entries
+
     def _add_described(self, line: str, size: int, chosen: CompiledFormat | None) -> list[LogEntry] | None:
         """Take a line by the format that was chosen for it; None if that leaves it to the usual rules."""
         timestamps = self._timestamps or _ANY_ZONE
@@ -252,6 +270,42 @@ class EntryJoiner:
         if not fit or (not fit.time_ns and self._may_be_in_trace(_start(line))):
             return None
         return self._add_header(line, size, _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED, fit)
+
+    def _add_detected(self, line: str, size: int, detected: tuple[CompiledFormat, ...]) -> list[LogEntry] | None:
+        """Take a line by the formats that were detected for it; None if these leave it to the usual rules."""
+        catalog = self._catalog
+        if (
+            catalog
+            and catalog.configured
+            and (fit := self._automatic_fit(line))
+            and catalog.is_confirmed(fit.format.name)
+        ):
+            return None  # drops trust this record, so no guess may extend it
+        timestamps = self._timestamps or _ANY_ZONE
+        start = _start(line)
+        started_by = self._started_by if self._lines else None
+        only_line_above = self._lines[0] if started_by and len(self._lines) == 1 else ""
+        for line_format in detected:
+            if line_format.starts_record(line, only_line_above):
+                fit = line_format.fit(line, timestamps)
+                head = _FirstLine.DATED if fit or shows_time(line) else _FirstLine.LEVELLED
+                entries = self._add_header(line, size, head, fit)
+                self._started_by = line_format
+                return entries
+            if line_format.description.start or _RECORD.match(start):  # the usual rules know where the latter ends
+                continue
+            fit = line_format.fit(line, timestamps)
+            if fit and (fit.time_ns or not self._may_be_in_trace(start)):
+                return self._add_header(line, size, _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED, fit)
+        if started_by and started_by.continues_record(line) and _sender(line) == _sender(self._lines[0]):
+            self._last_block().keep(len(self._lines))
+            self._append(line, size)
+            return []
+        return None
+
+    def _detected_fit(self, line: str) -> LineFit | None:
+        detected = self._detected_for(line) if self._detected_for else ()
+        return first_fit(detected, line, self._timestamps or _ANY_ZONE)
 
     def _may_be_in_trace(self, start: str) -> bool:
         return start[:1].isspace() or starts_trace(start) or bool(self._blocks and self._blocks[-1].has_stack)
@@ -381,6 +435,7 @@ class EntryJoiner:
         self._lines = [line]
         self._bytes = size
         self._head = head
+        self._started_by = None
 
     def _append(self, line: str, size: int) -> None:
         self._lines.append(line)
@@ -453,12 +508,10 @@ def from_logged_line(text: str) -> str:
     return next((line for line in lines if not line.startswith("=> ")), text)
 
 
-def _level_by_format(
-    format_of: Callable[[str], CompiledFormat | None], level_of: LevelOf, line: str, fields: Mapping[str, object]
-) -> str:
+def _level_by_format(formats: FormatsOfLines, level_of: LevelOf, line: str, fields: Mapping[str, object]) -> str:
     """Like `level_of`, but a line that fits its format has the level that this finds."""
-    chosen = format_of(line)
-    fit = chosen.fit(line, _ANY_ZONE) if chosen else None
+    chosen = formats.of_line(line)
+    fit = first_fit([chosen] if chosen else formats.detected_for(line), line, _ANY_ZONE)
     if not fit:
         return level_of(line, fields)
     written = fit.values.get(fit.format.description.level_field or "level", "")

@@ -12,7 +12,8 @@ SPELLINGS = "threefold.numbers"  # the field of `common.query.spellings`
 LAYOUT, REMAINDER = "threefold.layout", "threefold.remainder"  # the fields of `common.query.loki.notes`
 SERVICE_NOTE, HOST_NOTE = "threefold.service", "threefold.host"  # the fields of `common.query.sources.NOTE_OF`
 SERVICE_NAME_NOTE = "threefold.service_name"  # the same for LogQL's `service_name`, which has another rule
-GUESS_END = "threefold.guess_end"  # follows the fields of a line format that has applied by itself; it is empty
+GUESS_END = "threefold.guess_end"  # follows the fields of a line format that has applied by itself
+BY_NAME = "name"  # the value of GUESS_END if formats were detected by the name of the source; otherwise that is empty
 # Notes are fields that say how a record was sent. Words are not searched in them, and lists of fields omit them.
 NOTES = frozenset((SPELLINGS, LAYOUT, REMAINDER, SERVICE_NOTE, HOST_NOTE, SERVICE_NAME_NOTE, GUESS_END))
 HIDDEN = NOTES - {SPELLINGS}  # responses never have these

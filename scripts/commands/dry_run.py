@@ -96,6 +96,8 @@ class DryRun:
         click.echo(f"note: {self._file} {what} the topic {shown_name(self._topic)}", err=True)
         for name, count in self._pipeline.spared.items():
             advice = f"name it with --format {name}, or with a table [formats.{name}]"
+            if self._catalog.detects:  # a new format needs `base`, and one without a mark needs `services`
+                advice += f' that has base = "{name}" and your services'
             click.echo(f"note: {count} more would be dropped by the fields of the format {name}; {advice}", err=True)
         for note in self._formats.notes() if self._formats else ():
             click.echo(f"note: {note}", err=True)

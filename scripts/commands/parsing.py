@@ -22,6 +22,7 @@ from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.maker import FUTURE_MS
 from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.lines import LineReader
+from facade.ingest.parsing.naming import PATH
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.protocols.inference import Inference
 from facade.ingest.protocols.logfile import LineCounts, LogFile
@@ -85,12 +86,15 @@ class ParsingSender:
         self._may_repeat = may_repeat
         self.counts = LineCounts()
 
-    def send(self, chunks: Iterable[bytes], has_paused: Callable[[], bool]) -> Iterator[dict[str, Any]]:
-        """Yield the result of each record. The last one waits for a stack trace until the input `has_paused`."""
+    def send(self, chunks: Iterable[bytes], has_paused: Callable[[], bool], path: str = "") -> Iterator[dict[str, Any]]:
+        """Yield the result of each record. The last one waits for a stack trace until the input `has_paused`.
+
+        `path` is the absolute path of the input if that is a file. Formats may be detected by it.
+        """
         remaining = iter(chunks)
         if (first := next(filter(None, remaining), None)) is None:
             return
-        self._inference = replace(self._inference, formats=self._formats())
+        self._inference = replace(self._inference, formats=self._formats().within({PATH: path}))
         file = LogFile(self._inference, self.counts, gathers=False)
         self._header_format = None
         latest = None  # the time in the last dated line

@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
+from pathlib import Path
 from typing import IO, Any
 
 import click
@@ -178,7 +179,7 @@ class _Report:
             self._sent += 1
 
 
-def _parsed(arguments: tuple[str, ...], store: Store, report: _Report) -> Results:
+def _parsed(arguments: tuple[str, ...], store: Callable[..., Results], report: _Report) -> Results:
     """Store files. An argument that names none is itself a line, unless it looks like a mistyped file name."""
     for argument in arguments or ("-",):
         try:
@@ -188,8 +189,9 @@ def _parsed(arguments: tuple[str, ...], store: Store, report: _Report) -> Result
                 raise ApiError(f"cannot read {argument}: {error.strerror}") from error
             yield from store([os.fsencode(argument)], lambda: False)
         else:
+            path = "" if argument == "-" else str(Path(argument).absolute())
             with file:
-                yield from report.of_file(file, store)
+                yield from report.of_file(file, partial(store, path=path))
 
 
 @click.command()

@@ -7,7 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Set
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 import re2
@@ -51,6 +51,12 @@ class FormatCatalog:
         self._words = {max(re.split(r"[*?/]|\[.*\]", glob), key=len) for glob, _ in rules}
         self._cached_format = functools.lru_cache(CACHED_SERVICES)(self._first_format)
         self.has_services = bool(rules)
+        # A table of the user may be older than the new built-in format of its name, and then means something else.
+        self._shadowed = {
+            name
+            for name, description in self.configured.items()
+            if name in builtins() and builtins()[name].needs_detection and description.base != name
+        }
         self.unmatched = Counter(dict.fromkeys(self.configured, 0))
 
     def named(self, name: str) -> CompiledFormat:
@@ -72,7 +78,7 @@ class FormatCatalog:
         if not self.detects:
             return ()
         matching = (name for source in names for name in _formats_named(source[-NAME_CHARACTERS:]))
-        return tuple(map(self._automatic, dict.fromkeys(matching)))
+        return tuple(self._detected(name) for name in dict.fromkeys(matching) if name not in self._shadowed)
 
     def may_name_service(self, text: str) -> bool:
         """False if no part of a text is a service that has a format."""
@@ -80,22 +86,22 @@ class FormatCatalog:
 
     def automatic_fit(self, text: str, timestamps: Timestamps, hosts: Hosts = NO_HOSTS) -> LineFit | None:
         """Parse a text by the built-in format whose mark it has."""
-        for name in marked_formats(text):
+        for name in self._marked(text):
             if fit := self._automatic(name).fit(text, timestamps, hosts):
                 return fit
         return None
 
     def usual_fits(self, texts: list[str], timestamps: Timestamps) -> dict[str, LineFit]:
         """`automatic_fit` by column, for most of many texts; see `CompiledFormat.usual_fits`."""
-        names = marked_formats("\n".join(texts))
+        names = self._marked("\n".join(texts))
         if len(names) != 1:
             return {}
-        return self._automatic(names[0]).usual_fits(list(filter(marked_formats, texts)), timestamps)
+        return self._automatic(names[0]).usual_fits(list(filter(self._marked, texts)), timestamps)
 
     def of_members(self, names: Set[str]) -> CompiledFormat | None:
         """The built-in format of a JSON object with these members."""
-        for rarest, members, name in _member_marks():
-            if rarest in names and names >= members:
+        for rarest, members, name in _member_marks(detects=self.detects):
+            if rarest in names and names >= members and name not in self._shadowed:
                 return self._automatic(name)
         return None
 
@@ -106,16 +112,41 @@ class FormatCatalog:
     def _automatic(self, name: str) -> CompiledFormat:
         return self._formats[name] if self.is_confirmed(name) else _builtin_format(name, detects=self.detects)
 
+    def _detected(self, name: str) -> CompiledFormat:
+        """A table without `services` may change a built-in format everywhere. One that replaces it is never guessed."""
+        table = self.configured.get(name)
+        is_changed = table and (table.base == name or not (table.base or table.pattern or table.regexp))
+        return self._automatic(name) if is_changed else _builtin_format(name, detects=True)
+
+    def _marked(self, text: str) -> list[str]:
+        """Those of `marked_formats` that apply here."""
+        marks = _marks_in(text)
+        return [mark.name for mark in marks if mark.detects == self.detects and mark.name not in self._shadowed]
+
     def _first_format(self, service: str) -> CompiledFormat | None:
         names = (name for glob, name in self._rules if fnmatch.fnmatchcase(service.lower(), glob))
         return next(map(self.named, names), None)
 
 
+class _Mark(NamedTuple):
+    """The format of a mark, and the value of `[storage] detect_formats` with which it has that mark."""
+
+    name: str
+    detects: bool
+
+
 def marked_formats(text: str) -> list[str]:
-    """The pre-filter: the built-in formats whose marks a text has. It takes one pass, however many there are."""
-    marks, names = _marks()
-    indexes = marks.Match((without_colours(text) if ESCAPE in text else text).encode("utf-8", "replace"))
-    return [names[index] for index in sorted(indexes)] if indexes else []
+    """The pre-filter: the built-in formats whose marks a text has, with or without the setting. It takes one pass."""
+    marks = _marks_in(text)
+    return list(dict.fromkeys(mark.name for mark in marks)) if marks else []
+
+
+def has_member_mark(names: Set[str]) -> bool:
+    """The pre-filter for `FormatCatalog.of_members`, with or without the setting."""
+    for rarest, members, _ in _all_member_marks():  # noqa: SIM110 (a generator takes twice as long)
+        if rarest in names and names >= members:
+            return True
+    return False
 
 
 @functools.cache
@@ -127,14 +158,18 @@ def builtins(*, detects: bool = False) -> dict[str, BuiltinDescription]:
             descriptions[path.stem] = importlib.import_module(f"{builtin.__name__}.{path.stem}").DESCRIPTION
         elif path.suffix == ".toml":
             try:
-                keys = tomli.loads(path.read_text("utf-8"))
-                if detects:
-                    keys |= keys.get("with_detection", {})
+                keys = _keys_in(path)
+                keys = keys | (keys.get("with_detection", {}) if detects else {})
                 keys |= {key: [keys[key]] for key in ("pattern", "regexp", "extras") if isinstance(keys.get(key), str)}
                 descriptions[path.stem] = msgspec.convert(keys, BuiltinDescription)
             except (ValueError, msgspec.ValidationError) as error:
                 raise ConfigError(f"{path}: {error}") from error
     return descriptions
+
+
+@functools.cache
+def _keys_in(path: Path) -> dict[str, Any]:
+    return tomli.loads(path.read_text("utf-8"))
 
 
 @functools.cache
@@ -145,32 +180,60 @@ def _builtin_format(name: str, *, detects: bool) -> CompiledFormat:
 @functools.lru_cache(CACHED_SERVICES)
 def _formats_named(source: str) -> list[str]:
     """The built-in formats that list one of the names in a service, a path or an image."""
-    return [name for known in names_of(source) for name, listed in _name_patterns().items() if listed.match(known)]
+    any_name, by_format = _name_patterns()
+    listed = filter(any_name.match, names_of(source))
+    return [name for known in listed for name, pattern in by_format.items() if pattern.match(known)]
 
 
 @functools.cache
-def _name_patterns() -> dict[str, re.Pattern[str]]:
-    globs = {name: description.names for name, description in builtins(detects=True).items() if description.names}
-    return {name: re.compile("|".join(map(fnmatch.translate, names)), re.IGNORECASE) for name, names in globs.items()}
+def _name_patterns() -> tuple[re.Pattern[str], dict[str, re.Pattern[str]]]:
+    """An expression for the names of all formats, and one for each. Without a pattern, a format fits no line."""
+    expressions = {
+        name: "|".join(fnmatch.translate(glob.lower()) for glob in description.names)
+        for name, description in builtins(detects=True).items()
+        if description.names and (description.pattern or description.regexp)
+    }
+    return re.compile("|".join(expressions.values())), {name: re.compile(text) for name, text in expressions.items()}
+
+
+def _marks_in(text: str) -> list[_Mark]:
+    expressions, marks = _marks()
+    indexes = expressions.Match((without_colours(text) if ESCAPE in text else text).encode("utf-8", "replace"))
+    return [mark for index in sorted(indexes) for mark in marks[index]] if indexes else []
 
 
 @functools.cache
-def _marks() -> tuple[Any, list[str]]:
-    """The marks as a set of RE2, and their formats. Access lines and logfmt have no pattern: they are layers."""
-    marks = re2.Set.SearchSet()
-    names = []
-    for name, description in builtins().items():
-        if description.mark and (description.pattern or description.regexp) and not description.needs_detection:
-            marks.Add(description.mark)
-            names.append(name)
-    marks.Compile()
-    return marks, names
+def _marks() -> tuple[Any, list[list[_Mark]]]:
+    """The marks as a set of RE2, and the formats of each. Access lines and logfmt have no pattern: they are layers.
+
+    Those that apply without the setting come first, so that a new format takes no line from them.
+    """
+    by_expression: dict[str, list[_Mark]] = {}
+    for detects in (False, True):
+        for name, description in _applying(detects=detects).items():
+            if description.mark and (description.pattern or description.regexp):
+                by_expression.setdefault(description.mark, []).append(_Mark(name, detects))
+    expressions = re2.Set.SearchSet()
+    for expression in by_expression:
+        expressions.Add(expression)
+    expressions.Compile()
+    return expressions, list(by_expression.values())
 
 
 @functools.cache
-def _member_marks() -> list[tuple[str, frozenset[str], str]]:
-    marked = {name: kind for name, kind in builtins().items() if kind.members and not kind.needs_detection}
+def _member_marks(*, detects: bool) -> list[tuple[str, frozenset[str], str]]:
+    marked = {name: kind for name, kind in _applying(detects=detects).items() if kind.members}
     return [(kind.members[0], frozenset(kind.members), name) for name, kind in marked.items()]
+
+
+@functools.cache
+def _all_member_marks() -> set[tuple[str, frozenset[str], str]]:
+    return {*_member_marks(detects=False), *_member_marks(detects=True)}
+
+
+def _applying(*, detects: bool) -> dict[str, BuiltinDescription]:
+    """The built-in formats whose marks count."""
+    return {name: kind for name, kind in builtins(detects=detects).items() if detects or not kind.needs_detection}
 
 
 def _with_base(name: str, description: FormatDescription, bases: Mapping[str, BuiltinDescription]) -> FormatDescription:

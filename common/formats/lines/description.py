@@ -58,6 +58,8 @@ class BuiltinDescription(FormatDescription, frozen=True, kw_only=True, forbid_un
         members: the mark of a format of JSON. An object must have all these members, of which the rarest is first.
         names: with `[storage] detect_formats`, it applies to the lines that fit it if their service, their file or
             their container's image has one of these names, in which `*` stands for any text.
+        continuation: for a format with `start` that applies by `names`. Other programs may write to the same source, so
+            the usual rules decide about the lines below a start, except that those with this beginning continue it.
         needs_detection: its mark applies only with that setting, and a user's table of the same name does not inherit
             its keys. The reading without the setting is finished, so every new format has this.
         with_detection: the keys that replace the others with that setting. An older format improves only here.
@@ -68,5 +70,6 @@ class BuiltinDescription(FormatDescription, frozen=True, kw_only=True, forbid_un
     mark: str = ""
     members: Annotated[tuple[str, ...], Meta(min_length=FEWEST_MEMBERS)] = ()
     names: tuple[str, ...] = ()
+    continuation: str = ""
     needs_detection: bool = False
     with_detection: dict[str, Any] = {}

@@ -1,7 +1,7 @@
 """Compiles the description of a format, and applies it to a text. Its expressions run in RE2, so in linear time."""
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import lru_cache
 from itertools import filterfalse
@@ -11,7 +11,7 @@ import re2
 
 from common import times
 from common.formats.colours import ESCAPE, without_colours
-from common.formats.lines.description import FormatDescription
+from common.formats.lines.description import BuiltinDescription, FormatDescription
 from common.formats.lines.time_layouts import LayoutTimestamps, TimeLayout
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.prefixes import NO_HOSTS, WITHOUT_COLON, Hosts, program_lines
@@ -75,6 +75,8 @@ class CompiledFormat:
             self._layout = TimeLayout(description.time) if description.time else None
         with located("start", description.start):
             self._start = _compiled(description.start) if description.start else None
+        continuation = description.continuation if isinstance(description, BuiltinDescription) else ""
+        self._continuation = _compiled(continuation) if continuation else None
         self._time_name = description.time_field or "time"
         self._patterns = [_Capturing("pattern", text, self._of_template) for text in description.pattern]
         self._patterns += [_Capturing("regexp", text, regexp_expression) for text in description.regexp]
@@ -141,6 +143,12 @@ class CompiledFormat:
         both = self._start.match(_encoded(f"{only_line_above}\n{line}")) if only_line_above else None
         return not (both and b"\n" in both[0] and _spans_lines(self.description.start))
 
+    def continues_record(self, line: str) -> bool:
+        """True if the key `continuation` matches a line."""
+        if not self._continuation:
+            return False
+        return bool(self._continuation.match(_encoded(program_lines(without_colours(line))[0])))
+
     def level_for(self, value: object) -> str:
         """The level that `levels` gives a value; "" for none."""
         text = str(value).strip()
@@ -174,6 +182,21 @@ class CompiledFormat:
         is_time_divided = "<date>" in template and self._time_name != "date"
         expression, names = template_expression(template, {} if is_time_divided else {self._time_name: time}, " +")
         return f"(?i){expression}", names
+
+
+def first_fit(
+    formats: Iterable[CompiledFormat], text: str, timestamps: Timestamps, hosts: Hosts = NO_HOSTS
+) -> LineFit | None:
+    """Parse a text by the first of some detected formats that fits."""
+    for line_format in formats:
+        if fit := line_format.fit(text, timestamps, hosts):
+            return fit
+    return None
+
+
+def has_start(formats: Iterable[CompiledFormat]) -> bool:
+    """True if a line that looks like a record of its own may continue another, by one of some formats."""
+    return any(line_format.description.start for line_format in formats)
 
 
 class _Capturing:

@@ -128,7 +128,7 @@ def _with_formats(services: Services, request: falcon.Request, options: FormatOp
     """The options with the configured line formats, and the one that `parse` names; raises RequestError."""
     catalog = services.sink.formats
     name = str(request.params.get("parse", "auto"))
-    if not options.reads_lines or (name == "auto" and not catalog.configured):
+    if not options.reads_lines or (name == "auto" and not catalog.configured and not catalog.detects):
         return options
     try:
         named = None if name == "auto" else catalog.named(name)

@@ -9,15 +9,16 @@ from msgspec import Struct
 
 from common.errors import CostlyQueryError, OverrunError
 from common.formats.lines.description import FORMAT_FIELD
-from common.formats.traces import doubtful_parts
+from common.formats.traces import EntryJoiner, doubtful_parts
 from common.query.cost import INLINE_WORK, TimeBudget, cost_of
 from common.query.levels import level_of
 from common.query.message import DecodedMessage
-from common.query.text import GUESS_END, fields_of
+from common.query.text import BY_NAME, GUESS_END, fields_of
 from common.query.tree import Condition, Or
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.maker import EncodedBatch
 from facade.ingest.encoding.parts import PART
+from facade.ingest.parsing.choice import AUTOMATIC
 from facade.ingest.parsing.lines import LineReader
 from facade.ingest.records import LogRecord
 from facade.ingest.turns import checkpoint
@@ -60,8 +61,9 @@ class Dropper:
         is_logged = FORMAT_FIELD in fields
         if not self._finds_each_part(text, fields, is_logged=is_logged):
             return False
-        if GUESS_END in fields and not self._finds_each_part(text, _without_guessed(fields), is_logged=is_logged):
-            self.spared[str(fields_of(fields).get(FORMAT_FIELD))] += 1
+        if GUESS_END in fields and not self._finds_without_guess(text, fields):
+            if name := fields_of(fields).get(FORMAT_FIELD):
+                self.spared[str(name)] += 1
             return False
         self.count += 1
         return True
@@ -84,6 +86,25 @@ class Dropper:
                 yield from map(Dropped, batch.ids[rows])
             else:
                 yield type(batch)(batch.ids[rows], batch.texts[rows], batch.fields[rows], batch.keys[rows], batch.topic)
+
+    def _finds_without_guess(self, text: str, fields: str) -> bool:
+        """True if the queries find a message also as it would be without its guessed format."""
+        certain = _without_guessed(fields)
+        if not self._finds_each_part(text, certain, is_logged=FORMAT_FIELD in fields):
+            return False
+        if fields_of(fields).get(GUESS_END) != BY_NAME:
+            return True
+        # A detected format may also have joined lines and replaced pairs, so the text is read again as usual.
+        joiner = EntryJoiner(None, level_of=level_of, formats=AUTOMATIC)
+        entries = [entry.text for line in text.split("\n") for entry in joiner.add(line)]
+        entries += (entry.text for entry in joiner.flush())
+        of_source = fields_of(_without_those_of(text, certain))
+        for entry in entries:
+            checkpoint()
+            of_entry = _without_guessed(json_of(dict(LineReader().read(LogRecord(entry, {})).fields)))
+            if not self._finds_each_part(entry, json_of(fields_of(of_entry) | of_source), is_logged=False):
+                return False
+        return True
 
     def _finds_each_part(self, text: str, fields: str, *, is_logged: bool) -> bool:
         """Lines that were joined by a guess may be of different records, so the queries must find each of these."""

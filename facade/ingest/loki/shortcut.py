@@ -14,6 +14,7 @@ from typing import Any
 
 from common.config import Limits
 from common.durations import NS_PER_MS
+from common.formats.lines.matching import first_fit
 from common.formats.timestamps import is_exact
 from common.formats.wrappers import as_unicode
 from common.protocol.content import canonical
@@ -26,11 +27,13 @@ from facade.ingest.caches import LabelCache
 from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder
 from facade.ingest.encoding.maker import SHARED_CHARACTERS
 from facade.ingest.encoding.notes import member_start, with_commas
+from facade.ingest.jsontext import json_in
 from facade.ingest.loki.layouts import SAFE_CHARACTERS, StreamLabels
 from facade.ingest.loki.reader import PushReader
 from facade.ingest.loki.records import DecodedStream, Push, PushedRecord
 from facade.ingest.loki.templates import template_of
 from facade.ingest.parsing.lines import SAME_TIME_NS, is_rounding, may_have_layers
+from facade.ingest.parsing.naming import NAMING_MEMBERS
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.parsing.simple import are_simple, simple_members
 from facade.ingest.records import SHORTEST_BATCH, Dated, FinalBatch, Item, Reading
@@ -134,7 +137,7 @@ class PushShortcut(PushReader):
         else:
             yield from self._after_final(record)
 
-    def _add_simple(self, record: PushedRecord, stream: _KnownStream) -> bool:  # noqa: C901, PLR0911, PLR0912 (for speed)
+    def _add_simple(self, record: PushedRecord, stream: _KnownStream) -> bool:  # noqa: C901, PLR0911, PLR0912, PLR0915 (for speed)
         """Convert a record if it is simple, and return whether it was. The record itself is not changed."""
         line = record.push.line
         labels = record.shared
@@ -163,6 +166,9 @@ class PushShortcut(PushReader):
             members = f",{self._bare_encoder.encode_small('', fields)[1:-1]}" if fields else ""
             if members == ",":  # a field needs repair
                 return False
+
+        if self._formats.detects and self._may_be_detected(record, text, names, members):
+            return False
 
         # Put the metadata first, and leave out what only repeats a label.
         if record.fields or not names.isdisjoint(labels):
@@ -206,6 +212,16 @@ class PushShortcut(PushReader):
             return False
         self._final.add(time_ns, text, "{" + encoded[1:])
         return True
+
+    def _may_be_detected(self, record: PushedRecord, text: str, names: AbstractSet[str], members: str) -> bool:
+        """False if no detected format applies to a simple line with this text, and these encoded members."""
+        formats = self._of_labels(record.shared)
+        detected = formats.detected
+        if not NAMING_MEMBERS.isdisjoint(names):
+            detected = formats.detected_in([record.fields, json_in(f"{{{members[1:]}}}") or {}])
+        elif record.fields:
+            detected = formats.detected_in([record.fields])
+        return bool(detected and ("\n" in text or first_fit(detected, text, self._timestamps, self.hosts)))
 
     def _beside_labels(self, record: PushedRecord, names: AbstractSet[str], members: str) -> str | None:
         """The metadata, and the members that repeat neither that nor a label. None if that is not simple."""

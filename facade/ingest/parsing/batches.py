@@ -22,6 +22,8 @@ from operator import and_, is_, not_, or_, sub
 from typing import Any, NamedTuple, cast
 
 from common.config import Limits
+from common.formats.lines.catalog import has_member_mark
+from common.formats.lines.matching import first_fit
 from common.formats.timestamps import Timestamps, is_exact
 from common.formats.wrappers import BUSINESS_TIME_NAMES, DATA_NAMES, HOISTED_NAMES, TEXT_NAMES, TIME_NAMES, hoisted
 from common.query import levels
@@ -171,10 +173,25 @@ class BatchReader(LineReader):
         elif not chosen:
             self._fits = {None: self._formats.catalog.usual_fits(texts, self._timestamps)}
 
+    def _detected_rows(self, batch: ParsedBatch, texts: list[str], objects: list[Members]) -> set[int]:
+        """The rows to which a detected format may apply, apart from those with a prefix, which are read singly anyway.
+
+        `texts` are the innermost ones, and `objects` the JSON around them.
+        """
+        if not self._formats.detects:
+            return set()
+        detected = self._of_labels(batch.shared).detected_in([*batch.fields, *objects])
+        rows = set[int]()
+        for row in rows_where(texts) if detected else ():
+            checkpoint()
+            if "\n" in texts[row] or first_fit(detected, texts[row], self._timestamps, self.hosts):
+                rows.add(row)
+        return rows
+
     def _read_texts(self, batch: ParsedBatch, texts_to_parse: list[str]) -> None:
         """Read a batch without lines of JSON."""
         special = SpecialRows(texts_to_parse)
-        special.keep_originals(batch, special.layered)
+        special.keep_originals(batch, special.layered | self._detected_rows(batch, texts_to_parse, []))
         names = set[str]().union(*batch.fields)
         unfinished = _unfinished_rows(batch, batch.texts, names, special)
         for row in unfinished - special.originals.keys():
@@ -210,6 +227,7 @@ class BatchReader(LineReader):
         special = SpecialRows(texts_to_parse)
         # The text inside JSON is always searched for layers, so there a suspicion is enough.
         singles.update(special.layered, filter(are_json.__getitem__, special.maybe_layered))
+        singles.update(self._detected_rows(batch, texts_to_parse, objects))
         special.keep_originals(batch, singles)
         times.clear(singles)
 
@@ -497,8 +515,8 @@ def _unfinished_rows(batch: ParsedBatch, texts: list[str], names: set[str], spec
         rows.update(rows_where(map(not_, batch.times)))
     for name in names.intersection(NAMES_TO_COMPLETE):
         rows.update(rows_with(fields, name))
-    if AUTOMATIC.catalog.of_members(names):
-        rows.update(rows_where(map(AUTOMATIC.catalog.of_members, map(dict.keys, fields))))
+    if has_member_mark(names):
+        rows.update(rows_where(map(has_member_mark, map(dict.keys, fields))))
     if "status" in names and str in set(map(type, map(dict.get, fields, repeat("status")))):  # Datadog's level
         rows.update(rows_where(map(may_have_level, fields)))
     if SERILOG_TIME not in batch.time_fields:

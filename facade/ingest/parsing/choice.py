@@ -1,10 +1,13 @@
 """Chooses the line format of a record: the one that its upload names, or else that of its service.
 
 A record may name several services, such as that of its container and one in its JSON. The outermost with a format wins.
+
+If there is none, `[storage] detect_formats` may *detect* some built-in formats by the names of the record's source.
+These are only guesses, which are tried on each line.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -18,6 +21,7 @@ from common.query import sources
 from common.query.tree import Builtin
 from facade.ingest.jsontext import json_in
 from facade.ingest.members import leaves_of
+from facade.ingest.parsing.naming import NAMING_MEMBERS, names_in
 from facade.ingest.records import LogRecord
 
 _SERVICE_FIELDS = frozenset(sources.FIELDS[Builtin.SERVICE])
@@ -32,20 +36,38 @@ class FormatChoice:
         chosen: the format of all these lines, if it is known.
         unmatched: by format, the number of the upload's records that did not fit it.
         is_active: a format may be chosen for some line. Otherwise only built-in ones apply, by their marks.
+        detected: the formats for the names that all these lines have.
+        detects: formats may be detected for some line.
     """
 
     catalog: FormatCatalog
     chosen: CompiledFormat | None = None
     unmatched: Counter[str] = field(default_factory=Counter)
+    detected: tuple[CompiledFormat, ...] = ()
     is_active: bool = field(init=False)
+    detects: bool = field(init=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "is_active", bool(self.chosen) or self.catalog.has_services)
+        object.__setattr__(self, "detects", self.catalog.detects and not self.chosen)
 
     def within(self, fields: Mapping[str, Any]) -> "FormatChoice":
         """The choice for the lines that all have some fields, such as those of a file or a stream."""
         chosen = self.of_fields(fields)
-        return self if chosen is self.chosen else replace(self, chosen=chosen)
+        detected = () if chosen else self.detected_in([fields])
+        is_same = chosen is self.chosen and detected == self.detected
+        return self if is_same else replace(self, chosen=chosen, detected=detected)
+
+    def detected_in(self, objects: Sequence[Mapping[str, Any]]) -> tuple[CompiledFormat, ...]:
+        """`detected`, and the formats for the names in any of some objects: the layers of a record, or a batch."""
+        if not self.detects or all(map(NAMING_MEMBERS.isdisjoint, objects)):
+            return self.detected
+        return tuple(dict.fromkeys(self.detected + self.catalog.detected(names_in(objects))))
+
+    def detected_for(self, line: str) -> tuple[CompiledFormat, ...]:
+        """The same for a line whose prefix may name its service."""
+        _, prefix = split_prefix(without_colours(line))
+        return self.detected_in([sender_fields(prefix)]) if prefix else self.detected
 
     def of_fields(self, fields: Mapping[str, Any]) -> CompiledFormat | None:
         if self.chosen or not self.is_active or _SERVICE_MEMBERS.isdisjoint(fields):

@@ -40,6 +40,12 @@ def inner_fields(fit: LineFit) -> dict[str, Any]:
     return fields
 
 
+def uncontradicted(pairs: dict[str, Any], fit: LineFit) -> dict[str, Any]:
+    """The pairs at the end of a line, without those that its format reads otherwise, such as `user=<ann>`."""
+    named = typed_fields(fit.values) if pairs else {}
+    return {name: value for name, value in pairs.items() if name == "level" or named.get(name, value) == value}
+
+
 def typed_fields(values: Mapping[str, str]) -> dict[str, Any]:
     """Captured texts as fields. Logs write `-` for no value."""
     return {

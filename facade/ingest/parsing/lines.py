@@ -6,7 +6,8 @@ contradicts it is named NAME_extracted. Only a prefix yields to the line behind 
 prefix.NAME. Colours are skipped.
 
 The `name=value` pairs at the end of the innermost text come last; see `pairs`. A built-in line format whose mark
-that text has then adds its fields. A format that the user has chosen (`choice`) reads the innermost layer alone.
+that text has, or that is detected for its source, then adds its fields. A format that the user has chosen (`choice`)
+reads the innermost layer alone.
 
 The outermost layer supplies the time, unless it is a shipper, which only knows when it read the line. An inner time
 then replaces it, provided that it has a usual name and an offset, and can be stored. The time that loses is a field.
@@ -24,9 +25,9 @@ from common.formats.colours import ESCAPE, without_colours
 from common.formats.lines.builtin import access, iis
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
-from common.formats.lines.catalog import marked_formats
+from common.formats.lines.catalog import builtins, marked_formats
 from common.formats.lines.description import FEWEST_MEMBERS, FORMAT_FIELD
-from common.formats.lines.matching import CompiledFormat, LineFit
+from common.formats.lines.matching import CompiledFormat, LineFit, first_fit
 from common.formats.plain import pairs_at_end
 from common.formats.prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmistakable, names_host, sender_fields
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, starts_with_timestamp, time_in
@@ -46,13 +47,14 @@ from common.formats.wrappers import (
 from common.query import levels
 from common.query.level_fields import stated_by
 from common.query.sources import JOB
-from common.query.text import EXTRACTED, GUESS_END, HIDDEN
+from common.query.text import BY_NAME, EXTRACTED, GUESS_END, HIDDEN
 from common.regex import lazy_regex
 from facade.ingest.encoding.fields import FEWEST_ROWS
 from facade.ingest.jsontext import json_in
 from facade.ingest.members import leaves_of, name_beside
 from facade.ingest.parsing import described
 from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
+from facade.ingest.parsing.naming import NAMING_MEMBERS
 from facade.ingest.parsing.pairs import PairReader, pairs_in
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.records import NO_FIELDS, Dated, LogRecord, ParsedBatch, Reading, line_of, pop_member
@@ -110,6 +112,7 @@ class LineReader:
         # By the chosen format, or None, and by text: the fits that were found for a whole batch.
         self._fits: dict[CompiledFormat | None, dict[str, LineFit]] = {}
         self._chosen: CompiledFormat | None = None  # for the current record
+        self._labels, self._formats_of_labels = NO_FIELDS, formats  # of the previous record
         self.header_format: CompiledFormat | None = None
         self._timestamps = timestamps or Timestamps()
         self._storable_ns = storable_ns
@@ -174,7 +177,7 @@ class LineReader:
         """Give a record the fields, the level and the time that its line holds. Returns the same record."""
         chosen = self._formats.of_record(record, self.hosts) if self._formats.is_active else None
         if not chosen or record.text.isspace():
-            self._read_by_guesses(record)
+            self._read_by_guesses(record, detects=self._formats.detects)
             return record
         usual = self._timestamps
         self._chosen, self._timestamps = chosen, chosen.timestamps(usual)
@@ -188,30 +191,63 @@ class LineReader:
                 self._read_by_guesses(record)
         return record
 
-    def _read_by_guesses(self, record: LogRecord) -> str:
+    def _read_by_guesses(self, record: LogRecord, *, detects: bool = False) -> str:
         """Read a record whose format nobody has chosen, and return its innermost text."""
         text = record.text
         has_job_of_line = record.has_job_of_line or JOB not in record.fields  # any `job` added below is the line's
         free_text = "" if record.reading is Reading.VERBATIM else text
         is_plain = True
-        if free_text and self._has_layers(free_text):
-            all_layers = layers(text, json_in, self.hosts, skips_colours=True)
+        all_layers = (
+            layers(text, json_in, self.hosts, skips_colours=True) if free_text and self._has_layers(text) else []
+        )
+        detected, logged = self._detected(record, all_layers) if detects and free_text else ((), "")
+        if all_layers:
             is_plain = all_layers[-1].syntax is PLAIN
             text, free_text = self._take_layers(record, all_layers)
             if len(record.text) > CHECKPOINT_CHARACTERS:
                 checkpoint()
         pairs = pairs_in(free_text) if "=" in free_text else {}
-        self.complete(record, text, pairs, has_job_of_line=has_job_of_line)
+        fit = None
         if is_plain and free_text:
             may_fit = self.header_format or (text not in self._unmarked and (self._fits or marked_formats(text)))
-            if may_fit and (fit := self._fit(text, None)):
-                self._add_automatic(record, fit, pairs)
+            fit = self._fit(text, None) if may_fit else None
+        if fit and self._chosen and builtins()[fit.format.name].needs_detection:
+            fit = None  # the user's format corrects the usual reading, which must not change below it
+        is_confirmed = fit and self._formats.catalog.is_confirmed(fit.format.name)
+        if detected and not fit and (fit := first_fit(detected, logged, self._timestamps, self.hosts)):
+            pairs = described.uncontradicted(pairs, fit)
+
+        self.complete(record, text, pairs, has_job_of_line=has_job_of_line)
+        if fit:
+            guess = BY_NAME if detected else ""
+            self._add_automatic(record, fit, pairs, guess=None if is_confirmed else guess)
+        elif detected and "\n" in logged and any(line_format.starts_record(logged) for line_format in detected):
+            record.fields = {**record.fields, GUESS_END: BY_NAME}  # its lines may have been joined by a guess
         return text
+
+    def _detected(self, record: LogRecord, all_layers: list[Layer]) -> tuple[tuple[CompiledFormat, ...], str]:
+        """The formats for the names of a record that has not been read, and the text that its program has logged."""
+        formats = self._of_labels(record.shared)
+        if not all_layers:
+            is_unnamed = NAMING_MEMBERS.isdisjoint(record.fields)
+            return formats.detected if is_unnamed else formats.detected_in([record.fields]), record.text
+        if all_layers[-1].syntax is JSON:  # it has no text, or one that a visitor may have sent
+            return (), ""
+        wrappers = _wrappers(all_layers)
+        naming = [record.fields, *(layer.members for layer in wrappers)]
+        naming += (sender_fields(layer.prefix) for layer in all_layers if layer.prefix)
+        return formats.detected_in(naming), wrappers[-1].message if wrappers else record.text
+
+    def _of_labels(self, labels: Mapping[str, Any]) -> FormatChoice:
+        """The formats for the records with some labels. Consecutive records mostly have the same."""
+        if labels is not self._labels:
+            self._labels, self._formats_of_labels = labels, self._formats.within(labels)
+        return self._formats_of_labels
 
     def _read_by_pattern(self, record: LogRecord, chosen: CompiledFormat) -> bool:
         """Read the wrappers of a record, and the text inside them by a format. If that fails, nothing is changed."""
         all_layers = layers(record.text, json_in, self.hosts, skips_colours=True)
-        wrappers = [layer for layer in all_layers if layer.syntax in (CRI, JSON) and layer.message]
+        wrappers = _wrappers(all_layers)
         fit = self._fit(wrappers[-1].message if wrappers else record.text, chosen)
         if not fit:
             return False
@@ -253,7 +289,7 @@ class LineReader:
             self.header_format = iis.HeaderFormat(fit.format, text)
         return fit
 
-    def _add_automatic(self, record: LogRecord, fit: LineFit, pairs: Mapping[str, Any]) -> None:
+    def _add_automatic(self, record: LogRecord, fit: LineFit, pairs: Mapping[str, Any], *, guess: str | None) -> None:
         """Add the result of a built-in format to a record that has its `pairs`. The sender's time and level stand."""
         is_guessed = record.dated is Dated.GUESSED and not (fit.has_prefix and starts_with_timestamp(record.text))
         if fit.time_ns and (is_guessed or not record.time):
@@ -264,8 +300,7 @@ class LineReader:
             fields = merged(fields, inner)
         if pairs:
             fields = {name: value for name, value in fields.items() if name not in pairs}
-        is_guess = not self._formats.catalog.is_confirmed(fit.format.name)
-        self._pairs.read_of_format(record, fit.format.name, level, fields, is_guess=is_guess)
+        self._pairs.read_of_format(record, fit.format.name, level, fields, guess=guess)
 
     def _has_layers(self, text: str) -> bool:
         """False if a text has no colours and no prefix, and is neither JSON, logfmt nor an access line."""
@@ -461,6 +496,11 @@ class LineReader:
         if labels and len(record.fields) + len(labels) > self._most_fields:
             # The encoder drops the last fields, so the labels are put first.
             record.fields = {**labels, **record.fields}
+
+
+def _wrappers(all_layers: list[Layer]) -> list[Layer]:
+    """The layers around the text that a line format describes."""
+    return [layer for layer in all_layers if layer.syntax in (CRI, JSON) and layer.message]
 
 
 def _is_beyond_zones(time: object, other: object) -> bool:

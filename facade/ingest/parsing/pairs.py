@@ -64,17 +64,17 @@ class PairReader:
             self._note_sources(record, misleading)
 
     def read_of_format(
-        self, record: LogRecord, name: str, level: object, fields: dict[str, Any], *, is_guess: bool
+        self, record: LogRecord, name: str, level: object, fields: dict[str, Any], *, guess: str | None
     ) -> None:
         """Add the fields of a format that applies by itself, like pairs, and its level unless the sender gave one.
 
-        With `is_guess`, the note GUESS_END follows them, so that drop queries can tell them from all other fields.
+        A `guess` follows them as the note GUESS_END, so that drop queries can tell them from all other fields.
         """
         known = _flat(self._defaults, record.shared, record.fields)
         added: dict[str, object] = {FORMAT_FIELD: name}
         if level and "level" not in known and "level" not in record.fields and not stated_by(known).is_final:
             added["level"] = level
-        end = {GUESS_END: ""} if is_guess else {}
+        end = {} if guess is None else {GUESS_END: guess}
         known |= added | end
         if len(known) > self._most_fields:
             return

@@ -10,12 +10,11 @@ from typing import Any
 
 from common.formats.colours import ESCAPE
 from common.formats.lines.builtin import access, logfmt
-from common.formats.lines.catalog import marked_formats
+from common.formats.lines.catalog import has_member_mark, marked_formats
 from common.formats.prefixes import split_prefix
 from common.formats.wrappers import BUSINESS_TIME_NAMES, HOISTED_NAMES, LOGFMT_TIME_NAMES, pop_logfmt_text
 from facade.ingest.columns import Members
 from facade.ingest.parsing.batches import NAMES_TO_COMPLETE
-from facade.ingest.parsing.choice import AUTOMATIC
 from facade.ingest.parsing.lines import SERILOG_TIME, may_have_layers, may_have_level
 from facade.ingest.parsing.pairs import pairs_in
 from facade.ingest.parsing.special_rows import may_be_layered
@@ -55,7 +54,7 @@ def are_simple(fields: Mapping[str, Any]) -> bool:
     """True if no field has a special meaning. That depends only on the names, and on the value of `status`."""
     if not _SPECIAL_NAMES.isdisjoint(fields) or (type(fields.get("status")) is str and may_have_level(fields)):
         return False
-    return not AUTOMATIC.catalog.of_members(fields.keys())
+    return not has_member_mark(fields.keys())
 
 
 def _holds_fields(text: str) -> bool:

@@ -27,7 +27,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from common.errors import RequestError, TooLargeError
 from common.formats.decoding import lines_within, text_lines
 from common.formats.lines.builtin import iis
-from common.formats.lines.matching import CompiledFormat
+from common.formats.lines.matching import CompiledFormat, has_start
 from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
 from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, LogEntry
@@ -501,7 +501,8 @@ class _GrowingFile:
 
     def _context_start(self, offsets: list[int]) -> int:
         """The index of the line from which parsing is enough to find the last entry. 0 is always right, but slow."""
-        if self._table_head or self._utf_16 or self._inference.formats.chosen:
+        formats = self._inference.formats
+        if self._table_head or self._utf_16 or formats.chosen or has_start(formats.detected):
             return 0
         data = self._chunk.data
         near_end = max(0, len(offsets) - 2 * FLAT_LINES)  # a longer entry has indented lines

@@ -10,6 +10,7 @@ from itertools import repeat
 from typing import Any
 
 from common import times
+from common.formats.lines.matching import has_start
 from common.formats.traces import ENTRY_BYTES, are_headers, are_undated_texts
 from facade.ingest.columns import samples_of
 from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
@@ -108,7 +109,7 @@ class ContainerLines:
         texts: list[Any] = list(map(dict.get, values, repeat("log")))
         if not names.isdisjoint(("message", "msg")) or set(map(type, texts)) != {str}:
             return 0
-        if self._formats.may_apply({}, values, ()):
+        if self._formats.may_apply({}, values, ()) or has_start(self._formats.detected_in(values)):
             return 0
         may_have_pieces = not names.isdisjoint(("logtag", "_p", _PIECE)) or max(map(len, texts)) >= DOCKER_PIECE // 4
         if (may_have_pieces and any(map(_is_piece, values, texts))) or not self._begin_entries(texts):

@@ -74,9 +74,9 @@ class Inference:
     def within(self, fields: Mapping[str, Any]) -> "Inference":
         """The same for the lines that all have some fields, with the times of their format."""
         formats = self.formats.within(fields)
-        return (
-            replace(self, formats=formats, timestamps=formats.timestamps(self.timestamps)) if formats.chosen else self
-        )
+        if formats is self.formats and not formats.chosen:
+            return self
+        return replace(self, formats=formats, timestamps=formats.timestamps(self.timestamps))
 
     def find_table(self, lines: Sequence[str]) -> tuple[int, Table] | None:
         """The index of the header among the first lines of a file, and its table; None for any other log."""

@@ -18,6 +18,7 @@ from common import times
 from common.formats.blocks import is_unfinished
 from common.formats.lines.builtin import access
 from common.formats.lines.catalog import marked_formats
+from common.formats.lines.matching import first_fit
 from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
 from common.query.levels import level_of
 from facade.ingest.columns import rows_where
@@ -212,11 +213,17 @@ class LogFile:
             yield from self._of_log(lines)
             return
         for part in self._reader.in_batches(lines) if lines else ():
-            if isinstance(part, DecodedBatch):
+            if not isinstance(part, DecodedBatch):
+                yield from self._of_log(part)
+            elif self._inference.formats.detects and any(map(self._fits_detected, part.texts)):
+                yield from self._of_log(part.texts)
+            else:
                 yield from self._inference.of_entries(self._joiner.flush())
                 yield part
-            else:
-                yield from self._of_log(part)
+
+    def _fits_detected(self, line: str) -> bool:
+        checkpoint()
+        return bool(first_fit(self._inference.formats.detected_for(line), line, self._inference.timestamps))
 
     def _of_log(self, lines: list[str]) -> Iterator[Item]:
         """The records of any lines, which are taken one by one."""

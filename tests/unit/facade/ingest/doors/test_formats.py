@@ -4,8 +4,9 @@ import base64
 import json
 import time
 import tomllib
+from collections import Counter
 from datetime import UTC
-from functools import partial
+from functools import cache, partial
 from types import SimpleNamespace
 
 import pytest
@@ -13,10 +14,12 @@ import pytest
 from common import config, ids, times
 from common.errors import ConfigError
 from common.formats.lines.catalog import FormatCatalog, builtins
-from common.formats.lines.description import FormatExample
+from common.formats.lines.description import FORMAT_FIELD, FormatExample
+from common.formats.timestamps import Timestamps
 from common.protocol.messages import Append
 from common.query.levels import level_of
 from common.query.loki import json_lines
+from common.query.text import GUESS_END
 from scripts.client.collector.plan import plan_of
 from scripts.client.records import KEY, MSG, TIME
 from scripts.commands.parsing import ParsingSender, format_choice
@@ -37,42 +40,49 @@ SECTIONS = (
 )
 MANUAL = "".join(blocks(page, heading, "toml")[0] for page, heading in SECTIONS)
 SHOP = "04/11/2025 08:00:00 | E | ann | card declined"
+TIMESTAMPS = Timestamps()
+DETECT = "[storage]\ndetect_formats = true\n"
 TRACE = 'Traceback (most recent call last):\n  File "a.py", line 1, in pay\n    x()\nKeyError: 7'
 
 
 def catalog_of(toml):
-    return FormatCatalog(config.check(tomllib.loads(toml)).formats)
+    settings = config.check(tomllib.loads(toml))
+    return FormatCatalog(settings.formats, detects=settings.storage.detect_formats)
 
 
-def file_of(lines):
-    return collect_body("".join(f"{line}\n" for line in lines).encode(), fields={"collector.service": "shop"})
+def file_of(lines, service="shop", **fields):
+    data = "".join(f"{line}\n" for line in lines).encode()
+    return collect_body(data, fields={"collector.service": service, **fields})
 
 
 def entries_of(texts):
     return collect_body(b"", entries=[base64.b64encode(text.encode()).decode() for text in texts], backlog=1_000)
 
 
-def requests(texts):
-    """For each route, the path and the body that store some records of the service `shop`."""
+def requests(texts, service="shop"):
+    """For each route, the path and the body that store some records of a service."""
     lines = "\n".join(texts).split("\n")
     docker = [json.dumps({"log": f"{line}\n", "stream": "stdout", "time": SENT}, separators=",:") for line in lines]
-    journal = {"__REALTIME_TIMESTAMP": str(SENT_NS // 1_000), "_STREAM_ID": "a", "SYSLOG_IDENTIFIER": "shop"}
-    documents = [{"@timestamp": SENT, "service": {"name": "shop"}, "message": text} for text in texts]
+    journal = {"__REALTIME_TIMESTAMP": str(SENT_NS // 1_000), "_STREAM_ID": "a", "SYSLOG_IDENTIFIER": service}
+    documents = [{"@timestamp": SENT, "service": {"name": service}, "message": text} for text in texts]
     resource = {
-        "resource": {"attributes": [{"key": "service.name", "value": {"stringValue": "shop"}}]},
+        "resource": {"attributes": [{"key": "service.name", "value": {"stringValue": service}}]},
         "scopeLogs": [{"logRecords": [{"timeUnixNano": SENT_NS, "body": {"stringValue": line}} for line in lines]}],
     }
 
     def push(values):
-        return {"streams": [{"stream": {"service": "shop"}, "values": [[str(SENT_NS), value] for value in values]}]}
+        return {"streams": [{"stream": {"service": service}, "values": [[str(SENT_NS), value] for value in values]}]}
 
     return {
-        "upload": ("/v1/ingest?field.service=shop", "\n".join(lines)),
-        "file": ("/v1/collect?", file_of(lines)),
-        "docker": ("/v1/collect?", file_of(docker)),
-        "kubelet": ("/v1/collect?", file_of(f"{SENT} stdout F {line}" for line in lines)),
+        "upload": (f"/v1/ingest?field.service={service}", "\n".join(lines)),
+        "file": ("/v1/collect?", file_of(lines, service)),
+        "docker": ("/v1/collect?", file_of(docker, service)),
+        "kubelet": ("/v1/collect?", file_of((f"{SENT} stdout F {line}" for line in lines), service)),
         "journal": ("/v1/collect?", entries_of(json.dumps({"MESSAGE": line, **journal}) for line in lines)),
-        "syslog": ("/v1/collect?", entries_of(f'<14>1 {SENT} web-1 shop 7 - [a@1 k="v" ] {text}' for text in texts)),
+        "syslog": (
+            "/v1/collect?",
+            entries_of(f'<14>1 {SENT} web-1 {service} 7 - [a@1 k="v" ] {text}' for text in texts),
+        ),
         "records": ("/v1/ingest?", documents),
         "bulk": ("/elastic/_bulk?", "".join(f'{{"create":{{}}}}\n{json.dumps(one)}\n' for one in documents)),
         "loki": ("/loki/api/v1/push?", push(texts)),
@@ -86,9 +96,10 @@ ROUTES = (*requests([]), "send")
 
 
 class Doors:
-    """A facade with some formats."""
+    """A facade with some formats, and a service that sends to it."""
 
-    def __init__(self, system, toml="", **filters):
+    def __init__(self, system, toml="", service="shop", **filters):
+        self._service = service
         self.catalog = catalog_of(toml)
         self.http = http_with(system, formats=self.catalog, **filters)
         self._calls = system.transport.called
@@ -97,11 +108,11 @@ class Doors:
     def store(self, route, texts, name=None):
         """The messages that some records become."""
         if route == "send":
-            formats = partial(format_choice, self.catalog, name, {"service": "shop"})
+            formats = partial(format_choice, self.catalog, name, {"service": self._service})
             sender = ParsingSender(SimpleNamespace(store=self._send), {}, UTC, may_repeat=False, formats=formats)
             list(sender.send(["\n".join([*texts, ""]).encode()], lambda: False))
         else:
-            path, body = requests(texts)[route]
+            path, body = requests(texts, self._service)[route]
             self.post(f"{path}&parse={name or 'auto'}", body)
         return self.news()
 
@@ -116,9 +127,9 @@ class Doors:
         self._calls.clear()
         return [*map(as_read, sent)]
 
-    def check(self, example, name=None, routes=ROUTES):
+    def check(self, example, name=None, routes=ROUTES, batch_routes=ROUTES):
         for route in routes:
-            for count in (1, BATCH):
+            for count in (1, BATCH) if route in batch_routes else (1,):
                 messages = self.store(route, [example.text] * count, name)
                 assert count == len(messages), route
                 for message in messages:
@@ -159,8 +170,9 @@ def builtin_examples():
 @pytest.mark.parametrize("routes", [("loki",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
 @pytest.mark.parametrize(("name", "example"), list(builtin_examples()))
 def test_each_example_is_right_on_every_route_alone_and_in_batches(log, name, example, routes):
-    doors = Doors(log.system)
-    if builtins()[name].mark or builtins()[name].members:
+    detects = builtins()[name].needs_detection or example.needs_detection
+    doors = Doors(log.system, DETECT if detects else "")
+    if builtins(detects=detects)[name].mark or builtins(detects=detects)[name].members:
         doors.check(example, None, routes)
         routes = routes[:1]  # no pre-filter stands before a named format
     doors.check(example, name, routes)
@@ -379,3 +391,194 @@ def test_a_wrong_description_is_refused_with_its_place_and_an_example(wrong):
     key = wrong.split()[0]
     with pytest.raises(ConfigError, match=rf"\[formats.shop\] {key} .*Example: {key} = "):
         catalog_of(f"[formats.shop]\n{wrong}")
+
+
+def usual_names(name):
+    return [glob.strip("*").replace("*", "-") for glob in builtins(detects=True)[name].names]
+
+
+def named_examples():
+    return [example for example in builtin_examples() if usual_names(example.values[0])]
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("routes", [("file",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
+@pytest.mark.parametrize(("name", "example"), named_examples())
+def test_with_the_setting_each_example_is_right_under_the_name_of_its_program(log, name, example, routes):
+    doors = Doors(log.system, DETECT, usual_names(name)[0])
+    doors.check(example, None, routes, batch_routes=("file", "loki"))
+    assert not doors.catalog.unmatched
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["postgresql", "gin", "auditd"])
+def test_a_detected_format_reads_batches_on_every_route(log, name):
+    Doors(log.system, DETECT, name).check(builtins()[name].examples[0])
+
+
+def read_as(service, text, catalog):
+    """The records that `send --parse` makes of a service's file, without the note for drops."""
+    formats = partial(format_choice, catalog, None, {"service": service})
+    client = SimpleNamespace(store=lambda lines, **_: (json.loads(line) | {"id": ""} for line in lines))
+    records = ParsingSender(client, {}, UTC, may_repeat=False, formats=formats).send([text.encode()], lambda: False)
+    return [record | {GUESS_END: ""} for record in records]
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(("name", "example"), list(builtin_examples()))
+def test_no_example_is_misread_under_the_names_of_other_formats(name, example):
+    """It is read as under a name that tells nothing, or else by its own format."""
+    catalog = FormatCatalog(detects=True)
+    usual = read_as("shop", example.text, catalog)
+    parts = {example.text, *example.text.split("\n")}
+    for formats, service in services_of_all_formats().items():
+        if any(other.fit(part, TIMESTAMPS) or other.starts_record(part) for other in formats for part in parts):
+            records = read_as(service, example.text, catalog)
+            assert usual == records or [name] == [record.get(FORMAT_FIELD) for record in records], service
+
+
+@cache
+def services_of_all_formats():
+    """One name for each set of formats that share some."""
+    catalog = FormatCatalog(detects=True)
+    return {catalog.detected([service]): service for name in builtins() for service in usual_names(name)}
+
+
+POSTGRES = builtins()["postgresql"].examples[0]  # an error with its statement
+GITEA = builtins()["gitea"].examples[1].text  # an error
+GIN = builtins()["gin"].examples[0].text
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "is_detected"),
+    [
+        ("log.file.path", "/var/log/postgresql-15-main.log.2.gz", True),
+        ("log.file.path", "/var/log/postgresql/main.log", True),
+        ("log.file.path", "/var/lib/pgsql/log/Mon.log", True),
+        ("log.file.path", "C:\\PostgreSQL\\log\\a.log", True),
+        ("log.file.path", "/home/postgres/shop/app.log", False),
+        ("container_image", "registry.example:5000/library/postgres:16@sha256:0a", True),
+        ("container_image", "postgres.example/postgres/shop:postgres", False),
+    ],
+)
+def test_a_file_or_an_image_names_the_format(system, field, value, is_detected):
+    doors = Doors(system, DETECT)
+    doors.post("/v1/collect", file_of(POSTGRES.text.split("\n"), **{field: value}))
+    expected = ["postgresql"] if is_detected else [None, None]
+    assert expected == [message["fields"].get(FORMAT_FIELD) for message in doors.news()]
+
+
+def test_send_detects_a_format_by_the_name_of_the_file(tmp_path, monkeypatch):
+    monkeypatch.setenv(config.CONFIG_FILE, str(tmp_path / "config.toml"))
+    (tmp_path / "config.toml").write_text(DETECT)
+    for name in ("gitea.log.1", "shop.log"):
+        (tmp_path / name).write_text(GITEA)
+    files = [str(tmp_path / name) for name in ("gitea.log.1", "shop.log")]
+    result = threefold("send", "--dry-run", "--parse", *files)
+    assert "gitea 1, auto 1" in result.stderr
+
+
+def test_send_learns_the_setting_from_the_server(system):
+    assert Doors(system, DETECT).http.simulate_get("/v1/formats").json["detect_formats"]
+
+
+@pytest.mark.parametrize("count", [1, BATCH, 150])
+def test_the_json_around_a_pushed_line_names_its_source(system, count):
+    doors = Doors(system, DETECT)
+    images = ["gitea/gitea:1", "shop:1"] * count
+    lines = [json.dumps({"log": GITEA[20:], "kubernetes": {"container_image": image}}) for image in images]
+    lines += [json.dumps({"log": GITEA, "kubernetes": {"container_image": image}}) for image in images]
+    lines += [json.dumps({"msg": GIN, "app": app}, separators=",:") for app in ["gin", "shop"] * count]
+    found = Counter(message["fields"].get(FORMAT_FIELD) for message in doors.store("loki", lines))
+    assert {"gitea": count, "gin": count, None: 4 * count} == found
+
+
+@pytest.mark.parametrize("route", ["upload", "docker", "journal"])
+def test_lines_that_fit_no_detected_format_are_read_as_usual(system, route):
+    others = ["2025-11-04 08:00:01,000 INFO: no action", '{"msg":"backed up"}', "done", TRACE]
+    usual = Doors(system, "", "postgres").store(route, others)
+    doors = Doors(system, DETECT, "postgres")
+    messages = doors.store(route, [POSTGRES.text, *others])
+    messages.remove(next(message for message in messages if message["msg"] == POSTGRES.text))
+    assert sorted((one["msg"], one["fields"]) for one in usual) == sorted(
+        (one["msg"], one["fields"]) for one in messages
+    )
+    assert not doors.catalog.unmatched
+
+
+def test_a_detected_start_does_not_depend_on_where_the_chunks_end(system):
+    doors = Doors(system, DETECT)
+    texts = [POSTGRES.text + f"\n{POSTGRES.text.splitlines()[1]}" * 12] * 3
+    data = "\n".join(texts).encode()
+    fields = {"collector.service": "postgres"}
+    start = 0
+    for stop in range(200, len(data), 200):
+        start += doors.post("/v1/collect", collect_body(data[start:stop], end="open", fields=fields))["chunks"][0][
+            "taken"
+        ]
+    doors.post("/v1/collect", collect_body(data[start:], fields=fields))
+    assert texts == [message["msg"] for message in doors.news()]
+
+
+def test_a_detected_format_does_not_overrule_the_sender(system):
+    doors = Doors(system, DETECT)
+    record = {"message": GITEA, "service": "gitea", "severity": "info", "caller": "me", "timestamp": SENT}
+    doors.post("/v1/ingest", record)
+    (message,) = doors.news()
+    assert "gitea" == message["fields"][FORMAT_FIELD]
+    assert "info" == message["level"]
+    assert "me" == message["fields"]["caller"]
+    assert message["time"].startswith("2025-11-06")
+
+
+@pytest.mark.parametrize("keys", ['pattern = "<day> <msg>"', 'tz = "UTC"'])
+def test_a_format_that_the_user_names_beats_a_detected_one(system, keys):
+    (message,) = Doors(system, f'{DETECT}[formats.mine]\nservices = ["gitea"]\n{keys}', "gitea").store("file", [GITEA])
+    assert "mine" == message["fields"][FORMAT_FIELD]
+    assert "caller" not in message["fields"]
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("routes", [("file",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
+@pytest.mark.parametrize("table", ["", "[formats.postgresql]\n[formats.gitea]"])
+@pytest.mark.parametrize(
+    ("service", "text", "query"),
+    [
+        ("gitea", GITEA.replace("[E]", "[D]"), "level=debug"),
+        ("postgres", POSTGRES.text, "user=ann"),
+        ("dovecot", builtins()["dovecot"].examples[0].text, '-session="<c2hvcA>"'),
+        ("postgres", POSTGRES.text, '"SELECT 1/0"'),
+        ("postgres", POSTGRES.text, "level=error"),
+        ("mysql-slow", f"{builtins()['mysql-slow'].examples[0].text}\nINFO ready", "orders"),
+        ("mysql-slow", "mysqld, Version: 8. started with:\nINFO ready", "Version"),
+    ],
+)
+def test_a_drop_takes_no_further_line_because_of_a_detected_format(system, service, text, query, table, routes):
+    def kept_lines(toml, route):
+        messages = Doors(system, toml, service, drop=(query,)).store(route, [text])
+        return {line for message in messages for line in message["msg"].split("\n")}
+
+    for route in routes:
+        assert kept_lines(table, route) <= kept_lines(DETECT + table, route), route
+
+
+def test_a_drop_still_takes_the_lines_of_a_detected_format_that_it_finds_anyway(system):
+    assert [] == Doors(system, DETECT, "postgres", drop=("@service=postgres UTC",)).store("file", [POSTGRES.text])
+
+
+def test_a_mask_hides_the_field_of_a_detected_format(system):
+    doors = Doors(system, DETECT, "postgres", mask_keys=("user",))
+    (message,) = doors.store("file", [POSTGRES.text.replace("ann", "annabelle")])
+    assert "annabelle" not in str(message)
+
+
+@pytest.mark.parametrize("setting", ["", DETECT])
+@pytest.mark.parametrize("keys", ['tz = "UTC"', 'tz = "UTC"\nservices = ["*"]'])
+def test_a_table_does_not_inherit_a_new_format_of_its_name(system, setting, keys):
+    for name, description in builtins().items():
+        if description.needs_detection:
+            doors = Doors(system, f"{setting}[formats.{name}]\n{keys}", name)
+            other = Doors(system, f"[formats.mine]\n{keys}", name)
+            texts = [description.examples[0].text]
+            names = [[list(message["fields"]) for message in one.store("loki", texts)] for one in (doors, other)]
+            assert names[0] == names[1], name
