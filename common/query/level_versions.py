@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from common.query.level_fields import is_level_or_severity, may_state
 
-RULES = 4  # the present version; 0.3.0 wrote 0, 0.4.0 wrote 1, no release wrote 2, and 0.5.0 wrote 3
+RULES = 5  # the present version; 0.3.0 wrote 0, 0.4.0 wrote 1, no release wrote 2, 0.5.0 wrote 3, and 0.6.0 wrote 4
 
 
 class LevelChanges(NamedTuple):
@@ -45,11 +45,15 @@ _CRASHES = (
     r"(?i)killed(?:\W|\\[nr])*(?:$|\")|core dumped|: line \d+: |most recent call last|exception in thread"
     r"|(?:\.[cm]?[jt]s|node:[\w/]+|\[eval\]|\[stdin\]):\d|\", line \d"
 )
+_SEVERE = "(?:warn|warning|error|fatal|critical)"
+_CELERY_AND_NLOG = rf"(?i:(?:: |\[){_SEVERE}\\*/|\| ?{_SEVERE} *\|)"  # JSON may escape the slash
+_SINCE_4 = f"{_COLOURS}|{_CELERY_AND_NLOG}"
 
 # A version without an entry, such as that of a later release, may differ on any message.
 CHANGES_SINCE = {
-    0: LevelChanges(may_state, f"{_WRAPPERS_AND_NUMBERS}|{_ACCESS_LINES}|{_NEW_WORDS}|{_COLOURS}|{_CRASHES}"),
-    1: LevelChanges(is_level_or_severity, f"{_WRAPPERS_AND_NUMBERS}|{_COLOURS}|{_CRASHES}"),
-    2: LevelChanges(lambda _name: False, f"{_COLOURS}|{_CRASHES}"),
-    3: LevelChanges(lambda _name: False, f"{_COLOURS}|{_CRASHES}"),
+    0: LevelChanges(may_state, f"{_WRAPPERS_AND_NUMBERS}|{_ACCESS_LINES}|{_NEW_WORDS}|{_SINCE_4}|{_CRASHES}"),
+    1: LevelChanges(is_level_or_severity, f"{_WRAPPERS_AND_NUMBERS}|{_SINCE_4}|{_CRASHES}"),
+    2: LevelChanges(lambda _name: False, f"{_SINCE_4}|{_CRASHES}"),
+    3: LevelChanges(lambda _name: False, f"{_SINCE_4}|{_CRASHES}"),
+    4: LevelChanges(lambda _name: False, _SINCE_4),
 }

@@ -40,6 +40,8 @@ START_CHARACTERS = 120  # of a text are searched for a level: enough for a time,
 _WINDOWS = "Critical|Error|Warning|Information|Verbose"
 _DOTNET = "trce|dbug|fail|crit"
 _WORDS = "TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|SEVERE|FATAL|CRITICAL|PANIC"
+# Some formats give only these levels, because a lower one would let existing drop queries take more.
+_SEVERE = "WARN|WARNING|ERROR|FATAL|CRITICAL"
 _AT_START = rf"""
       ([IWEF])\d{{4}}(?:\d{{4}})?\ \d\d:                             # E0102 15:04:05, as in Kubernetes
     | \d\d-\d\d\ [\d:.]++\ ++(?:\d++\ ++\d++\ )?([DIWEF])[\ /]       # Android's logcat
@@ -52,6 +54,9 @@ _LEVEL = rf"""
         \ *(?:\]|>(?!.*</))                                          # [core:error], <warn>
     | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
     | \t((?i:{_WORDS})|{_WINDOWS})\t
+    | (?::(?<=\d:)\ |\[)({_SEVERE})/[^\s\]]++\]                      # Celery's 08:00:00,049: ERROR/MainProcess]
+    | :\d\d[\d.,Z]*+(?:\ ?[+-]\d\d:?\d\d)?\ ?\|(?:\ ?\d*+\ ?\|)?
+        \ ?((?i:{_SEVERE}))\ *+\|                                    # NLog's 08:00:00.2|Error|
     | "(?i:(?:log[._]?)?level|lvl|severity)":\ ?"?([^\W\d]\w*)       # "level":"warn"
     | "(?i:(?:log[._]?)?level|lvl)":\ ?"?({"|".join(USUAL_NUMBERS)})\b
     | \.({_WORDS}|ALERT|EMERGENCY):                                  # app.ERROR:

@@ -47,6 +47,14 @@ CHANGED_SINCE_0_5 = [
     ('  File "shop.py", line 1', {}, None, "error"),
     ("web-1  | Traceback (most recent call last):", {}, None, "error"),
 ]
+CHANGED_SINCE_0_6 = [
+    ("[2025-07-04 08:00:00,049: ERROR/MainProcess] lost", {}, None, "error"),
+    ("[2025-07-04 08:00:00,049: WARNING/ForkPoolWorker-2] DEBUG x", {}, "debug", "warn"),
+    ("2025-07-04 08:00:03.2|Fatal|Startup|locked", {"PRIORITY": "6"}, "info", "fatal"),
+    ("08:00:03 | 7 | Error | no", {}, None, "error"),
+    ("08:00:03|\x1b[31mError\x1b[0m|no", {}, None, "error"),
+    ('{"log":"[CRITICAL\\/MainProcess] gone"}', {}, None, "fatal"),
+]
 
 
 async def sealed_earlier(rows, indexed_rows=0, rules=0):
@@ -81,6 +89,9 @@ async def by_level(journal):
         *(([row], 0, 0) for row in CHANGED),
         *(([row], 0, 1) for row in CHANGED_SINCE_0_4),
         *(([row], 0, 3) for row in CHANGED_SINCE_0_5),
+        *(([row], 0, 4) for row in CHANGED_SINCE_0_6),
+        *((CHANGED_SINCE_0_6[:1], 0, rules) for rules in range(4)),
+        (CHANGED_SINCE_0_6, 1_000, 4),
         (CHANGED, 1_000, 0),
         (CHANGED_SINCE_0_4, 1_000, 1),
         ([("ERROR after a rollback", {}, "info", "error")], 0, 99),
@@ -99,7 +110,7 @@ async def test_stored_levels_are_corrected(changed, indexed_rows, rules):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("rules", [0, 1, 3])
+@pytest.mark.parametrize("rules", [0, 1, 3, 4])
 @pytest.mark.parametrize("doubtful", [[], [("battery level=3", {}, None, None)]])
 async def test_unchanged_levels_are_still_counted_without_rows(doubtful, rules, monkeypatch):
     """At once if the index shows that they are unchanged, and otherwise from the second time on."""
