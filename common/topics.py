@@ -56,6 +56,9 @@ class DeclaredTopic(TopicSettings, frozen=True, kw_only=True):
     mask_fields: Annotated[MaskFields, Meta(description="like `mask_keys`, but masks more in doubt")] = ()
     mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions whose matches are masked")] = ()
     mask_keys: Annotated[MaskFields, Meta(description="keys whose values are masked before they are stored")] = ()
+    drop_whole_entries: Annotated[
+        bool, Meta(description="true: a drop also takes the lines that were joined to a matching line")
+    ] = False
 
 
 class FilterSettings(Struct, frozen=True):
@@ -65,6 +68,7 @@ class FilterSettings(Struct, frozen=True):
     mask_fields: tuple[str, ...] = ()
     mask_patterns: tuple[str, ...] = ()
     mask_keys: tuple[str, ...] = ()
+    drop_whole_entries: bool = False
 
     @property
     def has_masks(self) -> bool:
@@ -76,6 +80,7 @@ class FilterSettings(Struct, frozen=True):
             self.mask_fields + other.mask_fields,
             self.mask_patterns + other.mask_patterns,
             self.mask_keys + other.mask_keys,
+            self.drop_whole_entries,
         )
 
 

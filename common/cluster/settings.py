@@ -74,7 +74,11 @@ def shared_settings(config: Config) -> dict[str, str]:
     if config.roles:
         texts[ROLES] = _version(config.roles)
     filters = config.filters.items()
-    texts[DROP] = _version({topic: sorted(settings.drop) for topic, settings in filters if settings.drop})
+    drops = {topic: sorted(settings.drop) for topic, settings in filters if settings.drop}
+    for topic, settings in filters:
+        if settings.drop_whole_entries:  # without it, the digest is that of earlier releases
+            drops.setdefault(topic, []).append("drop_whole_entries = true")
+    texts[DROP] = _version(drops)
     texts[MASKS] = _version(
         {
             topic: [sorted(settings.mask_fields), sorted(settings.mask_patterns), *sorted(settings.mask_keys)]

@@ -217,6 +217,9 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = 10.0
     mask_keys: Annotated[MaskFields, Meta(description="keys whose values are masked in `default`")] = ()
     masks_for_all_topics: Annotated[bool, Meta(description="true: these masks apply in every topic")] = False
+    drop_whole_entries: Annotated[
+        bool, Meta(description="true: a drop in `default` also takes the lines that were joined to a matching line")
+    ] = False
     detect_formats: Annotated[
         bool, Meta(description="true: read lines as well as this release can, in every topic; later ones read more")
     ] = False

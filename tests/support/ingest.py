@@ -19,6 +19,11 @@ def http_with(system, *, retention_days=0, days_in_force=None, topics=None, form
     return system.http(maker=maker, filters=filters, topics=topics or (), formats=formats)
 
 
+def http_of(system, config):
+    """An HTTP client of a new facade with the topics, drops and masks of a configuration."""
+    return system.http(filters=Filters(config.filters), topics=config.topics)
+
+
 def converted(items, limits=None, maker=None):
     """The items of a format, with the message of each record in its place."""
     batches = (maker or MessageMaker(limits)).batches(items)

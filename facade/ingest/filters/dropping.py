@@ -39,12 +39,22 @@ class Dropped(Struct, frozen=True, gc=False):
 class Dropper:
     """Applies drop queries to the messages of one upload in one topic.
 
+    With `whole_entries`, an entry of several lines is tested as one text, as a search would.
+
     Attributes:
         count: the number of dropped records.
         spared: by line format, the number of records that were kept only because nobody has named it.
     """
 
-    def __init__(self, conditions: Sequence[Condition], topic: str, offload: Offload = lambda _, call: call()) -> None:
+    def __init__(
+        self,
+        conditions: Sequence[Condition],
+        topic: str,
+        offload: Offload = lambda _, call: call(),
+        *,
+        whole_entries: bool = False,
+    ) -> None:
+        self._whole_entries = whole_entries
         self._condition = Or(tuple(conditions))
         self._cost = cost_of(self._condition)
         self._topic = topic
@@ -110,7 +120,9 @@ class Dropper:
         """Lines that were joined by a guess may be of different records, so the queries must find each of these."""
         if not self._finds(text, fields):
             return False
-        first, *others = doubtful_parts(text, level_of, is_logged=is_logged) if "\n" in text else [text]
+        if self._whole_entries or "\n" not in text:
+            return True
+        first, *others = doubtful_parts(text, level_of, is_logged=is_logged)
         if not others:
             return True
         fields_of_source = _without_those_of(first, fields)

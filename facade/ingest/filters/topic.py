@@ -32,6 +32,7 @@ class Filters:
     def __init__(self, settings: Mapping[str, FilterSettings] | None = None, *, has_topics: bool = False) -> None:
         self._conditions: dict[str, list[Condition]] = {}
         self._masks: dict[str, Masks] = {}
+        self._dropping_whole = {topic for topic, filters in (settings or {}).items() if filters.drop_whole_entries}
         for topic, filters in (settings or {}).items():
             self._conditions[topic] = [parse_drop(query, has_topics=has_topics) for query in filters.drop]
             if filters.has_masks:
@@ -44,7 +45,8 @@ class Filters:
     ) -> "UploadFilter":
         """The filter for the records of one upload in a topic."""
         conditions = [*self._conditions.get(topic, ()), *options.drop]
-        dropper = Dropper(conditions, topic, offload) if conditions else None
+        whole_entries = topic in self._dropping_whole
+        dropper = Dropper(conditions, topic, offload, whole_entries=whole_entries) if conditions else None
         masker = None
         masks = self._masks.get(topic)
         if masks:

@@ -3,10 +3,11 @@
 import pytest
 
 from common import config
+from common.cluster.settings import shared_settings
 from common.errors import ConfigError
 from common.topics import MOST_DROP_QUERIES, FilterSettings
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
-from tests.support.ingest import http_with
+from tests.support.ingest import http_of, http_with
 
 LINES = (
     '1.2.3.4 - - [30/Dec/2025:04:00:00 +0000] "GET /healthz?a=1 HTTP/1.1" 200 2',
@@ -112,6 +113,24 @@ def test_a_slip_is_refused(http, query, reason):
 @pytest.mark.parametrize("given", ["host=(a, b)", "['host=(a, b)']", ["host=(a, b)"]])
 def test_a_single_query_is_not_split_at_its_commas(given):
     assert config.check({"storage": {"drop": given}}).filters == {"": FilterSettings(drop=("host=(a, b)",))}
+
+
+def test_each_topic_says_whether_it_drops_whole_entries(system):
+    drop = {"drop": ["level=debug"]}
+    topics = {"web": drop | {"drop_whole_entries": True}, "shop": drop}
+    http = http_of(system, config.check({"storage": drop | {"masks_for_all_topics": True}, "topics": topics}))
+    entry = "2025-11-24 08:00:00 DEBUG running\nSELECT 1"
+
+    answers = [http.simulate_post(f"/v1/ingest?topic={topic}", body=entry).json for topic in ("default", *topics)]
+
+    assert [None, 1, None] == [answer.get("dropped") for answer in answers]
+
+
+def test_hosts_compare_whether_they_drop_whole_entries():
+    storages = ({"drop": ["noise"], "drop_whole_entries": is_whole} for is_whole in (False, True))
+    in_parts, whole = (shared_settings(config.check({"storage": storage})) for storage in storages)
+
+    assert in_parts != whole
 
 
 def test_a_request_has_a_limit_on_its_drop_queries(http):
