@@ -1,6 +1,6 @@
 """Finds the lines that a program has certainly printed together: a stack trace, or a text with its indented rest.
 
-Such lines are a *block*. Nothing marks its end, so a line continues it only if `_NEXT` has a transition for that line.
+Such lines are a *block*. Nothing marks its end, so a line continues it only if there is a transition for that line.
 The message of an exception may have any further lines, so some states *hold* unknown lines until a later one decides.
 
 All patterns are matched against the start of a line without its colours. `traces` makes records of blocks.
@@ -10,11 +10,12 @@ import enum
 import re
 from typing import NamedTuple
 
-from common.formats import crashes
+from common.formats import crashes, notices
 from common.formats.plain import SQL
 from common.regex import lazy_regex
 
 HELD_LINES = 50  # limit on the lines of an exception's message
+WARNING_LINES = 12  # limit on the further lines of a warning's message
 
 
 class BlockState(enum.Enum):
@@ -31,6 +32,7 @@ class BlockState(enum.Enum):
     PYTHON_TITLE = enum.auto()  # a line that a traceback follows
     PYTHON_FRAME = enum.auto()
     PYTHON_ERROR = enum.auto()
+    PYTHON_WARNING = enum.auto()  # its message, which its source line follows
     END = enum.auto()
 
 
@@ -51,6 +53,8 @@ _PYTHON_FRAME = lazy_regex(r'[ |]++File ".*", line \d+(?:,? in (?P<function>\S+)
 _PYTHON_STACK = lazy_regex(r"Stack \(most recent call last\):")
 _CHAINED = lazy_regex("During handling of the above exception|The above exception was the direct cause")
 _RAISED = lazy_regex(r"[^\W\d][\w.<>]*(?::|\s*$)")
+_EXCEPTION_LINE = lazy_regex(r"(?![A-Z]++:)[^\W\d][\w.<>]*+(?:: |:?\s*$)")  # unlike _RAISED, it is no `INFO: text`
+_SOURCE_LINE = lazy_regex(rf"(?!{_PYTHON_START.pattern})  \S")
 _PYTHON_DETAIL = lazy_regex(r"\[SQL: |\[parameters: |\(Background on this error|DETAIL: |HINT: |LINE \d+: ")
 _GROUP_END = lazy_regex(r"    \+-{36}")
 _BOX = lazy_regex("[│╰└]")
@@ -86,6 +90,7 @@ _LOGGED = lazy_regex(r"\[?\d+[-/.:]\d|.{0,40}\b(?:DEBUG|INFO|WARN|WARNING)\b")
 _CLOSING = lazy_regex(r"\"?[\]})]|</")
 _OPENING = lazy_regex(r"[\[{(]\s*$|\[?\{'")
 _SQL_CLAUSE = lazy_regex(r"(?:FROM|WHERE|SET|VALUES|(?:[A-Z]++ )*?JOIN|(?:GROUP|ORDER) BY|HAVING|LIMIT|AND|OR)\b")
+_CONTINUES_TEXT = lazy_regex(f"{_SQL_CLAUSE.pattern}|{notices.WARNING_DETAIL.pattern}")
 _ANY = lazy_regex("")
 
 
@@ -127,6 +132,7 @@ _NEXT = {
         {_CHAINED: BlockState.PYTHON_TITLE, _PYTHON_STACK: BlockState.BODY, _PYTHON_DETAIL: BlockState.PYTHON_ERROR},
         HELD_LINES,
     ),
+    BlockState.PYTHON_WARNING: _Transitions({_SOURCE_LINE: BlockState.BODY}, WARNING_LINES),
     BlockState.END: _Transitions({}),
 }
 _FIRST_STATES = {
@@ -137,6 +143,8 @@ _FIRST_STATES = {
     _KILLED: BlockState.END,
     _CRASH: BlockState.MESSAGE,
     _ERROR: BlockState.MESSAGE,
+    notices.PYTHON_WARNING: BlockState.PYTHON_WARNING,
+    notices.REQUEST_WITH_TRACE: BlockState.BODY,
     # The start of these traces is missing, because a pause or the end of a request has cut it off.
     _CHAINED: BlockState.PYTHON_TITLE,
     _PYTHON_FRAME: BlockState.PYTHON_FRAME,
@@ -230,9 +238,8 @@ class Block:
 
     def _state_after(self, line: str) -> BlockState | None:
         """The next state; None unless the line certainly continues the block."""
-        for pattern, state in _NEXT[self.state].states.items():
-            if pattern.match(line):
-                return state
+        if state := self._state_by_pattern(line):
+            return state
         if self.state is BlockState.END:
             return None
         if line[0].isspace():
@@ -242,6 +249,25 @@ class Block:
         if _CLOSING.match(line) and self.state is not BlockState.TEXT:
             return self.state
         return BlockState.BODY if not self.has_stack and self._continues_text(line) else None
+
+    def _state_by_pattern(self, line: str) -> BlockState | None:
+        """The state of `_NEXT`, or that of a transition which also depends on an earlier line."""
+        # Python prints a cause that was never raised without a traceback, so only its chain shows what it is.
+        if _CHAINED.match(line) and self._may_be_cause():
+            return BlockState.PYTHON_TITLE
+        if self.state is BlockState.PYTHON_TITLE and _CHAINED.match(self._last_line) and may_name_exception(line):
+            return BlockState.PYTHON_ERROR
+        if notices.WARNING_DETAIL.match(line) and notices.WARNING.match(self.first_line):
+            return BlockState.BODY
+        for pattern, state in _NEXT[self.state].states.items():
+            if pattern.match(line):
+                return state
+        return None
+
+    def _may_be_cause(self) -> bool:
+        """True if the block is only the type and the message of an exception, perhaps below the name of a thread."""
+        has_title = self.state is BlockState.MESSAGE and _PYTHON_TITLE.match(self.first_line)
+        return not self.has_stack and (bool(has_title) or may_name_exception(self.first_line))
 
     def _takes_as_indented(self, line: str) -> bool:
         if self.state is BlockState.PYTHON_FRAME:
@@ -278,6 +304,11 @@ def starts_trace(line: str) -> bool:
     return bool(_STARTS_TRACE.match(line))
 
 
+def may_name_exception(line: str) -> bool:
+    """True for a line like the last one of Python's traceback, such as `shop.Declined: no funds`."""
+    return bool(_EXCEPTION_LINE.match(line))
+
+
 def has_detached_frames(lines: list[str]) -> bool:
     """True if the lines below a log line have a stack trace, which does not simply continue an error in that line."""
     if not lines or _FRAME.match(lines[0]):
@@ -287,7 +318,7 @@ def has_detached_frames(lines: list[str]) -> bool:
 
 def may_join(line: str) -> bool:
     """False for a line that neither starts a trace nor continues a plain text."""
-    return not line[:1].isalnum() or bool(_MAY_BE_TRACE.match(line) or _SQL_CLAUSE.match(line))
+    return not line[:1].isalnum() or bool(_MAY_BE_TRACE.match(line) or _CONTINUES_TEXT.match(line))
 
 
 def is_unfinished(line: str) -> bool:

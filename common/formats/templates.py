@@ -4,7 +4,7 @@ Each becomes an RE2 expression whose groups are g0, g1 and so on, and the name o
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 
 FIELD_NAME = r"[^\W\d][\w.-]{0,127}"
 
@@ -35,12 +35,13 @@ def regexp_expression(pattern: str) -> tuple[str, tuple[str, ...]]:
 
 
 def template_expression(
-    template: str, values: Mapping[str, str] | None = None, blank: str = " "
+    template: str, values: Mapping[str, str] | None = None, blank: str = " ", optional: Container[str] = ()
 ) -> tuple[str, tuple[str, ...]]:
     """Translate `took <ms>ms`; raises ValueError with the reason.
 
     A placeholder ends at the first occurrence of the text after it, and never takes a line break. `values` has
-    other expressions for some placeholders, and `blank` is the expression for a blank.
+    other expressions for some placeholders, and `blank` is the expression for a blank. If the last placeholder is
+    `optional`, a line may end before the blank in front of it.
     """
     # A final ` <_>` or ` <*>` only skips the rest of the line, so it is dropped. Its blank stays.
     template = re.sub(r"(?<= )<[_*]>\Z", "", template)
@@ -66,6 +67,9 @@ def template_expression(
         if name not in _SKIPPED:
             value = f"(?P<g{len(names)}>{value})"
             names.append(name)
+        if name in optional and not following and pattern.endswith(blank):
+            pattern = pattern.removesuffix(blank)
+            value = rf"(?:{blank}{value}|\r?$)"
         pattern += value + end
     if not names:
         raise ValueError("it has no <name>")

@@ -56,7 +56,9 @@ _LEADING = lazy_regex(
     r"(?(zone)|(?P<unread>\+?\d|-\d\b| [+-]\d[]\"]| \+1[0-4] | ?(?:UTC|GMT)[+-]\d|(?(day) [A-Z]{3,4} \d{4}|(?!))|))"
     r"|(?P<epoch>1\d{9}\.\d{3,9}\b))"  # seconds since 1970; an integer could be anything
     # The logs of clusters have a column of seconds: before its date, or between an event and a flag.
-    r"|(?:\S++ (?=\d{10} \d{4}\.\d\d\.\d\d )|\d++ (?:\S++ ){3}(?=\d{10} -?[01] ))(?P<seconds>1\d{9})",
+    # Redis writes only seconds when it handles a signal.
+    r"|(?:\S++ (?=\d{10} \d{4}\.\d\d\.\d\d )|\d++ (?:\S++ ){3}(?=\d{10} -?[01] )"
+    rf"|{_SOURCE}?(?:\d++:signal-handler|\[\d++ \| signal handler\]) \((?=\d{{10}}\)))(?P<seconds>1\d{{9}})",
     re.ASCII,
 )
 _HAS_TIME = lazy_regex(r"\d(?::\d|\d{5})")  # rules out most other lines at a fraction of the cost

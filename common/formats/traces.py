@@ -1,8 +1,9 @@
 """The one rule for where a record begins: in files, in containers, in the journal, and among a shipper's lines.
 
 An *entry* is the lines of one record. A *header* is a line that begins an entry whatever precedes it: it is *dated*
-(starts with a timestamp), starts with a level, or is JSON, logfmt or an access line. The lines from one header to the
-next are divided into *blocks* (see `blocks`), and `_OpenEntry` decides whether each continues the entry above it:
+(starts with a timestamp), starts with a level, is JSON, logfmt or an access line, or is one of the `notices`. The
+lines from one header to the next are divided into *blocks* (see `blocks`), and `_OpenEntry` decides whether each
+continues the entry above it:
 
 - A crash is an entry of its own.
 - A stack trace belongs to the line that has logged it.
@@ -20,6 +21,7 @@ from functools import partial
 from itertools import repeat
 from typing import NamedTuple, Protocol
 
+from common.formats import notices
 from common.formats.blocks import (
     HELD_LINES,
     Author,
@@ -28,6 +30,7 @@ from common.formats.blocks import (
     has_detached_frames,
     is_unfinished,
     may_join,
+    may_name_exception,
     starts_trace,
 )
 from common.formats.colours import ESCAPE, without_colours
@@ -41,6 +44,8 @@ from common.regex import lazy_regex
 FLAT_LINES = 200  # so many undated lines in a row without indentation are a log of their own, not one entry
 MESSAGE_BLOCKS = 5  # limit on the blocks of an undated error above its stack trace
 ENTRY_BYTES = 60_000  # a longer entry is split between lines, so that no message is truncated
+SILENCE_NS = 60 * 10**9  # a warning within a longer silence is rather the start of a new run than the end of the last
+NOTICE_CHARACTERS = 8_192  # limit on the consecutive notices that wait for the time of the next line
 DOTNET_INDENT = " " * 6  # of the text that .NET's console logger prints below the level and the category
 
 LevelOf = Callable[[str, Mapping[str, object]], str]  # takes a text and its fields
@@ -76,6 +81,8 @@ class _FirstLine(enum.Enum):
     DATED = enum.auto()
     LEVELLED = enum.auto()
     RECORD = enum.auto()  # it has its own fields, and perhaps its own time among them
+    WARNING = enum.auto()  # a notice of a runtime
+    REQUEST = enum.auto()  # a notice of a failed request, whose access line follows
     PLAIN = enum.auto()  # it is no header
     START = enum.auto()  # it matches the `start` of its format, so all lines continue it until the next such line
 
@@ -88,6 +95,7 @@ class _Severity(enum.IntEnum):
 
 
 _SEVERITIES = {"": _Severity.NONE, "warn": _Severity.WARNING, "error": _Severity.ERROR, "fatal": _Severity.ERROR}
+_NOTICES = (_FirstLine.WARNING, _FirstLine.REQUEST)
 _ANY_ZONE = Timestamps()  # for where it matters only whether a time is readable
 _START_CHARACTERS = 300  # of a line are matched, which bounds the time that a pattern takes
 _END_CHARACTERS = 40  # of a longer line are matched too, because they show whether it is finished
@@ -151,6 +159,9 @@ class EntryJoiner:
         self.may_have_marks = True
         self.time_ns: int | None = None
         self._record = ""  # the latest record, whose time is read only if an undated line follows
+        self._written_ns: int | None = None  # when the first waiting line was written, if its own time is earlier
+        self._notices: list[LogEntry] = []  # complete ones above the waiting lines, which a later time may yet date
+        self._notice_lines = 0  # of these
 
         self._lines: list[str] = []  # the waiting lines, whose entries a further line may change
         self._bytes = 0  # of these
@@ -164,7 +175,7 @@ class EntryJoiner:
     @property
     def waiting_lines(self) -> int:
         """How many of the last lines have not been returned. A new joiner that starts there makes the same entries."""
-        return len(self._lines)
+        return self._notice_lines + len(self._lines)
 
     def look_ahead(self, lines: Iterable[str]) -> None:
         """Peek at the first lines of a log, so that lines before its first timestamp get that time."""
@@ -174,7 +185,7 @@ class EntryJoiner:
                 return
             time_ns = self._timestamps.leading(start) if self._timestamps else None
             if not time_ns and (fit := self._automatic_fit(line) or self._detected_fit(line)):
-                time_ns = fit.time_ns
+                time_ns = fit.written_ns
             if time_ns or _RECORD.match(start) or shows_time(start):
                 self.time_ns = time_ns or self._time_of_record(line)
                 if self.time_ns:  # a rotation may have cut the first entry
@@ -212,13 +223,16 @@ class EntryJoiner:
 
     def add_record(self, line: str) -> list[LogEntry]:
         """As `add` for a line of JSON that the caller decodes itself, and that is therefore not returned."""
-        entries = self.flush()
+        is_needed = self._head in _NOTICES and self._lines and self._timestamps
+        entries = self._flush_before(self._time_of_record(line) if is_needed else None)
         self._record = line
         return entries
 
     def flush(self) -> list[LogEntry]:
         """Return the entries of all waiting lines."""
-        entries = []
+        entries = self._notices
+        self._notices = []
+        self._notice_lines = 0
         while self._blocks and self._blocks[-1].held:
             entries += self._end_block()
         lines = self._lines
@@ -233,6 +247,10 @@ class EntryJoiner:
             texts = lines[:1]
         if texts and self._head is _FirstLine.RECORD:
             entries.append(LogEntry(texts.pop(0)))
+        if texts and self._written_ns:
+            entries.append(LogEntry(texts.pop(0), self.time_ns))
+            self.time_ns = self._written_ns
+            self._written_ns = None
         entries += [LogEntry(text, self.time_ns) for text in texts]
         self._lines = []
         self._bytes = 0
@@ -244,6 +262,16 @@ class EntryJoiner:
     def forget_time(self) -> None:
         """Give undated lines no time until the next dated line."""
         self.time_ns, self._record = None, ""
+
+    def _flush_before(self, next_ns: int | None) -> list[LogEntry]:
+        """Flush before a line with this time. Notices take it, because the line above them may be much older."""
+        if not next_ns or self._head not in _NOTICES:
+            return self.flush()
+        silence_ns = SILENCE_NS if self._head is _FirstLine.WARNING else 0
+        return [
+            LogEntry(text, next_ns if not time_ns or next_ns - time_ns > silence_ns else time_ns)
+            for text, time_ns in self.flush()
+        ]
 
     def _add_by_format(self, line: str, size: int) -> list[LogEntry] | None:
         """Take a line by the format that was chosen for it, or else by detected ones; None if none decides."""
@@ -315,14 +343,26 @@ class EntryJoiner:
 
     def _add_header(self, line: str, size: int, head: _FirstLine, fit: LineFit | None) -> list[LogEntry]:
         """Begin an entry with a line that a format knows."""
-        entries = self.flush()
-        if self._timestamps:
-            leading_ns = self._timestamps.leading(line)
-            has_better_time = fit and fit.time_ns and not (fit.has_prefix and leading_ns)
-            time_ns = fit.time_ns if fit and has_better_time else leading_ns
-            if time_ns or shows_time(line):
-                self.time_ns, self._record = time_ns, ""
+        time_ns = written_ns = self._timestamps.leading(line) if self._timestamps else None
+        if self._timestamps and fit and fit.time_ns and not (fit.has_prefix and time_ns):
+            time_ns, written_ns = fit.time_ns, fit.written_ns
+        entries = self._flush_before(written_ns)
+        if time_ns or (self._timestamps and shows_time(line)):
+            self.time_ns, self._record = time_ns, ""
+        self._written_ns = written_ns if written_ns != time_ns else None
         self._begin(line, size, head)
+        return entries
+
+    def _add_notice(self, line: str, text: str, size: int) -> list[LogEntry]:
+        """Begin an entry with a notice. In a file, the notices right above it go on waiting for the next time."""
+        may_wait = self._timestamps and self._head in _NOTICES
+        line_count = self.waiting_lines
+        entries = self.flush()
+        self._begin(line, size, _FirstLine.WARNING if notices.WARNING.match(text) else _FirstLine.REQUEST)
+        if may_wait and line_count + sum(len(entry.text) for entry in entries) <= NOTICE_CHARACTERS:
+            self._notices = entries
+            self._notice_lines = line_count
+            return []
         return entries
 
     def _add_text(self, line: str, start: str, size: int) -> list[LogEntry]:
@@ -341,7 +381,7 @@ class EntryJoiner:
                 return self._add_undated(line, start, size)
 
         # A timestamp starts a new entry even if it is unreadable. That entry then has no time.
-        entries = self.flush()
+        entries = self._flush_before(time_ns)
         self.time_ns = time_ns
         self._record = ""
         self._begin(line, size, _FirstLine.DATED)
@@ -349,15 +389,14 @@ class EntryJoiner:
 
     def _add_undated(self, line: str, start: str, size: int) -> list[LogEntry]:
         """Take a line that has no timestamp and is no record."""
-        if self._record and self._timestamps:
-            self.time_ns = self._time_of_record(self._record) or self.time_ns
-            self._record = ""
-
+        self._read_time_of_record()
         service, text = _split_service(start)
         is_levelled = bool(_LEVELLED.match(text))
         # Without a timestamp at its start, the line of a built-in format would continue a dated line above it.
         if self.may_have_marks and not is_levelled and not text[:1].isspace() and (fit := self._automatic_fit(line)):
             return self._add_header(line, size, _FirstLine.PLAIN, fit)
+        if notices.NOTICE.match(text):
+            return self._add_notice(line, text, size)
         if self._lines and not is_levelled:
             block = self._last_block()
             if self._head is _FirstLine.DATED and not self._service:  # this is rather the row of a table
@@ -381,6 +420,11 @@ class EntryJoiner:
             block.state = cut
         return entries
 
+    def _read_time_of_record(self) -> None:
+        if self._record and self._timestamps:
+            self.time_ns = self._time_of_record(self._record) or self.time_ns
+            self._record = ""
+
     def _add_block(self, line: str, text: str, size: int) -> list[LogEntry]:
         """Take a line that begins a block. It waits with the earlier blocks if it may belong to their entry."""
         is_dated = self._head is _FirstLine.DATED
@@ -401,10 +445,13 @@ class EntryJoiner:
 
     def _may_lead_to_trace(self, text: str) -> bool:
         """True if a line below an undated one begins its stack trace, or may stand between it and that trace."""
-        if len(self._blocks) > MESSAGE_BLOCKS or self._blocks[-1].has_stack:
+        if len(self._blocks) > MESSAGE_BLOCKS or self._blocks[-1].has_stack or self._head is _FirstLine.WARNING:
             return False
         if starts_trace(text):
             return _severity(self._blocks[0], self._level_of) > _Severity.NONE
+        may_be_cause = len(self._blocks) == 1 and may_name_exception(text)
+        if may_be_cause and _severity(self._blocks[0], self._level_of) >= _Severity.WARNING:
+            return True
         is_below_error = _ERROR_WORD.search(self._blocks[0].first_line) and not _ERROR_WORD.search(text)
         return bool(is_below_error) and len(self._blocks) < MESSAGE_BLOCKS
 
@@ -419,7 +466,7 @@ class EntryJoiner:
             self._service, text = _split_service(_start(self._lines[0]))
             if self._head is _FirstLine.DATED and _LOGFMT.match(text):
                 self._head = _FirstLine.LEVELLED  # its message has an end, so no text continues it
-            is_logged = self._head in (_FirstLine.DATED, _FirstLine.LEVELLED)
+            is_logged = self._head in (_FirstLine.DATED, _FirstLine.LEVELLED, _FirstLine.WARNING)
             self._blocks.append(Block(0, text, takes_indented=is_logged))
         return self._blocks[-1]
 
@@ -625,6 +672,8 @@ class _OpenEntry:
 
 
 def _severity(block: Block, level_of: LevelOf) -> _Severity:
+    if notices.REQUEST_WITH_TRACE.match(block.first_line):
+        return _Severity.ERROR
     return _SEVERITIES.get(level_of(block.first_line, {}), _Severity.LOW)
 
 

@@ -7,6 +7,8 @@ from functools import lru_cache
 
 from common import times
 
+LONGEST_SHIFT_NS = 3 * 3_600 * 10**9  # No clock is set back so far.
+
 _ABBREVIATIONS = (  # that have one meaning
     "CET+01 CEST+02 MEZ+01 MESZ+02 EET+02 EEST+03 MSK+03 SAST+02 PKT+05 WIB+07 HKT+08 SGT+08 AWST+08 JST+09 KST+09 "
     "AEST+10 AEDT+11 NZST+12 NZDT+13 BRT-03 EDT-04 EST-05 MDT-06 MST-07 PDT-07 AKDT-08 AKST-09 HST-10"
@@ -39,6 +41,19 @@ ZONE = (
     rf"|{'|'.join(_OFFSETS)}|{_UNCLEAR}|{_REGION}){_END}"
 )
 _OFFSET = re.compile(r"(?:Z|UTC?|GMT)? ?(?:([+-])(\d\d??):?(\d\d)?)?", re.IGNORECASE)
+
+
+def in_repeated_hour(time_ns: int, near_ns: int, zone: times.Zone) -> int:
+    """When summer time ends, the clock shows some times twice. Returns the second of them if `near_ns` is close to it.
+
+    `time_ns` is the first, as times without an offset are read. Any other time is returned as it is.
+    """
+    if not 0 < time_ns < near_ns < time_ns + LONGEST_SHIFT_NS:
+        return time_ns
+    seconds = time_ns // 10**9
+    moment = datetime.fromtimestamp(seconds, None if zone == "local" else zone)
+    shift_ns = (int(moment.replace(fold=1).timestamp()) - seconds) * 10**9
+    return time_ns + shift_ns if abs(time_ns + shift_ns - near_ns) < shift_ns // 2 else time_ns
 
 
 @lru_cache(maxsize=64)

@@ -62,6 +62,7 @@ class BuiltinDescription(FormatDescription, frozen=True, kw_only=True, forbid_un
             the usual rules decide about the lines below a start, except that those with this beginning continue it.
         needs_detection: its mark applies only with that setting, and a user's table of the same name does not inherit
             its keys. The reading without the setting is finished, so every new format has this.
+        time_is_start: its time is when a connection began, and the line is written `duration_ms` later.
         with_detection: the keys that replace the others with that setting. An older format improves only here.
     """
 
@@ -72,4 +73,5 @@ class BuiltinDescription(FormatDescription, frozen=True, kw_only=True, forbid_un
     names: tuple[str, ...] = ()
     continuation: str = ""
     needs_detection: bool = False
+    time_is_start: bool = False
     with_detection: dict[str, Any] = {}

@@ -1,10 +1,11 @@
 """Compiles the description of a format, and applies it to a text. Its expressions run in RE2, so in linear time."""
 
+import json
 import re
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import lru_cache
-from itertools import filterfalse
+from itertools import filterfalse, islice
 from typing import Any, NamedTuple
 
 import re2
@@ -22,6 +23,8 @@ INSTRUCTIONS = 3_000  # limit on the size of a compiled expression, by which the
 ZONES = 16  # limit on the readers of times that a format keeps
 CACHED_SEARCHES = 1_024
 USUAL_CHARACTERS = 512  # A longer line is neither cached nor read by column, which bounds memory and pauses.
+DURATION_DIGITS = 10  # No connection lasts for more milliseconds.
+JSON_STARTS = 8  # limit on the places in a message at which its JSON is tried
 SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.
 
 _EXAMPLES = {
@@ -38,6 +41,9 @@ _ANY_TIME = (
     r"[A-Za-z]{3} [A-Za-z]{3} +\d+ [\d:.]+ \d{4}|\d{9}[\d.]*"
     r"|(?:\S+ +){0,4}?\S*\d:\d\d\S*?(?: [AP]M)?(?: [+-]\d\d:?\d\d| UTC| GMT)?|.*?"
 )
+_MESSAGE_NAMES = ("msg", "message")
+_MESSAGE_AND_JSON = re.compile(r"(<(?:msg|message)>) +<json>")
+_JSON_START = re.compile(r'(?<!\S)\{\s*["}]')
 
 
 class LineFit(NamedTuple):
@@ -56,6 +62,19 @@ class LineFit(NamedTuple):
     written_time: str
     has_prefix: bool
 
+    @property
+    def written_ns(self) -> int | None:
+        """When the line was written. Whole seconds suffice, and keep the lines around short requests in order."""
+        duration_ms = self.values.get("duration_ms", "")
+        if (
+            self.time_ns
+            and self.format.time_is_start
+            and duration_ms.isdecimal()
+            and len(duration_ms) <= DURATION_DIGITS
+        ):
+            return self.time_ns + int(duration_ms) // 1_000 * 10**9
+        return self.time_ns
+
 
 class CompiledFormat:
     """A compiled description. Raises ValueError with the key, what is wrong with it, and an example.
@@ -64,6 +83,7 @@ class CompiledFormat:
         has_pattern: it parses texts. Otherwise it only corrects what was read as usual.
         knows_zone: none of its times depends on the zone of an upload.
         reads_status: its `levels` are meant for an HTTP status.
+        time_is_start: see `BuiltinDescription`.
     """
 
     def __init__(self, name: str, description: FormatDescription) -> None:
@@ -86,6 +106,7 @@ class CompiledFormat:
         self.has_pattern = bool(self._patterns)
         self.knows_zone = bool(self._zone or (self._layout and self._layout.has_zone))
         self.reads_status = any(re.fullmatch(r"\dxx", value) for value in self._levels)
+        self.time_is_start = isinstance(description, BuiltinDescription) and description.time_is_start
 
     def fit(self, text: str, timestamps: Timestamps, hosts: Hosts = NO_HOSTS) -> LineFit | None:
         """Parse a record, which may have a prefix. None unless a pattern matches, and any time in it is readable."""
@@ -180,7 +201,12 @@ class CompiledFormat:
     def _of_template(self, template: str) -> tuple[str, tuple[str, ...]]:
         time = self._layout.expression if self._layout else _ANY_TIME
         is_time_divided = "<date>" in template and self._time_name != "date"
-        expression, names = template_expression(template, {} if is_time_divided else {self._time_name: time}, " +")
+        values = {} if is_time_divided else {self._time_name: time}
+        if _ends_with_message_and_json(template):  # `_Capturing` divides them, which no expression can
+            template = _MESSAGE_AND_JSON.sub(r"\1", template)
+        elif _MESSAGE_AND_JSON.search(template):
+            values |= dict.fromkeys(_MESSAGE_NAMES, ".*?") | {"json": r"\{.*\}"}
+        expression, names = template_expression(template, values, " +", optional=_MESSAGE_NAMES)
         return f"(?i){expression}", names
 
 
@@ -211,6 +237,7 @@ class _Capturing:
             if self._regex.groups != len(self._names) or any(name.startswith("threefold.") for name in self._names):
                 raise ValueError("a name must begin with a letter, and not with `threefold.`")
         self._spans_lines = _spans_lines(source)
+        self._ends_with_json = key == "pattern" and _ends_with_message_and_json(source)
 
     def values_in(self, text: str) -> dict[str, str] | None:
         """The text of each group, without padding; None if there is no match."""
@@ -228,6 +255,9 @@ class _Capturing:
             start, end = match.span(group)
             if start < end and (value := data[start:end].decode().strip()):
                 values[name] = f"{values[name]} {value}" if name == "pairs" and name in values else value
+        if self._ends_with_json and (name := self._names[-1]) in values:
+            message, json_text = _split_json(values.pop(name))
+            values |= {name: text for name, text in ((name, message), ("json", json_text)) if text}
         return values
 
 
@@ -258,6 +288,21 @@ def _compiled(expression: str) -> Any:
     if regex.programsize > INSTRUCTIONS:
         raise ValueError(r"it is too large; write + instead of {1,999}, and \S instead of \p{L}")
     return regex
+
+
+def _ends_with_message_and_json(template: str) -> bool:
+    match = _MESSAGE_AND_JSON.search(template)
+    return bool(match and match.end() == len(template))
+
+
+def _split_json(text: str) -> tuple[str, str]:
+    """A message, which may have braces itself, and the JSON object at its end, or ""."""
+    if text.endswith("}"):
+        for start in islice(_JSON_START.finditer(text), JSON_STARTS):
+            with suppress(ValueError, RecursionError):
+                json.loads(text[start.start() :], strict=False, parse_int=str)
+                return text[: start.start()].rstrip(), text[start.start() :]
+    return text, ""
 
 
 def _spans_lines(source: str) -> bool:

@@ -44,6 +44,7 @@ from common.formats.wrappers import (
     layers,
     pop_logfmt_text,
 )
+from common.formats.zones import in_repeated_hour
 from common.query import levels
 from common.query.level_fields import stated_by
 from common.query.sources import JOB
@@ -454,6 +455,7 @@ class LineReader:
         if not time or (record.time and record.dated is Dated.LOGGED):  # that of the application or its runtime stands
             return False
         if self._chosen and (self._chosen.knows_zone or _is_beyond_zones(time, record.time)):
+            time = time if is_exact(written) else self._in_right_hour(record, time)
             written = ns_of(time)  # it counts as exact
         if self._syslog_line and not is_exact(written):  # the time of syslog may be the better one, so it is needed now
             self._take_syslog_time(record)
@@ -472,6 +474,13 @@ class LineReader:
         record.time = time
         record.dated = dated
         return True
+
+    def _in_right_hour(self, record: LogRecord, time: object) -> object:
+        """A local time of the line. If the clock has shown it twice, the time of a shipper or syslog tells which."""
+        self._take_syslog_time(record)
+        if type(time) is not int or not record.time:  # only a time in UTC is still a text
+            return time
+        return in_repeated_hour(time, ns_of(record.time), self._timestamps.zone)
 
     def _is_rounding(self, record: LogRecord, time: object) -> bool:
         """True if the record's own time stays, because this one equals it but has fewer digits."""

@@ -184,12 +184,13 @@ class LogFile:
         return formats
 
     def _of_json(self, lines: list[str]) -> Iterator[Item]:
-        """The records of lines that start like an object. The joiner needs to see only the last."""
+        """The records of lines that start like an object. The joiner needs to see only the first and the last."""
         if self._is_in_container:
             yield from self._of_log(lines[:1])
             lines = lines[1:]
         unfinished = [lines.pop()] if is_unfinished(lines[-1]) else []
-        yield from self._inference.of_entries(self._joiner.add_record(lines[-1]))
+        for line in (lines[0], lines[-1]):
+            yield from self._inference.of_entries(self._joiner.add_record(line))
         decoded = DecodedLines(lines)
         start = 0
         for row in decoded.invalid:

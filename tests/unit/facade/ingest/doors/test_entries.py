@@ -25,6 +25,23 @@ CHAINED = f"{CAUGHT}\nDuring handling of the above exception, another exception 
 JAVA = "java.sql.SQLException: no\n\tat shop.Pay.run(Pay.java:12)"
 NODE = "TypeError: no\n    at pay (/app/shop.js:2:1) {\n  code: 7\n}"
 GO = "goroutine 1 [running]:\nmain.main()\n\t/src/shop.go:7 +0x1d"
+BECAUSE = "The above exception was the direct cause of the following exception:"
+UNRAISED = [  # causes that have no traceback
+    f"{cause}\n{BECAUSE}\n{SCRIPT}"
+    for cause in ("urllib3.exceptions.ResponseError: 503", "Declined", f"OSError: a\nb\n{BECAUSE}\nKeyError: 7")
+]
+NOTICES = {
+    "/app/shop.py:3: DeprecationWarning: old\n  pay()": None,
+    "shop.py:3: UserWarning: \nA copy is set.\nSee the manual.\n  pay()": None,
+    "<frozen importlib._bootstrap>:241: RuntimeWarning: size changed": None,
+    "shop.py:3: ResourceWarning: unclosed\n  pay()\nResourceWarning: Enable tracemalloc to get the traceback": None,
+    "(node:7) [DEP0005] DeprecationWarning: old\n(Use `node --trace-deprecation ...` to show where)": None,
+    "/app/cart.rb:3: warning: already initialized constant A": None,
+    "PHP Warning:  Undefined variable\nPHP Stack trace:\nPHP   1. {main}() /a.php:0": "warn",
+    "Not Found: /favicon.ico": None,
+    f"Internal Server Error: /pay\n{CAUGHT}": "error",
+    f"Forbidden (Permission denied): /admin\nshop.Denied: no\n{BECAUSE}\n{CAUGHT}": "error",
+}
 CRASHES = {
     MODULE: "error",
     f"Process Process-1:\n{traceback_from('_bootstrap')}": "error",
@@ -55,6 +72,12 @@ SCENES = {  # the records of an output, with their levels
         (f'[{TIME}] app.ERROR: no {{"exception":"no\n[stacktrace]\n#0 /a.php(12): pay()\n#1 {{main}}\n"}}', "error"),
         (f"{TIME} [71] LOG:  statement: SELECT total\n\tFROM carts", "info"),
     ],
+    "causes": [
+        *((f"{line}\n{chain}", "error") for line in (ERROR, "ERROR:shop:failed") for chain in UNRAISED),
+        *(record for chain in UNRAISED for record in ((INFO, "info"), (chain, "error"))),
+    ],
+    "notices": [record for line in LINES.items() for notice in NOTICES.items() for record in (line, notice)],
+    "notices in a row": [*NOTICES.items(), ("cart.rb:3: warning: old", "warn"), (CAUGHT, "error")],
     "indented": [
         (INFO, "info"),
         *[(" \u2a2f TypeError: no\n    at pay (/app/shop.js:2:1)", "error")] * 2,
@@ -180,6 +203,18 @@ def test_a_drop_takes_only_what_certainly_belongs_to_its_line(system, way):
     assert sorted([*kept, SCRIPT, "Killed"]) == sorted(text for text, _ in records)
 
 
+@pytest.mark.sampled
+@pytest.mark.parametrize("way", WAYS)
+def test_a_setting_lets_a_drop_take_whole_entries_but_no_crash(system, way):
+    http = filtering(system, drop=("level=debug",), drop_whole_entries=True)
+    dropped = [f"{DEBUG}\nSELECT *\nFROM customers", f"{DEBUG}\n{CAUGHT}", f"DEBUG:shop:polling\n{CAUGHT}"]
+    kept = [f"{INFO}\nDEBUG_MODE is off", *NOTICES, MODULE]
+
+    records = stored(http, WAYS[way](lines_of([*dropped, *(text for record in kept for text in (DEBUG, record))])))
+
+    assert sorted(kept) == sorted(text for text, _ in records)
+
+
 @pytest.mark.parametrize(
     "message",
     [
@@ -221,6 +256,13 @@ def test_lines_that_are_not_joined_still_report_a_crash(http, send):
 
     assert sorted(lines) == sorted(text for text, _ in records)
     assert 2 == [level for _, level in records].count("error")
+
+
+@pytest.mark.parametrize(("query", "found"), [("", 0), ("multiline=false", 1)])
+def test_lines_that_otlp_does_not_join_keep_their_fields(http, query, found):
+    stored(http, otlp([INFO, "exported customer=17", "skipped customer=19", INFO], query))
+
+    assert found == len(http.simulate_get("/v1/messages", params={"q": "customer=19"}).json["messages"])
 
 
 def test_a_blank_line_with_attributes_stays_within_its_trace(http):

@@ -156,6 +156,74 @@ test_an_undated_line_gets_the_time_of_a_neighbour = table(
     }
 )
 
+EARLY = "2025-11-24T04:00:00Z"  # four hours before TIME
+CONNECTION = "192.0.2.7:4022 [24/Nov/2025:04:00:00.000] db postgres/a 0/1/14400000 212 SD 1/1/0/0/0 0/0"
+REQUEST = '192.0.2.7:4022 [24/Nov/2025:04:00:00.000] web shop/a 0/0/1/3/14400000 101 9 - - ---- 1/1/0/0/0 0/0 "GET /"'
+DOWN = "[WARNING]  (8) : Server postgres/a is DOWN"
+VIEW = 'Internal Server Error: /pay\nTraceback (most recent call last):\n  File "a.py", line 3, in pay\nKeyError: 7'
+WARNINGS = ["/app/a.py:3: DeprecationWarning: old\n  pay()", "(node:7) Warning: slow", "a.rb:3: warning: old"]
+CHAIN = """\
+urllib3.exceptions.ResponseError: too many 503 error responses
+
+The above exception was the direct cause of the following exception:
+
+Traceback (most recent call last):
+  File "pay.py", line 20, in <module>
+requests.exceptions.RetryError: too many retries"""
+
+
+def at(time):
+    """A time as searches show it, to the second."""
+    return Having(time.removesuffix("Z").partition(".")[0])
+
+
+test_no_line_is_joined_to_an_unrelated_one_or_dated_by_it = table(
+    {
+        "a cause without a traceback": [
+            (upload(f"{TIME} ERROR failed", CHAIN), Stored(f"{TIME} ERROR failed\n{CHAIN}", TIME, level="error")),
+            (upload(UP, CHAIN), UP, Stored(CHAIN, TIME, level="error")),
+        ],
+        "a signal of Redis": [
+            (upload(*[saved] * count, signal), *[saved] * count, Stored(signal, TIME))
+            for saved in ["7:M 24 Nov 2025 04:00:00.000 * Background saving terminated with success"]
+            for signal in ("7:signal-handler (1763971200) Received SIGTERM", "[7 | signal handler] (1763971200) bye")
+            for count in COUNTS
+        ],
+        "HAProxy writes a line when its connection ends": [
+            (upload(*[line] * count, note, query=query), *[Stored(line, at(EARLY))] * count, Stored(note, TIME))
+            for line, note, query in ((CONNECTION, DOWN, ""), (REQUEST, "[ALERT] (8) : no server", "parse=haproxy"))
+            for count in COUNTS
+        ],
+        "above that line": (upload(DOWN, CONNECTION), Stored(DOWN, TIME), Stored(CONNECTION, at(EARLY))),
+        "Django's error precedes the line of its request": [
+            (
+                upload(*[old] * count, VIEW, *[new] * count),
+                *[old] * count,
+                Stored(VIEW, TIME, {}, "error"),
+                *[new] * count,
+            )
+            for old, new in [
+                ('[24/Nov/2025 07:59:58] "GET / HTTP/1.1" 200 2', '[24/Nov/2025 08:00:00] "GET /pay HTTP/1.1" 500 9')
+            ]
+            for count in (1, MANY)
+        ],
+        "warnings after a silence": [
+            (
+                upload(f"{EARLY} INFO done", *WARNINGS, *lines),
+                ANY,
+                *(Stored(text, TIME) for text in WARNINGS),
+                *[ANY] * len(lines),
+            )
+            for lines in ([UP], [RECORDS["logfmt"]], [RECORDS["json"], *[LATER_JSON] * MANY])
+        ],
+        "warnings within a run": [
+            (upload(UP, *WARNINGS, *lines), UP, *(Stored(text, TIME) for text in WARNINGS), *lines)
+            for lines in ([], [f"{LATER} up"])
+        ],
+        "endless warnings": (upload(UP, *WARNINGS * FLAT_LINES), UP, *WARNINGS * FLAT_LINES),
+    }
+)
+
 test_the_response_counts_what_could_not_be_read = table(
     {
         "undated and broken lines": (
