@@ -87,6 +87,18 @@ _MORE_SENTENCES = lazy_regex(
     re.IGNORECASE,
 )
 _REPLICA = lazy_regex(r"[a-z][\w.-]*[-_]\d{1,3}")
+# RE2 patterns by which scans find the first of `program_lines` for most lines. It follows a USUAL_PREFIX, unless that
+# has a LEVEL_AS_HOST. What may have any other prefix, or be JSON, matches MAY_ENCLOSE or MAY_LACK_COLON.
+USUAL_PREFIX = (
+    r"^(?:(?:[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d|\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{6})?[+-]\d\d:\d\d)"
+    rf" [a-z][\w.-]* [\w./-]+\[\d+\]: |{_TIME} std(?:out|err) [FP] |{_REPLICA.pattern} +\| )"
+)
+LEVEL_AS_HOST = rf"^(?:{_SYSLOG_TIME}) (?i:{'|'.join(sorted(_LEVELS))}) "
+LEADING_TIME = rf"^(?:{_TIME}|{_LOGGERS_TIME}) "
+MAY_ENCLOSE = (
+    rf"^(?:$|[\s\pZ\pC{{]|<\d|@cee:|[\w.-]+ +\| |{_RFC_3164}|{_TIME} std|(?:{_TIME}|{_LOGGERS_TIME}) [\s\pZ\pC]*\{{)"
+)
+MAY_LACK_COLON = f"^{WITHOUT_COLON.pattern}"
 KNOWN_HOSTS = 1_000  # limit on the names that are learnt from one source
 
 

@@ -1,11 +1,14 @@
 """Keeps the values that a plain decoder loses: the spelling of a number, a repeated name, bytes that are not UTF-8."""
 
 import codecs
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, cast
 
 AS_WINDOWS_1252 = "threefold.windows-1252"  # the `errors` for decoding UTF-8; unlike "replace", it loses no byte
 EXACT_CHARACTERS = 16  # a float keeps any 15 digits, here with their point
+NAME_CHARACTERS = 128  # limit on the name of a field
+
+Leaf = tuple[str, Any]  # a dotted name and its value
 
 _WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "ignore") or chr(byte) for byte in range(128, 256)}
 
@@ -55,6 +58,15 @@ def unique(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
             members[f"{name}_{suffix}"] = value
             last_suffixes[name] = suffix
     return members
+
+
+def leaves_of(members: Mapping[str, Any], prefix: str = "") -> Iterator[Leaf]:
+    """The values other than null, with their dotted names. An object below a name that is too long is one value."""
+    for name, value in members.items():
+        if type(value) is dict and len(prefix) + len(name) < NAME_CHARACTERS:
+            yield from leaves_of(value, f"{prefix}{name}.")
+        elif value is not None:
+            yield prefix + name, value
 
 
 def merged(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:

@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from common.errors import InvalidMessageError
+from common.formats import values
 from common.protocol.content import Content
 from common.query import membership, numbers
 from common.query.cost import cost_of
@@ -37,7 +38,7 @@ from common.query.tree import (
 )
 
 CONTAINS_CHARACTERS = 1_000  # limit on a text that is searched for
-NAME_CHARACTERS = 128  # limit on the name of a field
+NAME_CHARACTERS = values.NAME_CHARACTERS
 FIELDS = 16  # limit on the fields of one search
 TREE_CHARACTERS = 65_536  # limit on an expression tree as JSON
 TOO_LONG = "the conditions are too long together; a wildcard can replace many, such as q=host=web-*"

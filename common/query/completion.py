@@ -11,6 +11,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from common.errors import QueryError
+from common.formats.lines.catalog import FormatCatalog
 from common.query import functions, reference
 from common.query.expressions import Formula
 from common.query.outline import FilterPlace, made_fields, unfiltered_place
@@ -41,16 +42,16 @@ class Completions(Struct, frozen=True):
     unfiltered: Annotated[FilterPlace, Meta(description="A search that makes these fields, to look up their values")]
 
 
-def complete(query: str, *, has_topics: bool = False) -> Completions:
+def complete(query: str, *, has_topics: bool = False, formats: FormatCatalog | None = None) -> Completions:
     """The completions for the end of any text."""
     last_word = _LAST_WORD.search(query)
     typed = last_word[0] if last_word else ""
     head = query.removesuffix(typed)
-    listener = _Listener(head, has_topics=has_topics, has_step=False)
+    listener = _Listener(head, has_topics=has_topics, has_step=False, formats=formats)
     reading = listener.read()
     if not listener.has_reached_end:
         # The parser has stopped early, perhaps at a stage that is valid only with a step of time.
-        listener = _Listener(head, has_topics=has_topics, has_step=True)
+        listener = _Listener(head, has_topics=has_topics, has_step=True, formats=formats)
         reading = listener.read()
     # Until a stage such as `stats` fixes the columns, the rows are messages, which may have any field.
     is_on_messages = reading.schema.is_open
@@ -90,8 +91,8 @@ class _Listener(PipelineReader):
         is_in_filter: the text ends in a condition on messages.
     """
 
-    def __init__(self, query: str, *, has_topics: bool, has_step: bool) -> None:
-        super().__init__(query, has_topics=has_topics, has_step=has_step)
+    def __init__(self, query: str, *, has_topics: bool, has_step: bool, formats: FormatCatalog | None) -> None:
+        super().__init__(query, has_topics=has_topics, has_step=has_step, formats=formats)
         self.words: list[Suggestion] = []
         self.name_suffix: str | None = None
         self.is_in_filter = False

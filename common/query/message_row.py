@@ -1,14 +1,18 @@
 """Runs the stages of a search on one message, in a facade: to filter a live stream, and to show the message."""
 
+import json
 import math
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
 from common import ids
+from common.formats.lines.matching import CompiledFormat
 from common.query import dimensions, masking, sources, tree
 from common.query.cost import TimeBudget
 from common.query.functions.base import CellFunction
 from common.query.labels import extracted_name
+from common.query.level_fields import is_read
+from common.query.levels import level_of
 from common.query.message import DecodedMessage
 from common.query.plan import StagedQuery
 from common.query.rows import Cells, Rows
@@ -16,6 +20,7 @@ from common.query.schema import ID, NOW, TIME, Cell, as_shown, is_internal
 from common.query.skeletons import skeleton_of
 from common.query.stages.base import RowStage
 from common.query.stages.where import Where
+from common.query.stored_lines import given_fields
 from common.query.text import NOTES, FieldValue, as_text, composed
 from common.query.tree import And, Builtin, Condition, IsNumber, Not, Or, Subject, Term
 
@@ -56,6 +61,7 @@ class MessageRow(Rows):
         is_kept: no stage has dropped it.
         written: the fields that stages have changed; None for one that is absent now.
         copied: for each written field that has the value of a stored one, the name of that.
+        formatted: the fields that a line format has given. Otherwise they count as stored.
     """
 
     def __init__(self, message: DecodedMessage) -> None:
@@ -63,8 +69,15 @@ class MessageRow(Rows):
         self.is_kept = True
         self.written: dict[str, FieldValue | None] = {}
         self.copied: dict[str, str] = {}
-        self._message = message
+        self.formatted: set[str] = set()
+        self._stored = message
+        self._message = message  # with the fields and the level of any line format
         self._keeps_stored = True  # the fields that are not `written` still exist
+
+    @property
+    def level(self) -> str:
+        """The normalised level after the stages, or ""."""
+        return self._message.level
 
     def run(self, stages: Iterable[RowStage]) -> "MessageRow":
         """Apply the stages, until one drops the row."""
@@ -105,7 +118,9 @@ class MessageRow(Rows):
             return set()
         if self._is_changed(condition.subject):
             return {extracted_name(str(condition.subject))}
-        return self._message.matched_by(condition)
+        if condition.subject in self.formatted:
+            return {Builtin.TEXT}
+        return self._having(condition.subject).matched_by(condition)
 
     def read(self, subject: Subject) -> Cell:
         if isinstance(subject, str) and subject in self.written:
@@ -138,6 +153,20 @@ class MessageRow(Rows):
     def write_present(self, name: str, texts: str | None) -> None:
         if texts is not None:
             self.write(name, texts)
+
+    def read_by_format(self, line_format: CompiledFormat, cost: int) -> None:  # noqa: ARG002
+        text = self._stored_text(Builtin.TEXT) or ""
+        given = given_fields(line_format, text, self._stored.fields)
+        if not given:
+            return
+        level = level_of(text, self._stored.fields | given) if any(map(is_read, given)) else self.level
+        self._message = DecodedMessage(text, json.dumps(self._message.fields | given))
+        self._message.level = level
+        self.formatted.update(given)
+        for name, value in given.items():
+            if name in self.written or not self._keeps_stored:
+                self.written[name] = value
+                self.copied[name] = name
 
     def copy(self, sources: dict[str, Subject]) -> None:
         origins = {name: self._stored_name(subject) for name, subject in sources.items()}
@@ -182,9 +211,13 @@ class MessageRow(Rows):
     def _is_changed(self, subject: Subject) -> bool:
         return isinstance(subject, str) and (extracted_name(subject) in self.written or not self._keeps_stored)
 
+    def _having(self, subject: Subject) -> DecodedMessage:
+        """A line format changes only fields and the level."""
+        return self._message if isinstance(subject, str) or subject is Builtin.LEVEL else self._stored
+
     def _passes(self, term: Term) -> bool:
         if not self._is_changed(term.subject):
-            return self._message.passes(term)
+            return self._having(term.subject).passes(term)
         value = self.written.get(extracted_name(str(term.subject)))
         if value is None or (isinstance(term, IsNumber) and isinstance(value, str)):
             return False
@@ -195,11 +228,11 @@ class MessageRow(Rows):
         if subject == NOW:
             return float(ids.now_ms())
         if subject == TIME:
-            return float(ids.time_ms(self._message.id)) if self._message.id else None
+            return float(ids.time_ms(self._stored.id)) if self._stored.id else None
         if subject == ID:
-            return self._message.id
+            return self._stored.id
         if subject == dimensions.PATTERN:
-            return masking.spelled(self._message.form)
+            return masking.spelled(self._stored.form)
         if isinstance(subject, str):
             if field_name := dimensions.skeleton_field(subject):  # The subject is `@shape(NAME)`.
                 text = self._stored_text(Builtin.TEXT) if field_name == dimensions.TEXT else self.field(field_name)
@@ -208,7 +241,7 @@ class MessageRow(Rows):
         return self._stored_text(subject)
 
     def _stored_text(self, subject: Subject) -> str | None:
-        return next(iter(self._message.values_of(subject).values()), None)
+        return next(iter(self._having(subject).values_of(subject).values()), None)
 
     def _stored_name(self, subject: Subject) -> str | None:
         """The stored field whose value a subject has, if there is one."""

@@ -19,7 +19,9 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from common.errors import QueryError
+from common.formats.lines.catalog import FormatCatalog
 from common.query import parser
+from common.query.dimensions import LEVEL
 from common.query.parts import (
     Part,
     SplitQuery,
@@ -113,13 +115,13 @@ class QueryOutline(Struct, frozen=True):
     hint: Annotated[str, Meta(description="Why something that looks like a stage is searched for as words")]
 
 
-def outline(query: str, *, has_topics: bool = False) -> QueryOutline:
+def outline(query: str, *, has_topics: bool = False, formats: FormatCatalog | None = None) -> QueryOutline:
     """The outline of a query as it is typed; raises QueryError if it is not valid.
 
     The text is parsed twice: as a pipeline, in which each `|` begins a stage, and as a plain search, in which most
     `|` are words. The two results decide which of them the user has meant.
     """
-    pipeline = read_pipeline(query, has_topics=has_topics)
+    pipeline = read_pipeline(query, has_topics=has_topics, formats=formats)
     search = read_search(query, has_topics=has_topics)
     is_marked = parser.is_pipeline(query)
     is_unmarked_table = _is_table_without_mark(query)
@@ -171,7 +173,7 @@ def outline(query: str, *, has_topics: bool = False) -> QueryOutline:
         hint = f"The | and what follows are searched for as words. As a pipeline, {pipeline.mistake}"
     return QueryOutline(
         search=search_text,
-        table=_table(query, pipeline, selection, has_topics=has_topics) if is_table else None,
+        table=_table(query, pipeline, selection, formats, has_topics=has_topics) if is_table else None,
         stages=[_outlined(part) for part in parts[1:]],
         fields=made_fields(schema_after(_stages_of(selection))),
         places=FilterPlaces(
@@ -201,7 +203,7 @@ def is_stored_table(query: str, *, is_expected: bool = False, has_topics: bool =
 
 def made_fields(schema: Schema) -> list[str]:
     """The fields that stages have added to messages."""
-    return [name for name in schema.shown if name != TIME]
+    return [name for name in schema.shown if name not in (TIME, LEVEL)]
 
 
 def unfiltered_place(parts: Sequence[Part], *, has_topics: bool) -> FilterPlace:
@@ -259,10 +261,12 @@ def _outlined(part: Part) -> OutlinedStage:
     return OutlinedStage(part.keyword, part.text, "row" if part.has_only_row_stages else "table")
 
 
-def _table(query: str, pipeline: SplitQuery, selection: Sequence[Part], *, has_topics: bool) -> OutlinedTable:
+def _table(
+    query: str, pipeline: SplitQuery, selection: Sequence[Part], formats: FormatCatalog | None, *, has_topics: bool
+) -> OutlinedTable:
     """Describe the table that a pipeline computes. `selection` is its start, which runs as a search."""
     step_ms = 1 if pipeline.has_step else 0  # The columns do not depend on the length of the step.
-    plan = parser.parse_table(query, step_ms=step_ms, has_topics=has_topics).plan
+    plan = parser.parse_table(query, step_ms=step_ms, has_topics=has_topics, formats=formats).plan
     later_stages = _stages_of(pipeline.parts[len(selection) :])
     last_stage = plan.stages[-1]
     if pipeline.schema.is_open and isinstance(last_stage, SelectFields):

@@ -10,6 +10,7 @@ because log lines have pipes, and what such a search finds must never change. It
 import re
 from typing import NamedTuple
 
+from common.formats.lines.catalog import FormatCatalog
 from common.query import plan, stages
 from common.query.expressions import Formula
 from common.query.plan import SEARCH_STAGES, STAGES, Plan, StagedQuery
@@ -17,6 +18,7 @@ from common.query.schema import INTERNAL, TIME, is_internal
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.extract import Extract
 from common.query.stages.fields import SelectFields
+from common.query.stages.format import Format
 from common.query.stages.math import Intermediate
 from common.query.stages.where import Where
 from common.query.steps import StepLength
@@ -43,7 +45,7 @@ class TableQuery(NamedTuple):
     """A parsed table query.
 
     Attributes:
-        search: selects the messages. It has the first stages, as long as they are `extract` and filters.
+        search: selects the messages. It has the first stages, as long as they are `extract`, `format` and filters.
         filters: each condition on messages as it was typed, also those in the plan, for hints.
         search_text: `search` as a query.
     """
@@ -54,24 +56,27 @@ class TableQuery(NamedTuple):
     search_text: str
 
 
-def parse(query: str, *, has_topics: bool = False) -> Condition | StagedQuery:
+def parse(query: str, *, has_topics: bool = False, formats: FormatCatalog | None = None) -> Condition | StagedQuery:
     """The tree of a search; EVERYTHING for a blank one.
 
     `@topic` is the topic of a message if the cluster `has_topics`. Otherwise it is a field, as in earlier releases.
+    A search that is to run needs the `formats` of the server.
 
     Raises:
         QueryError: the query is not understood, or exceeds a limit.
     """
-    return SearchParser(query, has_topics=has_topics).parse() if query.strip() else EVERYTHING
+    return SearchParser(query, has_topics=has_topics, formats=formats).parse() if query.strip() else EVERYTHING
 
 
-def parse_table(query: str, *, step_ms: StepLength = 0, tz: str = "", has_topics: bool = False) -> TableQuery:
+def parse_table(
+    query: str, *, step_ms: StepLength = 0, tz: str = "", has_topics: bool = False, formats: FormatCatalog | None = None
+) -> TableQuery:
     """The search and the plan of a query. With `step_ms`, each `stats` groups by TIME, unless the first one names it.
 
     Raises:
         QueryError: the query is not understood, or exceeds a limit.
     """
-    return _TableParser(query, has_topics=has_topics, has_step=bool(step_ms)).parse(step_ms, tz)
+    return _TableParser(query, has_topics=has_topics, has_step=bool(step_ms), formats=formats).parse(step_ms, tz)
 
 
 def is_pipeline(search: str) -> bool:
@@ -82,8 +87,10 @@ def is_pipeline(search: str) -> bool:
 class PipelineParser(StageParser):
     """Parses a pipeline, and hands each stage to the `_place` of a subclass."""
 
-    def __init__(self, query: str, *, has_topics: bool, has_step: bool = False) -> None:
-        super().__init__(query, has_topics=has_topics, has_step=has_step)
+    def __init__(
+        self, query: str, *, has_topics: bool, has_step: bool = False, formats: FormatCatalog | None = None
+    ) -> None:
+        super().__init__(query, has_topics=has_topics, has_step=has_step, formats=formats)
         self.example = EXAMPLE
         self._is_pipeline = False  # the strict rules of pipelines apply, not those of a plain search
         self._stage_start = 0
@@ -96,6 +103,7 @@ class PipelineParser(StageParser):
         except ValueError as error:
             self.fail(str(error), self.example, self._stage_start)
         self.last_stage = stage
+        self.has_table_stage |= not isinstance(stage, RowStage)
 
     def intermediate(self, formula: Formula, start: int) -> str:
         name = self.typed_since(start)
@@ -198,8 +206,8 @@ class PipelineParser(StageParser):
 class SearchParser(PipelineParser):
     """Parses a search; see `parse` of this module."""
 
-    def __init__(self, query: str, *, has_topics: bool) -> None:
-        super().__init__(query, has_topics=has_topics)
+    def __init__(self, query: str, *, has_topics: bool, formats: FormatCatalog | None = None) -> None:
+        super().__init__(query, has_topics=has_topics, formats=formats)
         self.example = "disk full"
         self._found: list[RowStage] = []
 
@@ -258,8 +266,8 @@ class SearchParser(PipelineParser):
 
 
 class _TableParser(PipelineParser):
-    def __init__(self, query: str, *, has_topics: bool, has_step: bool) -> None:
-        super().__init__(query, has_topics=has_topics, has_step=has_step)
+    def __init__(self, query: str, *, has_topics: bool, has_step: bool, formats: FormatCatalog | None) -> None:
+        super().__init__(query, has_topics=has_topics, has_step=has_step, formats=formats)
         self._begin_pipeline()
         self._searched: list[RowStage] = []
         self._planned: list[Stage] = []
@@ -296,20 +304,20 @@ class _TableParser(PipelineParser):
         self.add(SelectFields(tuple(columns.items())))
 
     def _place(self, stage: Stage) -> None:
-        """Put a stage into the search if it is one of the first `extract` stages and filters, else into the plan."""
-        if isinstance(stage, Extract):
-            extractions = sum(isinstance(other, Extract) for other in (*self._searched, *self._planned))
+        """Put a stage into the search if it is one of the first that extract, format or filter, else into the plan."""
+        if isinstance(stage, Extract | Format):
+            extractions = sum(isinstance(other, Extract | Format) for other in (*self._searched, *self._planned))
             if extractions == SEARCH_STAGES:
-                reason = f"a query has at most {SEARCH_STAGES} stages extract and regexp"
+                reason = f"a query has at most {SEARCH_STAGES} stages extract, regexp and format"
                 self.fail(reason, self.example, self._stage_start)
         # Nodes of the previous release, and stored rules, expect exactly these stages in the search.
-        if self._planned or not isinstance(stage, Extract | Where):
+        if self._planned or not isinstance(stage, Extract | Format | Where):
             if len(self._planned) == STAGES:
                 self.fail(f"a table has at most {STAGES} stages and formulas", EXAMPLE, self._stage_start)
             self._planned.append(stage)
             return
         self._searched.append(stage)
-        if isinstance(stage, Extract):
+        if isinstance(stage, Extract | Format):
             self._stage_texts.append(self._query[self._stage_start : self.position].strip())
         elif self._stage_texts:
             self._stage_texts.append(f"where {self._filters[-1]}")
@@ -319,4 +327,5 @@ class _TableParser(PipelineParser):
     def _search_text(self) -> str:
         texts = self._selection_texts
         selection = texts[0] if len(texts) == 1 else " ".join(f"({text})" for text in texts)
-        return " | ".join([selection, *self._stage_texts]).strip()
+        mark = "> " if any(isinstance(stage, Format) for stage in self._searched) else ""
+        return mark + " | ".join([selection, *self._stage_texts]).strip()

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from common.errors import QueryError
+from common.formats.lines.catalog import FormatCatalog
 from common.query.parser import PipelineParser, SearchParser
 from common.query.schema import Schema
 from common.query.stages.base import RowStage, Stage
@@ -74,12 +75,12 @@ class SplitQuery:
         return {part.start for part in self.parts if part.keyword}
 
 
-def read_pipeline(query: str, *, has_topics: bool) -> SplitQuery:
+def read_pipeline(query: str, *, has_topics: bool, formats: FormatCatalog | None = None) -> SplitQuery:
     """A query in which each `|` begins a stage. It gets a step of time only if it needs one."""
-    reading = PipelineReader(query, has_topics=has_topics).read()
+    reading = PipelineReader(query, has_topics=has_topics, formats=formats).read()
     if reading.mistake is None:
         return reading
-    with_step = PipelineReader(query, has_topics=has_topics, has_step=True).read()
+    with_step = PipelineReader(query, has_topics=has_topics, formats=formats, has_step=True).read()
     if with_step.mistake is None or len(with_step.parts) > len(reading.parts):
         return with_step
     # Both readings fail, so the one that got further has the more useful mistake.

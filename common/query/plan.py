@@ -17,7 +17,7 @@ from common.query.schema import NOW, PlanNode, Schema
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.where import Where
 from common.query.steps import StepLength, even_ms
-from common.query.tree import And, Condition, Expression, Subject, subjects
+from common.query.tree import And, Builtin, Condition, Expression, Subject, subjects
 
 SEARCH_STAGES = 8  # limit on the stages of a search, besides its filters
 STAGES = 64  # limit on the stages of a plan
@@ -121,6 +121,8 @@ def on_messages(stages: Iterable[Stage]) -> Iterator[Stage]:
 
 def is_changed(subject: Subject, stages: Sequence[Stage]) -> bool:
     """True if a subject no longer has its stored values after some stages."""
+    if subject is Builtin.LEVEL:
+        return any(stage.changes_level for stage in stages)
     return isinstance(subject, str) and any(stage.changes(extracted_name(subject)) for stage in stages)
 
 

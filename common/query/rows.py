@@ -4,6 +4,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
+from common.formats.lines.matching import CompiledFormat
 from common.query import functions
 from common.query.arrow.lazy import ArrowTable, Column
 from common.query.cost import TimeBudget
@@ -21,7 +22,8 @@ class Rows(ABC):
     A node gives a stage whole batches (`nodes.query.rows`). A facade gives it single messages (`message_row`), to
     filter a live stream and to show fields. A stage that uses only these methods is written once for both.
 
-    Stages change only fields. Words, the level, `@service`, `@host` and `@pattern` always refer to the stored message.
+    Stages change only fields, and `format` also the level. Words, `@service`, `@host` and `@pattern` always refer to
+    the stored message.
 
     Attributes:
         budget: pays for work that may be slow, such as a regular expression.
@@ -52,6 +54,10 @@ class Rows(ABC):
     @abstractmethod
     def write_present(self, name: str, texts: Cells) -> None:
         """Like `write`, but rows whose cell is absent keep what they have."""
+
+    @abstractmethod
+    def read_by_format(self, line_format: CompiledFormat, cost: int) -> None:
+        """Write the fields and the level of `common.query.stored_lines`, and report the other rows as `unmatched`."""
 
     @abstractmethod
     def copy(self, sources: dict[str, Subject]) -> None:

@@ -249,8 +249,8 @@ def _selection(body: ErasureRequest, services: Services) -> tuple[query.Query, i
         given["to"] = str(body.until)
 
     # Without topics, @topic is a field. Other facades may declare topics, so refuse a query that could mean either.
-    wanted = query.parse(given, has_topics=True)
-    if not services.has_topics and wanted.search != query.search(given):
+    wanted = query.parse(given, has_topics=True, formats=services.formats)
+    if not services.has_topics and wanted.search != query.search(given, formats=services.formats):
         raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
     if not wanted.search:
         raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")

@@ -36,11 +36,11 @@ class Language(Struct, frozen=True):
 def get_outline(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     text = _query_of(request)
     with suggestions.correcting(services, {"q": text}, request.context.must_end, reads_stages=True):
-        json_body.answer(response, outline(text, has_topics=services.has_topics))
+        json_body.answer(response, outline(text, has_topics=services.has_topics, formats=services.formats))
 
 
 def get_completions(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    json_body.answer(response, complete(_query_of(request), has_topics=services.has_topics))
+    json_body.answer(response, complete(_query_of(request), has_topics=services.has_topics, formats=services.formats))
 
 
 def get_language(_services: Services, request: falcon.Request, response: falcon.Response) -> None:

@@ -8,6 +8,7 @@ from urllib.parse import urlencode
 
 from common import ids, times
 from common.errors import CostlyQueryError, OverrunError, RequestError
+from common.formats.lines.catalog import FormatCatalog
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES, Read
 from common.protocol.search import (
@@ -73,7 +74,9 @@ class Query:
         return urlencode({**self.given, "after": cursor}, doseq=True)
 
 
-def parse(parameters: Parameters, now_ns: int | None = None, *, has_topics: bool = False) -> Query:
+def parse(
+    parameters: Parameters, now_ns: int | None = None, *, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> Query:
     """The query that the parameters describe at a time in nanoseconds since 1970, by default now.
 
     `has_topics` is as in `common.query.parser.parse`.
@@ -108,13 +111,15 @@ def parse(parameters: Parameters, now_ns: int | None = None, *, has_topics: bool
         before=before,
         limit=limit(given),
         newest_first=newest_first,
-        search=search(parameters, has_topics=has_topics),
+        search=search(parameters, has_topics=has_topics, formats=formats),
         extras=extras(given),
         given={**parameters, **absolute_times},
     )
 
 
-def search(parameters: Parameters, *, parse_s: float = PARSE_S, has_topics: bool = False) -> Search:
+def search(
+    parameters: Parameters, *, parse_s: float = PARSE_S, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> Search:
     """The search that the parameters describe: every `q` and `contains`, and any of the values of each field.
 
     Raises:
@@ -135,7 +140,7 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S, has_topics: bool
     if any(len(text) > CONTAINS_CHARACTERS for text in (*texts, *(value for _, value in pairs))):
         raise RequestError(f"a text to search for has at most {CONTAINS_CHARACTERS} characters")
 
-    parsed = _parsed(queries, TimeBudget(parse_s), has_topics=has_topics)
+    parsed = _parsed(queries, TimeBudget(parse_s), has_topics=has_topics, formats=formats)
     conditions = [condition for condition in parsed if condition != EVERYTHING]
     # Each field has one alternative for each of its values.
     alternatives_by_field = [
@@ -158,12 +163,14 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S, has_topics: bool
     return encoded
 
 
-def _parsed(queries: Sequence[str], budget: TimeBudget, *, has_topics: bool) -> list[Condition | StagedQuery]:
+def _parsed(
+    queries: Sequence[str], budget: TimeBudget, *, has_topics: bool, formats: FormatCatalog | None = None
+) -> list[Condition | StagedQuery]:
     conditions = []
     try:
         for text in queries:
             with budget:
-                conditions.append(parser.parse(text, has_topics=has_topics))
+                conditions.append(parser.parse(text, has_topics=has_topics, formats=formats))
     except OverrunError as error:
         raise CostlyQueryError("the regular expressions of the queries take too long to compile") from error
     return conditions

@@ -7,6 +7,7 @@ from msgspec import UNSET, UnsetType
 
 from common.config import TopicSettings
 from common.config.schema import LOKI_LABELS
+from common.formats.lines.catalog import FormatCatalog
 from common.protocol.alert_rules import Rule
 from common.query.loki.origins import Origin
 from common.topics import DEFAULT, Topics
@@ -60,6 +61,10 @@ class Services:
     def default_topic(self) -> str | UnsetType:
         """The member `topic` of a message in `default`, which it has only if topics are declared."""
         return DEFAULT if self.has_topics else UNSET
+
+    @property
+    def formats(self) -> FormatCatalog:
+        return self.sink.formats
 
     @property
     def has_topics(self) -> bool:

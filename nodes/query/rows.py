@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
+from common.formats.lines.matching import CompiledFormat
 from common.query import masking, tree
 from common.query.arrow import columns
 from common.query.caveats import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
@@ -21,9 +22,10 @@ from common.query.rows import Rows
 from common.query.schema import ID, INTERNAL, NOW, TIME, column_name, is_internal
 from common.query.sources import SUBJECTS
 from common.query.stages.base import Stage
-from common.query.tree import Condition, Subject
+from common.query.tree import Builtin, Condition, Subject
 from nodes.query import dimensions
 from nodes.query.filters import FOLDED_SLICES, Evaluator
+from nodes.query.formatted import FormattedLines
 from nodes.query.parsing_terms import RELATIONS
 from nodes.query.pushed import subjects as pushed_subjects
 from nodes.query.staged import StagedBatch, WrittenField
@@ -64,8 +66,11 @@ class BatchRows(Rows):
 
     def meeting(self, condition: Condition) -> pa.Array:
         """Whether each row meets a condition, without nulls."""
-        names = (subject for subject in tree.subjects(condition) if isinstance(subject, str))
+        subjects = tree.subjects(condition)
+        names = (subject for subject in subjects if isinstance(subject, str))
         is_stored = self._index is not None and not any(map(self.batch.is_changed, names))
+        if self.batch.has_format and Builtin.LEVEL in subjects:
+            is_stored = False
         evaluator = self._evaluator_with_index if is_stored else self._evaluator
         return self._selected(evaluator.evaluate(condition, self.batch.mask))
 
@@ -97,7 +102,7 @@ class BatchRows(Rows):
 
     def read(self, subject: Subject) -> pa.Array:
         if subject not in self._read:
-            written = self.batch.written.get(column_name(subject))
+            written = self.batch.written_field(column_name(subject))
             self._read[subject] = written.selected(self.batch.mask) if written else self._unwritten(subject)
         return self._read[subject]
 
@@ -132,6 +137,12 @@ class BatchRows(Rows):
             texts = pc.coalesce(columns.plain(texts), columns.plain(self.field(name)))
         self._set(name, WrittenField(texts, batch.mask, lambda: pc.and_not(was_number(), is_found)))
         batch.extracted[name] = extracted
+
+    def read_by_format(self, line_format: CompiledFormat, cost: int) -> None:
+        lines = FormattedLines(line_format, cost, self.batch.stored, self.batch.mask, self.budget)
+        self.batch.add_format(lines)
+        self.count_unmatched(lines.fits)
+        self._read.clear()
 
     def copy(self, sources: dict[str, Subject]) -> None:
         copies = {name: self._copy_of(subject) for name, subject in sources.items()}
@@ -232,7 +243,7 @@ class BatchRows(Rows):
     def _named(self, subject: str) -> pa.Array:
         batch = self.batch
         # The stored batch has its index, and the columns that it has cached.
-        is_changed = bool(batch.written) or batch.is_changed(subject)
+        is_changed = bool(batch.written) or batch.has_format or batch.is_changed(subject)
         if label := label_of(subject):
             values = pushed_subjects.column(batch if is_changed else batch.stored, label, batch.mask, self.budget)
             return dimensions.first_of([values], batch.mask)
@@ -246,8 +257,8 @@ class BatchRows(Rows):
 
     def _copy_of(self, subject: Subject) -> WrittenField:
         name = column_name(subject)
-        if name in self.batch.written:
-            return self.batch.written[name]
+        if written := self.batch.written_field(name):
+            return written
         cells = self.read(subject)
         if isinstance(subject, str) and is_field(subject) and subject not in SUBJECTS and self._are_texts(cells):
             return WrittenField(cells, self.batch.mask, self.batch.numbers_in(subject))
@@ -255,8 +266,7 @@ class BatchRows(Rows):
         return WrittenField(cells, self.batch.mask, is_number)
 
     def _set(self, name: str, field: WrittenField) -> None:
-        self.batch.written[name] = field
-        self.batch.extracted.pop(name, None)
+        self.batch.write(name, field)
         self._read.clear()
 
     def _selected(self, column: pa.Array) -> pa.Array:
@@ -329,13 +339,16 @@ class _StagedEvaluator(Evaluator):
         results = self._of_changed(condition) if isinstance(condition, tree.Term) else None
         return super().evaluate(condition, wanted) if results is None else results.fill_null(fill_value=False)
 
+    def _derived_column(self, subject: Builtin) -> pa.Array:
+        return self._staged.levels() if subject is Builtin.LEVEL else super()._derived_column(subject)
+
     def _of_changed(self, term: tree.Term) -> pa.Array | None:
         """The results of a term for which the texts of its field do not suffice; None for any other."""
         batch = self._staged
         if not isinstance(term.subject, str):
             results = batch.written.get(results_column(term))
             return results.of_all if results else None
-        field = batch.written.get(term.subject)
+        field = batch.written_field(term.subject)
         if isinstance(term, tree.Compare) and field and field.cells.type == pa.float64():
             return RELATIONS[term.relation](field.of_all, float(term.number))
         if isinstance(term, tree.IsNumber) and field:

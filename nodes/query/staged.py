@@ -8,11 +8,13 @@ import pyarrow.compute as pc
 
 from common.protocol.content import Message
 from common.query.arrow import columns
+from common.query.dimensions import LEVEL, is_field
 from common.query.labels import Label, label_of
 from common.query.schema import is_internal
 from common.query.sources import SUBJECTS
 from common.query.text import composed
 from nodes.query import labels, sources
+from nodes.query.formatted import FormattedLines, GivenColumn
 from nodes.storage.batch import Batch, FieldArrays, columns_named, spellings_of
 
 
@@ -50,7 +52,7 @@ class StagedBatch(Batch):
     Attributes:
         mask: the messages that have met all conditions so far.
         unmatched: the messages that have reached a stage which they do not fit.
-        written: the fields that stages have written.
+        written: the fields that stages have written. Those of a line format are added when they are first asked for.
         extracted: for each field that `write_present` has written, the messages in which it has found a value.
     """
 
@@ -62,46 +64,74 @@ class StagedBatch(Batch):
         self.extracted: dict[str, pa.Array] = {}
         self._removed: set[str] = set()
         self._keeps_stored = True  # the fields that are neither written nor removed still exist
+        self._formats: list[FormattedLines] = []
+        self._pending: list[tuple[FormattedLines, set[str]]] = []  # each with the names that it can no longer change
+        self._levels: pa.Array | None = None
 
     @property
     def columns(self) -> Collection[str]:  # type: ignore[override]
+        self._take_all_formatted()
         written = [name for name in reversed(self.written) if not is_internal(name)]
         return dict.fromkeys([*written, *filter(self._is_stored, self.stored.columns)])
 
+    @property
+    def has_format(self) -> bool:
+        """True if a line format may have changed the levels, and fields that are not `written` yet."""
+        return bool(self._formats)
+
+    def add_format(self, lines: FormattedLines) -> None:
+        self._formats.append(lines)
+        self._pending.append((lines, set()))
+        self._levels = None
+
+    def written_field(self, name: str) -> WrittenField | None:
+        """A field as the stages have written it; None if none has."""
+        for lines, settled in self._pending:
+            if name not in settled and is_field(name) and not is_internal(name):
+                if given := lines.field(name):
+                    self._take_formatted(name, given)
+                settled.add(name)
+        return self.written.get(name)
+
     def is_changed(self, name: str) -> bool:
-        """True if a field no longer has its stored values."""
-        return name in self.written or name in self._removed or not self._keeps_stored
+        """True if a field, or LEVEL, no longer has its stored values."""
+        if name == LEVEL and self.has_format:
+            return True
+        return bool(self.written_field(name)) or name in self._removed or not self._keeps_stored
+
+    def write(self, name: str, field: WrittenField) -> None:
+        self._settle(name)
+        self.written[name] = field
+        self.extracted.pop(name, None)
 
     def remove(self, name: str) -> None:
+        self._settle(name)
         self.written.pop(name, None)
         self._removed.add(name)
 
     def remove_unwritten(self) -> None:
         self._keeps_stored = False
+        self._pending.clear()
 
     def field(self, name: str) -> pa.Array | None:
         """The values of a field or a label after the stages; None if no message has it."""
-        if written := self.written.get(composed(name)):
+        if written := self.written_field(composed(name)):
             return written.texts
         if label := label_of(name):
             return labels.first_values(len(self), self._label_columns(label))
-        if not self._is_stored(name):
-            return None
-        stored_columns = columns_named(self.stored, name)  # There is one for each Unicode composition of the name.
-        if len(stored_columns) > 1:
-            return pc.coalesce(*(column.cast(pa.string()) for column in stored_columns))
-        return stored_columns[0] if stored_columns else None
+        return self._stored_field(name) if self._is_stored(name) else None
 
     def numbers_in(self, name: str) -> Callable[[], pa.Array]:
         """`WrittenField.is_number` for a field as it is now. Few queries call it."""
-        if name in self.written:
-            return self.written[name].is_number
+        if written := self.written_field(name):
+            return written.is_number
         if self._is_stored(name):
             return functools.partial(_stored_numbers, self.stored, name)
         return functools.partial(columns.constant, len(self), value=False)
 
     def names(self) -> list[str]:
         """The names of all fields, each in one spelling."""
+        self._take_all_formatted()
         stored = filter(self._is_stored, self.stored.overflow().names.dictionary.to_pylist())
         return list(dict.fromkeys(map(composed, [*self.columns, *stored])))
 
@@ -130,8 +160,17 @@ class StagedBatch(Batch):
         return self.stored.topics()
 
     def levels(self) -> pa.Array:
-        """The levels of the stored messages."""
-        return self.stored.levels()
+        """The stored levels, unless a line format has given others."""
+        if not self._formats:
+            return self.stored.levels()
+        if self._levels is None:
+            levels = pc.coalesce(*(lines.levels for lines in reversed(self._formats)))
+            if levels.null_count:
+                levels = pc.coalesce(levels, columns.plain(self.stored.levels()))
+            self._levels = columns.only(
+                levels, pc.not_equal(levels, "").fill_null(fill_value=False)
+            ).dictionary_encode()
+        return self._levels
 
     def overflow(self) -> FieldArrays:
         """The stored fields that have no column, without those that a stage has changed."""
@@ -142,6 +181,38 @@ class StagedBatch(Batch):
     def messages(self, rows: Sequence[int]) -> list[Message]:
         """The stored messages at some indices."""
         return self.stored.messages(rows)
+
+    def _stored_field(self, name: str) -> pa.Array | None:
+        stored_columns = columns_named(self.stored, name)  # There is one for each Unicode composition of the name.
+        if len(stored_columns) > 1:
+            return pc.coalesce(*(column.cast(pa.string()) for column in stored_columns))
+        return stored_columns[0] if stored_columns else None
+
+    def _settle(self, name: str) -> None:
+        for _, settled in self._pending:
+            settled.add(name)
+
+    def _take_formatted(self, name: str, given: GivenColumn) -> None:
+        """Write the texts that a format gives. The other messages keep what they have."""
+        texts, is_number = given
+        earlier = None
+        was_number: Callable[[], pa.Array] = functools.partial(_stored_numbers, self.stored, name)
+        if name in self.written:
+            earlier, was_number = self.written[name].texts, self.written[name].is_number
+        elif self._keeps_stored and name not in self._removed and texts.null_count:
+            earlier = self._stored_field(name)
+        if earlier is not None:
+            texts = pc.coalesce(texts, columns.plain(earlier))
+
+            def is_number() -> pa.Array:
+                return pc.if_else(given.texts.is_valid(), given.is_number(), was_number())
+
+        self.written[name] = WrittenField(texts, columns.constant(len(self), value=True), is_number)
+
+    def _take_all_formatted(self) -> None:
+        for name in [name for lines, _ in self._pending for name in lines.names()]:
+            self.written_field(name)
+        self._pending.clear()
 
     def _is_stored(self, name: str) -> bool:
         return not self.is_changed(composed(name))

@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import filterfalse, islice
 from typing import Any, NamedTuple
 
@@ -74,6 +74,23 @@ class LineFit(NamedTuple):
         ):
             return self.time_ns + int(duration_ms) // 1_000 * 10**9
         return self.time_ns
+
+
+class FormatExpression(NamedTuple):
+    """One expression of a format, for RE2 on whole columns.
+
+    Attributes:
+        names: that of each group.
+        spans_lines: it sees the whole record, and not only its first line.
+        ends_with_json: its message may end with the value of <json>.
+        size: in instructions.
+    """
+
+    expression: str
+    names: tuple[str, ...]
+    spans_lines: bool
+    ends_with_json: bool
+    size: int
 
 
 class CompiledFormat:
@@ -154,6 +171,21 @@ class CompiledFormat:
             for name, value in (extra.values_in(text) or {}).items():
                 values.setdefault(name, value)
         return values
+
+    def expressions(self) -> tuple[list[FormatExpression], list[FormatExpression]]:
+        """Its patterns in the order in which they are tried, and its extras."""
+        return [pattern.described() for pattern in self._patterns], [extra.described() for extra in self._extras]
+
+    @property
+    def time_name(self) -> str:
+        return self._time_name
+
+    @cached_property
+    def names(self) -> list[str]:
+        """The names in its expressions, except for that of a pattern's time."""
+        patterns, extras = self.expressions()
+        names = dict.fromkeys(name for expression in (*patterns, *extras) for name in expression.names)
+        return [name for name in names if name != self._time_name or not patterns]
 
     def starts_record(self, line: str, only_line_above: str = "") -> bool:
         """True if `start` matches a line, unless it matches the line above and this one together."""
@@ -238,6 +270,12 @@ class _Capturing:
                 raise ValueError("a name must begin with a letter, and not with `threefold.`")
         self._spans_lines = _spans_lines(source)
         self._ends_with_json = key == "pattern" and _ends_with_message_and_json(source)
+
+    def described(self) -> FormatExpression:
+        regex = self._regex
+        return FormatExpression(
+            regex.pattern.decode(), self._names, self._spans_lines, self._ends_with_json, regex.programsize
+        )
 
     def values_in(self, text: str) -> dict[str, str] | None:
         """The text of each group, without padding; None if there is no match."""

@@ -30,6 +30,7 @@ class Stage(PlanNode, frozen=True):
         summary: what it does, for the manual's table.
         example: a table query that uses it. Tests run it on sample messages; see tests/unit/common/query.
         continuations: what may follow where `parse` has stopped, for the error if something else does.
+        changes_level: no filter on the level is moved before it.
     """
 
     keyword: ClassVar[str] = ""
@@ -39,6 +40,7 @@ class Stage(PlanNode, frozen=True):
     summary: ClassVar[str] = ""
     example: ClassVar[str] = ""
     continuations: ClassVar[str] = ""
+    changes_level: ClassVar[bool] = False
 
     @classmethod
     def parse(cls, parser: Any) -> None:

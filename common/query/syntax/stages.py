@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from common import durations, times
 from common.errors import QueryError
+from common.formats.lines.catalog import FormatCatalog
 from common.query import dimensions, expressions, functions, quantities
 from common.query.expressions import Arithmetic, Constant, Dimension, Formula, Literal, Milliseconds, Value
 from common.query.functions.base import Input, ScalarFunction
@@ -57,6 +58,8 @@ class StageParser(ConditionParser, ABC):
     Attributes:
         schema: after the stages so far.
         last_stage: the one that was added last.
+        has_table_stage: a stage so far needs all rows.
+        formats: those of the server. Without them, only built-in formats can run, and any other name is accepted.
         example: that of the stage being parsed, for errors.
         has_step: the question has a step of time.
         own_step: the step that the query names with `bin(…)`, or 0. It replaces that of the question.
@@ -64,10 +67,12 @@ class StageParser(ConditionParser, ABC):
             Another stage spans all steps, as `limit` does, unless it groups by `schema.step_column`, as `total` does.
     """
 
-    def __init__(self, query: str, *, has_topics: bool, has_step: bool) -> None:
+    def __init__(self, query: str, *, has_topics: bool, has_step: bool, formats: FormatCatalog | None = None) -> None:
         super().__init__(query, has_topics=has_topics)
         self.schema = Schema()
         self.last_stage: Stage | None = None
+        self.has_table_stage = False
+        self.formats = formats
         self.example = ""
         self.has_step = has_step
         self.own_step: StepLength = 0

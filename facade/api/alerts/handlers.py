@@ -222,7 +222,7 @@ def show_preview(services: Services, request: falcon.Request, response: falcon.R
     if advice.suggestion:
         hint = advice.hint
     elif rule.plan:
-        question = table.parse({"q": rule.query}, has_topics=services.has_topics)
+        question = table.parse({"q": rule.query}, has_topics=services.has_topics, formats=services.formats)
         counted = Answer([Tabulated(rows=b"[]", messages=answer.matches)])
         hint = table_hints.for_table(within, question.messages, question.table.plan, counted, must_end)
     else:
@@ -283,7 +283,7 @@ def _rule(services: Services, request: falcon.Request, name: str) -> Rule:
     if body.topic is not None:
         rule_topics = topics.named_in_body(services, request, validation.names(body.topic) or [""])
     with suggestions.correcting(services.within(rule_topics), {"q": body.query}, request.context.must_end):
-        rule = validation.rule(name, body, rule_topics, has_topics=services.has_topics)
+        rule = validation.rule(name, body, rule_topics, has_topics=services.has_topics, formats=services.formats)
     if len(msgspec.json.encode(rule)) > RULE_BYTES:
         raise RequestError(f"the rule takes over {RULE_BYTES:,} bytes, which is the limit; shorten the query")
     return rule

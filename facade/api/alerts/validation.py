@@ -8,6 +8,7 @@ import msgspec
 
 from common import durations
 from common.errors import CostlyQueryError, RequestError
+from common.formats.lines.catalog import FormatCatalog
 from common.protocol.alert_rules import LATE_MS, RULE_NAME, Group, Rule, Severity
 from common.protocol.content import MESSAGE_BYTES
 from common.protocol.search import NAME_CHARACTERS, TOO_LONG, TREE_CHARACTERS, Search, search_cost, staged_of
@@ -37,7 +38,9 @@ _LABEL_NAME = "[A-Za-z][A-Za-z0-9_]{0,63}"  # valid in Alertmanager
 _TABLE_EXAMPLE = "| stats p99(took_ms) as p99 by host | where p99>500"
 
 
-def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> Rule:
+def rule(
+    name: str, body: AlertRequest, topics: Topics, *, has_topics: bool, formats: FormatCatalog | None = None
+) -> Rule:
     """The rule that a body describes, which reads `topics`. Its destinations are left to `check_destinations`."""
     needs_table = body.window is not None and body.above is None  # then the parser explains a mistyped stats
     is_computed = is_stored_table(body.query, is_expected=needs_table, has_topics=has_topics)
@@ -48,7 +51,7 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
     _check_condition(body, is_computed=is_computed)
     _check_options(body)
     if is_computed:
-        question = table.parse({"q": body.query}, has_topics=has_topics)
+        question = table.parse({"q": body.query}, has_topics=has_topics, formats=formats)
         if question.table.plan.step_ms != 1:
             raise RequestError("a rule computes one table for each window; instead of bin(5m), give it the window 5m")
         by = _table_dimensions(question.table.plan, names(body.by))
@@ -57,7 +60,7 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
     else:
         by = _dimensions(names(body.by))
         plan = ""
-        search = query.search({"q": body.query}, has_topics=has_topics)
+        search = query.search({"q": body.query}, has_topics=has_topics, formats=formats)
     if search_cost(search) > MOST_COST:
         raise CostlyQueryError("the query is too costly for a rule, which tests every new message")
     window_ms = duration_ms(body.window, "window", 1_000, LATE_MS)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from common import ids
 from common.client.progress import LONGEST_QUESTION_S
 from common.errors import OverloadError, RequestError
+from common.formats.lines.catalog import FormatCatalog
 from common.protocol.messages import Page, Read
 from common.telemetry.metrics import Timing
 from facade.api import query
@@ -91,7 +92,7 @@ def compare_messages(services: Services, request: falcon.Request, response: falc
     client = services.client
     context = request.context
     has_topics = services.has_topics
-    question = parse(request.params, has_topics=has_topics)
+    question = parse(request.params, has_topics=has_topics, formats=services.formats)
     source = ClusterSource(client, question.messages.search, context.timing, context.must_end, has_topics=has_topics)
     if not client.comparisons.acquire(LONGEST_QUESTION_S):
         raise OverloadError("too many comparisons are running; try again in a few seconds")
@@ -105,12 +106,14 @@ def compare_messages(services: Services, request: falcon.Request, response: falc
     response.data = msgspec.json.encode(replace(answer, **advice))
 
 
-def parse(parameters: query.Parameters, *, has_topics: bool = False) -> CompareQuestion:
+def parse(
+    parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> CompareQuestion:
     """What the parameters ask for; raises RequestError."""
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = query.parse(selection, has_topics=has_topics)
+    wanted = query.parse(selection, has_topics=has_topics, formats=formats)
     against = given.get("against", "both")
     if against not in ("both", "others"):
         raise RequestError(f"against must be both or others, not {against[:40]!r}")

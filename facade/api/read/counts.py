@@ -19,6 +19,7 @@ from common import ids
 from common.client.discovery import LOGGING
 from common.client.progress import LONGEST_QUESTION_S
 from common.errors import RequestError, UnavailableError
+from common.formats.lines.catalog import FormatCatalog
 from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count, Counted
 from common.protocol.search import NAME_CHARACTERS
 from common.protocol.summaries import FinalSteps
@@ -73,7 +74,7 @@ class _Grouping(NamedTuple):
     group: tuple[str, ...] = ()
 
 
-def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question:
+def parse(parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None) -> Question:
     """What the parameters ask for.
 
     Raises:
@@ -89,7 +90,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
     percentiles = _percentiles(given, sort)
     tz = query.time_zone(given)
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = query.parse(selection, has_topics=has_topics)
+    wanted = query.parse(selection, has_topics=has_topics, formats=formats)
     listing = Listing(grouping.form, grouping.group, query.number(given, "top", COUNTED_VALUES), percentiles)
 
     final = None

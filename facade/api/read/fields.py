@@ -5,6 +5,7 @@ from collections.abc import Callable
 
 from msgspec import UNSET
 
+from common.formats.lines.catalog import FormatCatalog
 from common.protocol.messages import Survey, Surveyed
 from common.query.dimensions import VALUE_CHARACTERS
 from common.query.reducers.summaries import FIELD_NAMES, Summary, most_common
@@ -22,12 +23,14 @@ PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
 TOP = 10  # A response lists this many values of each field by default.
 
 
-def parse(parameters: query.Parameters, *, has_topics: bool = False) -> tuple[query.Query, Survey, int]:
+def parse(
+    parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> tuple[query.Query, Survey, int]:
     """Which messages are meant, the request to the nodes, and the number of values to list; raises RequestError."""
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = query.parse(selection, has_topics=has_topics)
+    wanted = query.parse(selection, has_topics=has_topics, formats=formats)
     name = query.field_name(given, "name")
     request = Survey(after=wanted.after, before=wanted.before, search=wanted.search, name=name)
     return wanted, request, query.number(given, "top", TOP)

@@ -45,9 +45,19 @@ def list_messages(services: Services, request: falcon.Request, response: falcon.
     elif form == coding.NDJSON:
         if "limit" in request.params:
             raise RequestError(f"limit applies only to JSON pages, not to {coding.NDJSON}")
-        _everything(services, request, response, query.parse(request.params, has_topics=services.has_topics))
+        _everything(
+            services,
+            request,
+            response,
+            query.parse(request.params, has_topics=services.has_topics, formats=services.formats),
+        )
     else:
-        _page(services, request, response, query.parse(request.params, has_topics=services.has_topics))
+        _page(
+            services,
+            request,
+            response,
+            query.parse(request.params, has_topics=services.has_topics, formats=services.formats),
+        )
 
 
 def get_message(services: Services, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
@@ -64,7 +74,7 @@ def get_message(services: Services, request: falcon.Request, response: falcon.Re
 def count_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with the counts of each step of time, and with the first hint that applies."""
     context = request.context
-    question = counts.parse(request.params, has_topics=services.has_topics)
+    question = counts.parse(request.params, has_topics=services.has_topics, formats=services.formats)
     answer, scan = counts.count(services.client, question, context.timing, context.must_end)
 
     wanted = question.messages
@@ -90,7 +100,7 @@ def count_messages(services: Services, request: falcon.Request, response: falcon
 
 @suggestions.corrects_errors
 def list_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    wanted, survey, top = fields.parse(request.params, has_topics=services.has_topics)
+    wanted, survey, top = fields.parse(request.params, has_topics=services.has_topics, formats=services.formats)
     answer = fields.survey(services.client, survey, top, request.context.timing, request.context.must_end)
     advice = _advice(services, request, wanted, has_matches=answer.messages > 0)
     response.data = msgspec.json.encode(replace(answer, **advice))
@@ -98,7 +108,7 @@ def list_fields(services: Services, request: falcon.Request, response: falcon.Re
 
 @suggestions.corrects_errors
 def list_patterns(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    question = patterns.parse(request.params, has_topics=services.has_topics)
+    question = patterns.parse(request.params, has_topics=services.has_topics, formats=services.formats)
     answer = patterns.PatternSearch(services.client, request.context.timing, request.context.must_end).answer(question)
     advice = _advice(services, request, question.messages, has_matches=answer.messages > 0 or answer.approximate)
     response.data = msgspec.json.encode(replace(answer, **advice))
@@ -278,7 +288,7 @@ def _feed(
         services.client,
         services.subscriptions,
         position,
-        query.search(request.params, has_topics=services.has_topics),
+        query.search(request.params, has_topics=services.has_topics, formats=services.formats),
         extras=query.extras(params),
         default_topic=services.default_topic,
         seal=request.context.seal(),

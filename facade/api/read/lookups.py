@@ -58,7 +58,7 @@ class StoredLog(LogFacts):
     def has_match(self, search: str, ends_s: float | None = None) -> bool | None:
         """Like `finds`, but by default it may take all the remaining time."""
         try:
-            parsed = query.search({"q": search}, has_topics=self._services.has_topics)
+            parsed = query.search({"q": search}, has_topics=self._services.has_topics, formats=self._services.formats)
         except RequestError:
             return None
         newest = self._newest(self._whole, parsed, ends_s or self._ends_s)

@@ -17,6 +17,7 @@ from msgspec import UNSET, UnsetType
 
 from common import ids
 from common.errors import QueryError, RequestError
+from common.formats.lines.catalog import FormatCatalog
 from common.formats.wrappers import unwrapped
 from common.protocol.messages import Classified, Classify
 from common.protocol.summaries import FormCount
@@ -72,7 +73,9 @@ class PatternQuestion(NamedTuple):
     with_services: bool = False
 
 
-def parse(parameters: query.Parameters, *, has_topics: bool = False) -> PatternQuestion:
+def parse(
+    parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> PatternQuestion:
     """What the parameters ask for; raises RequestError."""
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
@@ -80,7 +83,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> PatternQ
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
     if not has_topics:
         selection.pop(query.TOPIC, None)  # a pattern's query cannot name it, because `@topic` is a field
-    wanted = query.parse(selection, now_ns, has_topics=has_topics)
+    wanted = query.parse(selection, now_ns, has_topics=has_topics, formats=formats)
     history_end = ids.first_id(query.ms_of(given["new_since"], "new_since", now_ns)) if given.get("new_since") else ""
     sort = given.get("sort") or "count"
     if sort not in ("count", "new"):

@@ -96,12 +96,13 @@ class Presenter:
         message = DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id)
         shown = message  # Highlights refer to the fields that the client sees.
         body = message_body(entry, self.default_topic)
+        row = None
         if stages_of(self.search):
             row = after_stages(message, self.search, self.scheduler)
             body = replace(body, fields=_fields_as_sent(entry.fields, row) or UNSET)
             shown = DecodedMessage(entry.msg, canonical(row.fields()))
         if "level" in self.extras:
-            body = replace(body, level=message.level or UNSET)
+            body = replace(body, level=(row or message).level or UNSET)
         if "service" in self.extras:
             body = replace(body, service=service_of(entry.msg, message.fields))
         if "error" in self.extras:
@@ -139,7 +140,7 @@ def _fields_as_sent(stored: str, row: MessageRow) -> dict[str, Any]:
         fields.pop(SPELLINGS, None)
     for name in fields:
         origin = row.copied.get(name) if name in row.written else name
-        if origin in sent:
+        if origin in sent and origin not in row.formatted:
             fields[name] = sent[origin]
     return fields
 

@@ -13,6 +13,7 @@ from msgspec import UNSET
 
 from common import ids
 from common.errors import RequestError, TooLargeError
+from common.formats.lines.catalog import FormatCatalog
 from common.protocol.search import NO_SEARCH, TOO_LONG, TREE_CHARACTERS, Search, staged_of, stages_of
 from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
 from common.query.parser import TableQuery, parse_table
@@ -60,7 +61,9 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     _answer(services, request, response, request.context.parameters)
 
 
-def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQuestion:
+def parse(
+    parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> TableQuestion:
     """What the parameters ask for. If `q` is repeated, the last one has the table, and the others narrow its search.
 
     Raises:
@@ -72,11 +75,11 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQue
     step_ms = 0 if step == "all" else query.step(step)
     tz = query.time_zone(given)
     *narrowing, text = query.as_list(parameters.get("q", DEFAULT_QUERY))
-    table = parse_table(text, step_ms=step_ms, tz=tz, has_topics=has_topics)
+    table = parse_table(text, step_ms=step_ms, tz=tz, has_topics=has_topics, formats=formats)
 
     # Join the search of the other parameters with the part of the last query that selects messages.
     selection = {name: value for name, value in parameters.items() if name not in ("step", "tz")}
-    wanted = query.parse(selection | {"q": narrowing}, has_topics=has_topics)
+    wanted = query.parse(selection | {"q": narrowing}, has_topics=has_topics, formats=formats)
     narrowed = staged_of(wanted.search)
     whole = combined([narrowed if narrowed.stages else narrowed.condition, table.search])
     if isinstance(whole, StagedQuery) and whole.is_too_long:
@@ -122,7 +125,7 @@ def _answer(services: Services, request: falcon.Request, response: falcon.Respon
     """Compute the table that the parameters ask for. One page is sent whole, and several are streamed."""
     context = request.context
     with suggestions.correcting(services, given, context.must_end, reads_stages=True):
-        question = parse(given, has_topics=services.has_topics)
+        question = parse(given, has_topics=services.has_topics, formats=services.formats)
     if question.table.plan.needs_start and not question.request.after:
         raise RequestError(
             "this query divides by the length of its range; give from, such as 1h, or a step, such as 1m"

@@ -5,27 +5,24 @@ pair, or the `job` of a line, would pass for a service or a host, a hidden note 
 """
 
 from collections.abc import Mapping
-from functools import lru_cache
 from types import NoneType
 from typing import Any
 
 from common.formats.lines.description import FORMAT_FIELD
-from common.formats.plain import pairs_at_end
-from common.formats.traces import from_logged_line
 from common.formats.values import unique
-from common.query import levels, sources
+from common.query import sources
 from common.query.labels import DEFAULTS, Label
 from common.query.level_fields import is_read, stated_by
+from common.query.line_fields import OWN_PREFIX, logged_pairs, pairs_beside
 from common.query.sources import JOB, SERVICE_LABELS, SERVICE_NAME
 from common.query.text import GUESS_END, SERVICE_NAME_NOTE
 from common.query.tree import Builtin, Subject
-from facade.ingest.members import Leaf, leaves_of, name_beside
+from facade.ingest.members import Leaf, leaves_of
 from facade.ingest.records import LogRecord, line_of
 from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
 
 _SOURCE_FIELDS = frozenset(name for names in sources.FIELDS.values() for name in names)
 _PLAIN_SOURCES = ("service", "host")  # Such a pair names the service or the host, if no other field does.
-_OWN_PREFIX = "threefold."  # It begins the names of notes: the fields in which we say something about a record.
 _SOURCE_NOTES = (*sources.NOTE_OF.values(), SERVICE_NAME_NOTE)
 
 
@@ -33,12 +30,12 @@ def pairs_in(text: str) -> dict[str, Any]:
     """The pairs at the end of the line that a program has logged."""
     if len(text) > CHECKPOINT_CHARACTERS:
         checkpoint()
-    return pairs_at_end(from_logged_line(text) if "\n" in text else text)
+    return logged_pairs(text)
 
 
 def has_special_meaning(name: str) -> bool:
     """True if a pair with this name is more than a field: it may pass for a level, a service, a host or a note."""
-    return is_read(name) or name in _SOURCE_FIELDS or _OWN_PREFIX in name
+    return is_read(name) or name in _SOURCE_FIELDS or OWN_PREFIX in name
 
 
 class PairReader:
@@ -90,11 +87,7 @@ class PairReader:
     def _take_pairs(self, record: LogRecord, pairs: dict[str, Any], known: dict[str, Any]) -> tuple[str, ...]:
         """Add pairs to the `known` fields. Returns the added names that might pass for a service or a host."""
         room = self._most_fields - len(known) - len(_SOURCE_NOTES)  # a pair must not displace another field
-        all_fit = len(pairs) <= room and known.keys().isdisjoint(pairs) and _OWN_PREFIX not in "".join(pairs)
-        added = pairs if all_fit else _beside(known, pairs, room)
-        if _has_level_names(tuple(added)) and _changes_level(record.text, known, added):  # as in "battery low level=3"
-            added = {f"{name}_2" if is_read(name) else name: value for name, value in added.items()}
-            added = {name: value for name, value in added.items() if name not in known}
+        added = pairs_beside(record.text, known, pairs, room, line_of)
         record.fields = _with_pairs(record.fields, added)
         return tuple(_SOURCE_FIELDS.intersection(added))
 
@@ -151,25 +144,3 @@ def _service_name(fields: Mapping[str, Any]) -> str:
     return next(
         (line_of(fields[str(name)]) for name in Label(SERVICE_NAME).sources(fields) if fields[str(name)] != ""), ""
     )
-
-
-def _beside(known: Mapping[str, Any], pairs: Mapping[str, Any], room: int) -> dict[str, Any]:
-    """At most `room` pairs that say something new. One that contradicts a known field is named NAME_extracted."""
-    added: dict[str, Any] = {}
-    taken = dict(known)
-    for name, value in pairs.items():
-        if len(added) < room and not name.startswith(_OWN_PREFIX):
-            free = name_beside(taken, name, value)
-            if free not in taken:
-                added[free] = taken[free] = value
-    return added
-
-
-@lru_cache(maxsize=256)
-def _has_level_names(names: tuple[str, ...]) -> bool:
-    return any(map(is_read, names))
-
-
-def _changes_level(text: str, known: dict[str, Any], added: dict[str, Any]) -> bool:
-    extended = known | added
-    return stated_by(known) != stated_by(extended) and levels.level_of(text, known) != levels.level_of(text, extended)

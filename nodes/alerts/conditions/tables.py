@@ -14,17 +14,18 @@ from common.protocol.alert_rules import Group, Rule, RuleKind
 from common.protocol.content import Message
 from common.protocol.messages import Page, Read
 from common.protocol.notifications import LINES
-from common.protocol.search import NAME_CHARACTERS, Search, upgraded_search
+from common.protocol.search import NAME_CHARACTERS, Search, stages_of, upgraded_search
 from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
 from common.query import dimensions
 from common.query.caveats import Caveats
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.groups import normalised
 from common.query.parser import parse, parse_table
-from common.query.plan import Plan
+from common.query.plan import Plan, StagedQuery
 from common.query.reducers.known_kinds import FormRow, forms_plan
 from common.query.schema import ID, TIME
 from common.query.stages.base import Stage
+from common.query.stages.format import Format
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
 from common.query.tree import Builtin
@@ -111,7 +112,7 @@ class Tables:
         query = group_query(rule.query, dict(zip(rule.by, group, strict=True)))
         if rule.by and (dimensions.PATTERN in rule.by or query == rule.query.strip()):
             return ()
-        search = Search.of(parse(query, has_topics=True)) if rule.by else upgraded_search(rule.search)
+        search = _search_within(rule, query) if rule.by else upgraded_search(rule.search)
         after, before = ids.previous(ids.first_id(span[0])), ids.first_id(span[1])
         request = Read(after=after, before=before, limit=LINES, search=search, topics=rule.topics)
         return tuple(message.id for message in (await self._client.ask(request, Page)).entries)
@@ -225,3 +226,13 @@ def _grouping(rule: Rule) -> Sequence[Stage]:
 def _plan(rule: Rule) -> Plan:
     """The table of a computed rule. A rule that release 0.3.0 has copied lacks its stored plan."""
     return decoded_plan(rule.plan) if rule.plan else parse_table(rule.query, has_topics=True).plan
+
+
+def _search_within(rule: Rule, query: str) -> Search:
+    """The search for a narrower form of a rule's query. Its line formats are those that the rule has stored."""
+    parsed = parse(query, has_topics=True)
+    if not isinstance(parsed, StagedQuery):
+        return Search.of(parsed)
+    formats = {stage.name: stage for stage in stages_of(rule.search) if isinstance(stage, Format)}
+    stages = (formats.get(stage.name, stage) if isinstance(stage, Format) else stage for stage in parsed.stages)
+    return Search.of(StagedQuery(parsed.condition, tuple(stages)))

@@ -1,0 +1,128 @@
+"""Turns what a line format has found into the fields and the level of a record.
+
+Ingestion applies these rules to a new record, and `stored_lines` to one that was stored without them.
+"""
+
+from collections.abc import Callable, Mapping
+from functools import lru_cache
+from typing import Any
+
+from common.formats.lines.description import FORMAT_FIELD
+from common.formats.lines.matching import CompiledFormat, LineFit
+from common.formats.plain import pairs_among_words, pairs_at_end, typed
+from common.formats.traces import from_logged_line
+from common.formats.values import leaves_of
+from common.query.level_fields import NAMES, is_read, may_state, spelling, stated_by
+from common.query.levels import level_of
+from common.query.text import EXTRACTED
+
+CONTAINERS = ("msg", "message", "pairs", "json")  # These names give no field themselves, but what they hold does.
+OWN_PREFIX = "threefold."  # It begins the names of notes: the fields in which we say something about a record.
+_SMALL_NUMBERS = {str(number): number for number in range(-1, 1_000)}  # a shortcut for statuses and most durations
+
+Spell = Callable[[Any], str]  # gives the text that a value would have as a label
+
+
+def named_fields(fit: LineFit) -> dict[str, Any]:
+    """The fields that a format names, with its level."""
+    fields = typed_fields(fit.values)
+    if level := _level_in(fit.format, fit.values):
+        fields["level"] = level
+    return fields
+
+
+def inner_fields(fit: LineFit, decode_json: Callable[[str], object]) -> dict[str, Any]:
+    """The fields that a line names itself: in <pairs>, in <json>, and at the end of <msg>."""
+    values = fit.values
+    message = values.get("msg") or values.get("message", "")
+    fields = logged_pairs(message) if "=" in message else {}
+    if "pairs" in values:
+        for name, value in pairs_among_words(values["pairs"]).items():
+            field = typed(name, value[:-1]) if isinstance(value, str) and value.endswith(",") else value
+            if field != "":
+                fields[name] = field
+    if "json" in values and isinstance(members := decode_json(values["json"]), dict):
+        fields.update(leaves_of(members))
+    return fields
+
+
+def typed_fields(values: Mapping[str, str]) -> dict[str, Any]:
+    """Captured texts as fields. Logs write `-` for no value."""
+    return {
+        name: _SMALL_NUMBERS[text] if text in _SMALL_NUMBERS else typed(name, text)
+        for name, text in values.items()
+        if text != "-" and name not in CONTAINERS
+    }
+
+
+def level_correction(line_format: CompiledFormat, known: Mapping[str, Any], *, has_level: bool) -> dict[str, Any]:
+    """The fields that a format without a pattern adds to the `known` ones: its name, and the level that it gives.
+
+    The original value stays, because the text of JSON or CSV has no copy of it. `levelname` outranks `level`.
+    `has_level` says that the name `level` is taken, if only by an object.
+    """
+    added: dict[str, Any] = {FORMAT_FIELD: line_format.name}
+    if level := _level_in(line_format, known):
+        if known.get("levelname", level) != level:
+            added["levelname" + EXTRACTED] = known["levelname"]
+        is_taken = "levelname" in known or "level" in known or has_level
+        added["levelname" if is_taken else "level"] = level
+    return added
+
+
+def logged_pairs(text: str) -> dict[str, Any]:
+    """The pairs at the end of the line that a program has logged."""
+    return pairs_at_end(from_logged_line(text) if "\n" in text else text)
+
+
+def pairs_beside(text: str, known: dict[str, Any], pairs: dict[str, Any], room: int, spell: Spell) -> dict[str, Any]:
+    """At most `room` pairs that say something new, under names that change neither a known field nor the level."""
+    added = pairs
+    if len(pairs) > room or not known.keys().isdisjoint(pairs) or OWN_PREFIX in "".join(pairs):
+        added = {}
+        taken = dict(known)
+        for name, value in pairs.items():
+            if len(added) < room and not name.startswith(OWN_PREFIX):
+                free = free_name(taken, name, value, spell)
+                if free not in taken:
+                    added[free] = taken[free] = value
+    if _has_level_names(tuple(added)) and _changes_level(text, known, added):  # as in "battery low level=3"
+        added = {f"{name}_2" if is_read(name) else name: value for name, value in added.items()}
+        added = {name: value for name, value in added.items() if name not in known}
+    return added
+
+
+def free_name(known: Mapping[str, Any], name: str, value: object, spell: Spell) -> str:
+    """The first of NAME, NAME_extracted and so on that is free, or that has this value already."""
+    while name in known and known[name] not in (value, spell(value)):  # a label is always a text
+        name += EXTRACTED
+    return name
+
+
+def _level_in(line_format: CompiledFormat, fields: Mapping[str, Any]) -> str:
+    """The level that the keys `levels` and `level_field` give some fields; "" for none."""
+    level_field = line_format.description.level_field
+    if not level_field and not line_format.description.levels:
+        return ""
+    names = [level_field] if level_field else [name for name in fields if may_state(name) and not _is_of_carrier(name)]
+    if line_format.reads_status:
+        names.insert(0, "status")
+    for name in filter(fields.__contains__, names):
+        if level := line_format.level_for(fields[name]):
+            return level
+    return NAMES.get(spelling(str(fields.get(level_field, ""))[:40]), "")
+
+
+def _is_of_carrier(name: str) -> bool:
+    """True for the levels of syslog, the journal and OTLP, whose numbers are not those of the program."""
+    return name in ("syslog.severity", "PRIORITY", "severity_number")
+
+
+@lru_cache(maxsize=256)
+def _has_level_names(names: tuple[str, ...]) -> bool:
+    return any(map(is_read, names))
+
+
+def _changes_level(text: str, known: dict[str, Any], added: dict[str, Any]) -> bool:
+    extended = known | added
+    return stated_by(known) != stated_by(extended) and level_of(text, known) != level_of(text, extended)

@@ -1,0 +1,112 @@
+"""The stage `format`, which reads stored lines by a line format."""
+
+import functools
+import threading
+from collections.abc import Sequence
+from typing import Annotated, Self
+
+import msgspec
+from msgspec import Meta
+
+from common.errors import InvalidMessageError, RequestError
+from common.formats.lines.catalog import FormatCatalog, builtins
+from common.formats.lines.description import FormatDescription
+from common.formats.lines.matching import CompiledFormat
+from common.query.dimensions import LEVEL, is_field
+from common.query.line_fields import CONTAINERS
+from common.query.rows import Rows
+from common.query.schema import TIME, ColumnType, Kind, Name, Schema, Unit, is_internal
+from common.query.sources import SUBJECTS
+from common.query.stages.base import RowStage
+from common.query.syntax.stages import StageParser
+from common.query.tree import PATTERN_INSTRUCTIONS, Builtin, Subject
+
+LISTED_NAMES = 32  # A table without `fields` shows at most so many of a format's fields.
+_PLACE = "format reads stored messages, so it must come before fields, sort, limit and stats"
+
+
+class Format(RowStage, frozen=True):
+    """Gives messages the fields and the level that a line format would have given them at ingestion.
+
+    A row that does not fit stays as it is. The constructor raises ValueError for an invalid description.
+
+    Attributes:
+        keys: the format's description as JSON, with all that it inherits. So a node needs no configuration, and a rule
+            keeps its meaning. It is "" if a program without the server's formats has only checked the syntax.
+    """
+
+    keyword = "format"
+    usage = "format NAME"
+    summary = "gives stored lines the fields and the level of a line format"
+    example = "| format postgresql | sort duration_ms desc | limit 5"
+    changes_level = True
+
+    name: Name
+    keys: Annotated[str, Meta(max_length=65_536)]
+
+    def __post_init__(self) -> None:
+        if self.keys:
+            self.compiled()
+
+    @classmethod
+    def parse(cls, parser: StageParser) -> None:
+        if not parser.schema.is_open or parser.has_table_stage:
+            parser.fail(_PLACE, cls.example)
+        catalog = parser.formats or FormatCatalog()
+        known = {*catalog.configured, *builtins()}
+        parser.expect("|".join(sorted(known)))
+        start = parser.position
+        bare = parser.take(r'[^\s|"]+')
+        name = bare[0] if bare else parser.quoted()
+        if not name:
+            parser.fail("expected the name of a format; `threefold formats` lists them", cls.example, start)
+        try:
+            stage = cls.of(catalog.named(name)) if parser.formats or name in known else cls(name, "")
+        except RequestError as error:
+            parser.fail(str(error), cls.example, start)
+        parser.add(stage)
+
+    @classmethod
+    def of(cls, line_format: CompiledFormat) -> Self:
+        """The keys that are not set are left out, so that a later release may add one without changing an encoding."""
+        keys = {key: getattr(line_format.description, key) for key in FormatDescription.__struct_fields__}
+        needed = {key: value for key, value in keys.items() if value and key not in ("services", "base", "start")}
+        return cls(line_format.name, msgspec.json.encode(needed).decode())
+
+    def compiled(self) -> CompiledFormat:
+        if not self.keys:
+            raise InvalidMessageError(f"the format {self.name!r} has no description")
+        return _compiled(self.name, self.keys, threading.get_ident())
+
+    def reads(self) -> Sequence[Subject]:
+        return (Builtin.TEXT,)
+
+    def writes(self) -> Sequence[str]:
+        """The level, and the fields that the description names. A line may name any others."""
+        names = self.compiled().names if self.keys else []
+        return (LEVEL, *[name for name in names if name not in ("level", *CONTAINERS)][:LISTED_NAMES])
+
+    def changes(self, name: str) -> bool:
+        return name == LEVEL or (is_field(name) and name not in (TIME, *SUBJECTS) and not is_internal(name))
+
+    def cost(self) -> int:
+        patterns, extras = self.compiled().expressions() if self.keys else ((), ())
+        return max(1, min(sum(expression.size for expression in (*patterns, *extras)), PATTERN_INSTRUCTIONS) // 2)
+
+    def update(self, schema: Schema) -> None:
+        if not schema.is_open:
+            raise ValueError(_PLACE)
+        for name in self.writes():
+            schema.columns[name] = ColumnType(Kind.TEXT, Unit.LEVEL if name == LEVEL else Unit.NONE, source=name)
+
+    def apply(self, rows: Rows) -> None:
+        rows.read_by_format(self.compiled(), self.cost())
+
+
+@functools.lru_cache(maxsize=128)
+def _compiled(name: str, keys: str, _thread: int) -> CompiledFormat:
+    """Each thread has its own, because the reader of a format's times has a state."""
+    try:
+        return CompiledFormat(name, msgspec.json.decode(keys, type=FormatDescription))
+    except msgspec.DecodeError as error:
+        raise ValueError(f"the description of the format is not valid: {error}") from error

@@ -1,0 +1,110 @@
+"""Applies a line format to one stored message, as ingestion would have done if the format had been named.
+
+A stored message has the fields of its sender, and those that ingestion has guessed from its text. A format replaces
+the guesses that it contradicts, but not the sender's fields: there its value is named NAME_extracted.
+"""
+
+import itertools
+import json
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from common.formats.colours import without_colours
+from common.formats.lines.builtin.access import access_line
+from common.formats.lines.description import FORMAT_FIELD
+from common.formats.lines.matching import CompiledFormat
+from common.formats.prefixes import Hosts
+from common.formats.timestamps import Timestamps
+from common.formats.values import unique
+from common.formats.wrappers import CRI, JSON, Layer, as_unicode, layers
+from common.query import line_fields
+from common.query.levels import level_of
+from common.query.text import EXTRACTED, GUESS_END, FieldValue, as_text, composed
+
+MOST_PAIRS = 1_000  # limit on the fields that one line names itself
+
+Fields = dict[str, FieldValue]
+
+_decode = json.JSONDecoder(strict=False, parse_constant=str, object_pairs_hook=unique).decode
+
+
+def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, FieldValue]) -> Fields | None:
+    """The fields that a format adds to a stored message, or replaces in it; None if the message does not fit.
+
+    The message then has the level that `level_of` gives all its fields.
+    """
+    if text.isspace():
+        return None
+    hosts = Hosts({as_text(stored["host"])} if "host" in stored else set())
+    all_layers = layers(text, _json_in, hosts, skips_colours=True)
+    if not line_format.has_pattern:
+        inner = next((layer.message for layer in reversed(all_layers) if layer.message), text)
+        given = _beside(stored, line_fields.typed_fields(line_format.extras_in(without_colours(inner))))
+        return _as_stored(given | line_fields.level_correction(line_format, {**stored, **given}, has_level=False))
+
+    wrappers = [layer for layer in all_layers if layer.syntax in (CRI, JSON) and layer.message]
+    line = as_unicode(wrappers[-1].message) if wrappers else text
+    fit = line_format.fit(line, Timestamps(), hosts)
+    if not fit:
+        return None
+    named = line_fields.named_fields(fit)
+    pairs = line_fields.inner_fields(fit, _json_in)
+    contradicted = [name for name, value in (pairs | named).items() if stored.get(name, value) != value]
+    guesses = _guesses(contradicted, line, all_layers[-1], stored) if contradicted else ()
+    known = {name: value for name, value in stored.items() if name not in guesses}
+    given = {FORMAT_FIELD: line_format.name}
+    for name, value in all_layers[-1].prefix.items():
+        if name != "time" and stored.get(name) == value != named.get(name, value):  # A prefix yields to its line.
+            given[f"prefix.{name}"] = known.pop(name, value)
+    given |= _beside(known, named)
+    if pairs:
+        given |= line_fields.pairs_beside(text, known | given, pairs, MOST_PAIRS, _spelled)
+    return _as_stored(given)
+
+
+def _beside(known: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields that say something new, under names that are free."""
+    renamed = {line_fields.free_name(known, name, value, _spelled): value for name, value in fields.items()}
+    return {name: value for name, value in renamed.items() if name not in known}
+
+
+def _guesses(names: Sequence[str], line: str, innermost: Layer, stored: Mapping[str, FieldValue]) -> set[str]:
+    """Those of some stored fields that ingestion has taken from the text, and that the sender has not given."""
+    request = access_line(innermost.source.partition("\n")[0])
+    guessed = dict(request[0]) if request else line_fields.logged_pairs(innermost.message or innermost.source)
+    if innermost.syntax is not JSON:
+        guessed |= innermost.members
+    if stored.get("PRIORITY") == "6":  # The journal's default yields to the level in the text.
+        guessed["level"] = level_of(line, {})
+
+    # The fields of another format follow its name. Without the note that ends them, the sender's may follow too.
+    following = list(itertools.dropwhile(FORMAT_FIELD.__ne__, stored))
+    if GUESS_END in following:
+        of_format = following[: following.index(GUESS_END)]
+    else:
+        of_format = [name for name in following if name == "level" or as_text(stored[name]) in line]
+    return {
+        name
+        for name in names
+        if name + EXTRACTED not in stored and (name in of_format or guessed.get(name) == stored[name])
+    }
+
+
+def _as_stored(fields: Mapping[str, Any]) -> Fields:
+    """A message has no lists, and no halves of surrogate pairs, which JSON may escape."""
+    return {
+        composed(as_unicode(name)): value if isinstance(value, int | float) else as_unicode(_spelled(value))
+        for name, value in fields.items()
+    }
+
+
+def _spelled(value: object) -> str:
+    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+
+
+def _json_in(text: str) -> object:
+    if (text := text.strip()).startswith("{"):
+        with suppress(ValueError, RecursionError):
+            return _decode(text)
+    return None

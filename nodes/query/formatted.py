@@ -1,0 +1,326 @@
+"""Applies a line format to the stored lines of a batch, by column, and only for the names that are asked for.
+
+`common.query.stored_lines` defines the result for one message. Here RE2 gives the same for the usual lines, many times
+as fast. The other lines are *read singly*, by that module: one with a wrapper or a rare prefix always, and one that may
+name a field itself, or contradicts a stored field, only if that field is asked for.
+"""
+
+import functools
+import re
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.formats import prefixes
+from common.formats.lines.description import FORMAT_FIELD
+from common.formats.lines.matching import CompiledFormat, FormatExpression
+from common.formats.plain import LINE_CHARACTERS, typed
+from common.formats.timestamps import Timestamps
+from common.formats.wrappers import MAY_WRAP
+from common.query.arrow import columns, strings
+from common.query.cost import STEP_WORK, TimeBudget
+from common.query.level_fields import is_read, names_read, stated_by
+from common.query.levels import level_of
+from common.query.line_fields import CONTAINERS
+from common.query.stored_lines import Fields, given_fields
+from common.query.text import as_text, fields_of
+from nodes.storage.batch import Batch
+
+ROWS_PER_STEP = 1_000  # So many lines are read singly between two checks of the budget.
+
+_NO_TEXT = pa.scalar(None, pa.string())
+_RENAMING = re.compile(r"^prefix\.|(?:_extracted|_\d+)$")  # what a name gets if another field has it
+_LEVEL_FIELDS = ("level", "levelname", "level_extracted", "levelname_extracted")  # A format's `levels` write these.
+_LEVEL_PAIR = r"(?i)(?:level|lvl|severity)\w*="
+_NUMBER = r"^(?:0|-?[1-9]\d{0,14})$"
+_FRACTION = r"^-?(?:0|[1-9]\d{0,14})\.\d{1,15}$"
+_ROUNDED_FRACTION = r"^-?0\.0000|^.{17}"  # A float may spell it with an exponent, or with other digits.
+# Times that differ only in this are all readable, or none is.
+_WITHIN_HOUR = r":[0-5]\d:[0-5]\d(?:[.,]\d{1,9})?(?:$|[ Z+-])|^1[2-9]\d{8}(?:\.\d{1,9})?$"
+
+
+class GivenColumn(NamedTuple):
+    """The texts of a field in the whole batch, null where the format gives none, and which of them are numbers."""
+
+    texts: pa.Array
+    is_number: Callable[[], pa.Array]
+
+
+class _SingleLine(NamedTuple):
+    """A stored message, and the result of `given_fields` for it."""
+
+    text: str
+    stored: Fields
+    given: Fields | None
+
+    @property
+    def level(self) -> str | None:
+        """The level after the format: "" for none, and None if it stays as it is stored."""
+        if not self.given or not any(map(is_read, self.given)):
+            return None
+        return level_of(self.text, self.stored | self.given)
+
+
+class FormattedLines:
+    """The messages of a stored batch that a mask selects, as a format reads them. Methods may raise OverrunError.
+
+    Args:
+        cost: that of the format's stage.
+
+    Attributes:
+        fits: for each selected message, true or null.
+    """
+
+    def __init__(
+        self, line_format: CompiledFormat, cost: int, batch: Batch, mask: pa.Array, budget: TimeBudget
+    ) -> None:
+        self._format = line_format
+        self._step_bytes = STEP_WORK // cost
+        self._batch = batch
+        self._mask = mask
+        self._rows = pc.indices_nonzero(mask).cast(pa.int32())
+        self._budget = budget
+        self._patterns, self._extras = line_format.expressions()
+        self._singles: dict[int, _SingleLine] = {}
+        self._captures: dict[FormatExpression, pa.Array] = {}
+        self._values: dict[str, pa.Array] = {}
+        self._nothing = pa.nulls(len(self._rows), pa.string())
+
+        stored_texts = columns.plain(batch.texts_where(mask) if mask.false_count else batch.texts())
+        self._texts = self._lines = strings.without_colours(stored_texts)
+        is_unusual = pc.greater(pc.binary_length(stored_texts), LINE_CHARACTERS)
+        if line_format.has_pattern:
+            is_usual, is_unusual = self._match(is_unusual)
+        else:
+            is_unusual = pc.or_(is_unusual, pc.utf8_is_space(stored_texts))
+            if self._extras:
+                is_unusual = pc.or_(is_unusual, _matches(self._texts, MAY_WRAP))
+            is_usual = pc.invert(is_unusual)
+        self._is_usual = is_usual  # These lines fit, and their captures are right.
+        self._is_unusual = is_unusual  # These are always read singly. A line that is neither does not fit.
+        fits = [line.given is not None for line in self._read_singly(is_unusual)]
+        self.fits = columns.true_or_null(len(self._rows), _replaced(is_usual, is_unusual, fits))
+
+    def field(self, name: str) -> GivenColumn | None:
+        """What the format gives under a name; None if that is nothing."""
+        texts, is_number, in_doubt = self._by_column(name)
+        in_doubt = pc.or_(in_doubt, self._is_unusual)
+        values = [(line.given or {}).get(name) for line in self._read_singly(in_doubt)]
+        texts = _replaced(texts, in_doubt, [None if value is None else as_text(value) for value in values])
+        if texts.null_count == len(texts):
+            return None
+
+        def numbers() -> pa.Array:
+            are_numbers = _replaced(is_number(), in_doubt, [not isinstance(value, str | None) for value in values])
+            return self._spread(are_numbers).fill_null(fill_value=False)
+
+        return GivenColumn(self._spread(texts), numbers)
+
+    def names(self) -> list[str]:
+        """At least the names that the format gives."""
+        names = dict.fromkeys([FORMAT_FIELD, *self._format.names, *_LEVEL_FIELDS])
+        in_doubt = [self._may_name(""), *(self._by_column(name)[2] for name in names)]
+        self._read_singly(functools.reduce(pc.or_, in_doubt))
+        return list(names | {name: None for line in self._singles.values() for name in line.given or ()})
+
+    @functools.cached_property
+    def levels(self) -> pa.Array:
+        """For each message of the batch, its level: "" for none, and null if it stays as it is stored."""
+        groups, examples, in_doubt = self._level_groups
+        # Where no field settles the level, it depends on each text.
+        needs_text = [
+            line.level is not None and not stated_by(line.stored | (line.given or {})).is_final for line in examples
+        ]
+        needs_texts = pa.array(needs_text, pa.bool_()).take(groups).fill_null(fill_value=False)
+        in_doubt = pc.or_(pc.or_(in_doubt, needs_texts), self._is_unusual)
+        levels = pa.array([line.level for line in examples], pa.string()).take(groups)
+        return self._spread(_replaced(levels, in_doubt, [line.level for line in self._read_singly(in_doubt)]))
+
+    def _match(self, is_unusual: pa.Array) -> tuple[pa.Array, pa.Array]:
+        """Apply the patterns. Returns the usual lines, which fit at the first attempt, and those to read singly."""
+        has_prefix = _matches(self._texts, prefixes.USUAL_PREFIX)
+        if has_prefix.true_count:
+            has_prefix = pc.and_not(has_prefix, _matches(self._texts, prefixes.LEVEL_AS_HOST))
+            stripped = pc.replace_substring_regex(self._texts, prefixes.USUAL_PREFIX, "", max_replacements=1)
+            self._lines = pc.if_else(has_prefix, stripped, self._texts)
+        is_unusual = pc.or_(is_unusual, _matches(self._lines, prefixes.MAY_ENCLOSE))
+        may_name_host = _matches(self._lines, prefixes.MAY_LACK_COLON)
+        if may_name_host.true_count:
+            is_unusual = pc.or_(is_unusual, pc.and_not(may_name_host, _matches(self._lines, prefixes.LEVEL_AS_HOST)))
+
+        remaining = pc.invert(is_unusual)
+        for pattern in dict.fromkeys(self._patterns):
+            self._captures[pattern] = self._extracted(pattern, remaining)
+            remaining = pc.and_not(remaining, self._captures[pattern].is_valid())
+        is_usual = pc.invert(pc.or_(is_unusual, remaining))
+
+        # `program_lines` has further candidates: the line without a leading time, and the line with its prefix.
+        if remaining.true_count:
+            timed = columns.only(self._lines, pc.and_(remaining, _matches(self._lines, prefixes.LEADING_TIME)))
+            untimed = pc.replace_substring_regex(timed, prefixes.LEADING_TIME, "", max_replacements=1)
+            for lines in (untimed, columns.only(self._texts, pc.and_(remaining, has_prefix))):
+                for pattern in self._patterns if lines.null_count < len(lines) else ():
+                    seen = lines if pattern.spans_lines else _first_lines(lines)
+                    is_unusual = pc.or_(is_unusual, self._in_steps(_matches, seen, pattern.expression))
+        is_unreadable = pc.and_(is_usual, self._has_unreadable_time(is_usual))
+        return pc.and_not(is_usual, is_unreadable), pc.or_(is_unusual, is_unreadable)
+
+    def _has_unreadable_time(self, wanted: pa.Array) -> pa.Array:
+        times = self._captured(self._format.time_name, wanted)
+        if "date" in self._format.names:
+            times = pc.coalesce(pc.binary_join_element_wise(self._captured("date", wanted), times, " "), times)
+        hours, firsts = _grouped(pc.replace_substring_regex(times, _WITHIN_HOUR, "\0", max_replacements=1))
+        read = self._format.timestamps(Timestamps()).of_value
+        with self._budget:
+            is_unreadable = pa.array([not read(time) for time in times.take(firsts).to_pylist()], pa.bool_())
+        return is_unreadable.take(hours).fill_null(fill_value=False)
+
+    def _by_column(self, name: str) -> tuple[pa.Array, Callable[[], pa.Array], pa.Array]:
+        """The texts of a field in the usual lines, which of them are numbers, and the lines that are in doubt."""
+        none = columns.constant(len(self._rows), value=False)
+        if name == FORMAT_FIELD:
+            return pc.if_else(self._is_usual, self._format.name, _NO_TEXT), lambda: none, none
+        if name in _LEVEL_FIELDS:
+            groups, examples, in_doubt = self._level_groups
+            values = [(line.given or {}).get(name) for line in examples]
+            texts = pa.array([None if value is None else as_text(value) for value in values], pa.string())
+            is_number = pa.array([not isinstance(value, str | None) for value in values], pa.bool_())
+            return texts.take(groups), lambda: is_number.take(groups), pc.or_(in_doubt, self._may_name("level"))
+
+        in_doubt = self._may_name(name)
+        if (original := _RENAMING.sub("", name, count=1)) not in (name, ""):
+            in_doubt = pc.or_(in_doubt, self._by_column(original)[2])
+        if name not in self._format.names or name in CONTAINERS:
+            return self._nothing, lambda: none, in_doubt
+        texts = self._captured(name, self._is_usual)
+        texts = columns.only(texts, pc.not_equal(texts, "-").fill_null(fill_value=False))
+        if name == "date" and self._format.has_pattern:  # It is a part of the time, if there is one.
+            texts = columns.only(texts, self._captured(self._format.time_name, self._is_usual).is_null())
+
+        is_fraction = _matches(texts, _FRACTION) if isinstance(typed(name, "0.5"), float) else none
+        if is_fraction.true_count:
+            in_doubt = pc.or_(in_doubt, pc.and_(is_fraction, _matches(texts, _ROUNDED_FRACTION)))
+            short = pc.ascii_rtrim(texts, "0")
+            short = pc.if_else(pc.ends_with(short, "."), pc.binary_join_element_wise(short, "0", ""), short)
+            texts = pc.if_else(is_fraction, short, texts)
+        if (stored := self._stored(name)) is not None:
+            in_doubt = pc.or_(in_doubt, pc.not_equal(stored, texts).fill_null(fill_value=False))
+            texts = columns.only(texts, stored.is_null())
+        return texts, lambda: pc.or_(is_fraction, _matches(texts, _NUMBER)), in_doubt
+
+    def _may_name(self, name: str) -> pa.Array:
+        """The usual lines whose pairs or JSON may have a name; with "", any name."""
+        may_name = columns.constant(len(self._rows), value=False)
+        for container in CONTAINERS:
+            if container in self._format.names and self._format.has_pattern:
+                sign = rf'{_literal(name.rpartition(".")[2])}"|\\u' if container == "json" else f"{_literal(name)}="
+                # Most batches lack the sign, which spares them the captures of the container.
+                if _matches(self._lines, sign).true_count:
+                    may_name = pc.or_(may_name, _matches(self._captured(container, self._is_usual), sign))
+        return may_name
+
+    @functools.cached_property
+    def _level_groups(self) -> tuple[pa.Array, list[_SingleLine], pa.Array]:
+        """Group the usual lines by all the values on which their level depends, so that one of each is read singly.
+
+        Returns the group of each line, that example of each group, and the lines that need reading themselves.
+        """
+        line_format = self._format
+        chosen = [line_format.description.level_field, "status" if line_format.reads_status else ""]
+        captured = [name for name in line_format.names if is_read(name) or name in chosen]
+        stored_names = [name for name in self._batch.names() if is_read(name)]
+        names = {*names_read((*stored_names, *captured, "level")), *_LEVEL_FIELDS, FORMAT_FIELD, *filter(None, chosen)}
+        inputs = [self._captured(name, self._is_usual) for name in captured]
+        inputs += [column for column in map(self._stored, names) if column is not None]
+        in_doubt = columns.constant(len(self._rows), value=False)
+        if line_format.has_pattern:  # The stored level may be that of a pair.
+            in_doubt = pc.and_(self._is_usual, _matches(self._texts, _LEVEL_PAIR))
+        keys = pc.binary_join_element_wise(self._nothing, *inputs, "\0", null_handling="replace", null_replacement="\1")
+        groups, firsts = _grouped(columns.only(keys, pc.and_not(self._is_usual, in_doubt)))
+        return groups, self._lines_at(firsts.to_pylist()), in_doubt
+
+    def _captured(self, name: str, wanted: pa.Array) -> pa.Array:
+        """The text of a name, as in `LineFit.values`. Only the extras that have this name are applied."""
+        if name not in self._values:
+            candidates = []
+            for expression in (*self._patterns, *self._extras):
+                if name not in expression.names:
+                    continue
+                if expression not in self._captures:
+                    self._captures[expression] = self._extracted(expression, wanted)
+                groups = [number for number, other in enumerate(expression.names) if other == name]
+                texts = [
+                    pc.utf8_trim_whitespace(pc.struct_field(self._captures[expression], group)) for group in groups
+                ]
+                if name == "pairs" and len(texts) > 1:
+                    texts = [pc.binary_join_element_wise(*texts, " ")]
+                candidates += [pc.if_else(pc.equal(text, ""), _NO_TEXT, text) for text in reversed(texts)]
+            self._values[name] = pc.coalesce(*candidates) if candidates else self._nothing
+        return columns.only(self._values[name], wanted)
+
+    def _extracted(self, expression: FormatExpression, wanted: pa.Array) -> pa.Array:
+        lines = self._lines if expression.spans_lines else self._first_lines
+        return self._in_steps(pc.extract_regex, columns.only(lines, wanted), expression.expression)
+
+    @functools.cached_property
+    def _first_lines(self) -> pa.Array:
+        return _first_lines(self._lines)
+
+    def _in_steps(self, kernel: Callable[[pa.Array, str], pa.Array], lines: pa.Array, expression: str) -> pa.Array:
+        parts = []
+        for some in strings.slices(lines, self._step_bytes):
+            with self._budget:
+                parts.append(kernel(some, expression))
+        return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
+
+    def _stored(self, name: str) -> pa.Array | None:
+        column = self._batch.field(name)
+        if column is None:
+            return None
+        return columns.plain(column.filter(self._mask) if self._mask.false_count else column)
+
+    def _read_singly(self, wanted: pa.Array) -> list[_SingleLine]:
+        return self._lines_at(pc.indices_nonzero(wanted).to_pylist()) if wanted.true_count else []
+
+    def _lines_at(self, indices: Sequence[int]) -> list[_SingleLine]:
+        unread = sorted(set(indices) - self._singles.keys())
+        for start in range(0, len(unread), ROWS_PER_STEP):
+            some = unread[start : start + ROWS_PER_STEP]
+            messages = self._batch.contents(self._rows.take(some).to_pylist())
+            with self._budget:
+                for index, message in zip(some, messages, strict=True):
+                    stored = fields_of(message.fields)
+                    given = given_fields(self._format, message.msg, stored)
+                    self._singles[index] = _SingleLine(message.msg, stored, given)
+        return [self._singles[index] for index in indices]
+
+    def _spread(self, cells: pa.Array) -> pa.Array:
+        return pc.scatter(cells, self._rows, max_index=len(self._mask) - 1) if self._mask.false_count else cells
+
+
+def _matches(texts: pa.Array, expression: str) -> pa.Array:
+    return pc.match_substring_regex(texts, expression).fill_null(fill_value=False)
+
+
+def _replaced(cells: pa.Array, mask: pa.Array, values: Iterable[object]) -> pa.Array:
+    return pc.replace_with_mask(cells, mask, pa.array(values, cells.type)) if mask.true_count else cells
+
+
+def _grouped(keys: pa.Array) -> tuple[pa.Array, pa.Array]:
+    """The number of each row's group, null for a null key, and the first row of each group."""
+    encoded = keys.dictionary_encode()
+    numbers = pa.arange(0, len(encoded.dictionary)).cast(pa.int32())
+    return encoded.indices, pc.index_in(numbers, encoded.indices)
+
+
+def _first_lines(texts: pa.Array) -> pa.Array:
+    content = strings.content(texts).to_pybytes()
+    if b"\n" in content:
+        texts = pc.list_element(pc.split_pattern(texts, "\n", max_splits=1), 0)
+    return pc.ascii_rtrim(texts, "\r") if b"\r" in content else texts
+
+
+def _literal(text: str) -> str:
+    return re.sub(r"[\x00-/:-@\[-^`{-\x7f]", lambda character: rf"\x{ord(character[0]):02x}", text)
