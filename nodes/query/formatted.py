@@ -103,6 +103,13 @@ class FormattedLines:
         fits = [line.given is not None for line in self._read_singly(is_unusual)]
         self.fits = columns.true_or_null(len(self._rows), _replaced(is_usual, is_unusual, fits))
 
+    def narrow(self, mask: pa.Array) -> None:
+        """From now on, only these messages of the batch need a result, because later stages have dropped the others."""
+        if mask.true_count < len(self._rows):
+            wanted = mask.filter(self._mask)
+            self._is_usual = pc.and_(self._is_usual, wanted)
+            self._is_unusual = pc.and_(self._is_unusual, wanted)
+
     def field(self, name: str) -> GivenColumn | None:
         """What the format gives under a name; None if that is nothing."""
         texts, is_number, in_doubt = self._by_column(name)
@@ -217,7 +224,7 @@ class FormattedLines:
             if container in self._format.names and self._format.has_pattern:
                 sign = rf'{_literal(name.rpartition(".")[2])}"|\\u' if container == "json" else f"{_literal(name)}="
                 # Most batches lack the sign, which spares them the captures of the container.
-                if _matches(self._lines, sign).true_count:
+                if _matches(columns.only(self._lines, self._is_usual), sign).true_count:
                     may_name = pc.or_(may_name, _matches(self._captured(container, self._is_usual), sign))
         return may_name
 

@@ -88,6 +88,7 @@ class StagedBatch(Batch):
         """A field as the stages have written it; None if none has."""
         for lines, settled in self._pending:
             if name not in settled and is_field(name) and not is_internal(name):
+                lines.narrow(self.mask)
                 if given := lines.field(name):
                     self._take_formatted(name, given)
                 settled.add(name)
@@ -164,6 +165,8 @@ class StagedBatch(Batch):
         if not self._formats:
             return self.stored.levels()
         if self._levels is None:
+            for lines in self._formats:
+                lines.narrow(self.mask)
             levels = pc.coalesce(*(lines.levels for lines in reversed(self._formats)))
             if levels.null_count:
                 levels = pc.coalesce(levels, columns.plain(self.stored.levels()))
