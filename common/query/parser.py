@@ -18,7 +18,7 @@ from common.query.schema import INTERNAL, TIME, is_internal
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.extract import Extract
 from common.query.stages.fields import SelectFields
-from common.query.stages.format import Format
+from common.query.stages.format import ApplyFormat
 from common.query.stages.math import Intermediate
 from common.query.stages.where import Where
 from common.query.steps import StepLength
@@ -305,19 +305,19 @@ class _TableParser(PipelineParser):
 
     def _place(self, stage: Stage) -> None:
         """Put a stage into the search if it is one of the first that extract, format or filter, else into the plan."""
-        if isinstance(stage, Extract | Format):
-            extractions = sum(isinstance(other, Extract | Format) for other in (*self._searched, *self._planned))
+        if isinstance(stage, Extract | ApplyFormat):
+            extractions = sum(isinstance(other, Extract | ApplyFormat) for other in (*self._searched, *self._planned))
             if extractions == SEARCH_STAGES:
                 reason = f"a query has at most {SEARCH_STAGES} stages extract, regexp and format"
                 self.fail(reason, self.example, self._stage_start)
         # Nodes of the previous release, and stored rules, expect exactly these stages in the search.
-        if self._planned or not isinstance(stage, Extract | Format | Where):
+        if self._planned or not isinstance(stage, Extract | ApplyFormat | Where):
             if len(self._planned) == STAGES:
                 self.fail(f"a table has at most {STAGES} stages and formulas", EXAMPLE, self._stage_start)
             self._planned.append(stage)
             return
         self._searched.append(stage)
-        if isinstance(stage, Extract | Format):
+        if isinstance(stage, Extract | ApplyFormat):
             self._stage_texts.append(self._query[self._stage_start : self.position].strip())
         elif self._stage_texts:
             self._stage_texts.append(f"where {self._filters[-1]}")
@@ -327,5 +327,5 @@ class _TableParser(PipelineParser):
     def _search_text(self) -> str:
         texts = self._selection_texts
         selection = texts[0] if len(texts) == 1 else " ".join(f"({text})" for text in texts)
-        mark = "> " if any(isinstance(stage, Format) for stage in self._searched) else ""
+        mark = "> " if any(isinstance(stage, ApplyFormat) for stage in self._searched) else ""
         return mark + " | ".join([selection, *self._stage_texts]).strip()

@@ -25,7 +25,7 @@ LISTED_NAMES = 32  # A table without `fields` shows at most so many of a format'
 _PLACE = "format reads stored messages, so it must come before fields, sort, limit and stats"
 
 
-class Format(RowStage, frozen=True):
+class ApplyFormat(RowStage, frozen=True, tag="format"):
     """Gives messages the fields and the level that a line format would have given them at ingestion.
 
     A row that does not fit stays as it is. The constructor raises ValueError for an invalid description.

@@ -25,7 +25,7 @@ from common.query.plan import Plan, StagedQuery
 from common.query.reducers.known_kinds import FormRow, forms_plan
 from common.query.schema import ID, TIME
 from common.query.stages.base import Stage
-from common.query.stages.format import Format
+from common.query.stages.format import ApplyFormat
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
 from common.query.tree import Builtin
@@ -233,6 +233,6 @@ def _search_within(rule: Rule, query: str) -> Search:
     parsed = parse(query, has_topics=True)
     if not isinstance(parsed, StagedQuery):
         return Search.of(parsed)
-    formats = {stage.name: stage for stage in stages_of(rule.search) if isinstance(stage, Format)}
-    stages = (formats.get(stage.name, stage) if isinstance(stage, Format) else stage for stage in parsed.stages)
+    formats = {stage.name: stage for stage in stages_of(rule.search) if isinstance(stage, ApplyFormat)}
+    stages = (formats.get(stage.name, stage) if isinstance(stage, ApplyFormat) else stage for stage in parsed.stages)
     return Search.of(StagedQuery(parsed.condition, tuple(stages)))
