@@ -220,9 +220,13 @@ class FormattedLines:
     def _may_name(self, name: str) -> pa.Array:
         """The usual lines whose pairs or JSON may have a name; with "", any name."""
         may_name = columns.constant(len(self._rows), value=False)
+        as_pair = f"{_literal(name)}="
+        as_member = rf'{_literal(name.rpartition(".")[2])}"|\\u'
         for container in CONTAINERS:
             if container in self._format.names and self._format.has_pattern:
-                sign = rf'{_literal(name.rpartition(".")[2])}"|\\u' if container == "json" else f"{_literal(name)}="
+                sign = as_member if container == "json" else as_pair
+                if any(pattern.ends_with_json for pattern in self._patterns):
+                    sign = f"{as_pair}|{as_member}"
                 # Most batches lack the sign, which spares them the captures of the container.
                 if _matches(columns.only(self._lines, self._is_usual), sign).true_count:
                     may_name = pc.or_(may_name, _matches(self._captured(container, self._is_usual), sign))

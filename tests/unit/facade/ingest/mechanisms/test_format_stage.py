@@ -27,6 +27,8 @@ pattern = "<date> <time> | <code> | <user> | <msg>"
 extras = ['took (?P<ms>[0-9.]+)']
 level_field = "code"
 levels = { E = "error", 5xx = "fatal" }
+[formats.app]
+pattern = "<time> <level> <msg> <json>"
 [formats.web]
 levels = { 5xx = "error" }
 extras = ['id=(?P<order>[0-9]+)']
@@ -38,6 +40,7 @@ OWN_LINES = {
         "2025-11-04 08:00:00 | x | 007 | WARN took 10.0\n  more a=1",
         "2025-13-04 08:00:00 | E | ann | no such month",
     ],
+    "app": ['2025-11-04 08:00:00 WARN paid {"order":{"id":7},"tags":["a"],"ok":true}', "2025-11-04 08:00:00 INFO"],
     "web": [builtins()["access"].examples[0].text],
 }
 IGNORED = ("time", "timestamp", "__REALTIME_TIMESTAMP", *NOTES)  # They keep a time that a format has replaced.
