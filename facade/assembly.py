@@ -126,11 +126,13 @@ class Assembly:
         )
 
         # The path of posted messages.
+        size_limited = {name for name, topic in settings.all_topics.items() if topic.retention_gb}
         maker = MessageMaker(
             settings.limits,
             retention_days=settings.storage.retention_days,
             topics=settings.topics,
             days_in_force=collector.retention_days,
+            at_risk_until_ms=lambda topic: collector.at_risk_until_ms(topic) if topic in size_limited else 0,
         )
         filters = Filters(settings.filters, has_topics=bool(settings.topics))
         formats = FormatCatalog(settings.formats, detects=settings.storage.detect_formats)

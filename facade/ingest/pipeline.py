@@ -131,7 +131,7 @@ class IngestPipeline:
             divider = Divider(self._maker.limits, shared, self._filter.defaults, self._filter.drops_whole)
 
             batches = gathered(map(reader.parsed, section.records), ParsedBatch)
-            batches = section.dater.dated(batches)
+            batches = section.dater.dated(section.sampled(batches))
             if masker:
                 batches = (masker.masked_batch(batch, has_random_keys=True) for batch in batches)
             yield from section.divided(batches, divider)

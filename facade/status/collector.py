@@ -232,6 +232,12 @@ class StatusCollector:
         self.status()
         return next((report.retention_days for report in self.topics if report.topic == topic), 0.0)
 
+    def at_risk_until_ms(self, topic: str) -> int:
+        """The time up to which a topic's limit of size may soon remove messages; now if no node reports the topic."""
+        self.status()
+        report = next((report for report in self.topics if report.topic == topic), None)
+        return topics.at_risk_until_ms(report, self._now_ms()) if report else self._now_ms()
+
     def _with_events(self) -> ClusterStatus:
         status = self.collect()
         if self.last:

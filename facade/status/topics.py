@@ -56,6 +56,17 @@ def combined(nodes: Mapping[str, Report]) -> list[TopicReport]:
     return topics
 
 
+def at_risk_until_ms(topic: TopicReport, now_ms: int) -> int:
+    """The time up to which the limit of size may soon remove messages; 0 while the topic is less than half full.
+
+    In a fuller topic, only the newer half of its time counts as safe. That is cut to a day, because a few very old
+    messages would make it look long.
+    """
+    if not topic.retention_gb or topic.size_bytes < topic.retention_gb * 10**9 / 2:
+        return 0
+    return max((topic.oldest_ms + now_ms) // 2, now_ms - 86_400_000)
+
+
 def statuses(topics: Sequence[TopicReport]) -> list[TopicStatus]:
     """The results of `combined`, as `/v1/cluster` shows them; none if `default` is the only topic."""
     if not any(report.topic for report in topics):

@@ -11,10 +11,13 @@ from facade.ingest.protocols import table
 def http_with(system, *, retention_days=0, days_in_force=None, topics=None, formats=None, **settings):
     """An HTTP client of a new facade. `settings` are keys of `[limits]`, and the drops and masks of `[storage]`.
 
-    `days_in_force` returns the retention of a topic in the cluster.
+    `days_in_force` returns the retention of a topic in the cluster; for `at_risk_until_ms` see `MessageMaker`.
     """
     limits = Limits(**{name: settings.pop(name) for name in Limits.__struct_fields__ if name in settings})
-    maker = MessageMaker(limits, retention_days=retention_days, topics=topics or {}, days_in_force=days_in_force)
+    at_risk = settings.pop("at_risk_until_ms", lambda _: 0)
+    maker = MessageMaker(
+        limits, retention_days=retention_days, topics=topics, days_in_force=days_in_force, at_risk_until_ms=at_risk
+    )
     filters = Filters({"": FilterSettings(**settings)} if settings else {})
     return system.http(maker=maker, filters=filters, topics=topics or (), formats=formats)
 

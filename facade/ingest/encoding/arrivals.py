@@ -11,15 +11,20 @@ later ones get the time of their arrival. Undated lines are rejected only if an 
 
 With `--since`, the backlog from before that time is not wanted, so it is left out without a report. Undated lines
 are left out only if an older record follows them in their chunk.
+
+With `[storage] detect_formats`, backlog that would get the time of its arrival gets that of its file's last change.
+This guess comes after the decisions above, and is not made if retention would soon remove a record with that time.
 """
 
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
+from functools import cached_property
 from itertools import chain
 
 from common.formats.timestamps import EARLIEST_NS, lacks_year
 from common.formats.traces import FLAT_LINES, shows_time
 from facade.ingest.encoding.maker import DAY_MS, StorableTimes, with_time
+from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.records import Dated, LogRecord, ParsedBatch, gathered
 
 MARGIN_NS = 60 * 10**9  # a time that is only just storable may be too old when its message is made
@@ -29,16 +34,19 @@ RECENT_DAYS = 30  # lines that have waited through an outage, here or at a relay
 class ChunkDater:
     """Dates the records of one chunk, of which the first `backlog` were not seen arriving.
 
-    Those of them from before `since_ns` are left out.
+    Those of them from before `since_ns` are left out. The undated ones get `guessed_ns`, unless that is 0.
 
     Attributes:
         is_history: no recent record has come from their source yet.
     """
 
-    def __init__(self, storable: StorableTimes, backlog: float, *, is_history: bool, since_ns: int = 0) -> None:
+    def __init__(
+        self, storable: StorableTimes, backlog: float, *, is_history: bool, since_ns: int = 0, guessed_ns: int = 0
+    ) -> None:
         self._storable = storable
         self._backlog = backlog  # how many of the next records are backlog
         self._since_ns = since_ns
+        self._guessed_ns = guessed_ns
         self._recent_ns = storable.stop - RECENT_DAYS * DAY_MS * 1_000_000
         self._held: list[LogRecord] = []  # undated records that have got an expired time from a neighbour
         self.is_history = is_history and backlog > 0
@@ -54,7 +62,7 @@ class ChunkDater:
                 yield batch
             else:
                 yield from gathered(chain.from_iterable(map(self._add, batch.records(), batch.ns())), ParsedBatch)
-        yield from gathered(map(_dated_now, self._held), ParsedBatch)
+        yield from gathered(self._released(), ParsedBatch)
 
     def _wanted(self, batches: Iterable[ParsedBatch], backlog: float) -> Iterator[LogRecord]:
         """Leave out each of the first `backlog` records that was written before `since_ns`."""
@@ -99,9 +107,27 @@ class ChunkDater:
         arrived_with_old_time = not is_backlog and 0 < time_ns < self._recent_ns
         if is_expired or arrived_with_old_time:
             record = _dated_now(record)
+        if is_backlog and (is_expired or time_ns <= 0):
+            record = self._with_guess(record)
         if not self._held:
             return [record]
-        return [*map(_dated_now, self._pop_held()), record]
+        return [*self._released(), record]
+
+    def _released(self) -> list[LogRecord]:
+        """The held records, which count as undated because no expired one has followed them."""
+        return [self._with_guess(_dated_now(record)) for record in self._pop_held()]
+
+    def _with_guess(self, record: LogRecord) -> LogRecord:
+        """Date a record that has no usable time, if the guess is safe. An unreadable time is kept as a field."""
+        if self._is_guess_safe:
+            if ns_of(record.time) < 0:
+                record.fields = with_time(record.fields, record.time_field or "time", record.time)
+            record.time = self._guessed_ns
+        return record
+
+    @cached_property
+    def _is_guess_safe(self) -> bool:
+        return self._guessed_ns >= EARLIEST_NS and self._storable.keeps(self._guessed_ns)
 
     def _pop_held(self) -> list[LogRecord]:
         held = self._held

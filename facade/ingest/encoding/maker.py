@@ -83,7 +83,14 @@ class StorableTimes:
         start, stop: the earliest storable time, and the first one in the future.
     """
 
-    def __init__(self, now_ms: int, configured_days: float, days_in_force: Callable[[], float] | None) -> None:
+    def __init__(
+        self,
+        now_ms: int,
+        configured_days: float,
+        days_in_force: Callable[[], float] | None,
+        at_risk_until_ms: Callable[[], int] = lambda: 0,
+    ) -> None:
+        self._at_risk_until_ms = at_risk_until_ms
         self._now_ms = now_ms
         self._days_in_force = days_in_force
         self.stop = (now_ms + FUTURE_MS + 1) * 1_000_000
@@ -94,6 +101,17 @@ class StorableTimes:
         if 0 < time_ns < self.start:
             self.verify()
         return bool(self.start <= time_ns < self.stop)
+
+    def keeps(self, time_ns: int) -> bool:
+        """True for a past time that no limit of retention will reach soon. It may wait for the cluster.
+
+        For the limit of age, soon is within a day, or within half of that limit if this is less.
+        """
+        if self.days and time_ns < self.start + DAY_MS * 1_000_000:
+            self.verify()
+        spare_ns = int(min(self.days / 2, 1) * DAY_MS) * 1_000_000
+        time_ms = time_ns // 1_000_000
+        return self.start + spare_ns <= time_ns and self._at_risk_until_ms() < time_ms <= self._now_ms
 
     def verify(self) -> None:
         """Raise the limit to the one in force. Call this before a time counts as too old."""
@@ -138,6 +156,7 @@ class MessageMaker:
         topics: the settings of the other topics there.
         days_in_force: returns the limit that the cluster applies to a topic, and may wait for that. None: the
             configured limits are in force.
+        at_risk_until_ms: returns the time up to which a topic's limit of size may soon remove messages, and may wait.
         now_ms: milliseconds since 1970.
     """
 
@@ -149,6 +168,7 @@ class MessageMaker:
         retention_days: float = 0.0,
         topics: Mapping[str, TopicSettings] | None = None,
         days_in_force: Callable[[str], float] | None = None,
+        at_risk_until_ms: Callable[[str], int] = lambda _: 0,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
         self.limits = limits or Limits()
@@ -156,6 +176,7 @@ class MessageMaker:
         self._retention_days = {name: topic.retention_days for name, topic in (topics or {}).items()}
         self._retention_days[""] = retention_days
         self._days_in_force = days_in_force
+        self._at_risk_until_ms = at_risk_until_ms
         self._now_ms = now_ms
         self._record_ids = defaultdict[str, ids.RecordIds](ids.RecordIds)  # a shared counter would count other topics
 
@@ -211,7 +232,8 @@ class MessageMaker:
 
     def _storable_ns(self, now_ms: int, topic: str) -> StorableTimes:
         days_in_force = partial(self._days_in_force, topic) if self._days_in_force else None
-        return StorableTimes(now_ms, self._retention_days.get(topic, 0.0), days_in_force)
+        at_risk_until_ms = partial(self._at_risk_until_ms, topic)
+        return StorableTimes(now_ms, self._retention_days.get(topic, 0.0), days_in_force, at_risk_until_ms)
 
     def _of_list(self, records: list[LogRecord], upload: _UploadContext) -> Iterator[EncodedBatch | RequestError]:
         """The messages of single records. Those of many short streams get their ids together, which is much faster."""

@@ -39,6 +39,8 @@ from facade.ingest.filters.masking import Masker
 from facade.ingest.jsontext import json_in
 from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.lines import LineReader
+from facade.ingest.parsing.naming import names_in
+from facade.ingest.parsing.sample import SAMPLED_RECORDS, SampleReading, reading_of
 from facade.ingest.protocols.containers import DOCKER_PIECE, INTERLEAVED_LINES
 from facade.ingest.protocols.inference import Inference
 from facade.ingest.protocols.journal import join_entries
@@ -51,6 +53,7 @@ STEP_LINES = 250  # So many lines are parsed between two checkpoints.
 LAST_LINES = 8  # the last entry usually starts among these
 LOOKAHEAD_BYTES = 16_384  # So much is left after the cut of a line, so that a pattern can match all of a masked value.
 KEY_TIME = 12  # A request's key begins with so many characters of a time, which make the keys ascend.
+MAX_SAMPLED = 4_000  # limit on the sampled records of a request; trying all formats takes about 0.3 ms for each
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
 _LAST_DIGITS = [f"{number:02x}" for number in range(256)]  # of the number in a key
@@ -107,6 +110,16 @@ class FileChunk(Struct, frozen=True):
         bool, Meta(description="No result has had ends_history, so backlog that is older than retention is rejected")
     ] = True
     cut: CutRecord | UnsetType = UNSET  # from the result of the file's previous chunk
+    changed_ns: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=2**63 - 1,
+            description="When the backlog's last line was written, in nanoseconds since 1970; 0 if that is unknown. "
+            "With [storage] detect_formats, undated backlog gets this time.",
+        ),
+    ] = 0
+    wants_reading: Annotated[bool, Meta(description="The result should say how a sample of the data was read")] = False
 
 
 class CollectRequest(Struct, frozen=True):
@@ -126,6 +139,7 @@ class ChunkResult(Struct):
     message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
     ends_history: Annotated[bool, Meta(description="It has a recent record, so no history follows")] | UnsetType = UNSET
     cut: CutRecord | UnsetType = UNSET  # if its last record continues in the next chunk
+    reading: SampleReading | UnsetType = UNSET  # if the chunk wants it
 
 
 class ChunkSection(NamedTuple):
@@ -136,6 +150,7 @@ class ChunkSection(NamedTuple):
         fields: their shared fields.
         hosts: the machines that their prefixes may name.
         header_format: see LineReader.
+        sampled: passes on the parsed records, and describes a sample of them if the collector has asked for that.
         dater: decides about their old times.
         divided: divides them into parts, whose numbers may continue those of the previous chunk.
     """
@@ -144,6 +159,7 @@ class ChunkSection(NamedTuple):
     fields: Mapping[str, str]
     hosts: Hosts
     header_format: CompiledFormat | None
+    sampled: Callable[[Iterator[ParsedBatch]], Iterator[ParsedBatch]]
     dater: ChunkDater
     divided: Callable[[Iterator[ParsedBatch], Divider], Iterator[ParsedBatch]]
 
@@ -185,6 +201,7 @@ class ChunkReader:
         starts = map(f"{series}{{:06x}}".format, itertools.count())
         self._keys = chain.from_iterable(map(start.__add__, _LAST_DIGITS) for start in starts)
         self.results: list[ChunkResult] = []
+        self._sampled_records = 0
         self._ends: list[int] = []  # the number of records up to the end of each chunk
 
     def sections(self, storable: StorableTimes, masker: Masker | None) -> Iterator[ChunkSection]:
@@ -216,10 +233,15 @@ class ChunkReader:
 
         def section(items: Iterable[Item], backlog_records: float, file: _GrowingFile | None) -> Iterator[ChunkSection]:
             """Yield the section of some records, of which the first `backlog_records` are backlog."""
-            dater = ChunkDater(storable, backlog_records, is_history=chunk.is_history, since_ns=self._since_ns)
+            guessed_ns = _time_of_undated(chunk, result.taken) if self._inference.formats.catalog.detects else 0
+            dater = ChunkDater(
+                storable, backlog_records, is_history=chunk.is_history, since_ns=self._since_ns, guessed_ns=guessed_ns
+            )
             records = self._with_keys(items, chunk.fields)
             header_format = file.header_format() if file else None
-            yield ChunkSection(records, chunk.fields, hosts, header_format, dater, partial(self._divided, file, result))
+            sampled = partial(self._sampled, chunk, result, storable.stop)
+            divided = partial(self._divided, file, result)
+            yield ChunkSection(records, chunk.fields, hosts, header_format, sampled, dater, divided)
             began_in_history = chunk.backlog and backlog_records and chunk.is_history
             if began_in_history and not dater.is_history:
                 result.ends_history = True
@@ -274,6 +296,25 @@ class ChunkReader:
             return items, (math.inf if is_journal else 0)
         indexes_of_records = (index for index, item in zip(joined.values, items, strict=True) if item)
         return items, sum(1 for index in indexes_of_records if index < chunk.backlog)
+
+    def _sampled(
+        self, chunk: FileChunk, result: ChunkResult, future_ns: int, batches: Iterator[ParsedBatch]
+    ) -> Iterator[ParsedBatch]:
+        """The same batches. If the chunk wants it, `result` gets the reading of a few of their records."""
+        if not chunk.wants_reading or self._sampled_records >= MAX_SAMPLED:
+            yield from batches
+            return
+        candidates: list[LogRecord] = []  # more than the sample, which a banner at the start must not fill
+        for batch in batches:
+            candidates += itertools.islice(batch.records(), 10 * SAMPLED_RECORDS - len(candidates))
+            yield batch
+        if candidates:
+            count = min(len(candidates), SAMPLED_RECORDS)
+            self._sampled_records += count
+            sample = [candidates[index * len(candidates) // count] for index in range(count)]
+            names = names_in([chunk.fields])
+            inference = self._inference
+            result.reading = reading_of(sample, names, inference.formats.catalog, inference.timestamps, future_ns)
 
     def _divided(
         self, file: "_GrowingFile | None", result: ChunkResult, batches: Iterator[ParsedBatch], divider: Divider
@@ -557,6 +598,15 @@ class _GrowingFile:
         if self._utf_16:
             data = data.decode(self._utf_16, "replace").encode()
         return lines_within(data.replace(b"\r", b"\n") if self._ends_with_cr else data)
+
+
+def _time_of_undated(chunk: FileChunk, taken: int) -> int:
+    """The file's last change, minus a microsecond for each KiB of backlog that follows the chunk.
+
+    Records with one time keep their order only within a facade, and the next chunk may reach another one.
+    """
+    following_bytes = max(0, (chunk.backlog or 0) - taken)
+    return chunk.changed_ns - 1_000 * math.ceil(following_bytes / 1_024)
 
 
 def _ends_with_json(data: bytes) -> bool:

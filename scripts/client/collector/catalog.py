@@ -31,7 +31,8 @@ class Catalog:
         contexts = {context["id"]: context for context in state.load_all("context ")}
         for saved in state.load_all("stream "):
             saved.pop("created_ns", None)  # that of 0.4.0 has another meaning than the one in the context
-            self._index(_loaded(saved | contexts.get(saved["id"], {})))
+            family = saved.pop("family")  # only 0.4.0 uses it
+            self._index(loaded_stream({"is_moved": saved["path"] != family} | saved | contexts.get(saved["id"], {})))
 
     def __iter__(self) -> Iterator[Stream]:
         return iter(self._by_id.values())
@@ -94,9 +95,8 @@ class Catalog:
             del self._by_prefix[bisect_left(self._by_prefix, (self._indexed_prefixes.pop(stream), stream.id))]
 
 
-def _loaded(saved: dict[str, Any]) -> Stream:
-    family = saved.pop("family")  # only 0.4.0 uses it
-    saved.setdefault("is_moved", saved["path"] != family)
+def loaded_stream(saved: dict[str, Any]) -> Stream:
+    """The stream whose attributes were saved as JSON."""
     stream = Stream(**saved)
     stream.marks = [Mark(*mark) for mark in stream.marks]
     stream.digest = Mark(*stream.digest)

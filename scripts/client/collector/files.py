@@ -5,6 +5,8 @@ from collections.abc import Callable, Container, Mapping
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from .advice import Advice
+from .again import Handover
 from .assignments import DELETED_S
 from .content import OpenFile
 from .labels import fields_of
@@ -29,7 +31,8 @@ class Files(Source):
     """Reads the logs in turns, and the files of each from the oldest to the newest.
 
     `queries` has the query string of each pattern that does not use the general one. With the name of a Kubernetes
-    `node`, the logs of pods get their workload.
+    `node`, the logs of pods get their workload. `advice` is told how the server reads each log, and `handover` skips
+    what `--again` has stored.
     """
 
     def __init__(
@@ -41,7 +44,10 @@ class Files(Source):
         follows: bool = True,
         queries: Mapping[str, str] | None = None,
         node: str | None = None,
+        advice: Advice | None = None,
+        handover: Handover | None = None,
     ) -> None:
+        self._advice, self._handover = advice, handover
         self._queries, self._node = queries or {}, node
         self._tracker, self._reports, self._clock = tracker, reports, clock
         self._follows = follows
@@ -55,6 +61,10 @@ class Files(Source):
     def poll(self, *, is_sending: bool) -> None:
         self._last_scan_s = self._clock()
         self._tracker.update(is_sending=is_sending)
+        if self._handover:
+            self._handover.take(is_sending=is_sending)
+        if self._advice:
+            self._advice.judge_short_logs()
 
     def read(self, most_bytes: int, refused: Container[str] = ()) -> Batch | None:
         """The next batch, with at most one chunk of each file; None if there is nothing to send.
@@ -71,6 +81,8 @@ class Files(Source):
         room_bytes = most_bytes
         for file in in_order:
             stream = unread[file]
+            if self._handover and stream in self._handover.waiting:
+                continue
             if file.compression and self._decompressing in unread and self._decompressing is not file:
                 continue  # another archive is half read, and switching would decompress it from its start again
             query = self._queries.get(stream.pattern, "")
@@ -104,6 +116,8 @@ class Files(Source):
                 stream.cut, stream.cut_offset = result.get("cut"), stream.offset
             if result.get("ends_history"):
                 stream.is_history = False
+            if self._advice and "reading" in result:
+                self._advice.add(stream.label, result["reading"])
             if "refused" in result:
                 stream.is_refused = True
                 self._reports.unreadable(stream.path, result["refused"])
@@ -157,6 +171,10 @@ class Files(Source):
             "backlog": max(0, (stream.backlog_end or 0) - stream.offset),
             "is_history": stream.is_history,
         }
+        if chunk["backlog"] and 0 < stream.first_mtime_ns < 2**63:
+            chunk["changed_ns"] = stream.first_mtime_ns
+        if self._advice and self._advice.wants(stream.label):
+            chunk["wants_reading"] = True
         if stream.cut and stream.cut_offset == stream.offset:  # 0.4.0 or a short copy may have moved the offset
             chunk["cut"] = stream.cut
         return data, chunk

@@ -6,6 +6,8 @@ from contextlib import ExitStack, closing
 from functools import partial
 from typing import NamedTuple
 
+from .advice import Advice
+from .again import Handover
 from .files import Files
 from .group import Group
 from .journal import JournalOptions, open_journals
@@ -27,16 +29,19 @@ class Inputs(NamedTuple):
         sources: by the names that saved requests have. Unused kinds exist too, for the request of a previous run.
         listeners: the sources that must be stopped before the end, because only memory has their input.
         queries: each query string that the sources use, with the plan's name of the first that does.
+        advice, handover: those of the files.
     """
 
     sources: dict[str, Source]
     listeners: list[Syslog]
     queries: dict[str, str]
+    advice: Advice
+    handover: Handover
 
 
 def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) -> Inputs:
     """Open the sources until `stack` ends. Raises Error if an address cannot be bound."""
-    now_s, follows = time.time(), not plan.general.once
+    now_s, follows, again = time.time(), not plan.general.once, plan.general.again
     listeners: list[Syslog] = []
     journals: dict[str, JournalOptions] = {}  # by folder
     owners: dict[str, str] = {}  # the name of each pattern's source
@@ -44,7 +49,7 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
     uses = Counter[str]()  # of each pattern
     since_s: dict[str, float] = {}  # by the name of a source
     for name, source in plan.sources.items():
-        if (age_s := source.since_s()) is not None and age_s < now_s:
+        if (age_s := source.since_s()) is not None and age_s < now_s and not again:
             since_s[name] = now_s - age_s
         if source.syslog:
             listener = Syslog(source.addresses(), reports, query=source.source_query())
@@ -56,9 +61,9 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
             origins[pattern + REPEAT * uses[pattern]] = Origin(name, option)
             uses[pattern] += 1
     for source in plan.sources.values():
-        if source.docker or source.docker_dir:
+        if (source.docker or source.docker_dir) and not again:
             report_other_drivers(source.docker_dir or DOCKER_FOLDER, reports, reads_journal=bool(journals))
-    _warn_of_changed_since(plan, state, reports)
+    _warn_of_ignored_since(plan, state, reports)
 
     tracker = Tracker(
         list(owners),
@@ -68,6 +73,7 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
         time.monotonic,
         excluded_from={pattern: plan.sources[name].excluded() for pattern, name in owners.items()},
         origins=origins,
+        only=plan.only,
         destinations={pattern: plan.sources[name].query() for pattern, name in owners.items()},
         deleted_bytes=plan.general.deleted_bytes(),
         since={pattern: since_s[name] for pattern, name in owners.items() if name in since_s},
@@ -82,21 +88,35 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
         queries.setdefault(query, name)
 
     node = next(filter(None, (source.node() for source in plan.sources.values())), None)
-    files = Files(tracker, reports, time.monotonic, follows=follows, queries=file_queries, node=node)
+    advice = Advice(state, reports, time.monotonic)
+    topics = {pattern: plan.sources[name].topic or "" for pattern, name in owners.items()}
+    handover = Handover(tracker, state, reports, topics)
+    files = Files(
+        tracker,
+        reports,
+        time.monotonic,
+        follows=follows,
+        queries=file_queries,
+        node=node,
+        advice=advice,
+        handover=None if again else handover,
+    )
     sources: dict[str, Source] = {
         "files": stack.enter_context(closing(files)),
         "journal": stack.enter_context(open_journals(journals, state, reports, follows=follows)),
         "syslog": Group(listeners, partial(_listener_of, listeners)),
     }
-    return Inputs(sources, listeners, queries)
+    return Inputs(sources, listeners, queries, advice, handover)
 
 
 def _listener_of(listeners: list[Syslog], batch: Batch) -> Syslog | None:
     return next((listener for listener in listeners if listener.has_made(batch)), None)
 
 
-def _warn_of_changed_since(plan: Plan, state: State, reports: Reports) -> None:
-    """Say so if a pattern or a journal has got another --since than at its first start, because that has no effect."""
+def _warn_of_ignored_since(plan: Plan, state: State, reports: Reports) -> None:
+    """Say so if --since has no effect: with --again, or if a pattern or a journal had another at its first start."""
+    if plan.general.again and any(source.since for source in plan.sources.values()):
+        reports.warn("--since has no effect with --again, which reads the files from their start")
     first_ages: dict[str, float | None] = state.load("first since", {})
     ages: dict[str, float | None] = {}
     for source in reversed(plan.sources.values()):

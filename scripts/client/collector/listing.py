@@ -56,7 +56,8 @@ class Listing:
     """Lists the files of absolute `patterns`, without those whose path or name matches one of `excluded`.
 
     `excluded_from` has further such patterns that hold for only one of `patterns`. A pattern that yields no file is
-    reported with its entry in `origins`, once for each kind of reason.
+    reported with its entry in `origins`, once for each kind of reason. With `only`, just the files that the patterns
+    of this source match are listed, but under every pattern that has them or their log.
     """
 
     def __init__(
@@ -67,10 +68,12 @@ class Listing:
         excluded_from: Mapping[str, Sequence[str]],
         *,
         origins: Mapping[str, Origin] | None = None,
+        only: str | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._patterns, self._reports = dict.fromkeys(patterns), reports
         self._origins = dict.fromkeys(patterns, Origin()) | dict(origins or {})
+        self._only = only
         self._clock = clock
         self._excluded = {pattern: [*excluded, *excluded_from.get(pattern, ())] for pattern in ("", *patterns)}
         self._exclusions = {pattern: _any_of(texts) for pattern, texts in self._excluded.items()}
@@ -101,11 +104,15 @@ class Listing:
             names += included
 
             source = self._origins[pattern].source
+            if self._only not in (None, source):
+                continue  # it takes no file from the chosen source, and need not have any
             own = [name for name in included if name.is_matched and owners.setdefault(name.path, source) == source]
             if any(map(_is_file, own)):
                 self._had_files_s[pattern] = self._clock()
             elif self._clock() - self._had_files_s[pattern] >= ABSENT_S:
                 self._report_no_file(pattern, candidates, owners)
+        if self._only is not None:
+            return [name._replace(is_matched=True) for name in names if name.path in owners]
         return names
 
     def neighbours(self, folder: str, changed_after_ns: int) -> list[str]:

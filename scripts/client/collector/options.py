@@ -21,8 +21,10 @@ HELP = "Follow log files by PATTERNS, the journal, Docker's logs and syslog, and
 DOCKER_FOLDER = "/var/lib/docker"
 POD_LOGS = "/var/log/pods/*/*/*.log*"  # with the copies that the kubelet has rotated
 INPUTS = ("patterns", "journal", "journal_dir", "docker", "docker_dir", "kubernetes", "syslog")  # what to collect
+NO_FILES = ("journal", "journal_dir", "syslog")  # the inputs that --again cannot read
 PORTS = range(1, 65_536)
 
+_AGAIN_EXAMPLE = "threefold collect --once --again '/var/log/shop/app.log*'"
 _SIZE = re.compile(r"(?i)([0-9]{1,15}(?:\.[0-9]{1,9})?) ?(?:([kmgt])(i?)b?|b)|0")
 
 
@@ -59,6 +61,7 @@ OPTIONS = (
     Option("--format", "NAME", "Read the lines by this format: a built-in one, or one of the server's [formats]."),
     Option("--topic", "NAME", "Store in this topic; by default the token's first one, else `default`."),
     Option("--once", "", "Store what is there, and end."),
+    Option("--again", "", "With --once: store the files anew from their start, whatever was stored before."),
 )
 
 
@@ -85,6 +88,7 @@ class Settings:
     heartbeat: str | None = None
     keep_deleted: str | None = None
     format: str | None = None
+    again: bool = False
 
     def __post_init__(self) -> None:
         texts = (*self.patterns, *map(str.strip, self.drop), *vars(self).values())
@@ -92,6 +96,10 @@ class Settings:
             raise ValueError("a pattern or the value of an option is empty")
         if any(isinstance(text, str) and "\0" in text for text in texts):  # No path can have one.
             raise ValueError("a pattern or the value of an option has a NUL character")
+        if self.again and not self.once:
+            raise ValueError(f"--again needs --once, or each restart would store everything anew: {_AGAIN_EXAMPLE}")
+        if self.again and any(getattr(self, key) for key in NO_FILES):
+            raise ValueError(f"--again reads only files, not the journal or syslog: {_AGAIN_EXAMPLE}")
         if not self.has_input() and not self.sources:
             raise ValueError("name what to collect, such as '/var/log/nginx/*.log', --journal or --sources FILE")
         if self.once and self.syslog:

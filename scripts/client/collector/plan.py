@@ -14,13 +14,13 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
-from .options import INPUTS, OPTIONS, Option, Settings, is_path
+from .options import INPUTS, NO_FILES, OPTIONS, Option, Settings, is_path
 
 FILE_BYTES = 1_048_576  # limit on the file, in case --sources names a log by mistake
 PROCESS_KEYS = ("state", "heartbeat", "keep_deleted", "once")  # allowed only at the top of the file
 
 _OPTIONS = {option.key: option for option in (Option("--patterns", "PATTERN", "", is_repeated=True), *OPTIONS)}
-del _OPTIONS["sources"]
+del _OPTIONS["sources"], _OPTIONS["again"]
 _SYNONYMS = {"fields": "field", "sources": "source"}  # a table reads better with the plural
 # Likely wrong keys, each with the key to suggest.
 _SLIPS = {"zone": "tz", "timezone": "tz", "time_zone": "tz"} | dict.fromkeys(
@@ -49,10 +49,12 @@ class Plan(NamedTuple):
     Attributes:
         general: the settings of the process, and of its own records.
         sources: by their names for messages. Of two that match a file, the first one gets it.
+        only: the name of the source whose files alone are read, each with the options of the first source that has it.
     """
 
     general: Settings
     sources: dict[str, Settings]
+    only: str | None = None
 
 
 def plan_of(flags: Mapping[str, Any]) -> Plan:
@@ -86,12 +88,18 @@ def plan_of(flags: Mapping[str, Any]) -> Plan:
         with _located(name):
             table = _with_known_spellings(table)  # noqa: PLW2901
             values = _values(table, os.path.dirname(path), misplaced=PROCESS_KEYS, place="above the first [[source]]")
+            if given.again:
+                values = {key: value for key, value in values.items() if key not in NO_FILES}
+                if not any(map(values.get, INPUTS)):
+                    continue
             sources[name] = _distinct(Settings(**_merged(defaults, values)), sources)
     if given.has_input():  # what the command line names is one more source
         name = "the command line"
         inputs = {key: getattr(given, key) for key in INPUTS}
         with _located(name):
             sources[name] = _distinct(Settings(**defaults, **inputs), sources)
+        if given.again:  # it chooses among the files, or all other sources would be stored twice
+            return Plan(general, sources, only=name)
     return Plan(general, sources)
 
 
@@ -144,6 +152,8 @@ def _values(table: dict[str, Any], folder: str, *, misplaced: tuple[str, ...], p
             raise ValueError(f"{key} belongs {place}")
         if key in _VARIABLES:
             raise ValueError(f"{key} is no key of this file; set the variable {_VARIABLES[key]}")
+        if key == "again":
+            raise ValueError("again is no key of this file, or each run would store everything anew; give --again")
         if key not in _OPTIONS:
             raise ValueError(f"unknown key {key!r}; {_suggestion(key)}")
         values[key] = _fields(value) if key == "field" else _typed(_OPTIONS[key], value)

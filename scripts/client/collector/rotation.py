@@ -38,6 +38,7 @@ class Tracker:
         clock: monotonic seconds.
         excluded_from: by pattern, further exclusions that hold only for it.
         origins: by pattern, what has asked for it.
+        only: see `Listing`.
         since: by pattern, the time before which files are not read; it counts only at the pattern's first use.
         destinations: by pattern, a text such as its topic. Where these differ, equal files are all stored.
         deleted_bytes: the budget of `DeletedFiles`.
@@ -58,6 +59,7 @@ class Tracker:
         *,
         excluded_from: Mapping[str, Sequence[str]] | None = None,
         origins: Mapping[str, Origin] | None = None,
+        only: str | None = None,
         since: Mapping[str, float] | None = None,
         destinations: Mapping[str, str] | None = None,
         deleted_bytes: int | None = None,
@@ -67,7 +69,7 @@ class Tracker:
         self._clock = clock
         state_files = f"{glob.escape(str(state.folder.resolve()))}/state.*"  # a broad pattern might match them
         listing = Listing(
-            patterns, [*excluded, state_files], reports, excluded_from or {}, origins=origins, clock=clock
+            patterns, [*excluded, state_files], reports, excluded_from or {}, origins=origins, only=only, clock=clock
         )
         self.streams = Catalog(state)
         for stream in self.streams:  # the patterns may have changed since the last run

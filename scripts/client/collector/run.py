@@ -16,13 +16,14 @@ from urllib.parse import parse_qs
 from ..connection import BACKOFF, Connection
 from ..errors import Error, RefusedError, UnavailableError
 from ..keys import new_key
+from .advice import POINTER
 from .delivery import Delivery
 from .heartbeat import Heartbeat
 from .inputs import open_inputs
 from .options import Settings
 from .plan import Plan, plan_of
 from .reports import Reports
-from .state import State, StateError
+from .state import State, StateError, UnsavedState
 from .syslog import Syslog
 
 POLL_S = 0.5
@@ -45,12 +46,13 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
         _soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     with ExitStack() as stack:
-        state = stack.enter_context(closing(State(general.state_folder())))
+        state = stack.enter_context(closing((UnsavedState if general.again else State)(general.state_folder())))
         stack.callback(state.finish)
         reports = Reports(state)
         inputs = open_inputs(plan, state, reports, stack)
         delivery = Delivery({**inputs.sources, "reports": reports}, state, reports, general.query())
-        heartbeat = Heartbeat(general.heartbeat_s(), general.query(), inputs.sources.values(), state, reports)
+        heartbeat_s = None if general.again else general.heartbeat_s()  # it would hide a dead regular collector
+        heartbeat = Heartbeat(heartbeat_s, general.query(), inputs.sources.values(), state, reports)
         loop = _Loop(connection, delivery, heartbeat, inputs.listeners, reports)
         for number in (signal.SIGTERM, signal.SIGINT):
             previous_handler = signal.signal(number, loop.stop)
@@ -62,10 +64,22 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
             state.commit()
         loop.check(general.query(), inputs.queries)
         reports.say(f"sending to {connection!r}, with the state in {state.folder}")
+        if not general.once and not state.load("has pointed to sources"):
+            reports.say(POINTER)
+            state.set("has pointed to sources", True)
         loop.run(once=general.once)
+        inputs.advice.judge_short_logs(wait_s=0)
+        if general.once:
+            reports.say(POINTER)
         has_drop = delivery.dropped or any(source.drop for source in plan.sources.values())
         reports.say(f"{delivery.stored} records stored" + (f", {delivery.dropped} dropped" if has_drop else ""))
-        is_incomplete = general.once and (reports.has_failures or not delivery.is_drained())
+        is_drained = delivery.is_drained()
+        if general.again and not is_drained:
+            reports.say("error: --again was interrupted, so erase nothing yet; a repeat starts from the beginning")
+        elif general.again and not inputs.handover.leave():
+            reports.say("error: --again has found no file with content, so erase nothing")
+            return 1
+        is_incomplete = general.once and (reports.has_failures or not is_drained)
         return 1 if is_incomplete else 0
 
 

@@ -7,6 +7,7 @@ import json
 import os
 import secrets
 import sqlite3
+import tempfile
 import threading
 import zlib
 from contextlib import suppress
@@ -126,6 +127,43 @@ class State:
             else:
                 self._row_checksums[name] = zlib.crc32(text.encode())
         self._recent.clear(_seed(self._row_checksums))
+
+
+class UnsavedState(State):
+    """An empty state that is never saved and takes no lock. Raises StateError if this user cannot write to `folder`."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.may_lack_commits = False
+        self._saved = {}
+        try:
+            _create_folder(folder, 0o700)
+            tempfile.TemporaryFile(dir=folder).close()
+        except OSError as error:
+            raise _unusable_folder(folder, error) from error
+
+    def set(self, name: str, value: Any) -> None:
+        pass
+
+    def commit(self) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
+
+
+def write_file(path: Path, text: str) -> None:
+    """Add a file to a state folder, whole or not at all. Raises StateError."""
+    draft = path.with_suffix(".draft")
+    try:
+        _create_file(draft)
+        with os.fdopen(os.open(draft, os.O_WRONLY | os.O_NOFOLLOW), "w") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(file.fileno())
+        draft.rename(path)
+    except OSError as error:
+        raise StateError(f"cannot save {path}: {error}") from error
 
 
 def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[str, Any], dict[str, int]]:

@@ -35,6 +35,7 @@ EXEMPTIONS = [
     Exemption("change-hosts", "^(Add a|Remove a|Replace a dead) host", 7, HOSTS),
     Exemption("change-hosts", "^Replace a disk", 3, SERVE),
     Exemption("change-hosts", "--moved-from", 1, "tests/cluster/test_identity.py"),
+    Exemption("collect", "^Read files again", 3, "tests/unit/scripts/collector/test_again.py"),
     Exemption("export", ALL, 2, SERVE),
     Exemption("full-disk", "cluster compact", 1, SERVE),
     Exemption("hosts", ALL, 11, HOSTS),

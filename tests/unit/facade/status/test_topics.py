@@ -14,7 +14,7 @@ from common.protocol.admin import AbsentHost, Report, TopicReport
 from common.protocol.messages import State
 from facade.status.judgement import full_disk_advice
 from facade.status.metrics import FacadeMetrics
-from facade.status.topics import cluster_command, combined, plain_command, statuses, topic_warnings
+from facade.status.topics import at_risk_until_ms, cluster_command, combined, plain_command, statuses, topic_warnings
 from scripts.launcher.confirmation import parse_limits
 from scripts.shared import output
 from tests.support.servers import metric_values
@@ -312,3 +312,12 @@ def test_no_limit_is_in_force_while_a_running_host_lacks_the_topic_whatever_its_
 def test_a_limit_of_size_does_not_wait_for_the_time():
     topic = TopicReport(topic="a", retention_gb=2.0, needs_clock=True, absent=(absent(retention_gb=2.0),))
     assert warnings_about(changed(topic, in_force=settings_of(topic))) == []
+
+
+@pytest.mark.parametrize(
+    ("limit_gb", "size_bytes", "oldest_h", "until_h"),
+    [(0, 10**9, 98, 0), (1, 4 * 10**8, 98, 0), (1, 6 * 10**8, 98, 99), (1, 10**9, 1, 76)],
+)
+def test_only_the_older_messages_of_a_filling_topic_are_at_risk(limit_gb, size_bytes, oldest_h, until_h):
+    topic = changed(DEFAULT, retention_gb=limit_gb, size_bytes=size_bytes, oldest_ms=oldest_h * 3_600_000)
+    assert until_h * 3_600_000 == at_risk_until_ms(topic, now_ms=100 * 3_600_000)

@@ -10,6 +10,7 @@ import pytest
 
 from scripts.client import RefusedError, UnavailableError
 from scripts.client.collector import run
+from scripts.client.collector.advice import Advice
 from scripts.client.collector.options import Settings
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import StateError
@@ -200,7 +201,7 @@ def process(clock, monkeypatch):  # noqa: ARG001
         return {"chunks": [{}], "stored": 2, "dropped": made.dropped}, {}
 
     def open_inputs(_plan, _state, _reports, _stack):
-        return SimpleNamespace(sources={"a": source}, listeners=[], queries={})
+        return SimpleNamespace(sources={"a": source}, listeners=[], queries={}, advice=Advice(made.state, None, None))
 
     def poll(**_):
         made.events.append("poll")

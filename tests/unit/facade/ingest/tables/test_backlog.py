@@ -5,10 +5,12 @@ The backlog was not seen arriving. Its expired records are history, and are reje
 
 from datetime import UTC, datetime, timedelta
 
+from common.formats.lines.catalog import FormatCatalog
 from tests.support.bodies import MANY, TIME, TIME_NS, TIME_S, chunk, collect, collect_chunks, file_of
 from tests.support.tables import ARRIVAL, Answer, Having, Stored, table
 
 NOW = datetime.now(UTC).replace(microsecond=0)
+DETECTING = FormatCatalog(detects=True)
 
 
 def ago(days):
@@ -148,6 +150,42 @@ test_since_leaves_out_the_earlier_backlog = table(
             kept(1),
             "unreadable",
             "none",
+        ),
+    }
+)
+
+
+def changed(days, backlog, arrived=(), *, retention_days=90, formats=DETECTING, **members):
+    """Like `found`, for a file that was last changed some days ago."""
+    changed_ns = int((NOW - timedelta(days=days)).timestamp()) * 10**9
+    request = found(backlog, arrived, changed_ns=changed_ns, **members)
+    return request.under(retention_days=retention_days, formats=formats)
+
+
+test_with_detection_undated_backlog_gets_the_last_change_of_its_file = table(
+    {
+        "but not what has arrived": (changed(2, [UNDATED], [UNDATED]), Stored(UNDATED, ago(2)), Stored(time=ARRIVAL)),
+        "without the setting": (changed(2, [UNDATED], formats=None), Stored(UNDATED, ARRIVAL)),
+        "a neighbour's time stays": (changed(2, [line(3), UNDATED]), kept(3), Stored(UNDATED, ago(3))),
+        "unless it is expired": (changed(2, [line(100), UNDATED]), Stored(UNDATED, ago(2))),
+        "an unreadable time is a field": (
+            changed(2, [{"msg": "a", "ts": "2025-13-45T00:00:00Z"}]),
+            Stored("a", ago(2), {"ts": "2025-13-45T00:00:00Z"}),
+        ),
+        "it ends no history": (changed(2, [UNDATED]), UNDATED, result()),
+        "since leaves out no more": (changed(2, [UNDATED], since=1), Stored(UNDATED, ago(2))),
+        "any age without retention": (changed(400, [UNDATED], retention_days=0), Stored(UNDATED, ago(400))),
+        "expired, nearly expired, in the future, or from an unset clock": [
+            (changed(days, [UNDATED], retention_days=limit), Stored(UNDATED, ARRIVAL))
+            for days, limit in ((100, 90), (89.5, 90), (0.3, 0.5), (-1, 90), (20_000, 0))
+        ],
+        "the longer retention of the cluster": (
+            changed(100, [UNDATED]).under(days_in_force=lambda _: 365),
+            Stored(UNDATED, ago(100)),
+        ),
+        "a limit of size would remove it first": (
+            changed(2, [UNDATED]).under(at_risk_until_ms=lambda _: int(NOW.timestamp() - 86_400) * 1_000),
+            Stored(UNDATED, ARRIVAL),
         ),
     }
 )

@@ -1,0 +1,78 @@
+"""Describes how a few records of a file were read, so that the collector can name the files that need a format."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from common.formats.lines.builtin.access import access_line
+from common.formats.lines.catalog import FormatCatalog, builtins
+from common.formats.lines.description import FORMAT_FIELD
+from common.formats.lines.matching import CompiledFormat
+from common.formats.timestamps import Timestamps
+from common.formats.wrappers import unwrapped
+from common.query.levels import level_of
+from facade.ingest.parsing.described import named_fields
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.records import LogRecord
+from facade.ingest.turns import checkpoint
+
+SAMPLED_RECORDS = 20  # of one chunk
+TRIED_CHARACTERS = 1_024  # The formats are tried on so much of a record.
+
+
+class SampleReading(Struct, frozen=True, omit_defaults=True):
+    """How a sample of a chunk's records was read."""
+
+    records: Annotated[int, Meta(description="Number of records in the sample")]
+    undated: Annotated[int, Meta(description="Those without a readable time")] = 0
+    future: Annotated[int, Meta(description="Those whose time is in the future")] = 0
+    format: Annotated[str, Meta(description="A built-in format that would read at least half of them better")] = ""
+    fitting: Annotated[int, Meta(description="Those that it would read better")] = 0
+    is_detectable: Annotated[bool, Meta(description="It would apply with [storage] detect_formats")] = False
+
+
+def reading_of(
+    records: Sequence[LogRecord], names: Iterable[str], catalog: FormatCatalog, timestamps: Timestamps, future_ns: int
+) -> SampleReading:
+    """Describe records whose lines have been read. `names` are those of their source, as for `catalog.detected`."""
+    times_ns = [ns_of(record.time) for record in records]
+    undated = sum(time_ns <= 0 for time_ns in times_ns)
+    future = sum(time_ns >= future_ns for time_ns in times_ns)
+
+    unread = [
+        (line[:TRIED_CHARACTERS], record)
+        for record in records
+        if FORMAT_FIELD not in record.fields and not access_line(line := unwrapped(record.text)[0])
+    ]
+    named = [line_format.name for line_format in FormatCatalog(detects=True).detected(names)]
+    best, most = "", (len(records) - 1) // 2
+    for name in dict.fromkeys([*named, *builtins()]):  # of equals, one that is named like the source wins
+        if len(unread) <= most:
+            break
+        if name not in catalog.configured and (count := _improved(catalog.named(name), unread, timestamps, most)):
+            best, most = name, count
+    if not best:
+        return SampleReading(len(records), undated, future)
+    is_detectable = not catalog.detects and (best in named or bool(builtins(detects=True)[best].mark))
+    return SampleReading(len(records), undated, future, best, most, is_detectable)
+
+
+def _improved(
+    line_format: CompiledFormat, unread: Sequence[tuple[str, LogRecord]], timestamps: Timestamps, to_beat: int
+) -> int:
+    """How many records a format would give a time, a level or a field; 0 as soon as they cannot exceed `to_beat`."""
+    count = len(unread)
+    for line, record in unread:
+        checkpoint()
+        fit = line_format.fit(line, timestamps)
+        if not fit or not ((fit.time_ns and not record.time) or _adds_to(record, named_fields(fit))):
+            count -= 1
+            if count <= to_beat:
+                return 0
+    return count
+
+
+def _adds_to(record: LogRecord, fields: Mapping[str, object]) -> bool:
+    has_other_level = "level" in fields and level_of("", fields) != level_of(record.text, record.fields)
+    return has_other_level or bool(fields.keys() - record.fields.keys() - {"level"})

@@ -1,0 +1,95 @@
+"""Names the files whose lines the server could not read well, each once, and with the remedy.
+
+The collector parses nothing, and its token may only write. So it asks for a `reading` with the first chunks of a file,
+and the server describes a sample of their records. A release before 0.7.0 ignores the question.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from .reports import Reports
+from .state import State
+
+ENOUGH_RECORDS = 20  # A file is judged by so many records, or by fewer after WAIT_S.
+WAIT_S = 60.0
+MAX_NAMED = 10  # limit on the files that one run names
+MAX_REMEMBERED = 1_000  # limit on the named files in the state
+MAX_SAMPLED = 10_000  # limit on the files that one run asks about
+POINTER = "`threefold sources` shows how each source is read, and how to mend what is misread"
+
+
+@dataclass
+class _Sample:
+    """The sum of the readings of a log. `remedies` has the number of records that each would give a format."""
+
+    began_s: float
+    records: int = 0
+    undated: int = 0
+    future: int = 0
+    remedies: Counter[tuple[str, bool]] = field(default_factory=Counter)
+
+
+class Advice:
+    """Prints notes about the reading of logs, which are known by their labels."""
+
+    def __init__(self, state: State, reports: Reports, clock: Callable[[], float]) -> None:
+        self._state, self._reports, self._clock = state, reports, clock
+        self._named: list[str] = state.load("advised", [])
+        self._judged = set(self._named)
+        self._samples: dict[str, _Sample] = {}
+        self._findings = 0  # in this run
+
+    def wants(self, label: str) -> bool:
+        """True if the next chunk of a log should ask for a reading."""
+        has_room = self._findings <= MAX_NAMED and len(self._judged) + len(self._samples) < MAX_SAMPLED
+        return has_room and label not in self._judged
+
+    def add(self, label: str, reading: Mapping[str, Any]) -> None:
+        if label in self._judged:
+            return
+        sample = self._samples.setdefault(label, _Sample(self._clock()))
+        sample.records += reading["records"]
+        sample.undated += reading.get("undated", 0)
+        sample.future += reading.get("future", 0)
+        if "format" in reading:
+            sample.remedies[reading["format"], reading.get("is_detectable", False)] += reading["fitting"]
+        if sample.records >= ENOUGH_RECORDS:
+            self._judge(label)
+
+    def judge_short_logs(self, wait_s: float = WAIT_S) -> None:
+        """Judge the logs that have had too few records for so long."""
+        for label, sample in list(self._samples.items()):
+            if self._clock() - sample.began_s >= wait_s:
+                self._judge(label)
+
+    def _judge(self, label: str) -> None:
+        self._judged.add(label)
+        finding = _finding(self._samples.pop(label))
+        if not finding:
+            return
+        self._findings += 1
+        if self._findings <= MAX_NAMED:
+            self._reports.say(f"note: {label}: {finding}")
+            self._named = [*self._named, label][-MAX_REMEMBERED:]
+            self._state.set("advised", self._named)
+        elif self._findings == MAX_NAMED + 1:
+            self._reports.say("note: there are more such files; `threefold sources` lists them all")
+
+
+def _finding(sample: _Sample) -> str:
+    """What is wrong with at least half of a sample, and the remedy; "" if nothing is."""
+    of_all = f"of {sample.records} sampled records"
+    is_undated = 2 * sample.undated >= sample.records
+    undated = f"{sample.undated} {of_all} have no readable time"
+    for (name, is_detectable), count in sample.remedies.most_common(1):
+        if 2 * count >= sample.records:
+            fit = f"{undated}, and {count}" if is_undated else f"{count} {of_all}"
+            setting = ", or set detect_formats = true in the server's [storage]" if is_detectable else ""
+            return f"{fit} would fit the built-in format {name}; collect it with --format {name}{setting}"
+    if is_undated:
+        return f"{undated}; if they show one, describe their format in the server's [formats]"
+    if 2 * sample.future >= sample.records:
+        return f"{sample.future} {of_all} show a time in the future, which is not used; give their zone with --tz"
+    return ""

@@ -1,0 +1,99 @@
+"""`--again`: a second reading of files, and how the regular collector continues after it.
+
+The second reading starts with an empty state in memory, so it needs no lock and cannot disturb the regular collector.
+It may get further than that one has, which would then store those lines once more. So a complete second reading leaves
+its streams in a file of the state folder, the *handover*. The regular collector moves its positions up to them, at once
+or at its next start, and then deletes the file.
+"""
+
+import json
+import secrets
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from .catalog import loaded_stream
+from .content import OpenFile
+from .names import unrotated
+from .reports import Reports
+from .rotation import Tracker
+from .state import State, StateError, write_file
+from .streams import Stream
+from .uniqueness import is_unique
+
+_HANDOVER = "state.again-{}.json"
+
+
+class Handover:
+    """Both sides of the handover. `topics` has the topic of each pattern, or "" for the usual one.
+
+    Attributes:
+        waiting: the streams whose position will move once no request is under way. They must not be read until then.
+    """
+
+    def __init__(self, tracker: Tracker, state: State, reports: Reports, topics: Mapping[str, str]) -> None:
+        self._tracker, self._state, self._reports, self._topics = tracker, state, reports, topics
+        self._received: set[Path] = set()
+        self._stored = defaultdict[tuple[str, str], list[Stream]](list)  # by topic and log
+        self.waiting: set[Stream] = set()
+
+    def leave(self) -> bool:
+        """Save how far this second reading has got; False if it has found no file with content. Raises StateError."""
+        streams = [stream for stream in self._tracker.streams if not stream.is_passed_over]
+        if streams:
+            entries = [[self._topics.get(stream.pattern, ""), vars(stream)] for stream in streams]
+            write_file(self._state.folder / _HANDOVER.format(secrets.token_hex(8)), json.dumps(entries))
+        return bool(streams)
+
+    def take(self, *, is_sending: bool) -> None:
+        """Skip the lines that a second reading has stored. Call it after each update of the tracker."""
+        for path in self._state.folder.glob(_HANDOVER.format("*")):
+            if path not in self._received:
+                self._receive(path)
+        if not self._received:
+            return
+        positions = dict(self._positions())
+        if is_sending:  # the answer will move a position by the bytes that were taken
+            self.waiting = set(positions)
+            return
+        self.waiting = set()
+        for stream, offset in positions.items():
+            stream.offset = offset
+            self._tracker.streams.save(stream)
+        if self._tracker.is_settled():  # each file has its stream
+            with suppress(StateError, OSError):  # the next call tries again
+                self._state.commit()
+                for path in self._received:
+                    path.unlink(missing_ok=True)
+                self._received.clear()
+                self._stored.clear()
+
+    def _receive(self, path: Path) -> None:
+        self._received.add(path)
+        try:
+            for topic, saved in json.loads(path.read_bytes()):
+                stream = loaded_stream(saved)
+                self._stored[topic, unrotated(stream.label)].append(stream)
+        except (OSError, ValueError, TypeError, LookupError) as error:
+            self._reports.doubt(f"cannot read {path}, so lines that --again has stored may be stored twice: {error}")
+
+    def _positions(self) -> Iterator[tuple[Stream, int]]:
+        """Each stream of which a second reading has stored more, with the offset up to which it has."""
+        for file, stream in self._tracker.stream_of.items():
+            if not stream.unsent_bytes or stream.gap:
+                continue
+            of_log = self._stored.get((self._topics.get(stream.pattern, ""), unrotated(stream.label)), ())
+            further = [stored for stored in of_log if stream.offset < stored.offset <= stream.length]
+            with suppress(OSError):  # the tracker reports an unreadable file
+                if offsets := [stored.offset for stored in further if _is_same(stored, stream, file)]:
+                    yield stream, max(offsets)
+
+
+def _is_same(stored: Stream, stream: Stream, file: OpenFile) -> bool:
+    """True if a file has the lines that a second reading has stored, and not equal ones of a job's later run."""
+    if not stored.is_all_in(file):
+        return False
+    began_before = stream.first_mtime_ns <= stored.mtime_ns
+    has_only_grown = file.identity == stored.identity and not stored.is_rewritten_in(file)
+    return began_before or has_only_grown or is_unique(file, stored.length)
