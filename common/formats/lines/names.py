@@ -2,7 +2,7 @@
 
 import re
 
-NAME_CHARACTERS = 512  # Only so much of the end of a path or an image is looked at.
+NAME_CHARACTERS = 512  # Callers pass only so much of the end of a path or an image.
 
 _PLAIN_FOLDERS = ("log", "logs")  # The folder above such a one may name the program.
 _ROTATION = re.compile(r"(?:[._-]\d[\d_t-]*+|\.(?:gz|bz2|xz|zst|zip|old))++(?=\.[a-z]++$|$)")
@@ -16,7 +16,7 @@ def names_of(source: str) -> list[str]:
     `/var/log/nginx/error.log.2.gz` has `error.log.2.gz`, `error.log`, `error` and `nginx`.
     `docker.io/library/redis:7` has `redis`.
     """
-    source = source[-NAME_CHARACTERS:].lower().replace("\\", "/")
+    source = source.lower().replace("\\", "/")
     *folders, last = source.split("/")
     if not _ABSOLUTE.match(source):
         folders = []  # a registry, or the namespace of a job

@@ -21,7 +21,7 @@ from common.query import sources
 from common.query.tree import Builtin
 from facade.ingest.jsontext import json_in
 from facade.ingest.members import leaves_of
-from facade.ingest.parsing.naming import NAMING_MEMBERS, names_in
+from facade.ingest.parsing.naming import detected_by
 from facade.ingest.records import LogRecord
 
 _SERVICE_FIELDS = frozenset(sources.FIELDS[Builtin.SERVICE])
@@ -60,9 +60,8 @@ class FormatChoice:
 
     def detected_in(self, objects: Sequence[Mapping[str, Any]]) -> tuple[CompiledFormat, ...]:
         """`detected`, and the formats for the names in any of some objects: the layers of a record, or a batch."""
-        if not self.detects or all(map(NAMING_MEMBERS.isdisjoint, objects)):
-            return self.detected
-        return tuple(dict.fromkeys(self.detected + self.catalog.detected(names_in(objects))))
+        named = detected_by(self.catalog, objects) if self.detects else ()
+        return tuple(dict.fromkeys(self.detected + named)) if named else self.detected
 
     def detected_for(self, line: str) -> tuple[CompiledFormat, ...]:
         """The same for a line whose prefix may name its service."""

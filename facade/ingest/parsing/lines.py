@@ -242,7 +242,9 @@ class LineReader:
     def _of_labels(self, labels: Mapping[str, Any]) -> FormatChoice:
         """The formats for the records with some labels. Consecutive records mostly have the same."""
         if labels is not self._labels:
-            self._labels, self._formats_of_labels = labels, self._formats.within(labels)
+            self._labels = labels
+            is_named = self._formats.detected_in([labels])
+            self._formats_of_labels = self._formats.within(labels) if is_named else self._formats
         return self._formats_of_labels
 
     def _read_by_pattern(self, record: LogRecord, chosen: CompiledFormat) -> bool:

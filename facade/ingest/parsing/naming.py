@@ -1,13 +1,21 @@
-"""Finds the fields that name the source of a record: its service, its file, or its container's image."""
+"""Detects formats by the fields that name the source of a record: its service, its file, or its container's image.
 
-from collections.abc import Iterator, Mapping, Sequence
+Every field that may name a service counts, so the result does not depend on how a route arranges the fields.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from itertools import accumulate
 from typing import Any
 
+from common.formats.lines.catalog import CACHED_SERVICES, FormatCatalog
+from common.formats.lines.matching import CompiledFormat
+from common.formats.lines.names import NAME_CHARACTERS
 from common.query import sources
 from common.query.tree import Builtin
 
 PATH = "log.file.path"
+FEW_OBJECTS = 4  # More than so many are searched by column.
 
 # By the collector, OpenTelemetry and Beats, then Promtail and Alloy, then Vector.
 _FILE_FIELDS = (PATH, "log.file.name", "resource.log.file.path", "resource.log.file.name", "filename", "file")
@@ -20,13 +28,28 @@ _RANKS = {name: rank for rank, name in enumerate((*sources.FIELDS[Builtin.SERVIC
 NAMING_MEMBERS = frozenset(start for name in _RANKS for start in accumulate(name.split("."), "{}.{}".format))
 
 
-def names_in(objects: Sequence[Mapping[str, Any]]) -> list[str]:
-    """The services, files and images that any of some objects names, in that order.
+def detected_by(catalog: FormatCatalog, objects: Sequence[Mapping[str, Any]]) -> tuple[CompiledFormat, ...]:
+    """The formats for the services, files and images that any of some objects names, in that order."""
+    if len(objects) > FEW_OBJECTS:
+        return _detected_by(catalog, _naming_values(objects, ""))
+    # The sources of single records and of short streams repeat, so these are looked up in a cache.
+    named = []
+    for fields in objects:
+        for member in NAMING_MEMBERS.intersection(fields):
+            value = fields[member]
+            if type(value) is str:
+                named.append((member, value[-NAME_CHARACTERS:]))
+            elif type(value) is dict:
+                named += _naming_values([value], f"{member}.")
+    return _cached_detected_by(catalog, tuple(named)) if named else ()
 
-    Every field that may name a service counts, so the result does not depend on how a route arranges the fields.
-    """
-    named = sorted(_naming_values(objects, ""), key=lambda pair: _RANKS[pair[0]])
-    return [name for field, value in named if (name := sources.name_in(field, value))]
+
+def _detected_by(catalog: FormatCatalog, named: Iterable[tuple[str, str]]) -> tuple[CompiledFormat, ...]:
+    ranked = sorted((_RANKS[field], field, value) for field, value in named if field in _RANKS)
+    return catalog.detected(name for _, field, value in ranked if (name := sources.name_in(field, value)))
+
+
+_cached_detected_by = lru_cache(CACHED_SERVICES)(_detected_by)
 
 
 def _naming_values(objects: Sequence[Mapping[str, Any]], prefix: str) -> Iterator[tuple[str, str]]:
@@ -36,7 +59,7 @@ def _naming_values(objects: Sequence[Mapping[str, Any]], prefix: str) -> Iterato
         field = prefix + member
         if field in NAMING_MEMBERS:
             column = [fields.get(member) for fields in objects]
-            if field in _RANKS:
-                yield from ((field, value) for value in {value for value in column if type(value) is str})
+            for text in {value for value in column if type(value) is str}:
+                yield field, text[-NAME_CHARACTERS:]
             if nested := [value for value in column if type(value) is dict]:
                 yield from _naming_values(nested, f"{field}.")
