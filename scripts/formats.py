@@ -30,7 +30,7 @@ def main(context: click.Context, name: str | None, path: Path, form: Format | No
         except RequestError as error:
             raise click.UsageError(str(error)) from error
         return
-    listed = [_row(known, catalog.named(known).description) for known in {**catalog.configured, **builtins()}]
+    listed = [_row(known, catalog) for known in {**catalog.configured, **builtins()}]
     match form or context.find_root().params.get("form"):
         case "json":
             click.echo(json.dumps(listed))
@@ -40,11 +40,16 @@ def main(context: click.Context, name: str | None, path: Path, form: Format | No
             output.rows(listed[0], [list(row.values()) for row in listed])
 
 
-def _row(name: str, description: FormatDescription) -> dict[str, str]:
-    builtin = builtins().get(name)
-    applies = "by itself" if builtin and (builtin.mark or builtin.members) else "by name"
+def _row(name: str, catalog: FormatCatalog) -> dict[str, str]:
+    description = catalog.named(name).description
+    builtin = None if name in catalog.shadowed else builtins(detects=catalog.detects).get(name)
+    applies = "by name"
     if description.services:
         applies = f"to {', '.join(description.services)}"
+    elif builtin and (builtin.mark or builtin.members) and (catalog.detects or not builtin.needs_detection):
+        applies = "by itself"
+    elif builtin and builtin.names and catalog.detects:
+        applies = "if detected"
     summary = description.summary if isinstance(description, BuiltinDescription) else "from the configuration"
     return {"name": name, "applies": applies, "summary": summary}
 
@@ -55,6 +60,8 @@ def _show(name: str, description: FormatDescription) -> None:
     for key, value in msgspec.to_builtins(description).items():
         if value and key in FormatDescription.__struct_fields__:
             click.echo(f"{key} = {config.as_toml(value)}")
+    if isinstance(description, BuiltinDescription) and description.names:
+        click.echo(f"# [storage] detect_formats applies it to a service, file or image {', '.join(description.names)}")
     for example in description.examples if isinstance(description, BuiltinDescription) else ():
         click.echo("\n# " + example.text.replace("\n", "\n# "))
         click.echo(f"# gives {' '.join(f'{field}={json.dumps(value)}' for field, value in example.fields.items())}")

@@ -96,7 +96,8 @@ def test_the_tutorial_leads_from_one_host_to_three_of_which_two_may_die(hosts, r
 
     (destination,) = blocks(PAGE, "## 5. Get an alert", "toml")
     for number in everyone:
-        (hosts.home(number) / "logs/config.toml").write_text(re.sub(r'https?://[^"]+', receiver.url, destination))
+        settings = hosts.home(number) / "logs/config.toml"
+        settings.write_text(settings.read_text() + re.sub(r'https?://[^"]+', receiver.url, destination))
     reader.repeat(*steps("## 5. Get an alert"), until="created")  # the server notices the file within a second
     assert "shop-errors: 1 match" == notification(b"payment timed out").headers["Title"]
 

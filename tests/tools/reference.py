@@ -1,16 +1,20 @@
 """`python -m tests.tools.reference` (`make docs`): writes the documents that are generated from the code."""
 
+import re
 import textwrap
 
 import msgspec
 
 from common import config
+from common.formats.lines.catalog import builtins
 from common.query import reference
 from scripts.launcher.processes import ROOT
 
 CONFIGURATION = ROOT / "docs/reference/config-keys.md"
 
 LANGUAGE = ROOT / "docs/reference/language.md"
+
+FORMATS = ROOT / "docs/use/formats.md"
 
 COLUMNS = 120  # of a line of a document
 
@@ -53,6 +57,25 @@ def language():
         "Functions of values": reference.scalars(),
     }
     return _LANGUAGE_HEAD + "".join(f"\n## {title}\n\n{_entries(entries)}" for title, entries in sections.items())
+
+
+def formats():
+    """The document, in which only the list of the built-in formats is generated."""
+    listed = "".join(_format(name, description) for name, description in builtins(detects=True).items())
+    section = r"(?s)(?<=<!-- generated: formats -->\n).*?(?=<!-- end -->)"
+    return re.sub(section, lambda _: f"\n{listed}\n", FORMATS.read_text())
+
+
+def _format(name, description):
+    facts = []
+    if description.mark or description.members:
+        facts.append("by itself with the setting" if description.needs_detection else "by itself")
+    if description.names:
+        facts.append("detected as " + ", ".join(f"`{glob}`" for glob in description.names))
+    if description.needs_detection:
+        facts.append("needs `base`")
+    how = "; ".join(facts) or "only where you name it"
+    return _wrapped(f"- **`{name}`**: {description.summary}. {how[0].upper()}{how[1:]}.")
 
 
 def _entries(entries):
@@ -103,3 +126,4 @@ def _toml(value):
 if __name__ == "__main__":
     CONFIGURATION.write_text(configuration())
     LANGUAGE.write_text(language())
+    FORMATS.write_text(formats())

@@ -152,6 +152,11 @@ def test_the_stages_and_functions_are_those_of_the_code():
     assert reference.language() == reference.LANGUAGE.read_text()
 
 
+def test_the_built_in_formats_are_those_of_the_code():
+    """The list in docs/use/formats.md is what `make docs` writes."""
+    assert reference.formats() == reference.FORMATS.read_text()
+
+
 def test_the_field_names_are_those_of_the_code():
     """docs/reference/parsing.md lists the names of the text, time, service and host, each in the order of the code."""
     paragraphs = (ROOT / "docs/reference/parsing.md").read_text().split("\n\n")

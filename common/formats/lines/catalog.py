@@ -33,6 +33,8 @@ class FormatCatalog:
         configured: the tables of `[formats]`.
         detects: the setting `[storage] detect_formats`.
         has_services: some format applies by the service of a record.
+        shadowed: the new built-in formats that never apply, because a table of the user, which may be older than they
+            are, means something else by their name.
         unmatched: by format, the number of records since the start that it was chosen for but did not fit.
     """
 
@@ -51,8 +53,7 @@ class FormatCatalog:
         self._words = {max(re.split(r"[*?/]|\[.*\]", glob), key=len) for glob, _ in rules}
         self._cached_format = functools.lru_cache(CACHED_SERVICES)(self._first_format)
         self.has_services = bool(rules)
-        # A table of the user may be older than the new built-in format of its name, and then means something else.
-        self._shadowed = {
+        self.shadowed = {
             name
             for name, description in self.configured.items()
             if name in builtins() and builtins()[name].needs_detection and description.base != name
@@ -78,7 +79,7 @@ class FormatCatalog:
         if not self.detects:
             return ()
         matching = (name for source in names for name in _formats_named(source[-NAME_CHARACTERS:]))
-        return tuple(self._detected(name) for name in dict.fromkeys(matching) if name not in self._shadowed)
+        return tuple(self._detected(name) for name in dict.fromkeys(matching) if name not in self.shadowed)
 
     def may_name_service(self, text: str) -> bool:
         """False if no part of a text is a service that has a format."""
@@ -101,7 +102,7 @@ class FormatCatalog:
     def of_members(self, names: Set[str]) -> CompiledFormat | None:
         """The built-in format of a JSON object with these members."""
         for rarest, members, name in _member_marks(detects=self.detects):
-            if rarest in names and names >= members and name not in self._shadowed:
+            if rarest in names and names >= members and name not in self.shadowed:
                 return self._automatic(name)
         return None
 
@@ -121,7 +122,7 @@ class FormatCatalog:
     def _marked(self, text: str) -> list[str]:
         """Those of `marked_formats` that apply here."""
         marks = _marks_in(text)
-        return [mark.name for mark in marks if mark.detects == self.detects and mark.name not in self._shadowed]
+        return [mark.name for mark in marks if mark.detects == self.detects and mark.name not in self.shadowed]
 
     def _first_format(self, service: str) -> CompiledFormat | None:
         names = (name for glob, name in self._rules if fnmatch.fnmatchcase(service.lower(), glob))
