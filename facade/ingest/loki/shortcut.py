@@ -95,6 +95,7 @@ class PushShortcut(PushReader):
             if item.shared is not labels:
                 labels = item.shared
                 stream = streams.get(labels)
+                self._has_detected = bool(self._formats.detected_in([labels]))
             if isinstance(item, DecodedStream):
                 yield from self._of_batch(item, stream)
             elif not self._add_simple(item, stream):
@@ -167,7 +168,10 @@ class PushShortcut(PushReader):
             if members == ",":  # a field needs repair
                 return False
 
-        if self._formats.detects and self._may_be_detected(record, text, names, members):
+        is_named = self._formats.detects and (
+            self._has_detected or record.fields or not NAMING_MEMBERS.isdisjoint(names)
+        )
+        if is_named and self._may_be_detected(record, text, names, members):
             return False
 
         # Put the metadata first, and leave out what only repeats a label.
