@@ -31,7 +31,7 @@ NAMING_MEMBERS = frozenset(start for name in _RANKS for start in accumulate(name
 def detected_by(catalog: FormatCatalog, objects: Sequence[Mapping[str, Any]]) -> tuple[CompiledFormat, ...]:
     """The formats for the services, files and images that any of some objects names, in that order."""
     if len(objects) > FEW_OBJECTS:
-        return _detected_by(catalog, _naming_values(objects, ""))
+        return catalog.detected(names_in(objects))
     # The sources of single records and of short streams repeat, so these are looked up in a cache.
     named = []
     for fields in objects:
@@ -44,12 +44,21 @@ def detected_by(catalog: FormatCatalog, objects: Sequence[Mapping[str, Any]]) ->
     return _cached_detected_by(catalog, tuple(named)) if named else ()
 
 
+def names_in(objects: Sequence[Mapping[str, Any]]) -> list[str]:
+    """These services, files and images themselves."""
+    return _names(_naming_values(objects, ""))
+
+
 def _detected_by(catalog: FormatCatalog, named: Iterable[tuple[str, str]]) -> tuple[CompiledFormat, ...]:
-    ranked = sorted((_RANKS[field], field, value) for field, value in named if field in _RANKS)
-    return catalog.detected(name for _, field, value in ranked if (name := sources.name_in(field, value)))
+    return catalog.detected(_names(named))
 
 
 _cached_detected_by = lru_cache(CACHED_SERVICES)(_detected_by)
+
+
+def _names(named: Iterable[tuple[str, str]]) -> list[str]:
+    ranked = sorted((_RANKS[field], field, value) for field, value in named if field in _RANKS)
+    return [name for _, field, value in ranked if (name := sources.name_in(field, value))]
 
 
 def _naming_values(objects: Sequence[Mapping[str, Any]], prefix: str) -> Iterator[tuple[str, str]]:
