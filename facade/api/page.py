@@ -19,6 +19,7 @@ PAGES = {
     "/cluster": "index.html",
     "/alerts": "index.html",
     "/overview": "index.html",
+    "/sources": "index.html",
     "/api": "api.html",
 }
 

@@ -1,4 +1,4 @@
-// The page: the log, the pinned searches at /overview, the state of the cluster at /cluster, or the alerts at /alerts.
+// The page: the log, or by its path the pinned searches (/overview), the /cluster, the /alerts or the /sources.
 import { render } from "preact";
 import { loadSession, session } from "./access.js";
 import { html } from "./elements.js";
@@ -16,6 +16,7 @@ async function loadView(path) {
   if (path.endsWith("/cluster")) return (await import("./cluster.js")).ClusterView;
   if (path.endsWith("/alerts")) return (await import("./alerts.js")).AlertsView;
   if (path.endsWith("/overview")) return (await import("./overview.js")).Overview;
+  if (path.endsWith("/sources")) return (await import("./sourceview.js")).SourcesView;
   return Log;
 }
 

@@ -3,7 +3,7 @@ import { h } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import htm from "htm";
 
-const SECTIONS = { Messages: "./", Overview: "overview", Alerts: "alerts" };
+const SECTIONS = { Messages: "./", Overview: "overview", Alerts: "alerts", Sources: "sources" };
 
 export const html = htm.bind(h);
 

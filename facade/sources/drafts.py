@@ -27,9 +27,9 @@ _MONTH = "(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
 _TIME = re.compile(
     r"(?P<weekday>(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]{0,6},? )?"
     rf"(?P<date>(?:\d{{1,4}}|{_MONTH})(?:[-/. ]{_MONTH}|[-/.]\d\d?| +\d\d?(?=[, ]))(?:(?:[-/.]|,? )(?:\d{{4}}|\d\d))??"
-    r"|20\d{6}|\d{6}(?= \d\d?:))"
+    r"|20\d{6}|\d{6}(?= \d\d?:| \d{6}))"
     r"(?P<between>[T_:@-]|,? +| [-@|] )(?P<clock>\d\d?[:.-]\d\d[:.-]\d\d|\d\d?:\d\d|\d{6})(?P<fraction>[.,:]\d{1,9})?"
-    r"(?P<half> ?[AP]M)?(?P<zone> ?(?:Z|UTC|GMT|[+-]\d\d:?\d\d))?(?!\w)",
+    r"(?P<half> ?[AP]M)?(?P<zone> ?(?:Z|UTC|GMT|[+-]\d\d:?\d\d))?(?P<year> 20\d\d)?(?!\w)",
     re.ASCII,
 )
 _WORD = re.compile(r"\d\d?:\d\d:[\d.,]*\d|[\w$@#][\w.$@#-]*")
@@ -69,9 +69,11 @@ def _head_of(text: str) -> _Head | None:
         word = _WORD.search(line, position)
         if not word or not _SEPARATOR.fullmatch(separator := line[position : word.start()]):
             break
-        pattern += re.sub(" +", " ", separator)
+        separator = re.sub(" +", " ", separator)
         if previous in ("<time>", "<level>"):
-            head = pattern
+            # The message may begin with a sign, such as `[` or `"`, which other lines lack.
+            head = pattern + re.sub(r"(?<=\s)\S+\Z", "", separator)
+        pattern += separator
         time = None if layouts or number > WORDS_BEFORE_TIME else _TIME.match(line, word.start())
         position = (time or word).end()
         # Between blanks, a word such as `error` may belong to a sentence.
@@ -85,10 +87,7 @@ def _head_of(text: str) -> _Head | None:
         else:
             previous = "<_>"
         pattern += previous
-    if not head:
-        return None
-    # The message may begin with a sign, such as `[` or `"`, which other lines lack.
-    return _Head(re.sub(r"(?<= )[^ <>]+\Z", "", head) + "<msg>", layouts, level)
+    return _Head(f"{head}<msg>", layouts, level) if head else None
 
 
 def _is_level(word: str) -> bool:
@@ -104,6 +103,8 @@ def _layouts_of(time: re.Match[str]) -> tuple[str, ...]:
     for part, directive in (("half", "%p"), ("zone", "%z")):
         if time[part]:
             clock += f" {directive}" if time[part].startswith(" ") else directive
+    if time["year"] and not re.search(r"\d{4}", time["date"]):
+        clock += " %Y"
     weekday = _filled(time["weekday"] or "", ("%a",))
     between = re.sub(" +", " ", time["between"])
     return tuple(f"{weekday}{date}{between}{clock}" for date in _date_layouts(re.sub(" +", " ", time["date"])))

@@ -100,7 +100,7 @@ class RemedyFinder:
 
     def _format(self, source: SourceSample) -> tuple[Remedy, str] | None:
         """A built-in or configured format that needs only to be named."""
-        unread = _unread(source)
+        unread = [line for line in source.lines if FORMAT_FIELD not in line.reading.fields]
         tried = unread[:: max(1, len(unread) // TRIED_LINES)][:TRIED_LINES]
         scores = Counter[CompiledFormat]()
         for line in tried:
@@ -131,7 +131,8 @@ class RemedyFinder:
         return _remedy("format", advice, "", best, source, improvements), table
 
     def _description(self, source: SourceSample) -> tuple[Remedy, str] | None:
-        lacking = [line for line in _unread(source) if not (line.has_level and line.has_time)]
+        plain = [line for line in source.lines if line.reading.format == PLAIN_TEXT]
+        lacking = [line for line in plain if not (line.has_level and line.has_time)]
         least = max(LEAST_SHARE * len(source.lines), 1)
         if len(lacking) < least:
             return None
@@ -190,11 +191,6 @@ def again_command(line: SampledLine) -> str:
     if COLLECTOR_HOST not in line.stored_fields or not isinstance(path, str) or not path.startswith("/"):
         return ""
     return f"threefold collect --once --again {shlex.quote(glob.escape(path))}"
-
-
-def _unread(source: SourceSample) -> list[SampledLine]:
-    """The lines of plain text that no format reads."""
-    return [line for line in source.lines if line.reading.format == PLAIN_TEXT]
 
 
 def _improvements(lines: Sequence[SampledLine], formats: FormatChoice) -> list[_Improvement]:

@@ -12,18 +12,15 @@ from common.formats.plain import LINE_CHARACTERS
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import unwrapped
 from common.protocol.content import Message
-from common.query import sources
 from common.query.levels import level_of
 from common.query.text import GUESS_END, as_text, fields_of
-from common.query.tree import Builtin
 from facade.ingest.parsing.choice import FormatChoice
+from facade.ingest.parsing.naming import NAMING_MEMBERS, PATH
 from facade.ingest.turns import checkpoint
 from facade.sources.reading import LineReading, read_text
 
-FILE_FIELDS = ("log.file.path", "filename")  # The second is Loki's label, but programs name their source code so, too.
+FILE_FIELDS = (PATH, "filename")  # The second is Loki's label, but programs name their source code so, too.
 CONTAINER_FIELDS = ("container_name", "CONTAINER_NAME", "container.name", "kubernetes.container_name", "container")
-
-_NAMING_FIELDS = frozenset((*sources.FIELDS[Builtin.SERVICE], *FILE_FIELDS))
 
 
 class SampledLine(NamedTuple):
@@ -64,7 +61,7 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
     lines = []
     for message, fields in zip(messages, all_fields, strict=True):
         text = message.msg[:LINE_CHARACTERS]
-        source_fields = {name: value for name, value in fields.items() if _names_source(name)}
+        source_fields = {name: value for name, value in fields.items() if name in NAMING_MEMBERS}
         reading = read_text(text, source_fields, formats)
         stored_level = level_of(text, fields)
         time_ms = ids.time_ms(message.id)
@@ -77,10 +74,6 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
         has_time = reading.has_time or was_dated
         lines.append(SampledLine(text, time_ms, fields, source_fields, reading, has_level, has_time, was_dated))
     return lines
-
-
-def _names_source(field: str) -> bool:
-    return field in _NAMING_FIELDS or "image" in field
 
 
 def _named_format(

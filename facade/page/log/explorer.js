@@ -19,6 +19,7 @@ import { Legend } from "./levels.js";
 import { List } from "./list.js";
 import { outlined, useOutline } from "./outline.js";
 import { Patterns } from "./patterns.js";
+import { SourcesPointer } from "./pointer.js";
 import { Range } from "./range.js";
 import { caveatsOf, useTable } from "./rows.js";
 import { SavedButton } from "./saved.js";
@@ -281,12 +282,14 @@ export function Explorer({ state }) {
         <button type="button" onClick=${() => help.current.showModal()}>Keyboard shortcuts</button>
         <a class="section" href="overview">Overview</a>
         <a class="section" href="alerts">Alerts</a>
+        <a class="section" href="sources">Sources</a>
         <a href="api">HTTP API</a>
         <${Account} />
       </div>
     </header>
     <main class="log">
       <${Firing} />
+      <${SourcesPointer} />
       ${feed.truncated && html`<p class="notice" role="alert">Retention removed some messages before this page could show them.</p>`}
       ${correction && html`<${Correction} correction=${correction} go=${go} />`}
       ${content()}

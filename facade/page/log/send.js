@@ -51,7 +51,7 @@ export function Send({ topic }) {
   </div>`;
 }
 
-function Command({ label, text }) {
+export function Command({ label, text }) {
   const code = useRef(null);
   const [result, setResult] = useState("");
   async function copy() {

@@ -91,6 +91,8 @@ class Questions:
                 counts["failures"],
             ),
             Question("Grafana: bytes by service", self._panel("bytes", ALL, "app"), counts["bytes"]),
+            Question("`patterns`", lambda host: host.client.patterns().messages, counts["lines"].total()),
+            Question("`sources`", _lines_by_source, counts["lines"]),
         ]
 
     def quick(self):
@@ -160,3 +162,7 @@ def _table(query, **options):
 
 def _five_slowest(host):
     return [float(row["took_ms"]) for row in host.client.table("| sort took_ms desc | limit 5")]
+
+
+def _lines_by_source(host):
+    return {source.service: source.lines for source in host.client.sources().sources if source.sampled}

@@ -22,8 +22,9 @@ def browser():
 
 @pytest.fixture
 def page(browser):
-    """A tab without cookies and storage of other tests."""
+    """A tab without cookies and storage of other tests. No pointer to the sources appears while a test runs."""
     with browser.new_context() as context:
+        context.add_init_script('if (origin !== "null") localStorage.setItem("threefold-sources-dismissed", "1")')
         yield context.new_page()
 
 

@@ -30,7 +30,7 @@ from tests.support.page import (
 from tests.support.proxy import below
 from tests.support.waiting import eventually
 
-WEIGHT_BYTES = 135_000  # most for all files of the page, compressed
+WEIGHT_BYTES = 137_000  # most for all files of the page, compressed
 SCROLLED = 15_000  # messages; the page keeps those within 5,000 of the visible ones
 ROWS = 150  # limit of rows in the document
 BATCH = 5_000

@@ -80,9 +80,11 @@ def test_a_source_for_which_nothing_better_exists_has_no_remedy(http, lines, lev
 @pytest.mark.parametrize(
     ("service", "lines", "kind", "name"),
     [
+        ("postgres", POSTGRESQL, "setting", "postgresql"),
         ("db", POSTGRESQL, "format", "postgresql"),
         ("git", GITEA, "format", "gitea"),
         ("shop", SHOP, "description", "shop"),
+        ("shop", [f"Tue Nov  4 08:00:0{n} 2025 E failed" for n in range(5)], "description", "shop"),
         ("redis", SHOP, "description", "redis-2"),
         ('a"*[b]\\ \u202e\n[storage]', SHOP, "description", "a-b-storage"),
         ("shop", [f"W [main] 2025-11-04T08:00:0{n}Z: slow" for n in range(5)], "description", "shop"),
@@ -158,3 +160,14 @@ def test_a_query_and_a_range_select_the_lines(http):
     assert (2, 2) == (source["lines"], source["sampled"])
     assert [] == listed(http, q="nothing")
     assert 400 == http.simulate_get("/v1/sources?limit=1").status_code
+
+
+def test_a_topic_narrows_the_counts_and_the_samples(system):
+    http = system.http(topics=["audit"])
+    http.simulate_post("/v1/ingest?topic=audit&field.service=shop", body="\n".join(SHOP))
+    http.simulate_post("/v1/ingest?field.service=shop", body="hello")
+
+    (source,) = listed(http, topic="default")
+
+    assert (1, 1, None) == (source["lines"], source["sampled"], source["remedy"])
+    assert listed(http, topic="audit")[0]["remedy"]
