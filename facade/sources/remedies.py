@@ -186,11 +186,11 @@ def format_query(query: str, name: str) -> str:
 
 
 def again_command(line: SampledLine) -> str:
-    """The command that reads the file of a line from its start; "" unless the collector has read it from one."""
+    """The command that reads a line's file and its rotated copies again; "" unless it is from a collected file."""
     path = line.stored_fields.get(FILE_FIELDS[0])
     if COLLECTOR_HOST not in line.stored_fields or not isinstance(path, str) or not path.startswith("/"):
         return ""
-    return f"threefold collect --once --again {shlex.quote(glob.escape(path))}"
+    return f"threefold collect --once --again {shlex.quote(glob.escape(path) + '*')}"
 
 
 def _improvements(lines: Sequence[SampledLine], formats: FormatChoice) -> list[_Improvement]:

@@ -17,7 +17,7 @@ from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
 
 COLUMNS = ("service", "file or container", "lines", "last seen", "format", "level", "time", "remedy")
-AGAIN = "to mend their times or boundaries, erase them, and run this where the file is"
+AGAIN = 'to store them again with the right times and boundaries (see "Read files again" in the manual)'
 
 
 @click.command(cls=SearchCommand)

@@ -102,7 +102,7 @@ def list_sources(services: Services, request: falcon.Request, response: falcon.R
     query.refuse_unknown(request.params, PARAMETERS)
     top = query.number(query.options(request.params), "top", TOP)
     selection = {name: value for name, value in request.params.items() if name != "top"}
-    wanted = query.parse(selection, has_topics=services.has_topics)
+    wanted = query.parse(selection, has_topics=services.has_topics, formats=services.formats)
     answer = SourceSurvey(services, wanted, context.timing, context.must_end).answer(top)
     advice = hints.advice_for_search(services, wanted, context.must_end, has_matches=answer.messages > 0)
     response.data = msgspec.json.encode(replace(answer, **advice))
@@ -113,7 +113,7 @@ class SourceSurvey:
 
     def __init__(self, services: Services, wanted: query.Query, timing: Timing, must_end: Callable[[], bool]) -> None:
         self._client = services.client
-        self._catalog = services.sink.formats
+        self._catalog = services.formats
         self._terms = Terms(has_topics=services.has_topics)
         self._wanted = wanted
         self._timing = timing

@@ -62,7 +62,7 @@ function Remedy({ source, index, view }) {
     </p>
     ${
       command &&
-      html`<p>To mend their times or boundaries, erase them, and run this where the file is:</p>
+      html`<p>To store them again with the right times and boundaries, run this where the file is. It erases nothing; see “Read files again” in the manual.</p>
         <${Command} label="Command" text=${command} />`
     }
   </section>`;

@@ -102,6 +102,10 @@ def test_a_remedy_mends_new_lines_and_then_goes_away(system, http, service, line
     assert f"{source['query']} | format {name}" == remedy["query"]
 
     mended = restarted(system, remedy["config"])
+    table = mended.simulate_get("/v1/table", params={"q": f"{remedy['query']} | stats count() if (level=*)"}).json
+    assert [[len(lines)]] == table["rows"]
+    assert 1 == listed(mended, q=f"> {remedy['query']}")[0]["level_share"]
+
     collect(mended, service, lines, "/var/log/b.log")
     older, newer = sorted(listed(mended), key=lambda source: source["file"])
 
@@ -117,7 +121,7 @@ def test_only_wrong_times_or_boundaries_need_the_file_again(system, http):
     git, shop = listed(http)
 
     assert "" == git["remedy"]["command"]
-    assert ["threefold", "collect", "--once", "--again", "/logs/it's [[]1].log"] == shlex.split(
+    assert ["threefold", "collect", "--once", "--again", "/logs/it's [[]1].log*"] == shlex.split(
         shop["remedy"]["command"]
     )
     assert "Check the order" in shop["remedy"]["advice"]
