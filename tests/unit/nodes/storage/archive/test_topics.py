@@ -201,7 +201,7 @@ async def test_a_restore_refuses_an_archive_without_its_spool(node, tmp_path):
     cluster = await TwoNodes.started(node)
     await cluster.flood("audit")
     (listed,) = (tmp_path / "bucket" / "spool").iterdir()
-    listed.with_name("000000000009_orphan").write_bytes(b"")
+    listed.with_name("000000000009_orphan.partial").write_bytes(b"")
     cluster.first.open()
     await cluster.rounds()
     assert [listed] == list(listed.parent.iterdir())
