@@ -638,7 +638,7 @@ async def test_a_large_bucket_is_swept_page_by_page(node, tmp_path):
     first, _ = await archived(node)
     listed = objects(tmp_path)
     for number in range(PAGE_NAMES + 50):
-        listed[0].with_name(f"{number:012}_orphan").touch()
+        listed[0].with_name(f"{number:012}_orphan.partial").touch()
     first.open()
     await first.archiver.flush()
     assert len(listed) + PAGE_NAMES + 50 == len(objects(tmp_path))
