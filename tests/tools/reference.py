@@ -6,7 +6,7 @@ import textwrap
 import msgspec
 
 from common import config
-from common.formats.lines.catalog import builtins
+from common.formats.lines.catalog import builtins, is_new_mark
 from common.query import reference
 from scripts.launcher.processes import ROOT
 
@@ -69,7 +69,7 @@ def formats():
 def _format(name, description):
     facts = []
     if description.mark or description.members:
-        facts.append("by itself with the setting" if description.needs_detection else "by itself")
+        facts.append("by itself with the setting" if is_new_mark(name) else "by itself")
     if description.names:
         facts.append("detected as " + ", ".join(f"`{glob}`" for glob in description.names))
     if description.needs_detection:

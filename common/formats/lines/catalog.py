@@ -58,6 +58,12 @@ class FormatCatalog:
             for name, description in self.configured.items()
             if name in builtins() and builtins()[name].needs_detection and description.base != name
         }
+        # A table does not confirm a mark that an older format has only with the setting, or drops would take more.
+        self._unmarked = self.shadowed | {
+            name
+            for name in self.configured
+            if self.is_confirmed(name) and name in builtins() and not builtins()[name].mark
+        }
         self.unmatched = Counter(dict.fromkeys(self.configured, 0))
 
     def named(self, name: str) -> CompiledFormat:
@@ -122,7 +128,7 @@ class FormatCatalog:
     def _marked(self, text: str) -> list[str]:
         """Those of `marked_formats` that apply here."""
         marks = _marks_in(text)
-        return [mark.name for mark in marks if mark.detects == self.detects and mark.name not in self.shadowed]
+        return [mark.name for mark in marks if mark.detects == self.detects and mark.name not in self._unmarked]
 
     def _first_format(self, service: str) -> CompiledFormat | None:
         names = (name for glob, name in self._rules if fnmatch.fnmatchcase(service.lower(), glob))
@@ -140,6 +146,12 @@ def marked_formats(text: str) -> list[str]:
     """The pre-filter: the built-in formats whose marks a text has, with or without the setting. It takes one pass."""
     marks = _marks_in(text)
     return list(dict.fromkeys(mark.name for mark in marks)) if marks else []
+
+
+def is_new_mark(name: str) -> bool:
+    """True if a built-in format applies by itself only with `[storage] detect_formats`."""
+    description = builtins()[name]
+    return description.needs_detection or not (description.mark or description.members)
 
 
 def has_member_mark(names: Set[str]) -> bool:

@@ -25,7 +25,7 @@ from common.formats.colours import ESCAPE, without_colours
 from common.formats.lines.builtin import access, iis
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
-from common.formats.lines.catalog import builtins, marked_formats
+from common.formats.lines.catalog import is_new_mark, marked_formats
 from common.formats.lines.description import FEWEST_MEMBERS, FORMAT_FIELD
 from common.formats.lines.matching import CompiledFormat, LineFit, first_fit
 from common.formats.plain import pairs_at_end
@@ -212,7 +212,7 @@ class LineReader:
         if is_plain and free_text:
             may_fit = self.header_format or (text not in self._unmarked and (self._fits or marked_formats(text)))
             fit = self._fit(text, None) if may_fit else None
-        if fit and self._chosen and builtins()[fit.format.name].needs_detection:
+        if fit and self._chosen and is_new_mark(fit.format.name):
             fit = None  # the user's format corrects the usual reading, which must not change below it
         is_confirmed = fit and self._formats.catalog.is_confirmed(fit.format.name)
         if detected and not fit and (fit := first_fit(detected, logged, self._timestamps, self.hosts)):

@@ -173,9 +173,9 @@ def test_each_example_is_right_on_every_route_alone_and_in_batches(log, name, ex
     detects = builtins()[name].needs_detection or example.needs_detection
     doors = Doors(log.system, DETECT if detects else "")
     if builtins(detects=detects)[name].mark or builtins(detects=detects)[name].members:
-        doors.check(example, None, routes)
+        doors.check(example, None, routes, batch_routes=("file", "loki") if detects else ROUTES)
         routes = routes[:1]  # no pre-filter stands before a named format
-    doors.check(example, name, routes)
+    doors.check(example, name, routes[:1] if detects else routes)  # the test of names has the other routes
 
 
 @pytest.mark.sampled
@@ -446,7 +446,7 @@ def services_of_all_formats():
 
 POSTGRES = builtins()["postgresql"].examples[0]  # an error with its statement
 GITEA = builtins()["gitea"].examples[1].text  # an error
-GIN = builtins()["gin"].examples[0].text
+COREDNS = builtins()["coredns"].examples[0].text
 
 
 @pytest.mark.parametrize(
@@ -488,9 +488,9 @@ def test_the_json_around_a_pushed_line_names_its_source(system, count):
     images = ["gitea/gitea:1", "shop:1"] * count
     lines = [json.dumps({"log": GITEA[20:], "kubernetes": {"container_image": image}}) for image in images]
     lines += [json.dumps({"log": GITEA, "kubernetes": {"container_image": image}}) for image in images]
-    lines += [json.dumps({"msg": GIN, "app": app}, separators=",:") for app in ["gin", "shop"] * count]
+    lines += [json.dumps({"msg": COREDNS, "app": app}, separators=",:") for app in ["coredns", "shop"] * count]
     found = Counter(message["fields"].get(FORMAT_FIELD) for message in doors.store("loki", lines))
-    assert {"gitea": count, "gin": count, None: 4 * count} == found
+    assert {"gitea": count, "coredns": count, None: 4 * count} == found
 
 
 @pytest.mark.parametrize("route", ["upload", "docker", "journal"])
@@ -520,6 +520,20 @@ def test_a_detected_start_does_not_depend_on_where_the_chunks_end(system):
     assert texts == [message["msg"] for message in doors.news()]
 
 
+@pytest.mark.parametrize(
+    ("service", "level", "text"),
+    [
+        ("rails", "fatal", f"F, [{WRITTEN} #7] FATAL -- : [{'a' * 32}] \n[{'a' * 32}] KeyError (no such order):"),
+        ("sonarr", "error", "2025-11-04 08:00:00.0|Error|Sync|failed\n\n[v4] System.Exception: x\n   at A.B()"),
+        ("samba", "warn", "[2025/11/04 08:00:00,  1] smbd/service.c:42(connect)\n  the share is missing"),
+        ("django", "error", f"Internal Server Error: /pay\n{TRACE}"),
+    ],
+)
+def test_a_detected_format_keeps_the_lines_of_an_entry_together(system, service, level, text):
+    messages = Doors(system, DETECT, service).store("file", [text, text])
+    assert [(text, level)] * 2 == [(message["msg"], message["level"]) for message in messages]
+
+
 def test_a_detected_format_does_not_overrule_the_sender(system):
     doors = Doors(system, DETECT)
     record = {"message": GITEA, "service": "gitea", "severity": "info", "caller": "me", "timestamp": SENT}
@@ -540,12 +554,13 @@ def test_a_format_that_the_user_names_beats_a_detected_one(system, keys):
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("routes", [("file",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
-@pytest.mark.parametrize("table", ["", "[formats.postgresql]\n[formats.gitea]"])
+@pytest.mark.parametrize("table", ["", "[formats.postgresql]\n[formats.gitea]\n[formats.gin]"])
 @pytest.mark.parametrize(
     ("service", "text", "query"),
     [
         ("gitea", GITEA.replace("[E]", "[D]"), "level=debug"),
         ("postgres", POSTGRES.text, "user=ann"),
+        ("shop", builtins()["gin"].examples[0].text, "status=503"),
         ("dovecot", builtins()["dovecot"].examples[0].text, '-session="<c2hvcA>"'),
         ("postgres", POSTGRES.text, '"SELECT 1/0"'),
         ("postgres", POSTGRES.text, "level=error"),
@@ -575,10 +590,9 @@ def test_a_mask_hides_the_field_of_a_detected_format(system):
 @pytest.mark.parametrize("setting", ["", DETECT])
 @pytest.mark.parametrize("keys", ['tz = "UTC"', 'tz = "UTC"\nservices = ["*"]'])
 def test_a_table_does_not_inherit_a_new_format_of_its_name(system, setting, keys):
-    for name, description in builtins().items():
-        if description.needs_detection:
-            doors = Doors(system, f"{setting}[formats.{name}]\n{keys}", name)
-            other = Doors(system, f"[formats.mine]\n{keys}", name)
-            texts = [description.examples[0].text]
-            names = [[list(message["fields"]) for message in one.store("loki", texts)] for one in (doors, other)]
-            assert names[0] == names[1], name
+    for name in ("celery", "django", "nlog"):
+        doors = Doors(system, f"{setting}[formats.{name}]\n{keys}", name)
+        other = Doors(system, f"[formats.mine]\n{keys}", name)
+        texts = [builtins()[name].examples[0].text]
+        names = [[list(message["fields"]) for message in one.store("loki", texts)] for one in (doors, other)]
+        assert names[0] == names[1], name

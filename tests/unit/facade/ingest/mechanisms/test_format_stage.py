@@ -43,7 +43,8 @@ OWN_LINES = {
     "app": ['2025-11-04 08:00:00 WARN paid {"order":{"id":7},"tags":["a"],"ok":true}', "2025-11-04 08:00:00 INFO"],
     "web": [builtins()["access"].examples[0].text],
 }
-IGNORED = ("time", "timestamp", "__REALTIME_TIMESTAMP", *NOTES)  # They keep a time that a format has replaced.
+# They keep a time that a format has replaced. A line's own `timestamp` then gives way to that of the shipper.
+IGNORED = ("time", "timestamp", "timestamp_extracted", "__REALTIME_TIMESTAMP", *NOTES)
 WRAPPERS = (
     "{}",
     "\x1b[31m{}\x1b[0m",
@@ -93,7 +94,8 @@ def test_the_stage_equals_ingestion_on_every_example(log, routes, detects):
                     row = after_stage(catalog, name, before)
                     # The stage takes away none of the fields that were guessed.
                     fields = {key: value for key, value in expected["fields"].items() if key not in IGNORED}
-                    actual = {key: value for key, value in row.fields().items() if key in {*fields, *row.formatted}}
+                    compared = {*fields, *row.formatted}.difference(IGNORED)
+                    actual = {key: value for key, value in row.fields().items() if key in compared}
                     if (fields, expected["level"] or "") != (actual, row.level):
                         differences.append((name, route, fields.items() ^ actual.items(), expected["level"], row.level))
 
