@@ -36,6 +36,7 @@ class Services:
         topics: the settings of the declared topics by their stored names, beginning with "" for `default`.
         destinations: the kinds of the configured destinations of alerts, by name.
         seen_fields: for hints: by the topics of a client and the name of a field, the id of a message that has it.
+        format_checks: see `late_formats`: by topics and query, until when it needs no check, by the monotonic clock.
         rule_advice: when each alert rule was last checked for mistakes, by the monotonic clock, and the result.
     """
 
@@ -49,6 +50,7 @@ class Services:
     check_interval_s: float
     topics: Mapping[str, TopicSettings]
     seen_fields: dict[tuple[Topics, str], str] = field(default_factory=dict)
+    format_checks: dict[tuple[Topics, str], float] = field(default_factory=dict)
     rule_advice: dict[Rule, tuple[float, Advised]] = field(default_factory=dict)
     destinations: Mapping[str, str] = field(default_factory=dict)
     queries: RunningQueries = field(default_factory=RunningQueries)

@@ -187,7 +187,9 @@ def _for_field(services: Services, whole: query.Query, name: str) -> str:
     is_of_other_times = (whole.after or whole.before) and log.has_field_at_any_time(name)
     known = log.field_names() if is_of_other_times else ()
     meant = TOPIC if means_topic else similar(name, known)
-    return f"No message has a field {name}. " + (f"Did you mean {meant}? " if meant not in ("", name, TIME) else "")
+    return f"{suggestions.NO_SUCH_FIELD} {name}. " + (
+        f"Did you mean {meant}? " if meant not in ("", name, TIME) else ""
+    )
 
 
 def _for_topics(services: Services, staged: StagedQuery) -> str:

@@ -6,9 +6,11 @@ from contextlib import suppress
 from dataclasses import replace
 
 from common.errors import RequestError, ServiceError
+from common.protocol.content import Message
 from common.protocol.messages import Page, Survey, Surveyed
 from common.protocol.search import Search
 from common.query.guesses.draft import LogFacts
+from common.query.message import DecodedMessage
 from common.query.text import NOTES, folded
 from common.query.tree import Builtin, Contains, Equals
 from common.telemetry.metrics import Timing
@@ -64,6 +66,12 @@ class StoredLog(LogFacts):
         newest = self._newest(self._whole, parsed, ends_s or self._ends_s)
         return None if newest is None else bool(newest)
 
+    def newest(self, search: str) -> DecodedMessage | None:
+        """The newest match of a valid search, if one is found soon."""
+        parsed = query.search({"q": search}, has_topics=self._services.has_topics)
+        entries = self._newest_entries(self._whole, parsed, self._soon_s())
+        return DecodedMessage(entries[0].msg, entries[0].fields) if entries else None
+
     def field_names(self) -> Sequence[str]:
         """Those of the newest messages."""
         if self._names is None:
@@ -104,15 +112,17 @@ class StoredLog(LogFacts):
 
     def _newest(self, whole: query.Query, search: Search, ends_s: float) -> str | None:
         """The id of the newest match; "" if there is none, and None if that is unknown."""
+        entries = self._newest_entries(whole, search, ends_s)
+        return None if entries is None else next((entry.id for entry in entries), "")
+
+    def _newest_entries(self, whole: query.Query, search: Search, ends_s: float) -> Sequence[Message] | None:
         if time.monotonic() >= ends_s or self._must_end():
             return None
         request = replace(whole, newest_first=True, search=search).request(1)
         with suppress(ServiceError, RequestError), DividedScan(self._services.client, request, Page, wanted=1) as scan:
             for page in scan:
-                if page.entries:
-                    return page.entries[0].id
-                if page.next is None:
-                    return ""
+                if page.entries or page.next is None:
+                    return page.entries
                 if time.monotonic() >= ends_s or self._must_end():
                     break
         return None

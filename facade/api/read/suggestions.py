@@ -1,7 +1,8 @@
 """Adds the corrected query to answers and to syntax errors, and decides whether a client should run it.
 
 `common.query.guesses` makes the corrections. The nodes are asked only if something is suspicious already: the spelling,
-a hint, or a group without a value. So a query that is right costs no further request.
+a hint, or a group without a value. So a query that is right costs no further request. `late_formats`
+suggests the stage `format`.
 """
 
 import functools
@@ -18,6 +19,7 @@ from common.query.guesses import CorrectedQuery, quotes
 from common.query.outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query
+from facade.api.read import late_formats
 from facade.api.read.lookups import StoredLog, range_of
 from facade.api.read.omissions import SERVER_ERRORS_HINT
 from facade.api.schema import Advised
@@ -25,6 +27,8 @@ from facade.api.services import Services
 
 Advice = dict[str, Any]  # the members of `Advised` that a response has
 Handler = Callable[[Services, falcon.Request, falcon.Response], None]
+
+NO_SUCH_FIELD = "No message has a field"  # begins a hint
 
 _PLAIN_SOURCE = re.compile(r"(?<![\w@.])(?:service|host)\b")
 _EXCLUDED_SOURCE = re.compile(r"(?:-|NOT )\(?(?:service|host) ?[=~]|(?<![\w@.])(?:service|host) ?![=~]")
@@ -47,6 +51,10 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
         reads_stages = True
         has_matches = False
     advice = _advice(services, request.params, must_end, has_matches=has_matches, reads_stages=reads_stages)
+    if not advice and has_matches is None:
+        advice = late_formats.advice(
+            services, request.params, must_end, has_matches=None, lacks_field=False, reads_stages=reads_stages
+        )
     json_body.answer(response, Advised(**advice))
 
 
@@ -67,6 +75,13 @@ def for_answer(
     """
     *others, text = query.as_list(parameters.get("q", ""))
     spelling = _spelling(text, has_topics=services.has_topics, reads_stages=reads_stages)
+    lacks_field = hint.startswith(NO_SUCH_FIELD)
+    if not spelling and (
+        advice := late_formats.advice(
+            services, parameters, must_end, has_matches=has_matches, lacks_field=lacks_field, reads_stages=reads_stages
+        )
+    ):
+        return advice
     # Most searches for errors have the hint about 5xx. It shows no mistake, but may hide the hint about a source.
     is_suspicious = _PLAIN_SOURCE.search(text) if hint == SERVER_ERRORS_HINT else hint
     if spelling or is_suspicious or lacks_values or _EXCLUDED_SOURCE.search(text):

@@ -1,0 +1,107 @@
+"""The stage `format` on every route that reads, and the suggestion that adds it."""
+
+import math
+
+import pytest
+
+from common.formats.lines.catalog import FormatCatalog
+from common.formats.lines.description import FormatDescription
+from facade.api.read import lookups
+
+SLOW = "2025-11-04 08:00:00.000 UTC [147] LOG:  duration: {} ms  statement: SELECT 1"
+DB = {"service": "db", "log.file.path": "/var/log/postgresql/postgresql-15-main.log"}
+RECORDS = [
+    {"_msg": SLOW.format("2500.250"), **DB},
+    {"_msg": SLOW.format("7.5"), **DB},
+    {"_msg": "no line of it", **DB},
+    {"_msg": "E|ann|card declined", "service": "shop"},
+    {"_msg": "I|bob|paid", "service": "shop"},
+    {"_msg": "E|eve|newer", "service": "shop", "threefold.format": "shop", "code": "E", "who": "eve", "level": "error"},
+    {"_msg": "ERROR timeout", "service": "api", "took": 5},
+]
+SHOP = FormatDescription(
+    services=("shop",), pattern=("<code>|<who>|<msg>",), level_field="code", levels={"E": "error", "I": "info"}
+)
+
+
+@pytest.fixture
+def http(system, store, monkeypatch):
+    monkeypatch.setattr(lookups, "CHECK_S", math.inf)
+    monkeypatch.setattr(lookups, "PROBE_S", math.inf)
+    store(RECORDS)
+    return system.http(formats=FormatCatalog({"shop": SHOP}), destinations={"ops": "webhook"})
+
+
+def ask(http, route, q, **parameters):
+    return http.simulate_get(f"/v1/{route}", params={"q": q, **parameters}).json
+
+
+def test_later_stages_and_routes_see_the_fields_and_the_level(http):
+    slowest = ask(http, "table", "@service=db | format postgresql | sort duration_ms desc | limit 1")
+    row = dict(zip(slowest["columns"], slowest["rows"][0], strict=True))
+    assert ("2500.25", "147", "info") == (row["duration_ms"], row["pid"], row["@level"])
+    assert 1 == slowest["unmatched"]
+
+    for stages in ("format shop", "math 1 as one | format shop", "format postgresql | format shop"):
+        by_level = ask(http, "table", f"@service=shop | {stages} | stats count() by level")
+        assert [["error", 2], ["info", 1]] == by_level["rows"]
+        errors = ask(http, "table", f"@service=shop | {stages} | sort who | where level>=error | fields who")
+        assert [["ann"], ["eve"]] == errors["rows"]
+
+    search = "> @service=shop | format shop | where level>=error who=ann"
+    (message,) = ask(http, "messages", search, **{"with": "level"})["messages"]
+    assert ("error", "ann") == (message["level"], message["fields"]["who"])
+    assert "who" in [field["name"] for field in ask(http, "fields", search)["fields"]]
+    assert "ann" in str(ask(http, "counts", search, by="who"))
+    assert "error" in str(ask(http, "counts", search, by="@level"))
+    assert [] == ask(http, "messages", "who=ann")["messages"]
+
+
+def test_completion_and_errors_know_the_configured_formats(http):
+    assert "did you mean 'shop'" in ask(http, "table", "| format shopp")["detail"]
+    assert ["shop "] == [word["text"] for word in ask(http, "completions", "| format sho")["suggestions"]]
+    assert ["code", "who"] == ask(http, "outline", "| format shop")["fields"]
+    rule = {"query": "> | format shopp | where level>=error", "notify": ["ops"]}
+    assert 400 == http.simulate_put("/v1/alerts/a", json=rule).status_code
+
+
+@pytest.mark.parametrize(
+    ("route", "typed", "meant", "is_run"),
+    [
+        (
+            "table",
+            "@service=db | sort duration_ms desc | limit 5",
+            "@service=db | format postgresql | sort duration_ms desc | limit 5",
+            False,
+        ),
+        (
+            "messages",
+            'duration_ms > 100 @service=db NOT "a b"',
+            '> @service=db NOT "a b" | format postgresql | where duration_ms > 100',
+            True,
+        ),
+        ("messages", "@service=shop level>=error", "> @service=shop | format shop | where level>=error", False),
+        (
+            "counts",
+            "@service=shop (who=ann OR paid)",
+            "> @service=shop | format shop | where (who=ann OR paid)",
+            False,
+        ),
+        ("suggestion", "@service=shop who=ann", "> @service=shop | format shop | where who=ann", False),
+    ],
+)
+def test_the_suggestion_adds_the_stage(http, route, typed, meant, is_run):
+    answer = ask(http, route, typed)
+
+    assert meant == answer["suggestion"]
+    assert is_run == answer.get("run_suggestion", False)
+    assert not ask(http, route, meant).keys() & {"suggestion", "detail"}
+
+
+def test_a_query_that_no_format_concerns_costs_no_request(http, system):
+    def requests_for(q):
+        system.transport.called.clear()
+        assert "suggestion" not in ask(http, "messages", q)
+        return len(system.transport.called)
+
+    assert requests_for("timeout") == requests_for("@service=api took=5") == requests_for("@service=shop paid")
