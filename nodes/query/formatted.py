@@ -85,6 +85,7 @@ class FormattedLines:
         self._patterns, self._extras = line_format.expressions()
         self._singles: dict[int, _SingleLine] = {}
         self._captures: dict[FormatExpression, pa.Array] = {}
+        self._fitting: dict[FormatExpression, pa.Array] = {}  # the lines for which a pattern is the first to match
         self._values: dict[str, pa.Array] = {}
         self._nothing = pa.nulls(len(self._rows), pa.string())
 
@@ -159,8 +160,11 @@ class FormattedLines:
 
         remaining = pc.invert(is_unusual)
         for pattern in dict.fromkeys(self._patterns):
-            self._captures[pattern] = self._extracted(pattern, remaining)
-            remaining = pc.and_not(remaining, self._captures[pattern].is_valid())
+            if remaining.true_count:
+                start = _without_rest(pattern)
+                captures = self._captures[start] = self._extracted(start, remaining)
+                self._fitting[pattern] = captures.is_valid()
+                remaining = pc.and_not(remaining, self._fitting[pattern])
         is_usual = pc.invert(pc.or_(is_unusual, remaining))
 
         # `program_lines` has further candidates: the line without a leading time, and the line with its prefix.
@@ -256,20 +260,26 @@ class FormattedLines:
         """The text of a name, as in `LineFit.values`. Only the extras that have this name are applied."""
         if name not in self._values:
             candidates = []
-            for expression in (*self._patterns, *self._extras):
-                if name not in expression.names:
-                    continue
-                if expression not in self._captures:
-                    self._captures[expression] = self._extracted(expression, wanted)
-                groups = [number for number, other in enumerate(expression.names) if other == name]
-                texts = [
-                    pc.utf8_trim_whitespace(pc.struct_field(self._captures[expression], group)) for group in groups
-                ]
+            for expression in (*self._fitting, *self._extras):
+                texts = self._groups_of(expression, name, wanted)
                 if name == "pairs" and len(texts) > 1:
                     texts = [pc.binary_join_element_wise(*texts, " ")]
                 candidates += [pc.if_else(pc.equal(text, ""), _NO_TEXT, text) for text in reversed(texts)]
             self._values[name] = pc.coalesce(*candidates) if candidates else self._nothing
         return columns.only(self._values[name], wanted)
+
+    def _groups_of(self, expression: FormatExpression, name: str, wanted: pa.Array) -> list[pa.Array]:
+        """The text of each group with a name, without padding."""
+        if expression in self._fitting:
+            wanted = pc.and_(wanted, self._fitting[expression])
+            if name not in expression.names[len(_without_rest(expression).names) :]:
+                expression = _without_rest(expression)
+        if name not in expression.names or not wanted.true_count:
+            return []
+        if expression not in self._captures:
+            self._captures[expression] = self._extracted(expression, wanted)
+        groups = [number for number, other in enumerate(expression.names) if other == name]
+        return [pc.utf8_trim_whitespace(pc.struct_field(self._captures[expression], group)) for group in groups]
 
     def _extracted(self, expression: FormatExpression, wanted: pa.Array) -> pa.Array:
         lines = self._lines if expression.spans_lines else self._first_lines
@@ -324,6 +334,15 @@ def _grouped(keys: pa.Array) -> tuple[pa.Array, pa.Array]:
     encoded = keys.dictionary_encode()
     numbers = pa.arange(0, len(encoded.dictionary)).cast(pa.int32())
     return encoded.indices, pc.index_in(numbers, encoded.indices)
+
+
+@functools.lru_cache(maxsize=256)
+def _without_rest(pattern: FormatExpression) -> FormatExpression:
+    """A pattern without a last group that takes the rest of the line. Capturing takes time for each character."""
+    start = pattern.expression.removesuffix(f"(?P<g{len(pattern.names) - 1}>.*)")
+    if start == pattern.expression or len(pattern.names) == 1:
+        return pattern
+    return pattern._replace(expression=start, names=pattern.names[:-1])
 
 
 def _first_lines(texts: pa.Array) -> pa.Array:

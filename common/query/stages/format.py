@@ -19,7 +19,7 @@ from common.query.schema import TIME, ColumnType, Kind, Name, Schema, Unit, is_i
 from common.query.sources import SUBJECTS
 from common.query.stages.base import RowStage
 from common.query.syntax.stages import StageParser
-from common.query.tree import PATTERN_INSTRUCTIONS, Builtin, Subject
+from common.query.tree import Builtin, Subject
 
 LISTED_NAMES = 32  # A table without `fields` shows at most so many of a format's fields.
 _PLACE = "format reads stored messages, so it must come before fields, sort, limit and stats"
@@ -90,8 +90,9 @@ class ApplyFormat(RowStage, frozen=True, tag="format"):
         return name == LEVEL or (is_field(name) and name not in (TIME, *SUBJECTS) and not is_internal(name))
 
     def cost(self) -> int:
+        """That of its largest expression, because a scan applies each one in steps of its own."""
         patterns, extras = self.compiled().expressions() if self.keys else ((), ())
-        return max(1, min(sum(expression.size for expression in (*patterns, *extras)), PATTERN_INSTRUCTIONS) // 2)
+        return max([1, *(expression.size // 2 for expression in (*patterns, *extras))])
 
     def update(self, schema: Schema) -> None:
         if not schema.is_open:
