@@ -48,7 +48,7 @@ Key = Annotated[
 ]
 Truncated = Annotated[bool, Meta(description="With `position`: retention removed unread messages before this point")]
 Hint = Annotated[str, Meta(description="Why a query may not mean what was intended")]
-Unmatched = Annotated[int, Meta(description="Messages that did not fit an `extract` or `regexp` stage of the query")]
+Unmatched = Annotated[int, Meta(description="Messages that did not fit a stage `extract`, `regexp` or `format`")]
 Statistics = Annotated[dict[str, float], Meta(description="count, sum, mean, min, max, and percentiles such as p99")]
 Spans = Annotated[list[tuple[int, int]], Meta(description="Start and end of each match, in code points")]
 

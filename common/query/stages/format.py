@@ -91,7 +91,7 @@ class ApplyFormat(RowStage, frozen=True, tag="format"):
 
     def cost(self) -> int:
         """That of its largest expression, because a scan applies each one in steps of its own."""
-        patterns, extras = self.compiled().expressions() if self.keys else ((), ())
+        patterns, extras = self.compiled().expressions() if self.keys else ([], [])
         return max([1, *(expression.size // 2 for expression in (*patterns, *extras))])
 
     def update(self, schema: Schema) -> None:

@@ -643,3 +643,14 @@ def test_a_stream_of_progress_passes_proxies_at_once_and_gives_back_its_place(lo
     assert [line["erased"] for line in lines] == [0, 7, 7]
     assert [line["state"] for line in lines] == ["unfinished", "unfinished", "complete"]
     assert streams.open == 0
+
+
+def test_an_erasure_selects_by_the_fields_of_a_format_and_the_stage_alone_is_no_condition(log):
+    line = "2025-11-04 08:00:00.000 UTC [147] {}@shop ERROR:  division by zero"
+    log.system.store(
+        [Message(ids.first_id(BEGIN_MS + n), line.format(user), "") for n, user in ((9, "eve"), (10, "al"))]
+    )
+
+    assert 400 == log.post(query="> | format postgresql", confirm=True).status_code
+    assert log.post(query="> | format postgresql | where user=eve", confirm=True).status_code < 300
+    assert [line.format("al")] == [message["msg"] for message in log.get("/v1/messages?q=division")["messages"]]
