@@ -91,19 +91,24 @@ class FormatCatalog:
         """False if no part of a text is a service that has a format."""
         return any(map(text.lower().__contains__, self._words))
 
+    def marked(self, text: str) -> list[str]:
+        """Those of `marked_formats` that apply here."""
+        marks = _marks_in(text)
+        return [mark.name for mark in marks if mark.detects == self.detects and mark.name not in self._unmarked]
+
     def automatic_fit(self, text: str, timestamps: Timestamps, hosts: Hosts = NO_HOSTS) -> LineFit | None:
         """Parse a text by the built-in format whose mark it has."""
-        for name in self._marked(text):
+        for name in self.marked(text):
             if fit := self._automatic(name).fit(text, timestamps, hosts):
                 return fit
         return None
 
     def usual_fits(self, texts: list[str], timestamps: Timestamps) -> dict[str, LineFit]:
         """`automatic_fit` by column, for most of many texts; see `CompiledFormat.usual_fits`."""
-        names = self._marked("\n".join(texts))
+        names = self.marked("\n".join(texts))
         if len(names) != 1:
             return {}
-        return self._automatic(names[0]).usual_fits(list(filter(self._marked, texts)), timestamps)
+        return self._automatic(names[0]).usual_fits(list(filter(self.marked, texts)), timestamps)
 
     def of_members(self, names: Set[str]) -> CompiledFormat | None:
         """The built-in format of a JSON object with these members."""
@@ -124,11 +129,6 @@ class FormatCatalog:
         table = self.configured.get(name)
         is_changed = table and (table.base == name or not (table.base or table.pattern or table.regexp))
         return self._automatic(name) if is_changed else _builtin_format(name, detects=True)
-
-    def _marked(self, text: str) -> list[str]:
-        """Those of `marked_formats` that apply here."""
-        marks = _marks_in(text)
-        return [mark.name for mark in marks if mark.detects == self.detects and mark.name not in self._unmarked]
 
     def _first_format(self, service: str) -> CompiledFormat | None:
         names = (name for glob, name in self._rules if fnmatch.fnmatchcase(service.lower(), glob))

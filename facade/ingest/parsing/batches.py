@@ -190,7 +190,7 @@ class BatchReader(LineReader):
 
     def _read_texts(self, batch: ParsedBatch, texts_to_parse: list[str]) -> None:
         """Read a batch without lines of JSON."""
-        special = SpecialRows(texts_to_parse)
+        special = SpecialRows(texts_to_parse, self._formats.catalog)
         special.keep_originals(batch, special.layered | self._detected_rows(batch, texts_to_parse, []))
         names = set[str]().union(*batch.fields)
         unfinished = _unfinished_rows(batch, batch.texts, names, special)
@@ -224,7 +224,7 @@ class BatchReader(LineReader):
         if not names.isdisjoint(BUSINESS_TIME_NAMES):
             singles.update(rows_where(map(BUSINESS_TIME_NAMES.__contains__, times.names)))
         messages, texts_to_parse = _inner_texts(batch, texts, texts_to_parse, are_json)
-        special = SpecialRows(texts_to_parse)
+        special = SpecialRows(texts_to_parse, self._formats.catalog)
         # The text inside JSON is always searched for layers, so there a suspicion is enough.
         singles.update(special.layered, filter(are_json.__getitem__, special.maybe_layered))
         singles.update(self._detected_rows(batch, texts_to_parse, objects))

@@ -25,7 +25,7 @@ from common.formats.colours import ESCAPE, without_colours
 from common.formats.lines.builtin import access, iis
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
-from common.formats.lines.catalog import is_new_mark, marked_formats
+from common.formats.lines.catalog import is_new_mark
 from common.formats.lines.description import FEWEST_MEMBERS, FORMAT_FIELD
 from common.formats.lines.matching import CompiledFormat, LineFit, first_fit
 from common.formats.plain import pairs_at_end
@@ -210,7 +210,8 @@ class LineReader:
         pairs = pairs_in(free_text) if "=" in free_text else {}
         fit = None
         if is_plain and free_text:
-            may_fit = self.header_format or (text not in self._unmarked and (self._fits or marked_formats(text)))
+            marked = self._formats.catalog.marked
+            may_fit = self.header_format or (text not in self._unmarked and (self._fits or marked(text)))
             fit = self._fit(text, None) if may_fit else None
         if fit and self._chosen and is_new_mark(fit.format.name):
             fit = None  # the user's format corrects the usual reading, which must not change below it

@@ -10,7 +10,7 @@ from itertools import compress, filterfalse
 from common.formats.colours import ESCAPE
 from common.formats.lines.builtin import access, logfmt
 from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
-from common.formats.lines.catalog import marked_formats
+from common.formats.lines.catalog import FormatCatalog
 from common.formats.prefixes import WITHOUT_COLON
 from common.formats.wrappers import LOGFMT_TIME_NAMES, PLAIN, layers
 from common.regex import lazy_regex
@@ -43,7 +43,7 @@ class SpecialRows:
         encoded_apart: the rows whose fields are encoded apart from the others.
     """
 
-    def __init__(self, texts: list[str]) -> None:
+    def __init__(self, texts: list[str], catalog: FormatCatalog) -> None:
         self.maybe_layered: set[int] = set()
         self.logfmt: set[int] = set()
         self.encoded_apart: set[int] = set()
@@ -58,10 +58,10 @@ class SpecialRows:
             self._add_start(row, texts[row])
         self.layered = {row for row in self.maybe_layered if may_have_layers(texts[row])}
         self.maybe_layered -= {row for row in self.maybe_layered - self.layered if _is_only_text(texts[row])}
-        if marks := marked_formats(joined):
+        if marks := catalog.marked(joined):
             others = set(rows_where(texts)) - self.layered - self.logfmt
             has_header = "iis" in marks  # the rows below it have no mark
-            self.layered.update(row for row in others if has_header or marked_formats(texts[row]))
+            self.layered.update(row for row in others if has_header or catalog.marked(texts[row]))
         self.unmarked = set() if marks else set(map(texts.__getitem__, self.layered))
         if "=" in joined:
             self._add_pairs(texts)

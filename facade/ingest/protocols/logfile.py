@@ -17,7 +17,6 @@ from typing import Any
 from common import times
 from common.formats.blocks import is_unfinished
 from common.formats.lines.builtin import access
-from common.formats.lines.catalog import marked_formats
 from common.formats.lines.matching import first_fit
 from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
 from common.query.levels import level_of
@@ -228,7 +227,7 @@ class LogFile:
 
     def _of_log(self, lines: list[str]) -> Iterator[Item]:
         """The records of any lines, which are taken one by one."""
-        self._joiner.may_have_marks = bool(marked_formats("\n".join(lines)))
+        self._joiner.may_have_marks = bool(self._inference.formats.catalog.marked("\n".join(lines)))
         remaining = deque(lines)
         while True:
             wrapped: list[object] = []
