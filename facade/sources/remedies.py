@@ -16,12 +16,14 @@ from common.formats.colours import without_colours
 from common.formats.lines.catalog import SERVICE_CHARACTERS, FormatCatalog, builtins
 from common.formats.lines.description import FORMAT_FIELD, FormatDescription
 from common.formats.lines.matching import CompiledFormat
+from common.formats.plain import LINE_CHARACTERS
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import unwrapped
 from common.query.sources import COLLECTOR_HOST
 from common.query.text import NOTES
 from facade.compare.terms import quoted
 from facade.ingest.parsing.choice import FormatChoice
+from facade.ingest.turns import checkpoint
 from facade.sources.drafts import drafts
 from facade.sources.reading import PLAIN_TEXT, LineReading, fitting_formats
 from facade.sources.sample import FILE_FIELDS, SampledLine
@@ -111,6 +113,7 @@ class RemedyFinder:
             for candidate, _ in (+scores).most_common(TRIED_FORMATS)
         ]
         results = [result for result in results if len(result[1]) >= LEAST_SHARE * len(source.lines)]
+        results = results or list(self._joining_formats(source))
         if not results:
             return None
         best, improvements = max(results, key=lambda result: _score(result[1]))
@@ -129,6 +132,30 @@ class RemedyFinder:
         else:
             advice += self._naming_advice(source, best.name)
         return _remedy("format", advice, "", best, source, improvements), table
+
+    def _joining_formats(self, source: SourceSample) -> Iterator[tuple[CompiledFormat, list[_Improvement]]]:
+        """The built-in formats that find more in records of several lines, which were stored line by line."""
+        lines = source.lines
+        if all(line.reading.has_time or line.has_level or line.reading.format != PLAIN_TEXT for line in lines):
+            return
+        present = FormatChoice(self._catalog).within(lines[0].source_fields)
+        if present.chosen or any(FORMAT_FIELD in line.reading.fields for line in lines):
+            return
+        for candidate in (self._catalog.named(name) for name, each in builtins().items() if each.start):
+            checkpoint()
+            if candidate in present.detected:
+                continue
+            entries: list[SampledLine] = []
+            for line in reversed(lines):
+                if candidate.starts_record(line.text, entries[-1].text if entries else ""):
+                    entries.append(line)
+                elif entries:
+                    entries[-1] = entries[-1]._replace(text=f"{entries[-1].text}\n{line.text}"[:LINE_CHARACTERS])
+            formats = FormatChoice(self._catalog, candidate)
+            first_lines = [entry._replace(text=entry.text.partition("\n")[0]) for entry in entries]
+            improvements = _improvements(entries, formats)
+            if _score(improvements) > _score(_improvements(first_lines, formats)):
+                yield candidate, improvements
 
     def _description(self, source: SourceSample) -> tuple[Remedy, str] | None:
         plain = [line for line in source.lines if line.reading.format == PLAIN_TEXT]

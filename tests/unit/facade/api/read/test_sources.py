@@ -7,7 +7,7 @@ import tomllib
 import pytest
 
 from common import config
-from common.formats.lines.catalog import FormatCatalog
+from common.formats.lines.catalog import FormatCatalog, builtins
 from facade.api.read import sources as route
 from tests.support.filtering import collect_body
 from tests.support.ingest import http_with
@@ -175,3 +175,14 @@ def test_a_topic_narrows_the_counts_and_the_samples(system):
 
     assert (1, 1, None) == (source["lines"], source["sampled"], source["remedy"])
     assert listed(http, topic="audit")[0]["remedy"]
+
+
+@pytest.mark.parametrize("name", ["dpkg", "apt", "mysql-slow"])
+def test_newer_formats_and_those_for_several_lines_are_found_too(system, http, name):
+    collect(http, "mine", builtins()[name].examples[0].text.split("\n"))
+
+    (source,) = listed(http)
+    (mended,) = listed(restarted(system, source["remedy"]["config"]))
+
+    assert (name, None) == (source["remedy"]["format"], mended["remedy"])
+    assert (source["lines"] > 1) == bool(source["remedy"]["command"])
