@@ -39,6 +39,7 @@ _FRACTION = r"^-?(?:0|[1-9]\d{0,14})\.\d{1,15}$"
 _ROUNDED_FRACTION = r"^-?0\.0000|^.{17}"  # A float may spell it with an exponent, or with other digits.
 # Times that differ only in this are all readable, or none is.
 _WITHIN_HOUR = r":[0-5]\d:[0-5]\d(?:[.,]\d{1,9})?(?:$|[ Z+-])|^1[2-9]\d{8}(?:\.\d{1,9})?$"
+_USUAL_TIME = r"^\d{4}[-/]\d\d[-/]\d\d[ T]\d\d:[0-5]\d:[0-5]\d(?:[.,]\d{1,9})?(?: UTC|Z)?$"
 
 
 class GivenColumn(NamedTuple):
@@ -182,7 +183,10 @@ class FormattedLines:
         times = self._captured(self._format.time_name, wanted)
         if "date" in self._format.names:
             times = pc.coalesce(pc.binary_join_element_wise(self._captured("date", wanted), times, " "), times)
-        hours, firsts = _grouped(pc.replace_substring_regex(times, _WITHIN_HOUR, "\0", max_replacements=1))
+        if _matches(times, _USUAL_TIME).true_count == len(times) - times.null_count:  # Slicing is much faster.
+            hours, firsts = _grouped(pc.utf8_slice_codeunits(times, 0, len("2025-11-04 08")))
+        else:
+            hours, firsts = _grouped(pc.replace_substring_regex(times, _WITHIN_HOUR, "\0", max_replacements=1))
         read = self._format.timestamps(Timestamps()).of_value
         with self._budget:
             is_unreadable = pa.array([not read(time) for time in times.take(firsts).to_pylist()], pa.bool_())
@@ -232,7 +236,7 @@ class FormattedLines:
                 if any(pattern.ends_with_json for pattern in self._patterns):
                     sign = f"{as_pair}|{as_member}"
                 # Most batches lack the sign, which spares them the captures of the container.
-                if _matches(columns.only(self._lines, self._is_usual), sign).true_count:
+                if _matches(self._usual(self._lines), sign).true_count:
                     may_name = pc.or_(may_name, _matches(self._captured(container, self._is_usual), sign))
         return may_name
 
@@ -251,7 +255,7 @@ class FormattedLines:
         inputs += [column for column in map(self._stored, names) if column is not None]
         in_doubt = columns.constant(len(self._rows), value=False)
         if line_format.has_pattern:  # The stored level may be that of a pair.
-            in_doubt = pc.and_(self._is_usual, _matches(self._texts, _LEVEL_PAIR))
+            in_doubt = _replaced(in_doubt, self._is_usual, _matches(self._usual(self._texts), _LEVEL_PAIR))
         keys = pc.binary_join_element_wise(self._nothing, *inputs, "\0", null_handling="replace", null_replacement="\1")
         groups, firsts = _grouped(columns.only(keys, pc.and_not(self._is_usual, in_doubt)))
         return groups, self._lines_at(firsts.to_pylist()), in_doubt
@@ -283,7 +287,11 @@ class FormattedLines:
 
     def _extracted(self, expression: FormatExpression, wanted: pa.Array) -> pa.Array:
         lines = self._lines if expression.spans_lines else self._first_lines
-        return self._in_steps(pc.extract_regex, columns.only(lines, wanted), expression.expression)
+        if not wanted.false_count:
+            return self._in_steps(pc.extract_regex, lines, expression.expression)
+        captures = self._in_steps(pc.extract_regex, lines.filter(wanted), expression.expression)
+        places = pc.inverse_permutation(pc.indices_nonzero(wanted).cast(pa.int32()), max_index=len(wanted) - 1)
+        return captures.take(places)
 
     @functools.cached_property
     def _first_lines(self) -> pa.Array:
@@ -295,6 +303,9 @@ class FormattedLines:
             with self._budget:
                 parts.append(kernel(some, expression))
         return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
+
+    def _usual(self, cells: pa.Array) -> pa.Array:
+        return cells.filter(self._is_usual) if self._is_usual.false_count else cells
 
     def _stored(self, name: str) -> pa.Array | None:
         column = self._batch.field(name)
@@ -326,7 +337,9 @@ def _matches(texts: pa.Array, expression: str) -> pa.Array:
 
 
 def _replaced(cells: pa.Array, mask: pa.Array, values: Iterable[object]) -> pa.Array:
-    return pc.replace_with_mask(cells, mask, pa.array(values, cells.type)) if mask.true_count else cells
+    if not mask.true_count:
+        return cells
+    return pc.replace_with_mask(cells, mask, values if isinstance(values, pa.Array) else pa.array(values, cells.type))
 
 
 def _grouped(keys: pa.Array) -> tuple[pa.Array, pa.Array]:

@@ -168,7 +168,7 @@ class StagedBatch(Batch):
             for lines in self._formats:
                 lines.narrow(self.mask)
             levels = pc.coalesce(*(lines.levels for lines in reversed(self._formats)))
-            if levels.null_count:
+            if pc.and_(levels.is_null(), self.mask).true_count:
                 levels = pc.coalesce(levels, columns.plain(self.stored.levels()))
             self._levels = columns.only(
                 levels, pc.not_equal(levels, "").fill_null(fill_value=False)

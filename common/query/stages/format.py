@@ -92,7 +92,8 @@ class ApplyFormat(RowStage, frozen=True, tag="format"):
     def cost(self) -> int:
         """That of its largest expression, because a scan applies each one in steps of its own."""
         patterns, extras = self.compiled().expressions() if self.keys else ([], [])
-        return max([1, *(expression.size // 2 for expression in (*patterns, *extras))])
+        sizes: list[int] = [expression.size for expression in (*patterns, *extras)]
+        return max(1, max(sizes, default=0) // 2)
 
     def update(self, schema: Schema) -> None:
         if not schema.is_open:

@@ -68,7 +68,7 @@ def after_stage(catalog, name, message):
     return MessageRow(stored).run(parse(f"> | format {name}", formats=catalog).stages)
 
 
-@pytest.mark.parametrize("detects", [False, True])
+@pytest.mark.parametrize("detects", [pytest.param(False, marks=pytest.mark.slow), True])
 @pytest.mark.parametrize(
     "routes",
     [("loki",), pytest.param(("docker", "journal", "syslog", "loki-docker"), marks=pytest.mark.slow)],
@@ -102,10 +102,15 @@ def test_the_stage_equals_ingestion_on_every_example(log, routes, detects):
     assert [] == differences
 
 
-def test_columns_give_the_same_as_single_messages():
+@pytest.mark.parametrize(
+    "wanted", [("postgresql", "sshd", *OWN_LINES), pytest.param((), marks=pytest.mark.slow)], ids=["some", "all"]
+)
+def test_columns_give_the_same_as_single_messages(wanted):
     catalog = FormatCatalog(catalog_of(OWN).configured, detects=True)
     stored_fields = ("", canonical({"host": "web-1", "user": "ann", "level": "info", "status": 503}))
     for name, texts in examples_of(catalog).items():
+        if wanted and name not in wanted:
+            continue
         lines = [wrapper.format(text) for text in texts for wrapper in WRAPPERS]
         lines += [json.dumps({"log": texts[0]}), "", " ", "ERROR of another program"]
         messages = [Message("", line, stored_fields[number % 2]) for number, line in enumerate(lines)]
