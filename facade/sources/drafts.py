@@ -23,6 +23,7 @@ _LEVELS = NAMES | {
     **dict.fromkeys(("e", "err", "erro"), "error"),
     **dict.fromkeys(("f", "c", "ftl", "crt", "fata"), "fatal"),
 }
+_ORDINARY_WORDS = ("http", "config", "success", "fail", "exception")  # They are levels only in a field of that name.
 _MONTH = "(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
 _TIME = re.compile(
     r"(?P<weekday>(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]{0,6},? )?"
@@ -91,7 +92,7 @@ def _head_of(text: str) -> _Head | None:
 
 
 def _is_level(word: str) -> bool:
-    return word.lower() in _LEVELS and (len(word) > 1 or word.isupper())
+    return word.lower() in _LEVELS and word.lower() not in _ORDINARY_WORDS and (len(word) > 1 or word.isupper())
 
 
 def _layouts_of(time: re.Match[str]) -> tuple[str, ...]:

@@ -107,11 +107,8 @@ class RemedyFinder:
         scores = Counter[CompiledFormat]()
         for line in tried:
             for candidate in fitting_formats(self._catalog, line.text):
-                scores[candidate] += _score(_improvements([line], FormatChoice(self._catalog, candidate)))
-        results = [
-            (candidate, _improvements(unread, FormatChoice(self._catalog, candidate)))
-            for candidate, _ in (+scores).most_common(TRIED_FORMATS)
-        ]
+                scores[candidate] += _score(self._evidence(candidate, [line]))
+        results = [(each, self._evidence(each, unread)) for each, _ in (+scores).most_common(TRIED_FORMATS)]
         results = [result for result in results if len(result[1]) >= LEAST_SHARE * len(source.lines)]
         results = results or list(self._joining_formats(source))
         if not results:
@@ -132,6 +129,11 @@ class RemedyFinder:
         else:
             advice += self._naming_advice(source, best.name)
         return _remedy("format", advice, "", best, source, improvements), table
+
+    def _evidence(self, candidate: CompiledFormat, lines: Sequence[SampledLine]) -> list[_Improvement]:
+        """The improvements that show a format to be the right one. One field, such as an address, is in many logs."""
+        improvements = _improvements(lines, FormatChoice(self._catalog, candidate))
+        return [each for each in improvements if _score([each]) > 1 or "level" in each.reading.fields]
 
     def _joining_formats(self, source: SourceSample) -> Iterator[tuple[CompiledFormat, list[_Improvement]]]:
         """The built-in formats that find more in records of several lines, which were stored line by line."""

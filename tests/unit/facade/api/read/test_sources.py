@@ -63,6 +63,8 @@ def test_each_file_and_container_of_a_service_is_listed_with_its_lines(http):
         ([json.dumps({"ts": 1_762_243_200.5, "msg": "paid", "order": n}) for n in range(5)], 0, 1),
         ([f"ts=2025-11-04T08:00:0{n}Z msg=paid order={n}" for n in range(5)], 0, 1),
         (ACCESS, 0, 1),
+        (['192.0.2.7 "GET /cart HTTP/1.1" took 5'], 0, 0),
+        (["Address change detected. Old: db/192.0.2.7:7768 New: db:5269"], 0, 0),
         (["2025-11-04 08:00:00 INFO paid"] * 5, 1, 1),
         (["hello", "thanks", "2025-11-04 08:00:00 paid", "2025-11-04 08:00:01 paid"], 0, 0.5),
         (["I am here", "retry after error 7", "done"], 0, 0),
