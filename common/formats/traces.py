@@ -532,7 +532,8 @@ def doubtful_parts(text: str, level_of: LevelOf, *, is_logged: bool = False) -> 
     has_trace = has_stack or (is_logged and any(block.author is Author.CRASH for block in blocks))
     if not shows_time(lines[0]) and not (has_trace and (is_logged or severity > _Severity.NONE)):
         return [text]
-    if severity >= _Severity.WARNING and blocks[1].author in (Author.LOGGER, Author.PRINT):
+    is_notice = notices.REQUEST_WITH_TRACE.match(first.first_line)  # it has no level, so its trace is only guessed
+    if severity >= _Severity.WARNING and not is_notice and blocks[1].author in (Author.LOGGER, Author.PRINT):
         blocks[0].stop = blocks.pop(1).stop  # the first line has announced this trace
     return ["\n".join(lines[block.start : block.stop]) for block in blocks]
 

@@ -5,7 +5,7 @@ import functools
 import json
 import re
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.crashes import FATAL_CRASH, NODE_PLACE, TRACEBACK, UNCAUGHT_ERROR
@@ -40,8 +40,6 @@ START_CHARACTERS = 120  # of a text are searched for a level: enough for a time,
 _WINDOWS = "Critical|Error|Warning|Information|Verbose"
 _DOTNET = "trce|dbug|fail|crit"
 _WORDS = "TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|SEVERE|FATAL|CRITICAL|PANIC"
-# Some formats give only these levels, because a lower one would let existing drop queries take more.
-_SEVERE = "WARN|WARNING|ERROR|FATAL|CRITICAL"
 _AT_START = rf"""
       ([IWEF])\d{{4}}(?:\d{{4}})?\ \d\d:                             # E0102 15:04:05, as in Kubernetes
     | \d\d-\d\d\ [\d:.]++\ ++(?:\d++\ ++\d++\ )?([DIWEF])[\ /]       # Android's logcat
@@ -54,9 +52,6 @@ _LEVEL = rf"""
         \ *(?:\]|>(?!.*</))                                          # [core:error], <warn>
     | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
     | \t((?i:{_WORDS})|{_WINDOWS})\t
-    | (?::(?<=\d:)\ |\[)({_SEVERE})/[^\s\]]++\]                      # Celery's 08:00:00,049: ERROR/MainProcess]
-    | :\d\d[\d.,Z]*+(?:\ ?[+-]\d\d:?\d\d)?\ ?\|(?:\ ?\d*+\ ?\|)?
-        \ ?((?i:{_SEVERE}))\ *+\|                                    # NLog's 08:00:00.2|Error|
     | "(?i:(?:log[._]?)?level|lvl|severity)":\ ?"?([^\W\d]\w*)       # "level":"warn"
     | "(?i:(?:log[._]?)?level|lvl)":\ ?"?({"|".join(USUAL_NUMBERS)})\b
     | \.({_WORDS}|ALERT|EMERGENCY):                                  # app.ERROR:
@@ -68,6 +63,14 @@ _LEVEL = rf"""
       | ({_WINDOWS}):\ \d++\ :\ |(VRB)\]                             # its TraceSource, and Serilog
       | PHP\ (Fatal|Parse|Warning|Notice|Deprecated)(?:\ error)?:
     )
+"""
+# These spellings give only a minimum, and only from `warn` upwards. Releases up to 0.6.0 did not read them, so a lower
+# level would let existing drop queries take more, and hide messages from existing alert rules.
+_SEVERE = "WARN|WARNING|ERROR|FATAL|CRITICAL"
+_MINIMUM = rf"""
+      (?::(?<=\d:)\ |\[)(?P<celery>{_SEVERE})/[^\s\]]++\]            # 08:00:00,049: ERROR/MainProcess]
+    | :\d\d[\d.,Z]*+(?:\ ?[+-]\d\d:?\d\d)?\ ?\|(?:\ ?\d*+\ ?\|)?
+        \ ?(?P<nlog>(?i:{_SEVERE}))\ *+\|                            # 08:00:00.2|Error|
 """
 # One step through a text. A value, which anybody may have written, is passed as a whole.
 _STEP = r"""
@@ -87,7 +90,9 @@ _ACCESS = r"""
       (?:\S++\ )?[\w%-]*+[.:][\w.:%-]++\ -\ [^\"]*?\[\d\d/\w{3}/\d{4}:  # even its user is a visitor's text
     | [\d-]{10}\ [\d:]{8}\ (?:W3SVC\d++\ (?:\S+\ )??)?[\da-f]*+[.:][\da-f.:%]++\ [A-Z]{3,7}\ /  # IIS quotes nothing
 """
-_IN_TEXT = lazy_regex(f"{_AT_START} | (?!{_ACCESS}) (?>{SQL.pattern}(?s:.*) | {_STEP})*? (?:{_LEVEL})", re.VERBOSE)
+_STEPS = f"(?!{_ACCESS}) (?>{SQL.pattern}(?s:.*) | {_STEP})*?"
+_FIRST_LEVEL = lazy_regex(f"{_AT_START} | {_STEPS} (?:{_LEVEL})", re.VERBOSE)
+_FIRST_LEVEL_OR_MINIMUM = lazy_regex(f"{_AT_START} | {_STEPS} (?:{_LEVEL} | {_MINIMUM})", re.VERBOSE)
 _OF_PROGRAMS = {"LOG": INFO, "Parse": FATAL, "Deprecated": WARN}  # words that are no level elsewhere
 _CRASH = lazy_regex(f"({FATAL_CRASH})|{UNCAUGHT_ERROR}|{TRACEBACK}")
 _AFTER_PREFIX = rf"(?:\]:| \|) (?:{TRACEBACK}|Exception in thread |{NODE_PLACE})"  # of syslog or Docker Compose
@@ -114,13 +119,29 @@ _NUMBER_IN_JSON = lazy_regex(r'(?:level|lvl|severity)": ?"?\d', re.IGNORECASE)
 _PRIORITY = lazy_regex("<([0-9]{1,3})>")  # the facility and severity of syslog
 
 
-def level_of(text: str, fields: Mapping[str, object]) -> str:
-    """One of LEVELS, or "" if the message has no recognisable level."""
+class LineLevel(NamedTuple):
+    """What a text says about its level. Each level is one of LEVELS, or "".
+
+    Attributes:
+        is_final: `level` overrules that of a transport, such as syslog. A bare number does not.
+        minimum: it replaces a lower level of the text or the transport.
+    """
+
+    level: str
+    is_final: bool
+    minimum: str = ""
+
+
+def level_of(text: str, fields: Mapping[str, object], *, uses_minimum: bool = True) -> str:
+    """One of LEVELS, or "" if the message has no recognisable level. See `LineLevel` for the minimum."""
     level, is_final = stated_by(fields) if fields else ("", False)
     if is_final:
         return level
-    of_line, overrules = stated_by_line(text)
-    return of_line if overrules else level or of_line
+    of_line, overrules, minimum = stated_by_line(text)
+    level = of_line if overrules else level or of_line
+    if minimum and uses_minimum:
+        return max(level or minimum, minimum, key=LEVELS.index)
+    return level
 
 
 def texts_that_may_name_level(texts: list[str]) -> list[int]:
@@ -154,8 +175,7 @@ def level_fields(names: tuple[str, ...]) -> list[str]:
     return list(filter(is_usual, names))
 
 
-def stated_by_line(line: str) -> Stated:
-    """The level in a text. A bare number is not final: it does not overrule the level of a transport, as of syslog."""
+def stated_by_line(line: str) -> LineLevel:
     # A wrapper, such as a JSON object, is opened, so that a line has the same level whether or not ingestion split it.
     text, members = unwrapped(without_colours(line))
     text = without_colours(text)  # The wrapper had escaped these colours.
@@ -169,11 +189,11 @@ def stated_by_line(line: str) -> Stated:
         text = text.removeprefix(priority[0])
     # The words of an access log are ignored, because a visitor writes most of such a line, as in `GET /error`.
     if is_final or (access.MARK in text and access.access_line(split_prefix(text)[0])):
-        return Stated(level, is_final=bool(level))
-    level = _level_of_text(text) or level
-    if level:
-        return Stated(level, is_final=True)
-    return Stated(_level_of_pairs(text) or _level_of_object(text), is_final=False)
+        return LineLevel(level, is_final=bool(level))
+    of_text, minimum = _level_of_text(text)
+    if level := of_text or level:
+        return LineLevel(level, is_final=True, minimum=minimum)
+    return LineLevel(_level_of_pairs(text) or _level_of_object(text), is_final=False, minimum=minimum)
 
 
 def _level_of_pairs(text: str) -> str:
@@ -211,18 +231,23 @@ def _stated_by_members(members: dict[str, object]) -> Stated:
     return stated_by(read)
 
 
-def _level_of_text(text: str) -> str:
-    """The level that a crash report, a word near the start, or a stack trace gives a text; "" if there is none."""
+def _level_of_text(text: str) -> tuple[str, str]:
+    """The level that a crash report, a word near the start, or a stack trace gives a text, and its minimum level."""
     if crash := _CRASH.match(text, 0, CRASH_CHARACTERS):
-        return FATAL if crash[1] else ERROR
+        return FATAL if crash[1] else ERROR, ""
     start = text[: 2 * START_CHARACTERS]
-    match = _IN_TEXT.match(start, 0, START_CHARACTERS + 30)  # the margin completes the last word
+    end = START_CHARACTERS + 30  # the margin completes the last word
+    match = _FIRST_LEVEL_OR_MINIMUM.match(start, 0, end)
+    minimum = ""
+    if match and match.lastgroup in ("celery", "nlog"):
+        minimum = _level_of_word(match[match.lastgroup])
+        match = _FIRST_LEVEL.match(start, 0, end)
     if match:
         word_group = match.lastindex or 0  # The last group that has matched holds the word for the level.
         if match.start(word_group) < START_CHARACTERS + 10:
-            return _level_of_word(match[word_group])
+            return _level_of_word(match[word_group]), minimum
     has_stack_trace = "\n" in text and _HAS_STACK.search(text, 0, CRASH_CHARACTERS)
-    return ERROR if has_stack_trace or _CRASH_AFTER_PREFIX.search(start) else ""
+    return ERROR if has_stack_trace or _CRASH_AFTER_PREFIX.search(start) else "", minimum
 
 
 @functools.lru_cache(maxsize=256)

@@ -122,7 +122,8 @@ class Dropper:
             return False
         if self._whole_entries or "\n" not in text:
             return True
-        first, *others = doubtful_parts(text, level_of, is_logged=is_logged)
+        # A minimum level does not count, or a query for the line would begin to take the traceback below it.
+        first, *others = doubtful_parts(text, partial(level_of, uses_minimum=False), is_logged=is_logged)
         if not others:
             return True
         fields_of_source = _without_those_of(first, fields)

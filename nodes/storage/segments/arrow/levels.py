@@ -48,12 +48,13 @@ def derived(
         lines = _shortened(texts().filter(needs_text))
         lines = pc.if_else(pc.match_substring_regex(lines, MAY_NAME_LEVEL), lines, "").dictionary_encode()
         stated = [stated_by_line(line) for line in lines.dictionary.to_pylist()]
-        final_in_lines = _numbers(level if is_final else "" for level, is_final in stated).take(lines.indices)
-        any_in_lines = _numbers(level for level, _ in stated).take(lines.indices)
+        final_in_lines = _numbers(line.level if line.is_final else "" for line in stated).take(lines.indices)
+        any_in_lines = _numbers(line.level for line in stated).take(lines.indices)
         # A final level in the line beats that of the fields, which beats any other level in the line.
-        levels_so_far = pc.replace_with_mask(
-            levels_so_far, needs_text, pc.coalesce(final_in_lines, levels_so_far.filter(needs_text), any_in_lines)
-        )
+        levels = pc.coalesce(final_in_lines, levels_so_far.filter(needs_text), any_in_lines)
+        if any(line.minimum for line in stated):
+            levels = pc.max_element_wise(levels, _numbers(line.minimum for line in stated).take(lines.indices))
+        levels_so_far = pc.replace_with_mask(levels_so_far, needs_text, levels)
     return pa.DictionaryArray.from_arrays(levels_so_far, _LEVELS)
 
 

@@ -115,6 +115,22 @@ def test_a_single_query_is_not_split_at_its_commas(given):
     assert config.check({"storage": {"drop": given}}).filters == {"": FilterSettings(drop=("host=(a, b)",))}
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        "[2025-07-04 08:00:00,049: ERROR/ForkPoolWorker-2] Task healthz raised unexpected",
+        "Internal Server Error: /healthz",
+    ],
+)
+def test_a_query_for_a_line_of_celery_or_django_does_not_take_its_traceback(system, line):
+    entry = f'{line}\nTraceback (most recent call last):\n  File "shop.py", line 3, in pay\nKeyError: 7'
+    http = dropping(system, "healthz")
+
+    http.simulate_post("/v1/ingest", body=entry)
+
+    assert [entry] == texts(http)
+
+
 def test_each_topic_says_whether_it_drops_whole_entries(system):
     drop = {"drop": ["level=debug"]}
     topics = {"web": drop | {"drop_whole_entries": True}, "shop": drop}

@@ -52,6 +52,7 @@ CHANGED_SINCE_0_6 = [
     ("[2025-07-04 08:00:00,049: WARNING/ForkPoolWorker-2] DEBUG x", {}, "debug", "warn"),
     ("2025-07-04 08:00:03.2|Fatal|Startup|locked", {"PRIORITY": "6"}, "info", "fatal"),
     ("08:00:03 | 7 | Error | no", {}, None, "error"),
+    ("2025-07-04 08:00:03.2|Warn|Startup|slow", {"PRIORITY": "3"}, "error", "error"),
     ("08:00:03|\x1b[31mError\x1b[0m|no", {}, None, "error"),
     ('{"log":"[CRITICAL\\/MainProcess] gone"}', {}, None, "fatal"),
 ]
