@@ -20,12 +20,11 @@ from common.formats.plain import LINE_CHARACTERS
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import unwrapped
 from common.query.sources import COLLECTOR_HOST
-from common.query.text import NOTES
 from facade.compare.terms import quoted
 from facade.ingest.parsing.choice import FormatChoice
+from facade.ingest.parsing.reading import PLAIN_TEXT, Gain, LineReading, fitting_formats
 from facade.ingest.turns import checkpoint
 from facade.sources.drafts import drafts
-from facade.sources.reading import PLAIN_TEXT, LineReading, fitting_formats
 from facade.sources.sample import FILE_FIELDS, SampledLine
 
 SETTING = "[storage]\ndetect_formats = true\n"
@@ -61,9 +60,7 @@ class _Improvement(NamedTuple):
 
     line: SampledLine
     reading: LineReading
-    gains_level: bool
-    gains_time: bool
-    new_fields: list[str]
+    gain: Gain
 
 
 class RemedyFinder:
@@ -131,9 +128,9 @@ class RemedyFinder:
         return _remedy("format", advice, "", best, source, improvements), table
 
     def _evidence(self, candidate: CompiledFormat, lines: Sequence[SampledLine]) -> list[_Improvement]:
-        """The improvements that show a format to be the right one. One field, such as an address, is in many logs."""
+        """The improvements that show a format to be the right one."""
         improvements = _improvements(lines, FormatChoice(self._catalog, candidate))
-        return [each for each in improvements if _score([each]) > 1 or "level" in each.reading.fields]
+        return [each for each in improvements if each.gain.identifies_format]
 
     def _joining_formats(self, source: SourceSample) -> Iterator[tuple[CompiledFormat, list[_Improvement]]]:
         """The built-in formats that find more in records of several lines, which were stored line by line."""
@@ -227,20 +224,17 @@ def _improvements(lines: Sequence[SampledLine], formats: FormatChoice) -> list[_
     improvements = []
     for line in lines:
         before, after = line.reading, line.read_by(formats)
-        if FORMAT_FIELD not in after.fields or before.has_time > after.has_time or (before.level and not after.level):
+        is_worse = (before.has_time and not after.has_time) or (before.level and not after.level)
+        if FORMAT_FIELD not in after.fields or is_worse:
             continue
-        known = {FORMAT_FIELD, "level", *NOTES, *before.fields, *line.stored_fields}
-        new_fields = [name for name in after.fields if name not in known]
-        gains_level = bool(after.level) and not line.has_level
-        gains_time = after.has_time and not line.has_time
-        if gains_level or gains_time or new_fields:
-            improvements.append(_Improvement(line, after, gains_level, gains_time, new_fields))
+        gain = after.gain({*before.fields, *line.stored_fields}, has_level=line.has_level, has_time=line.has_time)
+        if gain.score:
+            improvements.append(_Improvement(line, after, gain))
     return improvements
 
 
 def _score(improvements: Sequence[_Improvement]) -> int:
-    """A level or a time is worth more than a few fields."""
-    return sum(5 * (each.gains_level + each.gains_time) + len(each.new_fields) for each in improvements)
+    return sum(improved.gain.score for improved in improvements)
 
 
 def _distance_ms(line_format: CompiledFormat, improvements: Sequence[_Improvement]) -> float:
@@ -253,11 +247,11 @@ def _distance_ms(line_format: CompiledFormat, improvements: Sequence[_Improvemen
 def _summary(improvements: Sequence[_Improvement], source: SourceSample) -> str:
     """The end of a sentence, such as `finds the level and the field pid in 90 of 100 sampled lines`."""
     gains = []
-    if any(improved.gains_time for improved in improvements):
+    if any(improved.gain.time for improved in improvements):
         gains.append("the time")
-    if any(improved.gains_level for improved in improvements):
+    if any(improved.gain.level for improved in improvements):
         gains.append("the level")
-    fields = Counter(name[:40] for improved in improvements for name in improved.new_fields)
+    fields = Counter(name[:40] for improved in improvements for name in improved.gain.fields)
     if fields:
         gains.append(f"fields ({', '.join(name for name, _ in fields.most_common(6))})")
     return f"finds {' and '.join(gains)} in {len(improvements)} of {len(source.lines)} sampled lines"
@@ -271,8 +265,8 @@ def _remedy(  # noqa: PLR0917 (the parts of one answer)
     source: SourceSample,
     improvements: Sequence[_Improvement],
 ) -> Remedy:
-    example = max(improvements, key=lambda improved: _score([improved])).line
-    has_wrong_times = any(improved.gains_time for improved in improvements)
+    example = max(improvements, key=lambda improved: improved.gain.score).line
+    has_wrong_times = any(improved.gain.time for improved in improvements)
     has_wrong_boundaries = bool(line_format.description.start) and not all(
         line_format.starts_record(unwrapped(line.text)[0]) for line in source.lines
     )

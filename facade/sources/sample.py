@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from common import ids
+from common.durations import NS_PER_MS
 from common.formats.lines.catalog import FormatCatalog, builtins
 from common.formats.lines.description import FORMAT_FIELD
 from common.formats.lines.matching import CompiledFormat
@@ -13,14 +14,18 @@ from common.formats.timestamps import Timestamps
 from common.formats.wrappers import unwrapped
 from common.protocol.content import Message
 from common.query.levels import level_of
+from common.query.sources import COLLECTOR_HOST
 from common.query.text import GUESS_END, as_text, fields_of
 from facade.ingest.parsing.choice import FormatChoice
 from facade.ingest.parsing.naming import NAMING_MEMBERS, PATH
+from facade.ingest.parsing.reading import LineReading, read_text
 from facade.ingest.turns import checkpoint
-from facade.sources.reading import LineReading, read_text
 
 FILE_FIELDS = (PATH, "filename")  # The second is Loki's label, but programs name their source code so, too.
 CONTAINER_FIELDS = ("container_name", "CONTAINER_NAME", "container.name", "kubernetes.container_name", "container")
+ZONE_STEP_NS = 15 * 60 * 10**9  # The offsets of all time zones are multiples of this.
+SAME_TIME_NS = 10**9  # A text may have a less precise time than the shipper that has sent it.
+GUESSED_TIME_LINES = 3  # If so many lines of a file share a time finer than a millisecond, that is the file's time.
 
 
 class SampledLine(NamedTuple):
@@ -56,6 +61,7 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
         varying.update(name for name, value in all_fields[-1].items() if value != all_fields[0].get(name))
     formats = FormatChoice(catalog, _named_format(messages, all_fields, catalog))
     times_ms = Counter(ids.time_ms(message.id) for message in messages)
+    times_ns = Counter(ids.time_ns(message.id) for message in messages)
     dated_ids = ids.with_record_times([message.id for message in messages])
 
     lines = []
@@ -65,15 +71,27 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
         reading = read_text(text, source_fields, formats)
         stored_level = level_of(text, fields)
         time_ms = ids.time_ms(message.id)
+        time_ns = ids.time_ns(message.id)
+        # The text may be readable only since the line was stored, so its time counts only if it is the stored one.
+        is_dated_by_text = reading.has_time and _is_same_but_for_zone(reading.time_ns, time_ns)
         # The time of JSON, a container or a shipper is not kept in the text, so only the id shows that there was one.
         # An undated line of a file has such an id too, but it shares its time, and has no data beside its text.
         has_own_fields = any(name in varying and name not in reading.fields for name in fields)
         is_structured = has_own_fields or "stream" in fields or bool(stored_level and not reading.level)
-        was_dated = message.id in dated_ids and (reading.has_time or is_structured or times_ms[time_ms] == 1)
+        is_shared_and_precise = times_ns[time_ns] >= GUESSED_TIME_LINES and time_ns != time_ms * NS_PER_MS
+        has_time_of_file = COLLECTOR_HOST in fields and is_shared_and_precise
+        is_dated_by_data = (is_structured and not has_time_of_file) or times_ms[time_ms] == 1
+        was_dated = message.id in dated_ids and (is_dated_by_text or is_dated_by_data)
         has_level = bool(reading.level or stored_level)
         has_time = reading.has_time or was_dated
         lines.append(SampledLine(text, time_ms, fields, source_fields, reading, has_level, has_time, was_dated))
     return lines
+
+
+def _is_same_but_for_zone(first_ns: int, second_ns: int) -> bool:
+    """True if two times are equal, or differ only because they were read in different zones."""
+    rest_ns = (first_ns - second_ns) % ZONE_STEP_NS
+    return min(rest_ns, ZONE_STEP_NS - rest_ns) < SAME_TIME_NS
 
 
 def _named_format(

@@ -8,7 +8,7 @@ from common.formats.lines.description import FORMAT_FIELD
 from common.formats.wrappers import unwrapped
 from common.query.levels import level_of
 from facade.ingest.parsing.choice import FormatChoice
-from facade.sources.reading import fitting_formats, format_name
+from facade.ingest.parsing.reading import fitting_formats, format_name
 
 TRIED_RECORDS = 200  # All formats are tried on so many of the records that have none.
 SUGGESTIONS = 3

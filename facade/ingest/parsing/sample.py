@@ -1,6 +1,6 @@
 """Describes how a few records of a file were read, so that the collector can name the files that need a format."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -8,11 +8,12 @@ from msgspec import Meta, Struct
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.catalog import FormatCatalog, builtins
 from common.formats.lines.description import FORMAT_FIELD
-from common.formats.lines.matching import CompiledFormat
+from common.formats.lines.matching import CompiledFormat, LineFit
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import unwrapped
 from common.query.levels import level_of
 from facade.ingest.parsing.described import named_fields
+from facade.ingest.parsing.reading import Gain, LineReading
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.records import LogRecord
 from facade.ingest.turns import checkpoint
@@ -46,7 +47,8 @@ def reading_of(
         if FORMAT_FIELD not in record.fields and not access_line(line := unwrapped(record.text)[0])
     ]
     named = [line_format.name for line_format in FormatCatalog(detects=True).detected(names)]
-    best, most = "", (len(records) - 1) // 2
+    best = ""
+    most = (len(records) - 1) // 2  # the count to beat; the first format must improve at least half of the records
     for name in dict.fromkeys([*named, *builtins()]):  # of equals, one that is named like the source wins
         if len(unread) <= most:
             break
@@ -61,18 +63,19 @@ def reading_of(
 def _improved(
     line_format: CompiledFormat, unread: Sequence[tuple[str, LogRecord]], timestamps: Timestamps, to_beat: int
 ) -> int:
-    """How many records a format would give a time, a level or a field; 0 as soon as they cannot exceed `to_beat`."""
+    """How many records a format would read better; 0 as soon as they cannot exceed `to_beat`."""
     count = len(unread)
     for line, record in unread:
         checkpoint()
         fit = line_format.fit(line, timestamps)
-        if not fit or not ((fit.time_ns and not record.time) or _adds_to(record, named_fields(fit))):
+        if not fit or not _gain(record, line, fit).identifies_format:
             count -= 1
             if count <= to_beat:
                 return 0
     return count
 
 
-def _adds_to(record: LogRecord, fields: Mapping[str, object]) -> bool:
-    has_other_level = "level" in fields and level_of("", fields) != level_of(record.text, record.fields)
-    return has_other_level or bool(fields.keys() - record.fields.keys() - {"level"})
+def _gain(record: LogRecord, line: str, fit: LineFit) -> Gain:
+    fields = named_fields(fit)
+    reading = LineReading(fit.format.name, level_of(line, fields), fit.time_ns or 0, fields)
+    return reading.gain(record.fields, has_level=bool(level_of(record.text, record.fields)), has_time=bool(record.time))

@@ -9,6 +9,7 @@ import pytest
 from common import config
 from common.formats.lines.catalog import FormatCatalog, builtins
 from facade.api.read import sources as route
+from facade.sources.remedies import SETTING
 from tests.support.filtering import collect_body
 from tests.support.ingest import http_with
 
@@ -128,6 +129,25 @@ def test_only_wrong_times_or_boundaries_need_the_file_again(system, http):
     )
     assert "Check the order" in shop["remedy"]["advice"]
     assert shop["remedy"]["command"] == listed(restarted(system, shop["remedy"]["config"]))[1]["older_command"]
+
+
+@pytest.mark.parametrize("lines", [SHOP, [json.dumps({"level": "info", "msg": "paid", "order": n}) for n in range(5)]])
+def test_the_last_change_of_a_file_is_no_time_of_its_lines(system, lines):
+    http = restarted(system, SETTING)
+    fields = {"collector.service": "shop", "collector.host": "a", "log.file.path": "/a.log"}
+    data = "".join(f"{line}\n" for line in lines).encode()
+    body = collect_body(data, fields=fields, backlog=len(data), changed_ns=1_762_300_123_456_789_000)
+    http.simulate_post("/v1/collect", json=body)
+
+    (source,) = listed(http)
+
+    assert "2025-11-04T23:48:43.456Z" == source["last_seen"]
+    assert 0 == source["time_share"]
+    if remedy := source["remedy"]:
+        (mended,) = listed(restarted(system, SETTING, remedy["config"]))
+        assert 0 == mended["time_share"]
+        assert "--again" in mended["older_command"]
+    assert (lines == SHOP) == bool(remedy)
 
 
 def test_all_remedies_make_one_valid_configuration(system, http):

@@ -1,6 +1,9 @@
-"""The dry run on single texts: how they are read, and which formats fit them. `send --dry-run` uses it too."""
+"""The dry run on single texts: how they are read, which formats fit them, and what a format would add.
 
-from collections.abc import Iterator, Mapping
+`threefold sources`, `send --dry-run` and the collector's notes all use it, so that they give the same advice.
+"""
+
+from collections.abc import Container, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from common.formats.lines.builtin.access import access_line
@@ -10,22 +13,58 @@ from common.formats.lines.matching import CompiledFormat
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import PLAIN, layers, unwrapped
 from common.query.levels import level_of
+from common.query.text import NOTES
 from facade.ingest.jsontext import json_in
 from facade.ingest.parsing.choice import FormatChoice
 from facade.ingest.parsing.lines import LineReader
+from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.records import LogRecord
 from facade.ingest.turns import checkpoint
 
 PLAIN_TEXT = "auto"  # stands for plain text, and for the text that remains of JSON or CSV
+FIELDS_PER_LEVEL = 5  # A level or a time is worth as much as so many fields.
 
 
 class LineReading(NamedTuple):
-    """What ingestion finds in a text. `level` is "" if it finds none."""
+    """What ingestion finds in a text. `level` is "" if it finds none, and `time_ns` is 0."""
 
     format: str
     level: str
-    has_time: bool
+    time_ns: int
     fields: Mapping[str, Any]
+
+    @property
+    def has_time(self) -> bool:
+        return self.time_ns > 0
+
+    def gain(self, known_fields: Container[str], *, has_level: bool, has_time: bool) -> "Gain":
+        """What this reading adds to a record that has some fields, and perhaps a level and a time."""
+        added = (name for name in self.fields if name not in known_fields and name not in NOTES)
+        return Gain(
+            level=bool(self.level) and not has_level,
+            time=self.has_time and not has_time,
+            fields=[name for name in added if name not in (FORMAT_FIELD, "level")],
+            states_level="level" in self.fields,
+        )
+
+
+class Gain(NamedTuple):
+    """What a format finds in a line that its record lacks. `states_level` holds even if the record has a level."""
+
+    level: bool
+    time: bool
+    fields: list[str]
+    states_level: bool
+
+    @property
+    def score(self) -> int:
+        """0 if the format adds nothing."""
+        return FIELDS_PER_LEVEL * (self.level + self.time) + len(self.fields)
+
+    @property
+    def identifies_format(self) -> bool:
+        """True if it shows the format to be the right one. A single field, such as an address, is in many logs."""
+        return self.score > 1 or (self.score == 1 and self.states_level)
 
 
 def read_text(text: str, source_fields: Mapping[str, Any], formats: FormatChoice) -> LineReading:
@@ -33,7 +72,7 @@ def read_text(text: str, source_fields: Mapping[str, Any], formats: FormatChoice
     checkpoint()
     record = LineReader(formats=formats).read(LogRecord(text, {}, shared=source_fields))
     fields = record.fields
-    return LineReading(format_name(text, fields), level_of(record.text, fields), bool(record.time), fields)
+    return LineReading(format_name(text, fields), level_of(record.text, fields), max(ns_of(record.time), 0), fields)
 
 
 def format_name(text: str, fields: Mapping[str, Any]) -> str:
