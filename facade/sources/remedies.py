@@ -19,8 +19,8 @@ from common.formats.lines.matching import CompiledFormat
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import unwrapped
+from common.query.guesses.formats import format_stage
 from common.query.sources import COLLECTOR_HOST
-from facade.compare.terms import quoted
 from facade.ingest.parsing.choice import FormatChoice
 from facade.ingest.parsing.reading import PLAIN_TEXT, Gain, LineReading, fitting_formats
 from facade.ingest.turns import checkpoint
@@ -208,7 +208,7 @@ class RemedyFinder:
 
 def format_query(query: str, name: str) -> str:
     """The table query that applies a format to the stored lines of a source."""
-    return f"{query} | format {name if re.fullmatch(r'[A-Za-z][A-Za-z0-9_-]*', name) else quoted(name)}".lstrip()
+    return f"{query} | {format_stage(name)}".lstrip()
 
 
 def again_command(line: SampledLine) -> str:

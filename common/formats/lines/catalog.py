@@ -33,8 +33,8 @@ class FormatCatalog:
         configured: the tables of `[formats]`.
         detects: the setting `[storage] detect_formats`.
         has_services: some format applies by the service of a record.
-        shadowed: the new built-in formats that never apply, because a table of the user, which may be older than they
-            are, means something else by their name.
+        shadowed: the built-in formats with `needs_detection` that never apply, because a configured table has their
+            name without naming them as its `base`. That table may be older than they are.
         unmatched: by format, the number of records since the start that it was chosen for but did not fit.
     """
 

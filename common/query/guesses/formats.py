@@ -17,6 +17,7 @@ from common.query.stages.format import ApplyFormat
 from common.query.tree import And, Builtin, Condition, Equals, Subject, subjects, terms
 
 LEVEL_NAME = "level"  # stands for the level among the names of fields
+_BARE_NAME = re.compile(r"[\w.-]+")
 _SERVICE_SUBJECTS = (Builtin.SERVICE, "service")
 
 
@@ -61,8 +62,13 @@ class UnformattedQuery(NamedTuple):
     def with_format(self, name: str, given: Collection[str]) -> str:
         """The pipeline in which the stage precedes all that reads one of the `given` names."""
         moved = " ".join(each.text for each in self.conjuncts if not each.names.isdisjoint(given))
-        stages = [f"format {name}", *([f"where {moved}"] if moved else []), *self.later]
+        stages = [format_stage(name), *([f"where {moved}"] if moved else []), *self.later]
         return " | ".join([self.selection(given), *stages]).strip()
+
+
+def format_stage(name: str) -> str:
+    """The text of the stage that applies a format."""
+    return f"format {name if _BARE_NAME.fullmatch(name) else quotes.phrase(name)}"
 
 
 @functools.lru_cache(maxsize=256)

@@ -16,7 +16,7 @@ from common.formats.lines.matching import CompiledFormat
 from common.query import sources
 from common.query.dimensions import LEVEL
 from common.query.guesses import CorrectedQuery, quotes
-from common.query.guesses.formats import LEVEL_NAME, UnformattedQuery, unformatted
+from common.query.guesses.formats import LEVEL_NAME, UnformattedQuery, format_stage, unformatted
 from common.query.line_fields import CONTAINERS
 from common.query.outline import MARK, outline
 from common.query.parser import is_pipeline
@@ -29,8 +29,6 @@ from facade.ingest.parsing.naming import names_in
 KEPT_S = 60.0  # For so long, a check that has found nothing is not repeated for an answer that looks right.
 KEPT_CHECKS = 1_000
 MOST_SEARCHES = 6  # limit on the searches for a line, in one check
-
-_BY_NAMES = functools.cache(lambda: FormatCatalog(detects=True))  # The stage does not need that setting.
 
 
 def advice(
@@ -96,12 +94,14 @@ def _candidates(
 
 def _of_sources(catalog: FormatCatalog, services: Iterable[str], names: Iterable[str]) -> list[CompiledFormat]:
     configured = [line_format.name for line_format in map(catalog.of_service, services) if line_format]
-    detected = [line_format.name for line_format in _BY_NAMES().detected(names)]
+    detecting = FormatCatalog(detects=True)  # The stage also works without that setting.
+    detected = [line_format.name for line_format in detecting.detected(names)]
     return list(map(catalog.named, dict.fromkeys(configured + detected)))
 
 
 @functools.cache
 def _builtin_names() -> set[str]:
+    """The names of the fields that detected formats may give. It compiles none of them."""
     described = (kind.pattern + kind.regexp + kind.extras for kind in builtins(detects=True).values() if kind.names)
     return {name for texts in described for text in texts for name in re.findall(r"<([\w.]+)>", text)}
 
@@ -128,7 +128,7 @@ def _lacking_name(
     if looks_right:  # Indexes rule out the lines that the format has read already.
         selection += f" -{FORMAT_FIELD}={quotes.phrase(line_format.name)}"
     for name, test in tests[:MOST_SEARCHES]:
-        if log.finds(f"{MARK}{selection} -({test}) | format {_written(line_format)} | where {test}"):
+        if log.finds(f"{MARK}{selection} -({test}) | {format_stage(line_format.name)} | where {test}"):
             return name
     return ""
 
@@ -143,14 +143,10 @@ def _suggestion(
     reads_stages: bool,
 ) -> CorrectedQuery:
     given = _given(line_format, typed.names, may_be_pairs=True)
-    meant = typed.with_format(_written(line_format), given)
+    meant = typed.with_format(line_format.name, given)
     is_table = reads_stages and outline(meant, has_topics=services.has_topics).table is not None
     if is_pipeline(text) or not is_table:
         meant = MARK + meant
     what = "their level" if name == LEVEL_NAME else f"the field {name}"
     sentence = f"Some lines were stored without {what}, which the format {line_format.name} gives."
     return CorrectedQuery(meant, {}, [sentence], is_table)
-
-
-def _written(line_format: CompiledFormat) -> str:
-    return line_format.name if re.fullmatch(r"[\w.-]+", line_format.name) else quotes.phrase(line_format.name)
