@@ -520,6 +520,10 @@ def doubtful_parts(text: str, level_of: LevelOf, *, is_logged: bool = False) -> 
     if not blocks:
         return [text]
     first = blocks[0]
+    below_first = [line for line in texts[1 : first.stop] if line.strip()]
+    if notices.PYTHON_WARNING.match(texts[0]) and below_first and not below_first[0][0].isspace():
+        # A warning may lack its source line, so what looks like the rest of its message may be other output.
+        return [lines[0], "\n".join(lines[1:])]
     severity = _severity(first, level_of)
     has_stack = any(block.has_stack for block in blocks)
     if severity < _Severity.WARNING and has_detached_frames(texts[first.start + 1 : first.stop]):

@@ -131,6 +131,16 @@ def test_a_query_for_a_line_of_celery_or_django_does_not_take_its_traceback(syst
     assert [entry] == texts(http)
 
 
+def test_a_query_for_a_warning_takes_its_source_line_but_no_other_output(system):
+    with_source = "/app/a.py:3: DeprecationWarning: old\n  pay()"
+    above_output = "<string>:3: DeprecationWarning: old\npayment failed\n  card declined"
+    http = dropping(system, "DeprecationWarning")
+
+    http.simulate_post("/v1/ingest", body=f"{with_source}\n{above_output}")
+
+    assert [above_output] == texts(http)
+
+
 def test_each_topic_says_whether_it_drops_whole_entries(system):
     drop = {"drop": ["level=debug"]}
     topics = {"web": drop | {"drop_whole_entries": True}, "shop": drop}
