@@ -14,6 +14,7 @@ from common.query.parts import read_pipeline
 from common.query.plan import StagedQuery, on_messages, stored_subjects
 from common.query.schema import is_internal
 from common.query.stages.format import ApplyFormat
+from common.query.text import folded
 from common.query.tree import And, Builtin, Condition, Equals, Subject, subjects, terms
 
 LEVEL_NAME = "level"  # stands for the level among the names of fields
@@ -54,6 +55,11 @@ class UnformattedQuery(NamedTuple):
         """The services that it selects by name."""
         tested = (pair for each in self.conjuncts if each.is_on_service for pair in terms(each.condition))
         return [term.text for term, is_positive in tested if is_positive and isinstance(term, Equals)]
+
+    def of_service(self, service: str) -> "UnformattedQuery":
+        """The same query for the lines of one service."""
+        term = Conjunct(f"@service={quotes.phrase(service)}", Equals(Builtin.SERVICE, folded(service)))
+        return self._replace(conjuncts=[term, *self.conjuncts])
 
     def selection(self, given: Collection[str]) -> str:
         """The conditions that test none of the names which a format gives."""

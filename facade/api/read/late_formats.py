@@ -3,6 +3,9 @@
 The stage is suggested only if a search has found such a line. Nodes are not asked about a query that names nothing
 which a format of its service may give. If a query has an answer that looks right, the result of the check is kept for a
 minute, because newer lines with the field may hide the older ones without it.
+
+A query for a level that names no service, such as that for the errors by service, is checked for the services that the
+configuration gives a format. Its suggestion selects one of them, because the format may misread the lines of others.
 """
 
 import functools
@@ -50,7 +53,9 @@ def advice(
         return {}
     columns = (name for key in ("by", "group", "of") for name in str(parameters.get(key, "")).split(","))
     names = typed.names | {LEVEL_NAME if name == LEVEL else name for name in columns if name}
-    if not names or not (typed.services or lacks_field):
+    is_for_all_services = not (typed.services or lacks_field)
+    has_named_services = any(description.services for description in services.formats.configured.values())
+    if not names or (is_for_all_services and not (has_named_services and _level_tests(typed))):
         return {}
 
     looks_right = has_matches is not False and not lacks_field
@@ -59,21 +64,50 @@ def advice(
     if looks_right and time.monotonic() < checked.get(key, 0.0):
         return {}
     log = StoredLog(services, range_of(parameters), must_end)
-    for line_format in _candidates(services.formats, log, typed, names, lacks_field=lacks_field):
-        if name := _lacking_name(log, typed, line_format, names, looks_right=looks_right):
-            suggestion = _suggestion(services, text, typed, line_format, name, reads_stages=reads_stages)
-            members = {
-                "hint": suggestion.hint,
-                "suggestion": suggestion.query,
-                "suggestion_is_table": suggestion.is_table,
+    if is_for_all_services:
+        if missed := _missed_services(services.formats, log, typed):
+            service, line_format = next(iter(missed.items()))
+            narrowed = typed.of_service(service)
+            suggestion = _suggestion(services, text, narrowed, line_format, LEVEL_NAME, reads_stages=reads_stages)
+            hint = f"The answer misses lines of {', '.join(missed)} that were stored without the level of their format."
+            return _members(suggestion, hint, is_run=False)
+    else:
+        for line_format in _candidates(services.formats, log, typed, names, lacks_field=lacks_field):
+            if name := _lacking_name(log, typed, line_format, names, looks_right=looks_right):
+                suggestion = _suggestion(services, text, typed, line_format, name, reads_stages=reads_stages)
                 # Without a service, the format might also fit the lines of other programs.
-                "run_suggestion": has_matches is False and bool(typed.services),
-            }
-            return {member: value for member, value in members.items() if value}
+                return _members(suggestion, suggestion.hint, is_run=has_matches is False and bool(typed.services))
     if len(checked) >= KEPT_CHECKS:
         checked.clear()
     checked[key] = time.monotonic() + KEPT_S
     return {}
+
+
+def _members(suggestion: CorrectedQuery, hint: str, *, is_run: bool) -> dict[str, object]:
+    members = {
+        "hint": hint,
+        "suggestion": suggestion.query,
+        "suggestion_is_table": suggestion.is_table,
+        "run_suggestion": is_run,
+    }
+    return {member: value for member, value in members.items() if value}
+
+
+def _level_tests(typed: UnformattedQuery) -> list[str]:
+    return [each.text for each in typed.conjuncts if each.names == {LEVEL_NAME}]
+
+
+def _missed_services(catalog: FormatCatalog, log: StoredLog, typed: UnformattedQuery) -> dict[str, CompiledFormat]:
+    """The services with a line that matches only by the level which their configured format gives."""
+    test = " ".join(_level_tests(typed))
+    formats = [(service, each) for service in log.service_names() if (each := catalog.of_service(service))]
+    missed = {}
+    for service, line_format in formats[:MOST_SEARCHES]:
+        selection = typed.of_service(service).selection(_given(line_format, typed.names, may_be_pairs=True))
+        unread = f"{selection} -{FORMAT_FIELD}={quotes.phrase(line_format.name)}"
+        if log.finds(f"{MARK}{unread} -({test}) | {format_stage(line_format.name)} | where {test}"):
+            missed[service] = line_format
+    return missed
 
 
 def _candidates(
@@ -123,7 +157,7 @@ def _lacking_name(
     given = _given(line_format, names, may_be_pairs=not looks_right)
     tests = [(name, "level=*" if name == LEVEL_NAME else f"{quotes.phrase(name)}=*") for name in sorted(given)]
     if LEVEL_NAME in given:  # A line may also have a wrong level, such as the default of syslog.
-        tests[:0] = [(LEVEL_NAME, each.text) for each in typed.conjuncts if each.names == {LEVEL_NAME}]
+        tests[:0] = [(LEVEL_NAME, test) for test in _level_tests(typed)]
     selection = typed.selection(given)
     if looks_right:  # Indexes rule out the lines that the format has read already.
         selection += f" -{FORMAT_FIELD}={quotes.phrase(line_format.name)}"

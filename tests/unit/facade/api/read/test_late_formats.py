@@ -105,3 +105,14 @@ def test_a_query_that_no_format_concerns_costs_no_request(http, system):
         return len(system.transport.called)
 
     assert requests_for("timeout") == requests_for("@service=api took=5") == requests_for("@service=shop paid")
+
+
+def test_errors_by_service_name_the_services_whose_older_errors_are_missing(http):
+    answer = ask(http, "table", "level>=error | stats count() by @service")
+
+    assert [["api", 1], ["shop", 1]] == answer["rows"]
+    assert "shop" in answer["hint"]
+    assert not answer.get("run_suggestion")
+    assert [["shop", 2]] == ask(http, "table", answer["suggestion"])["rows"]
+    for unaffected in ("level>=fatal", "level>=error timeout", "level>=error -@service=shop"):
+        assert "suggestion" not in ask(http, "messages", unaffected)
