@@ -228,4 +228,4 @@ def notify_about_query(hint: str, unmatched: int, suggestion: Suggestion = NO_SU
         notify("try", corrections.text_of(suggestion))
     if unmatched:
         messages = "message" if unmatched == 1 else "messages"
-        notify("note", f"{unmatched:,} {messages} did not fit the pattern of extract or regexp")
+        notify("note", f"{unmatched:,} {messages} did not fit the pattern of extract, regexp or format")

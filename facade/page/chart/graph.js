@@ -96,6 +96,6 @@ export function Unmatched({ counts, table }) {
   const unmatched = table?.answer?.unmatched ?? counts.unmatched; // a table may have stages that its search lacks
   if (!counts.done || !unmatched) return null;
   return html`<p class="notice unmatched">
-    ${number(unmatched)} ${unmatched === 1 ? "line does" : "lines do"} not fit the pattern of extract or regexp.
+    ${number(unmatched)} ${unmatched === 1 ? "line does" : "lines do"} not fit the pattern of extract, regexp or format.
   </p>`;
 }

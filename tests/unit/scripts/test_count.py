@@ -134,7 +134,7 @@ def test_a_terminal_gets_texts_on_the_left_and_rounded_numbers_on_the_right():
         ({}, "no message matches since 1h"),
         ({"more_patterns": True}, "--top"),
         ({"approximate": True, "note": "why"}, "partial. why"),
-        ({"unmatched": 1}, "1 message did not fit"),
+        ({"unmatched": 1}, "1 message did not fit the pattern of extract, regexp or format"),
     ],
 )
 def test_patterns_says_why_its_list_is_empty_or_incomplete(changes, note):
