@@ -178,6 +178,8 @@ class RemedyFinder:
         best, improvements = min(results, key=lambda result: _distance_ms(*result))
 
         advice = f"This start of a description {_summary(improvements, source)}."
+        if not best.description.time and not any(line.has_time for line in lacking):
+            advice += " It finds no time. If the lines show one, put <time> into `pattern`, and its layout into `time`."
         if len(results) > 1:
             advice += " Check the order of day, month and year in `time`, which these lines do not show."
         self._tables[best.name] = best.description
@@ -216,7 +218,15 @@ def again_command(line: SampledLine) -> str:
     path = line.stored_fields.get(FILE_FIELDS[0])
     if COLLECTOR_HOST not in line.stored_fields or not isinstance(path, str) or not path.startswith("/"):
         return ""
-    return f"threefold collect --once --again {shlex.quote(glob.escape(path) + '*')}"
+    # Without the field, no query could tell the first reading from the second, to erase it.
+    return f"threefold collect --once --again {shlex.quote(glob.escape(path) + '*')} --field reading=2"
+
+
+def has_wrong_boundaries(line_format: CompiledFormat, lines: Sequence[SampledLine]) -> bool:
+    """True if a format would have joined one of some stored lines to the record before it."""
+    if not line_format.description.start:
+        return False
+    return not all(line_format.starts_record(unwrapped(line.text)[0]) for line in lines)
 
 
 def _improvements(lines: Sequence[SampledLine], formats: FormatChoice) -> list[_Improvement]:
@@ -267,9 +277,6 @@ def _remedy(  # noqa: PLR0917 (the parts of one answer)
 ) -> Remedy:
     example = max(improvements, key=lambda improved: improved.gain.score).line
     has_wrong_times = any(improved.gain.time for improved in improvements)
-    has_wrong_boundaries = bool(line_format.description.start) and not all(
-        line_format.starts_record(unwrapped(line.text)[0]) for line in source.lines
-    )
     return Remedy(
         kind=kind,
         advice=advice,
@@ -277,7 +284,7 @@ def _remedy(  # noqa: PLR0917 (the parts of one answer)
         format=line_format.name,
         example=without_colours(example.text).partition("\n")[0][:EXAMPLE_CHARACTERS],
         query=format_query(source.query, line_format.name),
-        command=again_command(example) if has_wrong_times or has_wrong_boundaries else "",
+        command=again_command(example) if has_wrong_times or has_wrong_boundaries(line_format, source.lines) else "",
     )
 
 

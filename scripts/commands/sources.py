@@ -17,7 +17,7 @@ from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
 
 COLUMNS = ("service", "file or container", "lines", "last seen", "format", "level", "time", "remedy")
-AGAIN = 'to store them again with the right times and boundaries (see "Read files again" in the manual)'
+AGAIN = 'to store them a second time, with the right times and boundaries (follow "Read files again" in the manual)'
 
 
 @click.command(cls=SearchCommand)
@@ -87,7 +87,7 @@ def _remedies(listed: Sequence[Source]) -> Iterator[str]:
             if remedy := source.remedy:
                 yield f"# {_title(source)}: {_visible(remedy.advice)}"
                 yield f"#   example: {_visible(remedy.example)}"
-                yield from _for_stored_lines(remedy.query, remedy.command)
+                yield from _for_stored_lines(remedy.query, remedy.command, needs_restart=remedy.kind == "description")
         yield from config.splitlines()
     if any(by_config):
         yield "\n# Add these keys to the configuration of each host, and restart it. A table may stand only once there."
@@ -97,8 +97,9 @@ def _remedies(listed: Sequence[Source]) -> Iterator[str]:
             yield from _for_stored_lines(source.older_query, source.older_command)
 
 
-def _for_stored_lines(table_query: str, command: str) -> Iterator[str]:
-    yield f"#   to read the stored lines: threefold query {_visible(shlex.quote(table_query))}"
+def _for_stored_lines(table_query: str, command: str, *, needs_restart: bool = False) -> Iterator[str]:
+    when = " after the restart" if needs_restart else ""
+    yield f"#   to read the stored lines{when}: threefold query {_visible(shlex.quote(table_query))}"
     if command:
         yield f"#   {AGAIN}: {_visible(command)}"
 

@@ -33,7 +33,14 @@ from facade.client.tables import tabulate
 from facade.compare.model import Trait
 from facade.compare.terms import Terms, quoted
 from facade.ingest.turns import Turns
-from facade.sources.remedies import Remedy, RemedyFinder, SourceSample, again_command, format_query
+from facade.sources.remedies import (
+    Remedy,
+    RemedyFinder,
+    SourceSample,
+    again_command,
+    format_query,
+    has_wrong_boundaries,
+)
 from facade.sources.sample import CONTAINER_FIELDS, FILE_FIELDS, SampledLine, sampled_lines
 
 PARAMETERS = ("top", "from", "to", *query.SEARCH)
@@ -68,7 +75,7 @@ class ListedSource(Struct, frozen=True):
     format: Annotated[str | None, Meta(description="What reads most of these now; `auto` for the usual rules")]
     remedy: Annotated[Remedy | None, Meta(description="Null if nothing would read the sample better")]
     older_query: Annotated[str, Meta(description="If older lines lack `format`: a query that applies it")]
-    older_command: Annotated[str, Meta(description="If they lack times too: the command that reads them again")]
+    older_command: Annotated[str, Meta(description="For wrong times or boundaries: the command that reads them again")]
 
 
 class SourceList(Advised, frozen=True):
@@ -208,7 +215,10 @@ class SourceSurvey:
         # Before the sample, the format has not applied if it has read a clearly smaller share of all lines.
         is_rarer = counts.formats[name] * len(lines) < USUAL_SHARE * len(read) * counts.lines
         is_late = is_rarer or any(line.stored_fields.get(FORMAT_FIELD) != name for line in read)
-        undated = [line for line in read if line.reading.has_time and not line.was_dated]
+        misread = [line for line in read if line.reading.has_time and not line.was_dated]
+        if name and read and not misread:
+            older = [line for line in lines if FORMAT_FIELD not in line.stored_fields]
+            misread = older if has_wrong_boundaries(self._catalog.named(name), older) else []
         return ListedSource(
             service=key.service or None,
             file=key.value if key.field in FILE_FIELDS else None,
@@ -222,7 +232,7 @@ class SourceSurvey:
             format=name,
             remedy=None,
             older_query=format_query(source.query, name) if name and is_late else "",
-            older_command=again_command(undated[0]) if is_late and undated else "",
+            older_command=again_command(misread[0]) if is_late and misread else "",
         )
 
     def _turns(self) -> Turns:

@@ -32,6 +32,7 @@ def test_the_command_prints_a_table_and_then_toml_whatever_a_service_is_called(u
     assert ["cron-job", "-", "1", "auto", "0%", "0%", "-"] == plain[:3] + plain[4:]
     assert "description" == misread[-1]
     assert LINE in remedies
+    assert "after the restart: threefold query" in remedies
     assert ["formats"] == list(tomllib.loads(remedies))
     assert 1 == len(objects(threefold("--url", url, "sources", "hello", "-o", "ndjson").stdout))
 

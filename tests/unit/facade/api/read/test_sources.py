@@ -124,9 +124,8 @@ def test_only_wrong_times_or_boundaries_need_the_file_again(system, http):
     git, shop = listed(http)
 
     assert "" == git["remedy"]["command"]
-    assert ["threefold", "collect", "--once", "--again", "/logs/it's [[]1].log*"] == shlex.split(
-        shop["remedy"]["command"]
-    )
+    words = ["threefold", "collect", "--once", "--again", "/logs/it's [[]1].log*", "--field", "reading=2"]
+    assert words == shlex.split(shop["remedy"]["command"])
     assert "Check the order" in shop["remedy"]["advice"]
     assert shop["remedy"]["command"] == listed(restarted(system, shop["remedy"]["config"]))[1]["older_command"]
 
@@ -148,6 +147,25 @@ def test_the_last_change_of_a_file_is_no_time_of_its_lines(system, lines):
         assert 0 == mended["time_share"]
         assert "--again" in mended["older_command"]
     assert (lines == SHOP) == bool(remedy)
+
+
+def test_the_command_for_wrong_boundaries_stays_after_the_remedy_is_pasted(system, http):
+    prefix = "2025-11-04 08:00:09.000 UTC [147] "
+    collect(http, "postgres", [*POSTGRESQL, f"{prefix}ERROR:  syntax error", f"{prefix}STATEMENT:  SELEC 1"])
+    collect(http, "postgres-2", POSTGRESQL)
+    split, _ = listed(http)
+
+    older_split, older_whole = listed(restarted(system, split["remedy"]["config"]))
+
+    assert "--again" in older_split["older_command"]
+    assert "" == older_whole["older_command"]
+
+
+def test_a_description_says_that_it_has_found_no_time(http):
+    collect(http, "shop", SHOP)
+    collect(http, "till", [f"04.11.25 8h00m0{n} ~ I ~ booked" for n in range(5)])
+
+    assert [False, True] == ["no time" in source["remedy"]["advice"] for source in listed(http)]
 
 
 def test_all_remedies_make_one_valid_configuration(system, http):
