@@ -8,6 +8,7 @@ import pytest
 
 from common import ids
 from common.errors import CostlyQueryError, UnavailableError
+from common.formats.lines.catalog import FormatCatalog
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Page, Surveyed
 from common.protocol.summaries import SentSummary
@@ -40,7 +41,7 @@ def facade(virtual_scheduler):
         node.topics = None
         fields = tuple((name, SentSummary(1)) for name in known)
         node.ask = Mock(return_value=Surveyed(messages=1, fields=fields, has_more=False, next=None))
-        return SimpleNamespace(client=node, seen_fields={}, has_topics=has_topics, topics=[""])
+        return SimpleNamespace(client=node, seen_fields={}, has_topics=has_topics, topics=[""], formats=FormatCatalog())
 
     return make
 
