@@ -131,12 +131,18 @@ def settle(
         remedies = []
         if original.has_archive(settings.archive.url):
             remedies.append(f"copy the archive {original.archive_url}, and set [archive] url to that copy")
-        if _shares_peers(_roster(folder), _roster(Path(original.path))):
+        its_roster = _roster(Path(original.path))
+        if _shares_peers(_roster(folder), its_roster):
             remedies.append(f"delete {folder / 'hosts.json'}, and start it with another --host and without --peers")
         if remedies:
+            joining = ""
+            if its_roster and len(its_roster.active) > 1:
+                joining = (
+                    f"To add it as a further host, start it without hosts.json and with --peers {its_roster.own}. "
+                )
             raise FatalError(
                 f"{folder} is a copy of {original.path}, and would change the archive or the peers of that host. "
-                f"To try it out, {'; also '.join(remedies)}. To let it replace the original for good, {advice}"
+                f"To try it out, {'; also '.join(remedies)}. {joining}To let it replace the original for good, {advice}"
             )
     home = Home(str(folder), settings.archive.url, settings.hazelcast.cluster_name, tuple(originals), took_over_ms)
     if home != earlier:

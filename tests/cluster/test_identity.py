@@ -42,6 +42,10 @@ class Machines(Site):
         assert 1 == host.wait()
         return host.log.read_text().splitlines()[-1]
 
+    def hide_original(self, number):
+        """Make a copy look as it does on another machine, where nothing lies at the path of its original."""
+        (self.home(number) / "data" / "home.json").write_text(json.dumps({"path": str(self.home(number) / "gone")}))
+
     def post(self, number, text):
         """Post as soon as the host is ready."""
         eventually(lambda: status_of(*self.facades(number)), timeout_s=LONGEST_S)
@@ -138,6 +142,8 @@ def test_founders_that_were_split_become_one_cluster_which_a_typo_and_a_copy_do_
         shutil.copytree(site.home(2) / "data", site.home(3) / "data")
     site.in_sync(1, 2)
     assert "--moved-from" in site.refusal(3, "--peers 10.0.0.1")
+    assert "To add it as a further host" in site.refusal(3, "--moved-from 10.0.0.2")
+    site.hide_original(3)
     assert "still runs, so this data folder is a copy" in site.refusal(3, "--moved-from 10.0.0.2")
     (site.home(3) / "data" / "hosts.json").unlink()
     site.post(1, "after-the-copy")
@@ -218,6 +224,8 @@ def test_settings_that_differ_are_refused_or_not_safe(site, tmp_path):
 
     site.running[3].kill()
     shutil.copytree(site.home(3) / "data", site.home(4) / "data", ignore=shutil.ignore_patterns("hosts.json"))
+    assert "is a copy of" in site.refusal(4, **archive)
+    site.hide_original(4)
     assert "would change its archive" in site.refusal(4, **archive)
     site.serve(3)
     site.in_sync(1, 2, 3)
