@@ -60,6 +60,7 @@ EXEMPTIONS = [
     Exemption("kubernetes", "sh: .*(docker|helm)", 5, "needs Docker and Kubernetes"),
     Exemption("iceberg", ": (sh|yaml):", 3, "needs a catalog, or costs too much here"),
     Exemption("operation", "runuser", 1, SYSTEMD),
+    Exemption("operation", "^Move or copy it", 2, "needs a stopped host"),
     Exemption("production", "^[1-5]|-backup", 23, SYSTEMD),
     Exemption("repair", "threefold repair", 1, "needs a stopped host"),
     Exemption("restore", "^On a new machine", 5, SYSTEMD),
@@ -67,6 +68,7 @@ EXEMPTIONS = [
     # These are not meant to find the stack's lines.
     Exemption("alerts", "query: staus", 1, "shows a misspelling"),
     Exemption("compare", "query: .*version=", 1, "continues the output that the page shows"),
+    Exemption("upgrade", "query: drop = ", 1, "is a setting"),
 ]
 
 
