@@ -122,7 +122,7 @@ async def test_the_jobs_of_an_idle_journal_sleep():
 @pytest.mark.slow
 @in_virtual_time
 async def test_damage_anywhere_in_a_long_log_is_found(monkeypatch):
-    """A missing, a truncated and an altered file. A stray one is deleted, but only when no file is missing."""
+    """A missing, a truncated and an altered file. A stray one is kept, because nothing proves it redundant."""
     for module in (patrol, opening):
         monkeypatch.setattr(module, "STEP_FILES", 2 * long_log.RUNS)
     files = (tables := await history(3 * patrol.STEP_FILES // long_log.RUNS)).folder.files
@@ -136,7 +136,7 @@ async def test_damage_anywhere_in_a_long_log_is_found(monkeypatch):
         files |= dict.fromkeys(journal.engine.segments.damaged, long_log.CONTENT)
         await asyncio.sleep(120)
         assert {} == journal.engine.segments.damaged
-        assert "0-stray.parquet" not in files
+        assert "0-stray.parquet" in files
 
 
 @pytest.mark.slow
