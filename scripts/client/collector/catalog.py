@@ -29,7 +29,7 @@ class Catalog:
         self._indexed_prefixes: dict[Stream, str] = {}
         self.labels: set[str] = set()
         contexts = {context["id"]: context for context in state.load_all("context ")}
-        for saved in state.load_all("stream "):
+        for saved in map(dict, state.load_all("stream ")):  # copies, because the state may keep its values
             saved.pop("created_ns", None)  # that of 0.4.0 has another meaning than the one in the context
             family = saved.pop("family")  # only 0.4.0 uses it
             self._index(loaded_stream({"is_moved": saved["path"] != family} | saved | contexts.get(saved["id"], {})))
