@@ -143,11 +143,11 @@ def combined(queries: Iterable[Condition | StagedQuery]) -> Condition | StagedQu
     stages: list[RowStage] = []
 
     def add_filter(condition: Condition) -> None:
-        for operand in _operands(condition):
+        for operand in required_conditions(condition):
             if not any(is_changed(subject, stages) for subject in subjects(operand)):
                 first.append(operand)
             elif isinstance(stages[-1], Where):  # Consecutive filters become one.
-                stages[-1] = Where(And((*_operands(stages[-1].condition), operand)))
+                stages[-1] = Where(And((*required_conditions(stages[-1].condition), operand)))
             else:
                 stages.append(Where(And((operand,))))
 
@@ -164,10 +164,10 @@ def combined(queries: Iterable[Condition | StagedQuery]) -> Condition | StagedQu
     return StagedQuery(And(tuple(first)), tuple(stages)) if stages else And(tuple(first))
 
 
-def _operands(condition: Condition) -> Iterator[Condition]:
+def required_conditions(condition: Condition) -> Iterator[Condition]:
     """The conditions that must all hold."""
     if isinstance(condition, And):
         for operand in condition.operands:
-            yield from _operands(operand)
+            yield from required_conditions(operand)
     else:
         yield condition

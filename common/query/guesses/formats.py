@@ -2,7 +2,7 @@
 
 import functools
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from common.errors import QueryError
@@ -11,7 +11,7 @@ from common.query.dimensions import LEVEL, skeleton_field
 from common.query.guesses import CHARACTERS, quotes
 from common.query.outline import MARK
 from common.query.parts import read_pipeline
-from common.query.plan import StagedQuery, on_messages, stored_subjects
+from common.query.plan import StagedQuery, on_messages, required_conditions, stored_subjects
 from common.query.schema import is_internal
 from common.query.stages.format import ApplyFormat
 from common.query.text import folded
@@ -119,16 +119,9 @@ def _conjuncts(text: str, *, has_topics: bool) -> list[Conjunct]:
         pieces = [conjunct(quotes.revealed(word)) for word in words]
     except QueryError:  # such as for OR
         return [whole]
-    is_same = list(_required(And(tuple(piece.condition for piece in pieces)))) == list(_required(whole.condition))
+    joined = And(tuple(piece.condition for piece in pieces))
+    is_same = list(required_conditions(joined)) == list(required_conditions(whole.condition))
     return pieces if is_same else [whole]
-
-
-def _required(condition: Condition) -> Iterator[Condition]:
-    if isinstance(condition, And):
-        for operand in condition.operands:
-            yield from _required(operand)
-    else:
-        yield condition
 
 
 def _names(read: Iterable[Subject]) -> set[str]:
