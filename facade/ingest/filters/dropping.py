@@ -14,7 +14,7 @@ from common.query.cost import INLINE_WORK, TimeBudget, cost_of
 from common.query.levels import level_of
 from common.query.message import DecodedMessage
 from common.query.text import BY_NAME, GUESS_END, fields_of
-from common.query.tree import Condition, Or
+from common.query.tree import Builtin, Condition, Or, subjects
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.maker import EncodedBatch
 from facade.ingest.encoding.parts import PART
@@ -57,6 +57,7 @@ class Dropper:
         self._whole_entries = whole_entries
         self._condition = Or(tuple(conditions))
         self._cost = cost_of(self._condition)
+        self._tests_level = Builtin.LEVEL in subjects(self._condition)
         self._topic = topic
         self._offload = offload
         self._budget = TimeBudget(BUDGET_S)
@@ -130,7 +131,17 @@ class Dropper:
         return self._finds(first, fields) and all(self._finds(part, fields_of_source) for part in others)
 
     def _finds(self, text: str, fields: str) -> bool:
+        """A level that is only a minimum, such as Celery's, can spare a message, but never causes its drop."""
         message = DecodedMessage(text, fields, self._topic)
+        if not self._satisfies(message):
+            return False
+        if not self._tests_level:
+            return True
+        without_minimum = DecodedMessage(text, fields, self._topic)
+        without_minimum.level = level_of(text, message.fields, uses_minimum=False)
+        return without_minimum.level == message.level or self._satisfies(without_minimum)
+
+    def _satisfies(self, message: DecodedMessage) -> bool:
         work = self._cost * message.characters
         if work < SMALL_WORK:
             return message.satisfies(self._condition)

@@ -52,6 +52,16 @@ def test_a_query_drops_what_it_finds_in_a_search(http, query):
     assert sorted(texts(http, "n=2") + found) == sorted(everything)
 
 
+@pytest.mark.parametrize("query", ["level<=warn", "level=*", "@level=warn"])
+def test_a_drop_takes_the_warnings_of_celery_and_nlog_only_by_a_named_format(system, query):
+    celery = "[2025-07-04 08:00:00,049: WARNING/MainProcess] slow"
+    nlog = "2025-07-04 08:00:02.2|Warn|Downloads|slow"
+    http = dropping(system, query)
+    http.simulate_post("/v1/ingest", body=f"{celery}\n{nlog}\n2025-07-04 08:00:03 WARN slow")
+    assert texts(http, "level=warn") == [celery, nlog]
+    assert http.simulate_post("/v1/ingest", params={"parse": "celery"}, body=celery).json["dropped"] == 1
+
+
 def test_the_results_of_a_batch_keep_their_places_and_a_retry_stores_once(system):
     http = dropping(system, "noise")
     batch = [{"msg": "noise", "key": "1"}, {"msg": ""}, {"msg": "event", "key": "2"}]
