@@ -22,7 +22,7 @@ FAILURES = (  # errors that a fault, or a check after it, may raise
 )
 
 
-def converge(cluster):
+def converge(cluster, answer_s=ANSWER_S):
     """Seconds until all nodes are in one in-sync set; waits until they have stayed so for STEADY_S.
 
     Raises:
@@ -33,16 +33,16 @@ def converge(cluster):
         if time.monotonic() - began > HEAL_S:
             raise FatalError(f"the nodes were not in sync again within {HEAL_S} s")
         time.sleep(LOOK_S)
-        if not is_in_sync(cluster):
+        if not is_in_sync(cluster, answer_s):
             since = time.monotonic()
     return since - began
 
 
-def is_in_sync(cluster):
+def is_in_sync(cluster, answer_s=ANSWER_S):
     """True if all logging nodes answer and report the same in-sync set, with all of them in it."""
     nodes = cluster.settings.service_ips.logging_service
     try:
-        reports = [ask(cluster.transport, node, Inspect(), Report, timeout_s=ANSWER_S) for node in nodes]
+        reports = [ask(cluster.transport, node, Inspect(), Report, timeout_s=answer_s) for node in nodes]
     except PeerError:
         return False
     sets = {(report.term, report.in_sync) for report in reports}

@@ -34,9 +34,9 @@ class HttpReply:
 class HttpClient:
     """One persistent connection to the facade at host:port; an idle one that the facade has closed is replaced."""
 
-    def __init__(self, address):
+    def __init__(self, address, timeout_s=TIMEOUT_S):
         self.address = address
-        self._pools = PoolManager(1, maxsize=1, timeout=TIMEOUT_S, retries=False)
+        self._pools = PoolManager(1, maxsize=1, timeout=timeout_s, retries=False)
 
     def post(self, text, *, key=None):
         """Post one message, with an idempotency key if `key` is set."""
@@ -70,9 +70,9 @@ class HttpClient:
 
 
 @contextlib.contextmanager
-def client(address):
+def client(address, timeout_s=TIMEOUT_S):
     """Open a client, and close it at the end of the block."""
-    made = HttpClient(address)
+    made = HttpClient(address, timeout_s)
     try:
         yield made
     finally:

@@ -22,7 +22,7 @@ from tests.chaos.checker import Ledger, Query
 from tests.chaos.mixed.alerts import RULES, Notifications
 from tests.chaos.mixed.clients import ALL_PAGES, KEPT_SEARCH, TRIES, Client
 from tests.chaos.mixed.faults import Faults
-from tests.chaos.mixed.stage import AUDIT, DEBUG, LATENCY_S, LIMITS, NODES, staged
+from tests.chaos.mixed.stage import AUDIT, DEBUG, LATENCY_S, LIMITS, NODES, REQUEST_S, staged
 from tests.support.clusters import quiet
 from tests.support.http_client import client
 from tests.support.nodes.runs import divided_sets
@@ -84,7 +84,7 @@ def run(stage, ledger, seed, seconds, without, say):
         FatalError: the cluster did not heal. See `convergence.FAILURES` for other errors that end a run.
     """
     chance = random.Random(seed)
-    with client(stage.address) as http:
+    with client(stage.address, REQUEST_S) as http:
         operator = Client(stage, ledger, http, chance)
         convergence.converge(stage.cluster)
         if not (operator.load_history() and operator.compact()):
@@ -138,7 +138,7 @@ def _running(stage, ledger, seed, names):
 
     def repeat(name):
         (step, pause_s), chance = ACTIVITIES[name], random.Random(f"{seed} {name}")
-        with client(stage.address) as http:
+        with client(stage.address, REQUEST_S) as http:
             clients[name] = Client(stage, ledger, http, chance)
             while not stop.wait(chance.uniform(0, 2 * (pause_s or 0))):
                 try:

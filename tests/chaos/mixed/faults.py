@@ -21,7 +21,7 @@ from nodes.storage.db.pages import SECTOR_BYTES
 from scripts.launcher import processes
 from tests.chaos import convergence
 from tests.chaos.checker import Query
-from tests.chaos.mixed.stage import LIMIT_BYTES, NODES
+from tests.chaos.mixed.stage import LIMIT_BYTES, NODES, REPORT_S
 from tests.support.clusters import quiet
 
 OUTAGE_S = (5.0, 12.0)
@@ -230,7 +230,7 @@ class Faults:
             yield
             time.sleep(self._chance.uniform(*DEAD_S))
             self._stage.cluster.start(victims, quiet)
-            convergence.converge(self._stage.cluster)
+            convergence.converge(self._stage.cluster, REPORT_S)
         for number in victims:
             self.read_replica(number, from_ms)
 

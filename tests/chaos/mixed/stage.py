@@ -33,6 +33,10 @@ DESTINATION, DELIVERY_TIMEOUT_S = "ops", 60  # of alerts
 LOCAL_BYTES = 300_000  # local_gb
 SEGMENT_RECORDS = 500
 LATENCY_S = (0.03, 0.1)  # of the bucket
+# The workload saturates two cores, and floods its topics. So a batch may queue behind several others, each of which
+# waits up to 4 s for retention. A request that makes no progress still gets a 503 after 10 s, which is a violation.
+REQUEST_S = 60.0  # timeout of a request to the facade
+REPORT_S = 10.0  # timeout for the report of a node, which shares its threads with the clients' reads
 COMMAND_S = 240.0  # timeout of a command
 RECOVERY_S = 8.0  # after an outage, until the nodes must have noticed that the bucket is back
 CRASH = re.compile(r"a background task crashed|unexpected exception")  # in the log of a process
