@@ -143,7 +143,7 @@ class SourceSurvey:
 
         notes = []
         if left_out := len(self._counts) - len(keys):
-            notes.append(f"Smaller sources that are not listed: {left_out}. Raise top, or select some by a query.")
+            notes.append(f"Smaller sources that are not listed: {left_out}. Ask for more, or narrow the query.")
         if uncounted := messages - sum(counts.lines for counts in self._counts.values()):
             notes.append(f"There are too many sources, so {uncounted} lines of the smallest ones are not counted.")
         if unsampled := sum(not source.sampled for source in listed):
