@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from common.formats.colours import without_colours
-from common.formats.exceptions import printed, structured, wording
+from common.formats.exceptions import codes, printed, structured, wording
 from common.formats.exceptions.frames import innermost_of_application
 from common.formats.exceptions.printed import Raised
 from common.formats.wrappers import as_unicode, unwrapped
@@ -37,6 +37,7 @@ class RootCause(NamedTuple):
         frame: the innermost one of the application, without its line number and its release's folder.
         printed: `line`, with any time or thread that stands before it in the trace.
         trace: the text that has the frames.
+        declared_code: the error code in a field, such as `err.code`.
     """
 
     type: str
@@ -45,6 +46,12 @@ class RootCause(NamedTuple):
     frame: str
     printed: str
     trace: str
+    declared_code: str = ""
+
+    @property
+    def code(self) -> str:
+        """The error code or the HTTP status, such as `ECONNREFUSED` or `401`; or "". It is no part of `kind`."""
+        return codes.in_line(self.line) or codes.in_properties(self.trace, self.line) or self.declared_code
 
     @property
     def summary(self) -> str:
@@ -102,7 +109,7 @@ def root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
 
     parts = root.type, root.message, root.line, innermost_of_application(frames), root.printed or root.line
     name, message, line, frame, whole = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
-    return RootCause(name, message, line, frame, whole, trace)
+    return RootCause(name, message, line, frame, whole, trace, codes.in_fields(values))
 
 
 def cause_of(text: str, fields: Mapping[str, object]) -> str:
@@ -124,7 +131,7 @@ def is_clue(field: str) -> bool:
 def is_companion(field: str, clues: Collection[str]) -> bool:
     """True if a field may complete an exception that is in the text, or in some fields with clues."""
     owner, _ = structured.member_of(field)
-    return field in _MESSAGE_FIELDS or (owner, "type") in map(structured.member_of, clues)
+    return field in _MESSAGE_FIELDS or codes.is_field(field) or (owner, "type") in map(structured.member_of, clues)
 
 
 def _with_frames(text: str) -> Raised | None:

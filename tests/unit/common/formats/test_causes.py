@@ -86,6 +86,41 @@ def test_other_values_and_another_release_give_the_same_kind(texts):
     assert 1 == len({root_cause(text, {}).kind for text in texts})
 
 
+CODES = {
+    "Error: connect ECONNREFUSED 192.0.2.7:443": "ECONNREFUSED",
+    "AxiosError: Request failed with status code 401": "401",
+    "httpx.HTTPStatusError: Client error '404 Not Found' for url 'https://a.example/500'": "404",
+    "requests.exceptions.HTTPError: 503 Server Error: Service Unavailable for url: http://a:80/": "503",
+    "urllib.error.HTTPError: HTTP Error 403: Forbidden": "403",
+    "a.HttpClientErrorException$NotFound: 404 : [no body]": "404",
+    "java.io.IOException: Server returned HTTP response code: 502 for URL: http://a": "502",
+    "ClientException: Client error: `GET http://a/7` resulted in a `429 Too Many Requests` response:": "429",
+    "HttpRequestException: Response status code does not indicate success: 401 (Unauthorized).": "401",
+    "Faraday::ServerError: the server responded with status 500": "500",
+    "ConnectionRefusedError: [Errno 111] Connection refused": "111",
+    "TypeError [ERR_INVALID_URL]: Invalid URL": "ERR_INVALID_URL",
+    "PDOException: SQLSTATE[42S02]: Base table or view not found": "42S02",
+    "java.sql.SQLException: ORA-00942: table or view does not exist": "ORA-00942",
+    "Error: 14 UNAVAILABLE: No connection established": "UNAVAILABLE",
+    "Error: order 404 not found": "",
+    "Error: no such order: 404": "",
+    "Error: unknown currency EUR": "",
+    "Error: cannot reach http://bank:443 for 'ENOENT'": "",
+}
+
+
+def test_the_code_is_a_status_or_an_error_code_and_never_a_value():
+    assert {line: root_cause(node(line), {}).code for line in CODES} == CODES
+
+
+def test_a_code_may_be_a_property_or_a_field_of_the_exception():
+    trace = "Error: no\n    at pay (/app/pay.js:1:2)"
+
+    assert "P2002" == root_cause(trace + " {\n  code: 'P2002',\n  body: {\n    code: 7\n  }\n}", {}).code
+    assert "402" == root_cause(trace, {"err.code": "ERR_BAD_REQUEST", "err.response.status": 402}).code
+    assert "" == root_cause(trace, {"code": "SUMMER_SALE", "status": 500}).code
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("piece", ["a", "a.", "A: ", " '", "(", " at a", "a:1:in '", "---> ", "A (", " in ", " -- "])
 def test_a_long_text_is_read_in_a_short_time(piece):

@@ -1,0 +1,96 @@
+"""Finds the error code or the HTTP status of an exception, such as `ECONNREFUSED` or `401`.
+
+A scan reads only one of the traces that differ in nothing but their numbers, unless its result has a digit. So the
+words around a number decide whether it is a code, and its value never does.
+"""
+
+from collections.abc import Mapping
+from http import HTTPStatus
+
+from common.regex import lazy_regex
+
+CODE_CHARACTERS = 60
+
+_NUMBER = r"\d[\dA-Za-z]*+(?![\w-]|[.:/]\d)"
+# Later versions of Python have renamed the phrases that are spelled out here.
+_PHRASES = "|".join(
+    [
+        *(status.phrase.replace(" ", "[ _]?") for status in HTTPStatus if status >= HTTPStatus.BAD_REQUEST),
+        "Unprocessable|(?:Payload|Content|Request Entity) Too Large|Gateway Time-out|Moved Permanently",
+    ]
+)
+# Not every word in capitals that begins with E: a user may have typed `EUR` or `EASTER`.
+_SYSTEM_ERROR = (
+    r"E(?:(?:CONN|HOST|NET|ADDR|NO|PROTO|BAD|AI_|RR_)[A-Z_\d]{1,50}|(?:SOCKET)?TIMEDOUT|TIMEOUT|ACCES|PERM|EXIST|PIPE"
+    r"|ISDIR|[MN]FILE|BUSY|AGAIN|INVAL|IO|ROFS|XDEV|LOOP|DQUOT|NAMETOOLONG|PROTO|SERVFAIL|REFUSED|CANCELED|MSGSIZE)"
+)
+_GRPC_STATUS = (
+    "CANCELLED|UNKNOWN|INVALID_ARGUMENT|DEADLINE_EXCEEDED|NOT_FOUND|ALREADY_EXISTS|PERMISSION_DENIED|ABORTED|INTERNAL"
+    "|RESOURCE_EXHAUSTED|FAILED_PRECONDITION|OUT_OF_RANGE|UNIMPLEMENTED|UNAVAILABLE|DATA_LOSS|UNAUTHENTICATED"
+)
+# Each has one group. The leftmost match counts, because a response's body or a user's text follows the code.
+_WORDINGS = (
+    rf"\b(?i:status(?:[ _]?code)?|response code|HTTP(?:/[\d.]++| error| code)?)(?: of| was)?[ :=(]++({_NUMBER})",
+    rf"\b(?:indicate success:|returned an error:|responded(?: with)?) \(?({_NUMBER})",
+    rf"(?:(?<=[:,-] )|(?<=['\"`\[(])|(?<=returned )|(?<=got )|(?<=with ))({_NUMBER})[ :]++[\"(]?"
+    rf"(?!not found)(?i:{_PHRASES}|Client Error|Server Error)\b",
+    rf"(?:HTTP|Http|Response)[\w$]*+: \[?({_NUMBER})(?:[,:\]]| :|$)",
+    rf"\b(?:Errno|WinError|[Ee]rrno[:=]?|os error|cURL error|[Ee]rror [Cc]ode:?) ?(-?{_NUMBER})",
+    r"\bOs \{ code: (\d\w*+)",
+    r"\b(?i:SQL ?STATE)[\[ :=]++(\w*\d\w*+(?:\] \[\d++(?=\]))?)",
+    rf"(?:Operational|Integrity|Programming|Internal|Data)Error[:)] \(({_NUMBER}), ",  # MySQL
+    rf"(?:PostgresException(?: \(\w++\))?:|: ERROR|: Error) ({_NUMBER})(?:: | \()",
+    r"^\w++ \[([A-Z][A-Z\d]*+_[A-Z\d_]++)\]",
+    r"SocketException \((\d\w*+)\)",
+    rf"(?<![\w'\"`/=.-])({_SYSTEM_ERROR}|(?:SQLITE|ER|UND_ERR)_[A-Z_]++|(?:ORA|PLS|TNS)-\d\w*+)(?![\w/-])",
+    r"\b(E\d++) duplicate key",
+    r"\[SSL: ([A-Z\d_]++)\]",
+    r"An error occurred \(([\w.]++)\) when calling",  # AWS
+    r"(?:rpc error: code = |StatusCode=\"?)([A-Z][A-Za-z]++)",
+    rf"(?:Exception:|: \d++) ({_GRPC_STATUS})(?::|$)",
+)
+_IN_LINE = lazy_regex("|".join(_WORDINGS))
+_CODE = rf"[A-Z][A-Z\d]*+_[A-Z_]++|{_SYSTEM_ERROR}|[a-z]++_[a-z_]++|-?[A-Z]?{_NUMBER}"
+_WHOLE_CODE = lazy_regex(_CODE)
+# Node.js prints the properties of an error below its frames, and gRPC for Python prints its status below the type.
+_PROPERTY = lazy_regex(
+    rf"(?m)^(?P<indent> ++|\t)\"?(?P<name>code|status|statusCode)\"?(?:: | = StatusCode\.)"
+    rf"['\"]?(?P<code>{_GRPC_STATUS}|{_CODE})['\"]?,?\r?$"
+)
+_FIELD = lazy_regex(
+    r"(?i)(?<![a-z])(?:err(?:or)?|exc(?:eption)?|throw(?:n|able))(?P<nesting>(?:\.(?:cause|previous))*)[._]?"
+    r"(?:(?P<status>(?:response\.|http_?)?status(?:_?code)?)|code|sql_?state)$"
+)
+
+
+def in_line(line: str) -> str:
+    """The code in the type and the message of an exception, or ""."""
+    match = _IN_LINE.search(line)
+    return match[match.lastindex or 0].replace("] [", " ")[:CODE_CHARACTERS] if match else ""
+
+
+def in_properties(trace: str, line: str) -> str:
+    """The code among the properties that are printed below the `line` of an exception, or ""."""
+    if "code" not in trace and "status" not in trace:
+        return ""
+    above, _, below = trace.rpartition(line) if line else ("", "", trace)
+    margin = above.rpartition("\n")[2]
+    # Deeper properties belong to other objects, such as the body of a request.
+    deepest = len(margin) - len(margin.lstrip()) + 2
+    codes = {match["name"]: match["code"] for match in _PROPERTY.finditer(below) if len(match["indent"]) <= deepest}
+    return (codes.get("status") or codes.get("statusCode") or codes.get("code", ""))[:CODE_CHARACTERS]
+
+
+def is_field(name: str) -> bool:
+    """True for a field such as `err.code` or `error.response.status`."""
+    return bool(_FIELD.search(name))
+
+
+def in_fields(fields: Mapping[str, str]) -> str:
+    """The status, or else the code, of the innermost exception that has such a field; or ""."""
+    ranked = [
+        (len(field["nesting"]), bool(field["status"]), name, value)
+        for name, value in fields.items()
+        if (field := _FIELD.search(name)) and _WHOLE_CODE.fullmatch(value)
+    ]
+    return max(ranked)[-1][:CODE_CHARACTERS] if ranked else ""
