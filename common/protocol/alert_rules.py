@@ -52,6 +52,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         absent_ms: the time without a match after which it fires.
         new_ms: a kind of message is new if it has not occurred for this time.
         per_frame: the kind of an exception has its frame, and not the text around it.
+        per_kind: its kinds are those of `@record(kind)`.
         delay_ms: how late records may arrive, for windows and absences; 0 if the evaluator is to learn that.
         for_ms: how long windows must fire before the rule does, and how long none must fire before it resolves.
         remind_ms: the time after which a group that still fires is reported again; 0 for never.
@@ -78,6 +79,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     for_ms: int = 0
     new_ms: int = 0
     per_frame: bool = False
+    per_kind: bool = False
 
     @property
     def kind(self) -> RuleKind:
@@ -101,7 +103,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def watched(self) -> tuple[object, ...]:
         """What decides which records it reads, and how it counts them."""
         windows = self.above, self.window_ms, self.step_ms, self.plan
-        return self.search, self.topics, self.by, self.kind, windows, self.new_ms, self.per_frame
+        return self.search, self.topics, self.by, self.kind, windows, self.new_ms, self.per_frame, self.per_kind
 
 
 def watched_since_ms(rule: Rule, start_ms: int) -> int:

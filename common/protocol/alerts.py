@@ -76,15 +76,16 @@ class Match(WireMessage, frozen=True, kw_only=True):
 
     Attributes:
         session, ticket: as in Read.
-        errors: as in Count.
+        errors, kinds: as in Count.
     """
 
-    ADDED = ("errors",)
+    ADDED = ("errors", "kinds")
 
     watches: Annotated[tuple[Watch, ...], Meta(min_length=1, max_length=WATCHES)]
     session: Vector = ()
     ticket: Ticket = 0
     errors: bool = False
+    kinds: bool = False
 
 
 class Matched(WireReply, frozen=True, kw_only=True):

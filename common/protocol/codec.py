@@ -218,8 +218,11 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
         force_setattr(framed, "wire", WIRE)
     for name in _LISTS_WITH_TOPICS.get(kind, ()):  # programs that know no topics expect the shorter list
         force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])
-    if kind in _GROUPING and "@error(" in _dimensions_in(message):
-        force_setattr(framed, "errors", True)
+    if kind in _GROUPING:
+        grouped_by = _dimensions_in(message)
+        for flag, start in (("errors", "@error("), ("kinds", "@record(")):
+            if start in grouped_by:
+                force_setattr(framed, flag, True)
     for name, default in ADDED_DEFAULTS.get(kind, {}).items():
         if getattr(framed, name) == default:
             force_setattr(framed, name, UNSET)

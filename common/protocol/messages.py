@@ -344,6 +344,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
         bins: the reply has histograms of `of` for this many bins; 0 for none.
         final: lets a node leave out the points that the sender will not need. It changes no result.
         errors: it groups by `@error(…)`. The codec sets this, so that a node without that dimension refuses it.
+        kinds: the same for `@record(kind)`.
     """
 
     ADDED = (
@@ -361,6 +362,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
         "topics",
         "final",
         "errors",
+        "kinds",
     )
     newest_first: ClassVar[bool] = False
 
@@ -376,6 +378,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
     bins: Annotated[int, Meta(ge=0, le=MOST_BINS)] = 0
     final: FinalSteps | None = None
     errors: bool = False
+    kinds: bool = False
 
     @property
     def is_grouped(self) -> bool:
@@ -408,12 +411,14 @@ class Classify(BaseScan, frozen=True, kw_only=True):
 
     Attributes:
         dated: False leaves out the times, trend and example of each form, which is faster.
+        kinds: asks for the keys of `@record(kind)` instead of the forms; see `common.query.kinds.keys.listed`.
     """
 
-    ADDED = ("topics",)
+    ADDED = ("topics", "kinds")
     newest_first: ClassVar[bool] = True
 
     dated: bool = True
+    kinds: bool = False
 
 
 class Sample(BaseScan, frozen=True, kw_only=True):

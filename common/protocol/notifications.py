@@ -12,7 +12,8 @@ from common.topics import Topics
 # The names of the `values` of a new kind of message: its pattern for people, the exact one for `@pattern=`, and the
 # root cause in the stack trace of its example.
 PATTERN, TEMPLATE, CAUSE = "pattern", "template", "cause"
-FRAME, ERROR_KIND = "frame", "error_kind"  # `@error(frame)` and `@error(kind)`; only rules with `per_frame` have them
+FRAME, ERROR_KIND = "frame", "error_kind"  # `@error(frame)` and `@error(kind)`; with `per_frame` or `per_kind`
+RECORD_KIND = "record_kind"  # `@record(kind)`, perhaps with `<*>`; only with `per_kind`
 FLOOD_KINDS = 5  # more new kinds at once are one summary, at every destination
 LINES = 5  # limit on the messages that a notification shows
 RESTORE_MARKER = "restored"  # a file in the data folder, from a restore until its notices are queued

@@ -16,7 +16,7 @@ _PIPE = re.compile(r"(?<!\S)\|")  # a plain search takes it for a word, and then
 # Without blanks, the test is a word that no record has. So its negation would spare none.
 _NEGATED_ERROR_WORD = re.compile(rf"(?<![^\s(])(?:-|NOT\s*)\(*{ERROR_NAME}[=~:]")
 _QUOTED_OR_ERROR_WORD = re.compile(rf"{_QUOTED.pattern}|({ERROR_NAME})(?:([=~])|:)")
-_IN_EVERY_MESSAGE = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.TOPIC)
+_IN_EVERY_MESSAGE = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.TOPIC, Builtin.RECORD_KIND)
 _UNLIKE_TEXTS = ("a", "Z", "7", "-", "two words")  # a term that accepts all of them is taken to accept any text
 
 

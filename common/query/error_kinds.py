@@ -45,11 +45,13 @@ class ErrorMarks(NamedTuple):
     Attributes:
         cause: the line of the root cause, whose form counts; or "".
         counts_text: the form of the message counts too.
+        has_trace: the exception has frames, so it is no mere word in a visitor's URL. Only `kinds.keys` sets this.
     """
 
     signature: str = ""
     cause: str = ""
     counts_text: bool = True
+    has_trace: bool = False
 
 
 def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str | None:
@@ -63,27 +65,38 @@ def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str 
 def marks_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool) -> ErrorMarks:
     """The marks of a message. `per_frame` is the option of the rule."""
     cause = causes.root_cause(text, fields)
-    if not (cause and cause.type):  # as in the log of a database
-        texts = filter(causes.has_clue, (text, masking.error_of(fields)))
-        line = " ".join(part[: masking.READ_CHARACTERS].partition("\n")[0] for part in texts)
-        names = _doubtful(wording.missing_key(line)) or wording.names_in(line)
-        place = cause.frame if cause and per_frame else ""
-        return ErrorMarks(_signature(place, names), cause.line if cause else "")
-
-    names = cause.names
+    if not (cause and cause.type):
+        return untyped_marks(text, fields, cause, per_frame=per_frame)
     if per_frame and cause.frame:
-        place = cause.kind.removesuffix(names)
-        if cause.message.startswith(_MISSING_OBJECT):
-            names = _doubtful(names)
-        return ErrorMarks(_signature(place, names), counts_text=False)
-    names = names or (cause.doubtful_key if cause.frame else _doubtful(cause.doubtful_key))
+        return ErrorMarks(signature_of(cause), counts_text=False)
+    names = cause.names or (cause.doubtful_key if cause.frame else _doubtful(cause.doubtful_key))
     return ErrorMarks(_signature(cause.type, names), cause.line, counts_text=not per_frame)
+
+
+def untyped_marks(
+    text: str, fields: Mapping[str, FieldValue], cause: causes.RootCause | None, *, per_frame: bool
+) -> ErrorMarks:
+    """The marks of a message whose error has no type, as in the log of a database."""
+    texts = filter(causes.has_clue, (text, masking.error_of(fields)))
+    line = " ".join(part[: masking.READ_CHARACTERS].partition("\n")[0] for part in texts)
+    names = _doubtful(wording.missing_key(line)) or wording.names_in(line)
+    place = cause.frame if cause and per_frame else ""
+    return ErrorMarks(_signature(place, names), cause.line if cause else "")
+
+
+def signature_of(cause: causes.RootCause, suffix: str = "") -> str:
+    """`@error(kind)` and a suffix as a signature, in which the names are set apart."""
+    names = cause.names or ("" if cause.frame else cause.doubtful_key)
+    if not names:
+        return cause.kind + suffix
+    is_doubtful = not cause.names or cause.message.startswith(_MISSING_OBJECT)
+    return _signature(cause.kind.removesuffix(names), _doubtful(names + suffix) if is_doubtful else names + suffix)
 
 
 def kind_text(form: str, cause_form: str, marks: ErrorMarks, *, per_frame: bool) -> str:
     """What a rule groups by, given the forms of a message and of `marks.cause`."""
-    form = _without_values(form, per_frame=per_frame) if marks.counts_text else ""
-    form = masking.with_cause(form, _without_values(cause_form, per_frame=per_frame))
+    form = without_values(form, masks_quotes=per_frame) if marks.counts_text else ""
+    form = masking.with_cause(form, without_values(cause_form, masks_quotes=per_frame))
     return f"{form}{BEFORE_SIGNATURE}{marks.signature}" if marks.signature else form
 
 
@@ -96,10 +109,10 @@ def _signature(place: str, names: str) -> str:
 
 
 @functools.lru_cache(CACHED_FORMS)
-def _without_values(form: str, *, per_frame: bool) -> str:
+def without_values(form: str, *, masks_quotes: bool) -> str:
     """Mask more than patterns do, which cannot change because saved queries name them."""
     form = _MAY_BE_DATE.sub(_masked_date, form)
-    if not per_frame:
+    if not masks_quotes:
         return form
     if pair := _ERROR_PAIR.search(form):  # As in JSON, only the text and the error count.
         text = _OTHER_PAIR.sub("", form[: pair.start()])

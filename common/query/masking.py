@@ -26,6 +26,7 @@ FORM_CHARACTERS = 400
 _BEFORE_CAUSE = "  "  # no form has two blanks in a row
 _DELIMITERS = r""" ,;:=|"'()\[\]{}<>"""
 _WORD = f"[^{_DELIMITERS}]+"
+SPELLED_WORD = f"(?:{MARKS[VALUE]}|[^{_DELIMITERS}])+"  # a word in a result of `spelled`
 _PART = r"[a-z0_.@$%+~*#&?!^/\\\x{c0}-\x{52f}-]"  # of a value; scripts without spaces between words are left out
 _STRING = r'"((?:[^"\\]|\\.)*)"'
 _MONTH, _DAY = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)", "(?:mon|tue|wed|thu|fri|sat|sun)"

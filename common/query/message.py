@@ -12,6 +12,7 @@ from functools import cached_property
 from common.formats import colours
 from common.formats.wrappers import unwrapped
 from common.query import error_kinds, sources, tree
+from common.query.kinds import keys
 from common.query.labels import Label, is_in_line, label_of, labels_of
 from common.query.levels import level_of
 from common.query.loki import json_lines, notes, origins
@@ -120,6 +121,11 @@ class DecodedMessage:
         """The form by which patterns group this message."""
         error = error_of(self.fields)
         return with_error(form_of(self._text), error and form_of(error))
+
+    @cached_property
+    def kind(self) -> str:
+        """Its `@record(kind)`."""
+        return keys.spelled(keys.key_of(self._text, self.fields))
 
     def satisfies(self, condition: Condition) -> bool:
         return tree.holds(condition, self.passes)
@@ -278,6 +284,8 @@ class DecodedMessage:
                 return sources.source_of(subject, self._text, self.fields)
             case Builtin.ANY_TEXT | Builtin.ANY_VALUE:
                 return self._texts
+            case Builtin.RECORD_KIND:
+                return {subject: self.kind}
             case Builtin():
                 value = error_kinds.part_of(tree.ERROR_DIMENSIONS[subject], self._text, self.fields)
                 return {} if value is None else {subject: value}

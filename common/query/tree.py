@@ -17,7 +17,7 @@ from msgspec import Meta, Struct
 
 from common.formats.colours import mentions_colours, without_colours
 from common.query import arrays, masking, networks, quantities
-from common.query.dimensions import ERROR_PARTS
+from common.query.dimensions import ERROR_PARTS, RECORD_KIND
 from common.query.skeletons import skeleton_of
 from common.query.text import composed, folded
 
@@ -40,14 +40,16 @@ class Builtin(enum.IntEnum):
     HOST = 5
     ANY_VALUE = 6  # the text and every field, with numbers and notes; see `common.query.loki.required`
     JSON_LINE = 7  # only for a Regex: a collected line as its program wrote it; see `common.query.loki.json_lines`
-    ERROR_TYPE = 8  # this and the following are derived by `common.query.error_kinds`
+    ERROR_TYPE = 8  # this and the next three are derived by `common.query.error_kinds`
     ERROR_FRAME = 9
     ERROR_MESSAGE = 10
     ERROR_KIND = 11
+    RECORD_KIND = 12  # see `common.query.kinds`
 
 
 Subject = Builtin | str  # a string is the composed name of a field, or stands for one of `common.query.labels`
 ERROR_SUBJECTS = {name: Builtin[f"ERROR_{part.upper()}"] for name, part in ERROR_PARTS.items()}
+ERROR_SUBJECTS[RECORD_KIND] = Builtin.RECORD_KIND  # It reads the exception too.
 ERROR_DIMENSIONS: dict[Subject, str] = {subject: name for name, subject in ERROR_SUBJECTS.items()}
 LABEL_MARK = "\0label:"  # begins the subject of a label
 ValueKind = Literal["number", "duration", "size", "address"]

@@ -367,6 +367,7 @@ ROUTES: Mapping[str, Route] = {
             (400, 414, 503),
             query={
                 "new_since": (_Moment, "Only patterns that no match had before this time, not even before `from`"),
+                "by": (Literal["pattern", "kind"], "With `kind`, list the values of `@record(kind)`"),
                 "top": (_Top, "Maximum patterns, by default 50"),
                 "sort": (Literal["count", "new"], "With `new`, the patterns with the latest `first_ever` come first"),
                 "with": (Literal["services"], "Add the services of each pattern, which takes a second scan"),

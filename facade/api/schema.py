@@ -8,6 +8,7 @@ from common.config import Limits
 from common.protocol.content import MESSAGE_BYTES, UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import NAME_CHARACTERS
+from common.query.kinds.keys import Category
 
 EVENTS = "text/event-stream"
 
@@ -303,6 +304,7 @@ class ListedPattern(Struct, frozen=True):
     title: Annotated[str, Meta(description="The pattern for people: with exceptions' names, without Python's headings")]
     services: Annotated[list[str], Meta(description="For `with=services`: the most frequent first")] | UnsetType = UNSET
     first_ever: Annotated[str, Meta(description="For `sort=new`: `first`, also before `from`")] | UnsetType = UNSET
+    category: Annotated[Category, Meta(description="For `by=kind`: what decides the kind")] | UnsetType = UNSET
 
 
 class Trend(Struct, frozen=True, rename={"start": "from"}):

@@ -16,15 +16,18 @@ from common.query.dimensions import (
     OF_ERRORS,
     PATTERN,
     PRESENT,
+    RECORD_KEY,
+    RECORD_KIND,
     TEXT,
     TOPIC,
     characters_of,
     is_field,
     skeleton_field,
 )
+from common.query.kinds.keys import spelled
 from common.query.labels import label_of, may_read_text
 from common.query.schema import INTERNAL
-from nodes.query import errors, grouping, masking, staged
+from nodes.query import errors, grouping, masking, record_kinds, staged
 from nodes.query.reducers import aggregates
 from nodes.storage.batch import Batch, columns_named
 
@@ -70,6 +73,8 @@ def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
         return errors.part(batch, dimension, mask)
     if dimension in (KIND, KIND_PER_FRAME):
         return errors.kinds(batch, mask, per_frame=dimension == KIND_PER_FRAME)
+    if dimension in (RECORD_KIND, RECORD_KEY):
+        return record_kinds.of_batch(batch, mask, spelled if dimension == RECORD_KIND else str)
     if dimension == LEVEL:
         columns = [batch.levels()]
     elif dimension == TOPIC:

@@ -49,15 +49,22 @@ def part(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
 def kinds(batch: Batch, mask: pa.Array, *, per_frame: bool) -> pa.Array:
     """`kind_text` for each selected message, as a dictionary array."""
     read = functools.partial(error_kinds.marks_of, per_frame=per_frame)
-    marks: list[ErrorMarks]
-    marks, indices = _read_distinct(batch.as_stored(), mask, read, lambda marks: _has_digit(marks.signature))
-    cause_forms = masking.of_texts(pa.array([each.cause for each in marks])).to_pylist() if marks[1:] else [""]
+    distinct, cause_forms, numbers = marks(batch.as_stored(), mask, read)
 
     def join(form: str, index: int) -> str:
-        return error_kinds.kind_text(form, cause_forms[index], marks[index], per_frame=per_frame)
+        return error_kinds.kind_text(form, cause_forms[index], distinct[index], per_frame=per_frame)
 
-    numbers = pa.DictionaryArray.from_arrays(indices, pa.arange(0, len(marks)))
     return masking.joined(masking.of_batch(batch, mask), numbers, join)
+
+
+def marks(
+    batch: Batch, mask: pa.Array, read: Callable[[str, Mapping[str, str]], ErrorMarks]
+) -> tuple[list[ErrorMarks], list[str], pa.Array]:
+    """The distinct marks, the forms of their causes, and as a dictionary array each selected message's index."""
+    distinct, indices = _read_distinct(batch, mask, read, lambda each: _has_digit(each.signature))
+    lines = [each.cause for each in distinct]
+    cause_forms = masking.of_texts(pa.array(lines)).to_pylist() if any(lines) else lines
+    return distinct, cause_forms, pa.DictionaryArray.from_arrays(indices, pa.arange(0, len(distinct)))
 
 
 def _read_distinct(
@@ -116,7 +123,7 @@ class _Suspects:
             if name in clues or causes.is_companion(name, clues):
                 column = batch.field_where(name, self.mask)
                 if column is not None and column.null_count < len(column):
-                    self._fields[name] = _without_unused(column)
+                    self._fields[name] = without_unused(column)
 
     def groups(self) -> pa.Array:
         """Give messages with equal shapes the same number. Groups are numbered in the order of their first message."""
@@ -171,7 +178,7 @@ def _has_clue(column: pa.Array) -> pa.Array:
     return pc.match_substring_regex(column, f"(?i){causes.CLUE}").fill_null(fill_value=False)
 
 
-def _without_unused(column: pa.Array) -> pa.Array:
+def without_unused(column: pa.Array) -> pa.Array:
     """A column as a dictionary array without unused values."""
     column = column.dictionary_encode()
     used = column.indices.dictionary_encode()

@@ -27,7 +27,7 @@ from common.query.loki import required
 from common.query.loki.readings import Asked, decode_reading
 from common.query.text import LAYOUT, NOTES, composed
 from common.query.tree import Builtin
-from nodes.query import colours, errors, json_lines, masking, parsing_terms, pruning, sources, substrings
+from nodes.query import colours, errors, json_lines, masking, parsing_terms, pruning, record_kinds, sources, substrings
 from nodes.query.pushed import subjects as pushed_subjects
 from nodes.storage.batch import Batch, spellings_of
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
@@ -100,6 +100,8 @@ class Evaluator:
             return self._test_numbers(term, wanted)
         if isinstance(term, tree.Regex) and term.subject is Builtin.JSON_LINE:
             return self._test_json_lines(term, wanted)
+        if term.subject is Builtin.RECORD_KIND:
+            return _spread(self._test_column(term, record_kinds.of_batch(self._batch, wanted)), wanted)
         if term.subject in tree.ERROR_DIMENSIONS:
             values = errors.part(self._batch, tree.ERROR_DIMENSIONS[term.subject], wanted)
             return _spread(self._test_column(term, values), wanted)

@@ -54,7 +54,7 @@ def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
     if mask is not None and not mask.false_count:
         mask = None
     stored = batch.stored if isinstance(batch, StagedBatch) else batch  # Stages do not change the form of a message.
-    text_forms = _of_stored_texts(stored, mask)
+    text_forms = of_stored_texts(stored, mask)
 
     # The form of a message also includes that of its error, which is in the first of the ERROR_FIELDS that it has.
     error_columns = [column for column in map(stored.field, ERROR_FIELDS) if column is not None]
@@ -76,7 +76,8 @@ def joined(forms: pa.Array, others: pa.Array, join: Callable[[str, Any], str]) -
     return pa.array(texts, pa.string()).dictionary_encode().take(pairs.indices)
 
 
-def _of_stored_texts(batch: Batch, mask: pa.Array | None) -> pa.Array:
+def of_stored_texts(batch: Batch, mask: pa.Array | None) -> pa.Array:
+    """Like `of_batch`, but without the errors in fields."""
     if (shapes := batch.shapes()) is None:
         return of_texts(batch.texts() if mask is None else batch.texts_where(mask))
     if mask is None and batch.is_whole_part:

@@ -77,7 +77,7 @@ WHOLE_QUERY = (
         ("@error(type)=KeyError", "@error(type) = KeyError"),
         rf"{_START}({ERROR_NAME})(?:(!?[=~])|:)(?=[^\s=])",
         lambda match, _: f"{match[1]} {match[2] or '='} ",
-        "After @error(…), put blanks around the operator. Without them, the whole is a word.",
+        "After @error(…) and @record(kind), put blanks around the operator. Without them, the whole is a word.",
     ),
     Rewrite(
         ("@error(type) in (KeyError, OSError)", "@error(type) = (KeyError, OSError)"),

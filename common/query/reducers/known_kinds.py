@@ -94,14 +94,16 @@ class FormRow(NamedTuple):
         return cls(key, int(messages or 0), int(first_ms or 0), int(last_ms or 0))
 
 
-def dimensions_of(by: Sequence[str], *, per_frame: bool) -> tuple[str, ...]:
+def dimensions_of(by: Sequence[str], *, per_frame: bool, per_kind: bool = False) -> tuple[str, ...]:
     """What a rule groups by."""
+    if per_kind:
+        return (*by, dimensions.RECORD_KEY)
     return (*by, dimensions.KIND_PER_FRAME if per_frame else dimensions.KIND)
 
 
-def forms_plan(by: Sequence[str], *, per_frame: bool) -> Plan:
+def forms_plan(by: Sequence[str], *, per_frame: bool, per_kind: bool = False) -> Plan:
     """The table of the forms in each group."""
-    names = dimensions_of(by, per_frame=per_frame)
+    names = dimensions_of(by, per_frame=per_frame, per_kind=per_kind)
     named = tuple(Dimension(f"by{index}", Value(name)) for index, name in enumerate(names))
     columns = Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))
     as_numbers = Math("first", Value("first")), Math("last", Value("last"))
@@ -127,6 +129,9 @@ class KnownKinds:
     def has(self, key: GroupForm, time_ms: int) -> bool:
         """True if a form has occurred within the duration before a time, or after that time."""
         return key in self.last_ms and self.last_ms[key] > time_ms - self._duration_ms
+
+    def recognise(self, key: GroupForm) -> None:
+        """A subclass with a further source of known forms looks a form up there."""
 
     def add(self, key: GroupForm, time_ms: int) -> None:
         """Note that a form has occurred at a time. If a family or the whole memory grows large, forms are dropped."""

@@ -17,6 +17,7 @@ from common.errors import QueryError
 from common.query import levels, masking, membership, numbers, quantities, sources
 from common.query.dimensions import ERROR_NAME, ERROR_PARTS, TOPIC
 from common.query.dimensions import LEVEL as LEVEL_NAME
+from common.query.kinds import terms as kind_terms
 from common.query.text import composed, folded
 from common.query.tree import (
     ERROR_SUBJECTS,
@@ -257,6 +258,11 @@ class ConditionParser:
         if subject is Builtin.ERROR_TYPE and text is None and len(parts) == 1:  # People leave out the package.
             name = folded(parts[0])
             return Or((Equals(subject, name), *(Wildcard(subject, ("", mark + name)) for mark in ".:\\")))
+        if subject is Builtin.RECORD_KIND and len(parts) == 1 and kind_terms.ANY in parts[0]:
+            try:
+                return Regex(subject, kind_terms.expression_of(composed(parts[0])))
+            except ValueError:
+                self.fail("this kind is too long for its wildcards", '@record(kind) = "GET /<*> 404"', start)
         if len(parts) == 1:
             value = self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0])
             return membership.widened(numbers.equality(subject, value))

@@ -10,7 +10,8 @@ from common import ids
 from common.protocol.alert_rules import Group, Rule
 from common.protocol.notifications import CAUSE, FLOOD_KINDS, PATTERN
 from common.query import masking
-from common.query.error_kinds import AFTER_DOUBTFUL_NAME, BEFORE_NAMES
+from common.query.kinds import keys
+from common.query.kinds.new_requests import NewRequests, of_past
 from common.query.reducers.known_kinds import FormRow, KnownKinds, MessageKind, forms_plan
 from facade.api.alerts.bounded import BoundedTables, ExhaustedError, ranges
 from facade.api.alerts.firings import Firing
@@ -40,7 +41,7 @@ def replay(tables: BoundedTables, rule: Rule, from_ms: int, to_ms: int) -> NewKi
     step_ms = max(rule.new_ms, (to_ms - from_ms) // STEPS)
     steps = [(begin_ms, min(begin_ms + step_ms, to_ms)) for begin_ms in range(from_ms, to_ms, step_ms)]
     past_ms = max(from_ms - rule.new_ms, 0)
-    plan = forms_plan(rule.by, per_frame=rule.per_frame)
+    plan = forms_plan(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind)
     rows: list[FormRow] = []
     read_ms = to_ms  # Everything from this time on has been read.
     with contextlib.suppress(ExhaustedError):
@@ -52,10 +53,11 @@ def replay(tables: BoundedTables, rule: Rule, from_ms: int, to_ms: int) -> NewKi
         warnings.append(f"The preview has read back only to {ids.text_of_ms(read_ms)}, so some kinds may not be new.")
 
     known = KnownKinds(rule.new_ms)
+    requests = NewRequests(known)
     arrivals = defaultdict[int, list[FormRow]](list)  # by the start of their interval of TOGETHER_MS
     for row in tables.paced(rows):
         if row.first_ms < from_ms:
-            known.add(row.key, row.last_ms)
+            known.add(of_past(row).key, row.last_ms)
         else:
             arrivals[row.first_ms // TOGETHER_MS * TOGETHER_MS].append(row)
 
@@ -66,9 +68,12 @@ def replay(tables: BoundedTables, rule: Rule, from_ms: int, to_ms: int) -> NewKi
             warnings.append(f"The preview had no time for the kinds since {ids.text_of_ms(arrival_ms)}.")
             break
         first_ms_by_key = {row.key: row.first_ms for row in arrivals[arrival_ms]}
-        _add_firings(firings, known.new_kinds(first_ms_by_key), min(first_ms_by_key.values()))
         for row in arrivals[arrival_ms]:
-            known.add(row.key, row.last_ms)
+            if not known.has(row.key, row.first_ms):
+                requests.count(row.key, row.messages, arrival_ms)
+        _add_firings(firings, requests.new_kinds(first_ms_by_key), min(first_ms_by_key.values()))
+        for row in arrivals[arrival_ms]:
+            requests.make_known(row.key, row.last_ms)
 
     matches = sum(row.messages for row in rows if row.first_ms >= from_ms)
     return NewKindsReplay(firings, matches, " ".join(warnings))
@@ -80,9 +85,9 @@ def _add_firings(firings: dict[Group, list[Firing]], kinds: Sequence[MessageKind
         firings[()].append(Firing(time_ms, time_ms, {"new_kinds": len(kinds)}))
         return
     for kind in kinds:
-        pattern, cause = map(masking.shown, masking.split_cause(kind.template))
+        pattern, cause = map(keys.shown, masking.split_cause(kind.template))
         if not pattern:  # only its exception counts
-            pattern = cause or kind.forms[0].signature.removesuffix(AFTER_DOUBTFUL_NAME).replace(BEFORE_NAMES, "")
+            pattern = cause or keys.shown(keys.exact(kind.forms[0].signature))
             cause = ""
         firing = Firing(time_ms, time_ms, {PATTERN: pattern, CAUSE: cause} if cause else {PATTERN: pattern})
         firings[kind.group].append(firing)

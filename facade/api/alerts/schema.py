@@ -44,6 +44,7 @@ class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     lasting: Annotated[Duration | None, Meta(description="With `window`: fire and resolve only after this time")] = None
     new: Annotated[Duration | None, Meta(description="Fire for each kind of message not seen for this time")] = None
     per_frame: Annotated[bool | None, Meta(description="With `new`: an exception from another function is new")] = None
+    per_kind: Annotated[bool | None, Meta(description="With `new`: the kinds are those of `@record(kind)`")] = None
 
 
 class MuteRequest(Struct, frozen=True, forbid_unknown_fields=True, rename={"duration": "for"}):
@@ -157,6 +158,7 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     lasting: Annotated[str | None, Meta(description="How long its condition must last before it fires or resolves")]
     new: Annotated[str | None, Meta(description="It fires for any kind of message not seen for this time")]
     per_frame: Annotated[bool, Meta(description="With `new`: an exception from another function is new")]
+    per_kind: Annotated[bool, Meta(description="With `new`: the kinds are those of `@record(kind)`")]
     state: Annotated[
         Literal["ok", "firing", "muted", "unknown"], Meta(description="`unknown` unless a node has evaluated it")
     ]

@@ -46,8 +46,9 @@ def rule(
     is_computed = is_stored_table(body.query, is_expected=needs_table, has_topics=has_topics)
     if body.new is not None:
         _check_new(body, is_computed=is_computed)
-    elif body.per_frame:
-        raise RequestError("per_frame says what a new kind is, so it needs new, such as level>=error with new 30d")
+    elif body.per_frame or body.per_kind:
+        option = "per_kind" if body.per_kind else "per_frame"
+        raise RequestError(f"{option} says what a new kind is, so it needs new, such as level>=error with new 30d")
     _check_condition(body, is_computed=is_computed)
     _check_options(body)
     if is_computed:
@@ -85,6 +86,7 @@ def rule(
         for_ms=duration_ms(body.lasting, "for", 0, LATE_MS),
         new_ms=duration_ms(body.new, "new", 1_000),
         per_frame=bool(body.per_frame),
+        per_kind=bool(body.per_kind),
     )
 
 
@@ -199,6 +201,10 @@ def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
     for member, value in {"for": body.lasting, "delay": body.delay, "remind": body.remind}.items():
         if value is not None:
             raise RequestError(f"new reports each kind once, when it arrives; write it without {member}, {example}")
+    if body.per_kind and body.per_frame:
+        raise RequestError("per_kind already tells exceptions apart by their frame; leave per_frame out")
+    if dimensions.RECORD_KIND in names(body.by):
+        raise RequestError(f"leave {dimensions.RECORD_KIND} out of by, and give per_kind instead")
     if "@pattern" in names(body.by):
         raise RequestError(f"new already tells the kinds of messages apart; leave @pattern out of by, {example}")
     if len(names(body.by)) >= dimensions.DIMENSIONS:  # the kind is the last dimension

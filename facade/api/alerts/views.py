@@ -80,6 +80,7 @@ def alert(
         lasting=_duration(rule.for_ms),
         new=_duration(rule.new_ms),
         per_frame=rule.per_frame,
+        per_kind=rule.per_kind,
         state=shown_state,
         muted_until=_time(entry.muted_until_ms) if is_muted else None,
         muted_groups=muted_groups,

@@ -3,6 +3,8 @@
 The *form* of a message is its text with the variable parts, such as numbers, masked. The nodes count the messages of
 each form. The facade merges similar forms into one *template*, which clients see as a *pattern*. With `new_since`, it
 also scans the *history* before that time, and lists only the patterns that do not occur there.
+
+With `by=kind`, the keys of `common.query.kinds` take the place of the forms.
 """
 
 import heapq
@@ -23,12 +25,14 @@ from common.protocol.messages import Classified, Classify
 from common.protocol.summaries import FormCount
 from common.protocol.tables import Tabulate, encoded_plan
 from common.query import masking, parser
+from common.query.dimensions import PATTERN, RECORD_KIND
+from common.query.kinds import keys, listing
 from common.query.levels import LEVELS
 from common.query.plan import StagedQuery
 from common.query.reducers import templates
 from common.query.reducers.templates import Paced, Seen
 from common.query.steps import trend_step_ms
-from common.query.syntax.conditions import QUERY_CHARACTERS
+from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
 from common.query.text import fields_of
 from common.query.tree import HasElement, Or
 from common.telemetry.metrics import Timing
@@ -40,7 +44,7 @@ from facade.client.client import Client
 from facade.client.scans import DividedScan, Merger
 from facade.client.tables import tabulate
 
-OWN_PARAMETERS = ("new_since", "top", "sort", "with")
+OWN_PARAMETERS = ("new_since", "top", "sort", "with", "by")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
 TOP = 50  # A response lists this many patterns by default.
 # These are the time limits of the three steps of a request. Their sum stays below the 60 s after which proxies close a
@@ -71,6 +75,7 @@ class PatternQuestion(NamedTuple):
     top: int
     newest_first: bool = False
     with_services: bool = False
+    by_kind: bool = False
 
 
 def parse(
@@ -91,8 +96,13 @@ def parse(
     extras = given.get("with", "")
     if extras not in ("", "services"):
         raise RequestError(f"for patterns, with takes only services, not {extras[:40]!r}")
+    by = given.get("by") or "pattern"
+    if by not in ("pattern", "kind"):
+        raise RequestError(f"for patterns, by must be pattern or kind, not {by[:40]!r}")
     top = query.number(given, "top", TOP)
-    return PatternQuestion(wanted, history_end, top, newest_first=sort == "new", with_services=bool(extras))
+    return PatternQuestion(
+        wanted, history_end, top, newest_first=sort == "new", with_services=bool(extras), by_kind=by == "kind"
+    )
 
 
 @dataclass(slots=True)
@@ -191,6 +201,15 @@ class _Example(NamedTuple):
         """The text from which its pattern takes the case of words."""
         return f"{self.text[:EXAMPLE_CHARACTERS]} {self.error[:EXAMPLE_CHARACTERS]}"
 
+    def title(self, template: str) -> str:
+        """The headline of its row."""
+        category = keys.category_of(template)
+        if category == "pattern":
+            return title_of(template, self.text, self.error)
+        if category == "exception" and self.listed and self.listed.error:
+            return self.listed.error.line
+        return keys.shown(template)
+
 
 class PatternSearch:
     """Finds the patterns for one request. Its methods raise UnavailableError."""
@@ -222,12 +241,14 @@ class PatternSearch:
         history_end = question.history_end
         # With `new_since`, the range starts no earlier than where the history ends.
         after = max(wanted.after, ids.previous(history_end)) if history_end else wanted.after
-        tallies = self._tallies(Classify(after=after, before=wanted.before, search=wanted.search), RANGE_S)
+        classify = partial(Classify, search=wanted.search, kinds=question.by_kind)
+        tallies = self._tallies(classify(after=after, before=wanted.before), RANGE_S)
         if history_end and tallies:
-            history = Classify(before=history_end, search=wanted.search, dated=False)
+            history = classify(before=history_end, dated=False)
             forms_by_template = dict(self._new(tallies, history))
         else:
-            forms_by_template = dict(templates.merged(tallies, self._paced))
+            counts = {form: tally.messages for form, tally in tallies.items()}
+            forms_by_template = dict(listing.merged(counts, self._paced))
         totals = self._totals(forms_by_template, tallies)
 
         def importance(template: str) -> tuple[int, int, str]:
@@ -238,9 +259,7 @@ class PatternSearch:
         first_ms = {template: total.first_ms for template, total in totals.items()}
         if question.newest_first:
             if after and totals and not history_end:
-                first_ms |= self._first_times(
-                    totals, Classify(before=ids.first_id(ids.time_ms(after) + 1), search=wanted.search)
-                )
+                first_ms |= self._first_times(totals, classify(before=ids.first_id(ids.time_ms(after) + 1)))
             chosen = heapq.nlargest(question.top, totals, key=lambda template: (first_ms[template], template))
         else:
             chosen = heapq.nlargest(question.top, totals, key=importance)
@@ -251,7 +270,8 @@ class PatternSearch:
             # The scan may have ended early, and a table has no time limit. So it reads no further back.
             oldest_ms = min(totals[template].first_ms for template in chosen)
             counted = replace(wanted, after=ids.last_id(oldest_ms - 1) if oldest_ms else "")
-            services = self._services(counted, {template: forms_by_template[template] for template in chosen})
+            members = {template: forms_by_template[template] for template in chosen}
+            services = self._services(counted, members, RECORD_KIND if question.by_kind else PATTERN)
 
         step_ms, steps = _steps(wanted, list(tallies.values()))
         examples = self._examples([totals[template].last_id for template in chosen], EXAMPLES_S)
@@ -262,19 +282,26 @@ class PatternSearch:
             trend = Counter[int]()
             for form in self._paced(forms_by_template[template]):
                 trend.update(_coarser(tallies[form].trend, step_ms))
+            if question.by_kind:
+                term = self._kind_term(
+                    template, listing.excluded_from(template, forms_by_template, self._paced(tallies))
+                )
+            else:
+                term = f"{PATTERN}={_quoted(masking.spelled(template))}"
             listed.append(
                 ListedPattern(
-                    pattern=masking.shown(template, example.words),
-                    query=self._query(template, search),
+                    pattern=keys.shown(template, example.words),
+                    query=self._query(term, search),
                     messages=total.messages,
                     level=LEVELS[total.level] if total.level >= 0 else None,
                     trend=[trend[begin_ms] for begin_ms in steps],
                     first=ids.text_of_ms(total.first_ms),
                     last=ids.time_text(total.last_id),
                     example=example.listed,
-                    title=title_of(template, example.text, example.error),
+                    title=example.title(template),
                     services=services.get(template, UNSET),
                     first_ever=ids.text_of_ms(first_ms[template]) if question.newest_first else UNSET,
+                    category=keys.category_of(template) if question.by_kind else UNSET,
                 )
             )
         return PatternList(
@@ -340,27 +367,26 @@ class PatternSearch:
                 "narrow the query."
             )
         earlier = merger.tallies
-        # A form can only fit a template that has the same separators between its words.
-        oldest_first = defaultdict[tuple[str, ...], list[str]](list)
+        oldest_first = defaultdict[str, list[str]](list)
         for form in self._paced(sorted(earlier, key=lambda form: earlier[form].first_ms)):
-            oldest_first[tuple(masking.split(form)[::2])].append(form)
+            oldest_first[listing.family_of(form)].append(form)
         first_ms = {}
         for template in self._paced(wanted):
-            similar = oldest_first[tuple(masking.split(template)[::2])] if masking.ANY_WORD in template else [template]
+            similar = oldest_first[listing.family_of(template)] if listing.is_template(template) else [template]
             for form in self._paced(similar):
-                if form in earlier and masking.fits(form, template):
+                if form in earlier and listing.fits(form, template):
                     first_ms[template] = earlier[form].first_ms
                     break
         return first_ms
 
-    def _services(self, wanted: query.Query, forms_by_template: dict[str, list[str]]) -> dict[str, list[str]]:
+    def _services(
+        self, wanted: query.Query, forms_by_template: dict[str, list[str]], dimension: str
+    ) -> dict[str, list[str]]:
         """The services of the messages of each template, the most frequent first."""
         template_of = {
-            masking.spelled(form): template
-            for template, forms in forms_by_template.items()
-            for form in self._paced(forms)
+            keys.spelled(form): template for template, forms in forms_by_template.items() for form in self._paced(forms)
         }
-        plan = encoded_plan(parser.parse_table("| stats count() by @pattern, @service").plan)
+        plan = encoded_plan(parser.parse_table(f"| stats count() by {dimension}, @service").plan)
         request = Tabulate(after=wanted.after, before=wanted.before, search=wanted.search, plan=plan)
         counts = {template: Counter[str]() for template in forms_by_template}
         with tabulate(self._client, request, self._timing, self._must_end) as table:
@@ -386,8 +412,8 @@ class PatternSearch:
                 "Some patterns may resemble old ones: the earlier messages have too many different texts."
             )
         recent = {form: Seen(tally.messages, tally.level) for form, tally in self._paced(tallies.items())}
-        for template, members in templates.new_among(recent, merger.earlier, self._paced):
-            if merger.lacks_forms:
+        for template, members in listing.new_among(recent, merger.earlier, self._paced):
+            if merger.lacks_forms and not keys.request_of(template):
                 # An old form that is unknown here might fit the template, so each form is listed by itself.
                 yield from ((form, [form]) for form in members)
             else:
@@ -424,9 +450,19 @@ class PatternSearch:
             examples += self._client.scheduler.all(calls[start : start + EXAMPLES_AT_ONCE])
         return examples
 
-    def _query(self, template: str, search: str | None) -> str:
-        """A result of `_as_one_query`, narrowed to a template."""
-        term = f"@pattern={_quoted(masking.spelled(template))}"
+    def _kind_term(self, template: str, excluded: list[str]) -> str:
+        """The condition for the kinds that fit a template, but for some."""
+        term = f"{RECORD_KIND} = {_quoted(keys.spelled(template))}"
+        if not excluded:
+            return term
+        exact = f"{term} -{RECORD_KIND} = ({', '.join(_quoted(keys.spelled(key)) for key in excluded)})"
+        if len(exact) <= QUERY_CHARACTERS and len(excluded) <= TERMS // 2:  # The search has terms too.
+            return exact
+        self._notes.append(f"The query for {keys.shown(template)} also finds paths that it does not count.")
+        return term
+
+    def _query(self, term: str, search: str | None) -> str:
+        """A result of `_as_one_query`, narrowed by a term."""
         if search is not None and len(search) + len(term) <= QUERY_CHARACTERS:
             return search + term
         self._notes.append("The search is too long to be part of each query; give it as a second q.")

@@ -29,8 +29,20 @@ from common.formats.wrappers import unwrapped
 from common.protocol.alert_rules import LATE_MS, Group, Rule, RuleEntry, RuleKind
 from common.protocol.alerts import MatchTally, Watch
 from common.protocol.content import Message
-from common.protocol.notifications import CAUSE, ERROR_KIND, FRAME, LINES, PATTERN, TEMPLATE, Notification, Occasion
+from common.protocol.notifications import (
+    CAUSE,
+    ERROR_KIND,
+    FRAME,
+    LINES,
+    PATTERN,
+    RECORD_KIND,
+    TEMPLATE,
+    Notification,
+    Occasion,
+)
 from common.query import masking
+from common.query.kinds import keys
+from common.query.kinds.new_requests import NewRequests, of_past
 from common.query.message import DecodedMessage
 from common.query.reducers import templates
 from common.query.reducers.known_kinds import MOST_FORMS, TEMPLATE_FORMS, GroupForm, MessageKind, dimensions_of
@@ -64,6 +76,7 @@ class NewKinds(Condition):
         self.state = replace(self.state, kind=RuleKind.ANY, kinds=StoredKinds(), is_edited=False, release=VERSION)
         has_all_digests = stored.is_complete and state.release == VERSION  # another release may mask otherwise
         self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests)
+        self._requests = NewRequests(self._known)
         self._past = PastForms(self._oldest_ms, self.state.checked_ms)
         self._reports = RecentReports(rule.new_ms)
         # The kinds that the next summary only counts
@@ -76,7 +89,7 @@ class NewKinds(Condition):
     def watch(self, position: str) -> Watch:
         rule = self.rule
         step_ms = min(max(rule.new_ms, 60_000), LATE_MS)  # so that one tally does not span a kind's absence
-        by = dimensions_of(rule.by, per_frame=rule.per_frame)
+        by = dimensions_of(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind)
         return Watch(position=position, search=rule.search, topics=rule.topics, by=by, step_ms=step_ms, groups=GROUPS)
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
@@ -95,6 +108,7 @@ class NewKinds(Condition):
                 continue
             else:
                 self._add_candidate(tally)
+                self._requests.count(key, tally.messages, self._now_ms)
             self._due_ms = min(self._due_ms, self._now_ms)
 
     def advance(self, read_ms: int, _serving_ms: int, *, is_last: bool) -> None:
@@ -176,7 +190,8 @@ class NewKinds(Condition):
             return
         for number, row in enumerate(self._past.rows, 1):
             candidate = self.groups.get(row.key.values)
-            self._known.learn(row, candidate.latest if candidate else None)
+            self._known.recognise(row.key)
+            self._known.learn(of_past(row), candidate.latest if candidate else None)
             if number % ROWS_AT_ONCE == 0:
                 await asyncio.sleep(0)
         self._past.rows.clear()
@@ -206,7 +221,7 @@ class NewKinds(Condition):
 
         kinds = []
         room = CANDIDATES  # how many more forms may wait for their report
-        for kind in self._known.new_kinds(first_ms):
+        for kind in self._requests.new_kinds(first_ms):
             if room <= 0:
                 self._count_unnamed(kind)
                 continue
@@ -238,7 +253,7 @@ class NewKinds(Condition):
     def _make_known(self, keys: Iterable[GroupForm]) -> None:
         for key in keys:
             if candidate := self.groups.pop(key.values, None):
-                self._known.add(key, min(_matches(candidate).to_ms - 1, self._now_ms))
+                self._requests.make_known(key, min(_matches(candidate).to_ms - 1, self._now_ms))
 
     def _matches_of(self, kind: MessageKind) -> MatchRange | None:
         """None if all its candidates were erased meanwhile."""
@@ -288,7 +303,7 @@ class NewKinds(Condition):
 
     def _name(self, kind: MessageKind, matches: MatchRange, example: Message) -> None:
         """Make the notification of one kind, and start the cooldown of its group."""
-        texts = _texts(kind, example, per_frame=self.rule.per_frame)
+        texts = _texts(kind, example, self.rule)
         notification = replace(
             self._notification(matches._replace(ids=(example.id,)), 1),
             group=kind.group,
@@ -327,7 +342,7 @@ class NewKinds(Condition):
         )
 
 
-def _texts(kind: MessageKind, example: Message, *, per_frame: bool) -> dict[str, str]:
+def _texts(kind: MessageKind, example: Message, rule: Rule) -> dict[str, str]:
     """What a notification says of a kind. The link needs a pattern of the Patterns view, which has no cause."""
     message = DecodedMessage(example.msg, example.fields)
     template, _ = masking.split_cause(kind.template)
@@ -337,9 +352,16 @@ def _texts(kind: MessageKind, example: Message, *, per_frame: bool) -> dict[str,
     texts = {PATTERN: masking.shown(template, words), TEMPLATE: masking.spelled(template)}
     if cause := root_cause(example.msg, message.fields):
         details = {CAUSE: cause.printed}
-        if per_frame:
+        if rule.per_frame or rule.per_kind:
             details = {CAUSE: cause.line, FRAME: cause.frame, ERROR_KIND: cause.kind}
         texts |= {name: text for name, text in details.items() if text}
+    if rule.per_kind:
+        key = kind.template or keys.exact(kind.forms[0].signature)
+        texts[RECORD_KIND] = keys.spelled(key)
+        if keys.category_of(key) == "request":
+            return {PATTERN: keys.shown(key), TEMPLATE: texts[TEMPLATE], RECORD_KIND: texts[RECORD_KIND]}
+        if keys.category_of(key) == "pattern":
+            texts[PATTERN] = keys.shown(key, words)
     return texts
 
 

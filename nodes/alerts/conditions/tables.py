@@ -121,7 +121,9 @@ class Tables:
         """Up to `limit` forms of the matches in their groups."""
         async with self._learning:  # a long history takes many tables, so it leaves room for those of other rules
             answer = await self._table(
-                rule, span, Plan((*forms_plan(rule.by, per_frame=rule.per_frame).stages, Limit(limit)))
+                rule,
+                span,
+                Plan((*forms_plan(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind).stages, Limit(limit))),
             )
         return [*map(FormRow.of, answer.rows())]
 

@@ -8,7 +8,7 @@ from urllib.parse import quote, urlencode
 from common import ids
 from common.errors import QueryError
 from common.protocol.alert_rules import MOST_RULES, RuleKind
-from common.protocol.notifications import ERROR_KIND, TEMPLATE, Occasion
+from common.protocol.notifications import ERROR_KIND, RECORD_KIND, TEMPLATE, Occasion
 from common.query import dimensions, sources
 from common.query.outline import outline
 from common.query.parser import is_pipeline, parse, parse_table
@@ -41,7 +41,10 @@ def search_link(page_url: str, content: NotificationContent) -> str:
     group = {field_of[name]: value for name, value in content.group.items() if name in field_of}
     template = new_kinds.text_of(notification, TEMPLATE) if notification.new_kinds else ""
     error_kind = new_kinds.text_of(notification, ERROR_KIND) if template else ""
-    if error_kind:
+    record_kind = new_kinds.text_of(notification, RECORD_KIND) if template else ""
+    if record_kind:
+        group[dimensions.RECORD_KIND] = record_kind
+    elif error_kind:
         group["@error(kind)"] = error_kind
     elif template:
         group[dimensions.PATTERN] = template
@@ -105,7 +108,7 @@ def _typed(search: str) -> str:
 
 def _term(dimension: str, value: str | None) -> str:
     """The condition for the value of a dimension; "" if there is none."""
-    if dimension in dimensions.ERROR_PARTS:
+    if dimension in (*dimensions.ERROR_PARTS, dimensions.RECORD_KIND):
         return f"-{dimension} = *" if value is None else f"{dimension} = {_quoted(value)}"
     field = dimensions.skeleton_field(dimension)
     if dimensions.is_field(dimension) and dimension not in sources.SUBJECTS:

@@ -14,9 +14,10 @@ import pyarrow.compute as pc
 from common import ids
 from common.protocol.messages import PAGE_BYTES, Classified, Classify
 from common.protocol.summaries import REPLY_FORMS, FormCount
+from common.query.kinds.keys import listed
 from common.query.levels import LEVELS
 from common.query.steps import TREND_STEPS, trend_step_ms
-from nodes.query import masking, searching
+from nodes.query import masking, record_kinds, searching
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer, WindowOverflowError
 from nodes.storage.batch import Batch
@@ -53,7 +54,7 @@ class PatternReducer(ParallelReducer[Classify, _BatchForms | None], answers=Clas
         mask = searching.matching(batch, self.request.search, limits)
         if not mask.true_count:
             return None
-        forms = masking.of_batch(batch, mask)
+        forms = record_kinds.of_batch(batch, mask, listed) if self.request.kinds else masking.of_batch(batch, mask)
         newer = self._table  # It has the windows that are merged already, whose messages are all newer.
         times = batch.times().filter(mask) if self.request.dated else pa.repeat(0, len(forms))
         first_ms = times[0].as_py()

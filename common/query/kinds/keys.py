@@ -1,0 +1,113 @@
+"""Gives a record its kind. Nodes compute it as a *key*, which has a form and a signature, as in `error_kinds`.
+
+| the record has | form               | signature                                 | users see                  |
+| -------------- | ------------------ | ----------------------------------------- | -------------------------- |
+| an exception   |                    | `@error(kind)` with its code              | `Error at a.js:f (EPIPE)`  |
+| a request      |                    | the method, the path's shape, the status  | `POST /cart/* 500`         |
+| anything else  | `took 0 ms`        | for rules, the columns that it names      | `took <#> ms`              |
+"""
+
+import functools
+from collections.abc import Iterable, Mapping
+from typing import Literal
+
+from common.formats import causes
+from common.formats.exceptions import wording
+from common.query import error_kinds, masking
+from common.query.error_kinds import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, BEFORE_SIGNATURE, CACHED_FORMS, ErrorMarks
+from common.query.kinds import requests
+from common.query.kinds.requests import ABSENT, Request
+from common.query.text import FieldValue, as_text
+from common.regex import lazy_regex
+
+SIGNATURE_CHARACTERS = masking.FORM_CHARACTERS - len(BEFORE_SIGNATURE)
+
+Category = Literal["exception", "request", "pattern"]
+
+_ERROR_FIELD = lazy_regex(r"(?i)(?:^|\.)(?:err(?:or)?|exception)(?:[._]?(?:message|msg|errmsg))?$")
+_MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
+
+
+def key_of(text: str, fields: Mapping[str, FieldValue]) -> str:
+    marks = marks_of(text, fields)
+    error = next((as_text(fields[name]) for name in error_fields(fields)), "")
+    error_form = next(filter(None, map(masking.form_of, filter(None, (error, marks.cause)))), "")
+    return combined(marks, requests.request_in(fields), masking.form_of(text), error_form)
+
+
+def marks_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorMarks:
+    """What the exception in a record adds to its key. If it has a type, nothing else counts."""
+    cause = causes.root_cause(text, fields)
+    if not (cause and cause.type):
+        return error_kinds.untyped_marks(text, fields, cause, per_frame=False)
+    if _MADE_UP_ERROR.fullmatch(cause.message):
+        return ErrorMarks()
+    code = f" ({cause.code})" if cause.code else ""
+    return ErrorMarks(
+        error_kinds.signature_of(cause, code)[:SIGNATURE_CHARACTERS], counts_text=False, has_trace=bool(cause.frame)
+    )
+
+
+def error_fields(names: Iterable[str]) -> list[str]:
+    """The fields that may have the text of an error: those that patterns use, and then such as `attr.error`."""
+    present = set(filter(_ERROR_FIELD.search, names))
+    usual = [name for name in causes.ERROR_FIELDS if name in present]
+    return usual + sorted(present.difference(usual))
+
+
+def combined(marks: ErrorMarks, request: Request | None, form: str, error_form: str) -> str:
+    """The key of a record, given the forms of its text and of its error."""
+    is_visitors_text = request is not None and not marks.has_trace and requests.is_access_line(form)
+    if not marks.counts_text and not is_visitors_text:
+        return exact(marks.signature)
+    if request and (requests.is_access_line(form) if request.path == ABSENT else not requests.says_more(form)):
+        if not requests.says_more(error_form):
+            return exact(request.kind)
+        if requests.is_access_line(form) or form.startswith("{"):  # Its browser would divide the error.
+            form = error_form
+    pattern = _pattern(form, error_form)
+    return f"{pattern}{BEFORE_SIGNATURE}{marks.signature}" if pattern and marks.signature else pattern
+
+
+def exact(kind: str) -> str:
+    """The key of an exception or a request."""
+    return BEFORE_SIGNATURE + kind
+
+
+def listed(key: str) -> str:
+    """A key without what only rules need, so that there is one for each value of `@record(kind)`."""
+    form, _, signature = key.partition(BEFORE_SIGNATURE)
+    if form or not signature:
+        return form
+    return exact(signature.removesuffix(AFTER_DOUBTFUL_NAME).replace(BEFORE_NAMES, ""))
+
+
+def spelled(key: str) -> str:
+    """The value of `@record(kind)` for a key, or for a template of keys."""
+    form, _, kind = listed(key).partition(BEFORE_SIGNATURE)
+    return kind or masking.spelled(form)
+
+
+def shown(key: str, example: str = "") -> str:
+    """A key for people; see `masking.shown`."""
+    form, _, kind = listed(key).partition(BEFORE_SIGNATURE)
+    return kind or masking.shown(form, example)
+
+
+def request_of(key: str) -> Request | None:
+    return Request.parse(key.removeprefix(BEFORE_SIGNATURE)) if key.startswith(BEFORE_SIGNATURE) else None
+
+
+def category_of(key: str) -> Category:
+    if not key.startswith(BEFORE_SIGNATURE):
+        return "pattern"
+    return "request" if request_of(key) else "exception"
+
+
+@functools.lru_cache(CACHED_FORMS)
+def _pattern(form: str, error_form: str) -> str:
+    """The form of a message. In an error, quoted texts are values too, unless they name a column or its like."""
+    whole = masking.with_error(form, error_form)
+    is_error = whole != form or "err" in whole or bool(wording.gist_of(whole))
+    masks_quotes = is_error and not wording.names_in(whole) and not whole.startswith("{")
+    return error_kinds.without_values(whole, masks_quotes=masks_quotes)[: masking.FORM_CHARACTERS]

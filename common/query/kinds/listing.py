@@ -1,0 +1,109 @@
+"""Merges the keys of kinds into the rows of a view. A plain form is a key too, so this also serves for patterns."""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from common.query import masking
+from common.query.kinds import keys, paths
+from common.query.kinds.requests import Request
+from common.query.kinds.terms import ANY, ANY_PATH, expression_of
+from common.query.reducers import templates
+from common.query.reducers.templates import Paced, Seen
+from common.query.tree import compiled
+
+# The query of a flood excludes the other rows with its status, and a query has limits. Further rows join the flood.
+ROWS_BESIDE_FLOOD = 40
+CHARACTERS_BESIDE_FLOOD = 2_500
+
+Row = tuple[str, list[str]]  # a template, and its keys
+
+
+def merged(counts: Mapping[str, int], paced: Paced = iter) -> Iterator[Row]:
+    """The rows for some keys, each of which has a number of messages."""
+    forms = []
+    by_status = defaultdict[str, dict[Request, int]](dict)
+    for key in paced(counts):
+        if request := keys.request_of(key):
+            by_status[request.status][request] = counts[key]
+        elif keys.category_of(key) == "exception":
+            yield key, [key]
+        else:
+            forms.append(key)
+    yield from templates.merged(forms, paced)
+    for of_status in paced(by_status.values()):
+        for template, members in paced(_merged_requests(of_status).items()):
+            yield keys.exact(template.kind), [keys.exact(member.kind) for member in members]
+
+
+def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Paced = iter) -> Iterator[Row]:
+    """The rows for those `recent` keys whose kind is not among the `earlier` ones."""
+
+    def patterns(seen: Mapping[str, Seen]) -> dict[str, Seen]:
+        return {key: seen[key] for key in paced(seen) if keys.category_of(key) == "pattern"}
+
+    recent_patterns = patterns(recent)
+    yield from templates.new_among(recent_patterns, patterns(earlier), paced)
+
+    unseen = {key: recent[key].messages for key in paced(recent) if key not in earlier and key not in recent_patterns}
+    old_requests = set(filter(None, map(keys.request_of, paced(earlier))))
+    for members in paths.by_names([*old_requests, *filter(None, map(keys.request_of, unseen))]).values():
+        if not old_requests.isdisjoint(members):
+            for member in members:
+                unseen.pop(keys.exact(member.kind), None)
+    yield from merged(unseen, paced)
+
+
+def family_of(key: str) -> str:
+    """A key can fit only the templates of its own family."""
+    request = keys.request_of(key)
+    return request.status if request else templates.punctuation(key)
+
+
+def is_template(key: str) -> bool:
+    return (masking.ANY_WORD if keys.category_of(key) == "pattern" else ANY) in key
+
+
+def fits(key: str, template: str) -> bool:
+    if not is_template(template):
+        return key == template
+    if keys.category_of(template) == "pattern":
+        return keys.category_of(key) == "pattern" and masking.fits(key, template)
+    return bool(compiled(expression_of(keys.spelled(template))).search(keys.spelled(key)))
+
+
+def excluded_from(template: str, rows: Mapping[str, Collection[str]], all_keys: Iterable[str]) -> list[str]:
+    """What fits the template of a row without belonging to it, so that the row's query must exclude it."""
+    request = keys.request_of(template)
+    if not request or ANY not in template:
+        return []
+    members = set(rows[template])
+    others = {key for key in all_keys if key.endswith(request.status) and key not in members and fits(key, template)}
+    if request.path != ANY_PATH:
+        return sorted(others)
+    covering = [other for other, its_keys in rows.items() if not others.isdisjoint(its_keys)]
+    return sorted([*covering, *others.difference(*(rows[other] for other in covering))])
+
+
+def _merged_requests(counts: Mapping[Request, int]) -> dict[Request, list[Request]]:
+    """The templates for some requests with one status, each with its requests."""
+    rows = paths.by_names(counts)
+    totals = {template: sum(map(counts.__getitem__, members)) for template, members in rows.items()}
+    flood = paths.flood_among(totals)
+    if not flood:
+        return rows
+
+    characters = 0
+    for number, template in enumerate(sorted(rows.keys() - flood, key=lambda row: (-totals[row], row))):
+        characters += len(template.kind)
+        if number >= ROWS_BESIDE_FLOOD or characters > CHARACTERS_BESIDE_FLOOD:
+            flood.add(template)
+    # Excluding `/products/<*>` from the flood's query also excludes `/products/search`, so that keeps its own row.
+    for template in rows.keys() - flood:
+        if ANY in template.path:
+            expression = compiled(expression_of(template.kind))
+            start = template.path.partition(ANY)[0]
+            flood -= {row for row in flood if row.path.startswith(start) and expression.search(row.kind)}
+    if flood:
+        members = [member for template in flood for member in rows.pop(template)]
+        rows.setdefault(paths.flood_template(flood), []).extend(members)
+    return rows

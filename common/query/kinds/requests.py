@@ -1,0 +1,128 @@
+"""Recognises the record of an HTTP request: it has a method, a path and a status, and its message says no more.
+
+Nodes apply the same roles to whole columns (`nodes.query.record_kinds`), so their expressions for values are RE2.
+"""
+
+import functools
+import re
+from collections.abc import Iterable, Mapping
+from http import HTTPMethod, HTTPStatus
+from typing import NamedTuple
+
+from common.formats.exceptions import wording
+from common.query.skeletons import skeleton_of
+from common.query.text import FieldValue, as_text
+from common.query.tree import compiled
+from common.regex import lazy_regex
+
+PATH_CHARACTERS = 200  # of a path's shape count
+ABSENT = "-"  # stands for the method and the path of a request that a server could not read
+CACHED_NAMES = 4_096
+
+_METHODS = "|".join([*HTTPMethod, "PROPFIND"]).lower()
+_HTTP = "(?:http|req|request|res|resp|response|client|edge|downstream|original|cs|sc)"
+_OTHER_OWNER = lazy_regex("file|header|refer|upstream|param|query|body|err|exception|caller|source|label")
+_REQUEST_KIND = lazy_regex(r"([A-Z-]+|<\*>) ([^ ]+) ([1-5][0-9][0-9])")
+
+
+class Role(NamedTuple):
+    """The method, the path or the status.
+
+    Attributes:
+        names: expressions for the end of a field's name, in lower case and without separators; the best comes first.
+        value: it matches a valid value, and its group has the part that counts.
+    """
+
+    names: tuple[str, ...]
+    value: str
+
+    def fields_among(self, names: Iterable[str]) -> list[str]:
+        """The fields that may have this role. The first one with a valid value counts."""
+        ranked = ((rank, len(name), name) for name in names if (rank := _rank(self, name)) is not None)
+        return [name for _, _, name in sorted(ranked)]
+
+    def value_in(self, fields: Mapping[str, FieldValue]) -> str | None:
+        for name in self.fields_among(fields):
+            if match := compiled(self.value, captures=True).search(as_text(fields[name])):
+                return str(match[1])
+        return None
+
+
+# nginx's `request` is the whole line, as in `GET /cart HTTP/1.1`. A plain `path` may also be that of the log file.
+METHOD = Role((f"{_HTTP}*(?:method|verb)", "request(?:line)?"), rf"^(?P<v>(?i:{_METHODS})|[A-Z]{{3,16}})(?:$| [/h*])")
+PATH = Role(
+    (f"{_HTTP}+(?:path|ur[il](?:stem)?)", "ur[il](?:path)?|request(?:line)?", "path(?:name)?",
+     f"{_HTTP}*(?:target|endpoint|route)|original|full"),
+    r"^(?:[A-Z]+ )?(?:https?://[^/ ]*)?(?P<v>/[^\x00-\x20?]*)",
+)  # fmt: skip
+STATUS = Role((f"{_HTTP}*status(?:code)?", f"{_HTTP}*code|response"), r"^(?P<v>[1-5][0-9][0-9])(?:$| [A-Z])")
+
+# These are matched against forms (`masking`), which are in lower case, and have 0 for each value.
+_ACCESS_LINE = lazy_regex(rf'"(?:{_METHODS}) [0/*][^"]*+"|\[0\] "(?:[^"\\]|\\.)*+(?:" 0|$)')
+_REQUEST_IN_TEXT = lazy_regex(rf'\b(?:{_METHODS})[ |:]+(?:https? \S+ )?"?[0/]')
+_DATA = lazy_regex(r'\{.*|(?<![\w.-])[\w.-]++=(?:"[^"]*+"|\S*+)|"[^"]*+"|\[[^\]]*+\]|\b\w++(?:(?:\.|::)\w++)++')
+_REASON = lazy_regex("|".join(rf"\b{re.escape(status.phrase.lower())}\b" for status in HTTPStatus))
+_USUAL_WORD = lazy_regex(
+    r"\b(?:https?|api|web|server|client|access|log|line|canonical|router|middleware|handler|requests?|req|res|resp"
+    r"|response|call|incoming|inbound|outgoing|(?:complet|finish|handl|serv|process|respond|receiv|return|end|execut)"
+    r"(?:e|ed|ing)?|sent|done|success(?:ful(?:ly)?)?|fail(?:ed|ure)|error(?:ed)?|status|code|method|path|url|bytes|took"
+    rf"|duration|ms|in|with|for|from|to|an?|the|debug|info?|warn(?:ing)?|wrn|err|nil|null|none|true|false|{_METHODS})\b"
+)
+_LETTER = lazy_regex(r"[^\W\d_]")
+
+
+class Request(NamedTuple):
+    """The kind of a request. `path` is a shape, such as `/cart/*`."""
+
+    method: str
+    path: str
+    status: str
+
+    @classmethod
+    def parse(cls, kind: str) -> "Request | None":
+        """The inverse of `kind`; None for the kind of any other record."""
+        match = _REQUEST_KIND.fullmatch(kind)
+        return cls(*match.groups()) if match else None
+
+    @property
+    def kind(self) -> str:
+        return " ".join(self)
+
+
+def request_in(fields: Mapping[str, FieldValue]) -> Request | None:
+    path = PATH.value_in(fields)
+    return request_of(METHOD.value_in(fields), path and skeleton_of(path), STATUS.value_in(fields))
+
+
+def request_of(method: str | None, shape: str | None, status: str | None) -> Request | None:
+    """The request with the values of the three roles; None without a status."""
+    if not status:
+        return None
+    if method and shape:
+        return Request(method.upper(), shape[:PATH_CHARACTERS], status)
+    return Request(ABSENT, ABSENT, status)
+
+
+def is_access_line(form: str) -> bool:
+    """True if a form quotes its request. The rest of such a line is the visitor's text, such as the browser."""
+    return bool(_ACCESS_LINE.search(form))
+
+
+@functools.lru_cache(CACHED_NAMES)
+def says_more(form: str) -> bool:
+    """False if a form only says that there was a request, as "request completed" and "get 0 took 0" do."""
+    if is_access_line(form):
+        return False
+    rest = _USUAL_WORD.sub("", _REASON.sub("", _DATA.sub(" ", form).replace("_", " ")))
+    if _REQUEST_IN_TEXT.search(form):  # Servers add the names of backends and handlers, so only a trouble counts.
+        return bool(wording.gist_of(rest))
+    return bool(_LETTER.search(rest))
+
+
+@functools.lru_cache(CACHED_NAMES)
+def _rank(role: Role, name: str) -> int | None:
+    owner, _, last = name.lower().rpartition(".")
+    if _OTHER_OWNER.search(owner):
+        return None
+    word = re.sub("[_-]", "", last)
+    return next((rank for rank, expression in enumerate(role.names) if re.fullmatch(expression, word)), None)

@@ -1,0 +1,25 @@
+"""The meaning of `<*>` in `@record(kind) = "…"`: a word of a pattern, a method, or a segment of a path."""
+
+import functools
+
+import re2
+
+from common.query import masking
+from common.query.kinds.requests import Request
+
+ANY = masking.MARKS[masking.ANY_WORD]
+ANY_PATH = f"/{ANY}"  # As a whole path, it stands for any number of segments.
+
+
+@functools.lru_cache(maxsize=256)
+def expression_of(template: str) -> str:
+    """The RE2 expression for the kinds that fit a template with ANY."""
+    request = Request.parse(template)
+    if not request:
+        return f"^{_filled(template, masking.SPELLED_WORD)}$"
+    path = "(?:/[^ ]*|-)" if request.path == ANY_PATH else _filled(request.path, "[^ /]+")
+    return f"^{_filled(request.method, '[A-Z-]+')} {path} {request.status}$"
+
+
+def _filled(template: str, expression: str) -> str:
+    return expression.join(map(re2.escape, template.split(ANY)))

@@ -1,0 +1,105 @@
+"""Computes `@record(kind)` for whole batches. Python sees only the distinct combinations of its inputs."""
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.arrow import strings
+from common.query.arrow.columns import constant
+from common.query.dimensions import RECORD_KIND
+from common.query.kinds import keys, requests
+from common.query.kinds.requests import METHOD, PATH, STATUS, Role
+from nodes.query import errors, masking
+from nodes.query.reducers import aggregates
+from nodes.storage.batch import Batch
+
+
+def of_batch(batch: Batch, mask: pa.Array, spell: Callable[[str], str] = keys.spelled) -> pa.Array:
+    """The key of each selected message, converted by `spell`, as a dictionary array without unused values."""
+    stored = batch.as_stored()
+    if not mask.true_count:
+        return pa.array([], pa.string()).dictionary_encode()
+    if stored.index:
+        column = stored.cached(RECORD_KIND, lambda whole: _keys(whole, constant(len(whole), value=True)))
+        column = column.filter(mask) if mask.false_count else column
+    else:
+        column = _keys(stored, mask)
+    if mask.false_count or not stored.is_whole_part:
+        column = errors.without_unused(column)
+    return pa.array(map(spell, column.dictionary.to_pylist()), pa.string()).dictionary_encode().take(column.indices)
+
+
+def _keys(batch: Batch, mask: pa.Array) -> pa.Array:
+    selection = mask if mask.false_count else None
+    names = batch.names()
+
+    def first_of(fields: Sequence[str], convert: Callable[[pa.Array], pa.Array]) -> pa.Array | None:
+        columns = (batch.field_where(name, selection) for name in fields)
+        return _coalesced([_converted(column, convert) for column in columns if _has_values(column)])
+
+    def of_role(role: Role) -> pa.Array | None:
+        return first_of(role.fields_among(names), lambda values: _valid_parts(values, role))
+
+    marks, cause_forms, mark_numbers = errors.marks(batch, mask, keys.marks_of)
+    statuses = of_role(STATUS)
+    methods = None if statuses is None else of_role(METHOD)
+    paths = None if methods is None else of_role(PATH)
+    error_forms = first_of(keys.error_fields(names), lambda texts: masking.of_texts(texts).dictionary_decode())
+    columns = [masking.of_stored_texts(batch, selection), mark_numbers, error_forms, methods, paths, statuses]
+
+    rows, indices = _distinct_rows(columns)
+    distinct = (
+        keys.combined(marks[number], requests.request_of(*request), form, error_form or cause_forms[number])
+        for form, number, error_form, *request in rows
+    )
+    return pa.array(distinct, pa.string()).dictionary_encode().take(indices)
+
+
+def _has_values(column: pa.Array | None) -> bool:
+    return column is not None and column.null_count < len(column)
+
+
+def _valid_parts(values: pa.Array, role: Role) -> pa.Array:
+    parts = pc.struct_field(pc.extract_regex(values, role.value), 0)
+    return strings.skeletons(parts) if role is PATH else parts
+
+
+def _converted(column: pa.Array, convert: Callable[[pa.Array], pa.Array]) -> pa.Array:
+    """Convert each distinct value of a column. The result is a dictionary array."""
+    column = aggregates.compact(column.dictionary_encode())
+    return convert(column.dictionary).dictionary_encode().take(column.indices)
+
+
+def _coalesced(columns: Sequence[pa.Array]) -> pa.Array | None:
+    """The first value of each row in some dictionary arrays; None if they have no value."""
+    columns = list(filter(_has_values, columns))
+    if len(columns) <= 1:
+        return columns[0] if columns else None
+    unified = pa.chunked_array(columns).unify_dictionaries().chunks
+    return pa.DictionaryArray.from_arrays(pc.coalesce(*(column.indices for column in unified)), unified[0].dictionary)
+
+
+def _distinct_rows(columns: Sequence[pa.Array | None]) -> tuple[list[tuple[Any, ...]], pa.Array]:
+    """The distinct rows of some dictionary arrays, and the index among them of each row. None is a column of nulls."""
+    first, *others = (column for column in columns if column is not None)
+    codes = first.indices
+    possible = len(first.dictionary)
+    for column in others:
+        size = len(column.dictionary) + bool(column.null_count)
+        if size == 1:
+            continue
+        if possible * size >= 2**63:
+            codes = codes.dictionary_encode().indices
+            possible = len(codes)
+        indices = column.indices.fill_null(size - 1) if column.null_count else column.indices
+        codes = pc.add(pc.multiply(codes, pa.scalar(size, pa.int64())), indices)
+        possible *= size
+    encoded = codes.dictionary_encode()
+    examples = pc.inverse_permutation(encoded.indices, max_index=len(encoded.dictionary) - 1)
+    cells = (
+        [None] * len(examples) if column is None else column.take(examples).dictionary_decode().to_pylist()
+        for column in columns
+    )
+    return list(zip(*cells, strict=True)), encoded.indices

@@ -1,0 +1,149 @@
+"""`@record(kind)` is the same in tables, counts, filters and followers, and `/v1/patterns?by=kind` lists it."""
+
+import asyncio
+import itertools
+import json
+from collections import Counter
+
+import msgpack
+import pytest
+
+from common.errors import RequestError
+from common.protocol import codec
+from common.protocol.content import Message, canonical
+from common.protocol.messages import Classify, Count
+from common.protocol.search import Matcher
+from common.query.dropping import parse_drop
+from common.query.kinds import keys, listing
+from common.query.reducers.templates import Seen
+from facade.api import query
+from nodes.storage.values import SegmentLimits
+
+CART = {"method": "POST", "path": "/cart/17", "status": 500}
+FAILED = "POST /cart/* 500"
+ACCESS = '192.0.2.7 - - [04/Nov/2025:08:00:00 +0000] "{}" 500 12 "-" "{}"'
+FRAME = "\n    at call (/app/bank.js:9:11)"
+WORDS = ["".join(letters) for letters in itertools.product("ghkmnprstvw", repeat=3)]
+
+RECORDS = [
+    # Access lines, whatever their browser says
+    (ACCESS.format("POST /cart/17 HTTP/1.1", "Mozilla/5.0 (iPhone)"), CART, FAILED),
+    (ACCESS.format("POST /cart/17 HTTP/1.1", "not a failed bot"), CART | {"status": 504}, "POST /cart/* 504"),
+    (ACCESS.format("POST /cart/17?e=a.TypeError(1) HTTP/1.1", "x.KeyError: 1"), CART, FAILED),
+    (ACCESS.format(r"\x16\x03\x01", "-"), {"status": 400}, "- - 400"),
+    ('[GIN] 2025/11/04 - 08:00:00 | 500 | 31ms | 192.0.2.7 | POST     "/cart/17"', CART, FAILED),
+    ("router: completed POST /cart/17 for 192.0.2.7, 500 Internal Server Error in 2ms @ cart.Add", CART, FAILED),
+    ('at=info method=POST path="/cart/17" status=500 agent="a b"', CART, FAILED),
+    # The usual names
+    ("request completed", {"req.method": "POST", "req.url": "/cart/9?a=b", "res.statusCode": 500}, FAILED),
+    ("handled request", {"request.method": "post", "request.uri": "/cart/9", "status": "500"}, FAILED),
+    ("-", {"http.request.method": "POST", "url.path": "/cart/9", "http.response.status_code": 500}, FAILED),
+    ("http_request", {"http.method": "POST", "http.url": "https://a.example/cart/9", "http.status_code": 500}, FAILED),
+    ('{"a":"b"}', {"RequestMethod": "POST", "RequestPath": "/cart/9", "DownstreamStatus": 500}, FAILED),
+    ("access", {"request": "POST /cart/9 HTTP/1.1", "response": 500, "status": "bad", "path": "/var/a.log"}, FAILED),
+    ("request errored", CART | {"err.stack": f"Error: failed with status code 500{FRAME}"}, FAILED),
+    # A message that says more, and what is no request
+    ("payment failed", CART, "payment failed"),
+    ("POST /cart/17: card declined", CART, "post <#>: card declined"),
+    ("request failed", CART | {"error": "pool exhausted"}, "request failed: pool exhausted"),
+    ("done", {"method": "Login", "path": "/a", "status": 500}, "done"),
+    ("done", {"method": "GET", "log.file.path": "/a.log", "status": 200}, "done"),
+    # Exceptions
+    (f"Error: connect ETIMEDOUT 192.0.2.7:443{FRAME}", CART, "Error at bank.js:call (ETIMEDOUT)"),
+    (f"Error: connect ECONNREFUSED 192.0.2.7:443{FRAME}", {}, "Error at bank.js:call (ECONNREFUSED)"),
+    (f"AxiosError: got status code 404{FRAME}", {}, "AxiosError at bank.js:call (404)"),
+    (f"AxiosError: got status code 401{FRAME}", {}, "AxiosError at bank.js:call (401)"),
+    # Patterns
+    ('Job "mail" took 12 ms', {}, 'job "mail" took <#> ms'),
+    ("no order", {"err": 'parsing "ten": invalid syntax'}, "no order: parsing <#>: invalid syntax"),
+    ("no order", {"err": 'parsing "a few": invalid syntax'}, "no order: parsing <#>: invalid syntax"),
+    ("Operation ended", {"attr.error": "disk 3 is full"}, "operation ended: disk <#> is full"),
+    ('ERROR: column "vat" does not exist', {}, 'error: column "vat" does not exist'),
+]
+
+
+def request(kind):
+    method, path, status = kind.split()
+    return {"_msg": "request", "method": method, "path": path, "status": int(status), "service": "front"}
+
+
+@pytest.mark.parametrize("is_sealed", [False, True])
+def test_tables_counts_and_the_list_give_each_record_its_kind(system, store, get, is_sealed):
+    store(
+        [{"_msg": text, **fields, "n": n, "copy": copy} for copy in "ab" for n, (text, fields, _) in enumerate(RECORDS)]
+    )
+    if is_sealed:
+        journal = system.tables.journal
+        journal.maintenance.sealing = True
+        journal.engine.sizes = SegmentLimits(group_rows=20, indexed_rows=0)
+        asyncio.run(journal.engine.sealer.seal_all())
+        assert system.tables.folder.files
+    kinds = [kind for _, _, kind in RECORDS]
+
+    rows = get("table", q="copy=b | sort n | fields @record(kind)")["rows"]
+    (step,) = get("counts", step="all", by="@record(kind)", top=100)["counts"]
+    listed = get("patterns", q="copy=a status=5*", by="kind")["patterns"]
+
+    assert kinds == [kind for (kind,) in rows]
+    assert Counter(2 * kinds) == step["by"]
+    assert {"exception", "request", "pattern"} == {row["category"] for row in listed}
+    for row in listed:
+        assert row["messages"] == len(get("messages", q=row["query"])["messages"]), row["query"]
+
+
+def test_a_follower_finds_each_record_by_its_kind():
+    for text, fields, kind in RECORDS:
+        follower = Matcher(query.search({"q": f"@record(kind) = {json.dumps(kind)}"}))
+        assert follower.matches(Message("", text, canonical(fields))), kind
+        assert not follower.matches(Message("", "another text", ""))
+
+
+def test_many_paths_bury_no_failure_and_each_query_finds_its_row(store, get):
+    own_rows = {"GET /app.js 404": 4, "GET /products/search 500": 1} | {f"GET /api/{word} 500": 1 for word in WORDS[:9]}
+    scanned = [f"{method} /{word}/x 404" for word in WORDS[:30] for method in ("GET", "HEAD")] + 9 * ["GET /.env 404"]
+    named = [f"GET /products/{word} 500" for word in WORDS[:5]]
+    outage = [f"GET /{word} 502" for count, word in enumerate(WORDS[:8], 3) for _ in range(count)]
+    store([*map(request, [*Counter(own_rows).elements(), *scanned, *named, *outage])])
+    store([{"_msg": f"user {word} has left", "service": "front"} for word in [*WORDS[:4], 7]])
+
+    listed = get("patterns", by="kind", sort="new", **{"with": "services"})["patterns"]
+
+    merged = {"<*> /<*> 404": 69, "GET /products/<*> 500": 5, "GET /<*> 502": 52, "user <*> has left": 5}
+    assert own_rows | merged == {row["title"]: row["messages"] for row in listed}
+    for row in listed:
+        assert ["front"] == row["services"]
+        assert row["messages"] == len(get("messages", q=row["query"], limit=1000)["messages"]), row["query"]
+
+
+def test_a_further_status_is_new_but_a_further_name_is_not():
+    def seen(*kinds):
+        return {keys.exact(kind): Seen(1, -1) for kind in kinds}
+
+    earlier = seen("GET /pay 500", "GET /products/red-shoe 500", "Error at a.js:f (EPIPE)")
+    recent = earlier | seen("GET /pay 504", "GET /products/blue-hat 500", "Error at a.js:f (EIO)")
+
+    assert {"GET /pay 504", "Error at a.js:f (EIO)"} == {
+        keys.spelled(key) for key, _ in listing.new_among(recent, earlier)
+    }
+
+
+def test_without_blanks_it_is_a_word_with_a_suggestion(shared_get):
+    answer = shared_get([request("GET /pay 500")])("messages", q="@record(kind)=GET*")
+
+    assert [] == answer["messages"]
+    assert "@record(kind) = GET*" == answer["suggestion"]
+
+
+def test_a_drop_of_every_kind_is_refused():
+    with pytest.raises(RequestError, match="every record"):
+        parse_drop("@record(kind) = *", has_topics=False)
+
+
+def test_only_requests_for_kinds_have_the_field_that_earlier_nodes_refuse():
+    def is_marked(message):
+        return "kinds" in msgpack.unpackb(codec.encode(message))
+
+    assert is_marked(Count(step_ms=1_000, group=("@record(kind)",)))
+    assert is_marked(Classify(kinds=True))
+    assert not is_marked(Count(step_ms=1_000, group=("@error(kind)",)))
+    assert not is_marked(Classify())
