@@ -9,21 +9,27 @@ from typing import NamedTuple
 
 from common.formats.colours import without_colours
 from common.formats.exceptions import codes, printed, structured, wording
-from common.formats.exceptions.frames import innermost_of_application
+from common.formats.exceptions.frames import innermost_among
 from common.formats.exceptions.printed import Raised
+from common.formats.languages.catalog import LANGUAGES
+from common.formats.languages.description import any_of
 from common.formats.wrappers import as_unicode, unwrapped
 from common.regex import lazy_regex
 
 CAUSE_CHARACTERS = 300
 ERROR_FIELDS = ("error", "err", "error.message", "err.message", "exception.message")  # the first that exists counts
 # For RE2 too. It finds the same in a text in lower case, and in the shape of that text, which has 0 for "2e".
-CLUE = (
-    r'\n|\\n|[a-z0-9_.:\\]error|0rror|xception|panic|(?:runtime|fatal) error|\.php|:in |^\[["{]|^\s*at '
-    r"|column|relation|no such|undefined|attribute|property|constraint"
+CLUE = any_of(
+    [
+        r'\n|\\n|[a-z0-9_.:\\]error|0rror|xception|^\[["{]',
+        "column|relation|no such|undefined|attribute|property|constraint",
+        *(language.clue for language in LANGUAGES.values()),
+    ]
 )
 
 _CLUE = lazy_regex(CLUE)
 _MESSAGE_FIELDS = ("panic", *ERROR_FIELDS)
+_NESTED_MESSAGE_FIELDS = tuple(f".{name}" for name in _MESSAGE_FIELDS)  # as in `attr.error`
 # A parser of JSON words its message by the input.
 _PARSER_ERRORS = ("SyntaxError", "JSONDecodeError", "JsonParseException", "JsonReaderException", "ParserError")
 _ESCAPES = (("\\r", ""), ("\\n", "\n"), ("\\t", "\t"), ('\\"', '"'))
@@ -38,6 +44,7 @@ class RootCause(NamedTuple):
         printed: `line`, with any time or thread that stands before it in the trace.
         trace: the text that has the frames.
         declared_code: the error code in a field, such as `err.code`.
+        language, is_minified: see `Raised`.
     """
 
     type: str
@@ -47,6 +54,8 @@ class RootCause(NamedTuple):
     printed: str
     trace: str
     declared_code: str = ""
+    language: str = ""
+    is_minified: bool = False
 
     @property
     def code(self) -> str:
@@ -73,7 +82,7 @@ class RootCause(NamedTuple):
         """The names in the message that the code has chosen."""
         key = wording.missing_key(self.line)
         if not key:
-            return wording.names_in(self.message)
+            return wording.names_in(self.message, self.language, is_minified=self.is_minified)
         return key if wording.is_literal(key, self.trace) else ""
 
     @property
@@ -94,22 +103,24 @@ def root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
     traces = [(raised, trace) for trace in texts if (raised := _with_frames(trace))]
     traces.sort(key=lambda found: not found[0].type)
     root, trace = traces[0] if traces else (Raised(), "")
-    frames = [frame for raised, _ in traces for frame in raised.frames]
+    exceptions = [raised for raised, _ in traces]
 
     if not (root.type and root.line):
         named = structured.declared_in(values) or next(filter(None, map(printed.mentioned_in, texts)), None)
         if named:
             root = named._replace(type=root.type or named.type)
-            frames[:0] = named.frames
-        elif not frames:
+            exceptions.insert(0, named)
+        elif not any(raised.frames for raised in exceptions):
             return None
         elif not root.line:
-            message = next(filter(None, map(values.get, _MESSAGE_FIELDS)), "").partition("\n")[0]
-            root = root._replace(message=message, line=message or root.type)
+            nested = sorted(name for name in values if name.endswith(_NESTED_MESSAGE_FIELDS))
+            message = next(filter(None, map(values.get, (*_MESSAGE_FIELDS, *nested))), "").partition("\n")[0]
+            root = root._replace(message=message, line=message)
 
-    parts = root.type, root.message, root.line, innermost_of_application(frames), root.printed or root.line
+    line = root.line or root.type
+    parts = root.type, root.message, line, innermost_among(exceptions), root.printed or line
     name, message, line, frame, whole = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
-    return RootCause(name, message, line, frame, whole, trace, codes.in_fields(values))
+    return RootCause(name, message, line, frame, whole, trace, codes.in_fields(values), root.language, root.is_minified)
 
 
 def cause_of(text: str, fields: Mapping[str, object]) -> str:
@@ -131,7 +142,8 @@ def is_clue(field: str) -> bool:
 def is_companion(field: str, clues: Collection[str]) -> bool:
     """True if a field may complete an exception that is in the text, or in some fields with clues."""
     owner, _ = structured.member_of(field)
-    return field in _MESSAGE_FIELDS or codes.is_field(field) or (owner, "type") in map(structured.member_of, clues)
+    is_message = f".{field}".endswith(_NESTED_MESSAGE_FIELDS)
+    return is_message or codes.is_field(field) or (owner, "type") in map(structured.member_of, clues)
 
 
 def _with_frames(text: str) -> Raised | None:

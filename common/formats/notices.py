@@ -3,19 +3,14 @@
 Such a *notice* has nothing to do with the line above it, so it begins a record.
 """
 
+from common.formats.languages.builtin import python
+from common.formats.languages.catalog import DEFAULT_RULES
+from common.formats.languages.description import any_of
 from common.regex import lazy_regex
 
-PYTHON_WARNING = lazy_regex(r"(?:[A-Z]:\\[^:]++|<[^>]++>|[^\s:]++):\d++: \w*Warning:(?: |$)")
-WARNING = lazy_regex(
-    rf"{PYTHON_WARNING.pattern}"
-    r"|\(node:\d++\) (?:\[\w++\] )?\w*Warning: |npm (?:WARN|warn) "
-    r"|(?:[^\s:]+\.(?:rb|rake|ru|erb|gemspec)|<internal:[^>]++>):\d++: warning: |DEPRECATION WARNING: "  # Ruby, Rails
-    r"|PHP (?:Warning|Notice|Deprecated): |(?:OpenJDK|Java HotSpot\(TM\)) [\w -]+ VM warning: "
-)
-# The lines without indentation that Node.js, Python and PHP's Xdebug add to a warning.
-WARNING_DETAIL = lazy_regex(
-    r"\(Use `\S++ --trace-|\w*Warning: Enable tracemalloc |Object allocated at |PHP Stack trace:|PHP ++\d++\. "
-)
+PYTHON_WARNING = lazy_regex(python.WARNING)
+WARNING = lazy_regex(any_of(rules.warning for rules in DEFAULT_RULES))
+WARNING_DETAIL = lazy_regex(any_of(rules.warning_detail for rules in DEFAULT_RULES))
 
 # Django logs these without a format by default. Only the first ones have a traceback below them.
 REQUEST_WITH_TRACE = lazy_regex(

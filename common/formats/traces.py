@@ -23,6 +23,8 @@ from typing import NamedTuple, Protocol
 
 from common.formats import notices
 from common.formats.blocks import (
+    DEFAULT_GRAMMAR,
+    DETECTING_GRAMMAR,
     HELD_LINES,
     Author,
     Block,
@@ -31,9 +33,9 @@ from common.formats.blocks import (
     is_unfinished,
     may_join,
     may_name_exception,
-    starts_trace,
 )
 from common.formats.colours import ESCAPE, without_colours
+from common.formats.languages.joining import BODY, TEXT
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.matching import CompiledFormat, LineFit, first_fit
 from common.formats.plain import SQL
@@ -148,6 +150,7 @@ class EntryJoiner:
         formats: FormatsOfLines | None = None,
     ) -> None:
         self._catalog = formats.catalog if formats else None
+        self._grammar = DETECTING_GRAMMAR if formats and formats.catalog.detects else DEFAULT_GRAMMAR
         self._format_of = formats.of_line if formats and formats.is_active else None
         self._detected_for = formats.detected_for if formats and formats.detects else None
         self._entry_bytes = entry_bytes
@@ -194,7 +197,7 @@ class EntryJoiner:
 
     def continue_entry(self) -> None:
         """Take the indented lines that come next for the rest of one entry, which was cut."""
-        self._cut = BlockState.BODY
+        self._cut = BODY
 
     def add(self, line: str) -> list[LogEntry]:
         """Take a line without its line end, and return the entries that it completes."""
@@ -336,7 +339,11 @@ class EntryJoiner:
         return first_fit(detected, line, self._timestamps or _ANY_ZONE)
 
     def _may_be_in_trace(self, start: str) -> bool:
-        return start[:1].isspace() or starts_trace(start) or bool(self._blocks and self._blocks[-1].has_stack)
+        return (
+            start[:1].isspace()
+            or self._grammar.starts_trace(start)
+            or bool(self._blocks and self._blocks[-1].has_stack)
+        )
 
     def _automatic_fit(self, line: str) -> LineFit | None:
         return self._catalog.automatic_fit(line, self._timestamps or _ANY_ZONE) if self._catalog else None
@@ -416,7 +423,7 @@ class EntryJoiner:
         cut = self._cut
         entries = self.flush()
         self._begin(line, size, _FirstLine.LEVELLED if is_levelled else _FirstLine.PLAIN)
-        if cut and text[:1].isspace() and (block := self._last_block()).state is BlockState.TEXT:
+        if cut and text[:1].isspace() and (block := self._last_block()).state is TEXT:
             block.state = cut
         return entries
 
@@ -433,7 +440,7 @@ class EntryJoiner:
             self._begin(line, size, _FirstLine.PLAIN)
             return entries
 
-        self._blocks.append(Block(len(self._lines), text, takes_indented=is_dated))
+        self._blocks.append(Block(len(self._lines), text, takes_indented=is_dated, grammar=self._grammar))
         self._append(line, size)
         self._flat += 1
         # So many flat lines in a row are an undated log of their own. This must be decided before the entry is full.
@@ -447,7 +454,7 @@ class EntryJoiner:
         """True if a line below an undated one begins its stack trace, or may stand between it and that trace."""
         if len(self._blocks) > MESSAGE_BLOCKS or self._blocks[-1].has_stack or self._head is _FirstLine.WARNING:
             return False
-        if starts_trace(text):
+        if self._grammar.starts_trace(text):
             return _severity(self._blocks[0], self._level_of) > _Severity.NONE
         may_be_cause = len(self._blocks) == 1 and may_name_exception(text)
         if may_be_cause and _severity(self._blocks[0], self._level_of) >= _Severity.WARNING:
@@ -467,7 +474,7 @@ class EntryJoiner:
             if self._head is _FirstLine.DATED and _LOGFMT.match(text):
                 self._head = _FirstLine.LEVELLED  # its message has an end, so no text continues it
             is_logged = self._head in (_FirstLine.DATED, _FirstLine.LEVELLED, _FirstLine.WARNING)
-            self._blocks.append(Block(0, text, takes_indented=is_logged))
+            self._blocks.append(Block(0, text, takes_indented=is_logged, grammar=self._grammar))
         return self._blocks[-1]
 
     def _takes_indented(self) -> bool:
@@ -500,10 +507,11 @@ def are_headers(lines: Iterable[str]) -> bool:
     return all(map(_USUAL_HEADER.match, lines, repeat(0), repeat(_START_CHARACTERS)))
 
 
-def are_undated_texts(lines: list[str]) -> bool:
+def are_undated_texts(lines: list[str], *, detects: bool = False) -> bool:
     """True if the lines have no times, and none has anything to do with another. False proves nothing."""
     starts = [line[:_START_CHARACTERS] for line in lines]
-    if any(map(may_join, starts)) or _ERROR_PREFIX_OR_COLOUR.search("\n".join(starts)):
+    grammar = DETECTING_GRAMMAR if detects else DEFAULT_GRAMMAR
+    if any(map(may_join, starts, repeat(grammar))) or _ERROR_PREFIX_OR_COLOUR.search("\n".join(starts)):
         return False
     return not any(map(shows_time, filter(_MAY_SHOW_TIME.search, starts)))
 
@@ -649,12 +657,12 @@ class _OpenEntry:
             return False
         if author is Author.ANYBODY:
             # Without frames, an indented `Error: 0` is only a detail of the line above it.
-            is_detail = len(self.blocks) == 1 and block.first_line.startswith("  ") and starts_trace(block.first_line)
+            is_detail = len(self.blocks) == 1 and block.first_line.startswith("  ") and block.starts_trace
             return is_detail or (is_in_dated_log and self._takes_text(severity))
         if block.has_own_text and (self._has_stack or author is Author.PRINT):
             return False
         if self._has_stack:  # an entry has one trace, but frameworks put remarks between its frames
-            return is_in_dated_log and not starts_trace(block.first_line)
+            return is_in_dated_log and not block.starts_trace
         return self._has_logged(author)
 
     def _takes_text(self, severity: _Severity) -> bool:
@@ -662,7 +670,7 @@ class _OpenEntry:
         if severity > max(self._severity, _Severity.LOW) and not SQL.search(first.first_line):
             return False
         # A printed trace ends with its frames, except in Python, where the lines of the message follow them.
-        return self._is_dated or first.state in (BlockState.BODY, BlockState.MESSAGE, BlockState.PYTHON_ERROR)
+        return self._is_dated or first.state.is_open_ended
 
     def _has_logged(self, author: Author) -> bool:
         """True if the first line has logged a stack trace that comes next."""

@@ -27,11 +27,6 @@ GO = (
     "\t/usr/local/go/src/runtime/panic.go:860 +0x13a\ngithub.com/lib/pq.(*conn).Get(0x1)\n"
     "\t/go/pkg/mod/github.com/lib/pq@v1.10.9/conn.go:1\nexample.com/shop/cart.(*Cart).Pay(...)\n\t/src/cart/cart.go:3"
 )
-DOTNET = (
-    "Unhandled exception. System.Exception: no\n ---> System.FormatException: bad date\n"
-    "   at System.DateTime.Parse(String s)\n   at Shop.Cart.<Pay>d__4.MoveNext() in C:\\r7\\Cart.cs:line 9\n"
-    "   --- End of inner exception stack trace ---\n   at Program.Main() in C:\\r7\\Program.cs:line 2"
-)
 PHP_FRAMES = "#0 /srv/Cart.php(5): Db->get('a')\n#1 /srv/index.php(2): App\\Cart->pay()\n#2 {main}"
 RUBY_FRAMES = ["/var/lib/gems/pg/pg.rb:1:in `get'", "app/cart.rb:3:in 'block in Cart#pay'"]
 STRUCTLOG_FRAMES = [{"filename": f"/srv/{name}.py", "lineno": 1, "name": name} for name in ("main", "pay")]
@@ -51,21 +46,11 @@ EXCEPTIONS = [  # a text, its fields, and its kind
     (python("StopIteration", "get", "/r/7/orders/views.py"), {}, "StopIteration at orders/views.py:get"),
     (node(NO_PROPERTY.format("id")), {}, "TypeError at cart.js:pay: id"),
     (node("08:00 ERROR payment: Error: card declined"), {}, "Error at cart.js:pay: declined"),
-    ("Error: out of stock\n    at /app/cart.js:3:4", {}, "Error at cart.js:<anonymous>: out of stock"),
     (f"error: no {json.dumps({'stack': node('Error: gone')})}", {}, "Error at cart.js:pay"),
-    (JAVA, {}, "java.sql.SQLException at Pay.java:run: locked"),
-    ('Exception in thread "main" shop.Gone\n\tat shop.Pay.run(Pay.java:12)', {}, "shop.Gone at Pay.java:run"),
-    (f"panic: assignment to entry in nil map\n\n{GO}", {}, "panic at cart.go:cart.(*Cart).Pay: nil map"),
+    ("recovered", {"attr.error": "closed pipe", "attr.stack": GO}, "panic at cart.go:cart.(*Cart).Pay: closed"),
     ("recovered", {"err": "entry in nil map", "where": GO}, "panic at cart.go:cart.(*Cart).Pay: nil map"),
-    (DOTNET, {}, "System.FormatException at Cart.cs:Pay: bad date"),
-    (f"{RUBY_FRAMES[0]}: gone (PG::Error)\n\tfrom {RUBY_FRAMES[1]}", {}, "PG::Error at cart.rb:pay"),
     (f"[4f] NameError (undefined method `id' for nil):\n[4f] {RUBY_FRAMES[1]}", {}, "NameError at cart.rb:pay: id"),
     ("failed", {"error.class": "Shop::Gone", "error.backtrace": json.dumps(RUBY_FRAMES)}, "Shop::Gone at cart.rb:pay"),
-    (
-        f"PHP Fatal error:  Uncaught PDOException: gone in /srv/vendor/Db.php:9\nStack trace:\n{PHP_FRAMES}",
-        {},
-        "PDOException at Cart.php:pay",
-    ),
     (
         f'{{"exception":"[object] (App\\\\Gone(code: 0): gone at /srv/Db.php:9)\n[stacktrace]\n{PHP_FRAMES}',
         {},
@@ -76,12 +61,10 @@ EXCEPTIONS = [  # a text, its fields, and its kind
         {},
         "PDOException at Cart.php:pay",
     ),
-    ("PHP Fatal error:  Memory exhausted in /srv/Db.php on line 9", {}, "Fatal error at Db.php: exhausted"),
     ('Uncaught PHP Exception App\\Gone: "gone" at /srv/Db.php line 9', {}, "App\\Gone at Db.php"),
     (f"[4f] Db::NotUnique (twice\nDETAIL: a\n):\n[4f] {RUBY_FRAMES[1]}", {}, "Db::NotUnique at cart.rb:pay"),
     (f"pid=1 WARN: Shop::Gone: gone\n{RUBY_FRAMES[1]}", {}, "Shop::Gone at cart.rb:pay"),
     ("NameError (a):\napp/views/carts/show.erb:6:in `_app_views_show_erb___89_70'", {}, "NameError at carts/show.erb"),
-    ("A.Gone: a\n   at lambda_method7(Closure)\n   at A.Cart.<Pay>d__4.MoveNext()", {}, "A.Gone at A.Cart.Pay"),
     (python("KeyError: 'ann'", source="users[name]\n    │     └ 'ann'"), {}, "KeyError at cart.py:pay"),
     (HANDLED + python("OSError"), {}, "OSError at cart.py:pay"),
     (HANDLED + '  File "/srv/main.py", line 3, in main\nOSError', {}, "KeyError at main.py:main"),

@@ -2,5 +2,7 @@
 
 - `printed` reads stack traces in a text, and `structured` reads exceptions that a logger has divided into fields.
 - `frames` tells the application's frames from those of libraries, and names them.
-- `wording` finds the parts of a message that do not depend on users' values.
+- `wording` finds the parts of a message that do not depend on users' values, and `codes` its error code.
+
+What is particular to one language is in its file in `common.formats.languages`.
 """

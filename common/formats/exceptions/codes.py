@@ -17,6 +17,7 @@ _PHRASES = "|".join(
     [
         *(status.phrase.replace(" ", "[ _]?") for status in HTTPStatus if status >= HTTPStatus.BAD_REQUEST),
         "Unprocessable|(?:Payload|Content|Request Entity) Too Large|Gateway Time-out|Moved Permanently",
+        "Client Error|Server Error",
     ]
 )
 # Not every word in capitals that begins with E: a user may have typed `EUR` or `EASTER`.
@@ -28,12 +29,13 @@ _GRPC_STATUS = (
     "CANCELLED|UNKNOWN|INVALID_ARGUMENT|DEADLINE_EXCEEDED|NOT_FOUND|ALREADY_EXISTS|PERMISSION_DENIED|ABORTED|INTERNAL"
     "|RESOURCE_EXHAUSTED|FAILED_PRECONDITION|OUT_OF_RANGE|UNIMPLEMENTED|UNAVAILABLE|DATA_LOSS|UNAUTHENTICATED"
 )
+# Orders and users have a status too.
+_STATUS = r"(?:with|HTTP|response|returned|got|exit|unexpected|bad|error) status|(?<![a-z] )status"
 # Each has one group. The leftmost match counts, because a response's body or a user's text follows the code.
 _WORDINGS = (
-    rf"\b(?i:status(?:[ _]?code)?|response code|HTTP(?:/[\d.]++| error| code)?)(?: of| was)?[ :=(]++({_NUMBER})",
+    rf"\b(?i:status[ _]?code|{_STATUS}|response code|HTTP(?:/[\d.]++| error| code)?)(?: of| was)?[ :=(]++({_NUMBER})",
     rf"\b(?:indicate success:|returned an error:|responded(?: with)?) \(?({_NUMBER})",
-    rf"(?:(?<=[:,-] )|(?<=['\"`\[(])|(?<=returned )|(?<=got )|(?<=with ))({_NUMBER})[ :]++[\"(]?"
-    rf"(?!not found)(?i:{_PHRASES}|Client Error|Server Error)\b",
+    rf"(?:[:,-] |['\"`\[(]|\b(?:returned|got|with) )({_NUMBER})[ :]++[\"(]?(?:{_PHRASES}|{_PHRASES.upper()})\b",
     rf"(?:HTTP|Http|Response)[\w$]*+: \[?({_NUMBER})(?:[,:\]]| :|$)",
     rf"\b(?:Errno|WinError|[Ee]rrno[:=]?|os error|cURL error|[Ee]rror [Cc]ode:?) ?(-?{_NUMBER})",
     r"\bOs \{ code: (\d\w*+)",
@@ -41,6 +43,7 @@ _WORDINGS = (
     rf"(?:Operational|Integrity|Programming|Internal|Data)Error[:)] \(({_NUMBER}), ",  # MySQL
     rf"(?:PostgresException(?: \(\w++\))?:|: ERROR|: Error) ({_NUMBER})(?:: | \()",
     r"^\w++ \[([A-Z][A-Z\d]*+_[A-Z\d_]++)\]",
+    r"(?<!\w):(e(?:conn[a-z]++|noent|acces|nospc|hostunreach|timedout)|nxdomain)\b",  # Erlang
     r"SocketException \((\d\w*+)\)",
     rf"(?<![\w'\"`/=.-])({_SYSTEM_ERROR}|(?:SQLITE|ER|UND_ERR)_[A-Z_]++|(?:ORA|PLS|TNS)-\d\w*+)(?![\w/-])",
     r"\b(E\d++) duplicate key",
@@ -91,6 +94,9 @@ def in_fields(fields: Mapping[str, str]) -> str:
     ranked = [
         (len(field["nesting"]), bool(field["status"]), name, value)
         for name, value in fields.items()
-        if (field := _FIELD.search(name)) and _WHOLE_CODE.fullmatch(value)
+        if (field := _FIELD.search(name))
+        and _WHOLE_CODE.fullmatch(value)
+        # Monolog writes a class and a code for every exception, and that code is mostly 0.
+        and f"{name.removesuffix('.code')}.class" not in fields
     ]
     return max(ranked)[-1][:CODE_CHARACTERS] if ranked else ""

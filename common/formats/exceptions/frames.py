@@ -1,81 +1,75 @@
 """The frames of a stack trace: which belong to the application, and what they are called in every release of it."""
 
 import functools
+import re
 from collections.abc import Sequence
-from typing import NamedTuple
 
+from common.formats.languages.catalog import LANGUAGES
+from common.formats.languages.description import Frame, Raised, TraceLanguage, any_of
+from common.formats.languages.reading import CACHED_FRAMES, without_class
 from common.regex import lazy_regex
 
-CACHED_FRAMES = 2_048  # The same few frames recur in most traces.
+__all__ = ["CACHED_FRAMES", "FRAME_CHARACTERS", "Frame", "innermost_among", "innermost_of_application"]
+
 FRAME_CHARACTERS = 150
 
-_LIBRARY_PATH = lazy_regex(
-    r"(?:^|/)(?:site-packages|dist-packages|node_modules|vendor|gems|lib(?:64)?/(?:python[\d.]*|ruby)|Python\d+/Lib)/"
-    r"|^node:|^internal/.*\.js$|^<|^native$"
-    r"|@v\d+\.\d+\.\d[^/]*/.*\.go$|/(?:go(?:lang)?(?:[-/]?\d[\w.]*)?(?:/x64|/libexec)?)/src/[a-z\d]+/"
-)
-# Frames of Java and .NET have no telling path, nor have those of Go after `-trimpath`.
-_LIBRARY_FUNCTION = lazy_regex(
-    r"(?:javax?|jakarta|jdk|sun|kotlinx?|scala|groovy|clojure|akka|reactor|feign|okhttp3|okio|retrofit2|oracle|redis"
-    r"|ch\.qos|software\.amazon|com\.(?:sun|google|fasterxml|zaxxer|mysql|microsoft|mongodb|amazonaws|rabbitmq)"
-    r"|io\.(?:netty|grpc|vertx|quarkus|micronaut|micrometer|undertow|lettuce|ktor|javalin|opentelemetry|jsonwebtoken)"
-    r"|org\.(?:apache|springframework|hibernate|eclipse|glassfish|jboss|postgresql|mariadb|sqlite|h2|jooq|json|yaml"
-    r"|slf4j|aspectj|thymeleaf|quartz|elasticsearch)"
-    r"|System|Microsoft|Newtonsoft|Npgsql|Dapper|Serilog|StackExchange|MySqlConnector|Polly|Azure|Amazon)\.\S+\."
-    r"|(?:runtime|reflect|sync|strings|strconv|regexp|log|net/http|database/sql|encoding/json|internal)[./]\S+$"
-    r"|.*\$\$.*CGLIB|lambda_method\d*$"
-)
+_LIBRARY_PATH = r"(?:^|/)vendor/|^<"  # in any language
 # Applications have many files with these names, so their folder belongs to the name, unless it may be a release's.
 _COMMON_FILE = lazy_regex(
-    r"(?:__init__|index|page|admin|api|(?:view|model|task|form|serializer|util|route|router|handler|service)s?)"
+    r"(?:index|page|admin|api|(?:view|model|task|form|serializer|util|route|router|handler|service)s?)"
     r"\.(?:py|[cm]?[jt]sx?)$"
 )
 _PACKAGE = lazy_regex(r"(?!(?:app|src|dist|build|current|latest|releases?|blue|green|old|new)$)[a-z_]+$")
-_HASH = lazy_regex(r"[.-](?=[a-zA-Z]*\d)[a-zA-Z\d]{8,}(?=\.[cm]?js$)|\?.*")  # that a bundler adds to a file's name
-# Compilers number lambdas anew in each build. The groups have the method around one, in Java, .NET and Ruby.
-_LAMBDA = lazy_regex(r"lambda\$(\w+)\$|<(\w+)>[$a-z]|^(?:block|rescue|ensure) .*in (.*)")
-_TEMPLATE_METHOD = lazy_regex(r"__\d+_\d+$")  # Rails compiles a view under another name in each process.
+_RELEASES = lazy_regex(r"(?:release|deploy|deployment|build|version)s$")
+_HASH = lazy_regex(r"[._-]*(?<![\da-f])(?=[a-f]*\d)[\da-f]{10,}")  # in the name of a generated file or function
 
 
-class Frame(NamedTuple):
-    """A call in a stack trace, as it is printed."""
-
-    path: str
-    function: str
+def innermost_among(exceptions: Sequence[Raised]) -> str:
+    """The name of the first frame that is in no library. If all are, that of the first; "" if there is none."""
+    for raised in exceptions:
+        for frame in raised.frames:
+            if _is_of_application(frame, raised.language):
+                return _name(frame, raised.language)
+    return next((_name(raised.frames[0], raised.language) for raised in exceptions if raised.frames), "")
 
 
 def innermost_of_application(frames: Sequence[Frame]) -> str:
-    """The name of the first frame that is in no library. If all are, that of the first; "" if there is none."""
-    own = next(filter(_is_of_application, frames), None)
-    return _name(own or frames[0]) if frames else ""
+    """The same for frames whose language is not known. It stays for programs that import it."""
+    return innermost_among([Raised(frames=frames)])
+
+
+def _language_of(frame: Frame, name: str) -> TraceLanguage | None:
+    by_extension = (language for language in LANGUAGES.values() if frame.path.endswith(language.extensions))
+    return LANGUAGES.get(name) or next(by_extension, None)
 
 
 @functools.lru_cache(CACHED_FRAMES)
-def _is_of_application(frame: Frame) -> bool:
+def _is_of_application(frame: Frame, language_name: str) -> bool:
     path = frame.path.replace("\\", "/")
-    if path.startswith("/go/src/"):  # where Docker's images build an application
-        path = path.removeprefix("/go/src")
-    return not (_LIBRARY_PATH.search(path) or _LIBRARY_FUNCTION.match(frame.function))
+    known = _language_of(frame, language_name)
+    return not any(
+        re.search(any_of([_LIBRARY_PATH, language.library_paths, language.generated_paths]), path)
+        or re.match(any_of([language.library_functions]), frame.function)
+        for language in ([known] if known else LANGUAGES.values())
+    )
 
 
 @functools.lru_cache(CACHED_FRAMES)
-def _name(frame: Frame) -> str:
+def _name(frame: Frame, language_name: str) -> str:
     """The file and the function, such as `cart.py:total`."""
-    *folders, file = frame.path.replace("\\", "/").split("/")
-    file = _HASH.sub("", file)
-    if folders and _COMMON_FILE.match(file) and _PACKAGE.match(folders[-1]):
-        file = f"{folders[-1]}/{file}"
-
+    language = _language_of(frame, language_name)
+    path = frame.path.replace("\\", "/")
     function = frame.function
-    if file.endswith(".go"):  # its package tells files of the same name apart
-        function = function.rpartition("/")[2].removeprefix("main.")
-    elif not file:  # .NET without symbols, where the class stands for the file
-        if outer := _LAMBDA.search(function):
-            function = function.partition("<")[0] + (outer[2] or "")
-    elif _TEMPLATE_METHOD.search(function):  # each folder of views has files of the same names
-        file, function = "/".join([*folders[-1:], file]), ""
-    else:
-        if outer := _LAMBDA.search(function):
-            function = next(filter(None, outer.groups()), "")
-        function = function.replace("#", ".").replace("->", ".").replace("::", ".").rpartition(".")[2]
-    return ":".join(filter(None, (file, function)))[:FRAME_CHARACTERS]
+    if not language:
+        function = without_class(function)
+    elif re.search(any_of([language.generated_paths]), path):
+        return "<generated>"
+    elif language.stable_frame:
+        path, function = language.stable_frame(Frame(path, function))
+
+    *_, parent, folder, file = f"//{path}".split("/")
+    file = _HASH.sub("", file)
+    is_common = _COMMON_FILE.match(file) or (language and re.match(any_of([language.common_files]), file))
+    if is_common and _PACKAGE.match(folder) and not _RELEASES.match(parent):
+        file = f"{folder}/{file}"
+    return ":".join(filter(None, (file, _HASH.sub("", function))))[:FRAME_CHARACTERS]

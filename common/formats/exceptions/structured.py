@@ -5,7 +5,7 @@ Loggers nest it under any name, so only the last part of a field's name and the 
 
 import functools
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from common.formats.exceptions import printed
@@ -59,7 +59,7 @@ def declared_in(fields: Mapping[str, str]) -> Raised | None:
     return None
 
 
-def in_array(text: str) -> Raised | None:
+def in_array(text: str, in_trace: Callable[[str], Raised | None] = printed.in_trace) -> Raised | None:
     """What a JSON array says: it has the lines of a trace, or its frames, or structlog's exceptions."""
     try:
         items = json.loads(text)
@@ -67,7 +67,7 @@ def in_array(text: str) -> Raised | None:
         return None
     if all(isinstance(item, str) for item in items):
         places = [Frame(place[1], "") for item in items if (place := _PLACE.fullmatch(item))]
-        return Raised(frames=places) if places else printed.in_trace("\n".join(items))
+        return Raised(frames=places) if places else in_trace("\n".join(items))
     if not all(isinstance(item, dict) for item in items):
         return None
     if "exc_type" in items[-1]:  # the cause is the last one

@@ -1,5 +1,8 @@
 """Finds the parts of an error's message that the code has chosen, and not a user."""
 
+from common.formats.languages.catalog import LANGUAGES
+from common.formats.languages.description import any_of
+from common.formats.languages.reading import NAME, QUOTED_NAME
 from common.regex import lazy_regex
 
 NAMES_CHARACTERS = 150
@@ -8,29 +11,20 @@ TROUBLE = (
     "|unavailable|unreachable|exhaust|exceed|overflow|expired|missing|mismatch|forbidden|unauthori|killed|broken"
 )
 
-_NAME = r"([A-Za-z_$@#](?>(?:[\w$\\?!]|(?:\.|::|#)(?=\w))*))"
-_QUOTE = r"\\?['\"`]"
-# How runtimes and databases name an attribute, a method, a variable, a module or a column
-_BEFORE_QUOTED_NAME = (
-    r"\b(?i:attribute|keyword argument|positional arguments?:|module(?: named)?|import name|variable|method"
-    r"|property|field|column(?: name)?|relation|table|constraint|object name|resolve keyword)"
-    r"|\((?:reading|setting|Parameter)|^name|Cannot invoke|because(?: the return value of)?"
+# How databases, and programs in any language, name an attribute, a method, a variable, a module or a column
+_SHARED_NAMES = (
+    r"\b(?i:attribute|module|variable|method|property|field|column(?: name)?|relation|table|constraint|object name)"
+    rf" {QUOTED_NAME}"
+    rf"|\b(?:no such (?:column|table|function):|no column named|constraint failed:) {NAME}"
+    rf"|\b(?:column|function) {NAME}(?:\([^()]*+\))? does not exist"
 )
-_BEFORE_BARE_NAME = (
-    r"no such (?:column|table|function):|no column named|constraint failed:|uninitialized constant"
-    r"|[Uu]ndefined (?:method|function|variable|property:)|member function"
-)
-_NAMED = lazy_regex(
-    rf"(?:{_BEFORE_QUOTED_NAME}) {_QUOTE}{_NAME}"
-    rf"|\b(?:{_BEFORE_BARE_NAME}) {_NAME}"
-    rf"|\b(?:column|function) {_NAME}(?:\([^()]*+\))? does not exist"
-    rf"|(?<![\w$.]){_NAME} is not (?:a function|a constructor|defined|iterable)\b"
-    rf"|^{_NAME}\(\) (?:missing|takes|got) "
-)
+_NAMED = {name: lazy_regex(any_of([_SHARED_NAMES, language.names])) for name, language in LANGUAGES.items()}
+_NAMED_IN_ANY = lazy_regex(any_of([_SHARED_NAMES, *(language.names for language in LANGUAGES.values())]))
 _KEY = lazy_regex(
-    r"(?:KeyError(?:: |\()|key not found: |Undefined (?:array key|index:) |The given key )(?!key not)"
-    r"['\":]?([A-Za-z_][\w-]*+)(?:['\"]|$)"
+    rf"(?:{any_of(language.before_key for language in LANGUAGES.values())})(?!key not)"
+    r"['\":]?(?P<key>[A-Za-z_][\w-]*+)(?:['\"]|$)"
 )
+_MINIFIED_VARIABLE = lazy_regex(r"^[\w$]{1,2}(?:\.| (?=is not ))")
 _NUMBERED = lazy_regex(r"\d{3}|\d[a-z]+\d|[_-]\d")  # a name that was made from an id, unlike `address2`
 _BEFORE_VARIABLE = "└"  # loguru prints the values of variables below each source line
 _COMPUTED_KEY = lazy_regex(r"[\w)\]](?:\[|\.pop\(|\.remove\()[A-Za-z_]")
@@ -46,16 +40,19 @@ _GIST = lazy_regex(
 )
 
 
-def names_in(message: str) -> str:
+def names_in(message: str, language: str = "", *, is_minified: bool = False) -> str:
     """The attributes, methods and columns that a message names, with blanks between them."""
-    names = (name for match in _NAMED.finditer(message) for name in match.groups() if name)
+    if is_minified:
+        message = _MINIFIED_VARIABLE.sub("", message)
+    matches = _NAMED.get(language, _NAMED_IN_ANY).finditer(message)
+    names = (name for match in matches for name in match.groups() if name)
     return " ".join(dict.fromkeys(name for name in names if not _NUMBERED.search(name)))[:NAMES_CHARACTERS]
 
 
 def missing_key(line: str) -> str:
     """The key in an error such as `KeyError: 'total'`, if it may be a name in the code; otherwise ""."""
     match = _KEY.search(line)
-    return match[1][:NAMES_CHARACTERS] if match and not _NUMBERED.search(match[1]) else ""
+    return match["key"][:NAMES_CHARACTERS] if match and not _NUMBERED.search(match["key"]) else ""
 
 
 def is_literal(key: str, trace: str) -> bool | None:

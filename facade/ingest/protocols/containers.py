@@ -125,7 +125,7 @@ class ContainerLines:
         waiting = [line[_text_name(line)] for lines in self._joiner.waiting() for line in lines]
         if waiting and len(texts) <= INTERLEAVED_LINES:
             return False
-        return are_headers(texts) or are_undated_texts(waiting + texts)
+        return are_headers(texts) or are_undated_texts(waiting + texts, detects=self._formats.catalog.detects)
 
     def _complete(self) -> list[Any]:
         """The first value of each complete entry, with the text of all."""

@@ -78,7 +78,14 @@ def test_the_kind_has_the_type_the_frame_of_the_application_and_no_value(text, f
         [python(f"shop.Banned: {user} is not welcome") for user in ("ann", "Bob O'Neil")],
         [python(f"shop.NoUser: {user}") for user in ("ann", "bob")],
         [node(f"SyntaxError: Unexpected {what}") for what in ("token '<'", "end of JSON input")],
-        [node("Error: no", path=f"/app/main.{digest}.js") for digest in ("3f2a1b9c", "BxK9aQ2z")],
+        [
+            node("Error: no", path=f"/app/main.{digest}.js")
+            for digest in ("3f2a1b9c", "BxK9aQ2z", "TUJNITAP", "b_x-aQpz")
+        ],
+        [node(f"TypeError: {name}.pay is not a function", name, "/app/shop.min.js") for name in ("t", "Xe")],
+        [node("Error: no", path=f"/app/.next/server/chunks/{name}.js") for name in ("12", "873-4f3a9c01")],
+        [node("Error: no", path=f"/srv/releases/{name}/index.js") for name in ("alder", "birch")],
+        [f"a.NoError: no\n\tat a.Pay.run$lambda${number}(Pay.kt:3)" for number in (1, 2)],
         [f"a.NoError: no\n\tat a.Pay.lambda$run${number}(Pay.java:{number})" for number in (1, 2)],
     ],
 )
@@ -103,6 +110,7 @@ CODES = {
     "java.sql.SQLException: ORA-00942: table or view does not exist": "ORA-00942",
     "Error: 14 UNAVAILABLE: No connection established": "UNAVAILABLE",
     "Error: order 404 not found": "",
+    "Error: invalid order status: 7": "",
     "Error: no such order: 404": "",
     "Error: unknown currency EUR": "",
     "Error: cannot reach http://bank:443 for 'ENOENT'": "",

@@ -1,0 +1,176 @@
+"""PHP prints the cause first, and Monolog prints it last. A frame has the file of the call, not of the function."""
+
+import itertools
+
+from common.formats.languages.description import Frame, Raised, TraceExample, TraceLanguage
+from common.formats.languages.joining import BlockState, DefaultRules, Joining
+from common.formats.languages.reading import NAME, from_match, without_class
+from common.regex import lazy_regex
+
+PLACE_CHARACTERS = 250  # at the end of a long line are enough for the path of a file
+
+_FRAME_LINE = r"#\d+ (?:\S.*\(\d+\): |\{main\}|\[internal function\])"
+# The message of the previous exception and a title stand above its frames.
+_IN_FRAMES = BlockState(
+    "a frame of PHP",
+    holds=2,
+    held_prefixes=("[previous exception]", "[stacktrace]", "Next ", "Stack trace:"),
+    is_frame=True,
+)
+
+_PLACE = (
+    r"(?<!thrown) (?:in|at) (?P<path>\S+\.ph(?:p|tml)(?:\(\d++\) : eval\(\)'d code)?)(?::|(?: on)? line )(?P<line>\d++)"
+)
+_ERROR = lazy_regex(
+    r"(?<![\w\\])"
+    r"(?P<type>(?:Fatal|Parse) error(?!: +Uncaught)|(?!Warning|Notice|Deprecated)[A-Z][\w\\]*[a-z][\w\\]*+)"
+    rf"(?:\(code: \w++\))?:(?= ) *?(?P<message>(?:\S.*)?){_PLACE}"
+)
+# An exception without a message, or one whose place follows further lines of its message
+_OPEN_ERROR = lazy_regex(
+    r"(?:Uncaught |\[object\] \(|^|(?<= )(?=\S++ in \S++$))(?P<type>[A-Z][\w\\]*[a-z][\w\\]*+)(?:\(code: \w++\))?"
+    r"(?:: (?P<message>.*)|(?= in \S+:\d++$))"
+)
+_LAST_PLACE = lazy_regex(rf"{_PLACE}\)?$")
+_TITLES = ("Stack trace:", "[stacktrace]")
+_MONOLOG_OBJECT = "[object] ("
+_FRAME = lazy_regex(r"#\d++ (?:(?P<path>.*?)\((?P<line>\d++)\)|\[internal function\]): (?P<function>[^(]*+)")
+_INTERNAL = "<internal>"
+_COMPILED_TEMPLATE = lazy_regex(r"/[\da-f]{16,}\.php$|eval\(\)'d code")
+_TEMPLATE_SOURCE = lazy_regex(r'\(View: ([^)]++)\)| in \\?"([^"]+\.twig)\\?" at line')  # in messages of Blade and Twig
+_SMARTY_TEMPLATE = lazy_regex(r"/[\da-f^]{16,}_\d\.\w+?[._](.+)\.php$")
+
+
+def _read(printed: list[str]) -> Raised:
+    lines = [line.replace("\\\\", "\\") for line in printed]  # Monolog writes a part of JSON
+    root = Raised()
+    unplaced = None  # the exception whose place has not come yet
+    places = [("", "")]
+    functions: list[str] = []
+    for line, below in itertools.pairwise([*lines, ""]):
+        start = max(line.rfind(_MONOLOG_OBJECT), 0)
+        if frame := _FRAME.match(line):
+            functions.append(frame["function"])
+            places.append((frame["path"] or _INTERNAL, frame["line"]))
+        elif (root.type or functions) and line.startswith("Next "):
+            break
+        elif error := _ERROR.search(line, start):
+            root, unplaced = from_match(error), None
+            places, functions = [(error["path"], error["line"])], []
+        else:
+            unplaced = unplaced or _OPEN_ERROR.search(line, start)
+            if unplaced and below in _TITLES and (place := _LAST_PLACE.search(line)):
+                root, unplaced = from_match(unplaced), None
+                places, functions = [(place["path"], place["line"])], []
+    if not (root.type or functions):
+        return root
+
+    frames = _frames(places, functions)
+    is_in_template = any(_COMPILED_TEMPLATE.search(frame.path) for frame in frames)
+    if is_in_template and (source := _TEMPLATE_SOURCE.search("\n".join(lines))):
+        template = Frame(source[1] or source[2], "")
+        frames = [template if _COMPILED_TEMPLATE.search(frame.path) else frame for frame in frames]
+    return root._replace(frames=frames)
+
+
+def _frames(places: list[tuple[str, str]], functions: list[str]) -> list[Frame]:
+    """Pair each function with the file and the line that it has reached, and leave out those that tell nothing."""
+    frames = []
+    for function, (place, caller) in zip(functions, itertools.pairwise(places), strict=True):
+        is_builtin = place == caller  # It has no source, so it is printed with the place of its call.
+        is_callback = function.endswith("{closure}") and caller[0] == _INTERNAL  # as for array_map
+        if not is_builtin and not is_callback:
+            frames.append(Frame(place[0], function))
+    return [*frames, Frame(places[-1][0], "")]
+
+
+def _shortened(line: str, characters: int) -> str:
+    """The place of an exception follows a message of any size."""
+    start = max(line.rfind(_MONOLOG_OBJECT), 0)
+    end = start + characters
+    return line[start:end] + line[end:][-PLACE_CHARACTERS:]
+
+
+def _stable_frame(frame: Frame) -> Frame:
+    if template := _SMARTY_TEMPLATE.search(frame.path):
+        return Frame(template[1], "")
+    # Since PHP 8.4, the name of a closure has the function around it, or else its file and line.
+    _, closure, outer = frame.function.rpartition("{closure:")
+    return Frame(frame.path, "{closure}" if closure and outer.endswith("}") else without_class(outer))
+
+
+LANGUAGE = TraceLanguage(
+    marks=(".php",),
+    read=_read,
+    shorten=_shortened,
+    clue=r"\.php",
+    extensions=(".php",),
+    library_paths="^/usr/share/php/",
+    generated_paths=rf"{_COMPILED_TEMPLATE.pattern}|/var/cache/\w+/Container|/__CG__",
+    stable_frame=_stable_frame,
+    common_files=r".*\.(?:blade\.php|twig)$",
+    names=rf"\b(?:[Uu]ndefined (?:method|function|variable|property:)|member function) {NAME}",
+    before_key="Undefined (?:array key|index:) ",
+    default_rules=DefaultRules(
+        Joining(
+            crash="(?:PHP )?(?i:fatal error): ",
+            frame=_FRAME_LINE,
+            frame_state=_IN_FRAMES,
+            transitions={_IN_FRAMES: {_FRAME_LINE: _IN_FRAMES}},
+        ),
+        warning="PHP (?:Warning|Notice|Deprecated): ",
+        warning_detail=r"PHP Stack trace:|PHP ++\d++\. ",  # of Xdebug
+    ),
+    examples=[
+        TraceExample(
+            "PHP Fatal error:  Uncaught Gone in /app/Cart.php:4\n"
+            "Stack trace:\n"
+            "#0 /app/Cart.php(11): b()\n"
+            "#1 {main}\n"
+            "  thrown in /app/Cart.php on line 4",
+            kind="Gone at Cart.php:b",
+        ),
+        TraceExample(
+            "PHP Fatal error:  Uncaught DivisionByZeroError: Division by zero in /app/Cart.php:5\n"
+            "Stack trace:\n"
+            "#0 /app/Cart.php(5): intdiv()\n"
+            "#1 [internal function]: {closure}()\n"
+            "#2 /app/Cart.php(5): array_map()\n"
+            "#3 /app/Cart.php(11): c()\n"
+            "#4 {main}\n"
+            "  thrown in /app/Cart.php on line 5",
+            kind="DivisionByZeroError at Cart.php:c: zero",
+        ),
+        TraceExample(
+            "PHP Fatal error:  Uncaught Gone: two\n"
+            "lines in /app/Cart.php:10\n"
+            "Stack trace:\n"
+            "#0 /app/Cart.php(11): g()\n"
+            "#1 {main}\n"
+            "  thrown in /app/Cart.php on line 10",
+            kind="Gone at Cart.php:g",
+        ),
+        TraceExample(
+            "PHP Fatal error:  Uncaught DivisionByZeroError: Division by zero in"
+            " /app/cache/6d/196e092d992a55e5.php:37\n"
+            "Stack trace:\n"
+            "#0 /usr/share/php/Twig/Template.php(394): __TwigTemplate_8726afcff5beb328->doDisplay()\n"
+            "#5 /app/Cart.php(7): Twig\\Environment->render()\n"
+            "#6 /app/Cart.php(11): e()\n"
+            "#7 {main}",
+            kind="DivisionByZeroError at Cart.php:e: zero",
+        ),
+        TraceExample(
+            "PHP Fatal error:  Uncaught PDOException: gone in /srv/vendor/Db.php:9\n"
+            "Stack trace:\n"
+            "#0 /srv/Cart.php(5): Db->get('a')\n"
+            "#1 /srv/index.php(2): App\\Cart->pay()\n"
+            "#2 {main}",
+            kind="PDOException at Cart.php:pay",
+        ),
+        TraceExample(
+            "PHP Fatal error:  Memory exhausted in /srv/Db.php on line 9",
+            kind="Fatal error at Db.php: exhausted",
+        ),
+    ],
+)

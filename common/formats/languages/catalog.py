@@ -1,0 +1,14 @@
+"""Finds the languages in their folder, so that a new one needs no entry in any list."""
+
+import importlib
+import pkgutil
+
+from common.formats.languages import builtin
+from common.formats.languages.description import TraceLanguage
+
+# By the names of their files
+LANGUAGES: dict[str, TraceLanguage] = {
+    module.name: importlib.import_module(f"{builtin.__name__}.{module.name}").LANGUAGE
+    for module in pkgutil.iter_modules(builtin.__path__)
+}
+DEFAULT_RULES = [language.default_rules for language in LANGUAGES.values() if language.default_rules]

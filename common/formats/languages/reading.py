@@ -1,0 +1,102 @@
+"""What the readers of several languages share."""
+
+import itertools
+import re
+from collections.abc import Callable
+
+from common.formats.languages.description import Frame, Raised
+from common.regex import lazy_regex
+
+CACHED_FRAMES = 2_048  # The same few frames recur in most traces.
+PANIC = "panic"  # the type of each panic
+
+# For `TraceLanguage.names`. Each has one group.
+NAME = r"([A-Za-z_$@#](?>(?:[\w$\\?!]|(?:\.|::|#)(?=\w))*))"
+QUOTED_NAME = rf"\\?['\"`]{NAME}"
+
+_CLASS = r"(?!\d)(?>(?:[\w$<>]++(?:\.|::|\\))*)[\w$+`]++"
+# A lone `Error` is also an ordinary word, so it counts only above frames.
+EXCEPTION_NAME = rf"(?!(?:Error|Exception)\b){_CLASS}(?:(?<=Error)|(?<=Exception))"
+_CODE = r"(?: \[\w++\]| \((?:0x)?[\dA-F]++\))?"
+_BEFORE_CLASS = r"(?<![\w$.<>\\/])"
+MENTIONED = lazy_regex(rf"{_BEFORE_CLASS}(?P<type>{EXCEPTION_NAME}){_CODE}(?:(?:: | - | ?\()(?P<message>.*)|$)")
+_WHOLE_LINE = lazy_regex(rf"(?P<type>{_CLASS}){_CODE}(?::(?: (?P<message>.*))?)?$")
+_ANNOUNCED = lazy_regex(
+    rf"{_BEFORE_CLASS}(?P<type>Error|Exception|(?:(?<=\" )|(?<=exception\. )){_CLASS}|{_CLASS}(?= \[\w*Error\]))"
+    rf"{_CODE}(?:: (?P<message>.*)|:?$)"
+)
+# The last resort, for a class of any name behind a logger's text
+_LIKE_CLASS = lazy_regex(
+    rf"{_BEFORE_CLASS}(?P<type>(?:\w++\.)++[A-Z][\w$]++|(?:[A-Z][a-z]++){{2,}}+|{EXCEPTION_NAME})"
+    r"(?:: (?P<message>.*)|:?$)"
+)
+_CANCELLATION = lazy_regex(r"Cancel|Abort|Interrupt|ExitException")
+
+
+def from_match(match: re.Match[str]) -> Raised:
+    """The exception in the groups `type` and `message`."""
+    message = match["message"] or ""
+    return Raised(match["type"], message, f"{match['type']}: {message}" if message else match["type"])
+
+
+def whole_line(line: str) -> Raised:
+    """A line such as `shop.Declined: no funds` that is known to be an exception, whatever its class is called."""
+    line = line.strip().removesuffix(" {")
+    match = _WHOLE_LINE.match(line)
+    return Raised(match["type"], match["message"] or "", line) if match else Raised("", line, line)
+
+
+def above_frames(lines: list[str]) -> Raised:
+    """The exception in the lines above its frames. These may have other text too."""
+    candidates = []
+    for raised in map(whole_line, filter(None, reversed(lines))):
+        if raised.type.endswith(("Error", "Exception")):
+            return raised
+        candidates.append(raised)
+    if candidates and "." in candidates[0].type:
+        return candidates[0]
+    for pattern, raised in itertools.product((MENTIONED, _ANNOUNCED), candidates):
+        if match := pattern.search(raised.line):
+            return Raised(match["type"], match["message"] or "", match[0], printed=raised.line)
+    return candidates[0] if candidates else Raised()
+
+
+def with_causes_below(lines: list[str], frame_in: Callable[[str], Frame | None], caused_by: re.Pattern[str]) -> Raised:
+    """Read a trace that has each exception above its frames, and the root cause last.
+
+    `frame_in` reads a line that has "at ", and `caused_by` matches what precedes the type of a cause.
+    """
+    if not any(frame_in(line) for line in lines if "at " in line):
+        return Raised()
+    head: list[str] = []
+    causes: list[Raised] = []
+    stacks: list[list[Frame]] = [[]]
+    for line in lines:
+        if "at " in line and (frame := frame_in(line)):
+            stacks[-1].append(frame)
+        elif caused := caused_by.match(line):
+            causes.append(whole_line(line[caused.end() :]))
+            stacks.append([])
+        elif not stacks[0] and not causes:
+            head.append(line)
+
+    root = above_frames(head)
+    if not root.type and (match := _LIKE_CLASS.search(root.line)):
+        root = from_match(match)._replace(printed=root.line)
+    for cause, stack in zip(causes, stacks[1:], strict=True):
+        if is_means_of_timeout(cause, root):
+            break
+        # Any value can be given as a cause, such as a text or a response.
+        if cause.type and (stack or "." in cause.type or cause.type.endswith(("Error", "Exception"))):
+            root = cause
+    return root._replace(frames=[frame for stack in reversed(stacks) for frame in stack])
+
+
+def is_means_of_timeout(cause: Raised, effect: Raised) -> bool:
+    """True if a timeout has cancelled some work. Runtimes print the cancellation as if it had caused the timeout."""
+    return "Timeout" in effect.type and bool(_CANCELLATION.search(cause.type))
+
+
+def without_class(function: str) -> str:
+    """The last part of a name such as `Shop::Cart#total`."""
+    return function.replace("#", ".").replace("->", ".").replace("::", ".").rpartition(".")[2]
