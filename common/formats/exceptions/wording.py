@@ -24,6 +24,7 @@ _KEY = lazy_regex(
     rf"(?:{any_of(language.before_key for language in LANGUAGES.values())})(?!key not)"
     r"['\":]?(?P<key>[A-Za-z_][\w-]*+)(?:['\"]|$)"
 )
+_BUILD_NUMBER = lazy_regex(r"\$\d+")  # of an anonymous class, or of a name that a bundler has made unique
 _MINIFIED_VARIABLE = lazy_regex(r"^[\w$]{1,2}(?:\.| (?=is not ))")
 _NUMBERED = lazy_regex(r"\d{3}|\d[a-z]+\d|[_-]\d")  # a name that was made from an id, unlike `address2`
 _BEFORE_VARIABLE = "└"  # loguru prints the values of variables below each source line
@@ -45,7 +46,7 @@ def names_in(message: str, language: str = "", *, is_minified: bool = False) -> 
     if is_minified:
         message = _MINIFIED_VARIABLE.sub("", message)
     matches = _NAMED.get(language, _NAMED_IN_ANY).finditer(message)
-    names = (name for match in matches for name in match.groups() if name)
+    names = (_BUILD_NUMBER.sub("", name) for match in matches for name in match.groups() if name)
     return " ".join(dict.fromkeys(name for name in names if not _NUMBERED.search(name)))[:NAMES_CHARACTERS]
 
 

@@ -30,7 +30,10 @@ _CLASS_NUMBER = lazy_regex(r"\$\d+")  # of an anonymous class
 
 def _read(lines: list[str]) -> Raised:
     raised = with_causes_below(lines, _frame_in, _CAUSED_BY)
-    return raised._replace(type=_CLASS_NUMBER.sub("", raised.type))
+    frames = raised.frames
+    if frames and frames[0].function == "java.lang.Enum.valueOf":  # The compiler has written its caller.
+        frames = [frame for frame in frames if not frame.function.endswith(".valueOf")] or frames
+    return raised._replace(type=_CLASS_NUMBER.sub("", raised.type), frames=frames)
 
 
 @functools.lru_cache(CACHED_FRAMES)
