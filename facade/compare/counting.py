@@ -13,11 +13,13 @@ from common.client.discovery import LOGGING
 from common.client.progress import LONGEST_QUESTION_S
 from common.errors import UnavailableError
 from common.protocol.messages import Sample, Sampled, Survey, Surveyed
+from common.protocol.samples import SAMPLED_CHARACTERS
 from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.protocol.tables import Tabulate, encoded_plan
 from common.query import sources
-from common.query.dimensions import LEVEL, PATTERN, TOPIC, skeleton_field
+from common.query.dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, skeleton_field
 from common.query.expressions import Aggregate
+from common.query.kinds import keys
 from common.query.plan import Plan, StagedQuery
 from common.query.reducers import templates
 from common.query.reducers.summaries import FIELD_NAMES, most_common
@@ -133,9 +135,14 @@ class ClusterSource:
         """The shares of the messages that fit into a sample."""
         return Shares.fitting(self.total, min(SAMPLE_MESSAGES, SAMPLE_CELLS // dimensions))
 
-    def sample(self, against: Against) -> tuple[MessageSample, Shares]:
-        """Random messages of each period, with all dimensions that can be compared."""
+    def sample(self, against: Against, *, by_kind: bool = False) -> tuple[MessageSample, Shares]:
+        """Random messages of each period, with all dimensions that can be compared.
+
+        With `by_kind`, the kind of an exception or a request takes the place of its pattern.
+        """
         names = tuple(dict.fromkeys(self._dimensions(against)))
+        if by_kind:
+            names += (RECORD_KEY,)
         shares = self.shares(len(names))
         spellings = {name: dict[str, str]() for name in (TIME, *names)}
         # There is a merger for the time before even if that is not compared, because a sample always has four cells.
@@ -159,7 +166,10 @@ class ClusterSource:
         draws = [partial(draw, period, merger) for period, merger in zip(self.periods, mergers, strict=False)]
         self.periods = self._client.scheduler.all(draws)
         cells = [cell for merger in mergers for cell in (merger.matches, merger.others)]
-        self._merge_forms(cells)
+        if by_kind:
+            self._merge_kinds(cells)
+        else:
+            self._merge_forms(cells)
 
         # Drop a derived dimension that merely repeats one of the fields from which it is derived.
         recent_matches = cells[0]
@@ -250,7 +260,7 @@ class ClusterSource:
             restates_level = Builtin.LEVEL in searched and states_level(name)
             if name in NOTES or restates_field or restates_level or summary.messages < FEWEST_MATCHES:
                 continue
-            if name in (LEVEL, PATTERN, TOPIC, TIME) or name.startswith("@shape(") or not name:
+            if name in (LEVEL, PATTERN, TOPIC, TIME) or name.startswith(("@shape(", "@record(")) or not name:
                 self._left_out["their names are reserved"].append(name)
                 continue
             if is_clock(name, values):
@@ -266,6 +276,24 @@ class ClusterSource:
                 yield name
             else:
                 self._left_out["their values hardly repeat among the matches"].append(name)
+
+    def _merge_kinds(self, cells: Sequence[Columns]) -> None:
+        """Move the keys of exceptions and requests into the column PATTERN, and merge the forms of all other texts."""
+        kinds_by_cell = []
+        for cell in self.paced(cells):
+            column = cell.pop(RECORD_KEY)
+            # No query could select a truncated key, so its messages keep their pattern.
+            kind_by_key: dict[str | None, str] = {
+                key: keys.listed(key)
+                for key in self.paced(set(column))
+                if key and len(key) < SAMPLED_CHARACTERS and keys.category_of(key) != "pattern"
+            }
+            kinds = list(map(kind_by_key.get, column))
+            cell[PATTERN] = [None if kind else form for kind, form in zip(kinds, cell[PATTERN], strict=True)]
+            kinds_by_cell.append(kinds)
+        self._merge_forms(cells)
+        for cell, kinds in self.paced(zip(cells, kinds_by_cell, strict=True)):
+            cell[PATTERN] = [kind or template for kind, template in zip(kinds, cell[PATTERN], strict=True)]
 
     def _merge_forms(self, cells: Sequence[Columns]) -> None:
         """In the column PATTERN, replace the form of each text by its template. A rare form becomes None."""

@@ -30,7 +30,7 @@ class FindingKind(enum.StrEnum):
 
 
 class Trait(NamedTuple):
-    """A value of a field or of another dimension. That of `@pattern` is a template."""
+    """A value of a field or of another dimension. That of `@pattern` is a template, or the key of a kind."""
 
     field: str
     text: str

@@ -8,7 +8,8 @@ from typing import cast
 
 from common.protocol.samples import SAMPLED_CHARACTERS
 from common.query import masking, parser
-from common.query.dimensions import PATTERN, skeleton_field
+from common.query.dimensions import PATTERN, RECORD_KIND, skeleton_field
+from common.query.kinds import keys
 from common.query.tree import Condition
 from facade.compare.model import Group, Trait
 
@@ -41,10 +42,21 @@ class Terms:
         return cast("Condition", parser.parse(self.query(group), has_topics=self.has_topics))
 
 
+def title(group: Group) -> str:
+    """The headline of a finding, such as `messages like "quota … exceeded", version=2`."""
+    return ", ".join(map(_words, group))
+
+
+def dimension_of(value: Trait) -> str:
+    """The name under which a query selects a value. The column of patterns may also have exceptions and requests."""
+    is_kind = value.field == PATTERN and keys.category_of(value.text) != "pattern"
+    return RECORD_KIND if is_kind else value.field
+
+
 def shown(value: Trait) -> str:
     """A value for people."""
     if value.field == PATTERN:
-        return masking.shown(value.text)
+        return keys.shown(value.text)
     if len(value.text) > TERM_CHARACTERS:
         return value.text[:TERM_CHARACTERS] + "…"
     return value.text
@@ -73,9 +85,22 @@ def naming_rank(group: Group) -> int:
     return 1 if group[0].field == PATTERN else 0
 
 
+def _words(value: Trait) -> str:
+    if dimension_of(value) == RECORD_KIND:
+        return shown(value)
+    if value.field == PATTERN:
+        text = shown(value).replace(masking.MARKS[masking.ANY_WORD], "…")
+        return f'messages like "{text}"'
+    if name := skeleton_field(value.field):
+        return f"{name} like {shown(value)}"
+    return _term(value)
+
+
 def _term(value: Trait) -> str:
     """The term of a query that selects one value, such as `status=500`."""
     name, text = value
+    if dimension_of(value) == RECORD_KIND:
+        return f"{RECORD_KIND} = {quoted(keys.spelled(text))}"
     if name == PATTERN:
         return f"{name}={quoted(masking.spelled(text))}"
     if skeleton_field(name):

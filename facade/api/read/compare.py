@@ -8,7 +8,7 @@ from typing import Annotated, Literal, NamedTuple
 
 import falcon
 import msgspec
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
 from common import ids
@@ -29,7 +29,7 @@ from facade.compare.model import FEWEST_MATCHES, LEAST_RATIO, Against, Model, Sh
 from facade.compare.ranking import Candidate, Ranking
 from facade.compare.statistics import CLEAR, MatchCounts, excess_score
 
-OWN_PARAMETERS = ("against", "top")
+OWN_PARAMETERS = ("against", "top", "by")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
 TOP = 10  # A response has at most this many findings by default.
 EARLIER_LENGTHS = 3  # The time before is this many times as long as the range. A longer one adds little certainty.
@@ -65,6 +65,8 @@ class Finding(Struct, frozen=True):
     rate: Annotated[_Share, Meta(description="The share of its messages in the range that match")]
     rate_before: Annotated[_Share | None, Meta(description="The same in the time before, if it had messages")]
     aliases: Annotated[list[str], Meta(description="The terms of other findings that cover nearly the same messages")]
+    title: Annotated[str, Meta(description="With `by=kind`: the finding in words")] | UnsetType = UNSET
+    alias_titles: Annotated[list[str], Meta(description="With `by=kind`: the aliases in words")] | UnsetType = UNSET
 
 
 class Comparison(Advised, frozen=True):
@@ -85,6 +87,7 @@ class CompareQuestion(NamedTuple):
     messages: query.Query
     uses_history: bool
     top: int
+    by_kind: bool = False
 
 
 @suggestions.corrects_errors
@@ -119,7 +122,10 @@ def parse(
         raise RequestError(f"against must be both or others, not {against[:40]!r}")
     if against == "others" and not wanted.search:
         raise RequestError("without a query there are no other messages; add one, such as level>=error")
-    return CompareQuestion(wanted, against == "both", query.number(given, "top", TOP))
+    by = given.get("by") or "pattern"
+    if by not in ("pattern", "kind"):
+        raise RequestError(f"for a comparison, by must be pattern or kind, not {by[:40]!r}")
+    return CompareQuestion(wanted, against == "both", query.number(given, "top", TOP), by_kind=by == "kind")
 
 
 def compare(client: Client, question: CompareQuestion, source: ClusterSource, timing: Timing) -> Comparison:
@@ -141,7 +147,7 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
         notes.append("There are no other messages and too few earlier ones; add a query, or choose a later start.")
     else:
         # Candidates are found in a sample. The best ones are then counted exactly.
-        sample, shares = source.sample(against)
+        sample, shares = source.sample(against, by_kind=question.by_kind)
         ranking = Ranking(Model(against, sample.total, shares), sample, source.paced)
         candidates = ranking.findings()
         has_more = ranking.has_more or len(candidates) > question.top
@@ -149,7 +155,7 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
         # If the source has shortened a period, even the totals must be counted again.
         has_other_periods = source.periods != periods[: len(source.periods)]
         if candidates or has_other_periods:
-            total, findings = _count_exactly(source, against, best)
+            total, findings = _count_exactly(source, against, best, with_titles=question.by_kind)
         if against is Against.OTHERS and question.uses_history:
             reason = "There are too few matches before the range" if question.messages.after else "There is no start"
             notes.append(f"{reason}, so the matches were compared only with the other messages.")
@@ -183,7 +189,7 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
 
 
 def _count_exactly(
-    source: ClusterSource, against: Against, candidates: list[Candidate]
+    source: ClusterSource, against: Against, candidates: list[Candidate], *, with_titles: bool
 ) -> tuple[MatchCounts, list[Finding]]:
     """Count all messages, and those of each candidate, on the nodes. Return the total and the findings."""
     all_messages = ()  # This group has no value that limits it.
@@ -193,6 +199,8 @@ def _count_exactly(
         _finding(candidate, counts, model, source.terms)
         for candidate, counts in zip(candidates, exact_counts, strict=True)
     ]
+    if with_titles:
+        findings = list(map(_with_titles, findings, candidates))
     return total, findings
 
 
@@ -257,9 +265,9 @@ def _finding(candidate: Candidate, counts: MatchCounts, model: Model, speller: t
     total = model.total
     kind = candidate.kind if narrowing else model.kind_of(counts)
     return Finding(
-        field=first.field,
+        field=terms.dimension_of(first),
         value=terms.shown(first),
-        within={value.field: terms.shown(value) for value in narrowing},
+        within={terms.dimension_of(value): terms.shown(value) for value in narrowing},
         query=speller.query(candidate.group),
         kind=kind.value,
         matches=int(counts.matches),
@@ -270,6 +278,10 @@ def _finding(candidate: Candidate, counts: MatchCounts, model: Model, speller: t
         rate_before=_share(counts.earlier_matches, sum(counts.earlier)),
         aliases=[speller.query(group) for group in candidate.aliases],
     )
+
+
+def _with_titles(finding: Finding, candidate: Candidate) -> Finding:
+    return replace(finding, title=terms.title(candidate.group), alias_titles=list(map(terms.title, candidate.aliases)))
 
 
 def _share(part: float, whole: float) -> float | None:

@@ -378,3 +378,20 @@ def test_a_value_that_only_rises_with_its_service_is_no_finding(store, get):
     answer = get("compare", q="level>=error", **{"from": ids.text_of_ms(BEGIN_MS + 3_000_000)})
 
     assert ["carrier=a version=1"] == queries(answer)
+
+
+def test_by_kind_names_exceptions_requests_and_patterns_in_words(store, get):
+    failures = {
+        "RangeError at roof.js:rain": {"_msg": "RangeError: 7\n    at rain (/app/roof.js:1:1)"},
+        "POST /cart/* 500": {"_msg": "request", "method": "POST", "path": "/cart/7", "status": 500},
+        'messages like "quota … exceeded"': {"_msg": "Quota 7 exceeded"},
+    }
+    records = [failure | {"level": "error"} for failure in failures.values()] + [{"_msg": "fine"}] * 9
+    store(records * 15, every_ms=1_000)
+
+    findings = get("compare", q="level>=error", by="kind")["findings"]
+
+    titles = {title for finding in findings for title in (finding["title"], *finding["alias_titles"])}
+    assert titles >= failures.keys()
+    assert {finding["matches"] for finding in findings} == {15}
+    assert "title" not in get("compare", q="level>=error")["findings"][0]
