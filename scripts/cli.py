@@ -39,6 +39,7 @@ from scripts.commands.collect import collect
 from scripts.commands.compare import compare
 from scripts.commands.count import count, fields
 from scripts.commands.erase import erase
+from scripts.commands.errors import errors
 from scripts.commands.mcp import mcp
 from scripts.commands.patterns import patterns
 from scripts.commands.read import FOLLOW_S, get, read, tail
@@ -71,7 +72,7 @@ SHELLS = ("bash", "zsh", "fish")
 TASKS = {
     "Store messages": ("send", "collect", "sources", "formats"),
     "Read messages": ("read", "search", "tail", "get"),
-    "Analyse messages": ("count", "query", "fields", "patterns", "compare", "alerts", "mcp"),
+    "Analyse messages": ("errors", "count", "query", "fields", "patterns", "compare", "alerts", "mcp"),
     "Run and watch a cluster": ("serve", "status", "top", "config", "cluster"),
     "Control access": ("tokens", "keys"),
     "Back up, move and erase messages": ("backup", "restore", "repair", "export", "import", "erase"),
@@ -98,6 +99,7 @@ CLIENT_COMMANDS = (
     count,
     table,
     fields,
+    errors,
     patterns,
     compare,
     sources,

@@ -446,20 +446,43 @@ class Client:
         return Fields.of(self.find_fields(asked | time_parameters(since, until)))
 
     def compare(
-        self, query: str = "", *, since: Time = "", until: Time = "", against: str = "both", top: int = FINDINGS
+        self,
+        query: str = "",
+        *,
+        since: Time = "",
+        until: Time = "",
+        against: str = "both",
+        top: int = FINDINGS,
+        by: str = "",
     ) -> Comparison:
         """The values and patterns that stand out in the matches, against the other messages and the time before.
 
         With `against="others"`, or without `since`, it also lists what has always gone with the matches.
+        `by` is as for `patterns`.
         """
         asked = {"q": query, "against": against, "top": str(top)}
+        if by:
+            asked["by"] = by
         return Comparison.of(self.find_comparison(asked | time_parameters(since, until)))
 
     def patterns(
-        self, query: str = "", *, since: Time = "", until: Time = "", new_since: Time = "", top: int = PATTERNS
+        self,
+        query: str = "",
+        *,
+        since: Time = "",
+        until: Time = "",
+        new_since: Time = "",
+        top: int = PATTERNS,
+        by: str = "",
     ) -> Patterns:
-        """The `top` kinds of the matching messages; with `new_since`, those that did not occur before that time."""
+        """The `top` kinds of the matching messages; with `new_since`, those that did not occur before that time.
+
+        They are grouped by their text. With `by="kind"`, an exception is known by its type and frame instead, and a
+        request by its method, path and status.
+        """
         asked = {"q": query, "top": str(top)}
+        if by:
+            asked["by"] = by
         if new_since:
             asked["new_since"] = time_parameters(new_since, "")["from"]
         return Patterns.of(self.find_patterns(asked | time_parameters(since, until)))
@@ -636,6 +659,7 @@ class Client:
         window: Duration | None = None,
         absent: Duration | None = None,
         new: Duration | None = None,
+        per_kind: bool | None = None,
         per_frame: bool | None = None,
         every: Duration | None = None,
         for_: Duration | None = None,
@@ -659,7 +683,8 @@ class Client:
             window: the length of these windows.
             absent: fire when nothing has matched for this time.
             new: fire once for each kind of message that has not occurred for this time.
-            per_frame: with `new`, an exception is known by its type and its function, and not by the text around it.
+            per_kind: with `new`, a message is known by its `@record(kind)`, as in the list of errors.
+            per_frame: instead of `per_kind`: an exception is known by its `@error(kind)`, and all else by its text.
             every: a window ends this often; by default, windows do not overlap.
             for_: with a window, fire only when the condition has lasted this long, and resolve as long after its end.
             delay: with a window or `absent`, how late records may arrive.
@@ -676,7 +701,8 @@ class Client:
             ValueError: the name is not valid.
         """
         rule = {"query": query, "notify": notify, "by": by, "cooldown": cooldown, "topic": topic}
-        condition = {"above": above, "window": window, "absent": absent, "new": new, "per_frame": per_frame or None}
+        condition = {"above": above, "window": window, "absent": absent, "new": new}
+        condition |= {"per_kind": per_kind or None, "per_frame": per_frame or None}  # Earlier servers refuse them.
         timing = {"every": every, "for": for_, "delay": delay}
         on_call = {"remind": remind, "severity": severity, "labels": labels, "runbook": runbook}
         parameters = self._topics | ({"dry_run": "true"} if dry_run else {})

@@ -16,7 +16,7 @@ class Finding:
     """A value or a pattern that is over-represented among the matches.
 
     Attributes:
-        field, value: what stands out; the field of a pattern is "@pattern".
+        field, value: what stands out; the field of a pattern is "@pattern", and that of a kind "@record(kind)".
         within: another field with its value, if the finding is limited to it.
         query: the terms that select its messages.
         kind: "risen", "new", "higher", "grown" or "symptom".
@@ -24,6 +24,7 @@ class Finding:
         share, share_others, share_before: its share of the matches, of the other messages, and of the earlier matches.
         rate, rate_before: the share of its messages that match, in the range and before. A share of nothing is None.
         aliases: the terms of other findings that cover nearly the same messages.
+        title, alias_titles: with `by="kind"`, the finding and its aliases in words; else empty.
     """
 
     field: str
@@ -38,6 +39,8 @@ class Finding:
     rate: float
     rate_before: float | None
     aliases: Sequence[str] = ()
+    title: str = ""
+    alias_titles: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)

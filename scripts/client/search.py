@@ -249,3 +249,14 @@ def _near_matches(messages: Iterable[tuple[Json, bool]], lines: int) -> Iterator
             yield message | {"context": True}
         else:
             held.append(message | {"context": True})
+
+
+def advice_of(search: Search) -> Json:
+    """The hint and the suggestion of a search that has been read, as the properties of a response."""
+    advice = {
+        "hint": search.hint,
+        "suggestion": str(search.suggestion),
+        "suggested_parameters": search.suggestion.parameters,
+        "suggestion_is_table": search.suggestion.is_table,
+    }
+    return {name: value for name, value in advice.items() if value}

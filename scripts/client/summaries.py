@@ -266,6 +266,7 @@ class Pattern:
         example, example_id: the text, up to 4,000 characters, and the id of the newest; "" if it could not be read.
         title: the pattern for people, with the names of exceptions and without Python's headings.
         example_service, example_cause: the service of the newest, and its root cause with the frame; or "".
+        category: with `by="kind"`, "exception", "request" or "pattern"; else "".
     """
 
     pattern: str
@@ -280,6 +281,7 @@ class Pattern:
     title: str = ""
     example_service: str = ""
     example_cause: str = ""
+    category: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -326,6 +328,7 @@ class Patterns:
                 title=listed.get("title", listed["pattern"]),
                 example_service=example.get("service", ""),
                 example_cause=example.get("error", {}).get("summary", ""),
+                category=listed.get("category", ""),
             )
             for listed in document["patterns"]
         ]

@@ -24,7 +24,7 @@ from scripts.shared.groups import CommandGroup
 
 MEMBERS = [  # of a rule in a file
     *("query", "notify", "by", "cooldown", "above", "window", "absent", "topic"),
-    *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new", "per_frame"),
+    *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new", "per_kind", "per_frame"),
 ]
 PREVIEW_LINES = 10
 CHECK_S = 3.0  # after this time, `list` checks no further rule for stopped groups
@@ -69,7 +69,8 @@ def alerts() -> None:
 @click.option("--every", metavar="DURATION", help="Slide the --window by this time, such as 1m.")
 @click.option("--absent", metavar="DURATION", help="Fire when nothing has matched for this time, such as 26h.")
 @click.option("--new", metavar="DURATION", help="Fire once for each kind of message unseen for this time, such as 30d.")
-@click.option("--per-frame", is_flag=True, default=None, help="With --new: know an exception by its type and function.")
+@click.option("--per-kind", is_flag=True, default=None, help="With --new: use the kinds that `threefold errors` lists.")
+@click.option("--per-frame", is_flag=True, default=None, help="With --new: like --per-kind, but only for exceptions.")
 @click.option("--for", "for_", metavar="DURATION", help="With --window: fire and resolve only after this, such as 5m.")
 @click.option("--delay", metavar="DURATION", help="With --window or --absent: how late records may arrive, such as 5m.")
 @click.option("--remind", metavar="DURATION", help="Report a group again this often while it fires, such as 4h.")
@@ -335,7 +336,11 @@ def _condition(alert: dict[str, Any]) -> str:
     details = alert | {"by": ",".join(alert["by"]), "topic": ",".join(alert["topic"] or ())}
     used = filter(details.get, ("every", "for", "delay", "by", "cooldown", "topic", "remind", "severity"))
     kind = next(filter(alert.get, ("computed", "new")), alert["kind"])
-    condition = _CONDITIONS[kind].format(**alert) + (", per frame" if alert.get("per_frame") else "")
+    condition = _CONDITIONS[kind].format(**alert)
+    if alert.get("per_kind"):
+        condition += ", per kind"
+    elif alert.get("per_frame"):
+        condition += ", per frame"
     return ", ".join([condition, *(f"{name} {details[name]}" for name in used)])
 
 

@@ -8,7 +8,7 @@ from rich.table import Column, Table
 from common.process import printable
 from scripts.client.comparisons import FINDINGS, Comparison, Period
 from scripts.client.search import Parameters
-from scripts.commands import corrections
+from scripts.commands import corrections, kinds
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
@@ -25,17 +25,26 @@ NUMBERS = ("matches", "share", "of others", "before", "rate", "rate before")
     help="With `others`, ignore the time before, and also list what has always gone with the matches.",
 )
 @click.option("--top", type=click.IntRange(1, 1_000), default=FINDINGS, show_default=True, help="Number of findings.")
+@click.option("--queries", is_flag=True, help="At a terminal too, print each finding as the terms of a query.")
+@kinds.by_option
 @read_topics_option
 @form_option
 @click.pass_obj
-def compare(terminal: Terminal, /, search: Parameters, top: int, **given: str | None) -> None:
+def compare(
+    terminal: Terminal, /, search: Parameters, top: int, by: str | None, *, queries: bool, **given: str | None
+) -> None:
     """Rank the field values and patterns that stand out in the matches of QUERY.
 
     Each has its share of the matches, of the other messages, and of the matches before --since. Its rate is the share
     of its own messages that match. Differences that chance explains are not listed.
     """
+    parameters = {**search, **query((), top=str(top), **given)}
+    if by == "kind":
+        parameters |= kinds.BY_KIND
+    is_for_people = terminal.form == "table" and sys.stdout.isatty()
+    optional = kinds.BY_KIND if is_for_people and not by else {}
     with SearchProgress():
-        document = terminal.client().find_comparison({**search, **query((), top=str(top), **given)})
+        document = kinds.find_with_fallback(terminal.client().find_comparison, parameters, optional)
     comparison = Comparison.of(document)
     if not (comparison.range and comparison.range.matches):
         corrections.run_instead(comparison.suggestion, comparison.hint)
@@ -46,7 +55,7 @@ def compare(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
             if period:
                 click.echo(f"{name}: {_summary(period)}", err=True)
         if comparison.findings:
-            _print(comparison)
+            _print(comparison, in_words=is_for_people and not queries)
         else:
             uses_both = comparison.against == "both"
             advice = "; if the trouble began before the range, add --against others" if uses_both else ""
@@ -59,11 +68,12 @@ def compare(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
         notify("note", f"weaker candidates were left out; {advice}")
 
 
-def _print(comparison: Comparison) -> None:
+def _print(comparison: Comparison, *, in_words: bool) -> None:
     rows = []
     for finding in comparison.findings:
         shares = finding.share, finding.share_others, finding.share_before, finding.rate, finding.rate_before
-        rows.append([printable(finding.query, sys.stdout), finding.kind, str(finding.matches), *map(_percent, shares)])
+        headline = finding.title if in_words and finding.title else finding.query
+        rows.append([printable(headline, sys.stdout), finding.kind, str(finding.matches), *map(_percent, shares)])
     if not sys.stdout.isatty():
         output.rows(["finding", "kind", *NUMBERS], rows)
         for finding in comparison.findings:
@@ -74,7 +84,8 @@ def _print(comparison: Comparison) -> None:
     table = Table(Column("finding", overflow="fold"), Column("kind", no_wrap=True), *numbers, box=None, pad_edge=False)
     for finding, row in zip(comparison.findings, rows, strict=True):
         table.add_row(*row)
-        for alias in finding.aliases:
+        aliases = finding.alias_titles if in_words and finding.title else finding.aliases
+        for alias in aliases:
             table.add_row(f"  also {printable(alias, sys.stdout)}", style="dim")
     output.PlainConsole().print(table)
 

@@ -16,7 +16,7 @@ from common.query import reference, steps
 from common.query.parser import parse_table
 from scripts.client import Client
 from scripts.client.client import connection_of
-from scripts.client.search import Json, Search
+from scripts.client.search import Json, Search, advice_of
 from scripts.client.summaries import WHOLE_RANGE
 from scripts.mcp_server.results import ToolResult
 
@@ -30,12 +30,16 @@ Since = Annotated[str, Field(description="The start: `15m`, `2h` or `7d` ago, or
 Until = Annotated[str, Field(description="The end, written like `since`. Empty: none.")]
 Topic = Annotated[str, Field(description="Only these topics, with commas. Empty: all that you may read.")]
 Limit = Annotated[int, Field(ge=1, le=1_000, description="The most entries to list.")]
+Grouping = Annotated[
+    Literal["pattern", "kind"],
+    Field(description="Prefer `kind`: it groups exceptions by type and frame, and requests as `POST /cart/* 500`."),
+]
 
 _NARROW = "Narrow the query or the time range, or raise `limit`."
 _RULE_PROPERTIES = (
     *("name", "state", "firing", "last_fired", "last_matched", "muted_until", "muted_groups"),
     *("error", "warning", "suggestion"),
-    *("query", "topic", "above", "window", "absent", "new", "per_frame", "for", "delay"),
+    *("query", "topic", "above", "window", "absent", "new", "per_kind", "per_frame", "for", "delay"),
     *("severity", "labels", "runbook"),
 )
 
@@ -89,7 +93,7 @@ class Tools:
         return ToolResult(
             name="messages",
             items=messages,
-            details=_advice(search) | _given(unmatched=search.unmatched),
+            details=advice_of(search) | _given(unmatched=search.unmatched),
             link=self._link(selection),
             has_more=bool(left_out) or search.has_more(),
             advice="More may match: repeat the call with `next` as `after`.",
@@ -114,7 +118,7 @@ class Tools:
             search = self._client.find(selection | {"order": order, "after": message["id"]}, lines)
             side = search.within(SEARCH_S)
             neighbours += ({"offset": sign * distance} | _message(found) for distance, found in enumerate(side, 1))
-            details |= _advice(search)
+            details |= advice_of(search)
             left_out += _unsearched(search, lines)
         return ToolResult(
             name="neighbours",
@@ -175,7 +179,7 @@ class Tools:
         - `level>=error | stats count() as n by @service | sort n desc | limit 10`
         - `| stats count() as n, count() if (status>=500) as bad by host | math bad / n as rate | where n>100`
         - `| extract "took <ms>ms" | stats p95(ms) by @shape(path)`; `@shape` masks the ids in a path.
-        - `level>=error | stats count(), min(@time) by @error(kind), @service` lists bugs; also by `@error(type)`.
+        - `level>=error | stats count(), min(@time) by @record(kind), @service` lists bugs and failed requests.
         `min(@time)` tells when something began. After a timeout, narrow the search or the time range.
         """
         step = "" if step == WHOLE_RANGE else step
@@ -209,6 +213,7 @@ class Tools:
         until: Until = "",
         topic: Topic = "",
         new_since: Annotated[str, Field(description="Only kinds that never occurred before this time: `1h`.")] = "",
+        by: Grouping = "pattern",
         limit: Limit = 15,
     ) -> str:
         """Reduce the matches to their kinds, with `<*>` for what varies. `new_since` shows what a deploy broke.
@@ -217,7 +222,7 @@ class Tools:
         """
         selection = _selection(query, since, until, topic)
         new_since = _time("new_since", new_since)
-        response = self._client.find_patterns(selection | _given(new_since=new_since, top=str(limit)))
+        response = self._client.find_patterns(selection | _grouping(by) | _given(new_since=new_since, top=str(limit)))
         patterns, has_more = response.pop("patterns"), response.pop("more_patterns")
         only_new = {"new": "1", "from": new_since} if new_since else {}
         return ToolResult(
@@ -238,6 +243,7 @@ class Tools:
         until: Until = "",
         topic: Topic = "",
         against: Annotated[Literal["both", "others"], Field(description="`others` ignores the time before.")] = "both",
+        by: Grouping = "pattern",
         limit: Limit = 10,
     ) -> str:
         """Rank the field values and patterns that stand out in the matches, against other messages and the time before.
@@ -247,7 +253,7 @@ class Tools:
         matches, and `rate` the part of its own messages that match. No findings: chance explains all differences.
         """
         selection = _selection(query, since, until, topic)
-        response = self._client.find_comparison(selection | {"against": against, "top": str(limit)})
+        response = self._client.find_comparison(selection | _grouping(by) | {"against": against, "top": str(limit)})
         findings, has_more = response.pop("findings"), response.pop("more_findings")
         return ToolResult(
             name="findings",
@@ -330,6 +336,11 @@ def _selection(query: str, since: str, until: str, topic: str) -> dict[str, str]
     return _given(**{"q": query, "from": _time("since", since), "to": _time("until", until), "topic": topic})
 
 
+def _grouping(by: str) -> dict[str, str]:
+    """The default is not sent, because a server of an earlier release refuses `by`."""
+    return {"by": by} if by == "kind" else {}
+
+
 def _time(argument: str, text: str) -> str:
     """A typed time in RFC 3339, so that a link shows the same later. Its default zone is UTC, as in all results."""
     if not text:
@@ -339,16 +350,6 @@ def _time(argument: str, text: str) -> str:
         return ids.text_of_ms(max(-(-typed_ns // 10**6), 0))
     except (ValueError, OverflowError) as error:
         raise ValueError(f"{argument} must be a time such as 1h (ago) or 2026-11-24T08:00Z, not {text!r}") from error
-
-
-def _advice(search: Search) -> Json:
-    suggestion = search.suggestion
-    return _given(
-        hint=search.hint,
-        suggestion=str(suggestion),
-        suggested_parameters=suggestion.parameters,
-        suggestion_is_table=suggestion.is_table,
-    )
 
 
 def _unsearched(search: Search, limit: int) -> list[str]:

@@ -49,12 +49,15 @@ def now():
 
 
 @pytest.fixture(scope="module")
-def log(tmp_path_factory, now):
+def receiver():
+    with Receiver() as listening:
+        yield listening
+
+
+@pytest.fixture(scope="module")
+def log(tmp_path_factory, now, receiver):
     """A host with the three incidents."""
-    with (
-        Receiver() as receiver,
-        running_host(tmp_path_factory.mktemp("mcp"), SETTINGS.format(url=receiver.url)) as host,
-    ):
+    with running_host(tmp_path_factory.mktemp("mcp"), SETTINGS.format(url=receiver.url)) as host:
         cases.store_slow_endpoint(url(host), now, 10_000)
         cases.store_deploy(url(host), now, 2_000)
         cases.store_requests(url(host), now)
@@ -225,3 +228,33 @@ def test_without_the_sdk_the_command_names_the_extra(log, monkeypatch):
     assert ended.returncode == 1
     assert ended.stdout == ""
     assert "[mcp]" in ended.stderr
+
+
+def test_an_error_with_a_new_code_is_reported_and_listed_as_a_kind(agent, client, log, receiver):
+    node = "{}\n    at call (/app/bank.js:9:11)"
+    python = (
+        'Traceback (most recent call last):\n  File "/app/bank.py", line 9, in call\n    answer.raise_for_status()\n'
+        "httpx.HTTPStatusError: {} for url 'https://bank.example/pay'"
+    )
+    traces = {
+        "socket": (node.format("Error: connect {} 192.0.2.7:443"), "ETIMEDOUT", "ECONNREFUSED"),
+        "dns": (node, "Error: read ECONNRESET", "Error: getaddrinfo ENOTFOUND bank.example"),
+        "axios": (node.format("AxiosError: Request failed with status code {}"), 404, 401),
+        "httpx": (python, "Client error '404 Not Found'", "Server error '502 Bad Gateway'"),
+    }
+
+    def reported():
+        notifications = [entry for request in receiver.requests[:] for entry in request.notifications]
+        return [entry["group"]["job"] for entry in notifications if "job" in entry["group"]]
+
+    for job, (trace, known, _) in traces.items():
+        client.send(trace.format(known), job=job)
+    run(log, "alerts", "add", "codes", "job=*", "--new", "30d", "--per-kind", "--by", "job", "--notify", "ops")
+    for job, (trace, *codes) in traces.items():
+        client.send_many((trace.format(code), {"job": job}) for code in codes)
+    eventually(lambda: len(reported()) >= len(traces))
+
+    assert sorted(traces) == sorted(reported())
+    kinds = agent.ask("patterns", query="job=*", by="kind")["data"]["patterns"]
+    assert ["exception"] * 8 == [kind["category"] for kind in kinds]
+    run(log, "alerts", "remove", "codes")

@@ -6,6 +6,7 @@ import time
 from datetime import UTC, datetime
 
 import pytest
+import urllib3
 
 from scripts.client import Client
 from tests.support.commands import objects, on_terminal, run, table, url
@@ -91,3 +92,28 @@ def test_a_terminal_shows_the_service_and_the_exception_and_a_pipe_the_pattern(l
     assert "db.py:save" in shown
     assert "Traceback" not in shown
     assert "Traceback (most recent call last): <*>: huge" in table(run(log, "patterns", "huge"))[1]
+
+
+def test_failed_requests_are_known_by_their_path_and_status_and_not_by_the_browser(log):
+    """The lines of an access log have no level."""
+    browsers = "Mozilla/5.0 (iPhone; like Mac OS X) Safari/604.1", "Mozilla/5.0 (X11; Linux) Firefox/143.0", "curl/8.5"
+    requests = [("POST /basket/", 500)] * 6 + [("POST /report/", 504)] * 5 + [("GET /", 200)] * 20
+    rng = random.Random(1)
+    times = (datetime.fromtimestamp(DEPLOY_S + second, UTC) for second in rng.sample(range(3_000), 100))
+    lines = "".join(
+        f'192.0.2.7 - - [{next(times):%d/%b/%Y:%H:%M:%S %z}] "{request} HTTP/1.1" {status} 150 "-" "{browser}"\n'
+        for request, status in requests
+        for browser in browsers
+    )
+    headers = {"Content-Type": "text/plain"}
+    urllib3.request("POST", f"{url(log)}/v1/ingest?field.service=front", body=lines, headers=headers)
+
+    kinds = objects(run(log, "errors", "@service=front", "-o", "ndjson").stdout)
+    assert ["POST /basket/ 500", "POST /report/ 504"] == [kind["title"] for kind in kinds]
+    assert [18, 15] == [int(run(log, "count", kind["query"]).stdout) for kind in kinds]
+    assert "POST /report/ 504" in run(log, "patterns", "status>=500", "--by", "kind").stdout
+    assert "POST /report/ 504" not in run(log, "patterns", "status>=500").stdout
+
+    compared = run(log, "compare", "status>=500", "--by", "kind", "-o", "json").stdout
+    assert "POST /report/ 504" in compared
+    assert "mozilla" not in compared

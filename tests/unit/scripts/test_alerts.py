@@ -448,3 +448,14 @@ def test_a_terminal_gets_the_last_match_and_each_warning_in_one_piece():
 
     assert "5 min" in shown
     assert warning in shown
+
+
+def test_a_rule_switches_from_frames_to_kinds(run, client, tmp_path):
+    rule = "add", "a", "x", "--notify", "ops", "--new", "1d"
+    assert "per frame" in run(*rule, "--per-frame")[1]
+    assert "per kind" in run(*rule, "--per-kind")[1]
+    assert not client.alert("a")["per_frame"]
+
+    file = tmp_path / "rules.toml"
+    file.write_text(f'[alerts.a]\n{RULE}new = "1d"\nper_kind = true')
+    assert "unchanged a\n" == run("apply", file)[1]

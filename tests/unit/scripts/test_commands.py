@@ -180,3 +180,12 @@ def test_the_python_client_keeps_to_the_time_range_and_the_topic(shop):
         assert {"a": 1, "b": 1} == client.fields(**minutes_2_and_3).fields["host"].values
         assert [2] == [kind.messages for kind in client.patterns(**minutes_2_and_3).patterns]
         assert 0 == client.in_topic("other").count(**minutes_2_and_3).messages
+
+
+def test_errors_has_hints_only_about_what_was_typed(run):
+    """No message has the field `status`, which the command also tests."""
+    ended = run("errors")
+
+    assert "payment <*> failed" in ended.stdout
+    assert "" == ended.stderr
+    assert "errors host=a" in run("errors", "host:a").stderr

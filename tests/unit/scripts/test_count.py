@@ -6,11 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from scripts.client import Step, Table
+from scripts.client import RefusedError, Step, Table
 from scripts.commands import count as count_module
 from scripts.commands import table as table_module
 from scripts.commands.compare import compare
 from scripts.commands.count import count, fields
+from scripts.commands.errors import errors
 from scripts.commands.patterns import patterns
 from scripts.commands.shifts import Shift, onset
 from tests.support.commands import objects, table
@@ -421,3 +422,50 @@ def test_an_empty_comparison_suggests_the_other_messages_only_where_that_can_hel
     ended = run_scripted(compare, [], comparison_of(against=against))
 
     assert (against == "both") == ("--against others" in ended.stderr)
+
+
+@pytest.mark.parametrize(("arguments", "expected"), [([], "words"), (["--queries"], "a=b")])
+def test_a_terminal_has_findings_in_words_unless_it_asks_for_queries(arguments, expected):
+    assert expected in run_on_screen(compare, arguments, comparison_of(FINDING | {"title": "words"})).stdout
+
+
+ERROR = KIND | {"title": "disk full", "services": ["db"], "first_ever": KIND["first"]}
+
+
+@pytest.mark.parametrize(
+    ("command", "response"),
+    [(patterns, summary_of(KIND)), (errors, summary_of(ERROR)), (compare, comparison_of(FINDING))],
+)
+def test_a_terminal_asks_for_kinds_and_does_without_them_on_an_earlier_server(command, response):
+    ended = run_on_screen(command, [], RefusedError(400, "there is no parameter 'by'"), response)
+
+    assert ["kind", None] == [request.query.get("by") for request in ended.requests]
+    assert "7" in ended.stdout.split()
+
+
+@pytest.mark.parametrize(("command", "response"), [(patterns, summary_of()), (compare, comparison_of())])
+def test_a_pipe_gets_kinds_only_on_request_and_then_never_patterns_instead(command, response):
+    assert "by" not in run_scripted(command, [], response).requests[0].query
+    assert run_scripted(command, ["--by", "kind"], RefusedError(400, "no by"), response).exit_code
+
+
+@pytest.mark.parametrize("bound", ["--since=2026-01-02T00:00Z", "--until=2026-01-03T00:00Z"])
+def test_new_errors_come_first_and_a_later_rare_one_does_not_bury_an_outage(bound):
+    response = summary_of(
+        ERROR | {"messages": 1, "first_ever": "2026-01-02T09:00:00Z"},
+        ERROR | {"messages": 5, "first_ever": "2026-01-02T00:00:00Z", "example": None},
+        ERROR,
+        ERROR | {"messages": 90},
+    )
+    ended = run_scripted(errors, [bound, "--top=3"], response)
+
+    assert [["5", "yes"], ["1", "yes"], ["90", "no"]] == [row[:2] for row in table(ended)[1:]]
+    assert "--top" in ended.stderr
+
+
+def test_the_text_of_an_error_stays_text_and_one_cell():
+    response = summary_of(ERROR | {"title": "[/b]\x1b[2J\ta\nb"})
+    header, row = table(run_scripted(errors, [], response))
+
+    assert len(header) == len(row)
+    assert r"[/b]\x1b[2J" in run_on_screen(errors, [], response).stdout

@@ -1,0 +1,56 @@
+"""What the commands that show kinds of messages share: their request, and the cells of their tables."""
+
+import math
+import sys
+from collections.abc import Callable, Sequence
+from http import HTTPStatus
+
+import click
+from rich.text import Text
+
+from common.process import printable
+from scripts.client import RefusedError
+from scripts.client.search import Json, Parameters
+
+BY_KIND = {"by": "kind"}
+BARS = "·▁▂▃▄▅▆▇█"
+SERVICES = 3  # that a row names
+TREND_COLUMNS = 15
+
+by_option = click.option(
+    "--by",
+    type=click.Choice(["kind", "pattern"]),
+    help="`kind` knows exceptions and requests, and `pattern` only texts. Default: kind at a terminal, else pattern.",
+)
+
+
+def find_with_fallback(find: Callable[[Parameters], Json], required: Parameters, optional: Parameters) -> Json:
+    """Send a request. While a server of an earlier release refuses it, leave out the last optional parameter."""
+    remaining = dict(optional)
+    while True:
+        try:
+            return find({**required, **remaining})
+        except RefusedError as error:
+            is_about_query = error.suggestion or error.position is not None
+            if not remaining or error.status != HTTPStatus.BAD_REQUEST or is_about_query:
+                raise
+            remaining.popitem()
+
+
+def description(services: Sequence[str], title: str, details: Sequence[str]) -> Text:
+    """The cell of a kind: its services and its title, and below them each detail that is not empty."""
+    text = Text()
+    if services:
+        more = f" +{len(services) - SERVICES}" if len(services) > SERVICES else ""
+        text.append(printable(f"{', '.join(services[:SERVICES])}{more}  ", sys.stdout), "cyan")
+    text.append(printable(title, sys.stdout))
+    for detail in filter(None, details):
+        text.append(f"\n{printable(detail, sys.stdout)}", "dim")
+    return text
+
+
+def bars(trend: Sequence[int]) -> str:
+    """A trend in at most TREND_COLUMNS characters."""
+    width = math.ceil(len(trend) / TREND_COLUMNS)
+    sums = [sum(trend[start : start + width]) for start in range(0, len(trend), width)]
+    return "".join(BARS[math.ceil((len(BARS) - 1) * number / max(sums))] for number in sums)
