@@ -7,7 +7,7 @@ import { useStoredOutline } from "./outline.js";
 import { NO_SEARCHES, usePolled } from "./refresh.js";
 import { RuleForm } from "./ruleform.js";
 import { change, NoDestinations, Pairs, Seen } from "./rules.js";
-import { ERROR_PARTS, groupTerm, nameTerm, SOURCES, withTerms } from "./search.js";
+import { KIND_PARTS, groupTerm, nameTerm, SOURCES, withTerms } from "./search.js";
 import { Account, SignIn } from "./signin.js";
 import { State, useCluster } from "./state.js";
 
@@ -20,14 +20,14 @@ function SearchLink({ rule, entry, children }) {
   return html`<a href=${searchOf(rule, useStoredOutline(rule.query), entry)}>${children}</a>`;
 }
 
-const mayBeAbsent = (name) => name[0] !== "@" || [...SOURCES, ...ERROR_PARTS].includes(name);
+const mayBeAbsent = (name) => name[0] !== "@" || [...SOURCES, ...KIND_PARTS].includes(name);
 
 function searchOf({ topic, computed, window }, { text, outline }, { group = {}, from, to } = {}) {
   const terms = Object.entries(computed ? {} : group) // a table has a row for each group
     .filter(([name, value]) => name !== "@pattern" && (value !== null || mayBeAbsent(name)))
     .map(([name, value]) => {
       if (value !== null) return groupTerm(name, value);
-      if (ERROR_PARTS.includes(name)) return `-${name} = *`;
+      if (KIND_PARTS.includes(name)) return `-${name} = *`;
       return `-${SOURCES.includes(name) ? name : nameTerm(name)}=*`;
     });
   const q = terms.length ? withTerms(outline.places.query, terms) : text;
@@ -45,6 +45,7 @@ function conditionOf(rule) {
   };
   const parts = [
     conditions[computed ? "computed" : kind],
+    rule.per_kind && "per kind",
     rule.per_frame && "per frame",
     every && `every ${every}`,
     rule.for && `lasting ${rule.for}`,

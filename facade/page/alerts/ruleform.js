@@ -45,6 +45,7 @@ const INPUTS = {
 /** `initial` is a rule as the server lists it, or a part of one without a name for a new rule. `onSaved` gets the name. */
 export function RuleForm({ initial, destinations, onSaved }) {
   const isNew = !initial.name;
+  const storedGrouping = groupingOf(initial);
   const [values, setValues] = useState(() => valuesOf(initial));
   const [notify, setNotify] = useState(initial.notify);
   const [error, setError] = useState("");
@@ -94,7 +95,7 @@ export function RuleForm({ initial, destinations, onSaved }) {
     <label>Query <textarea placeholder="all messages" ...${bound("query")} /></label>
     <label>Notify when <select ...${bound("kind")} value=${kind}>${kinds.map((name) => html`<option key=${name} value=${name}>${KINDS[name].text}</option>`)}</select></label>
     ${KINDS[kind].main.map(input)}
-    ${kind === "new" && html`<label>Tell exceptions apart by <select ...${bound("grouping")}><option value="frame">their type and frame</option><option value="text">their text</option></select></label>`}
+    ${kind === "new" && storedGrouping !== "per_kind" && html`<label>Tell messages apart <select ...${bound("grouping")}><option value=${storedGrouping}>as this rule has so far</option><option value="per_kind">per kind, as the Errors view does</option></select></label>`}
     <details open=${!isNew || Boolean(initial.topic)}>
       <summary>More options</summary>
       <div class="rule">
@@ -116,6 +117,12 @@ export function RuleForm({ initial, destinations, onSaved }) {
 const kindsOf = (isComputed) => (isComputed ? ["computed"] : ["any", "new", "above", "absent"]);
 const kindAmong = (kinds, { kind }) => (kinds.includes(kind) ? kind : kinds[0]);
 
+/** The option that says what a new kind is, or "text" for none. A stored rule keeps its own. */
+function groupingOf(rule) {
+  if (!rule.name || !rule.new || rule.per_kind) return "per_kind";
+  return rule.per_frame ? "per_frame" : "text";
+}
+
 /** The text of each input. */
 function valuesOf(rule) {
   const names = ["name", "query", "kind", "severity", ...Object.keys(INPUTS)];
@@ -123,7 +130,7 @@ function valuesOf(rule) {
   return {
     ...Object.fromEntries(names.map((name) => [name, String(rule[name] ?? DEFAULTS[name] ?? "")])),
     ...(rule.new && { kind: "new" }), // the server lists it as "any"
-    grouping: rule.new && rule.name && !rule.per_frame ? "text" : "frame", // a stored rule keeps its kinds
+    grouping: groupingOf(rule),
     labels: labels.join("\n"),
   };
 }
@@ -137,7 +144,7 @@ function ruleOf(values, kind, query) {
     query,
     ...Object.fromEntries(options),
     ...(kind === "above" && { above: Number(values.above) }),
-    ...(kind === "new" && values.grouping === "frame" && { per_frame: true }),
+    ...(kind === "new" && values.grouping !== "text" && { [values.grouping]: true }),
     labels: Object.fromEntries(labels),
   };
 }

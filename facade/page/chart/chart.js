@@ -3,7 +3,7 @@ import { html } from "./elements.js";
 import { chartable } from "./fields.js";
 import { moment, number, visible } from "./format.js";
 import { Graph } from "./graph.js";
-import { ERROR_GROUPS, isDimension, SOURCES } from "./search.js";
+import { KIND_GROUPS, isDimension, SOURCES } from "./search.js";
 import { iso } from "./span.js";
 import { measureOf, measuresOf } from "./timeline.js";
 import { STATISTICS } from "./view.js";
@@ -29,7 +29,7 @@ function FieldMenus({ fields, search, hasTopics, display: { by, of, stat }, go }
       [field.name, field.name === "level" ? "level as stored" : field.name],
       ...(hasSkeletons(field) ? [[`@shape(${field.name})`, `shape of ${field.name}`]] : []),
     ]);
-  dimensions.unshift(...[...SOURCES, ...ERROR_GROUPS].map((name) => [name, name]));
+  dimensions.unshift(...[...SOURCES, ...KIND_GROUPS].map((name) => [name, name]));
   if (hasTopics) dimensions.unshift(["@topic", "@topic"]);
   return html`
     ${of && html`<${Menu} label="Statistic" value=${stat} options=${STATISTICS.map((name) => [name, name])} onChoose=${(name) => go({ stat: name })} /> of`}

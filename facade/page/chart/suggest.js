@@ -1,7 +1,7 @@
 // "Chart numbers": chooses the search, the number and the split that chart the lines of a pattern.
 import { jsonOf } from "./access.js";
 import { valuesIn } from "./numbers.js";
-import { measureName, unitOf } from "./quantities.js";
+import { measureName, scaleOf, unitInName, unitOf } from "./quantities.js";
 import { urlOf } from "./search.js";
 import { isLevelWord } from "./summary.js";
 
@@ -9,15 +9,17 @@ const SAMPLES = 500;
 const STAGES = 8; // the server's limit for a search
 const NAMES = 4; // a word counts as a name if at least this many patterns differ only in it
 const SIZE_WEIGHT = 30; // the number that varies most is charted first, but a size is preferred
-const TERM = '@pattern="';
+const TERM = '@record(kind) = "';
 const ANY_WORD = "<*>";
 
 /** The changes of the view for the `query` of a pattern; `listed` are the queries of all patterns. */
-export async function chartOf(view, { query, example }, listed) {
-  const search = widened(query, listed);
+export async function chartOf(view, { query, example, category }, listed) {
+  const search = category === "pattern" ? widened(query, listed) : query;
   const { messages } = await jsonOf(
     urlOf("messages", { ...view, search }, { order: "desc", limit: SAMPLES, with: "text" }),
   );
+  const measure = category === "request" && measureIn(messages[0]?.fields ?? {});
+  if (measure) return { search, of: measure, by: "" };
   const values = valuesIn([example, ...messages].map(({ text, msg }) => text ?? msg));
   const numbers = values.filter(({ isNumber }) => isNumber).sort((a, b) => interestOf(b) - interestOf(a));
   if (!numbers.length) throw new Error('No number has a label. Name one in the search: | extract "took <ms>ms"');
@@ -32,6 +34,13 @@ export async function chartOf(view, { query, example }, listed) {
     .map(({ stage }) => stage)
     .filter((stage) => !search.includes(stage));
   return { search: [search, ...stages.slice(0, room)].join(" "), of: measureName(of), by: by?.name ?? "" };
+}
+
+/** The numbers of a request are fields already. This is the name of its duration, or else of its size. */
+function measureIn(fields) {
+  const numeric = Object.keys(fields).filter((name) => /^[\d.]+$/.test(fields[name]));
+  const onScale = (scale) => numeric.find((name) => scaleOf(unitInName(name)).scale === scale);
+  return onScale("seconds") ?? onScale("bytes");
 }
 
 const interestOf = ({ unit, distinct }) => (distinct - 1) * (unit === "bytes" ? SIZE_WEIGHT : 1);

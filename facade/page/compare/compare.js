@@ -12,7 +12,7 @@ const percent = (share) => `${amount(100 * (share ?? 0))} %`;
 
 /** `onChoose` is called with the terms of a finding. */
 export function Comparison({ counts, against, go, onChoose }) {
-  const url = urlOf("compare", counts.view, { top: TOP, against });
+  const url = urlOf("compare", counts.view, { top: TOP, against, by: "kind" });
   const loaded = useAnswer(counts, url, (get) => get(url));
   const { answer, error } = loaded.stale ? {} : loaded;
   if (error) return html`<div class="comparison"><p class="end wrong" role="alert">${error}</p></div>`;
@@ -47,9 +47,9 @@ function Finding({ counts, range, finding, isFirst, onChoose }) {
   ].filter(([, share]) => typeof share === "number");
   return html`<li class="finding">
     <div>
-      <button type="button" title="Show these messages" onClick=${() => onChoose(finding.query)}><bdi>${visible(finding.query)}</bdi></button>
+      <button type="button" title="Show these messages" onClick=${() => onChoose(finding.query)}><bdi>${visible(finding.title)}</bdi></button>
       <p><b>${number(finding.matches)}</b> messages. ${explanationOf(finding)}</p>
-      ${finding.aliases?.length > 0 && html`<p>The same messages: <bdi>${visible(finding.aliases.join(", "))}</bdi></p>`}
+      ${finding.aliases?.length > 0 && html`<p>The same messages: <bdi>${visible(finding.alias_titles.join("; "))}</bdi></p>`}
     </div>
     <dl class="shares">
       ${shares.map(([name, share]) => html`<div><dt>${name}</dt><dd style=${{ "--share": `${100 * share}%` }}>${percent(share)}</dd></div>`)}

@@ -1,14 +1,43 @@
 // The Errors view: what is broken, and since when. Click a kind to see its occurrences.
-import { useMemo } from "preact/hooks";
 import { html } from "./elements.js";
-import { moment, number, visible } from "./format.js";
-import { ErrorKinds } from "./kinds.js";
-import { Services, Title, Trend } from "./patterns.js";
+import { moment, number } from "./format.js";
+import { Frame, kindsUrl, Services, Title, Trend } from "./patterns.js";
 import { useAnswer } from "./refresh.js";
+import { withTerms } from "./search.js";
+import { iso } from "./span.js";
+
+const ERRORS = "(level>=error OR status>=500 status<600 -level=*)"; // The lines of access logs have no level.
+const TOP = 500;
+const NEW_MS = 864e5; // Without a range, a kind is new for this long.
+
+/** The `kinds` of errors in a view, the time `newSince` from which one `isNew`, and `notes` on what is missing. */
+async function loadKinds(get, counts) {
+  const { view } = counts;
+  // Chosen levels take the place of those of errors.
+  const search = view.levels.length ? view.search : withTerms(view.outline.places.search, [ERRORS]);
+  const answer = await get(kindsUrl(counts, search, { top: TOP, sort: "new" }));
+  const now = counts.now || Date.now();
+  const newSince = view.from || iso((view.to ? Math.min(Date.parse(view.to), now) : now) - NEW_MS);
+  // New and known kinds each go by count, so that later one-off errors do not bury an outage.
+  const kinds = answer.patterns
+    .map((kind) => ({ ...kind, query: queryOf(kind), isNew: kind.first_ever >= newSince }))
+    .sort((a, b) => b.isNew - a.isNew || b.messages - a.messages);
+  const notes = [answer.note, answer.more_patterns && "The oldest kinds are left out. Narrow the search to see them."];
+  return { kinds, newSince, notes: notes.filter(Boolean) };
+}
+
+/** The search for a kind. It tests `status` only where needed, because a log without that field would get a hint. */
+function queryOf({ query, level, category }) {
+  const term = level && category !== "request" ? "level>=error" : ERRORS;
+  return query.replace(`(${ERRORS} )`, ERRORS).replace(ERRORS, term); // The server may have added parentheses.
+}
 
 const Seen = ({ label, time }) => html`<span>${label} <time datetime=${time}>${moment(time, true)}</time></span>`;
 
-function Kind({ kind: { title, frame, services, messages, trend, first, last, isNew, query }, onChoose }) {
+function Kind({
+  kind: { title, example, services, messages, trend, first_ever: first, last, isNew, query },
+  onChoose,
+}) {
   return html`<li class="pattern error-kind error">
     <button type="button" onClick=${() => onChoose({ search: query })}>
       <b>${number(messages)}</b>
@@ -16,7 +45,7 @@ function Kind({ kind: { title, frame, services, messages, trend, first, last, is
       <span class="level">${isNew && "NEW"}</span>
       <span class="about">
         <${Title} title=${title} />
-        <span class="place"><${Services} names=${services} /> ${frame && html`<span class="frame">${visible(frame)}</span>`}</span>
+        <span class="place"><${Services} names=${services} /> <${Frame} example=${example} /></span>
       </span>
       <span class="since"><${Seen} label="first" time=${first} /> <${Seen} label="last" time=${last} /></span>
     </button>
@@ -30,8 +59,7 @@ function statusOf({ kinds, newSince, notes }) {
 
 /** `onChoose` is called with the `search` for a kind. */
 export function Errors({ counts, hint, onChoose }) {
-  const source = useMemo(() => new ErrorKinds(counts), [counts]);
-  const loaded = useAnswer(counts, counts.error ? "" : "errors", (get) => source.load(get));
+  const loaded = useAnswer(counts, counts.error ? "" : "errors", (get) => loadKinds(get, counts));
   const { answer, error } = loaded.stale ? { error: counts.error } : loaded;
   return html`<div class="patterns" aria-busy=${!answer && !error}>
     ${hint && html`<p class="notice hint">${hint}</p>`}

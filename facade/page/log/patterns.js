@@ -13,6 +13,12 @@ const TOP = 100;
 const SERVICES = 3; // that a row names
 const VARIABLE = "<*>";
 
+/** The URL of the kinds that a search finds in the range of the chart. */
+export function kindsUrl(counts, search, parameters) {
+  const range = counts.scale && counts.omitted() && { from: iso(counts.scale.from) };
+  return urlOf("patterns", { ...counts.view, search }, { by: "kind", with: "services", ...range, ...parameters });
+}
+
 /** The numbers of messages over time, as small bars. */
 export function Trend({ trend }) {
   const highest = Math.max(...trend, 1);
@@ -34,7 +40,13 @@ export function Services({ names = [] }) {
   return text && html`<span class="services" title=${visible(names.join(", ").slice(0, 500))}>${text}</span>`;
 }
 
-function Pattern({ pattern: { title, services, messages, level, trend, first, example, query }, onChoose, onChart }) {
+export function Frame({ example }) {
+  const frame = example?.error?.frame;
+  return frame && html`<span class="frame">${visible(frame)}</span>`;
+}
+
+function Pattern({ pattern, onChoose, onChart }) {
+  const { title, services, messages, level, trend, first, example, query, category } = pattern;
   return html`<li class="pattern ${level ?? NO_LEVEL}">
     <button type="button" title=${example && `For example: ${visible(example.msg.slice(0, 500))}`} onClick=${() => onChoose({ search: query })}>
       <b>${number(messages)}</b>
@@ -42,9 +54,10 @@ function Pattern({ pattern: { title, services, messages, level, trend, first, ex
       <span class="level">${level?.toUpperCase()}</span>
       <${Services} names=${services} />
       <${Title} title=${title} />
+      <${Frame} example=${example} />
       <span class="since">since <time datetime=${first}>${moment(first, true)}</time></span>
     </button>
-    <button type="button" class="chart-numbers" disabled=${!hasNumbers(example?.text ?? example?.msg ?? "")} onClick=${onChart}>Chart numbers</button>
+    <button type="button" class="chart-numbers" disabled=${category !== "request" && !hasNumbers(example?.text ?? example?.msg ?? "")} onClick=${onChart}>Chart numbers</button>
   </li>`;
 }
 
@@ -52,12 +65,7 @@ function Pattern({ pattern: { title, services, messages, level, trend, first, ex
 export function Patterns({ counts, onlyNew, hint, onChoose }) {
   const { view } = counts;
   const lacksRange = onlyNew && !view.from;
-  const url = urlOf("patterns", view, {
-    top: TOP,
-    with: "services",
-    new_since: onlyNew && view.from,
-    ...(counts.scale && counts.omitted() && { from: iso(counts.scale.from) }),
-  });
+  const url = kindsUrl(counts, view.search, { top: TOP, new_since: onlyNew && view.from });
   const loaded = useAnswer(counts, lacksRange ? "" : url, (get) => get(url));
   const { answer, error } = loaded.stale ? {} : loaded;
   const [failure, setFailure] = useState(null); // of "Chart numbers"

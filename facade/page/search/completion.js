@@ -3,17 +3,17 @@ import { jsonOf } from "./access.js";
 import { LEVELS, NO_LEVEL } from "./levels.js";
 import { mayHaveStages, plainOutline } from "./outline.js";
 import { recentQueries } from "./recent.js";
-import { ERROR_GROUPS, ERROR_PARTS, nameTerm, quoted, SOURCES, urlOf, valueTerm, withTerm } from "./search.js";
+import { KIND_GROUPS, KIND_PARTS, nameTerm, quoted, SOURCES, urlOf, valueTerm, withTerm } from "./search.js";
 
 const SUGGESTIONS = 10;
-const ERROR_VALUES = 500; // the most frequent types, frames or kinds are suggested
+const KIND_VALUES = 500; // the most frequent types, frames or kinds are suggested
 const RECENT = 3; // queries below other suggestions
 const TERM = /(?:"(?:[^"\\]|\\.)*"?|[^\s()"])+/g; // its last quote may still be open
 const COMPARISON = /^("(?:[^"\\]|\\.)*"|[^"=!<>~]+)(!=|[<>]=?|=)(.*)$/;
 
 const OPEN_LIST = /([\w.@/-]+)!?=\((?:\s*(?:"(?:[^"\\]|\\.)*"|[^\s,()"]+)\s*,)*\s*([^\s,()]*)$/; // as in `host=(a, b`
-const ERROR_NAME = /(?<![\w"])@\w*(?:\(\w*\)?)?$/; // a start of `@error(type)`
-const ERROR_VALUE = /(@error\(\w+\)) !?= ("[^"]*|[^\s"()]*)$/;
+const KIND_NAME = /(?<![\w"])@\w*(?:\(\w*\)?)?$/; // a start of `@error(type)`
+const KIND_VALUE = /(@(?:error|record)\(\w+\)) !?= ("[^"]*|[^\s"()]*)$/;
 const IN_FILTER = { suggestions: [], is_filter: true, fields: [], unfiltered: plainOutline("").places.unfiltered };
 
 const unquoted = (text) => (text.startsWith('"') ? text.replace(/\\(["\\])|"/g, "$1") : text);
@@ -39,20 +39,20 @@ export class Completer {
     this.range = { topic, from, to };
     this.topics = topics;
     this.request = null; // for the names, which is sent only once
-    this.errorValues = new Map(); // by the name of a part
+    this.kindValues = new Map(); // by dimension
   }
 
   async suggest(query, signal) {
-    const [typed] = query.match(ERROR_NAME) ?? [];
-    const errorParts = ERROR_PARTS.filter((name) => typed && name.startsWith(typed));
-    const isInPart = errorParts.length > 0 && typed.includes("("); // the server would take it for a function
-    const url = `v1/completions?${new URLSearchParams({ q: isInPart ? query.replace(ERROR_NAME, "@") : query })}`;
+    const [typed] = query.match(KIND_NAME) ?? [];
+    const kindParts = KIND_PARTS.filter((name) => typed && name.startsWith(typed));
+    const isInPart = kindParts.length > 0 && typed.includes("("); // the server would take it for a function
+    const url = `v1/completions?${new URLSearchParams({ q: isInPart ? query.replace(KIND_NAME, "@") : query })}`;
     const next = mayHaveStages(query) ? await jsonOf(url, { signal }) : IN_FILTER;
     const completions = [];
     if (!isInPart)
       completions.push(...(await (next.is_filter ? this.inFilter(query, next, signal) : this.inStage(next))));
     const suffix = next.is_filter ? " = " : next.field_suffix;
-    if (suffix !== null) completions.push(...errorParts.map((name) => ({ text: name + suffix, typed })));
+    if (suffix !== null) completions.push(...kindParts.map((name) => ({ text: name + suffix, typed })));
     const recent = recentQueries()
       .filter((text) => text !== query && text.toLowerCase().includes(query.toLowerCase()))
       .slice(0, completions.length ? RECENT : SUGGESTIONS);
@@ -71,8 +71,8 @@ export class Completer {
   }
 
   async inFilter(query, { fields, unfiltered }, signal) {
-    const [, part, start] = query.match(ERROR_VALUE) ?? [];
-    if (ERROR_GROUPS.includes(part)) return this.valuesOfErrors(part, start, signal);
+    const [, part, start] = query.match(KIND_VALUE) ?? [];
+    if (KIND_GROUPS.includes(part)) return this.valuesOfKinds(part, start, signal);
     const [, listed, item] = query.match(OPEN_LIST) ?? [];
     if (listed) {
       const values = await this.values(listed, "=", unquoted(item), unfiltered, signal);
@@ -92,14 +92,15 @@ export class Completer {
       .map((text) => ({ text, typed }));
   }
 
-  /** The values of a part of errors that contain a text, so that `Operational` suggests `sqlite3.OperationalError`. */
-  async valuesOfErrors(part, typed, signal) {
-    if (!this.errorValues.has(part)) {
-      const search = `level>=error | top ${ERROR_VALUES} ${part}`;
+  /** The values of a dimension that contain a text, so that `Operational` suggests `sqlite3.OperationalError`. */
+  async valuesOfKinds(part, typed, signal) {
+    if (!this.kindValues.has(part)) {
+      const filter = part === "@record(kind)" ? "" : "level>=error"; // Every record has a kind.
+      const search = `${filter} | top ${KIND_VALUES} ${part}`;
       const { rows } = await jsonOf(urlOf("table", { ...this.range, search }), { signal });
-      this.errorValues.set(part, rows);
+      this.kindValues.set(part, rows);
     }
-    return this.errorValues
+    return this.kindValues
       .get(part)
       .filter(([value]) => value !== typed && value.toLowerCase().includes(unquoted(typed).toLowerCase()))
       .slice(0, SUGGESTIONS)

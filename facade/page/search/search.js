@@ -2,11 +2,11 @@
 import { NO_LEVEL } from "./levels.js";
 
 export const SOURCES = ["@service", "@host"]; // the server derives them from the fields of each shipper
-export const ERROR_GROUPS = ["@error(type)", "@error(frame)", "@error(kind)"]; // these have few values
-export const ERROR_PARTS = [...ERROR_GROUPS, "@error(message)"];
+export const KIND_GROUPS = ["@record(kind)", "@error(type)", "@error(frame)", "@error(kind)"]; // these have few values
+export const KIND_PARTS = [...KIND_GROUPS, "@error(message)"]; // a filter needs blanks around their operator
 const VALUE_CHARACTERS = 500; // a longer value is searched for by its start
 const COUNTED_CHARACTERS = 100; // Counts and alerts group by this much of a value.
-const TOKEN = /(?:-?@error\(\w+\) = )?(?:"(?:[^"\\]|\\.)*"|\S)+/g;
+const TOKEN = /(?:-?@(?:error|record)\(\w+\) = )?(?:"(?:[^"\\]|\\.)*"|\S)+/g;
 const ESCAPES = { '"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /** The filter for any of some levels; "" for none. */
@@ -54,12 +54,12 @@ export function fieldTerm(field) {
 
 /** False if `by` would refuse the name of a field, or take it for something else. */
 export function isDimension(name) {
-  return !/[,"]|^@(level$|pattern$|topic$|shape\(|error\()/.test(name);
+  return !/[,"]|^@(level$|pattern$|topic$|shape\(|error\(|record\()/.test(name);
 }
 
 /** Like `dimensionTerm`, for a group of a count or an alert, whose value the server may have truncated. */
 export function groupTerm(dimension, value) {
-  const truncated = [...value].length === COUNTED_CHARACTERS && !ERROR_PARTS.includes(dimension);
+  const truncated = [...value].length === COUNTED_CHARACTERS && !KIND_PARTS.includes(dimension);
   return dimensionTerm(dimension, { value, truncated });
 }
 
@@ -67,7 +67,7 @@ export function groupTerm(dimension, value) {
 export function dimensionTerm(dimension, group) {
   if (dimension.includes(",")) return "";
   if (dimension === "@level") return `level=${group.value}`;
-  if (ERROR_PARTS.includes(dimension)) return `${dimension} = ${quoted(group.value)}`; // without blanks, it is a word
+  if (KIND_PARTS.includes(dimension)) return `${dimension} = ${quoted(group.value)}`; // without blanks, it is a word
   if (["@topic", ...SOURCES].includes(dimension)) return `${dimension}=${valueTerm(group)}`;
   return dimension.startsWith("@shape(")
     ? `${dimension}=${quoted(group.value)}`
@@ -88,7 +88,9 @@ export function withTerms({ before, filter, after }, terms) {
 /** A filter with a further term. The opposite term is dropped where that is safe: not in a group or a list. */
 function narrowed(filter, term, exclude) {
   const added = exclude ? `-${term}` : term;
-  const syntax = filter.replace(/"(?:[^"\\]|\\.)*"/g, '""').replace(/@shape\([^()]*\)|@error\(\w+\)(?= = )/g, "name");
+  const syntax = filter
+    .replace(/"(?:[^"\\]|\\.)*"/g, '""')
+    .replace(/@shape\([^()]*\)|@(?:error|record)\(\w+\)(?= = )/g, "name");
   if (/\bOR\b/.test(syntax.replace(/^\([^()]*\)/, ""))) return `(${filter}) ${added}`;
   if (/\b(AND|NOT)\b|[()]/.test(syntax)) return `${filter} ${added}`;
   const others = (filter.match(TOKEN) || []).filter((token) => token !== term && token !== `-${term}`);

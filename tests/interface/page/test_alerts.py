@@ -187,16 +187,22 @@ def test_new_kinds_of_errors_are_offered_beside_alert_me(page, alerting):
     rule.get_by_label("Not seen for").fill("7d")
     rule.get_by_role("button", name="Save changes").click()
 
-    expect(rule).to_contain_text("Each kind of message not seen for 7d, per frame, by @service")
+    expect(rule).to_contain_text("Each kind of message not seen for 7d, per kind, by @service")
     assert "level>=error" == client.alert("new-errors")["query"]
 
-    client.put_alert("new-errors", "level>=error", notify="ops", new="30d")
-    page.reload()
+    for per_frame in (False, True):
+        client.put_alert("new-errors", "level>=error", notify="ops", new="30d", per_frame=per_frame)
+        page.reload()
+        rule.get_by_role("button", name="Edit").click()
+        rule.get_by_label("Not seen for").fill("9d")
+        rule.get_by_role("button", name="Save changes").click()
+        expect(rule).to_contain_text("not seen for 9d")
+        assert client.alert("new-errors").items() >= {"per_frame": per_frame, "per_kind": False}.items()
+
     rule.get_by_role("button", name="Edit").click()
-    rule.get_by_label("Not seen for").fill("9d")
+    rule.get_by_label("Tell messages apart").select_option("per_kind")
     rule.get_by_role("button", name="Save changes").click()
-    expect(rule).to_contain_text("not seen for 9d")
-    assert not client.alert("new-errors")["per_frame"]
+    expect(rule).to_contain_text("not seen for 9d, per kind")
     client.remove_alert("new-errors")
 
 

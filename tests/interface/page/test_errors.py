@@ -21,7 +21,10 @@ def raised(cause, function, service="shop"):
 
 @pytest.fixture(scope="module")
 def log(module_host):
-    """Two errors that began days ago, and three of the last hour. Two of those differ only in their frame."""
+    """Two errors that began days ago, and three of the last hour. Two of those differ only in their frame.
+
+    A request without a level has failed some hours ago.
+    """
     minutes_ago = [
         (raised(LOCKED, "stock"), [4_000, *range(10, 50, 5)]),
         (raised(LOCKED, "stock", "worker"), [3]),
@@ -30,6 +33,7 @@ def log(module_host):
         ({"msg": "disk <b>full</b>", "level": "fatal"}, [10]),
         (raised(NO_PRICE, "refund"), [5]),
         (raised("TimeoutError: no cache", "list") | {"level": "info"}, [2]),
+        ({"msg": "request", "took_ms": 7, "method": "POST", "path": "/cart/7", "status": 500}, [200, 190]),
     ]
     post_at(module_host, *((NOW - timedelta(minutes=age), record) for record, ages in minutes_ago for age in ages))
     return module_host
@@ -50,7 +54,7 @@ def test_what_is_broken_and_since_when(strict_page, log):
     expect(kinds.locator("bdi")).to_contain_text([NO_PRICE, NO_PRICE, "disk <b>full", LOCKED, "upstream <*> timed out"])
     expect(kinds.locator("b")).to_have_text(["2", "1", "1", "9", "3"])
     expect(kinds.locator(".level")).to_have_text(["NEW", "NEW", "NEW", "", ""])
-    expect(kinds.nth(3).locator(".place")).to_have_text("worker, shop views.py:stock")
+    expect(kinds.nth(3).locator(".place")).to_have_text("shop, worker views.py:stock")
     expect(kinds.nth(4).locator(".place")).to_have_text("nginx")
     assert [[20, 15], [5, 5], [10, 10], [4_000, 3], [3_000, 1]] == [ages(kind) for kind in kinds.all()]
     assert 2 == kinds.first.locator("path").get_attribute("d").count("M")
@@ -58,6 +62,7 @@ def test_what_is_broken_and_since_when(strict_page, log):
     assert_accessible_and_fits(page)
 
     kinds.first.click()
+    expect(page.get_by_role("searchbox")).to_have_value(re.compile(r"^level>=error @record\(kind\) = "))
     expect(texts(page)).to_have_text([f"{NO_PRICE} at views.py:checkout · Exception on /api/checkout [POST]"] * 2)
     page.go_back()
     kinds.filter(has_text="upstream").click()
@@ -90,3 +95,24 @@ def test_the_parts_of_errors_complete_split_and_filter(strict_page, log):
     page.locator(".grid").get_by_role("button", name="views.py:refund").click()
     expect(box).to_have_value('KeyError @error(frame) = "views.py:refund"')
     expect(texts(page).locator("mark")).to_have_text(["KeyError"])
+
+
+def test_a_failed_request_without_a_level_is_listed_charted_completed_and_filtered(strict_page, log):
+    page = strict_page
+    kind = "POST /cart/* 500"
+    box = page.get_by_role("searchbox")
+    page.goto(url(log, view="errors"))
+    page.locator(".error-kind", has_text=kind).click()
+    expect(texts(page)).to_have_count(2)
+    page.get_by_role("button", name="Patterns").click()
+    page.get_by_role("button", name="Chart numbers").click()
+    expect(page.get_by_label("Chart", exact=True)).to_have_value("took_ms")
+
+    box.fill("@record(k")
+    for text in ("@record(kind)", kind):
+        page.get_by_role("listbox").get_by_role("option").filter(has_text=text).first.click()
+    expect(box).to_have_value(f'@record(kind) = "{kind}" ')
+
+    page.goto(url(log, q="| stats count() by @record(kind)"))
+    page.locator(".grid").get_by_role("button", name=kind).click()
+    expect(texts(page)).to_have_count(2)

@@ -80,7 +80,7 @@ def test_row_stages_give_a_live_list_whose_fields_and_patterns_filter(strict_pag
     expect(texts(page)).to_have_count(1)
     page.get_by_role("button", name="Patterns").click()
     page.locator(".pattern", has_text="moved").get_by_role("button").first.click()
-    expect(page.get_by_role("searchbox")).to_have_value(re.compile("new=south.*@pattern"))
+    expect(page.get_by_role("searchbox")).to_have_value(re.compile("new=south.*@record"))
     expect(texts(page)).to_have_count(1)
 
 

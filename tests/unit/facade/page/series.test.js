@@ -202,12 +202,14 @@ test("the numbers of a text are named after their labels, and their stages find 
 test("the chart of a pattern shows its size, split by the name that repeats", async () => {
   const messages = sequence(1, 6).map((at) => ({ msg: `worker ${at % 2} heap ${at} MB` }));
   serve(() => ({ messages }));
-  const query = '@pattern="worker <#> heap <#> MB"';
-  const chart = await chartOf({ outline: plainOutline("") }, { query, example: messages[0] }, [query]);
+  const query = '@record(kind) = "worker <#> heap <#> MB"';
+  const chart = await chartOf({ outline: plainOutline("") }, { query, example: messages[0], category: "pattern" }, [
+    query,
+  ]);
 
   assert.equal(chart.of, "bytes(heap)");
   assert.equal(chart.by, "worker");
-  assert.match(chart.search, /^@pattern="worker <#> heap <#> <\*>" \| regexp/);
+  assert.match(chart.search, /^@record\(kind\) = "worker <#> heap <#> <\*>" \| regexp/);
 });
 
 test("a lasting change is drawn before any spikes, however high they are", () => {
