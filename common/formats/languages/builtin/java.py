@@ -85,6 +85,13 @@ LANGUAGE = TraceLanguage(
     ),
     examples=[
         TraceExample(
+            "java.lang.IllegalArgumentException: No enum constant Size.XXL\n"
+            "\tat java.base/java.lang.Enum.valueOf(Enum.java:273)\n"
+            "\tat Size.valueOf(Size.java:2)\n"
+            "\tat Cart.add(Cart.java:4)",
+            kind="java.lang.IllegalArgumentException at Cart.java:add: no enum",
+        ),
+        TraceExample(
             "java.lang.IllegalStateException: cannot pay\n"
             "\tat shop.Pay.run(Pay.java:12)\n"
             "Caused by: java.lang.NullPointerException\n"

@@ -19,6 +19,7 @@ from common.formats.languages.reading import (
     CACHED_FRAMES,
     NAME,
     QUOTED_NAME,
+    from_match,
     with_causes_below,
     without_class,
 )
@@ -39,6 +40,8 @@ _FRAME = lazy_regex(
 )
 _OTHER_PLACE = lazy_regex(r"\.[a-z]++$|(?:^|[ T])\d++$")  # a file of any language, or the hour of a time
 _CAUSED_BY = lazy_regex(r"[Cc]aused by: |\s*+\[?cause\]?: \[?(?=\w*Error\b)|\s*+\[cause\]: ")
+# The name of an error need not end in Error, and may be minified.
+_BEHIND_TEXT = lazy_regex(r" (?P<type>[A-Z][a-z]\w*+|[A-Za-z_$][\w$]?)(?:: |$)(?P<message>.*)")
 _TEMPLATE_PLACE = lazy_regex(r"(\S+\.(?:ejs|pug|jade|html)|ejs|Pug):\d++$")
 _ANONYMOUS = "<anonymous>"
 
@@ -61,6 +64,8 @@ def _read(lines: list[str]) -> Raised:
     raised = with_causes_below(lines, _frame_in, _CAUSED_BY)
     if not raised.frames:
         return raised
+    if not raised.type and (named := _BEHIND_TEXT.search(raised.line)):
+        raised = from_match(named)._replace(frames=raised.frames, printed=raised.line)
     if template := _TEMPLATE_PLACE.match(raised.message):  # EJS and Pug print an excerpt, and then the message.
         head = list(itertools.takewhile(lambda line: not _frame_in(line), lines))
         message = head[-1] if head else ""
@@ -140,6 +145,10 @@ LANGUAGE = TraceLanguage(
         warning_detail=r"\(Use `\S++ --trace-",
     ),
     examples=[
+        TraceExample(
+            "failed n: only 3 left\n    at Object.reserve (/app/shop-DU5kFNoy.js:1:197)",
+            kind="Error at shop.js:reserve",
+        ),
         TraceExample(
             "failed Error: no pay\n"
             "    at Object.b (/app/cart.js:3:43)\n"

@@ -84,6 +84,7 @@ def test_the_kind_has_the_type_the_frame_of_the_application_and_no_value(text, f
         ],
         [node(f"TypeError: {name}.pay is not a function", name, "/app/shop.min.js") for name in ("t", "Xe")],
         [node("Error: no", path=f"/app/.next/server/chunks/{name}.js") for name in ("12", "873-4f3a9c01")],
+        [f'a.NoError: Cannot invoke "Pay${number}.f()"\n\tat a.Pay.run(Pay.java:3)' for number in (1, 2)],
         [node("Error: no", path=f"/srv/releases/{name}/index.js") for name in ("alder", "birch")],
         [f"a.NoError: no\n\tat a.Pay.run$lambda${number}(Pay.kt:3)" for number in (1, 2)],
         [f"a.NoError: no\n\tat a.Pay.lambda$run${number}(Pay.java:{number})" for number in (1, 2)],
@@ -130,11 +131,13 @@ def test_a_code_may_be_a_property_or_a_field_of_the_exception():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("piece", ["a", "a.", "A: ", " '", "(", " at a", "a:1:in '", "---> ", "A (", " in ", " -- "])
+@pytest.mark.parametrize(
+    "piece", ["a", "a.", "A: ", " '", "(", " at a", "a:1:in '", "---> ", "A (", " in ", " -- ", "Ab", "Ab: ", "-A"]
+)
 def test_a_long_text_is_read_in_a_short_time(piece):
     line = piece * (600 // len(piece))
     began_s = time.process_time()
 
-    root_cause(f' File ".go:.php:in at \n{line}\n   at {line}\n' * 50, {"error": line * 100})
+    root_cause(f' File ".go:.php:in ** ( panicked at \n{line}\n   at {line}\n' * 50, {"error": line * 100})
 
     assert time.process_time() - began_s < 1

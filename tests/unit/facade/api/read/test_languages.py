@@ -98,6 +98,7 @@ def test_a_scan_gives_each_example_its_kind_also_among_traces_of_the_same_shape(
 
     expected = {(kind, kind) for kind in kinds.values()}
     assert expected == scanned()
+    assert 2 == len(get("table", q="step1 OR step2 | stats count() by @record(kind)")["rows"])
     seal(system)
     assert expected == scanned()
 
