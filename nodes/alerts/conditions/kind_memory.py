@@ -3,14 +3,23 @@
 The forms are read from the log whenever the condition starts. The state adds only digests of them, because the log
 cannot tell what retention has removed, nor whether a late record arrived before the stored position. If the state has
 the digests of all forms, they alone decide which ones have occurred, and the log only supplies their texts.
+
+An upgrade may correct the form of a known bug. If the log still has the bug, it supplies the new form. Otherwise the
+bug's next message is read as the earlier release did, to find its digest. That release may have given many bugs one
+form, so each digest vouches for only one of today's forms, and any further one is reported.
 """
 
 import heapq
+from collections import Counter
 from operator import itemgetter
 
+from common.protocol.alert_rules import Group
+from common.protocol.content import Message
 from common.query.reducers.known_kinds import FormRow, GroupForm, KnownKinds
+from nodes.alerts.conditions.earlier_reader import earlier_kind
 from nodes.alerts.conditions.state import MatchRange, digest
 
+READER = 1  # the present `StoredKinds.reader`
 STORED_DIGESTS = 2_000  # limit on the digests in a state, which is stored every minute
 
 
@@ -21,6 +30,8 @@ class KindMemory(KnownKinds):
         super().__init__(duration_ms)
         self.has_all_digests = has_all_digests
         self._inherited = dict(digests)  # those whose forms it has not seen yet
+        counts = Counter(digests.values())
+        self._digest_at = {last_ms: key for key, last_ms in digests.items() if counts[last_ms] == 1}
 
     def recognise(self, key: GroupForm) -> None:
         """Make a form known if the predecessor knew it."""
@@ -31,12 +42,23 @@ class KindMemory(KnownKinds):
         if last_ms:
             self.add(key, last_ms)
 
+    def claim_earlier_form(self, group: Group, example: Message, time_ms: int, *, per_frame: bool) -> bool:
+        """True if release 0.6.0 knew a message under another form at this time. That form's digest is used up."""
+        if not self._inherited:
+            return False
+        key = GroupForm.of((*group, earlier_kind(example.msg, example.fields, per_frame=per_frame)))
+        last_ms = self._inherited.pop(digest(key), None)
+        return last_ms is not None and last_ms > time_ms - self._duration_ms
+
     def learn(self, row: FormRow, arrived: MatchRange | None) -> None:
         """Take in a form of the past, without the late messages of that form that have `arrived` since the start."""
         self.recognise(row.key)
         if self.has_all_digests:
             return
         if not arrived or row.last_ms < arrived.from_ms:  # the row has none of those
+            if self.last_ms.get(row.key, 0) < row.last_ms:
+                # No digest has this form. One with the time of its latest message is that of its earlier form.
+                self._inherited.pop(self._digest_at.get(row.last_ms, ""), None)
             self.add(row.key, row.last_ms)
         elif row.first_ms < arrived.from_ms or row.messages > arrived.messages:  # it has others besides
             self.add(row.key, row.first_ms)

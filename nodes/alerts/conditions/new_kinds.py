@@ -47,7 +47,7 @@ from common.query.message import DecodedMessage
 from common.query.reducers import templates
 from common.query.reducers.known_kinds import MOST_FORMS, TEMPLATE_FORMS, GroupForm, MessageKind, dimensions_of
 from nodes.alerts.conditions.base import Condition
-from nodes.alerts.conditions.kind_memory import KindMemory
+from nodes.alerts.conditions.kind_memory import READER, KindMemory
 from nodes.alerts.conditions.kind_reports import RecentReports
 from nodes.alerts.conditions.notifier import ID_CHARACTERS
 from nodes.alerts.conditions.past_forms import PastForms
@@ -74,7 +74,8 @@ class NewKinds(Condition):
         stored = state.kinds or StoredKinds()
         # The stored format has no kind of its own for these rules.
         self.state = replace(self.state, kind=RuleKind.ANY, kinds=StoredKinds(), is_edited=False, release=VERSION)
-        has_all_digests = stored.is_complete and state.release == VERSION  # another release may mask otherwise
+        # Another release may mask or read messages differently.
+        has_all_digests = stored.is_complete and state.release == VERSION and stored.reader == READER
         self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests)
         self._requests = NewRequests(self._known)
         self._past = PastForms(self._oldest_ms, self.state.checked_ms)
@@ -167,7 +168,7 @@ class NewKinds(Condition):
         known = self._known
         known.expire(self._oldest_ms)
         is_complete = known.fits_in_state and (self._past.is_read or known.has_all_digests)
-        kinds = replace(self._counted, last_ms=known.digests(), is_complete=is_complete)
+        kinds = replace(self._counted, last_ms=known.digests(), is_complete=is_complete, reader=READER)
         return replace(self.whole_state(), kinds=kinds)
 
     @property
@@ -293,7 +294,11 @@ class NewKinds(Condition):
         for kind, example in itertools.zip_longest(kinds, examples):
             # A kind without an example is beyond the limit, or was erased, and then its texts must not be sent.
             if example and (matches := self._matches_of(kind)):
-                self._name(kind, matches, example)
+                is_corrected = not self.rule.per_kind and self._known.claim_earlier_form(
+                    kind.group, example, matches.from_ms, per_frame=self.rule.per_frame
+                )
+                if not is_corrected:
+                    self._name(kind, matches, example)
             else:
                 self._count_unnamed(kind)
         self._make_known(key for kind in ready for key in kind.forms)

@@ -1,0 +1,446 @@
+"""Reads exceptions exactly as release 0.6.0 did, with its faults. Never correct or extend it. Pure.
+
+A rule's state has only digests of the kinds whose messages retention has removed. Only the reader that made such a
+digest can tell that a message belongs to it; see `kind_memory.py`. Delete this module when upgrades from 0.6.0 end.
+"""
+
+import functools
+import itertools
+import re
+from collections.abc import Mapping, Sequence
+
+from common.formats.causes import CAUSE_CHARACTERS, ERROR_FIELDS, RootCause
+from common.formats.colours import without_colours
+from common.formats.exceptions import structured, wording
+from common.formats.exceptions.frames import CACHED_FRAMES, FRAME_CHARACTERS, Frame
+from common.formats.exceptions.printed import LINE_CHARACTERS, PANIC, PLACE_CHARACTERS, Raised
+from common.formats.wrappers import as_unicode, unwrapped
+from common.query import masking
+from common.query.error_kinds import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, ErrorMarks, kind_text
+from common.query.message import DecodedMessage
+from common.query.text import FieldValue
+from common.regex import lazy_regex
+
+_MESSAGE_FIELDS = ("panic", *ERROR_FIELDS)
+_ESCAPES = (("\\r", ""), ("\\n", "\n"), ("\\t", "\t"), ('\\"', '"'))
+
+_NAME = r"(?>(?:[\w$<>]++(?:\.|::|\\))*)[\w$+`]++"
+# A lone `Error` is also an ordinary word, so it counts only above frames.
+_EXCEPTION_NAME = rf"(?!(?:Error|Exception)\b){_NAME}(?:(?<=Error)|(?<=Exception))"
+_CODE = r"(?: \[\w++\]| \((?:0x)?[\dA-F]++\))?"  # of Node.js and .NET
+_BEFORE_NAME = r"(?<![\w$.<>\\/])"
+_WHOLE_LINE = lazy_regex(rf"(?P<type>{_NAME}){_CODE}(?::(?: (?P<message>.*))?)?$")
+_MENTIONED = lazy_regex(rf"{_BEFORE_NAME}(?P<type>{_EXCEPTION_NAME}){_CODE}(?:(?:: | - | ?\()(?P<message>.*)|$)")
+_ANNOUNCED = lazy_regex(
+    rf"{_BEFORE_NAME}(?P<type>Error|Exception|(?<=\" ){_NAME}|(?<=exception\. ){_NAME}){_CODE}(?:: (?P<message>.*)|$)"
+)
+
+_PYTHON_FRAME = lazy_regex(r'>? +File "([^"]*+)", line \d++(?:,? in (\S++))?|│ (\S+\.py):\d++ in (\S++)')
+_PYTHON_MARGIN = lazy_regex(r" +\| ")  # in a group of exceptions
+
+_JAVA_FRAME = lazy_regex(r"\s*+at (?:[^\s(]*/)?([^\s(]++)\((?:(\w++\.\w++)(?::\d++)?|Native Method|Unknown \w++)\)")
+_DOTNET_FRAME = lazy_regex(r"\s*+at ([^\s(]++)\([^()]*+\)(?:\S*+ in (.*):line \d)?")
+_NODE_FRAME = lazy_regex(r"\s*+at (?:async |new )?(?:(\S++)[^(]*+\()?(\S.*?(?=:\d++:\d++\)?(?:$|[ ,\"]))|<anonymous>)")
+# An indented "Caused by" belongs to a suppressed exception of Java.
+_CAUSED_BY = lazy_regex(
+    r"[Cc]aused by: |\s*+\[?cause\]?: (?=\w*Error\b)|\s*+\[cause\]: |.*---> (?:\(Inner \w+ #\d+\) )?"
+)
+
+_GO_PLACE = lazy_regex(r"\t(.*\.(?:go|s)):\d")
+_GO_CALL = lazy_regex(r"(?:created by )?(.*?)(?:\([^()]*+\)| in goroutine \d++)?$")
+_GO_PANIC = lazy_regex(r"^(?P<type>panic|fatal error): |http: panic serving \S++ |(?=runtime error: )")
+
+_RUBY_FRAME = lazy_regex(r"(?<!\S)([^\s:]++|<internal:[^\s>]++>):\d++:in [`']([^']*+)'(?:: (.*))?")
+_RUBY_ERROR = lazy_regex(r"(?:.* -- \S*: )?(?P<message>.*) \((?P<type>[A-Z][A-Z\d:]*+[a-z][\w:]*+)\)$")
+_RAILS_ERROR = lazy_regex(r"(?<!\S)(?P<type>[A-Z][\w:]++) \((?P<message>.*)\):$")
+# The message of such a class may go on in further lines.
+_RUBY_CLASS = lazy_regex(r"(?<!\S)(?P<type>[A-Z]\w*+(?:::\w++)++)(?:: | \()(?P<message>.*)")
+
+_PHP_ERROR = lazy_regex(
+    r"(?<![\w\\])"
+    r"(?P<type>(?:Fatal|Parse) error(?!: +Uncaught)|(?!Warning|Notice|Deprecated)[A-Z][\w\\]*[a-z][\w\\]*+)"
+    r"(?:\(code: \w++\))?: ++(?P<message>.*)(?<!thrown) (?:in|at) (?P<path>\S+\.php)(?::|(?: on)? line )\d"
+)
+_MONOLOG_OBJECT = "[object] ("
+_PHP_FRAME = lazy_regex(r"#\d++ (?:(.*?)\(\d++\)|\[internal function\]): ([^(]*+)")
+
+_LIBRARY_PATH = lazy_regex(
+    r"(?:^|/)(?:site-packages|dist-packages|node_modules|vendor|gems|lib(?:64)?/(?:python[\d.]*|ruby)|Python\d+/Lib)/"
+    r"|^node:|^internal/.*\.js$|^<|^native$"
+    r"|@v\d+\.\d+\.\d[^/]*/.*\.go$|/(?:go(?:lang)?(?:[-/]?\d[\w.]*)?(?:/x64|/libexec)?)/src/[a-z\d]+/"
+)
+# Frames of Java and .NET have no telling path, nor have those of Go after `-trimpath`.
+_LIBRARY_FUNCTION = lazy_regex(
+    r"(?:javax?|jakarta|jdk|sun|kotlinx?|scala|groovy|clojure|akka|reactor|feign|okhttp3|okio|retrofit2|oracle|redis"
+    r"|ch\.qos|software\.amazon|com\.(?:sun|google|fasterxml|zaxxer|mysql|microsoft|mongodb|amazonaws|rabbitmq)"
+    r"|io\.(?:netty|grpc|vertx|quarkus|micronaut|micrometer|undertow|lettuce|ktor|javalin|opentelemetry|jsonwebtoken)"
+    r"|org\.(?:apache|springframework|hibernate|eclipse|glassfish|jboss|postgresql|mariadb|sqlite|h2|jooq|json|yaml"
+    r"|slf4j|aspectj|thymeleaf|quartz|elasticsearch)"
+    r"|System|Microsoft|Newtonsoft|Npgsql|Dapper|Serilog|StackExchange|MySqlConnector|Polly|Azure|Amazon)\.\S+\."
+    r"|(?:runtime|reflect|sync|strings|strconv|regexp|log|net/http|database/sql|encoding/json|internal)[./]\S+$"
+    r"|.*\$\$.*CGLIB|lambda_method\d*$"
+)
+# Applications have many files with these names, so their folder belongs to the name, unless it may be a release's.
+_COMMON_FILE = lazy_regex(
+    r"(?:__init__|index|page|admin|api|(?:view|model|task|form|serializer|util|route|router|handler|service)s?)"
+    r"\.(?:py|[cm]?[jt]sx?)$"
+)
+_PACKAGE = lazy_regex(r"(?!(?:app|src|dist|build|current|latest|releases?|blue|green|old|new)$)[a-z_]+$")
+_HASH = lazy_regex(r"[.-](?=[a-zA-Z]*\d)[a-zA-Z\d]{8,}(?=\.[cm]?js$)|\?.*")  # that a bundler adds to a file's name
+# Compilers number lambdas anew in each build. The groups have the method around one, in Java, .NET and Ruby.
+_LAMBDA = lazy_regex(r"lambda\$(\w+)\$|<(\w+)>[$a-z]|^(?:block|rescue|ensure) .*in (.*)")
+_TEMPLATE_METHOD = lazy_regex(r"__\d+_\d+$")  # Rails compiles a view under another name in each process.
+
+_IDENTIFIER = r"([A-Za-z_$@#](?>(?:[\w$\\?!]|(?:\.|::|#)(?=\w))*))"
+_QUOTE = r"\\?['\"`]"
+# How runtimes and databases name an attribute, a method, a variable, a module or a column
+_BEFORE_QUOTED_NAME = (
+    r"\b(?i:attribute|keyword argument|positional arguments?:|module(?: named)?|import name|variable|method"
+    r"|property|field|column(?: name)?|relation|table|constraint|object name|resolve keyword)"
+    r"|\((?:reading|setting|Parameter)|^name|Cannot invoke|because(?: the return value of)?"
+)
+_BEFORE_BARE_NAME = (
+    r"no such (?:column|table|function):|no column named|constraint failed:|uninitialized constant"
+    r"|[Uu]ndefined (?:method|function|variable|property:)|member function"
+)
+_NAMED = lazy_regex(
+    rf"(?:{_BEFORE_QUOTED_NAME}) {_QUOTE}{_IDENTIFIER}"
+    rf"|\b(?:{_BEFORE_BARE_NAME}) {_IDENTIFIER}"
+    rf"|\b(?:column|function) {_IDENTIFIER}(?:\([^()]*+\))? does not exist"
+    rf"|(?<![\w$.]){_IDENTIFIER} is not (?:a function|a constructor|defined|iterable)\b"
+    rf"|^{_IDENTIFIER}\(\) (?:missing|takes|got) "
+)
+_NUMBERED = lazy_regex(r"\d{3}|\d[a-z]+\d|[_-]\d")  # a name that was made from an id, unlike `address2`
+_MISSING_OBJECT = ("Cannot read properties", "Cannot set properties")
+_CLUE = lazy_regex(
+    r'\n|\\n|[a-z0-9_.:\\]error|0rror|xception|panic|(?:runtime|fatal) error|\.php|:in |^\[["{]|^\s*at '
+    r"|column|relation|no such|undefined|attribute|property|constraint"
+)
+
+
+def earlier_kind(text: str, fields: str, *, per_frame: bool) -> str:
+    """What a rule of 0.6.0 has grouped a message by."""
+    message = DecodedMessage(text, fields)
+    marks = _marks_of(text, message.fields, per_frame=per_frame)
+    return kind_text(message.form, masking.form_of(marks.cause), marks, per_frame=per_frame)
+
+
+class _EarlierCause(RootCause):
+    @property
+    def names(self) -> str:
+        return super().names if wording.missing_key(self.line) else _names_in(self.message)
+
+
+def _marks_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool) -> ErrorMarks:
+    """The marks of a message. `per_frame` is the option of the rule."""
+    cause = _root_cause(text, fields)
+    if not (cause and cause.type):  # as in the log of a database
+        texts = filter(_has_clue, (text, masking.error_of(fields)))
+        line = " ".join(part[: masking.READ_CHARACTERS].partition("\n")[0] for part in texts)
+        names = _doubtful(wording.missing_key(line)) or _names_in(line)
+        place = cause.frame if cause and per_frame else ""
+        return ErrorMarks(_signature(place, names), cause.line if cause else "")
+
+    names = cause.names
+    if per_frame and cause.frame:
+        place = cause.kind.removesuffix(names)
+        if cause.message.startswith(_MISSING_OBJECT):
+            names = _doubtful(names)
+        return ErrorMarks(_signature(place, names), counts_text=False)
+    names = names or (cause.doubtful_key if cause.frame else _doubtful(cause.doubtful_key))
+    return ErrorMarks(_signature(cause.type, names), cause.line, counts_text=not per_frame)
+
+
+def _doubtful(name: str) -> str:
+    return name + AFTER_DOUBTFUL_NAME if name else ""
+
+
+def _signature(place: str, names: str) -> str:
+    return f"{place}{BEFORE_NAMES}{names}" if names else place
+
+
+def _names_in(message: str) -> str:
+    """The attributes, methods and columns that a message names, with blanks between them."""
+    names = (name for match in _NAMED.finditer(message) for name in match.groups() if name)
+    return " ".join(dict.fromkeys(name for name in names if not _NUMBERED.search(name)))[: wording.NAMES_CHARACTERS]
+
+
+def _has_clue(text: str) -> bool:
+    """False for a text that says nothing about an exception, nor names an attribute or a column."""
+    return "\n" in text or bool(_CLUE.search(text.lower()))
+
+
+def _root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
+    """The root cause in the text of a message, or else in its fields; None if it has no exception."""
+    text, members = unwrapped(text) if _has_clue(text) else ("", {})
+    values = dict(structured.flattened({**members, **fields}))
+    clues = {name: value for name, value in values.items() if _has_clue(value)}
+    texts = [without_colours(value) for value in (text, *map(clues.get, structured.causes_first(clues))) if value]
+
+    # An exception and its causes may have a trace each, and a logger may add that of its own call.
+    traces = [(raised, trace) for trace in texts if (raised := _with_frames(trace))]
+    traces.sort(key=lambda found: not found[0].type)
+    root, trace = traces[0] if traces else (Raised(), "")
+    frames = [frame for raised, _ in traces for frame in raised.frames]
+
+    if not (root.type and root.line):
+        named = structured.declared_in(values) or next(filter(None, map(_mentioned_in, texts)), None)
+        if named:
+            root = named._replace(type=root.type or named.type)
+            frames[:0] = named.frames
+        elif not frames:
+            return None
+        elif not root.line:
+            message = next(filter(None, map(values.get, _MESSAGE_FIELDS)), "").partition("\n")[0]
+            root = root._replace(message=message, line=message or root.type)
+
+    parts = root.type, root.message, root.line, _innermost_of_application(frames), root.printed or root.line
+    name, message, line, frame, whole = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
+    return _EarlierCause(name, message, line, frame, whole, trace)
+
+
+def _with_frames(text: str) -> Raised | None:
+    raised = (structured.in_array(text, _in_trace) if text.startswith(('["', "[{")) else None) or _in_trace(text)
+    if raised or "\\n" not in text:
+        return raised
+    for escaped, character in _ESCAPES:  # a logger has appended JSON to its line
+        text = text.replace(escaped, character)
+    return _in_trace(text)
+
+
+def _innermost_of_application(frames: Sequence[Frame]) -> str:
+    """The name of the first frame that is in no library. If all are, that of the first; "" if there is none."""
+    own = next(filter(_is_of_application, frames), None)
+    return _name(own or frames[0]) if frames else ""
+
+
+@functools.lru_cache(CACHED_FRAMES)
+def _is_of_application(frame: Frame) -> bool:
+    path = frame.path.replace("\\", "/")
+    if path.startswith("/go/src/"):  # where Docker's images build an application
+        path = path.removeprefix("/go/src")
+    return not (_LIBRARY_PATH.search(path) or _LIBRARY_FUNCTION.match(frame.function))
+
+
+@functools.lru_cache(CACHED_FRAMES)
+def _name(frame: Frame) -> str:
+    """The file and the function, such as `cart.py:total`."""
+    *folders, file = frame.path.replace("\\", "/").split("/")
+    file = _HASH.sub("", file)
+    if folders and _COMMON_FILE.match(file) and _PACKAGE.match(folders[-1]):
+        file = f"{folders[-1]}/{file}"
+
+    function = frame.function
+    if file.endswith(".go"):  # its package tells files of the same name apart
+        function = function.rpartition("/")[2].removeprefix("main.")
+    elif not file:  # .NET without symbols, where the class stands for the file
+        if outer := _LAMBDA.search(function):
+            function = function.partition("<")[0] + (outer[2] or "")
+    elif _TEMPLATE_METHOD.search(function):  # each folder of views has files of the same names
+        file, function = "/".join([*folders[-1:], file]), ""
+    else:
+        if outer := _LAMBDA.search(function):
+            function = next(filter(None, outer.groups()), "")
+        function = function.replace("#", ".").replace("->", ".").replace("::", ".").rpartition(".")[2]
+    return ":".join(filter(None, (file, function)))[:FRAME_CHARACTERS]
+
+
+def _in_trace(text: str) -> Raised | None:
+    """The root cause in a text with frames."""
+    for mark, read in _READERS:
+        if mark in text:
+            raised = read([_shortened(line).rstrip() for line in text.split("\n")])
+            if raised.frames:
+                return raised
+    return None
+
+
+def _mentioned_in(text: str) -> Raised | None:
+    """The exception that a text names without frames, as in `cannot pay: KeyError: 'total'`."""
+    lines = [line[:LINE_CHARACTERS].rstrip() for line in text.split("\n", 3)[:3]]
+    for line in lines:
+        if match := _MENTIONED.search(line):
+            return Raised(match["type"], match["message"] or "", match[0])
+    return _panic_in(lines)
+
+
+def _shortened(line: str) -> str:
+    """The start of a long line. Of an exception of PHP, its place is kept too, which follows a message of any size."""
+    if len(line) <= LINE_CHARACTERS or ".php" not in line:
+        return line[:LINE_CHARACTERS]
+    start = max(line.rfind(_MONOLOG_OBJECT), 0)
+    end = start + LINE_CHARACTERS
+    return line[start:end] + line[end:][-PLACE_CHARACTERS:]
+
+
+def _raised(match: re.Match[str]) -> Raised:
+    return Raised(match["type"], match["message"], f"{match['type']}: {match['message']}")
+
+
+def _whole_line(line: str) -> Raised:
+    """A line that is known to be that of an exception, whatever its class is called."""
+    line = line.strip().removesuffix(" {")
+    match = _WHOLE_LINE.match(line)
+    return Raised(match["type"], match["message"] or "", line) if match else Raised("", line, line)
+
+
+def _above_frames(lines: list[str]) -> Raised:
+    """The exception in the lines above its frames. These may have other text too."""
+    candidates = []
+    for raised in map(_whole_line, filter(None, reversed(lines))):
+        if raised.type.endswith(("Error", "Exception")):
+            return raised
+        candidates.append(raised)
+    if candidates and "." in candidates[0].type:
+        return candidates[0]
+    for pattern, raised in itertools.product((_MENTIONED, _ANNOUNCED), candidates):
+        if match := pattern.search(raised.line):
+            return Raised(match["type"], match["message"] or "", match[0], printed=raised.line)
+    return candidates[0] if candidates else Raised()
+
+
+def _python(lines: list[str]) -> Raised:
+    """Python prints the cause first, each exception below its frames, and the innermost frame last."""
+    root = None
+    frames: list[Frame] = []
+    group_frames: list[Frame] = []
+    pending: list[Frame] = []  # those whose exception has not come yet
+    is_handling = False  # the next exception was raised while the previous one was handled
+    for printed in lines:
+        margin = _PYTHON_MARGIN.match(printed) if "|" in printed else None
+        line = printed[margin.end() :] if margin else printed
+        if not (line[:1].isalpha() or line.startswith("_")):
+            if frame := _python_frame(line):
+                pending.append(frame)
+        elif line.startswith("During handling"):
+            is_handling = True
+        elif pending or (margin and group_frames and "Traceback (" not in line):
+            if line.partition(":")[0].endswith("ExceptionGroup"):  # its causes follow it
+                group_frames[:0] = reversed(pending)
+            else:
+                if root and is_handling and _is_cache_miss(root, pending):
+                    root, frames = None, []
+                is_handling = False
+                root = root or _whole_line(line)._replace(frames=pending)
+                frames += reversed(pending)
+            pending = []
+    return (root or Raised())._replace(frames=[*frames, *reversed(pending), *group_frames])
+
+
+def _is_cache_miss(handled: Raised, later: list[Frame]) -> bool:
+    """True if a function has caught a KeyError, and then called another one that failed. Outer frames come first."""
+    return handled.type == "KeyError" and any(catcher in later[:-1] for catcher in handled.frames[:1])
+
+
+@functools.lru_cache(CACHED_FRAMES)
+def _python_frame(line: str) -> Frame | None:
+    match = _PYTHON_FRAME.match(line)
+    return Frame(match[1] or match[3] or "", match[2] or match[4] or "<module>") if match else None
+
+
+def _java_node_or_dotnet(lines: list[str]) -> Raised:
+    """These print the cause last, and each exception above its frames."""
+    head: list[str] = []
+    cause = ""
+    stacks: list[list[Frame]] = [[]]
+    for line in lines:
+        if "at " in line and (frame := _frame_after_at(line)):
+            stacks[-1].append(frame)
+        elif caused := _CAUSED_BY.match(line):
+            cause = line[caused.end() :]
+            stacks.append([])
+        elif not stacks[0]:
+            head.append(line)
+    frames = [frame for stack in reversed(stacks) for frame in stack]
+    if not frames:
+        return Raised()
+    return (_whole_line(cause) if cause else _above_frames(head))._replace(frames=frames)
+
+
+@functools.lru_cache(CACHED_FRAMES)
+def _frame_after_at(line: str) -> Frame | None:
+    match = _JAVA_FRAME.match(line) or _DOTNET_FRAME.match(line) or _NODE_FRAME.match(line)
+    return Frame(match[2] or "", match[1] or "<anonymous>") if match else None
+
+
+def _go(lines: list[str]) -> Raised:
+    """Go prints each function above its file. A logger's trace of an ordinary error has neither type nor message."""
+    frames: list[Frame] = []
+    raised = _panic_in(lines) or Raised()
+    for call, line in itertools.pairwise(lines):
+        if frames and call.startswith("goroutine "):  # the other ones have not failed
+            break
+        place = _GO_PLACE.match(line)
+        function = _GO_CALL.match(call) if place else None
+        if not (place and function):
+            continue
+        if function[1] in ("panic", "runtime.gopanic"):  # the frames above it have only recovered from it
+            raised = raised._replace(type=PANIC)
+            frames = []
+        else:
+            frames.append(Frame(place[1], function[1]))
+    return raised._replace(frames=frames)
+
+
+def _panic_in(lines: list[str]) -> Raised | None:
+    for line in lines:
+        if match := _GO_PANIC.search(line):
+            message = line[match.end() :]
+            if line.endswith('"', 0, match.start()):  # a quoted value, after which further pairs may follow
+                message = message.partition('"')[0]
+            return Raised(match["type"] or PANIC, message, line if match["type"] else message)
+    return None
+
+
+def _ruby(lines: list[str]) -> Raised:
+    """Ruby prints an uncaught exception behind its first frame, and the cause last. Loggers print it above."""
+    head: list[str] = []
+    root = None
+    stacks: list[list[Frame]] = [[]]
+    for line in lines:
+        frame = _RUBY_FRAME.search(line)
+        text = (frame[3] or "") if frame else line
+        if error := _RUBY_ERROR.match(text) or _RAILS_ERROR.search(text):
+            root = _raised(error)
+            stacks.append([])
+        if frame:
+            stacks[-1].append(Frame(frame[1], frame[2]))
+        elif not stacks[0]:
+            head.append(line)
+    frames = [frame for stack in reversed(stacks) for frame in stack]
+    root = root or _above_frames(head)
+    if not root.type and (error := next(filter(None, map(_RUBY_CLASS.search, head)), None)):
+        root = _raised(error)
+    return root._replace(frames=frames)
+
+
+def _php(lines: list[str]) -> Raised:
+    """PHP prints the cause first, and Monolog prints it last. A frame has the file of the call, not of the function."""
+    root = Raised()
+    paths: list[str] = []
+    functions: list[str] = []
+    for printed in lines:
+        line = printed.replace("\\\\", "\\")  # Monolog writes a part of JSON
+        if frame := _PHP_FRAME.match(line):
+            functions.append(frame[2])
+            paths.append(frame[1] or "<internal>")
+        elif paths and line.startswith("Next "):
+            break
+        elif error := _PHP_ERROR.search(line, max(line.rfind(_MONOLOG_OBJECT), 0)):
+            root = _raised(error)
+            paths = [error["path"]]
+            functions = []
+    if not root.type:  # the file of the first function is unknown
+        paths = ["", *paths] if paths else []
+    return root._replace(frames=[Frame(*call) for call in itertools.zip_longest(paths, functions, fillvalue="")])
+
+
+# Each reader with a text that all its traces have
+_READERS = (
+    (' File "', _python),
+    ("│ ", _python),
+    (".go:", _go),
+    ("at ", _java_node_or_dotnet),
+    (":in ", _ruby),
+    (".php", _php),
+)
