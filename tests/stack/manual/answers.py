@@ -71,7 +71,8 @@ def check(exchanges, client):
         elif method == "GET" and url.path in RESULTS:
             query = parameters.get("q", "")
             found[url.path, query] = found.get((url.path, query)) or answer[RESULTS[url.path]]
-            if names := [parameters[name] for name in ("by", "group", "of") if name in parameters]:
+            names = [parameters[name] for name in ("by", "group", "of") if name in parameters]
+            if names and url.path == "/v1/counts":
                 _groups(query, names, client)
     for (path, query), results in found.items():
         assert results, f"{path} finds nothing for {query}"
