@@ -186,8 +186,9 @@ _LISTS_WITH_TOPICS = {
     for kind in ADDED_DEFAULTS
 }
 _REQUESTS_WITH_WIRE = {kind for kind in get_args(Request) if "wire" in kind.__struct_fields__}
-_GROUPING = {Count, Match, Tabulate}
-_EARLIER_KINDS = r'"\u0000form"'  # the dimension by which 0.5.0's rules for new kinds group
+_GROUPING = (Count, Match, Tabulate)
+# Rules for new kinds group by these dimensions. Releases compute them differently, so a known bug would look new.
+_KINDS_OF_RULES = re.compile(r'"\\u0000form"|"@error\(\\u0000kind')
 # Releases before 0.3.0 refuse every request of a cluster with these words, and send no cause.
 _UNKNOWN_CLUSTER_ID = re.compile(r"\w+: Object contains unknown field `cluster_id`")
 
@@ -220,9 +221,10 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
         force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])
     if kind in _GROUPING:
         grouped_by = _dimensions_in(message)
-        for flag, start in (("errors", "@error("), ("kinds", "@record(")):
-            if start in grouped_by:
-                force_setattr(framed, flag, True)
+        if "@error(" in grouped_by:
+            force_setattr(framed, "errors", True)
+        if "@record(" in grouped_by or _KINDS_OF_RULES.search(grouped_by):
+            force_setattr(framed, "kinds", True)
     for name, default in ADDED_DEFAULTS.get(kind, {}).items():
         if getattr(framed, name) == default:
             force_setattr(framed, name, UNSET)
@@ -232,8 +234,9 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
 def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
     """The request in a frame and its request context; raises InvalidMessageError for any other bytes."""
     request, context = _decode(_request_decoder, frame, REQUEST_BYTES, _REQUEST_TYPES)
-    if type(request) in _GROUPING and _EARLIER_KINDS in _dimensions_in(request):
-        raise InvalidMessageError("the kinds of messages have changed since 0.5.0; ask a node of that release")
+    lacks_flag = isinstance(request, _GROUPING) and not request.kinds
+    if lacks_flag and _KINDS_OF_RULES.search(_dimensions_in(request)):
+        raise InvalidMessageError("the kinds of messages have changed; ask a node of the sender's release")
     return request, context
 
 

@@ -344,7 +344,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
         bins: the reply has histograms of `of` for this many bins; 0 for none.
         final: lets a node leave out the points that the sender will not need. It changes no result.
         errors: it groups by `@error(…)`. The codec sets this, so that a node without that dimension refuses it.
-        kinds: the same for `@record(kind)`.
+        kinds: the same for `@record(kind)`, and for the dimensions of rules for new kinds.
     """
 
     ADDED = (

@@ -11,6 +11,7 @@ from common.protocol import codec
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count
 from common.protocol.search import Matcher
+from common.query.dimensions import KIND, KIND_PER_FRAME
 from common.query.dropping import parse_drop
 from facade.api import query
 from facade.ingest.filters.dropping import Dropper
@@ -101,5 +102,9 @@ def test_nodes_of_this_release_and_of_the_previous_one_refuse_to_group_errors_fo
 
     assert "errors" in msgpack.unpackb(frame("@error(type)"))
     assert "errors" not in msgpack.unpackb(frame("host"))
-    with pytest.raises(InvalidMessageError):
-        codec.decode_request(frame("\0form"))
+    for dimension in ("\0form", KIND, KIND_PER_FRAME):
+        earlier = msgpack.unpackb(frame(dimension))
+        assert earlier.pop("kinds")
+        with pytest.raises(InvalidMessageError):
+            codec.decode_request(msgpack.packb(earlier))
+    assert (KIND,) == codec.decode_request(frame(KIND))[0].group
