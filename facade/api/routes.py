@@ -384,6 +384,7 @@ ROUTES: Mapping[str, Route] = {
             {200: {JSON: Comparison}},
             (400, 414, 503),
             query={
+                "by": (Literal["pattern", "kind"], "With `kind`, compare by `@record(kind)`, and add titles"),
                 "against": (Reference, "With `others`, the time before `from` is ignored; by default `both`"),
                 "top": (_Top, "Maximum findings, by default 10"),
                 **_SELECTION,
