@@ -26,6 +26,7 @@ Category = Literal["exception", "request", "pattern"]
 
 _ERROR_FIELD = lazy_regex(r"(?i)(?:^|\.)(?:err(?:or)?|exception)(?:[._]?(?:message|msg|errmsg))?$")
 _MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
+_WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # In Go, such as `fmt.wrapError` stands for any error.
 
 
 def key_of(text: str, fields: Mapping[str, FieldValue]) -> str:
@@ -40,7 +41,7 @@ def marks_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorMarks:
     cause = causes.root_cause(text, fields)
     if not (cause and cause.type):
         return error_kinds.untyped_marks(text, fields, cause, per_frame=False)
-    if _MADE_UP_ERROR.fullmatch(cause.message):
+    if _MADE_UP_ERROR.fullmatch(cause.message) or (not cause.frame and _WRAPPER_TYPE.search(cause.type)):
         return ErrorMarks()
     code = f" ({cause.code})" if cause.code else ""
     return ErrorMarks(
@@ -60,17 +61,17 @@ def combined(marks: ErrorMarks, request: Request | None, form: str, error_form: 
     is_visitors_text = request is not None and not marks.has_trace and requests.is_access_line(form)
     if not marks.counts_text and not is_visitors_text:
         return exact(marks.signature)
-    if request and (requests.is_access_line(form) if request.path == ABSENT else not requests.says_more(form)):
-        if not requests.says_more(error_form):
+    if request and _only_states(request, form):
+        if not requests.names_cause(error_form):
             return exact(request.kind)
-        if requests.is_access_line(form) or form.startswith("{"):  # Its browser would divide the error.
+        if requests.is_access_line(form) or form.startswith("{"):  # With the text, each browser would be a kind.
             form = error_form
     pattern = _pattern(form, error_form)
     return f"{pattern}{BEFORE_SIGNATURE}{marks.signature}" if pattern and marks.signature else pattern
 
 
 def exact(kind: str) -> str:
-    """The key of an exception or a request."""
+    """The key for the kind of an exception or a request, or for a template of requests."""
     return BEFORE_SIGNATURE + kind
 
 
@@ -102,6 +103,13 @@ def category_of(key: str) -> Category:
     if not key.startswith(BEFORE_SIGNATURE):
         return "pattern"
     return "request" if request_of(key) else "exception"
+
+
+def _only_states(request: Request, form: str) -> bool:
+    """True if the form of a text says no more than the fields of its request."""
+    if request.path == ABSENT:  # Many other records have a field such as `status` or `code`.
+        return requests.is_access_line(form)
+    return not requests.says_more(form)
 
 
 @functools.lru_cache(CACHED_FORMS)

@@ -46,7 +46,7 @@ def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Pa
 
     unseen = {key: recent[key].messages for key in paced(recent) if key not in earlier and key not in recent_patterns}
     old_requests = set(filter(None, map(keys.request_of, paced(earlier))))
-    for members in paths.by_names([*old_requests, *filter(None, map(keys.request_of, unseen))]).values():
+    for members in paths.by_values([*old_requests, *filter(None, map(keys.request_of, unseen))]).values():
         if not old_requests.isdisjoint(members):
             for member in members:
                 unseen.pop(keys.exact(member.kind), None)
@@ -86,7 +86,7 @@ def excluded_from(template: str, rows: Mapping[str, Collection[str]], all_keys: 
 
 def _merged_requests(counts: Mapping[Request, int]) -> dict[Request, list[Request]]:
     """The templates for some requests with one status, each with its requests."""
-    rows = paths.by_names(counts)
+    rows = paths.by_values(counts)
     totals = {template: sum(map(counts.__getitem__, members)) for template, members in rows.items()}
     flood = paths.flood_among(totals)
     if not flood:

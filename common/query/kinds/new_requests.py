@@ -1,7 +1,7 @@
 """Tells a rule which kinds of requests are new, so that a thousand paths neither notify nor fill its memory.
 
-A path that `paths` merges does not become known itself. Its template does, as its *stand-in*. So a path of a flood is
-still reported when it recurs often enough to stand out.
+A path of a flood (see `paths`) does not become known itself. The flood's template does, as its *stand-in*. So that path
+is still reported when it recurs often enough to stand out.
 """
 
 from collections import defaultdict
@@ -14,8 +14,7 @@ from common.query.kinds.terms import ANY, ANY_PATH
 from common.query.reducers.known_kinds import TEMPLATE_FORMS, FormRow, GroupForm, KnownKinds, MessageKind
 
 RECENT_MS = 600_000  # The count of an unknown request ends when it has not occurred for this long.
-MOST_RECENT = 3_000  # limit on the unknown requests that are counted
-NOISE = Request(ANY, ANY_PATH, "404")  # the one stand-in for all of SCANNER_STATUSES
+COUNTED_REQUESTS = 3_000  # limit on the unknown requests that are counted
 
 _Group = tuple[str | None, ...]
 
@@ -40,7 +39,7 @@ class NewRequests:
             return
         while self._recent:
             oldest = next(iter(self._recent))
-            if len(self._recent) < MOST_RECENT and time_ms - self._recent[oldest].last_ms < RECENT_MS:
+            if len(self._recent) < COUNTED_REQUESTS and time_ms - self._recent[oldest].last_ms < RECENT_MS:
                 break
             del self._recent[oldest]
         earlier = self._recent.pop(key, None)
@@ -78,19 +77,25 @@ class NewRequests:
             unseen = sorted(filter(first_ms.__contains__, members), key=first_ms.__getitem__)
             if not unseen:
                 continue
-            is_flood = template.path == ANY_PATH
-            stand_in = _key(group, NOISE if is_flood and status in paths.SCANNER_STATUSES else template)
             forms = [_key(group, request) for request in unseen]
-            self._stand_ins |= {key: [stand_in] for key in forms}
-
-            # A flood is news even if its first few paths have been reported.
-            evidence = [stand_in] if is_flood else [stand_in, *(_key(group, member) for member in members)]
-            self._known.recognise(stand_in)
-            if any(self._known.has(key, first_ms[unseen[0]]) for key in evidence):
-                continue
-            if is_flood and status in paths.OUTAGE_STATUSES:  # Its busiest paths would soon stand out.
-                self._stand_ins |= {key: [stand_in, key] for key in forms[:TEMPLATE_FORMS]}
-            shown = paths.flood_template(unseen) if is_flood else template
+            began_ms = first_ms[unseen[0]]
+            if template.path == ANY_PATH:
+                stand_in = _flood_key(group, status)
+                self._stand_ins |= {key: [stand_in] for key in forms}
+                self._known.recognise(stand_in)
+                if self._known.has(stand_in, began_ms):
+                    continue
+                if status in paths.PROXY_STATUSES:  # Or its busiest paths would be reported again, one by one.
+                    self._stand_ins |= {key: [stand_in, key] for key in forms[:TEMPLATE_FORMS]}
+                shown = paths.flood_template(unseen)
+            else:
+                known = [key for member in members if self._known.has(key := _key(group, member), began_ms)]
+                if len(known) >= TEMPLATE_FORMS:  # These are enough to recognise further names.
+                    self._stand_ins |= dict.fromkeys(forms, known[:TEMPLATE_FORMS])
+                if known:
+                    continue
+                stand_in = forms[0]
+                shown = template
             yield stand_in, MessageKind(keys.exact((shown if unseen[1:] else unseen[0]).kind), forms)
 
     def _rows(self, group: _Group, status: str, unseen: Mapping[Request, int]) -> dict[Request, list[Request]]:
@@ -102,7 +107,7 @@ class NewRequests:
         counts = dict.fromkeys(unseen, 1)
         counts |= {recent.request: recent.messages for key, recent in self._recent.items() if is_alike(key)}
         known = filter(None, map(_request_of, filter(is_alike, self._known.last_ms)))
-        rows = paths.by_names([*counts, *known])
+        rows = paths.by_values([*counts, *known])
         totals = {template: sum(counts.get(member, 0) for member in members) for template, members in rows.items()}
         totals = {template: total for template, total in totals.items() if total}
         flood = paths.flood_among(totals) | {row for row, total in totals.items() if paths.is_noise(row, total)}
@@ -110,10 +115,17 @@ class NewRequests:
         return rows
 
 
-def of_past(row: FormRow) -> FormRow:
+def with_stand_in(row: FormRow) -> FormRow:
     """A row of the past as a rule learns it: a scanner's path counts as its stand-in."""
     request = _request_of(row.key)
-    return row._replace(key=_key(row.key.group, NOISE)) if request and paths.is_noise(request, row.messages) else row
+    if request and paths.is_noise(request, row.messages):
+        return row._replace(key=_flood_key(row.key.group, request.status))
+    return row
+
+
+def _flood_key(group: _Group, status: str) -> GroupForm:
+    """The stand-in of a flood. One scanner gets several statuses, so these share one."""
+    return _key(group, Request(ANY, ANY_PATH, "404" if status in paths.SCANNER_STATUSES else status))
 
 
 def _request_of(key: GroupForm) -> Request | None:

@@ -1,12 +1,14 @@
 """Merges the kinds of requests that have one status, where their paths differ without telling problems apart.
 
-The shape of a path hides only numbers and ids. Two further cases show only among several paths:
+The shape of a path hides only what is certainly a number or an id. Other values show only among several paths:
 
+- *Tokens* and languages: `/en/s/*` and `/de/s/NUVXPbY` become `/<*>/s/<*>`.
 - *Names*: `/products/red-shoe` and `/products/blue-hat` become `/products/<*>`.
 - A *flood*: a scanner tries a thousand paths, or a proxy has lost its backend. These paths become `/<*>`.
+
+A failure that is merged by mistake goes unreported, so paths stay apart in doubt.
 """
 
-import statistics
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 
@@ -16,37 +18,45 @@ from common.regex import lazy_regex
 
 # A healthy server answers made-up paths and methods with these. 444 and 499 are nginx's.
 SCANNER_STATUSES = frozenset(map(str, (301, 302, 307, 308, 400, 403, 404, 405, 410, 444, 499, 501, 505)))
-OUTAGE_STATUSES = frozenset(("502", "503"))  # A proxy answers all paths with these while its backend is down.
+# A proxy answers all paths with one of these while it refuses a client, or while its backend is down.
+PROXY_STATUSES = frozenset(("401", "429", "502", "503"))
 FLOOD_PATHS = 6  # So many paths with one of the statuses above are a flood.
 OTHER_FLOOD_PATHS = 12  # With any other status, each path is more likely to be a problem of its own.
-RECURRING = 3  # A path stands out of a flood if it has this many times the requests of the median one.
-FEWEST_NAMES = 3  # A segment varies if it has this many different names. Two are enough for slugs in a collection.
+RECURRING = 3  # A path with fewer requests is rare. One stands out of a flood with this many times the usual count.
+BUSY_SHARE = 0.1  # In an outage, the usual count is the lowest among this share of the busiest paths.
+FEWEST_NAMES = 5  # So many different segments at one place are names. After a _COLLECTION, two are enough.
 DEEPEST_NAME = 8  # Only so many segments of a path are compared.
 
-_COLLECTION = lazy_regex(r"(?!settings|accounts|status|ops|apis)[a-z_-]+s|[a-z]|blog|wiki|tag|category|product|user")
-_API_ROOT = lazy_regex(r"api|rest|rpc|admin|auth|internal|v\d+|\*")
+_COLLECTION = lazy_regex(
+    r"(?:product|article|post|page|tag|topic|author|brand|item|recipe|book|course|collection|blog)s?|categor(?:y|ies)"
+    r"|users|profiles|members|people|customers|repos|orgs|teams|projects|files|images|avatars|docs|news|wiki|[a-z]"
+)
+_API_ROOT = lazy_regex(r"apis?|rest|rpc|admin|auth|internal|settings|v\d+|\*")
 _ACTION = lazy_regex(
-    r"|\*|(?:new|add|create|edit|update|delete|remove|list|search|export|import|upload|download|bulk|batch|sync|me"
-    r"|log[io]\w+|sign\w*|register|reset|confirm|cancel|refund|checkout|profile|settings|status|stats)(?:[-_.].*)?"
+    r"(?:new|add|create|edit|update|delete|remove|list|search|export|import|upload|download|bulk|batch|sync|me"
+    r"|log[io]\w+|sign\w*|register|reset|confirm|cancel|refund|checkout|profile|settings|status|stats)(?:[-_.]\w+)?"
 )
+_LANGUAGE = r"(?<=^/)(?:en|de|fr|es|it|pt|nl|pl|sv|da|fi|cs|ru|uk|tr|ar|ja|ko|zh)(?:[-_][A-Za-z]{2})?(?=/)"
+# A token has capitals or digits within it. It is not the first segment, and unlike `getUser` it is not two words.
+_RANDOM = r"(?<=./)(?![A-Z]?[a-z]{2,}[A-Z][a-z]{3})(?=[\w-]+[A-Z]|[\w-]*\d[a-z])[\w-]{6,}+"
+_VALUE = lazy_regex(rf"{_LANGUAGE}|{_RANDOM}|(?<=/)\*")
 _PROBE = lazy_regex(
-    r"(?i)^-$|/\.|/wp-|cgi-bin|phpmyadmin|actuator|\.(?:php\d?|aspx?|jsp|cgi|env|ini|sql|bak|old|ya?ml)(?:$|/)"
+    r"(?i)^-$|^/\*|/\.(?!well-known)|/wp-|cgi-bin|xmlrpc|php(?:myadmin|info|unit)|actuator|\.(?:env|ini|sql|bak|old)$"
 )
 
 
-def by_names(requests: Iterable[Request]) -> dict[Request, list[Request]]:
+def by_values(requests: Iterable[Request]) -> dict[Request, list[Request]]:
     """Templates such as `GET /products/<*> 500`, each with its requests. Any other request is its own template."""
-    members = {request: [request] for request in requests}
+    members = _by_tokens(requests)
     for place in range(2, DEEPEST_NAME + 1):  # A path begins with a slash, so place 1 is its first segment.
         siblings = defaultdict[Request, dict[str, Request]](dict)
         for request in members:
             segments = request.path.split("/")
-            if request.status in SCANNER_STATUSES or len(segments) <= place or _ACTION.fullmatch(segments[place]):
-                continue
-            path = "/".join([*segments[:place], ANY, *segments[place + 1 :]])
-            siblings[request._replace(path=path)][segments[place]] = request
+            if place < len(segments) and _may_be_name(segments[place], request.status):
+                path = "/".join([*segments[:place], ANY, *segments[place + 1 :]])
+                siblings[request._replace(path=path)][segments[place]] = request
         for template, by_name in siblings.items():
-            if _are_names(by_name, parent=template.path.split("/")[place - 1]):
+            if _are_names(by_name, template.path.split("/")[place - 1], template.status):
                 members[template] = [member for request in by_name.values() for member in members.pop(request)]
     return members
 
@@ -56,15 +66,15 @@ def flood_among(counts: Mapping[Request, int]) -> set[Request]:
     if len(counts) < FLOOD_PATHS:
         return set()
     status = next(iter(counts)).status
-    if status not in SCANNER_STATUSES | OUTAGE_STATUSES:
+    if status not in SCANNER_STATUSES | PROXY_STATUSES:
         rare = {request for request, count in counts.items() if count < RECURRING}
         return rare if len(rare) >= OTHER_FLOOD_PATHS else set()
 
-    least = RECURRING * statistics.median_low(counts.values())
-    flood = {request for request, count in counts.items() if count < least or is_noise(request, count)}
-    if status in OUTAGE_STATUSES and sum(count >= RECURRING for count in counts.values()) >= FLOOD_PATHS:
-        is_scanned = len(flood) > 10 * (len(counts) - len(flood))  # Visitors' paths are never that even.
-        return flood if is_scanned else set(counts)
+    usual_rank = len(counts) // 2
+    if status in PROXY_STATUSES:  # Visitors prefer some pages, which must not stand out of an outage for that.
+        usual_rank = int(BUSY_SHARE * len(counts)) + 1
+    usual_count = sorted(counts.values(), reverse=True)[usual_rank]
+    flood = {row for row, count in counts.items() if count < RECURRING * usual_count or is_noise(row, count)}
     return flood if len(flood) >= FLOOD_PATHS else set()
 
 
@@ -77,13 +87,32 @@ def flood_template(requests: Collection[Request]) -> Request:
 
 def is_noise(request: Request, count: int) -> bool:
     """True for a refused request that is rare, or that asks for a favourite of scanners, such as `/.env`."""
-    return request.status in SCANNER_STATUSES and (count < RECURRING or bool(_PROBE.search(request.path)))
+    if request.status in SCANNER_STATUSES:
+        return count < RECURRING or bool(_PROBE.search(request.path))
+    return request.status.startswith("4") and bool(_PROBE.search(request.path))
 
 
-def _are_names(segments: Collection[str], *, parent: str) -> bool:
-    if ANY in segments:  # A rule has merged these names before.
-        return True
-    slugs = sum("-" in segment for segment in segments)
-    if _COLLECTION.fullmatch(parent):
-        return len(segments) >= FEWEST_NAMES or slugs > 1
-    return slugs >= FEWEST_NAMES and not _API_ROOT.fullmatch(parent)
+def _by_tokens(requests: Iterable[Request]) -> dict[Request, list[Request]]:
+    alike = defaultdict[Request, list[Request]](list)
+    for request in dict.fromkeys(requests):
+        path = _VALUE.sub(ANY, request.path)
+        alike[request if path == ANY_PATH else request._replace(path=path)].append(request)
+    return {template if members[1:] else members[0]: members for template, members in alike.items()}
+
+
+def _may_be_name(segment: str, status: str) -> bool:
+    is_guessed_file = status in SCANNER_STATUSES and "." in segment
+    return bool(segment) and not is_guessed_file and not _ACTION.fullmatch(segment)
+
+
+def _are_names(segments: Collection[str], parent: str, status: str) -> bool:
+    """True if the different segments after one `parent` are names of things, and not routes."""
+    if len(segments) == 1:
+        return False
+    words = [segment for segment in segments if "*" not in segment]
+    slugs = sum("-" in word for word in words)
+    if _COLLECTION.fullmatch(parent):  # Beside ids, a plain word is rather a route, as in `/users/online`.
+        return len(words) > 1 or slugs > 0 or len(parent) == 1
+    if status in SCANNER_STATUSES or _API_ROOT.fullmatch(parent):
+        return False
+    return (len(words) if parent.endswith("s") else slugs) >= FEWEST_NAMES

@@ -15,9 +15,9 @@ from common.query.text import FieldValue, as_text
 from common.query.tree import compiled
 from common.regex import lazy_regex
 
-PATH_CHARACTERS = 200  # of a path's shape count
+PATH_CHARACTERS = 200  # A kind has at most this much of a path.
 ABSENT = "-"  # stands for the method and the path of a request that a server could not read
-CACHED_NAMES = 4_096
+CACHE_SIZE = 4_096
 
 _METHODS = "|".join([*HTTPMethod, "PROPFIND"]).lower()
 _HTTP = "(?:http|req|request|res|resp|response|client|edge|downstream|original|cs|sc)"
@@ -59,14 +59,14 @@ STATUS = Role((f"{_HTTP}*status(?:code)?", f"{_HTTP}*code|response"), r"^(?P<v>[
 
 # These are matched against forms (`masking`), which are in lower case, and have 0 for each value.
 _ACCESS_LINE = lazy_regex(rf'"(?:{_METHODS}) [0/*][^"]*+"|\[0\] "(?:[^"\\]|\\.)*+(?:" 0|$)')
-_REQUEST_IN_TEXT = lazy_regex(rf'\b(?:{_METHODS})[ |:]+(?:https? \S+ )?"?[0/]')
-_DATA = lazy_regex(r'\{.*|(?<![\w.-])[\w.-]++=(?:"[^"]*+"|\S*+)|"[^"]*+"|\[[^\]]*+\]|\b\w++(?:(?:\.|::)\w++)++')
+_REQUEST_IN_TEXT = lazy_regex(rf'\b(?:{_METHODS})[ |:]+(?:https? \S+ )?"?[0/](?!: [a-z])')
+_DATA = lazy_regex(r'\{.*|(?<![\w.-])[\w.-]++=(?:"[^"]*+"|\S*+)|(?<!: )"[^"]*+"|\[[^\]]*+\]|\b\w++(?:(?:\.|::)\w++)++')
 _REASON = lazy_regex("|".join(rf"\b{re.escape(status.phrase.lower())}\b" for status in HTTPStatus))
 _USUAL_WORD = lazy_regex(
     r"\b(?:https?|api|web|server|client|access|log|line|canonical|router|middleware|handler|requests?|req|res|resp"
-    r"|response|call|incoming|inbound|outgoing|(?:complet|finish|handl|serv|process|respond|receiv|return|end|execut)"
+    r"|response|call|message|incoming|inbound|outgoing|(?:complet|finish|handl|serv|process|respond|receiv|return|end|execut)"
     r"(?:e|ed|ing)?|sent|done|success(?:ful(?:ly)?)?|fail(?:ed|ure)|error(?:ed)?|status|code|method|path|url|bytes|took"
-    rf"|duration|ms|in|with|for|from|to|an?|the|debug|info?|warn(?:ing)?|wrn|err|nil|null|none|true|false|{_METHODS})\b"
+    rf"|duration|ms|in|with|for|from|to|[a-z]|an|the|debug|info?|warn(?:ing)?|wrn|err|nil|null|none|true|false|{_METHODS})\b"
 )
 _LETTER = lazy_regex(r"[^\W\d_]")
 
@@ -91,10 +91,10 @@ class Request(NamedTuple):
 
 def request_in(fields: Mapping[str, FieldValue]) -> Request | None:
     path = PATH.value_in(fields)
-    return request_of(METHOD.value_in(fields), path and skeleton_of(path), STATUS.value_in(fields))
+    return from_parts(METHOD.value_in(fields), path and skeleton_of(path), STATUS.value_in(fields))
 
 
-def request_of(method: str | None, shape: str | None, status: str | None) -> Request | None:
+def from_parts(method: str | None, shape: str | None, status: str | None) -> Request | None:
     """The request with the values of the three roles; None without a status."""
     if not status:
         return None
@@ -108,18 +108,28 @@ def is_access_line(form: str) -> bool:
     return bool(_ACCESS_LINE.search(form))
 
 
-@functools.lru_cache(CACHED_NAMES)
+@functools.lru_cache(CACHE_SIZE)
 def says_more(form: str) -> bool:
     """False if a form only says that there was a request, as "request completed" and "get 0 took 0" do."""
     if is_access_line(form):
         return False
-    rest = _USUAL_WORD.sub("", _REASON.sub("", _DATA.sub(" ", form).replace("_", " ")))
+    rest = _without_usual_words(_DATA.sub(" ", form))
     if _REQUEST_IN_TEXT.search(form):  # Servers add the names of backends and handlers, so only a trouble counts.
         return bool(wording.gist_of(rest))
     return bool(_LETTER.search(rest))
 
 
-@functools.lru_cache(CACHED_NAMES)
+@functools.lru_cache(CACHE_SIZE)
+def names_cause(error_form: str) -> bool:
+    """False if the form of an error is empty, or only repeats the status, as "internal server error" does."""
+    return bool(_LETTER.search(_without_usual_words(error_form)))
+
+
+def _without_usual_words(form: str) -> str:
+    return _USUAL_WORD.sub("", _REASON.sub("", form.replace("_", " ")))
+
+
+@functools.lru_cache(CACHE_SIZE)
 def _rank(role: Role, name: str) -> int | None:
     owner, _, last = name.lower().rpartition(".")
     if _OTHER_OWNER.search(owner):

@@ -11,7 +11,7 @@ from common.protocol.alert_rules import Group, Rule
 from common.protocol.notifications import CAUSE, FLOOD_KINDS, PATTERN
 from common.query import masking
 from common.query.kinds import keys
-from common.query.kinds.new_requests import NewRequests, of_past
+from common.query.kinds.new_requests import NewRequests, with_stand_in
 from common.query.reducers.known_kinds import FormRow, KnownKinds, MessageKind, forms_plan
 from facade.api.alerts.bounded import BoundedTables, ExhaustedError, ranges
 from facade.api.alerts.firings import Firing
@@ -57,7 +57,7 @@ def replay(tables: BoundedTables, rule: Rule, from_ms: int, to_ms: int) -> NewKi
     arrivals = defaultdict[int, list[FormRow]](list)  # by the start of their interval of TOGETHER_MS
     for row in tables.paced(rows):
         if row.first_ms < from_ms:
-            known.add(of_past(row).key, row.last_ms)
+            known.add(with_stand_in(row).key, row.last_ms)
         else:
             arrivals[row.first_ms // TOGETHER_MS * TOGETHER_MS].append(row)
 

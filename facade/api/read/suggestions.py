@@ -137,7 +137,10 @@ def corrects_errors(handler: Handler) -> Handler:
 
     @functools.wraps(handler)
     def handle(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-        with correcting(services, request.params, request.context.must_end):
+        parameters = dict(request.params)
+        if request.uri_template != "/v1/counts":  # Only there does `by` name a field.
+            parameters.pop("by", None)
+        with correcting(services, parameters, request.context.must_end):
             handler(services, request, response)
 
     return handle

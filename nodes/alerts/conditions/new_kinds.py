@@ -42,7 +42,7 @@ from common.protocol.notifications import (
 )
 from common.query import masking
 from common.query.kinds import keys
-from common.query.kinds.new_requests import NewRequests, of_past
+from common.query.kinds.new_requests import NewRequests, with_stand_in
 from common.query.message import DecodedMessage
 from common.query.reducers import templates
 from common.query.reducers.known_kinds import MOST_FORMS, TEMPLATE_FORMS, GroupForm, MessageKind, dimensions_of
@@ -192,7 +192,7 @@ class NewKinds(Condition):
         for number, row in enumerate(self._past.rows, 1):
             candidate = self.groups.get(row.key.values)
             self._known.recognise(row.key)
-            self._known.learn(of_past(row), candidate.latest if candidate else None)
+            self._known.learn(with_stand_in(row), candidate.latest if candidate else None)
             if number % ROWS_AT_ONCE == 0:
                 await asyncio.sleep(0)
         self._past.rows.clear()

@@ -46,6 +46,9 @@ RECORDS = [
     ("payment failed", CART, "payment failed"),
     ("POST /cart/17: card declined", CART, "post <#>: card declined"),
     ("request failed", CART | {"error": "pool exhausted"}, "request failed: pool exhausted"),
+    ("POST /cart/17: insufficient funds", CART, "post <#>: insufficient funds"),
+    ("request", CART | {"error": "pgx.ErrNoRows"}, "request: pgx.errnorows"),
+    ("dial: refused", CART | {"err_trace": "reverseproxy.statusError (reverseproxy.go:12)"}, "dial: refused"),
     ("done", {"method": "Login", "path": "/a", "status": 500}, "done"),
     ("done", {"method": "GET", "log.file.path": "/a.log", "status": 200}, "done"),
     # Exceptions
@@ -115,6 +118,25 @@ def test_many_paths_bury_no_failure_and_each_query_finds_its_row(store, get):
         assert row["messages"] == len(get("messages", q=row["query"], limit=1000)["messages"]), row["query"]
 
 
+@pytest.mark.parametrize(
+    ("status", "counts", "expected"),
+    [
+        (500, {"/en/pay": 1, "/pt-BR/pay": 1, "/api/pay": 1}, ["/<*>/pay", "/api/pay"]),
+        (500, {"/go/*": 1, "/go/NUVXPbY": 1, "/go/xgdhtF5": 1, "/go/getUser": 1}, ["/go/<*>", "/go/getUser"]),
+        (500, {"/payments/apple-pay": 9, "/payments/by-card": 9}, ["/payments/apple-pay", "/payments/by-card"]),
+        (500, {"/users/*": 1, "/users/online": 1}, ["/users/*", "/users/online"]),
+        (404, {"/products/a-b": 5, "/products/c-d": 5}, ["/products/<*>"]),
+        (502, {f"/{word}": 5 for word in WORDS[:6]} | {"/pay": 50}, ["/<*>", "/pay"]),
+        (502, {f"/{word}": 600 // rank for rank, word in enumerate(WORDS[:9], 1)}, ["/<*>"]),
+        (401, {f"/{word}": 1 for word in WORDS[:6]}, ["/<*>"]),
+    ],
+)
+def test_values_in_paths_are_merged_but_routes_are_not(status, counts, expected):
+    rows = listing.merged({keys.exact(f"GET {path} {status}"): count for path, count in counts.items()})
+
+    assert expected == sorted(keys.request_of(template).path for template, _ in rows)
+
+
 def test_a_further_status_is_new_but_a_further_name_is_not():
     def seen(*kinds):
         return {keys.exact(kind): Seen(1, -1) for kind in kinds}
@@ -132,6 +154,15 @@ def test_without_blanks_it_is_a_word_with_a_suggestion(shared_get):
 
     assert [] == answer["messages"]
     assert "@record(kind) = GET*" == answer["suggestion"]
+
+
+def test_a_suggestion_does_not_take_by_kind_for_a_field(http):
+    def suggestion(**more):
+        return http.simulate_get("/v1/patterns", params={"q": "status >= 500 | stats count()", **more}).json[
+            "suggestion"
+        ]
+
+    assert suggestion() == suggestion(by="kind")
 
 
 def test_a_drop_of_every_kind_is_refused():
