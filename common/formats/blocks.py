@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Sequence
 
 from common.formats import crashes, notices
+from common.formats.languages.builtin import go, node, php, python
 from common.formats.languages.builtin.python import may_name_exception
 from common.formats.languages.catalog import DEFAULT_RULES, LANGUAGES
 from common.formats.languages.description import any_of
@@ -47,6 +48,20 @@ __all__ = [
     "starts_trace",
 ]
 
+# BlockState was an enum. Its members stay for programs that compare `Block.state` with them.
+BlockState.TEXT = TEXT
+BlockState.BODY = BODY
+BlockState.ABOVE_MESSAGE = ABOVE_MESSAGE
+BlockState.MESSAGE = MESSAGE
+BlockState.FRAME = FRAME
+BlockState.END = END
+BlockState.GO_FRAME = go.IN_FRAMES
+BlockState.PHP_FRAME = php.IN_FRAMES
+BlockState.NODE_SOURCE = node.IN_SOURCE
+BlockState.PYTHON_TITLE = python.IN_TITLE
+BlockState.PYTHON_FRAME = python.IN_FRAMES
+BlockState.PYTHON_ERROR = python.IN_ERROR
+
 _HAS_ERROR = lazy_regex(ERROR_NAME)
 _LOGGED = lazy_regex(r"\[?\d+[-/.:]\d|.{0,40}\b(?:DEBUG|INFO|WARN|WARNING)\b")
 
@@ -55,7 +70,7 @@ _OPENING = lazy_regex(r"[\[{(]\s*$|\[?\{'")
 _SQL_CLAUSE = lazy_regex(r"(?:FROM|WHERE|SET|VALUES|(?:[A-Z]++ )*?JOIN|(?:GROUP|ORDER) BY|HAVING|LIMIT|AND|OR)\b")
 _CONTINUES_TEXT = lazy_regex(f"{_SQL_CLAUSE.pattern}|{notices.WARNING_DETAIL.pattern}")
 
-# The shell, Django's notices, Lua's title, and the crashes that have a level
+# These rules have no single language's file: crashes with a level, Lua's title, the shell's and Django's notices.
 _SHARED = Joining(
     crash=f"{crashes.FATAL_CRASH}|{crashes.UNCAUGHT_ERROR}",
     frame="stack traceback:$",

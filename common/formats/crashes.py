@@ -14,6 +14,7 @@ _NATIVE_CRASH = f"terminate called |Segmentation fault|{KILLED}"
 FATAL_CRASH = any_of([*(rules.fatal for rules in DEFAULT_RULES), _NATIVE_CRASH])
 UNCAUGHT_ERROR = any_of(rules.uncaught for rules in DEFAULT_RULES)
 
+# These names stay for programs that import them.
 NODE_PLACE = node.PLACE
 PYTHON_SYNTAX_ERROR = python.SYNTAX_ERROR
 TRACEBACK = python.TRACEBACK

@@ -34,7 +34,7 @@ def innermost_among(exceptions: Sequence[Raised]) -> str:
 
 
 def innermost_of_application(frames: Sequence[Frame]) -> str:
-    """The same for frames whose language is not known. It stays for programs that import it."""
+    """Like `innermost_among`, for frames of an unknown language. It stays for programs that import it."""
     return innermost_among([Raised(frames=frames)])
 
 

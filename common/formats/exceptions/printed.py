@@ -7,14 +7,14 @@ from common.formats.languages.reading import EXCEPTION_NAME, MENTIONED, PANIC
 
 __all__ = ["EXCEPTION_NAME", "LINE_CHARACTERS", "PANIC", "PLACE_CHARACTERS", "Raised", "in_trace", "mentioned_in"]
 
-LINE_CHARACTERS = 600  # of each line are read, which bounds the time that a pattern takes
+LINE_CHARACTERS = 600  # Only the start of a longer line is read, which bounds the time that a pattern takes
 
 _IN_ORDER = sorted(LANGUAGES.items(), key=lambda item: not item[1].quotes_others)
 
 
 def in_trace(text: str) -> Raised | None:
     """The root cause in a text with frames; None if no language knows these."""
-    starts: list[str] = []
+    truncated: list[str] = []  # shared by the languages without `shorten`
     untyped = None
     for name, language in _IN_ORDER:
         if not any(map(text.__contains__, language.marks)):
@@ -23,7 +23,8 @@ def in_trace(text: str) -> Raised | None:
             lines = [line.rstrip() for line in text.split("\n")]
             lines = [shorten(line, LINE_CHARACTERS) if len(line) > LINE_CHARACTERS else line for line in lines]
         else:
-            lines = starts = starts or [line[:LINE_CHARACTERS].rstrip() for line in text.split("\n")]
+            truncated = truncated or [line[:LINE_CHARACTERS].rstrip() for line in text.split("\n")]
+            lines = truncated
         raised = language.read(lines)
         if raised.frames and raised.type:
             return _completed(raised, name)
@@ -45,7 +46,7 @@ def mentioned_in(text: str) -> Raised | None:
 
 
 def _completed(raised: Raised, language: str) -> Raised:
-    """Without a message the line stays empty, so that the caller looks for one in the fields."""
+    """Fill in `language` and `line`. Without a message `line` stays empty, so that the caller searches the fields."""
     line = raised.line
     if raised.message and not line:
         line = f"{raised.type}: {raised.message}" if raised.type else raised.message

@@ -21,7 +21,7 @@ class Raised(NamedTuple):
         type: its class, or a fixed word such as "panic" in a language without classes.
         line: its type and its message, as they were printed. The default is `type: message`.
         frames: the innermost first, followed by those of the exceptions that it has caused.
-        printed: all of that line above the frames, if it has more, such as a time or a thread.
+        printed: `line` with its prefix, such as a time or a thread, if it has one.
         is_minified: short names in the message change with each build.
         language: the name of the file that has read it. The caller of `read` sets it.
     """
@@ -38,7 +38,8 @@ class Raised(NamedTuple):
 class TraceExample(NamedTuple):
     """The lines of one record as a program has printed them, its `@error(kind)`, and its error code.
 
-    A kind is `TYPE at FILE:FUNCTION: DETAIL`. The detail is the `names` in the message, or else words like "not found".
+    A kind is `TYPE at FILE:FUNCTION: DETAIL`. The detail is the `names` in the message. Without any, it is the first
+    words that say what is wrong, such as "not found" or "no price", which `wording.gist_of` finds in every language.
     """
 
     text: str
@@ -48,6 +49,8 @@ class TraceExample(NamedTuple):
 
 class TraceLanguage(NamedTuple):
     """All that is known about the traces of one language. Its patterns are regular expressions, and "" matches nothing.
+
+    Patterns are combined with others, so they cannot have backreferences or global flags. Write `(?i:...)` for a flag.
 
     Attributes:
         marks: plain texts, of which each trace has at least one. Other records are not given to `read`.
@@ -70,7 +73,8 @@ class TraceLanguage(NamedTuple):
         names: its groups find the names in a message that the code has chosen, such as that of a missing method.
         before_key: precedes a missing key in a message. Unlike a name, a key may be a user's value.
         quotes_others: its messages often contain traces of other languages, so it is tried first.
-        default_rules: what applies without `detect_formats` too. That reading is finished, so a new language has none.
+        default_rules: the rules that also apply without `detect_formats`. A new language must have none, because they
+            would change where records begin in existing installations.
     """
 
     marks: tuple[str, ...]

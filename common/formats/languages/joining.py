@@ -2,12 +2,15 @@
 
 Most traces are a first line, further lines of its message, and frames. For these, `crash` or `error`, and `frame` are
 enough. Indented lines continue a trace without any pattern. A language with another order adds its own states.
+
+A *block* is a run of lines that were printed together. An unknown line may be *held*: it joins the block only if a
+later line, such as a frame, continues that block.
 """
 
 import enum
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol
+from typing import ClassVar, NamedTuple, Protocol
 
 HELD_LINES = 50  # limit on the lines of an exception's message
 ERROR_NAME = r"(?:Error|Exception)(?: \[\w++\])?: "
@@ -42,6 +45,20 @@ class BlockState:
     takes_reasons: bool = False
     function_of: Callable[[str], str] | None = None
 
+    # `blocks` sets these for programs that use the former enum. A new state needs no entry.
+    TEXT: ClassVar["BlockState"]
+    BODY: ClassVar["BlockState"]
+    ABOVE_MESSAGE: ClassVar["BlockState"]
+    MESSAGE: ClassVar["BlockState"]
+    FRAME: ClassVar["BlockState"]
+    END: ClassVar["BlockState"]
+    GO_FRAME: ClassVar["BlockState"]
+    PHP_FRAME: ClassVar["BlockState"]
+    NODE_SOURCE: ClassVar["BlockState"]
+    PYTHON_TITLE: ClassVar["BlockState"]
+    PYTHON_FRAME: ClassVar["BlockState"]
+    PYTHON_ERROR: ClassVar["BlockState"]
+
 
 TEXT = BlockState("a text that indented lines do not continue")
 BODY = BlockState("a text that indented lines continue, such as a printed object", is_open_ended=True)
@@ -75,19 +92,22 @@ class Joining(NamedTuple):
     """Regular expressions that are matched against the start of a line without its colours.
 
     Attributes:
-        crash: the first line of an uncaught error, which always begins a record.
-        error: the first line of an exception, which continues a line that has logged it.
+        crash: the first line of an uncaught error, which always begins a record. If a logger may print the same
+            line for a caught error, use `error`.
+        error: the first line of an exception, which continues a line that has logged it. Up to HELD_LINES unknown
+            lines between it and a frame of any language become its message, so it should not match mere warnings.
         frame: a frame, or the title above the frames.
         cause: begins the message of a further exception in the same trace.
         remark: a line without indentation between or below the frames.
         last_line: ends the trace.
 
     Attributes for unusual traces:
-        frame_state: the state after a `frame`. In a state of the language's own, only its `transitions` apply.
+        frame_state: the state after a `frame`. In a state of the language's own, its `transitions` replace `frame`,
+            `cause`, `remark` and `last_line`.
         transitions: for each of its own states, the lines that continue the block, each with the next state.
-        openings: the first lines after which the state is not MESSAGE.
-        fallback_openings: the same for lines that no language takes for a `crash` or an `error`.
-        opening_suffixes: the same by a plain text at the end of a line.
+        openings: first lines, each with the state after it. They are tried before `crash` and `error`.
+        fallback_openings: like `openings`, but tried after the `crash` and `error` of all languages.
+        opening_suffixes: like `fallback_openings`, but each key is a plain text at the end of a line.
         title: those of the `openings` that certainly begin a trace.
         indented_error: an `error` that is indented although it does not continue the line above it.
         logged_frames: plain prefixes of the frames that loggers print at any level.

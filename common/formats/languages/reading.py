@@ -84,7 +84,7 @@ def with_causes_below(lines: list[str], frame_in: Callable[[str], Frame | None],
     if not root.type and (match := _LIKE_CLASS.search(root.line)):
         root = from_match(match)._replace(printed=root.line)
     for cause, stack in zip(causes, stacks[1:], strict=True):
-        if is_means_of_timeout(cause, root):
+        if is_cancelled_by_timeout(cause, root):
             break
         # Any value can be given as a cause, such as a text or a response.
         if cause.type and (stack or "." in cause.type or cause.type.endswith(("Error", "Exception"))):
@@ -92,7 +92,7 @@ def with_causes_below(lines: list[str], frame_in: Callable[[str], Frame | None],
     return root._replace(frames=[frame for stack in reversed(stacks) for frame in stack])
 
 
-def is_means_of_timeout(cause: Raised, effect: Raised) -> bool:
+def is_cancelled_by_timeout(cause: Raised, effect: Raised) -> bool:
     """True if a timeout has cancelled some work. Runtimes print the cancellation as if it had caused the timeout."""
     return "Timeout" in effect.type and bool(_CANCELLATION.search(cause.type))
 

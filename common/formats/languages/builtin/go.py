@@ -9,7 +9,7 @@ from common.regex import lazy_regex
 
 _FRAME_LINE = r"\t.*\.(?:go|s):\d+(?: |$)|goroutine \d+ .*\]:$|runtime stack:$"
 # The name of a function stands above each frame, and a remark on omitted frames may stand above that.
-_IN_FRAMES = BlockState("a frame of Go", holds=2, is_frame=True)
+IN_FRAMES = BlockState("a frame of Go", holds=2, is_frame=True)
 
 _PLACE = lazy_regex(r"\t(.*\.(?:go|s)):\d")
 _CALL = lazy_regex(r"(?:created by )?(.*?)(?:\([^()]*+\)| in goroutine \d++)?$")
@@ -71,7 +71,7 @@ LANGUAGE = TraceLanguage(
     library_paths=(
         r"@v\d+\.\d+\.\d[^/]*/.*\.go$|(?!^/go/src/)/go(?:lang)?(?:[-/]?\d[\w.]*)?(?:/x64|/libexec)?/src/[a-z\d]+/"
     ),
-    # After `-trimpath`, the paths do not tell.
+    # A build with `-trimpath` has no such paths, so the package must identify the standard library.
     library_functions=(
         r"(?:runtime|reflect|sync|strings|strconv|regexp|log|net|database/sql|encoding|internal|bytes|bufio|sort|slices"
         r"|maps|math|time|os|io|fmt|context|container|crypto|(?:text|html)/template)(?:/[\w/]+)?\.[^\s/]+$"
@@ -82,11 +82,9 @@ LANGUAGE = TraceLanguage(
         Joining(
             crash="panic: |fatal error: ",
             frame=_FRAME_LINE,
-            frame_state=_IN_FRAMES,
+            frame_state=IN_FRAMES,
             last_line=r"exit status \d+$",
-            transitions={
-                _IN_FRAMES: {_FRAME_LINE: _IN_FRAMES, r"[\w/-]++\.\S+\(.*\)$": _IN_FRAMES, ANY_LAST_LINE: END}
-            },
+            transitions={IN_FRAMES: {_FRAME_LINE: IN_FRAMES, r"[\w/-]++\.\S+\(.*\)$": IN_FRAMES, ANY_LAST_LINE: END}},
         ),
         fatal="SIG[A-Z]{3,4}: ",
     ),

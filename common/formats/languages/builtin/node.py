@@ -31,7 +31,7 @@ MINIFIED_COLUMN = 200  # People write no lines of this length.
 PLACE = r"(?:(?:/|[A-Z]:\\|file:).*\.[cm]?[jt]s|node:[\w/]+|\[(?:eval|stdin)\]):\d+(?:\n|$)"
 _ANY_PLACE = rf"{PLACE}|(?:/\S*|undefined|<anonymous_script>):\d+$"
 _INDENTED_ERROR = rf" (?:\u2a2f)? \w*{ERROR_NAME}"  # by Koa, or after the cross of Next.js
-_IN_SOURCE = BlockState("the place of a crash, which its source line follows", holds=2, holds_source=True)
+IN_SOURCE = BlockState("the place of a crash, which its source line follows", holds=2, holds_source=True)
 
 _EXTENSIONS = (".js", ".mjs", ".cjs", ".jsx", ".ts", ".mts", ".cts", ".tsx", ".vue", ".svelte", ".coffee", ".html")
 _FRAME = lazy_regex(
@@ -137,8 +137,8 @@ LANGUAGE = TraceLanguage(
             remark=r"Emitted '\w+' event ",
             last_line=r"Node\.js v\d[\d.]*$",
             indented_error=_INDENTED_ERROR,
-            openings={_ANY_PLACE: _IN_SOURCE},
-            transitions={_IN_SOURCE: {r"\s*\^+\s*$": ABOVE_MESSAGE, ANY_ERROR: MESSAGE, ANY_FRAME: FRAME}},
+            openings={_ANY_PLACE: IN_SOURCE},
+            transitions={IN_SOURCE: {r"\s*\^+\s*$": ABOVE_MESSAGE, ANY_ERROR: MESSAGE, ANY_FRAME: FRAME}},
         ),
         uncaught=f"Uncaught |{PLACE}",
         warning=r"\(node:\d++\) (?:\[\w++\] )?\w*Warning: |npm (?:WARN|warn) ",

@@ -7,11 +7,11 @@ from common.formats.languages.joining import BlockState, DefaultRules, Joining
 from common.formats.languages.reading import NAME, from_match, without_class
 from common.regex import lazy_regex
 
-PLACE_CHARACTERS = 250  # at the end of a long line are enough for the path of a file
+PLACE_CHARACTERS = 250  # This much of a long line's end is kept, because it has the path of the file.
 
 _FRAME_LINE = r"#\d+ (?:\S.*\(\d+\): |\{main\}|\[internal function\])"
 # The message of the previous exception and a title stand above its frames.
-_IN_FRAMES = BlockState(
+IN_FRAMES = BlockState(
     "a frame of PHP",
     holds=2,
     held_prefixes=("[previous exception]", "[stacktrace]", "Next ", "Stack trace:"),
@@ -115,8 +115,8 @@ LANGUAGE = TraceLanguage(
         Joining(
             crash="(?:PHP )?(?i:fatal error): ",
             frame=_FRAME_LINE,
-            frame_state=_IN_FRAMES,
-            transitions={_IN_FRAMES: {_FRAME_LINE: _IN_FRAMES}},
+            frame_state=IN_FRAMES,
+            transitions={IN_FRAMES: {_FRAME_LINE: IN_FRAMES}},
         ),
         warning="PHP (?:Warning|Notice|Deprecated): ",
         warning_detail=r"PHP Stack trace:|PHP ++\d++\. ",  # of Xdebug

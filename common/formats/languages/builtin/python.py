@@ -106,9 +106,9 @@ def _state_after(block: OpenBlock, line: str) -> BlockState | None:
     if not block.has_stack and _CHAINED.match(line):
         has_title = block.state is MESSAGE and _TITLE.match(block.first_line)
         if has_title or may_name_exception(block.first_line):
-            return _IN_TITLE
-    if block.state is _IN_TITLE and _CHAINED.match(block.last_line) and may_name_exception(line):
-        return _IN_ERROR
+            return IN_TITLE
+    if block.state is IN_TITLE and _CHAINED.match(block.last_line) and may_name_exception(line):
+        return IN_ERROR
     return None
 
 
@@ -120,9 +120,9 @@ def _author(block: OpenBlock) -> Author | None:
     return None
 
 
-_IN_TITLE = BlockState("a line that a traceback follows", holds=1)
-_IN_FRAMES = BlockState("a frame of Python", is_frame=True, is_indented=True, function_of=_function_of)
-_IN_ERROR = BlockState("the exception below its frames", holds=HELD_LINES, is_open_ended=True, takes_reasons=True)
+IN_TITLE = BlockState("a line that a traceback follows", holds=1)
+IN_FRAMES = BlockState("a frame of Python", is_frame=True, is_indented=True, function_of=_function_of)
+IN_ERROR = BlockState("the exception below its frames", holds=HELD_LINES, is_open_ended=True, takes_reasons=True)
 _IN_WARNING = BlockState("the message of a warning, which its source line follows", holds=WARNING_LINES)
 
 LANGUAGE = TraceLanguage(
@@ -145,14 +145,14 @@ LANGUAGE = TraceLanguage(
             frame=r"(?:Current t|T)hread 0x[\da-f]+ .*most recent call first",  # of faulthandler
             remark="Extension modules: ",
             title=f"{TRACEBACK}|{_STACK}|{_TITLE.pattern}",
-            openings={_START: _IN_FRAMES, _TITLE.pattern: _IN_TITLE},
+            openings={_START: IN_FRAMES, _TITLE.pattern: IN_TITLE},
             # A pause or the end of a request may have cut off the start of a trace.
-            fallback_openings={WARNING: _IN_WARNING, _CHAINED.pattern: _IN_TITLE, _FRAME_LINE.pattern: _IN_FRAMES},
-            opening_suffixes={"Traceback (most recent call last):": _IN_FRAMES},
+            fallback_openings={WARNING: _IN_WARNING, _CHAINED.pattern: IN_TITLE, _FRAME_LINE.pattern: IN_FRAMES},
+            opening_suffixes={"Traceback (most recent call last):": IN_FRAMES},
             transitions={
-                _IN_TITLE: {f"{TRACEBACK}|{_STACK}": _IN_FRAMES, java.ERROR.pattern: MESSAGE},
-                _IN_FRAMES: {_GROUP_END: _IN_ERROR, "[│╰└]": _IN_FRAMES, r"[^\W\d][\w.<>]*(?::|\s*$)": _IN_ERROR},
-                _IN_ERROR: {_CHAINED.pattern: _IN_TITLE, _STACK: BODY, _DETAIL: _IN_ERROR},
+                IN_TITLE: {f"{TRACEBACK}|{_STACK}": IN_FRAMES, java.ERROR.pattern: MESSAGE},
+                IN_FRAMES: {_GROUP_END: IN_ERROR, "[│╰└]": IN_FRAMES, r"[^\W\d][\w.<>]*(?::|\s*$)": IN_ERROR},
+                IN_ERROR: {_CHAINED.pattern: IN_TITLE, _STACK: BODY, _DETAIL: IN_ERROR},
                 _IN_WARNING: {rf"(?!{_START})  \S": BODY},
             },
             state_after=_state_after,

@@ -2,7 +2,7 @@
 
 from common.formats.languages.description import Frame, Raised, TraceExample, TraceLanguage
 from common.formats.languages.joining import DefaultRules, Joining
-from common.formats.languages.reading import NAME, above_frames, from_match, is_means_of_timeout, without_class
+from common.formats.languages.reading import NAME, above_frames, from_match, is_cancelled_by_timeout, without_class
 from common.regex import lazy_regex
 
 _FRAME = lazy_regex(
@@ -26,7 +26,7 @@ def _read(lines: list[str]) -> Raised:
     for line in lines:
         frame = _FRAME.search(line)
         if error := _error_in((frame["text"] or "") if frame else line, is_behind_frame=bool(frame)):
-            if root and is_means_of_timeout(error, root):
+            if root and is_cancelled_by_timeout(error, root):
                 break
             root = error
             stacks.append([])

@@ -51,7 +51,7 @@ def _overflow_in(lines: list[str]) -> Raised | None:
 
 
 LANGUAGE = TraceLanguage(
-    marks=("panicked at ", "tack backtrace:"),
+    marks=("panicked at ", "stack backtrace:", "Stack backtrace:"),
     read=_read,
     read_without_frames=_overflow_in,
     joining=Joining(frame="Stack backtrace:$", last_line="fatal runtime error: "),

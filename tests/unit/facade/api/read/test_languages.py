@@ -7,8 +7,10 @@ import re
 import pytest
 import re2
 
+from common.formats.blocks import Block, BlockState
 from common.formats.causes import CLUE, root_cause
 from common.formats.languages.catalog import LANGUAGES
+from common.formats.languages.description import any_of
 from common.formats.traces import shows_time
 from nodes.storage.values import SegmentLimits
 from tests.support.exceptions import python
@@ -34,6 +36,17 @@ def seal(system):
 
 
 @each_language
+def test_the_patterns_of_a_language_can_be_combined_with_others(name):
+    language = LANGUAGES[name]
+    for attribute, pattern in (language._asdict() | language.joining._asdict()).items():
+        if isinstance(pattern, str):
+            try:
+                re.compile(any_of(["another", pattern]))
+            except re.error as error:
+                pytest.fail(f"`{attribute}` must be a pattern without global flags or backreferences: {error}")
+
+
+@each_language
 def test_a_language_reads_its_examples_wherever_a_logger_puts_them(name):
     language = LANGUAGES[name]
     assert language.examples, "add `examples` from the output of a real program"
@@ -53,7 +66,8 @@ def test_a_language_reads_its_examples_wherever_a_logger_puts_them(name):
         assert re2.search(CLUE, shape), f"scans mask numbers, so the `clue` must also be found in:\n{shape}"
 
         assert (kind, code) == result_of(text), (
-            f"check `library_paths` and `names`; `read` gives {language.read(lines)}"
+            f"correct the example's `kind` and `code`, or else `library_paths`, `stable_frame` or `names`; "
+            f"`read` gives {language.read(lines)}"
         )
         assert (kind, code) == result_of(f"{LOGGED}\n{text}"), "`read` must skip a logger's line above the trace"
         assert (kind, code) == result_of("failed", attr={"error": text})
@@ -74,7 +88,7 @@ def test_no_language_claims_the_examples_of_another(name):
 @pytest.mark.parametrize("routes", [["upload"], pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["upload", "all"])
 def test_each_example_is_one_record(system, name, routes):
     doors = Doors(system, DETECT)
-    for text, kind, code in LANGUAGES[name].examples:
+    for text, _, _ in LANGUAGES[name].examples:
         for route in routes:
             sent = re.sub("\n+", "\n", text) if route == "journal" else text  # which has no empty lines
             after = LOGGED if shows_time(text) else "starting again"  # any text would continue a dated line
@@ -85,7 +99,7 @@ def test_each_example_is_one_record(system, name, routes):
             assert len(records) <= 3, f"{advice}; `joining` lacks the first line, a `frame`, a `cause` or a `remark`"
             assert len(records) == 3, f"{advice}; `joining` takes a line that is no part of the trace"
             results = [result_of(record["msg"], **record["fields"]) for record in records]
-            assert (kind, code) in results, f"{advice}; `read` must search the first line, which may have a prefix"
+            assert result_of(text) in results, f"{advice}; `read` must allow a prefix in the first line"
 
 
 def test_a_scan_gives_each_example_its_kind_also_among_traces_of_the_same_shape(system, store, get):
@@ -101,6 +115,32 @@ def test_a_scan_gives_each_example_its_kind_also_among_traces_of_the_same_shape(
     assert 2 == len(get("table", q="step1 OR step2 | stats count() by @record(kind)")["rows"])
     seal(system)
     assert expected == scanned()
+
+
+@pytest.mark.parametrize(
+    ("text", "state"),
+    [
+        ("ready", BlockState.TEXT),
+        ("cart: {", BlockState.BODY),
+        ("thread 'main' panicked at src/main.rs:2:38:", BlockState.ABOVE_MESSAGE),
+        ("TypeError: no cart", BlockState.MESSAGE),
+        ("\tat shop.Pay.run(Pay.java:12)", BlockState.FRAME),
+        ("Killed", BlockState.END),
+        ("goroutine 1 [running]:", BlockState.GO_FRAME),
+        ("#1 {main}", BlockState.PHP_FRAME),
+        ("/app/cart.js:3", BlockState.NODE_SOURCE),
+        ("Exception in thread Thread-1:", BlockState.PYTHON_TITLE),
+        ("Traceback (most recent call last):", BlockState.PYTHON_FRAME),
+        ("Traceback (most recent call last):\nOSError: gone", BlockState.PYTHON_ERROR),
+    ],
+)
+def test_programs_can_compare_a_state_with_the_members_of_the_former_enum(text, state):
+    first, *rest = text.splitlines()
+    block = Block(0, first, takes_indented=False)
+    for index, line in enumerate(rest, 1):
+        block.offer(index, line)
+
+    assert block.state is state
 
 
 def test_new_boundaries_apply_only_under_detection(system):
