@@ -36,6 +36,7 @@ _ACTION = lazy_regex(
     r"(?:new|add|create|edit|update|delete|remove|list|search|export|import|upload|download|bulk|batch|sync|me"
     r"|log[io]\w+|sign\w*|register|reset|confirm|cancel|refund|checkout|profile|settings|status|stats)(?:[-_.]\w+)?"
 )
+_SLUG = lazy_regex(r"\w++(?:-\w++)++")
 _LANGUAGE = r"(?<=^/)(?:en|de|fr|es|it|pt|nl|pl|sv|da|fi|cs|ru|uk|tr|ar|ja|ko|zh)(?:[-_][A-Za-z]{2})?(?=/)"
 # A token has capitals or digits within it. It is not the first segment, and unlike `getUser` it is not two words.
 _RANDOM = r"(?<=./)(?![A-Z]?[a-z]{2,}[A-Z][a-z]{3})(?=[\w-]+[A-Z]|[\w-]*\d[a-z])[\w-]{6,}+"
@@ -57,7 +58,8 @@ def by_values(requests: Iterable[Request]) -> dict[Request, list[Request]]:
                 siblings[request._replace(path=path)][segments[place]] = request
         for template, by_name in siblings.items():
             if _are_names(by_name, template.path.split("/")[place - 1], template.status):
-                members[template] = [member for request in by_name.values() for member in members.pop(request)]
+                merged = [member for request in by_name.values() for member in members.pop(request)]
+                members.setdefault(template, []).extend(merged)
     return members
 
 
@@ -101,8 +103,9 @@ def _by_tokens(requests: Iterable[Request]) -> dict[Request, list[Request]]:
 
 
 def _may_be_name(segment: str, status: str) -> bool:
-    is_guessed_file = status in SCANNER_STATUSES and "." in segment
-    return bool(segment) and not is_guessed_file and not _ACTION.fullmatch(segment)
+    if status in SCANNER_STATUSES and (not _SLUG.fullmatch(segment) or _PROBE.search(f"/{segment}")):
+        return False  # A scanner guesses words and files below `/blog` too.
+    return bool(segment) and not _ACTION.fullmatch(segment)
 
 
 def _are_names(segments: Collection[str], parent: str, status: str) -> bool:

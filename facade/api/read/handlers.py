@@ -154,7 +154,7 @@ def _suggestion(
     is_partial = end or not {"after", "position", "since"}.isdisjoint(wanted.given)
     return suggestions.for_answer(
         services,
-        request.params,
+        suggestions.parameters_of(request),
         hint,
         request.context.must_end,
         has_matches=None if is_partial and not has_matches else has_matches,

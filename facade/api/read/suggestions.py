@@ -132,15 +132,18 @@ def correcting(
         raise QueryError(f"{error}. {advice['hint']}", error.position, advice) from error
 
 
+def parameters_of(request: falcon.Request) -> query.Parameters:
+    """The parameters that a suggestion may use. Only in a count does `by` name a field."""
+    is_count = request.uri_template == "/v1/counts"
+    return {name: value for name, value in request.params.items() if is_count or name != "by"}
+
+
 def corrects_errors(handler: Handler) -> Handler:
     """Decorate a handler whose parameter `q` is a search with `correcting`."""
 
     @functools.wraps(handler)
     def handle(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-        parameters = dict(request.params)
-        if request.uri_template != "/v1/counts":  # Only there does `by` name a field.
-            parameters.pop("by", None)
-        with correcting(services, parameters, request.context.must_end):
+        with correcting(services, parameters_of(request), request.context.must_end):
             handler(services, request, response)
 
     return handle

@@ -19,7 +19,7 @@ from common.query.reducers.known_kinds import FormRow, GroupForm, KnownKinds
 from nodes.alerts.conditions.earlier_reader import earlier_kind
 from nodes.alerts.conditions.state import MatchRange, digest
 
-READER = 1  # the present `StoredKinds.reader`
+READER_VERSION = 1  # the present `StoredKinds.reader`
 STORED_DIGESTS = 2_000  # limit on the digests in a state, which is stored every minute
 
 
@@ -30,6 +30,7 @@ class KindMemory(KnownKinds):
         super().__init__(duration_ms)
         self.has_all_digests = has_all_digests
         self._inherited = dict(digests)  # those whose forms it has not seen yet
+        # The time of its latest message identifies a bug under either form, unless several digests have that time.
         counts = Counter(digests.values())
         self._digest_at = {last_ms: key for key, last_ms in digests.items() if counts[last_ms] == 1}
 
@@ -57,7 +58,7 @@ class KindMemory(KnownKinds):
             return
         if not arrived or row.last_ms < arrived.from_ms:  # the row has none of those
             if self.last_ms.get(row.key, 0) < row.last_ms:
-                # No digest has this form. One with the time of its latest message is that of its earlier form.
+                # The form may have been corrected. Its old digest is used up now, or it would hide a new bug.
                 self._inherited.pop(self._digest_at.get(row.last_ms, ""), None)
             self.add(row.key, row.last_ms)
         elif row.first_ms < arrived.from_ms or row.messages > arrived.messages:  # it has others besides

@@ -47,7 +47,7 @@ from common.query.message import DecodedMessage
 from common.query.reducers import templates
 from common.query.reducers.known_kinds import MOST_FORMS, TEMPLATE_FORMS, GroupForm, MessageKind, dimensions_of
 from nodes.alerts.conditions.base import Condition
-from nodes.alerts.conditions.kind_memory import READER, KindMemory
+from nodes.alerts.conditions.kind_memory import READER_VERSION, KindMemory
 from nodes.alerts.conditions.kind_reports import RecentReports
 from nodes.alerts.conditions.notifier import ID_CHARACTERS
 from nodes.alerts.conditions.past_forms import PastForms
@@ -75,7 +75,7 @@ class NewKinds(Condition):
         # The stored format has no kind of its own for these rules.
         self.state = replace(self.state, kind=RuleKind.ANY, kinds=StoredKinds(), is_edited=False, release=VERSION)
         # Another release may mask or read messages differently.
-        has_all_digests = stored.is_complete and state.release == VERSION and stored.reader == READER
+        has_all_digests = stored.is_complete and state.release == VERSION and stored.reader == READER_VERSION
         self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests)
         self._requests = NewRequests(self._known)
         self._past = PastForms(self._oldest_ms, self.state.checked_ms)
@@ -168,7 +168,7 @@ class NewKinds(Condition):
         known = self._known
         known.expire(self._oldest_ms)
         is_complete = known.fits_in_state and (self._past.is_read or known.has_all_digests)
-        kinds = replace(self._counted, last_ms=known.digests(), is_complete=is_complete, reader=READER)
+        kinds = replace(self._counted, last_ms=known.digests(), is_complete=is_complete, reader=READER_VERSION)
         return replace(self.whole_state(), kinds=kinds)
 
     @property
