@@ -26,6 +26,10 @@ from nodes.storage.index import FIELD
 
 T = TypeVar("T")
 
+# Python searches so few texts in less time than Arrow takes to compile the expression.
+FEW_TEXTS = 100
+FEW_BYTES = 2_000
+
 _DIGIT = re.compile("[0-9]")
 # The digits in these common package names never vary, so one trace of each shape is enough.
 _NUMBERED_PACKAGE = re.compile(r"^(?:sqlite3|psycopg2|urllib3|jinja2|boto3|okhttp3|org\.h2|Mysql2|SQLite3)\b")
@@ -117,7 +121,8 @@ class _Suspects:
         self.mask = spread(is_suspect, mask).fill_null(fill_value=False)
         shapes = shapes.filter(is_suspect)
         self._text_codes = pc.if_else(text_has_clue.filter(is_suspect), shapes.indices, -1)  # other texts do not count
-        self._texts = batch.texts_where(self.mask) if text_has_clue.true_count else pa.repeat("", len(shapes))
+        self._batch = batch
+        self._reads_texts = text_has_clue.true_count > 0
         self._fields: dict[str, pa.Array] = {}
         for name in batch.names() if is_suspect.true_count else ():
             if name in clues or causes.is_companion(name, clues):
@@ -135,7 +140,9 @@ class _Suspects:
 
     def contents(self, wanted: pa.Array) -> list[tuple[str, dict[str, str]]]:
         """Return the text and the relevant fields of each message that `wanted` selects."""
-        texts = self._texts.filter(wanted).to_pylist()
+        texts = [""] * wanted.true_count
+        if self._reads_texts:
+            texts = self._batch.texts_where(spread(wanted, self.mask).fill_null(fill_value=False)).to_pylist()
         rows: list[dict[str, str]] = [{} for _ in texts]
         for name, column in self._fields.items():
             for fields, value in zip(rows, column.filter(wanted).dictionary_decode().to_pylist(), strict=True):
@@ -146,16 +153,10 @@ class _Suspects:
 
 def _fields_to_examine(batch: Batch) -> list[str]:
     """The fields that may have a clue."""
-    index = batch.index
-
-    def may_have_clue(column: str) -> bool:
-        if not index:
-            return True
-        if column not in index.entry.text_columns:
-            return False
-        return not index.is_proven(f"{column} has no clue", lambda: not index.may_have_shape(causes.CLUE, column))
-
-    names = {name for name in batch.columns if may_have_clue(FIELD + name)}
+    names = set(batch.columns)
+    if index := batch.index:
+        with_texts = [FIELD + name for name in names if FIELD + name in index.entry.text_columns]
+        names = {column.removeprefix(FIELD) for column in index.columns_with_shape(causes.CLUE, with_texts)}
     overflow = batch.overflow()
     names.update(pc.unique(overflow.names.filter(_has_clue(overflow.values))).to_pylist())
     return sorted(names.union(filter(_always_counts, batch.names())))
@@ -175,6 +176,8 @@ def _has_clue(column: pa.Array) -> pa.Array:
     if isinstance(column, pa.DictionaryArray):
         column = aggregates.compact(column)
         return _has_clue(column.dictionary).take(column.indices).fill_null(fill_value=False)
+    if len(column) <= FEW_TEXTS and column.nbytes <= FEW_BYTES:
+        return pa.array([causes.has_clue(text or "") for text in column.to_pylist()], pa.bool_())
     return pc.match_substring_regex(column, f"(?i){causes.CLUE}").fill_null(fill_value=False)
 
 

@@ -11,9 +11,12 @@ from common.query.arrow.columns import constant
 from common.query.dimensions import RECORD_KIND
 from common.query.kinds import keys, requests
 from common.query.kinds.requests import METHOD, PATH, STATUS, Role
+from common.query.skeletons import SKELETON_CHARACTERS
 from nodes.query import errors, masking
 from nodes.query.reducers import aggregates
 from nodes.storage.batch import Batch
+
+FEW_VALUES = 32  # Python converts so many values in less time than Arrow takes to compile the expressions.
 
 
 def of_batch(batch: Batch, mask: pa.Array, spell: Callable[[str], str] = keys.spelled) -> pa.Array:
@@ -22,12 +25,11 @@ def of_batch(batch: Batch, mask: pa.Array, spell: Callable[[str], str] = keys.sp
     if not mask.true_count:
         return pa.array([], pa.string()).dictionary_encode()
     if stored.index:
-        column = stored.cached(RECORD_KIND, lambda whole: _keys(whole, constant(len(whole), value=True)))
-        column = column.filter(mask) if mask.false_count else column
+        column = stored.cached_dictionary(RECORD_KIND, lambda whole: _keys(whole, constant(len(whole), value=True)))
+        if mask.false_count or not stored.is_whole_part:
+            column = errors.without_unused(column.filter(mask))
     else:
         column = _keys(stored, mask)
-    if mask.false_count or not stored.is_whole_part:
-        column = errors.without_unused(column)
     return pa.array(map(spell, column.dictionary.to_pylist()), pa.string()).dictionary_encode().take(column.indices)
 
 
@@ -46,7 +48,7 @@ def _keys(batch: Batch, mask: pa.Array) -> pa.Array:
     statuses = of_role(STATUS)
     methods = None if statuses is None else of_role(METHOD)
     paths = None if methods is None else of_role(PATH)
-    error_forms = first_of(keys.error_fields(names), lambda texts: masking.of_texts(texts).dictionary_decode())
+    error_forms = first_of(keys.error_fields(names), masking.of_texts)
     columns = [masking.of_stored_texts(batch, selection), mark_numbers, error_forms, methods, paths, statuses]
 
     rows, indices = _distinct_rows(columns)
@@ -62,14 +64,33 @@ def _has_values(column: pa.Array | None) -> bool:
 
 
 def _valid_parts(values: pa.Array, role: Role) -> pa.Array:
-    parts = pc.struct_field(pc.extract_regex(values, role.value), 0)
-    return strings.skeletons(parts) if role is PATH else parts
+    """`Role.part_of` for each value, as a dictionary array."""
+    distinct = (
+        _with_equal_numbers(values) if role is PATH and len(values) > FEW_VALUES else values
+    ).dictionary_encode()
+    if len(distinct.dictionary) <= FEW_VALUES:
+        parts = pa.array(map(role.part_of, distinct.dictionary.to_pylist()), pa.string())
+    else:
+        parts = pc.struct_field(pc.extract_regex(distinct.dictionary, role.value), 0)
+        parts = strings.skeletons(parts) if role is PATH else parts
+    return parts.dictionary_encode().take(distinct.indices)
+
+
+def _with_equal_numbers(paths: pa.Array) -> pa.Array:
+    """Put 0 for each segment that is a number. That keeps the shapes, and leaves few paths for the slow expressions."""
+    if pc.max(pc.binary_length(paths)).as_py() > SKELETON_CHARACTERS:  # A shortened path would be cut elsewhere.
+        return paths
+    lists = pc.split_pattern(paths, "/")
+    segments = pc.if_else(pc.ascii_is_decimal(lists.values), "0", lists.values)
+    return pc.binary_join(pa.ListArray.from_arrays(lists.offsets, segments), "/")
 
 
 def _converted(column: pa.Array, convert: Callable[[pa.Array], pa.Array]) -> pa.Array:
-    """Convert each distinct value of a column. The result is a dictionary array."""
+    """Apply a function that takes values without nulls, and returns a dictionary array."""
+    if not isinstance(column, pa.DictionaryArray) and not column.null_count:
+        return convert(column)
     column = aggregates.compact(column.dictionary_encode())
-    return convert(column.dictionary).dictionary_encode().take(column.indices)
+    return convert(column.dictionary).take(column.indices)
 
 
 def _coalesced(columns: Sequence[pa.Array]) -> pa.Array | None:

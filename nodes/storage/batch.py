@@ -147,6 +147,10 @@ class Batch(ABC):
         """A costly column. With an `index`, `derive` gets the whole part, and its result is kept under the name."""
         return derive(self)
 
+    def cached_dictionary(self, name: str, derive: "Callable[[Batch], pa.Array]", /) -> pa.Array:
+        """Like `cached` for a dictionary array, which decoding texts does not evict. Its indices may have any width."""
+        return self.cached(name, derive)
+
     def ids_where(self, mask: pa.Array) -> pa.Array:
         """The ids for which a mask is true."""
         return self.ids().filter(mask) if mask.false_count else self.ids()

@@ -237,6 +237,20 @@ class PartIndex:
         joined = self.shapes(column)
         return joined is None or bool(pc.match_substring_regex(shapes.split(joined), pattern).true_count)
 
+    def columns_with_shape(self, pattern: str, columns: Iterable[str]) -> list[str]:
+        """The columns for which `may_have_shape` is true. It compiles the pattern only once."""
+        joined = {column: self.shapes(column) for column in columns}
+        known = {column: shapes.split(texts) for column, texts in joined.items() if texts is not None}
+        if not known:
+            return list(joined)
+        matches = pc.match_substring_regex(pa.concat_arrays([*known.values()]), pattern)
+        start = 0
+        for column, distinct in known.items():
+            if not matches.slice(start, len(distinct)).true_count:
+                del joined[column]
+            start += len(distinct)
+        return list(joined)
+
     def text_shapes(self) -> pa.Array | None:
         """The shape of each text, as a dictionary array; None if they are unknown."""
         if self.shapes(TEXT_COLUMN) is None:

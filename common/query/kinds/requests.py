@@ -41,11 +41,16 @@ class Role(NamedTuple):
         ranked = ((rank, len(name), name) for name in names if (rank := _rank(self, name)) is not None)
         return [name for _, _, name in sorted(ranked)]
 
+    def part_of(self, value: str) -> str | None:
+        """What counts of a value, which for a path is its shape; None if the value is invalid."""
+        match = compiled(self.value, captures=True).search(value)
+        if not match:
+            return None
+        return skeleton_of(match[1]) if self is PATH else str(match[1])
+
     def value_in(self, fields: Mapping[str, FieldValue]) -> str | None:
-        for name in self.fields_among(fields):
-            if match := compiled(self.value, captures=True).search(as_text(fields[name])):
-                return str(match[1])
-        return None
+        parts = (self.part_of(as_text(fields[name])) for name in self.fields_among(fields))
+        return next(filter(None, parts), None)
 
 
 # nginx's `request` is the whole line, as in `GET /cart HTTP/1.1`. A plain `path` may also be that of the log file.
@@ -90,8 +95,7 @@ class Request(NamedTuple):
 
 
 def request_in(fields: Mapping[str, FieldValue]) -> Request | None:
-    path = PATH.value_in(fields)
-    return from_parts(METHOD.value_in(fields), path and skeleton_of(path), STATUS.value_in(fields))
+    return from_parts(METHOD.value_in(fields), PATH.value_in(fields), STATUS.value_in(fields))
 
 
 def from_parts(method: str | None, shape: str | None, status: str | None) -> Request | None:

@@ -91,9 +91,13 @@ class FileBatch(Batch):
     def cached(self, name: str, derive: Callable[[Batch], pa.Array], /) -> pa.Array:
         if not (index := self.index):
             return derive(self)
-        whole = FileBatch(self.reader, index.rows, self._message, index)
-        whole._mask = None  # Other snapshots share the cached column, so it must also have the hidden rows.
-        return self._visible(index.derived(name.encode(), lambda: derive(whole)), index.rows.start)
+        return self._visible(index.derived(name.encode(), lambda: derive(self._whole(index))), index.rows.start)
+
+    def cached_dictionary(self, name: str, derive: Callable[[Batch], pa.Array], /) -> pa.Array:
+        if not (index := self.index):
+            return derive(self)
+        key = self.reader.segment.name, index.rows, name
+        return self._visible(self.reader.cached_column(key, lambda: derive(self._whole(index))), index.rows.start)
 
     def texts_where(self, mask: pa.Array) -> pa.Array:
         """Reads only the row groups that have such texts."""
@@ -260,6 +264,12 @@ class FileBatch(Batch):
     def _column(self, name: str) -> pa.Array:
         self._arrays[name] = widened(self._stored_column(name))
         return self._arrays[name]
+
+    def _whole(self, index: PartIndex) -> "FileBatch":
+        """All rows of a part. Other snapshots share a cached column, so it must also have the hidden rows."""
+        whole = FileBatch(self.reader, index.rows, self._message, index)
+        whole._mask = None
+        return whole
 
     def _read_texts(self, mask: pa.Array) -> pa.Array:
         chunks = self.text_chunks(mask, keep=False)
