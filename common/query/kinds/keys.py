@@ -27,6 +27,13 @@ Category = Literal["exception", "request", "pattern"]
 _ERROR_FIELD = lazy_regex(r"(?i)(?:^|\.)(?:err(?:or)?|exception)(?:[._]?(?:message|msg|errmsg))?$")
 _MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
 _WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # In Go, such as `fmt.wrapError` stands for any error.
+# Whom an error has hit, as in "tariff of ann: connection refused" or "user ann not found". The rest tells the problem.
+_PERSON = r"(?:user|customer|account|member|tenant|patient|client) "
+_NAME = rf"(?!{wording.TROUBLE}|(?:not|is|was|has|does)\b)[^\W\d][\w.-]*+"
+_SUBJECT = lazy_regex(
+    rf"\b(?P<before>(?<!out )(?<!waiting )(?:of|for) (?:[a-z]+ )?|{_PERSON}){_NAME}(?=(?: failed)?: )"
+    rf"|\b(?P<person>{_PERSON}){_NAME}(?= (?:not|is|was|has|does|already)\b)"
+)
 
 
 def key_of(text: str, fields: Mapping[str, FieldValue]) -> str:
@@ -114,8 +121,10 @@ def _only_states(request: Request, form: str) -> bool:
 
 @functools.lru_cache(CACHED_FORMS)
 def _pattern(form: str, error_form: str) -> str:
-    """The form of a message. In an error, quoted texts are values too, unless they name a column or its like."""
+    """The form of a message. An error also loses its _SUBJECT, and quoted texts that name no column or its like."""
     whole = masking.with_error(form, error_form)
     is_error = whole != form or "err" in whole or bool(wording.gist_of(whole))
     masks_quotes = is_error and not wording.names_in(whole) and not whole.startswith("{")
+    if is_error:
+        whole = _SUBJECT.sub(rf"\g<before>\g<person>{masking.VALUE}", whole)
     return error_kinds.without_values(whole, masks_quotes=masks_quotes)[: masking.FORM_CHARACTERS]

@@ -60,6 +60,9 @@ RECORDS = [
     ('Job "mail" took 12 ms', {}, 'job "mail" took <#> ms'),
     ("no order", {"err": 'parsing "ten": invalid syntax'}, "no order: parsing <#>: invalid syntax"),
     ("no order", {"err": 'parsing "a few": invalid syntax'}, "no order: parsing <#>: invalid syntax"),
+    ("no sync", {"err": "tariff of ann: out of time: refused"}, "no sync: tariff of <#>: out of time: refused"),
+    ("mail for guest ann failed: user ann not found", {}, "mail for guest <#> failed: user <#> not found"),
+    ("cannot connect to redis: user is not known", {}, "cannot connect to redis: user is not known"),
     ("Operation ended", {"attr.error": "disk 3 is full"}, "operation ended: disk <#> is full"),
     ('ERROR: column "vat" does not exist', {}, 'error: column "vat" does not exist'),
 ]
