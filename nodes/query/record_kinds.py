@@ -27,10 +27,10 @@ def of_batch(batch: Batch, mask: pa.Array, spell: Callable[[str], str] = keys.sp
     if stored.index:
         column = stored.cached_dictionary(RECORD_KIND, lambda whole: _keys(whole, constant(len(whole), value=True)))
         if mask.false_count or not stored.is_whole_part:
-            column = errors.without_unused(column.filter(mask))
+            column = errors.without_unused(column.filter(mask) if mask.false_count else column)
     else:
         column = _keys(stored, mask)
-    return pa.array(map(spell, column.dictionary.to_pylist()), pa.string()).dictionary_encode().take(column.indices)
+    return _taken(pa.array(map(spell, column.dictionary.to_pylist()), pa.string()).dictionary_encode(), column.indices)
 
 
 def _keys(batch: Batch, mask: pa.Array) -> pa.Array:
@@ -56,7 +56,7 @@ def _keys(batch: Batch, mask: pa.Array) -> pa.Array:
         keys.combined(marks[number], requests.from_parts(*request), form, error_form or cause_forms[number])
         for form, number, error_form, *request in rows
     )
-    return pa.array(distinct, pa.string()).dictionary_encode().take(indices)
+    return _taken(pa.array(distinct, pa.string()).dictionary_encode(), indices)
 
 
 def _has_values(column: pa.Array | None) -> bool:
@@ -65,15 +65,15 @@ def _has_values(column: pa.Array | None) -> bool:
 
 def _valid_parts(values: pa.Array, role: Role) -> pa.Array:
     """`Role.part_of` for each value, as a dictionary array."""
-    distinct = (
-        _with_equal_numbers(values) if role is PATH and len(values) > FEW_VALUES else values
-    ).dictionary_encode()
+    if role is PATH and len(values) > FEW_VALUES:
+        values = _with_equal_numbers(values)
+    distinct = values.dictionary_encode()
     if len(distinct.dictionary) <= FEW_VALUES:
         parts = pa.array(map(role.part_of, distinct.dictionary.to_pylist()), pa.string())
     else:
         parts = pc.struct_field(pc.extract_regex(distinct.dictionary, role.value), 0)
         parts = strings.skeletons(parts) if role is PATH else parts
-    return parts.dictionary_encode().take(distinct.indices)
+    return _taken(parts.dictionary_encode(), distinct.indices)
 
 
 def _with_equal_numbers(paths: pa.Array) -> pa.Array:
@@ -90,7 +90,14 @@ def _converted(column: pa.Array, convert: Callable[[pa.Array], pa.Array]) -> pa.
     if not isinstance(column, pa.DictionaryArray) and not column.null_count:
         return convert(column)
     column = aggregates.compact(column.dictionary_encode())
-    return convert(column.dictionary).take(column.indices)
+    return _taken(convert(column.dictionary), column.indices)
+
+
+def _taken(encoded: pa.Array, indices: pa.Array) -> pa.Array:
+    """`take` for a dictionary array. If its values are all different, as they usually are, the indices can stay."""
+    if len(encoded.dictionary) < len(encoded) or encoded.null_count:
+        return encoded.take(indices)
+    return pa.DictionaryArray.from_arrays(indices.cast(pa.int32(), safe=False), encoded.dictionary_decode(), safe=False)
 
 
 def _coalesced(columns: Sequence[pa.Array]) -> pa.Array | None:

@@ -240,15 +240,16 @@ class PartIndex:
     def columns_with_shape(self, pattern: str, columns: Iterable[str]) -> list[str]:
         """The columns for which `may_have_shape` is true. It compiles the pattern only once."""
         joined = {column: self.shapes(column) for column in columns}
-        known = {column: shapes.split(texts) for column, texts in joined.items() if texts is not None}
+        known = {column: texts for column, texts in joined.items() if texts is not None}
         if not known:
             return list(joined)
-        matches = pc.match_substring_regex(pa.concat_arrays([*known.values()]), pattern)
+        matches = pc.match_substring_regex(shapes.split(shapes.SEPARATOR.join(known.values())), pattern)
         start = 0
-        for column, distinct in known.items():
-            if not matches.slice(start, len(distinct)).true_count:
+        for column, texts in known.items():
+            count = texts.count(shapes.SEPARATOR) + 1
+            if not matches.slice(start, count).true_count:
                 del joined[column]
-            start += len(distinct)
+            start += count
         return list(joined)
 
     def text_shapes(self) -> pa.Array | None:

@@ -97,6 +97,16 @@ def test_tables_counts_and_the_list_give_each_record_its_kind(system, store, get
         assert row["messages"] == len(get("messages", q=row["query"])["messages"]), row["query"]
 
 
+def test_many_different_paths_get_the_same_kinds_by_column_as_one_by_one(store, get):
+    shapes = ("/{}/17/v2", "/12/{}.7?a=/3", "http://a.example:80/{}/9", "{}/4", "GET /é/{}/5 HTTP/1.1", "/{}/a%40b.de/")
+    records = [CART | {"path": shape.format(word)} for shape in shapes for word in WORDS[:8]]
+    store([{"_msg": "request", **fields} for fields in records])
+
+    rows = get("table", q="| stats count() by @record(kind)")["rows"]
+
+    assert Counter(keys.spelled(keys.key_of("request", fields)) for fields in records) == dict(rows)
+
+
 def test_a_follower_finds_each_record_by_its_kind():
     for text, fields, kind in RECORDS:
         follower = Matcher(query.search({"q": f"@record(kind) = {json.dumps(kind)}"}))
