@@ -8,6 +8,7 @@
 """
 
 import functools
+import re
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
@@ -25,14 +26,22 @@ SIGNATURE_CHARACTERS = masking.FORM_CHARACTERS - len(BEFORE_SIGNATURE)
 Category = Literal["exception", "request", "pattern"]
 
 _ERROR_FIELD = lazy_regex(r"(?i)(?:^|\.)(?:err(?:or)?|exception)(?:[._]?(?:message|msg|errmsg))?$")
+_CODE = lazy_regex(r" \(([^()]+)\)$")
 _MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
 _WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # In Go, such as `fmt.wrapError` stands for any error.
-# Whom an error has hit, as in "tariff of ann: connection refused" or "user ann not found". The rest tells the problem.
-_PERSON = r"(?:user|customer|account|member|tenant|patient|client) "
+
+# An error may name whom it has hit, as in "tariff of ann: connection refused" or "user ann not found".
+_PERSON = r"(?:user|customer|account|member|tenant|patient|client|guest) "
 _NAME = rf"(?!{wording.TROUBLE}|(?:not|is|was|has|does)\b)[^\W\d][\w.-]*+"
 _SUBJECT = lazy_regex(
-    rf"\b(?P<before>(?<!out )(?<!waiting )(?:of|for) (?:[a-z]+ )?|{_PERSON}){_NAME}(?=(?: failed)?: )"
-    rf"|\b(?P<person>{_PERSON}){_NAME}(?= (?:not|is|was|has|does|already)\b)"
+    rf"\b(?:\w++ (?:of|for) |{_PERSON}){_NAME}(?=(?: failed)?: )"
+    rf"|\b{_PERSON}{_NAME}(?= (?:not|is|was|has|does|already)\b)"
+)
+# In "health check for redis failed", that place names a part of the system instead, which tells problems apart.
+_SYSTEM_PART = lazy_regex(
+    r"^(?:out|wait|(?:health)?check|probe|ping|connect|pool|client|lookup|backup|job|task|start|init|deploy|config)"
+    r"\w* (?:of|for) "
+    r"|(?:sql|db|database|postgres|redis|kafka|mongo|mq|search|cache|queue|smtp|ldap|storage|service|server|api)$"
 )
 
 
@@ -56,6 +65,12 @@ def marks_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorMarks:
     )
 
 
+def with_code(line: str, key: str) -> str:
+    """The printed line of an exception, with the code in its key if the line does not show that."""
+    code = _CODE.search(spelled(key))
+    return line + code[0] if code and code[1] not in line else line
+
+
 def error_fields(names: Iterable[str]) -> list[str]:
     """The fields that may have the text of an error: those that patterns use, and then such as `attr.error`."""
     present = set(filter(_ERROR_FIELD.search, names))
@@ -68,7 +83,7 @@ def combined(marks: ErrorMarks, request: Request | None, form: str, error_form: 
     is_visitors_text = request is not None and not marks.has_trace and requests.is_access_line(form)
     if not marks.counts_text and not is_visitors_text:
         return exact(marks.signature)
-    if request and _only_states(request, form):
+    if request and _text_adds_nothing(request, form):
         if not requests.names_cause(error_form):
             return exact(request.kind)
         if requests.is_access_line(form) or form.startswith("{"):  # With the text, each browser would be a kind.
@@ -112,7 +127,7 @@ def category_of(key: str) -> Category:
     return "request" if request_of(key) else "exception"
 
 
-def _only_states(request: Request, form: str) -> bool:
+def _text_adds_nothing(request: Request, form: str) -> bool:
     """True if the form of a text says no more than the fields of its request."""
     if request.path == ABSENT:  # Many other records have a field such as `status` or `code`.
         return requests.is_access_line(form)
@@ -126,5 +141,9 @@ def _pattern(form: str, error_form: str) -> str:
     is_error = whole != form or "err" in whole or bool(wording.gist_of(whole))
     masks_quotes = is_error and not wording.names_in(whole) and not whole.startswith("{")
     if is_error:
-        whole = _SUBJECT.sub(rf"\g<before>\g<person>{masking.VALUE}", whole)
+        whole = _SUBJECT.sub(_without_name, whole)
     return error_kinds.without_values(whole, masks_quotes=masks_quotes)[: masking.FORM_CHARACTERS]
+
+
+def _without_name(subject: re.Match[str]) -> str:
+    return subject[0] if _SYSTEM_PART.search(subject[0]) else f"{subject[0].rpartition(' ')[0]} {masking.VALUE}"

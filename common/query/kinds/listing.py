@@ -1,6 +1,7 @@
 """Merges the keys of kinds into the rows of a view. A plain form is a key too, so this also serves for patterns."""
 
-from collections import defaultdict
+import itertools
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from common.query import masking
@@ -50,7 +51,10 @@ def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Pa
         if not old_requests.isdisjoint(members):
             for member in members:
                 unseen.pop(keys.exact(member.kind), None)
-    yield from merged(unseen, paced)
+    old_paths = Counter(request.status for request in old_requests if request.status in paths.SCANNER_STATUSES)
+    for template, its_keys in merged(unseen, paced):
+        if old_paths[_flood_status(template)] < paths.FLOOD_PATHS:  # A further scanner is no news.
+            yield template, its_keys
 
 
 def family_of(key: str) -> str:
@@ -71,6 +75,12 @@ def fits(key: str, template: str) -> bool:
     return bool(compiled(expression_of(keys.spelled(template))).search(keys.spelled(key)))
 
 
+def first_of(template: str, oldest_first: Iterable[str]) -> str | None:
+    """The key with which a template began. A flood takes several paths, or one old 502 would hide a new outage."""
+    fitting = (key for key in oldest_first if fits(key, template))
+    return next(itertools.islice(fitting, paths.FLOOD_PATHS - 1 if _flood_status(template) else 0, None), None)
+
+
 def excluded_from(template: str, rows: Mapping[str, Collection[str]], all_keys: Iterable[str]) -> list[str]:
     """What fits the template of a row without belonging to it, so that the row's query must exclude it."""
     request = keys.request_of(template)
@@ -82,6 +92,12 @@ def excluded_from(template: str, rows: Mapping[str, Collection[str]], all_keys: 
         return sorted(others)
     covering = [other for other, its_keys in rows.items() if not others.isdisjoint(its_keys)]
     return sorted([*covering, *others.difference(*(rows[other] for other in covering))])
+
+
+def _flood_status(template: str) -> str:
+    """The status of a flood; "" for any other template."""
+    request = keys.request_of(template)
+    return request.status if request and request.path == ANY_PATH else ""
 
 
 def _merged_requests(counts: Mapping[Request, int]) -> dict[Request, list[Request]]:

@@ -34,12 +34,14 @@ _COLLECTION = lazy_regex(
 _API_ROOT = lazy_regex(r"apis?|rest|rpc|admin|auth|internal|settings|v\d+|\*")
 _ACTION = lazy_regex(
     r"(?:new|add|create|edit|update|delete|remove|list|search|export|import|upload|download|bulk|batch|sync|me"
+    r"|password|invite|verify|(?:de)?activate|(?:un)?subscribe|forgot|change|token|refresh|auth\w*|count|preview|publish"
     r"|log[io]\w+|sign\w*|register|reset|confirm|cancel|refund|checkout|profile|settings|status|stats)(?:[-_.]\w+)?"
 )
 _SLUG = lazy_regex(r"\w++(?:-\w++)++")
 _LANGUAGE = r"(?<=^/)(?:en|de|fr|es|it|pt|nl|pl|sv|da|fi|cs|ru|uk|tr|ar|ja|ko|zh)(?:[-_][A-Za-z]{2})?(?=/)"
-# A token has capitals or digits within it. It is not the first segment, and unlike `getUser` it is not two words.
-_RANDOM = r"(?<=./)(?![A-Z]?[a-z]{2,}[A-Z][a-z]{3})(?=[\w-]+[A-Z]|[\w-]*\d[a-z])[\w-]{6,}+"
+_WORDS = r"[A-Z]?[a-z]{2,}[A-Z][a-z]{3}|[a-z]{3,}[A-Z]{2,}\b|[a-z]+\d\d?[a-z]{4,}\b"  # getUser, exportPDF, s3upload
+# A token has capitals or digits within it, or is a code such as LH706. It is not the first segment, even of an API.
+_RANDOM = rf"(?<=./)(?<!/api/)(?<!/v\d/)(?!{_WORDS})(?:(?=[\w-]+[A-Z]|[\w-]*\d[a-z])[\w-]{{6,}}+|[A-Z]+\d\d+\b)"
 _VALUE = lazy_regex(rf"{_LANGUAGE}|{_RANDOM}|(?<=/)\*")
 _PROBE = lazy_regex(
     r"(?i)^-$|^/\*|/\.(?!well-known)|/wp-|cgi-bin|xmlrpc|php(?:myadmin|info|unit)|actuator|\.(?:env|ini|sql|bak|old)$"

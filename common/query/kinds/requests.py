@@ -103,7 +103,8 @@ def from_parts(method: str | None, shape: str | None, status: str | None) -> Req
     if not status:
         return None
     if method and shape:
-        return Request(method.upper(), shape[:PATH_CHARACTERS], status)
+        path = shape.replace("<", "%3C")  # A visitor's `<*>` must not become a template.
+        return Request(method.upper(), path[:PATH_CHARACTERS], status)
     return Request(ABSENT, ABSENT, status)
 
 

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 
 from common.errors import QueryError
 from common.query import levels, masking, membership, numbers, quantities, sources
-from common.query.dimensions import ERROR_NAME, ERROR_PARTS, TOPIC
+from common.query.dimensions import ERROR_NAME, ERROR_PARTS, RECORD_KIND, TOPIC
 from common.query.dimensions import LEVEL as LEVEL_NAME
 from common.query.kinds import terms as kind_terms
 from common.query.text import composed, folded
@@ -258,7 +258,7 @@ class ConditionParser:
         if subject is Builtin.ERROR_TYPE and text is None and len(parts) == 1:  # People leave out the package.
             name = folded(parts[0])
             return Or((Equals(subject, name), *(Wildcard(subject, ("", mark + name)) for mark in ".:\\")))
-        if subject is Builtin.RECORD_KIND and len(parts) == 1 and kind_terms.ANY in parts[0]:
+        if subject in (Builtin.RECORD_KIND, RECORD_KIND) and len(parts) == 1 and kind_terms.ANY in parts[0]:
             try:
                 return Regex(subject, kind_terms.expression_of(composed(parts[0])))
             except ValueError:

@@ -207,7 +207,7 @@ class _Example(NamedTuple):
         if category == "pattern":
             return title_of(template, self.text, self.error)
         if category == "exception" and self.listed and self.listed.error:
-            return self.listed.error.line
+            return keys.with_code(self.listed.error.line, template)
         return keys.shown(template)
 
 
@@ -373,10 +373,9 @@ class PatternSearch:
         first_ms = {}
         for template in self._paced(wanted):
             similar = oldest_first[listing.family_of(template)] if listing.is_template(template) else [template]
-            for form in self._paced(similar):
-                if form in earlier and listing.fits(form, template):
-                    first_ms[template] = earlier[form].first_ms
-                    break
+            first = listing.first_of(template, filter(earlier.__contains__, self._paced(similar)))
+            if first is not None:
+                first_ms[template] = earlier[first].first_ms
         return first_ms
 
     def _services(
@@ -451,7 +450,7 @@ class PatternSearch:
         return examples
 
     def _kind_term(self, template: str, excluded: list[str]) -> str:
-        """The condition for the kinds that fit a template, but for some."""
+        """The condition for the kinds that fit a template, except those in `excluded`."""
         term = f"{RECORD_KIND} = {_quoted(keys.spelled(template))}"
         if not excluded:
             return term

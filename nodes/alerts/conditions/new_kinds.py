@@ -367,6 +367,8 @@ def _texts(kind: MessageKind, example: Message, rule: Rule) -> dict[str, str]:
             return {PATTERN: keys.shown(key), TEMPLATE: texts[TEMPLATE], RECORD_KIND: texts[RECORD_KIND]}
         if keys.category_of(key) == "pattern":
             texts[PATTERN] = keys.shown(key, words)
+        elif CAUSE in texts:
+            texts[CAUSE] = keys.with_code(texts[CAUSE], key)
     return texts
 
 

@@ -21,8 +21,10 @@ IN_FRAMES = BlockState(
 _PLACE = (
     r"(?<!thrown) (?:in|at) (?P<path>\S+\.ph(?:p|tml)(?:\(\d++\) : eval\(\)'d code)?)(?::|(?: on)? line )(?P<line>\d++)"
 )
+# The logger's own text may end like a class, as in `fees of Zoe: TypeError: …`.
+_WORD_BEFORE_CLASS = r"(?<!Uncaught )(?!Error|Exception)[A-Z][a-z]++: [\w\\]*(?:Error|Exception): "
 _ERROR = lazy_regex(
-    r"(?<![\w\\])"
+    rf"(?<![\w\\])(?!{_WORD_BEFORE_CLASS})"
     r"(?P<type>(?:Fatal|Parse) error(?!: +Uncaught)|(?!Warning|Notice|Deprecated)[A-Z][\w\\]*[a-z][\w\\]*+)"
     rf"(?:\(code: \w++\))?:(?= ) *?(?P<message>(?:\S.*)?){_PLACE}"
 )
@@ -122,6 +124,13 @@ LANGUAGE = TraceLanguage(
         warning_detail=r"PHP Stack trace:|PHP ++\d++\. ",  # of Xdebug
     ),
     examples=[
+        TraceExample(
+            "app.ERROR: fees of Zoe: TypeError: no fee in /app/rent.php:10\n"
+            "Stack trace:\n"
+            "#0 /app/rent.php(20): fees()\n"
+            "#1 {main}",
+            kind="TypeError at rent.php:fees: no fee",
+        ),
         TraceExample(
             "PHP Fatal error:  Uncaught Gone in /app/Cart.php:4\n"
             "Stack trace:\n"

@@ -34,6 +34,7 @@ RECORDS = [
     ('[GIN] 2025/11/04 - 08:00:00 | 500 | 31ms | 192.0.2.7 | POST     "/cart/17"', CART, FAILED),
     ("router: completed POST /cart/17 for 192.0.2.7, 500 Internal Server Error in 2ms @ cart.Add", CART, FAILED),
     ('at=info method=POST path="/cart/17" status=500 agent="a b"', CART, FAILED),
+    ("request", CART | {"path": "/<*>"}, "POST /%3C*> 500"),
     # The usual names
     ("request completed", {"req.method": "POST", "req.url": "/cart/9?a=b", "res.statusCode": 500}, FAILED),
     ("handled request", {"request.method": "post", "request.uri": "/cart/9", "status": "500"}, FAILED),
@@ -63,6 +64,8 @@ RECORDS = [
     ("no sync", {"err": "tariff of ann: out of time: refused"}, "no sync: tariff of <#>: out of time: refused"),
     ("mail for guest ann failed: user ann not found", {}, "mail for guest <#> failed: user <#> not found"),
     ("cannot connect to redis: user is not known", {}, "cannot connect to redis: user is not known"),
+    ("health check for billing failed: refused", {}, "health check for billing failed: refused"),
+    ("write for redis failed: refused", {}, "write for redis failed: refused"),
     ("Operation ended", {"attr.error": "disk 3 is full"}, "operation ended: disk <#> is full"),
     ('ERROR: column "vat" does not exist', {}, 'error: column "vat" does not exist'),
 ]
@@ -138,6 +141,9 @@ def test_many_paths_bury_no_failure_and_each_query_finds_its_row(store, get):
         (500, {"/go/*": 1, "/go/NUVXPbY": 1, "/go/xgdhtF5": 1, "/go/getUser": 1}, ["/go/<*>", "/go/getUser"]),
         (500, {"/payments/apple-pay": 9, "/payments/by-card": 9}, ["/payments/apple-pay", "/payments/by-card"]),
         (500, {"/users/*": 1, "/users/online": 1}, ["/users/*", "/users/online"]),
+        (500, {"/a1/exportPDF": 1, "/a1/s3upload": 1, "/a1/*": 1}, ["/a1/*", "/a1/exportPDF", "/a1/s3upload"]),
+        (500, {"/users/invite": 1, "/users/verify": 1}, ["/users/invite", "/users/verify"]),
+        (500, {"/flights/*/seats": 1, "/flights/LH45/seats": 1}, ["/flights/<*>/seats"]),
         (404, {"/products/a-b": 5, "/products/c-d": 5}, ["/products/<*>"]),
         (502, {f"/{word}": 5 for word in WORDS[:6]} | {"/pay": 50}, ["/<*>", "/pay"]),
         (502, {f"/{word}": 600 // rank for rank, word in enumerate(WORDS[:9], 1)}, ["/<*>"]),
@@ -159,6 +165,32 @@ def test_a_further_status_is_new_but_a_further_name_is_not():
 
     assert {"GET /pay 504", "Error at a.js:f (EIO)"} == {
         keys.spelled(key) for key, _ in listing.new_among(recent, earlier)
+    }
+
+
+def test_one_old_failure_does_not_make_an_outage_known_but_a_further_scanner_is():
+    def kinds(words, status):
+        return {keys.exact(f"GET /{word} {status}"): Seen(1, -1) for word in words}
+
+    outage = keys.exact("GET /<*> 502")
+    new = listing.new_among(kinds(WORDS[9:18], 404) | kinds(WORDS[:9], 502), kinds(WORDS[:9], 404) | kinds("x", 502))
+
+    assert listing.first_of(outage, kinds("x", 502)) is None
+    assert listing.first_of(outage, kinds(WORDS[:9], 502))
+    assert [outage] == [template for template, _ in new]
+
+
+def test_a_template_also_filters_the_groups_of_a_table(shared_get):
+    q = '| stats count() by @record(kind) | where @record(kind) = "GET /<*> 500"'
+
+    assert [["GET /pay 500", 1]] == shared_get([request("GET /pay 500")])("table", q=q)["rows"]
+
+
+def test_a_title_shows_the_code_that_tells_two_rows_apart(shared_get):
+    get = shared_get([{"_msg": f"Error: no{FRAME} {{\n  code: '{code}'\n}}"} for code in ("EPIPE", "EACCES")])
+
+    assert {"Error: no (EPIPE)", "Error: no (EACCES)"} == {
+        row["title"] for row in get("patterns", by="kind")["patterns"]
     }
 
 
