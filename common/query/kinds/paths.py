@@ -25,6 +25,7 @@ OTHER_FLOOD_PATHS = 12  # With any other status, each path is more likely to be 
 RECURRING = 3  # A path with fewer requests is rare. One stands out of a flood with this many times the usual count.
 BUSY_SHARE = 0.1  # In an outage, the usual count is the lowest among this share of the busiest paths.
 FEWEST_NAMES = 5  # So many different segments at one place are names. After a _COLLECTION, two are enough.
+FEWEST_INNER_NAMES = 3  # the same between two equal words; two if the first is a plural
 DEEPEST_NAME = 8  # Only so many segments of a path are compared.
 
 _COLLECTION = lazy_regex(
@@ -40,8 +41,8 @@ _ACTION = lazy_regex(
 _SLUG = lazy_regex(r"\w++(?:-\w++)++")
 _LANGUAGE = r"(?<=^/)(?:en|de|fr|es|it|pt|nl|pl|sv|da|fi|cs|ru|uk|tr|ar|ja|ko|zh)(?:[-_][A-Za-z]{2})?(?=/)"
 _WORDS = r"[A-Z]?[a-z]{2,}[A-Z][a-z]{3}|[a-z]{3,}[A-Z]{2,}\b|[a-z]+\d\d?[a-z]{4,}\b"  # getUser, exportPDF, s3upload
-# A token has capitals or digits within it, or is a code such as LH706. It is not the first segment, even of an API.
-_RANDOM = rf"(?<=./)(?<!/api/)(?<!/v\d/)(?!{_WORDS})(?:(?=[\w-]+[A-Z]|[\w-]*\d[a-z])[\w-]{{6,}}+|[A-Z]+\d\d+\b)"
+# A token has capitals or digits within it, or is a code such as LH706 or 720p. It begins neither a path nor an API.
+_RANDOM = rf"(?<=./)(?<!/api/)(?<!/v\d/)(?!{_WORDS})(?:(?=[\w-]+[A-Z]|[\w-]*\d[a-z])[\w-]{{6,}}+|[A-Z]*\d\d\w*+)"
 _VALUE = lazy_regex(rf"{_LANGUAGE}|{_RANDOM}|(?<=/)\*")
 _PROBE = lazy_regex(
     r"(?i)^-$|^/\*|/\.(?!well-known)|/wp-|cgi-bin|xmlrpc|php(?:myadmin|info|unit)|actuator|\.(?:env|ini|sql|bak|old)$"
@@ -59,7 +60,7 @@ def by_values(requests: Iterable[Request]) -> dict[Request, list[Request]]:
                 path = "/".join([*segments[:place], ANY, *segments[place + 1 :]])
                 siblings[request._replace(path=path)][segments[place]] = request
         for template, by_name in siblings.items():
-            if _are_names(by_name, template.path.split("/")[place - 1], template.status):
+            if _are_names(by_name, template, place):
                 merged = [member for request in by_name.values() for member in members.pop(request)]
                 members.setdefault(template, []).extend(merged)
     return members
@@ -110,14 +111,17 @@ def _may_be_name(segment: str, status: str) -> bool:
     return bool(segment) and not _ACTION.fullmatch(segment)
 
 
-def _are_names(segments: Collection[str], parent: str, status: str) -> bool:
-    """True if the different segments after one `parent` are names of things, and not routes."""
+def _are_names(segments: Collection[str], template: Request, place: int) -> bool:
+    """True if the different segments at one place of a template are names of things, and not routes."""
     if len(segments) == 1:
         return False
+    parent, _, *following = template.path.split("/")[place - 1 :]
     words = [segment for segment in segments if "*" not in segment]
     slugs = sum("-" in word for word in words)
     if _COLLECTION.fullmatch(parent):  # Beside ids, a plain word is rather a route, as in `/users/online`.
         return len(words) > 1 or slugs > 0 or len(parent) == 1
-    if status in SCANNER_STATUSES or _API_ROOT.fullmatch(parent):
+    if template.status in SCANNER_STATUSES or _API_ROOT.fullmatch(parent):
         return False
+    if any(segment and "*" not in segment for segment in following):  # The route is named later: `/sso/<*>/login`.
+        return len(segments) >= (2 if parent.endswith("s") else FEWEST_INNER_NAMES)
     return (len(words) if parent.endswith("s") else slugs) >= FEWEST_NAMES
