@@ -38,9 +38,10 @@ _ACTION = lazy_regex(
     r"|password|invite|verify|(?:de)?activate|(?:un)?subscribe|forgot|change|token|refresh|auth\w*|count|preview|publish"
     r"|log[io]\w+|sign\w*|register|reset|confirm|cancel|refund|checkout|profile|settings|status|stats)(?:[-_.]\w+)?"
 )
+_DOCUMENT = lazy_regex(r"(?i).+\.(?:png|jpe?g|gif|webp|svg|pdf|csv|txt|docx?|xlsx?|pptx?|zip|mp[34])")
 _SLUG = lazy_regex(r"\w++(?:-\w++)++")
 _LANGUAGE = r"(?<=^/)(?:en|de|fr|es|it|pt|nl|pl|sv|da|fi|cs|ru|uk|tr|ar|ja|ko|zh)(?:[-_][A-Za-z]{2})?(?=/)"
-_WORDS = r"[A-Z]?[a-z]{2,}[A-Z][a-z]{3}|[a-z]{3,}[A-Z]{2,}\b|[a-z]+\d\d?[a-z]{4,}\b"  # getUser, exportPDF, s3upload
+_WORDS = r"[A-Z]?[a-z]{2,}[A-Z][a-z]{3}|[a-z]{3,}[A-Z]{2,}\b|[a-z]{1,5}\d+[a-z]{4,}\b"  # getUser, exportPDF, s3upload
 # A token has capitals or digits within it, or is a code such as LH706 or 720p. It begins neither a path nor an API.
 _RANDOM = rf"(?<=./)(?<!/api/)(?<!/v\d/)(?!{_WORDS})(?:(?=[\w-]+[A-Z]|[\w-]*\d[a-z])[\w-]{{6,}}+|[A-Z]*\d\d\w*+)"
 _VALUE = lazy_regex(rf"{_LANGUAGE}|{_RANDOM}|(?<=/)\*")
@@ -120,6 +121,8 @@ def _are_names(segments: Collection[str], template: Request, place: int) -> bool
     slugs = sum("-" in word for word in words)
     if _COLLECTION.fullmatch(parent):  # Beside ids, a plain word is rather a route, as in `/users/online`.
         return len(words) > 1 or slugs > 0 or len(parent) == 1
+    if all(map(_DOCUMENT.fullmatch, segments)):
+        return True
     if template.status in SCANNER_STATUSES or _API_ROOT.fullmatch(parent):
         return False
     if any(segment and "*" not in segment for segment in following):  # The route is named later: `/sso/<*>/login`.

@@ -147,6 +147,7 @@ def test_many_paths_bury_no_failure_and_each_query_finds_its_row(store, get):
         (500, {"/hls/*/360p": 1, "/hls/*/*": 1}, ["/hls/<*>/<*>"]),
         (500, {"/sso/mit/acs": 1, "/sso/tum/acs": 1, "/sso/ucla/acs": 1}, ["/sso/<*>/acs"]),
         (500, {"/shops/acme/orders": 1, "/shops/zenith/orders": 1}, ["/shops/<*>/orders"]),
+        (507, {"/uploads/*/logo.png": 1, "/uploads/*/*.jpg": 1, "/uploads/*/a.csv": 1}, ["/uploads/*/<*>"]),
         (404, {"/products/a-b": 5, "/products/c-d": 5}, ["/products/<*>"]),
         (502, {f"/{word}": 5 for word in WORDS[:6]} | {"/pay": 50}, ["/<*>", "/pay"]),
         (502, {f"/{word}": 600 // rank for rank, word in enumerate(WORDS[:9], 1)}, ["/<*>"]),
