@@ -10,7 +10,7 @@ A failure that is merged by mistake goes unreported, so paths stay apart in doub
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from common.query.kinds.requests import Request
 from common.query.kinds.terms import ANY, ANY_PATH
@@ -25,14 +25,14 @@ OTHER_FLOOD_PATHS = 12  # With any other status, each path is more likely to be 
 RECURRING = 3  # A path with fewer requests is rare. One stands out of a flood with this many times the usual count.
 BUSY_SHARE = 0.1  # In an outage, the usual count is the lowest among this share of the busiest paths.
 FEWEST_NAMES = 5  # So many different segments at one place are names. After a _COLLECTION, two are enough.
-FEWEST_INNER_NAMES = 3  # the same between two equal words; two if the first is a plural
+FEWEST_INNER_NAMES = 3  # the same between two equal words; two if the first is a plural, or for signing in
 DEEPEST_NAME = 8  # Only so many segments of a path are compared.
 
 _COLLECTION = lazy_regex(
     r"(?:product|article|post|page|tag|topic|author|brand|item|recipe|book|course|collection|blog)s?|categor(?:y|ies)"
     r"|users|profiles|members|people|customers|repos|orgs|teams|projects|files|images|avatars|docs|news|wiki|[a-z]"
 )
-_API_ROOT = lazy_regex(r"apis?|rest|rpc|admin|auth|internal|settings|v\d+|\*")
+_API_ROOT = lazy_regex(r"apis?|rest|rpc|admin|internal|settings|v\d+|<?\*>?")
 _ACTION = lazy_regex(
     r"(?:new|add|create|edit|update|delete|remove|list|search|export|import|upload|download|bulk|batch|sync|me"
     r"|password|invite|verify|(?:de)?activate|(?:un)?subscribe|forgot|change|token|refresh|auth\w*|count|preview|publish"
@@ -44,7 +44,8 @@ _LANGUAGE = r"(?<=^/)(?:en|de|fr|es|it|pt|nl|pl|sv|da|fi|cs|ru|uk|tr|ar|ja|ko|zh
 _WORDS = r"[A-Z]?[a-z]{2,}[A-Z][a-z]{3}|[a-z]{3,}[A-Z]{2,}\b|[a-z]{1,5}\d+[a-z]{4,}\b"  # getUser, exportPDF, s3upload
 # A token has capitals or digits within it, or is a code such as LH706 or 720p. It begins neither a path nor an API.
 _RANDOM = rf"(?<=./)(?<!/api/)(?<!/v\d/)(?!{_WORDS})(?:(?=[\w-]+[A-Z]|[\w-]*\d[a-z])[\w-]{{6,}}+|[A-Z]*\d\d\w*+)"
-_VALUE = lazy_regex(rf"{_LANGUAGE}|{_RANDOM}|(?<=/)\*")
+_ENCODED = r"(?<=./)(?:[^/%]*+%[^/.]++|[\da-f]{2}(?=/\*))"  # No route has an escape, or is the start of a hash.
+_VALUE = lazy_regex(rf"{_LANGUAGE}|{_ENCODED}|{_RANDOM}|(?<=/)\*")
 _PROBE = lazy_regex(
     r"(?i)^-$|^/\*|/\.(?!well-known)|/wp-|cgi-bin|xmlrpc|php(?:myadmin|info|unit)|actuator|\.(?:env|ini|sql|bak|old)$"
 )
@@ -57,19 +58,20 @@ def by_values(requests: Iterable[Request]) -> dict[Request, list[Request]]:
         siblings = defaultdict[Request, dict[str, Request]](dict)
         for request in members:
             segments = request.path.split("/")
-            if place < len(segments) and _may_be_name(segments[place], request.status):
+            if place < len(segments) and _may_be_name(segments[place:], request.status):
                 path = "/".join([*segments[:place], ANY, *segments[place + 1 :]])
                 siblings[request._replace(path=path)][segments[place]] = request
         for template, by_name in siblings.items():
             if _are_names(by_name, template, place):
                 merged = [member for request in by_name.values() for member in members.pop(request)]
                 members.setdefault(template, []).extend(merged)
-    return members
+    return {template if merged[1:] else merged[0]: merged for template, merged in members.items()}
 
 
 def flood_among(counts: Mapping[Request, int]) -> set[Request]:
     """Those of some requests with one status that are a flood; `counts` says how often each has occurred."""
-    if len(counts) < FLOOD_PATHS:
+    areas = set(map(_area_of, counts))
+    if len(areas) < FLOOD_PATHS and len(counts) < 2 * OTHER_FLOOD_PATHS:  # A few routes with values are no outage.
         return set()
     status = next(iter(counts)).status
     if status not in SCANNER_STATUSES | PROXY_STATUSES:
@@ -98,18 +100,26 @@ def is_noise(request: Request, count: int) -> bool:
     return request.status.startswith("4") and bool(_PROBE.search(request.path))
 
 
+def _area_of(request: Request) -> tuple[str, ...]:
+    """The first two segments of a path that are more than the root of an API."""
+    return tuple(segment for segment in request.path.split("/")[1:] if not _API_ROOT.fullmatch(segment))[:2]
+
+
 def _by_tokens(requests: Iterable[Request]) -> dict[Request, list[Request]]:
+    """Group requests by their path with ANY for each _VALUE."""
     alike = defaultdict[Request, list[Request]](list)
     for request in dict.fromkeys(requests):
         path = _VALUE.sub(ANY, request.path)
         alike[request if path == ANY_PATH else request._replace(path=path)].append(request)
-    return {template if members[1:] else members[0]: members for template, members in alike.items()}
+    return dict(alike)
 
 
-def _may_be_name(segment: str, status: str) -> bool:
+def _may_be_name(rest: Sequence[str], status: str) -> bool:
+    """False if the rest of a path is only an action, such as `search`."""
+    segment, *following = rest
     if status in SCANNER_STATUSES and (not _SLUG.fullmatch(segment) or _PROBE.search(f"/{segment}")):
         return False  # A scanner guesses words and files below `/blog` too.
-    return bool(segment) and not _ACTION.fullmatch(segment)
+    return bool(segment) and (any(following) or not _ACTION.fullmatch(segment))
 
 
 def _are_names(segments: Collection[str], template: Request, place: int) -> bool:
@@ -126,5 +136,5 @@ def _are_names(segments: Collection[str], template: Request, place: int) -> bool
     if template.status in SCANNER_STATUSES or _API_ROOT.fullmatch(parent):
         return False
     if any(segment and "*" not in segment for segment in following):  # The route is named later: `/sso/<*>/login`.
-        return len(segments) >= (2 if parent.endswith("s") else FEWEST_INNER_NAMES)
+        return len(segments) >= (2 if parent.endswith(("s", "auth", "sso")) else FEWEST_INNER_NAMES)
     return (len(words) if parent.endswith("s") else slugs) >= FEWEST_NAMES
