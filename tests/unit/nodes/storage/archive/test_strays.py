@@ -154,6 +154,7 @@ async def test_a_damaged_stray_stays_until_it_is_removed_by_hand(node):
     assert [] == host.journal.repairs.strays
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("local_bytes", [0, 10**9], ids=["in the bucket alone", "with copies"])
 async def test_a_repair_continues_an_older_sqlite_file_from_the_archive(node, local_bytes):
     host = node("a", leads=True, local_bytes=local_bytes)
@@ -176,6 +177,7 @@ async def test_a_repair_continues_an_older_sqlite_file_from_the_archive(node, lo
     assert ENTRIES == await served(host)
 
 
+@pytest.mark.slow
 async def test_a_new_log_keeps_the_objects_of_a_bucket_that_has_lost_its_manifests(node, tmp_path):
     """A repair takes their messages in. Only then are they deleted."""
     earlier = node("earlier", leads=True)
@@ -203,6 +205,7 @@ async def test_a_new_log_keeps_the_objects_of_a_bucket_that_has_lost_its_manifes
     assert ENTRIES == await served(host)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_object", [True, False])
 async def test_a_damaged_copy_is_deleted_only_if_its_object_is_intact(node, tmp_path, has_object):
     """Otherwise a repair takes its intact row groups."""
