@@ -51,7 +51,6 @@ def kill_with_empty_database(host):
 # Updates of a backup
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("slip", ["missing", pytest.param("older", marks=slow)])
 def test_an_update_keeps_unlisted_segments_until_the_log_has_their_messages(host, slip):
     database = host.backup / recovery.DATABASE

@@ -208,7 +208,6 @@ def test_a_rollback_reports_a_gap_only_if_retention_has_removed_its_rows(lake, i
     assert is_lost == ("undone" not in lake.texts())
 
 
-@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("cluster_id", ["c1", "c1.elsewhere", "wiped"])
 @pytest.mark.parametrize("is_lost", [True, False])
@@ -273,7 +272,6 @@ def test_a_checkpoint_of_release_0_6_is_continued(lake):
     assert "read again" not in lake.export(node)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "log", ["idle", *(pytest.param(log, marks=pytest.mark.slow) for log in ("grown", "empty", "erased"))]
 )
