@@ -28,9 +28,9 @@ Category = Literal["exception", "request", "pattern"]
 _ERROR_FIELD = lazy_regex(r"(?i)(?:^|\.)(?:err(?:or)?|exception)(?:[._]?(?:message|msg|errmsg))?$")
 _CODE = lazy_regex(r" \(([^()]+)\)$")
 _MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
-_WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # In Go, such as `fmt.wrapError` stands for any error.
+_WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # Go's generic types, such as `fmt.wrapError`
 
-# An error may name whom it has hit, as in "tariff of ann: connection refused" or "user ann not found".
+# An error may name the affected user, as in "tariff of ann: connection refused" or "user ann not found".
 _PERSON = r"(?:user|customer|account|member|tenant|patient|client|guest) "
 _NAME = rf"(?!{wording.TROUBLE}|(?:not|is|was|has|does)\b)[^\W\d][\w.-]*+"
 _SUBJECT = lazy_regex(
@@ -48,7 +48,9 @@ _SYSTEM_PART = lazy_regex(
 def key_of(text: str, fields: Mapping[str, FieldValue]) -> str:
     marks = marks_of(text, fields)
     error = next((as_text(fields[name]) for name in error_fields(fields)), "")
-    error_form = next(filter(None, map(masking.form_of, filter(None, (error, marks.cause)))), "")
+    error_form = masking.form_of(error) if error else ""
+    if not error_form and marks.cause:
+        error_form = masking.form_of(marks.cause)
     return combined(marks, requests.request_in(fields), masking.form_of(text), error_form)
 
 
@@ -72,7 +74,7 @@ def with_code(line: str, key: str) -> str:
 
 
 def error_fields(names: Iterable[str]) -> list[str]:
-    """The fields that may have the text of an error: those that patterns use, and then such as `attr.error`."""
+    """The fields that may have the text of an error: ERROR_FIELDS first, then nested ones like `attr.error`."""
     present = set(filter(_ERROR_FIELD.search, names))
     usual = [name for name in causes.ERROR_FIELDS if name in present]
     return usual + sorted(present.difference(usual))
@@ -98,7 +100,7 @@ def exact(kind: str) -> str:
 
 
 def listed(key: str) -> str:
-    """A key without what only rules need, so that there is one for each value of `@record(kind)`."""
+    """Remove the marks that only rules need, which leaves one key for each value of `@record(kind)`."""
     form, _, signature = key.partition(BEFORE_SIGNATURE)
     if form or not signature:
         return form
@@ -136,7 +138,7 @@ def _text_adds_nothing(request: Request, form: str) -> bool:
 
 @functools.lru_cache(CACHED_FORMS)
 def _pattern(form: str, error_form: str) -> str:
-    """The form of a message. An error also loses its _SUBJECT, and quoted texts that name no column or its like."""
+    """The form of a message. In an error, it also masks users' names, and quoted texts other than identifiers."""
     whole = masking.with_error(form, error_form)
     is_error = whole != form or "err" in whole or bool(wording.gist_of(whole))
     masks_quotes = is_error and not wording.names_in(whole) and not whole.startswith("{")

@@ -30,7 +30,7 @@ class NewRequests:
 
     def __init__(self, known: KnownKinds) -> None:
         self._known = known
-        self._recent: dict[GroupForm, _Recent] = {}  # the latest last
+        self._recent: dict[GroupForm, _Recent] = {}  # ordered by their last arrival
         self._stand_ins: dict[GroupForm, list[GroupForm]] = {}  # for the keys of the last `new_kinds`
 
     def count(self, key: GroupForm, messages: int, time_ms: int) -> None:
@@ -96,7 +96,7 @@ class NewRequests:
                     continue
                 stand_in = forms[0]
                 shown = template
-            yield stand_in, MessageKind(keys.exact((shown if unseen[1:] else unseen[0]).kind), forms)
+            yield stand_in, MessageKind(keys.exact((shown if len(unseen) > 1 else unseen[0]).kind), forms)
 
     def _rows(self, group: _Group, status: str, unseen: Mapping[Request, int]) -> dict[Request, list[Request]]:
         """Templates with their requests. Known requests help to find names, but only recent ones make a flood."""

@@ -25,7 +25,7 @@ OTHER_FLOOD_PATHS = 12  # With any other status, each path is more likely to be 
 RECURRING = 3  # A path with fewer requests is rare. One stands out of a flood with this many times the usual count.
 BUSY_SHARE = 0.1  # In an outage, the usual count is the lowest among this share of the busiest paths.
 FEWEST_NAMES = 5  # So many different segments at one place are names. After a _COLLECTION, two are enough.
-FEWEST_INNER_NAMES = 3  # the same between two equal words; two if the first is a plural, or for signing in
+FEWEST_INNER_NAMES = 3  # This applies instead if a fixed word follows. After a plural, `auth` or `sso`, two suffice.
 DEEPEST_NAME = 8  # Only so many segments of a path are compared.
 
 _COLLECTION = lazy_regex(
@@ -42,9 +42,10 @@ _DOCUMENT = lazy_regex(r"(?i).+\.(?:png|jpe?g|gif|webp|svg|pdf|csv|txt|docx?|xls
 _SLUG = lazy_regex(r"\w++(?:-\w++)++")
 _LANGUAGE = r"(?<=^/)(?:en|de|fr|es|it|pt|nl|pl|sv|da|fi|cs|ru|uk|tr|ar|ja|ko|zh)(?:[-_][A-Za-z]{2})?(?=/)"
 _WORDS = r"[A-Z]?[a-z]{2,}[A-Z][a-z]{3}|[a-z]{3,}[A-Z]{2,}\b|[a-z]{1,5}\d+[a-z]{4,}\b"  # getUser, exportPDF, s3upload
-# A token has capitals or digits within it, or is a code such as LH706 or 720p. It begins neither a path nor an API.
+# A token has capitals or digits within it, or is a code such as LH706 or 720p.
+# The first segment of a path, or the one after `/api` or `/v1`, is never taken for a token.
 _RANDOM = rf"(?<=./)(?<!/api/)(?<!/v\d/)(?!{_WORDS})(?:(?=[\w-]+[A-Z]|[\w-]*\d[a-z])[\w-]{{6,}}+|[A-Z]*\d\d\w*+)"
-_ENCODED = r"(?<=./)(?:[^/%]*+%[^/.]++|[\da-f]{2}(?=/\*))"  # No route has an escape, or is the start of a hash.
+_ENCODED = r"(?<=./)(?:[^/%]*+%[^/.]++|[\da-f]{2}(?=/\*))"  # a percent-encoded segment, or the `ab` of `/ab/HASH`
 _VALUE = lazy_regex(rf"{_LANGUAGE}|{_ENCODED}|{_RANDOM}|(?<=/)\*")
 _PROBE = lazy_regex(
     r"(?i)^-$|^/\*|/\.(?!well-known)|/wp-|cgi-bin|xmlrpc|php(?:myadmin|info|unit)|actuator|\.(?:env|ini|sql|bak|old)$"
@@ -65,11 +66,11 @@ def by_values(requests: Iterable[Request]) -> dict[Request, list[Request]]:
             if _are_names(by_name, template, place):
                 merged = [member for request in by_name.values() for member in members.pop(request)]
                 members.setdefault(template, []).extend(merged)
-    return {template if merged[1:] else merged[0]: merged for template, merged in members.items()}
+    return {template if len(merged) > 1 else merged[0]: merged for template, merged in members.items()}
 
 
 def flood_among(counts: Mapping[Request, int]) -> set[Request]:
-    """Those of some requests with one status that are a flood; `counts` says how often each has occurred."""
+    """Return the requests that form a flood. All requests in `counts` must have the same status."""
     areas = set(map(_area_of, counts))
     if len(areas) < FLOOD_PATHS and len(counts) < 2 * OTHER_FLOOD_PATHS:  # A few routes with values are no outage.
         return set()
@@ -101,7 +102,7 @@ def is_noise(request: Request, count: int) -> bool:
 
 
 def _area_of(request: Request) -> tuple[str, ...]:
-    """The first two segments of a path that are more than the root of an API."""
+    """The first two segments of a path after leaving out prefixes such as `api` and `v1`."""
     return tuple(segment for segment in request.path.split("/")[1:] if not _API_ROOT.fullmatch(segment))[:2]
 
 

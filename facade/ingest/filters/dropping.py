@@ -137,9 +137,12 @@ class Dropper:
             return False
         if not self._tests_level:
             return True
+        level = level_of(text, message.fields, uses_minimum=False)
+        if level == message.level:
+            return True
         without_minimum = DecodedMessage(text, fields, self._topic)
-        without_minimum.level = level_of(text, message.fields, uses_minimum=False)
-        return without_minimum.level == message.level or self._satisfies(without_minimum)
+        without_minimum.level = level
+        return self._satisfies(without_minimum)
 
     def _satisfies(self, message: DecodedMessage) -> bool:
         work = self._cost * message.characters

@@ -191,7 +191,7 @@ class NewKinds(Condition):
             return
         for number, row in enumerate(self._past.rows, 1):
             candidate = self.groups.get(row.key.values)
-            self._known.recognise(row.key)
+            self._known.recognise(row.key)  # A rare path may have a digest of its own, besides its stand-in's.
             self._known.learn(with_stand_in(row), candidate.latest if candidate else None)
             if number % ROWS_AT_ONCE == 0:
                 await asyncio.sleep(0)
