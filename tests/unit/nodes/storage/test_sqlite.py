@@ -180,7 +180,7 @@ async def test_the_opening_reads_the_newest_messages(path):
     [
         ("UPDATE messages SET msg = 'test' WHERE arrival = 1", "the message .* is damaged"),
         ("DELETE FROM messages WHERE arrival = 1", "messages are gone"),
-        ("", ".*malformed; .*threefold repair"),
+        ("", ".*threefold repair"),  # The ids are random, so the lost pages may be those of a tree or of a text.
     ],
 )
 async def test_a_check_finds_damage_anywhere(path, damage, reason):
