@@ -1,7 +1,7 @@
 """Says what an error is: the root cause in a message, from which its other exceptions followed. Pure.
 
 Only the texts that have a CLUE count, and the fields that `is_clue` or `is_companion` names. So a scan can skip most
-messages and columns (`nodes.query.errors`).
+messages and columns (`nodes.query.evaluation.errors`).
 """
 
 from collections.abc import Collection, Mapping

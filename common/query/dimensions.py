@@ -4,7 +4,7 @@ A group has one value for each dimension. Nodes and facades add groups up by a *
 
 `@service` and `@host` (`common.query.sources`) count as fields here, because a stored field may supply them.
 
-To add a dimension, name it in COMPUTED, and give its column in `nodes.query.dimensions`.
+To add a dimension, name it in COMPUTED, and give its column in `nodes.query.evaluation.dimensions`.
 """
 
 import re

@@ -1,7 +1,7 @@
 """Labels are the fields of a message under the names that Loki's API gives them.
 
 Which fields have a given label differs from message to message, so a query names the label, and nodes resolve it
-(`nodes.query.labels`). A label is never empty: an empty value counts as absent.
+(`nodes.query.evaluation.labels`). A label is never empty: an empty value counts as absent.
 """
 
 import functools

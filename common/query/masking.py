@@ -3,7 +3,7 @@
 A form depends only on the text's shape (`nodes.storage.index`), so an index spares reading the texts.
 The form of a message also has that of its error, because structured loggers write "request failed" for any cause.
 A *template* is a form in which ANY_WORD may stand for a word. Neither has other digits than VALUE and ANY_WORD.
-Nodes apply the same STEPS to whole columns (`nodes.query.masking`).
+Nodes apply the same STEPS to whole columns (`nodes.query.evaluation.masking`).
 """
 
 import functools

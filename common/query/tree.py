@@ -1,4 +1,4 @@
-"""The expression tree of a search. The facade builds it, and nodes evaluate it (`nodes.query.filters`).
+"""The expression tree of a search. The facade builds it, and nodes evaluate it (`nodes.query.evaluation.filters`).
 
 A leaf is a term: a test of one value. It is false for a message that lacks the value. To add an operator, add its term
 here, its syntax to the parser, and its Arrow kernel to the evaluator.
@@ -183,7 +183,7 @@ class LineRegex(Regex, frozen=True):
 
 
 class ParsingTerm(Term, frozen=True):
-    """A term that reads the value as a quantity, an array or an address; see `nodes.query.parsing_terms`."""
+    """A term that reads the value as a quantity, an array or an address; see `nodes.query.evaluation.parsing_terms`."""
 
 
 class Compare(ParsingTerm, frozen=True):
@@ -380,7 +380,7 @@ def subjects(condition: Condition) -> list[Subject]:
 
 
 def holds(condition: Condition, passes: Callable[[Term], bool]) -> bool:
-    """Evaluate a tree for one row, given the results of its terms. `nodes.query.filters` does so for whole batches."""
+    """Evaluate a tree for one row, given the results of its terms. `nodes.query.evaluation.filters` does so for whole batches."""
     match condition:
         case And(operands):
             return all(holds(operand, passes) for operand in operands)

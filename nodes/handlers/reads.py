@@ -27,8 +27,8 @@ from common.protocol.messages import (
 from common.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import ms_since
 from nodes.handlers.consistency import ReadBarrier
+from nodes.query.reducers.table.pages import TablePager
 from nodes.query.scanner import Scanner
-from nodes.query.table.pages import TablePager
 from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal
 

@@ -23,7 +23,7 @@ from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, ReadSince
 from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.search import Search, search_cost
 from common.query.cost import STEP_WORK
-from nodes.query.limits import ScanLimits
+from nodes.query.resources.limits import ScanLimits
 from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import MERGED_ORIGINS, ArrivedRecord
 
@@ -143,7 +143,7 @@ def _tested(
     """
     if not search:
         return ((record, True, False) for record in records), SCANNED, PAGE_BYTES
-    from nodes.query import searching  # noqa: PLC0415
+    from nodes.query.evaluation import searching  # noqa: PLC0415
     from nodes.storage.batch import MessageBatch  # noqa: PLC0415 (imports pyarrow)
 
     def test(part: Sequence[ArrivedRecord]) -> Iterator[tuple[ArrivedRecord, bool, bool]]:

@@ -18,17 +18,19 @@ from common.protocol.messages import PAGE_MESSAGES, BaseScanReply, Count, Counte
 from common.protocol.summaries import SentSummary
 from common.protocol.tables import Tabulate, Tabulated
 from common.query.steps import step_at
-from nodes.query import feed, threads, views
-from nodes.query.limits import ScanLimits, ScanQueue
-from nodes.query.memory import QueryMemory
-from nodes.query.turns import PrioritySemaphore, ScanThreads, WorkTime
+from nodes.query import feed, shortcuts
+from nodes.query.resources import threads
+from nodes.query.resources.limits import ScanLimits, ScanQueue
+from nodes.query.resources.memory import QueryMemory
+from nodes.query.resources.turns import PrioritySemaphore, ScanThreads, WorkTime
+from nodes.query.scan import views
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import ABOVE_ALL, HOUR_MS
 
 if TYPE_CHECKING:
-    from nodes.query.scan import Scan
-    from nodes.query.table.job import TableJob
+    from nodes.query.reducers.table.job import TableJob
+    from nodes.query.scan.loop import Scan
 
 TABLES = 8  # limit on the tables that are computed at once; others wait
 TRIALS = 8  # limit on the waiting tables that try to finish beside those
@@ -75,8 +77,9 @@ class Scanner:
             nonlocal scan
             if isinstance(request, Count) and not request.needs_scan:
                 return _count_whole_hours(snapshot, request)
-            from nodes.query.scan import Scan  # noqa: PLC0415 (imports pyarrow)
+            from nodes.query.scan.loop import Scan  # noqa: PLC0415 (imports pyarrow)
 
+            shortcuts.load()
             scan = Scan.of(request, limits, scan)
             scan.fills_cluster = self._journal.shares_machine and threads.USES_ALL_PROCESSORS
             scan.advance(snapshot, limits)
@@ -124,9 +127,10 @@ class Scanner:
         usage = WorkTime(self._journal.scan_s)
 
         def start() -> "TableJob":
-            from nodes.query.spill import Workspace  # noqa: PLC0415 (imports pyarrow)
-            from nodes.query.table.job import TableJob  # noqa: PLC0415
+            from nodes.query.reducers.table.job import TableJob  # noqa: PLC0415
+            from nodes.query.resources.spill import Workspace  # noqa: PLC0415 (imports pyarrow)
 
+            shortcuts.load()
             return TableJob(request, limits, Workspace(self.memory, self._journal.folder))
 
         async with contextlib.AsyncExitStack() as held:

@@ -28,7 +28,7 @@ from nodes import allocator, archiving, upkeep
 from nodes.agreement import Agreement
 from nodes.cluster_id import IdKeeper
 from nodes.metrics import NodeMetrics
-from nodes.query import threads
+from nodes.query.resources import threads
 from nodes.replication import transfer
 from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.core.effects import Settings

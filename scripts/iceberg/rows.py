@@ -15,7 +15,7 @@ from common import ids
 from common.protocol.content import Message
 from common.query.spellings import as_sent
 from common.query.tree import Builtin
-from nodes.query import sources
+from nodes.query.evaluation import sources
 from nodes.storage.batch import MessageBatch, offsets
 
 DAY_MS = 86_400_000

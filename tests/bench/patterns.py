@@ -21,7 +21,7 @@ import pyarrow as pa
 from common import ids
 from common.protocol.content import Message
 from common.query.reducers import templates
-from nodes.query import masking
+from nodes.query.evaluation import masking
 from nodes.storage.values import SegmentLimits
 from tests.support.facade import MemorySystem
 

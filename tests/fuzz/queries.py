@@ -11,7 +11,7 @@ from common.query.message import DecodedMessage
 from common.query.message_row import is_found
 from common.query.plan import StagedQuery, combined
 from common.query.tree import terms
-from nodes.query import searching
+from nodes.query.evaluation import searching
 from nodes.storage.batch import MessageBatch
 from tests.fuzz.outcome import Outcome
 

@@ -29,8 +29,8 @@ from common.protocol.position import Position
 from common.protocol.replication import Record
 from common.protocol.tables import Tabulate, Tabulated
 from common.topics import is_internal
+from nodes.query.reducers.table.pages import TablePager
 from nodes.query.scanner import Scanner
-from nodes.query.table.pages import TablePager
 from nodes.storage.values import ABOVE_ALL, Range
 from tests.support.memory_node import without_damage_checks
 from tests.support.nodes.memory import MemoryJournal, MemoryTables

@@ -1,6 +1,7 @@
 """Recognises the record of an HTTP request: it has a method, a path and a status, and its message says no more.
 
-Nodes apply the same roles to whole columns (`nodes.query.record_kinds`), so their expressions for values are RE2.
+Nodes apply the same roles to whole columns (`nodes.query.evaluation.record_kinds`), so their expressions for values are
+RE2.
 """
 
 import functools

@@ -5,7 +5,7 @@ the fields of the container runtime and before those of the collector. Any other
 
 The blanks of a line, and the name and the place of its message, are not stored. So a filter that could tell the usual
 spellings apart is tested on each. Answers and other stages get the most usual one, the *rebuilt* line, if the
-collector is preferred. `nodes.query.json_lines` fills the same templates for whole columns.
+collector is preferred. `nodes.query.evaluation.json_lines` fills the same templates for whole columns.
 """
 
 import functools

@@ -2,8 +2,8 @@
 
 For example, `level>=error` misses the lines of an access log that have a status of 500 and no level. An *omission*
 pairs such a narrow term with the condition that was probably *meant*. A second search looks for one message that only
-the latter finds, unless the nodes have ruled that out (`nodes.query.omissions`). It is brief, so without a hint there
-may still be such messages.
+the latter finds, unless the nodes have ruled that out (`nodes.query.shortcuts.omissions`). It is brief, so without a
+hint there may still be such messages.
 """
 
 import json

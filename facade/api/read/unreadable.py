@@ -1,6 +1,7 @@
 """Warns of values that a comparison or a statistic cannot read, and therefore leaves out.
 
-A second search looks for one example, unless the nodes have found all values readable (`nodes.query.readability`).
+A second search looks for one example, unless the nodes have found all values readable
+(`nodes.query.shortcuts.readability`).
 """
 
 import dataclasses

@@ -10,10 +10,10 @@ from common.protocol.messages import BaseScanReply, ScanRequest
 from common.protocol.search import stages_of
 from common.protocol.tables import Tabulate
 from common.query.tree import Condition, Subject
-from nodes.query import searching
-from nodes.query.limits import ScanLimits
-from nodes.query.omissions import OmissionCheck
-from nodes.query.readability import ReadabilityCheck
+from nodes.query.evaluation import searching
+from nodes.query.resources.limits import ScanLimits
+from nodes.query.shortcuts.omissions import OmissionCheck
+from nodes.query.shortcuts.readability import ReadabilityCheck
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 

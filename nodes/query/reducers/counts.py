@@ -26,13 +26,13 @@ from common.query.sketch import EXACT_POINTS
 from common.query.sources import SUBJECTS
 from common.query.steps import ALL_MS, even_ms
 from common.query.tree import Condition, Subject
-from nodes.query import dimensions, grouping, searching, staged
-from nodes.query.limits import ScanLimits
-from nodes.query.reducers import aggregates
+from nodes.query.evaluation import dimensions, searching, staged
+from nodes.query.evaluation.steps import Steps
+from nodes.query.reducers import aggregates, grouping
 from nodes.query.reducers.base import ParallelReducer
-from nodes.query.reducers.cube_counts import CubeCounter, CubeSteps, Group
-from nodes.query.spill import Workspace
-from nodes.query.steps import Steps
+from nodes.query.resources.limits import ScanLimits
+from nodes.query.resources.spill import Workspace
+from nodes.query.shortcuts.cubes import CubeCounter, CubeSteps, Group
 from nodes.storage.batch import Batch, columns_named
 from nodes.storage.index import GRAINS_MS, PartIndex
 

@@ -10,11 +10,11 @@ from common.protocol.summaries import SENT_VALUES, SentSummary
 from common.query.reducers.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
 from common.query.sources import SUBJECTS
 from common.query.text import composed
-from nodes.query import staged
-from nodes.query.limits import ScanLimits
+from nodes.query.evaluation import staged
+from nodes.query.evaluation.staged import StagedBatch
 from nodes.query.reducers import aggregates
 from nodes.query.reducers.base import Reducer
-from nodes.query.staged import StagedBatch
+from nodes.query.resources.limits import ScanLimits
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex, Values
 

@@ -7,8 +7,8 @@ import pyarrow.compute as pc
 
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Page, Read
-from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import Reducer
+from nodes.query.resources.limits import ScanLimits
 from nodes.storage.batch import Batch
 
 DECODED = 250  # messages that are decoded at once; a page of long texts ends after few of them

@@ -17,9 +17,9 @@ from common.protocol.summaries import REPLY_FORMS, FormCount
 from common.query.kinds.keys import listed
 from common.query.levels import LEVELS
 from common.query.steps import TREND_STEPS, trend_step_ms
-from nodes.query import masking, record_kinds, searching
-from nodes.query.limits import ScanLimits
+from nodes.query.evaluation import masking, record_kinds, searching
 from nodes.query.reducers.base import ParallelReducer, WindowOverflowError
+from nodes.query.resources.limits import ScanLimits
 from nodes.storage.batch import Batch
 
 MOST_BYTES = 3 * PAGE_BYTES  # The forms may take this much of a reply.

@@ -10,11 +10,11 @@ from common.protocol.messages import PAGE_BYTES, Sample, Sampled
 from common.protocol.samples import CHUNK_MESSAGES, SAMPLED_CHARACTERS, SampleChunk, SampleColumn
 from common.protocol.search import condition_of, search_cost, stages_of
 from common.query.dimensions import PATTERN
-from nodes.query import dimensions, searching
-from nodes.query.limits import ScanLimits
+from nodes.query.evaluation import dimensions, searching
+from nodes.query.evaluation.rows import BatchRows
+from nodes.query.evaluation.staged import StagedBatch, spread
 from nodes.query.reducers.base import ParallelReducer, WindowOverflowError
-from nodes.query.rows import BatchRows
-from nodes.query.staged import StagedBatch, spread
+from nodes.query.resources.limits import ScanLimits
 from nodes.storage.batch import Batch
 
 MOST_BYTES = 3 * PAGE_BYTES  # of a reply

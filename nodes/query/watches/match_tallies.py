@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 from common.protocol.alerts import MatchTally, Watch
 from common.protocol.notifications import LINES
 from common.query.dimensions import values_of
-from nodes.query import dimensions
+from nodes.query.evaluation import dimensions
 from nodes.storage.batch import Batch
 
 ENCODED_BYTES = 300  # limit on a MatchTally on the wire, besides the values of its group

@@ -26,10 +26,12 @@ from common.protocol.messages import REASON_CHARACTERS
 from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search, search_cost, upgraded_search
 from common.topics import Topics
-from nodes.query import dimensions, feed, views
-from nodes.query.limits import BATCH_S, UNLIMITED_COST, ScanLimits
+from nodes.query import feed
+from nodes.query.evaluation import dimensions
+from nodes.query.resources.limits import BATCH_S, UNLIMITED_COST, ScanLimits
+from nodes.query.scan import views
+from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
 from nodes.query.watches.match_tallies import MatchTallies, Selector
-from nodes.query.watches.prefilter import SharedFilter, prefilter_of
 from nodes.storage.batch import RecordChunk
 from nodes.storage.snapshot import Snapshot
 

@@ -24,8 +24,8 @@ from common.query.schema import NOW
 from common.query.schema import NUMBERS as NUMBER_TYPE
 from common.query.stages.base import RowStage
 from common.query.syntax.stages import FunctionWithSyntax
-from nodes.query.grouping import CustomMerge, partial_of
-from nodes.query.rows import BatchRows
+from nodes.query.evaluation.rows import BatchRows
+from nodes.query.reducers.grouping import CustomMerge, partial_of
 from nodes.storage.batch import MessageBatch
 from tests.support.samples import SAMPLE_RECORDS
 from tests.support.selection.cases import quick_only

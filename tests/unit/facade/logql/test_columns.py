@@ -13,10 +13,10 @@ from common.query.loki.line import LabelledLine
 from common.query.loki.readings import Asked, PushReading
 from facade.logql.parser import parse_log
 from facade.logql.translation import WHOLE_LINE, Translation, either
-from nodes.query.filters import Evaluator
-from nodes.query.pushed import pipeline, records
-from nodes.query.rows import BatchRows
-from nodes.query.searching import matching
+from nodes.query.evaluation.filters import Evaluator
+from nodes.query.evaluation.pushed import pipeline, records
+from nodes.query.evaluation.rows import BatchRows
+from nodes.query.evaluation.searching import matching
 from nodes.storage.batch import MessageBatch
 from tests.unit.facade.logql.test_pushed import pushed, restored
 

@@ -5,7 +5,7 @@ import pytest
 from common.protocol.search import search_cost
 from facade.logql.parser import parse
 from facade.logql.translation import Translation
-from nodes.query.limits import UNLIMITED_COST
+from nodes.query.resources.limits import UNLIMITED_COST
 
 
 @pytest.mark.parametrize("filters", ['|= "rejected"', '|~ "(?i)timeout|panic"', '|= "error" != "404"'])

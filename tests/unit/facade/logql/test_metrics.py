@@ -20,7 +20,7 @@ from facade.logql.metrics import evaluation, ranges, relabelling, sliding
 from facade.logql.metrics.grid import Grid, millisecond_of
 from facade.logql.parser import parse
 from facade.memory import LogqlMemory
-from nodes.query.table import reducer
+from nodes.query.reducers.table import reducer
 from nodes.storage.index import Cube
 from nodes.storage.segments.index import cubes
 from nodes.storage.values import SegmentLimits

@@ -13,7 +13,7 @@ from common.protocol.search import Matcher
 from common.query.plan import SEARCH_STAGES
 from facade.logql.parser import parse_log
 from facade.logql.pipeline import LogPipeline
-from nodes.query.searching import matching
+from nodes.query.evaluation.searching import matching
 from nodes.storage.batch import MessageBatch
 from tests.support.selection.cases import quick_only
 

@@ -23,9 +23,9 @@ from common.query.spellings import as_sent
 from facade.ingest.encoding.maker import MessageMaker
 from facade.logql.parser import parse_log
 from facade.logql.pipeline import LogPipeline
-from nodes.query import pruning
-from nodes.query.pushed import pipeline, records
-from nodes.query.searching import matching
+from nodes.query.evaluation.pushed import pipeline, records
+from nodes.query.evaluation.searching import matching
+from nodes.query.shortcuts import pruning
 from nodes.storage.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
 from tests.support.ingest import pushed_messages

@@ -11,12 +11,12 @@ from common.protocol.position import EPOCH_S, NOW, draw_incarnation
 from common.protocol.search import Search
 from common.protocol.tables import Answer, Tabulate, encoded_plan
 from common.query.parser import parse, parse_table
-from nodes.query.limits import ScanLimits
-from nodes.query.memory import DEFAULT_MEMORY
-from nodes.query.scan import Scan
+from nodes.query.reducers.table.reducer import TableReducer
+from nodes.query.resources.limits import ScanLimits
+from nodes.query.resources.memory import DEFAULT_MEMORY
+from nodes.query.resources.spill import Workspace
+from nodes.query.scan.loop import Scan
 from nodes.query.scanner import Scanner
-from nodes.query.spill import Workspace
-from nodes.query.table.reducer import TableReducer
 from nodes.storage.values import ABOVE_ALL, Range, SegmentLimits
 from tests.support.nodes.journals import packed_range, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables

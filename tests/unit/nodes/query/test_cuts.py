@@ -8,7 +8,7 @@ import pytest
 
 from common import ids
 from common.protocol.messages import CUT_ROUNDS, Read
-from nodes.query import cuts
+from nodes.query.scan import cuts
 
 LENGTH = 10_000  # messages of a segment
 

@@ -13,7 +13,8 @@ from common.query.parser import parse
 from common.query.steps import ALL_MS
 from common.query.text import SERVICE_NOTE
 from common.query.tree import Builtin, Contains, Not, OneOf
-from nodes.query import pruning, searching
+from nodes.query.evaluation import searching
+from nodes.query.shortcuts import pruning
 from nodes.storage.batch import MessageBatch
 from nodes.storage.segments import writer
 from nodes.storage.segments.index import building

@@ -9,7 +9,7 @@ from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.search import Matcher, Search
 from common.query.parser import parse
-from nodes.query import searching
+from nodes.query.evaluation import searching
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.arrow.file_batch import FileBatch
 from nodes.storage.values import ABOVE_ALL, SegmentLimits

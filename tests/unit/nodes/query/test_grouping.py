@@ -12,11 +12,13 @@ from common.errors import TableLimitError
 from common.query.cost import TimeBudget
 from common.query.parser import parse_table
 from common.query.schema import Schema, Timeframe
-from nodes.query import grouping, repeats, shards, spill, threads
-from nodes.query.memory import DEFAULT_MEMORY, QueryMemory
-from nodes.query.rows import TableRows
-from nodes.query.spill import Workspace
-from nodes.query.table.aggregation import Aggregation
+from nodes.query.evaluation.rows import TableRows
+from nodes.query.reducers import grouping, shards
+from nodes.query.reducers.table.aggregation import Aggregation
+from nodes.query.resources import spill, threads
+from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
+from nodes.query.resources.spill import Workspace
+from nodes.query.shortcuts import repeats
 from tests.support.selection.cases import quick_only
 
 ID_FORMS = ["{}", "é{}é", "{}@example.com", "request-{:012}"]

@@ -16,7 +16,8 @@ from common.protocol.position import NOW
 from common.protocol.search import TOO_COSTLY, Search
 from common.query.text import fields_of
 from nodes.query.scanner import Scanner
-from nodes.query.watches import match_tallies, matching, prefilter
+from nodes.query.shortcuts import prefilter
+from nodes.query.watches import match_tallies, matching
 from nodes.storage.batch import MessageBatch
 from tests.support.costly import COSTLY_QUERY, long_text
 from tests.support.nodes.matching import compare, counts_of, follow, read_since, watch_of

@@ -16,8 +16,8 @@ from common.query import tree
 from common.query.cost import TimeBudget
 from common.query.message import DecodedMessage
 from common.query.parser import parse
-from nodes.query import searching
-from nodes.query.watches.prefilter import SharedFilter, prefilter_of
+from nodes.query.evaluation import searching
+from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
 from nodes.storage.batch import MessageBatch
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import SegmentLimits

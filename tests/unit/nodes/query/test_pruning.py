@@ -12,11 +12,12 @@ from common.query import tree
 from common.query.cost import TimeBudget
 from common.query.labels import Label
 from common.query.steps import ALL_MS
-from nodes.query import colours, labels, parsing_terms, pruning, searching, sources
-from nodes.query.omissions import OmissionCheck
-from nodes.query.readability import ReadabilityCheck
-from nodes.query.reducers import cube_counts
-from nodes.query.steps import Steps
+from nodes.query.evaluation import labels, parsing_terms, searching, sources
+from nodes.query.evaluation.steps import Steps
+from nodes.query.shortcuts import colours, pruning
+from nodes.query.shortcuts import cubes as cube_counts
+from nodes.query.shortcuts.omissions import OmissionCheck
+from nodes.query.shortcuts.readability import ReadabilityCheck
 from nodes.storage.batch import MessageBatch
 from nodes.storage.index import FIELD, MINUTE_MS, TEXT_COLUMN
 from nodes.storage.segments.index import building

@@ -12,8 +12,8 @@ from common.query.labels import Label
 from common.query.loki import notes
 from common.query.loki.readings import Asked, PushReading
 from common.query.tree import Builtin
-from nodes.query import pruning
-from nodes.query.pushed import numbers, records, subjects
+from nodes.query.evaluation.pushed import numbers, records, subjects
+from nodes.query.shortcuts import pruning
 from nodes.storage.batch import MessageBatch
 from tests.unit.facade.logql.test_columns import stages_of
 from tests.unit.facade.logql.test_pushed import pushed, restored

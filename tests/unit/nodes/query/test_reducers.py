@@ -9,9 +9,9 @@ from common.protocol.summaries import FinalSteps
 from common.query.dimensions import KIND, VALUE_CHARACTERS, values_of
 from common.query.levels import LEVELS
 from common.query.reducers.summaries import REST
-from nodes.query.memory import DEFAULT_MEMORY
 from nodes.query.reducers import counts, fields, pages, patterns, samples
 from nodes.query.reducers.base import WindowOverflowError
+from nodes.query.resources.memory import DEFAULT_MEMORY
 from nodes.storage.batch import MessageBatch
 from tests.unit.nodes.query.small_logs import NOW_MS, message, reducer_of, search_of
 

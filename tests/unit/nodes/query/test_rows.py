@@ -8,8 +8,8 @@ from common.query.dimensions import KIND, LEVEL, PATTERN, TOPIC
 from common.query.labels import Label
 from common.query.parser import parse
 from common.query.schema import INTERNAL
-from nodes.query import dimensions, searching
-from nodes.query.rows import BatchRows
+from nodes.query.evaluation import dimensions, searching
+from nodes.query.evaluation.rows import BatchRows
 from nodes.storage.batch import MessageBatch
 from tests.unit.nodes.query.small_logs import indexed_batch, message, search_of
 

@@ -12,7 +12,7 @@ from common.protocol.search import Search
 from common.query.arrow import strings
 from common.query.parser import parse
 from common.query.text import folded
-from nodes.query import filters, searching
+from nodes.query.evaluation import filters, searching
 from nodes.storage import sqlite
 from nodes.storage.batch import MessageBatch
 from nodes.storage.journal import SqliteJournal

@@ -6,8 +6,16 @@ import pytest
 
 from common.errors import InvalidMessageError
 from common.query.cost import OverrunError
-from nodes.query.limits import BATCH_S, NARROWINGS, ORDINARY_COST, QUEUED_COST, UNLIMITED_COST, ScanLimits, ScanQueue
-from nodes.query.memory import QueryMemory
+from nodes.query.resources.limits import (
+    BATCH_S,
+    NARROWINGS,
+    ORDINARY_COST,
+    QUEUED_COST,
+    UNLIMITED_COST,
+    ScanLimits,
+    ScanQueue,
+)
+from nodes.query.resources.memory import QueryMemory
 
 
 @pytest.mark.parametrize(("messages", "costs"), [(2, NARROWINGS), (1, [1])])

@@ -3,8 +3,8 @@
 import pyarrow as pa
 import pytest
 
-from nodes.query.shards import Shards
-from nodes.query.spill import Workspace
+from nodes.query.reducers.shards import Shards
+from nodes.query.resources.spill import Workspace
 
 
 @pytest.mark.slow

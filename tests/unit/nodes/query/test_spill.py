@@ -14,7 +14,8 @@ from common.memory import ROOMY
 from common.protocol.content import canonical
 from common.protocol.replication import Record
 from facade.api.read.table import parse
-from nodes.query import shards, spill
+from nodes.query.reducers import shards
+from nodes.query.resources import spill
 from nodes.query.scanner import Scanner
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import Range

@@ -8,7 +8,7 @@ import pytest
 
 from common.query.text import folded
 from common.query.words import Words
-from nodes.query import substrings
+from nodes.query.shortcuts import substrings
 
 
 def test_candidates_include_each_match_in_a_slice():

@@ -7,9 +7,9 @@ from common.errors import OverrunError, TableLimitError
 from common.protocol.tables import Answer
 from common.query.arrow import columns
 from common.query.stages import fill
-from nodes.query import grouping
-from nodes.query.memory import DEFAULT_MEMORY
-from nodes.query.table import aggregation, answer, listing
+from nodes.query.reducers import grouping
+from nodes.query.reducers.table import aggregation, answer, listing
+from nodes.query.resources.memory import DEFAULT_MEMORY
 from nodes.storage.batch import MessageBatch
 from tests.unit.nodes.query.small_logs import NOW_MS, message, reducer_of, table_request
 
@@ -304,7 +304,7 @@ def test_a_list_keeps_no_more_rows_than_its_limit_needs_however_many_batches_fol
 
 
 def test_a_list_is_the_same_after_it_has_waited_on_the_disk(monkeypatch):
-    monkeypatch.setattr("nodes.query.spill.FREE_BYTES", 0)
+    monkeypatch.setattr("nodes.query.resources.spill.FREE_BYTES", 0)
     reducer = reducer_of(table_request("| fields n"), DEFAULT_MEMORY._replace(small_bytes=10))
     assert not reducer.is_large()
     reducer.add([MessageBatch(MESSAGES[2:])])

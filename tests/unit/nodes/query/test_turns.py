@@ -11,13 +11,15 @@ from common.memory import ROOMY
 from common.protocol.messages import Count, Read
 from common.protocol.tables import Answer
 from common.query.steps import ALL_MS
-from nodes.query import cuts, scanner, spill, threads
-from nodes.query.limits import BATCH_S, GRACE, PROBE_SHARE, SPLIT_SHARE, ScanLimits
+from nodes.query import scanner
 from nodes.query.reducers import counts
-from nodes.query.scan import Scan
-from nodes.query.table import answer
-from nodes.query.table.reducer import TableReducer
-from nodes.query.turns import PrioritySemaphore, WorkTime
+from nodes.query.reducers.table import answer
+from nodes.query.reducers.table.reducer import TableReducer
+from nodes.query.resources import spill, threads
+from nodes.query.resources.limits import BATCH_S, GRACE, PROBE_SHARE, SPLIT_SHARE, ScanLimits
+from nodes.query.resources.turns import PrioritySemaphore, WorkTime
+from nodes.query.scan import cuts
+from nodes.query.scan.loop import Scan
 from nodes.storage.batch import MessageBatch, ScanWindow
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.query.small_logs import NOW_MS, message, search_of, table_request
@@ -77,7 +79,7 @@ def log(monkeypatch):
     """A reply has room for two values of a step."""
     log = SlowLog()
     clock = SimpleNamespace(monotonic=lambda: log.now_s, perf_counter=lambda: log.now_s)
-    for module in ("limits", "scan", "scanner", "turns"):
+    for module in ("resources.limits", "scan.loop", "scanner", "resources.turns"):
         monkeypatch.setattr(f"nodes.query.{module}.time", clock)
     monkeypatch.setattr(threads, "THREADS", 2)
     monkeypatch.setattr(threads, "USES_ALL_PROCESSORS", True)
@@ -88,7 +90,7 @@ def log(monkeypatch):
 @pytest.fixture
 def soon_slow(monkeypatch):
     """A query is slow after its first window."""
-    monkeypatch.setattr("nodes.query.turns.QUICK_TURNS", 1)
+    monkeypatch.setattr("nodes.query.resources.turns.QUICK_TURNS", 1)
 
 
 @pytest.fixture
@@ -310,7 +312,7 @@ async def test_a_large_table_waits_until_another_has_ended(log, free_bytes, monk
 @in_virtual_time
 async def test_only_a_quick_table_passes_the_running_ones(log, memory, trial_turns, turns, monkeypatch):
     monkeypatch.setattr(scanner, "TABLES", 1)
-    monkeypatch.setattr("nodes.query.turns.QUICK_TURNS", trial_turns)
+    monkeypatch.setattr("nodes.query.resources.turns.QUICK_TURNS", trial_turns)
     log.lists, log.memory, log.waits_s = WINDOWS[:2], memory, {"a": 10}
     shared, request = scanner.Scanner(log), table_request(BY_HOST)
     _, pages = await at_once(a=shared.table(request), b=shared.table(request))
@@ -386,7 +388,7 @@ async def test_a_scan_that_has_waited_for_a_thread_still_gets_its_whole_turn(log
 
 @in_virtual_time
 async def test_the_newest_query_goes_first_but_none_starves_and_a_cancelled_one_keeps_no_slot(monkeypatch):
-    monkeypatch.setattr("nodes.query.turns.PASSED_BY", 3)
+    monkeypatch.setattr("nodes.query.resources.turns.PASSED_BY", 3)
     semaphore, order = PrioritySemaphore(1), []
 
     async def run(name, used_turns=0):

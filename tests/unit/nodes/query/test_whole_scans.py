@@ -12,9 +12,9 @@ from common.protocol.tables import Answer
 from common.query.dimensions import VALUE_CHARACTERS, values_of
 from common.query.steps import ALL_MS, HOUR_MS
 from nodes.query import scanner
-from nodes.query.limits import ScanLimits
 from nodes.query.reducers import patterns
-from nodes.query.scan import Scan
+from nodes.query.resources.limits import ScanLimits
+from nodes.query.scan.loop import Scan
 from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, search_of, table_request
 
 MINUTE_MS = 60_000
@@ -124,7 +124,7 @@ async def test_a_table_that_takes_several_turns_counts_each_message_once(node):
 
 async def test_a_table_that_is_too_slow_for_a_trial_waits_for_its_turn(node, monkeypatch):
     monkeypatch.setattr(scanner, "TABLES", 1)
-    monkeypatch.setattr("nodes.query.turns.QUICK_TURNS", 1)
+    monkeypatch.setattr("nodes.query.resources.turns.QUICK_TURNS", 1)
     node.journal.scan_s = 0
     shared = scanner.Scanner(node.journal)
     tables = await asyncio.gather(*(shared.table(table_request(f"{EXTRACT} | stats max(n)")) for _ in range(2)))

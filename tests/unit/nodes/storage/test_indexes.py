@@ -36,10 +36,9 @@ from common.query.stages.regexp import from_regexp
 from common.query.stages.where import Where
 from common.query.steps import ALL_MS
 from common.query.text import as_text, composed, folded
-from nodes.query import pruning
-from nodes.query.omissions import OmissionCheck
 from nodes.query.scanner import Scanner
-from nodes.query.table import ranking
+from nodes.query.shortcuts import pruning, ranking
+from nodes.query.shortcuts.omissions import OmissionCheck
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index import address_filter, building, id_filter, layout, number_filter, shapes

@@ -21,7 +21,7 @@ from common.telemetry.metrics import Timing
 from facade.api.read import counts, patterns
 from facade.client import scans
 from facade.client.scans import DividedScan
-from nodes.query.memory import DEFAULT_MEMORY, QueryMemory
+from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.storage.values import SegmentLimits
 from tests.support.facade import NODES
 from tests.support.nodes.journals import commit_own, expire, opened, range_of
@@ -240,7 +240,7 @@ def test_readers_that_stall_hold_a_limited_number_of_replies(system, network, jo
 @pytest.mark.slow
 def test_counts_on_one_small_machine_stay_with_one_node_until_it_fails(system, network, journal_of, monkeypatch):
     """That node has warm caches, and its threads use all processors."""
-    monkeypatch.setattr("nodes.query.threads.USES_ALL_PROCESSORS", True)
+    monkeypatch.setattr("nodes.query.resources.threads.USES_ALL_PROCESSORS", True)
     journal_of(ordered_batches(4, 20)).shares_machine = True
 
     def nodes_of_a_count():
@@ -358,7 +358,7 @@ def test_a_node_finishes_a_step_of_many_values_in_overtime(system, network, jour
     """Each snapshot is given up after one window, and threads read its batches."""
     journal = journal_of(ordered_batches(3, 300, lambda number: {"client": number % 450}))
     monkeypatch.setattr("nodes.query.reducers.counts.SENT_VALUES", 1)
-    monkeypatch.setattr("nodes.query.scan.THREAD_ROWS", 1)
+    monkeypatch.setattr("nodes.query.scan.loop.THREAD_ROWS", 1)
     monkeypatch.setattr(QueryMemory, "of", lambda _: DEFAULT_MEMORY._replace(small_bytes=1))
     monkeypatch.setattr("nodes.query.scanner.OVERTIME", 1e12)
     journal.scan_s = 1e-9

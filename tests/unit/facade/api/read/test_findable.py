@@ -12,7 +12,7 @@ from common.protocol.search import Matcher, Search
 from common.query.cost import TimeBudget
 from common.query.parser import parse
 from facade.api.read import omissions
-from nodes.query.watches.prefilter import SharedFilter, prefilter_of
+from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
 from nodes.storage.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
 

@@ -17,7 +17,7 @@ from common.query import masking
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.read import patterns
-from nodes.query import masking as column_forms
+from nodes.query.evaluation import masking as column_forms
 from nodes.query.scanner import Scanner
 from nodes.storage.values import SegmentLimits
 from tests.unit.facade.api.read.conftest import BEGIN_MS

@@ -11,7 +11,7 @@ import pytest
 from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Erase
-from nodes.query.memory import DEFAULT_MEMORY, QueryMemory
+from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import SegmentLimits
 from scripts.launcher.processes import ROOT
@@ -197,7 +197,7 @@ def test_random_tables_equal_a_plain_reference(system, seed, monkeypatch):
         memory = DEFAULT_MEMORY._replace(resident_bytes=300, merged_bytes=100)
         monkeypatch.setattr(QueryMemory, "of", lambda _: memory)
         monkeypatch.setattr(SqliteJournal, "folder", None)  # that of a journal in memory does not exist
-        monkeypatch.setattr("nodes.query.shards.SHARDS", 4)
+        monkeypatch.setattr("nodes.query.reducers.shards.SHARDS", 4)
         monkeypatch.setattr("common.protocol.tables.PLAIN_BYTES", 0)
     chance, http = random.Random(seed), system.http(topics=["audit"])
     log = asyncio.run(random_log(system, chance))

@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from nodes.query import substrings
+from nodes.query.shortcuts import substrings
 from nodes.storage.segments.parquet import chunks, pages
 
 

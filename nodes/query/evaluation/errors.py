@@ -1,0 +1,188 @@
+"""Computes the values of `common.query.error_kinds` for whole batches.
+
+Reading a stack trace in Python is slow, so it is done as seldom as possible. Indexes rule out the columns without
+clues. Of the messages whose texts and fields have the same shapes, only one is read, unless its result has a digit,
+which a shape hides. Traces that differ only in the case of a letter count as equal.
+"""
+
+import functools
+import re
+from collections.abc import Callable, Mapping
+from typing import TypeVar
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.formats import causes
+from common.query import error_kinds
+from common.query.arrow.columns import constant
+from common.query.dimensions import ERROR_PARTS
+from common.query.error_kinds import ErrorMarks
+from nodes.query.evaluation import masking
+from nodes.query.evaluation.staged import spread
+from nodes.query.reducers import aggregates
+from nodes.storage.batch import Batch
+from nodes.storage.index import FIELD
+
+T = TypeVar("T")
+
+# Python searches so few texts in less time than Arrow takes to compile the expression.
+FEW_TEXTS = 100
+FEW_BYTES = 2_000
+
+_DIGIT = re.compile("[0-9]")
+# The digits in these common package names never vary, so one trace of each shape is enough.
+_NUMBERED_PACKAGE = re.compile(r"^(?:sqlite3|psycopg2|urllib3|jinja2|boto3|okhttp3|org\.h2|Mysql2|SQLite3)\b")
+
+
+def part(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
+    """One of ERROR_PARTS for each selected message, as a dictionary array."""
+    read = functools.partial(error_kinds.part_of, dimension)
+    stored = batch.as_stored()
+    is_message = ERROR_PARTS[dimension] == "message"  # it has users' values, so it is always read, and not kept
+
+    def derive(source: Batch, selected: pa.Array) -> pa.Array:
+        values, indices = _read_distinct(source, selected, read, bool if is_message else _has_digit)
+        return pa.array(values, pa.string()).dictionary_encode().take(indices)
+
+    if is_message or not stored.index:
+        return derive(stored, mask)
+    return stored.cached(dimension, lambda whole: derive(whole, constant(len(whole), value=True))).filter(mask)
+
+
+def kinds(batch: Batch, mask: pa.Array, *, per_frame: bool) -> pa.Array:
+    """`kind_text` for each selected message, as a dictionary array."""
+    read = functools.partial(error_kinds.marks_of, per_frame=per_frame)
+    distinct, cause_forms, numbers = marks(batch.as_stored(), mask, read)
+
+    def join(form: str, index: int) -> str:
+        return error_kinds.kind_text(form, cause_forms[index], distinct[index], per_frame=per_frame)
+
+    return masking.joined(masking.of_batch(batch, mask), numbers, join)
+
+
+def marks(
+    batch: Batch, mask: pa.Array, read: Callable[[str, Mapping[str, str]], ErrorMarks]
+) -> tuple[list[ErrorMarks], list[str], pa.Array]:
+    """The distinct marks, the forms of their causes, and as a dictionary array each selected message's index."""
+    distinct, indices = _read_distinct(batch, mask, read, lambda each: _has_digit(each.signature))
+    lines = [each.cause for each in distinct]
+    cause_forms = masking.of_texts(pa.array(lines)).to_pylist() if any(lines) else lines
+    return distinct, cause_forms, pa.DictionaryArray.from_arrays(indices, pa.arange(0, len(distinct)))
+
+
+def _read_distinct(
+    batch: Batch, mask: pa.Array, read: Callable[[str, Mapping[str, str]], T], may_vary: Callable[[T], bool]
+) -> tuple[list[T], pa.Array]:
+    """The distinct results of `read`, and the index among them for each selected message.
+
+    Messages without clues get index 0. If `may_vary` accepts a result, each message of that shape is read separately.
+    """
+    results = {read("", {}): 0}
+    suspects = _Suspects(batch, mask) if mask.true_count else None
+    if not suspects or not suspects.mask.true_count:
+        return [*results], pa.repeat(pa.scalar(0, pa.int32()), mask.true_count)
+
+    def read_where(wanted: pa.Array) -> pa.Array:
+        values = (read(text, fields) for text, fields in suspects.contents(wanted))
+        return pa.array([results.setdefault(value, len(results)) for value in values], pa.int32())
+
+    groups = suspects.groups()
+    firsts = pc.index_in(pc.unique(groups), groups)
+    is_first = pc.inverse_permutation(firsts, max_index=len(groups) - 1).is_valid()
+    indices = read_where(is_first).take(groups)
+
+    is_doubtful = pc.and_not(pa.array(map(may_vary, results), pa.bool_()).take(indices), is_first)
+    if is_doubtful.true_count:
+        indices = pc.replace_with_mask(indices, is_doubtful, read_where(is_doubtful))
+    return [*results], spread(indices, suspects.mask.filter(mask)).fill_null(0)
+
+
+class _Suspects:
+    """The selected messages of a batch that have a clue in their text or in a field.
+
+    Attributes:
+        mask: selects them in the batch.
+    """
+
+    def __init__(self, batch: Batch, mask: pa.Array) -> None:
+        shapes = batch.shapes()
+        shapes = masking.shapes_of_texts(batch.texts_where(mask)) if shapes is None else shapes.filter(mask)
+        is_suspect = text_has_clue = _has_clue(shapes)
+
+        clues = []
+        for name in _fields_to_examine(batch):
+            if (column := batch.field_where(name, mask)) is not None:
+                has_clue = column.is_valid() if _always_counts(name) else _has_clue(column)
+                if has_clue.true_count:
+                    clues.append(name)
+                    is_suspect = pc.or_(is_suspect, has_clue)
+
+        self.mask = spread(is_suspect, mask).fill_null(fill_value=False)
+        shapes = shapes.filter(is_suspect)
+        self._text_codes = pc.if_else(text_has_clue.filter(is_suspect), shapes.indices, -1)  # other texts do not count
+        self._batch = batch
+        self._reads_texts = text_has_clue.true_count > 0
+        self._fields: dict[str, pa.Array] = {}
+        for name in batch.names() if is_suspect.true_count else ():
+            if name in clues or causes.is_companion(name, clues):
+                column = batch.field_where(name, self.mask)
+                if column is not None and column.null_count < len(column):
+                    self._fields[name] = without_unused(column)
+
+    def groups(self) -> pa.Array:
+        """Give messages with equal shapes the same number. Groups are numbered in the order of their first message."""
+        groups = self._text_codes.dictionary_encode().indices
+        for column in self._fields.values():
+            codes = masking.shapes_of_texts(column.dictionary).indices.take(column.indices).fill_null(-1)
+            groups = pc.add(pc.shift_left(groups.cast(pa.int64()), 32), codes).dictionary_encode().indices
+        return groups
+
+    def contents(self, wanted: pa.Array) -> list[tuple[str, dict[str, str]]]:
+        """Return the text and the relevant fields of each message that `wanted` selects."""
+        texts = [""] * wanted.true_count
+        if self._reads_texts:
+            texts = self._batch.texts_where(spread(wanted, self.mask).fill_null(fill_value=False)).to_pylist()
+        rows: list[dict[str, str]] = [{} for _ in texts]
+        for name, column in self._fields.items():
+            for fields, value in zip(rows, column.filter(wanted).dictionary_decode().to_pylist(), strict=True):
+                if value is not None:
+                    fields[name] = value
+        return list(zip(texts, rows, strict=True))
+
+
+def _fields_to_examine(batch: Batch) -> list[str]:
+    """The fields that may have a clue."""
+    names = set(batch.columns)
+    if index := batch.index:
+        with_texts = [FIELD + name for name in names if FIELD + name in index.entry.text_columns]
+        names = {column.removeprefix(FIELD) for column in index.columns_with_shape(causes.CLUE, with_texts)}
+    overflow = batch.overflow()
+    names.update(pc.unique(overflow.names.filter(_has_clue(overflow.values))).to_pylist())
+    return sorted(names.union(filter(_always_counts, batch.names())))
+
+
+def _has_digit(text: str | None) -> bool:
+    return bool(text and _DIGIT.search(_NUMBERED_PACKAGE.sub("", text)))
+
+
+def _always_counts(field: str) -> bool:
+    return causes.is_clue(field) or field in ERROR_PARTS
+
+
+def _has_clue(column: pa.Array) -> pa.Array:
+    if not len(column):
+        return constant(0, value=False)
+    if isinstance(column, pa.DictionaryArray):
+        column = aggregates.compact(column)
+        return _has_clue(column.dictionary).take(column.indices).fill_null(fill_value=False)
+    if len(column) <= FEW_TEXTS and column.nbytes <= FEW_BYTES:
+        return pa.array([causes.has_clue(text or "") for text in column.to_pylist()], pa.bool_())
+    return pc.match_substring_regex(column, f"(?i){causes.CLUE}").fill_null(fill_value=False)
+
+
+def without_unused(column: pa.Array) -> pa.Array:
+    """A column as a dictionary array without unused values."""
+    column = column.dictionary_encode()
+    used = column.indices.dictionary_encode()
+    return pa.DictionaryArray.from_arrays(used.indices, column.dictionary.take(used.dictionary), safe=False)

@@ -1,0 +1,116 @@
+"""Computes the forms of `common.query.masking` for whole batches.
+
+The *form* of a message is its text with numbers, ids, paths and the like masked. It depends only on the text's *shape*,
+which is the text in lower case with "0" for each number and id. The index of a file has the shapes, and they are few,
+so each is masked once, and no text is read.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.formats.causes import ERROR_FIELDS
+from common.query import masking
+from common.query.arrow import strings
+from nodes.query.evaluation.staged import StagedBatch
+from nodes.storage.batch import Batch
+from nodes.storage.index import shapes_of
+
+SLICE_BYTES = 500_000  # Shapes are computed for so many bytes of text at once, because that holds the interpreter lock.
+CACHE_BYTES = 8_000_000  # The _FormCache is emptied when it exceeds this size.
+ENTRY_BYTES = 150  # It needs this much for each shape, besides the characters.
+
+
+class _FormCache:
+    """The forms of recent shapes, for all threads. Most shapes recur in every part, and masking is slow."""
+
+    def __init__(self) -> None:
+        self._forms: dict[str, str] = {}
+        self._size_bytes = 0
+
+    def of_shapes(self, shapes: pa.Array) -> pa.Array:
+        """The form of each of some distinct shapes, as a dictionary array."""
+        if self._size_bytes > CACHE_BYTES:
+            self._forms, self._size_bytes = {}, 0
+        known, wanted = self._forms, shapes.to_pylist()  # another thread may replace the dict
+        if missing := [shape for shape in wanted if shape not in known]:
+            unknown = pa.array(missing, pa.string())
+            forms = _of_shapes(unknown).dictionary_decode()
+            known.update(zip(missing, forms.to_pylist(), strict=True))
+            self._size_bytes += unknown.nbytes + forms.nbytes + ENTRY_BYTES * len(missing)
+        return pa.array([known[shape] for shape in wanted], pa.string()).dictionary_encode()
+
+
+_CACHE = _FormCache()
+
+
+def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
+    """The form of each message, as a dictionary array without unused values.
+
+    With a mask, it has only the selected messages, of which there must be at least one.
+    """
+    if mask is not None and not mask.false_count:
+        mask = None
+    stored = batch.stored if isinstance(batch, StagedBatch) else batch  # Stages do not change the form of a message.
+    text_forms = of_stored_texts(stored, mask)
+
+    # The form of a message also includes that of its error, which is in the first of the ERROR_FIELDS that it has.
+    error_columns = [column for column in map(stored.field, ERROR_FIELDS) if column is not None]
+    if not error_columns:
+        return text_forms
+    if mask is not None:
+        error_columns = [column.filter(mask) for column in error_columns]
+    errors = pc.coalesce(*(column.cast(pa.string()) for column in error_columns), "").dictionary_encode()
+    return joined(text_forms, of_texts(errors.dictionary).take(errors.indices), masking.with_error)
+
+
+def joined(forms: pa.Array, others: pa.Array, join: Callable[[str, Any], str]) -> pa.Array:
+    """Each form joined with another value. All are dictionary arrays."""
+    # Each pair becomes one number, so that Python joins only the distinct pairs.
+    size = len(others.dictionary)
+    pairs = pc.add(pc.multiply(forms.indices, pa.scalar(size, pa.int64())), others.indices).dictionary_encode()
+    starts, ends = forms.dictionary.to_pylist(), others.dictionary.to_pylist()
+    texts = [join(starts[pair // size], ends[pair % size]) for pair in pairs.dictionary.to_pylist()]
+    return pa.array(texts, pa.string()).dictionary_encode().take(pairs.indices)
+
+
+def of_stored_texts(batch: Batch, mask: pa.Array | None) -> pa.Array:
+    """Like `of_batch`, but without the errors in fields."""
+    if (shapes := batch.shapes()) is None:
+        return of_texts(batch.texts() if mask is None else batch.texts_where(mask))
+    if mask is None and batch.is_whole_part:
+        return _CACHE.of_shapes(shapes.dictionary).take(shapes.indices)
+    used = (shapes.indices if mask is None else shapes.indices.filter(mask)).dictionary_encode()
+    return _CACHE.of_shapes(shapes.dictionary.take(used.dictionary)).take(used.indices)
+
+
+def of_texts(texts: pa.Array) -> pa.Array:
+    """The form of each text, as a dictionary array. `texts` must not be empty."""
+    shapes = shapes_of_texts(texts)
+    return _of_shapes(shapes.dictionary).take(shapes.indices)
+
+
+def fitting(distinct: pa.Array, template: str) -> pa.Array:
+    if masking.ANY_WORD in template:
+        return pc.match_substring_regex(distinct, masking.expression_of(template))
+    return pc.equal(distinct, template)
+
+
+def shapes_of_texts(texts: pa.Array) -> pa.Array:
+    return pa.concat_arrays([shapes_of(strings.folded(some)) for some in strings.slices(texts, SLICE_BYTES)])
+
+
+def _of_shapes(shapes: pa.Array) -> pa.Array:
+    for expression, steps in masking.WRAPPERS:
+        if (is_wrapped := pc.match_substring_regex(shapes, expression)).true_count:
+            shapes = pc.replace_with_mask(shapes, is_wrapped, _applied(steps, shapes.filter(is_wrapped)))
+    starts = pc.utf8_slice_codeunits(_applied(masking.CLEANING, shapes), 0, masking.READ_CHARACTERS)
+    return pc.utf8_slice_codeunits(_applied(masking.STEPS, starts), 0, masking.FORM_CHARACTERS).dictionary_encode()
+
+
+def _applied(steps: tuple[masking.Step, ...], texts: pa.Array) -> pa.Array:
+    for expression, replacement in steps:
+        texts = pc.replace_substring_regex(texts, expression, replacement)
+    return texts

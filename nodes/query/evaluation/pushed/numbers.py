@@ -1,0 +1,59 @@
+"""`common.query.loki.conversions` for whole columns. Usual values go to our own readers, which are faster."""
+
+from functools import partial
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query import quantities
+from common.query.arrow import columns
+from common.query.arrow import quantities as arrow_quantities
+from common.query.cost import TimeBudget
+from common.query.loki import conversions
+from common.query.loki.stages import NumberFilter
+from nodes.query.evaluation.parsing_terms import RELATIONS
+from nodes.query.evaluation.pushed.records import first_present, mapped
+
+_USUAL = {
+    "number": r"^-?[0-9]{1,15}(\.[0-9]{1,20})?$",
+    "duration": r"^[0-9]{1,6}((\.[0-9]{1,9})?s|(\.[0-9]{1,6})?ms|(\.[0-9]{1,3})?[uµ]s|ns|m|h)$",  # whole nanoseconds
+    "size": "^[0-9]{1,15}$|^[0-9]{1,6}([kKMG]i?)?B$",
+}
+_READERS = {"number": arrow_quantities.numbers, "duration": arrow_quantities.seconds, "size": arrow_quantities.sizes}
+_RELATIONS = {"==": pc.equal, "!=": pc.not_equal, **RELATIONS}
+
+
+def compared(values: pa.Array, number_filter: NumberFilter, budget: TimeBudget) -> pa.Array:
+    """Whether each value passes a filter; null if it is absent, or is not of the filter's kind."""
+    if isinstance(values, pa.DictionaryArray) and len(values.dictionary) < len(values):
+        return compared(values.dictionary, number_filter, budget).take(values.indices)
+    kind = number_filter.kind
+    usual, others = _divided(values, kind)
+    bound = quantities.READERS[kind](number_filter.value) or 0.0
+    with budget:
+        numbers = _READERS[kind](usual)
+        results = _RELATIONS[number_filter.operator](numbers, float(int(bound)) if kind == "size" else bound)
+    return pc.coalesce(results, mapped(others, partial(_compared, number_filter), pa.bool_(), budget))
+
+
+def respelled(values: pa.Array, kind: str, budget: TimeBudget) -> pa.Array:
+    """`conversions.respelled` of each value, or an equal quantity."""
+    if isinstance(values, pa.DictionaryArray) and len(values.dictionary) < len(values):
+        encoded = respelled(values.dictionary, kind, budget).dictionary_encode()
+        return encoded.take(values.indices)
+    usual, others = _divided(values, kind)
+    return first_present(usual, mapped(others, partial(conversions.respelled, kind), pa.string(), budget))
+
+
+def _divided(values: pa.Array, kind: str) -> tuple[pa.Array, pa.Array]:
+    """The usual values and the others, each with null in place of the rest."""
+    texts = columns.plain(values)
+    is_usual = pc.match_substring_regex(texts, _USUAL[kind]).fill_null(fill_value=False)
+    return columns.only(texts, is_usual), columns.only(texts, pc.invert(is_usual))
+
+
+def _compared(number_filter: NumberFilter, text: str) -> bool | None:
+    try:
+        return conversions.compare(number_filter, text)
+    except ValueError:
+        return None

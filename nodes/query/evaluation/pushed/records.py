@@ -1,0 +1,399 @@
+"""The pushed records of a batch as their layouts describe them: lines, labels and JSON members, as columns.
+
+The *layout* of a record from Loki's push route lists its labels, and has its line with a *hole* in place of each stored
+value. A *part* of a layout is either a literal text, or the HoleSource that says where such a value is stored.
+
+A batch has few layouts. So each question is answered once for each layout, which names the stored column with the
+values. All arrays here have an element for each selected record, and null for an absent value.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property
+from typing import Any, Generic, TypeVar
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.arrow import columns, strings
+from common.query.cost import TimeBudget
+from common.query.labels import DEFAULTS, DETECTED_LEVEL
+from common.query.loki import notes
+from common.query.loki.clocks import MOST_DIGITS, Clock
+from common.query.loki.notes import Hole, HoleSource, LabelLayout, LineLayout, Part, PushedEntry
+from common.query.text import LAYOUT, REMAINDER, fields_of
+from common.query.tree import Condition
+from nodes.query.evaluation.pushed import clocks
+from nodes.storage.batch import Batch
+
+FEW_LAYOUTS, ROWS_PER_LAYOUT = 64, 8  # with more layouts than both allow, lines are restored faster one by one
+MOST_SOURCES = 256  # Each costs a pass over all records, so with more it is faster to restore the lines.
+SLICE_ROWS = 4_096
+STEP_ROWS = 200  # that Python processes between two checks of the budget
+
+T = TypeVar("T")
+StoredSearch = Callable[[Condition, pa.Array], pa.Array]
+
+_ESCAPES = (("\\", "\\\\"), ('"', '\\"'), ("\n", "\\n"), ("\r", "\\r"), ("\t", "\\t"))
+_OTHER_CONTROLS = r"[\x00-\x08\x0b\x0c\x0e-\x1f]"
+
+
+class Layouts(Generic[T]):
+    """The distinct halves of the layouts of some records, and the index of each record's."""
+
+    def __init__(self, distinct: list[T], codes: pa.Array) -> None:
+        self.distinct = distinct
+        self.codes = codes
+
+    def by_record(self, values: Sequence[object], kind: pa.DataType) -> pa.Array:
+        """For each record, the value that is given for its layout."""
+        return pc.take(pa.array(values, kind), self.codes, boundscheck=False)
+
+
+class PushedRecords:
+    """The records of a stored batch that a mask selects. There is at least one, and each has a layout.
+
+    Args:
+        search: evaluates a condition on the messages of the batch that a mask selects.
+    """
+
+    def __init__(self, batch: Batch, mask: pa.Array, budget: TimeBudget, search: StoredSearch | None = None) -> None:
+        self.budget = budget
+        self._search = search
+        self._batch = batch
+        self._mask = mask
+        self._fields: dict[str, pa.Array] = {}
+        self._in_lines: dict[HoleSource, pa.Array] = {}
+        self._notes = _compacted(self._field(LAYOUT))
+
+    def __len__(self) -> int:
+        return len(self._notes)
+
+    def subset(self, is_kept: pa.Array) -> "PushedRecords":
+        """Some of these records."""
+        if not is_kept.false_count:
+            return self
+        return PushedRecords(self._batch, self._mask_of(is_kept), self.budget, self._search)
+
+    def slices(self) -> Iterator["PushedRecords"]:
+        """These records in consecutive groups, each of which has no more layouts than their cache can keep."""
+        if len(self._notes.dictionary) <= notes.CACHED_LAYOUTS:
+            yield self
+            return
+        rows = pa.arange(0, len(self))
+        for start in range(0, len(self), SLICE_ROWS):
+            yield self.subset(pc.and_(pc.greater_equal(rows, start), pc.less(rows, start + SLICE_ROWS)))
+
+    @cached_property
+    def labels(self) -> Layouts[LabelLayout]:
+        return self._layouts(0, notes.decode_labels)
+
+    @cached_property
+    def layouts(self) -> Layouts[LineLayout]:
+        """The line layouts. They far outnumber the label layouts, and are slower to decode."""
+        return self._layouts(1, notes.decode_line)
+
+    def stream_label(self, name: str) -> pa.Array:
+        return self.gathered(self.labels, [layout.stream.get(name) for layout in self.labels.distinct])
+
+    def sent_label(self, name: str) -> pa.Array:
+        """A label of the stream, or else of the structured metadata."""
+        values = self.gathered(
+            self.labels, [layout.stream.get(name) or layout.metadata.get(name) for layout in self.labels.distinct]
+        )
+        if name != DETECTED_LEVEL or not values.null_count:
+            return values
+        return first_present(values, columns.plain(self._levels).fill_null(DEFAULTS[DETECTED_LEVEL]))
+
+    def gathered(
+        self,
+        layouts: Layouts[Any],
+        parts: Sequence[Part | None],
+        convert: Callable[[HoleSource, pa.Array], pa.Array] | None = None,
+    ) -> pa.Array:
+        """The value of one label or member for each record, given where each layout has it.
+
+        Args:
+            layouts: of these records.
+            parts: one for each distinct layout: a literal text, the source of a stored value, or None for no value.
+            convert: is applied to the stored values of each source.
+        """
+        part_numbers = {part: number for number, part in enumerate(dict.fromkeys(parts))}
+        number_by_record = layouts.by_record([part_numbers[part] for part in parts], pa.int32())
+
+        # Begin with the records whose part is a literal text. All others are null.
+        literals = pa.array([part if isinstance(part, str) else None for part in part_numbers], pa.string())
+        literal_numbers = columns.only(number_by_record, literals.is_valid().take(number_by_record))
+        values = pa.DictionaryArray.from_arrays(literal_numbers, literals.fill_null(""))
+
+        # Then each source fills in the records that use it.
+        for source, number in part_numbers.items():
+            if not isinstance(source, HoleSource):
+                continue
+            column = self._stored(source)
+            if len(part_numbers) > 1:
+                column = columns.only(column, pc.equal(number_by_record, number))
+            if convert:
+                column = convert(source, column)
+            values = first_present(values, column)
+        return values
+
+    @property
+    def has_plain_lines(self) -> bool:
+        """True if each line is the stored text."""
+        return all(layout.parts == (HoleSource(Hole.TEXT),) for layout in self.layouts.distinct)
+
+    @cached_property
+    def lines(self) -> pa.Array:
+        """The lines as they were pushed."""
+        if self.has_plain_lines:
+            return self._texts
+        if len(self.layouts.distinct) == 1:
+            return self._joined(self.layouts.distinct[0], None)
+        if len(self.layouts.distinct) > max(FEW_LAYOUTS, len(self) // ROWS_PER_LAYOUT):
+            return self.for_each(lambda entry: entry.line)
+        # Sort the records by layout, join the lines of each layout at once, and restore the original order.
+        order = pc.sort_indices(self.layouts.codes)
+        counts = pc.value_counts(self.layouts.codes.take(order)).field("counts").to_pylist()
+        pieces = []
+        start = 0
+        for layout, count in zip(self.layouts.distinct, counts, strict=True):
+            pieces.append(self._joined(layout, order.slice(start, count)))
+            start += count
+        return pa.concat_arrays(pieces).take(pc.inverse_permutation(order.cast(pa.int64())))
+
+    def line_bytes(self) -> pa.Array:
+        """The size of each of the `lines`, as the sum of its parts. No line is joined."""
+        distinct = self.layouts.distinct
+        fixed_bytes = [0] * len(distinct)
+        uses = defaultdict[HoleSource, list[int]](lambda: [0] * len(distinct))  # how often each layout has a source
+        for number, layout in enumerate(distinct):
+            for part in layout.parts:
+                if isinstance(part, str):
+                    fixed_bytes[number] += len(part.encode())
+                elif isinstance(part.hole, Clock):
+                    fixed_bytes[number] += len(part.hole.spelled(0, ""))
+                    if part.hole.has_rest:
+                        uses[part._replace(hole=Hole.REMAINDER)][number] += 1
+                else:
+                    uses[part][number] += 1
+            if len(uses) > MOST_SOURCES:
+                return pc.binary_length(self.lines)
+
+        total = self.layouts.by_record(fixed_bytes, pa.int32())
+        for source, counts in uses.items():
+            self.budget.check()
+            times = self.layouts.by_record(counts, pa.int32())
+            values = self._stored(source)
+            if source.is_escaped and source.hole in (Hole.TEXT, Hole.TEXT_AND_BREAK):
+                # The plain lines among the texts are full of quotes. Unlike `columns.only`, this drops their bytes.
+                values = pc.filter(values, columns.true_or_null(len(self), times.cast(pa.bool_())), "emit_null")
+            total = pc.add(total, pc.multiply(_lengths(_as_written(source, values)), times))
+        return total
+
+    def texts_in_lines(self) -> pa.Array:
+        """The stored texts, and null where a line lacks its text. A line may have it with the escapes of JSON."""
+        holes = (Hole.TEXT, Hole.TEXT_AND_BREAK)
+        has_text = [any(source.hole in holes for source in layout.sources) for layout in self.layouts.distinct]
+        if not any(has_text):
+            return pa.nulls(len(self), pa.string())
+        return self._texts if all(has_text) else columns.only(self._texts, self.layouts.by_record(has_text, pa.bool_()))
+
+    def meeting(self, condition: Condition, wanted: pa.Array) -> pa.Array:
+        """The wanted records that may meet a condition on their stored values."""
+        if not self._search or not wanted.true_count:
+            return wanted
+        return pc.and_(wanted, self._search(condition, self._mask_of(wanted)).filter(self._mask))
+
+    def clocks_contain(self, word: str) -> pa.Array:
+        """Whether a clock of each record spells a word in lower case."""
+        results = columns.constant(len(self), value=False)
+        for source in {source for layout in self.layouts.distinct for source in layout.sources}:
+            if isinstance(source.hole, Clock) and source.hole.may_contain(word):
+                has_clock = self.layouts.by_record(
+                    [source in layout.sources for layout in self.layouts.distinct], pa.bool_()
+                )
+                if has_clock.true_count:
+                    with self.budget:
+                        values = self._stored(source)
+                        results = pc.or_(results, pc.and_(has_clock, pc.match_substring(values, word.upper())))
+        return results
+
+    def for_each(self, compute: Callable[[PushedEntry], str | None]) -> pa.Array:
+        """The results of a function that gets the records one by one, which is slow."""
+        contents = self._batch.contents(pc.indices_nonzero(self._mask).to_pylist())
+        results: list[str | None] = []
+        for step in _steps(list(zip(contents, self._levels.to_pylist(), strict=True))):
+            entries = [
+                notes.restore(record.id, record.msg, fields_of(record.fields), level or "") for record, level in step
+            ]
+            for entry in entries:
+                with self.budget:
+                    results.append(compute(entry))
+        return pa.array(results, pa.string())
+
+    def _layouts(self, half: int, decode: Callable[[str], T]) -> Layouts[T]:
+        parts = [notes.halves(note)[half] for note in self._notes.dictionary.to_pylist()]
+        encoded = pa.array(parts, pa.string()).dictionary_encode()
+        distinct: list[T] = []
+        for some in _steps(encoded.dictionary.to_pylist()):
+            self.budget.check()  # but it is not charged: it limits what a query can make slow
+            distinct += map(decode, some)
+        return Layouts(distinct, encoded.indices.take(self._notes.indices))
+
+    def _mask_of(self, is_kept: pa.Array) -> pa.Array:
+        """The mask over the whole batch for some of these records."""
+        return pc.replace_with_mask(self._mask, self._mask, is_kept) if self._mask.false_count else is_kept
+
+    def _joined(self, layout: LineLayout, rows: pa.Array | None) -> pa.Array:
+        """The lines of some records that have one layout; None stands for all records."""
+        pieces: list[pa.Array | str] = []
+        for part in layout.parts:
+            if isinstance(part, str):
+                pieces.append(part)
+                continue
+            values = self._written(part)
+            pieces.append(columns.plain(values if rows is None else values.take(rows)).fill_null(""))
+        empty = pa.repeat("", len(self) if rows is None else len(rows))
+        with self.budget:
+            return pc.binary_join_element_wise(empty, *pieces, "")
+
+    def _written(self, source: HoleSource) -> pa.Array:
+        """The stored values as lines have them."""
+        if source not in self._in_lines:
+            self._in_lines[source] = _as_written(source, self._stored(source))
+        return self._in_lines[source]
+
+    def _stored(self, source: HoleSource) -> pa.Array:
+        if source.hole is Hole.TEXT:
+            return self._texts
+        if source.hole is Hole.TEXT_AND_BREAK:
+            return pc.binary_join_element_wise(self._texts, "\n", "")
+        if isinstance(source.hole, Clock):
+            return self._clock(source.hole, source.position)
+        return self._remainder(source.position) if source.hole is Hole.REMAINDER else self._field(source.field)
+
+    def _clock(self, clock: Clock, position: int) -> pa.Array:
+        message_ids = self._batch.ids().filter(self._mask) if clock.digits == MOST_DIGITS else None
+        rests = self._remainder(position).fill_null("") if clock.has_rest else ""
+        return clocks.spelled(clock, self._batch.times().filter(self._mask), message_ids, rests)
+
+    def _remainder(self, position: int) -> pa.Array:
+        remainders = columns.plain(self._field(REMAINDER))
+        has_several = [layout.remainders > 1 for layout in self.layouts.distinct]
+        if not any(has_several):
+            return remainders
+        padded = pc.binary_join_element_wise(remainders, "\n" * position, "")
+        value = pc.list_element(pc.split_pattern(padded, "\n", max_splits=position + 1), position)
+        return pc.if_else(self.layouts.by_record(has_several, pa.bool_()), value, remainders)
+
+    def _field(self, name: str) -> pa.Array:
+        if name not in self._fields:
+            values = self._batch.field_where(name, self._mask if self._mask.false_count else None)
+            self._fields[name] = pa.nulls(self._mask.true_count, pa.string()) if values is None else values
+        return self._fields[name]
+
+    @cached_property
+    def _texts(self) -> pa.Array:
+        return self._batch.texts_where(self._mask) if self._mask.false_count else self._batch.texts()
+
+    @cached_property
+    def _levels(self) -> pa.Array:
+        return self._batch.levels().filter(self._mask)
+
+
+def first_present(*candidates: pa.Array) -> pa.Array:
+    """The first value that each row has. A single column that has values keeps its dictionary."""
+    present = [values for values in candidates if values.null_count < len(values)] or [candidates[0]]
+    if len(present) == 1 or not present[0].null_count:
+        return present[0]
+    return pc.coalesce(*map(columns.plain, present))
+
+
+def mapped(values: pa.Array, compute: Callable[[str], object], kind: pa.DataType, budget: TimeBudget) -> pa.Array:
+    """The result of a function for each value that is not null. It is called once for equal values."""
+    encoded = _compacted(values)
+    results: list[object] = []
+    for some in _steps(encoded.dictionary.to_pylist()):
+        with budget:
+            results += map(compute, some)
+    return pa.array(results, kind).take(encoded.indices)
+
+
+def combined(named: dict[str, pa.Array], length: int, compute: Callable[[dict[str, str]], str]) -> pa.Array:
+    """The result of a function for the values that each row has in some columns, as a dictionary array."""
+    # Number the distinct combinations of values, column by column, so that `compute` is called only once for each.
+    numbers = pa.repeat(pa.scalar(0, pa.int32()), length)
+    size = 1
+    for values in named.values():
+        encoded = values.dictionary_encode()
+        codes = encoded.indices.cast(pa.int64()).fill_null(len(encoded.dictionary))
+        pairs = pc.add(pc.multiply(numbers.cast(pa.int64()), len(encoded.dictionary) + 1), codes).dictionary_encode()
+        numbers = pairs.indices
+        size = len(pairs.dictionary)
+    examples = pc.inverse_permutation(numbers, max_index=size - 1, output_type=pa.int32())  # one row of each
+    rows: Iterable[tuple[str | None, ...]] = (
+        zip(*(values.take(examples).to_pylist() for values in named.values()), strict=True) if named else [()]
+    )
+    results = [
+        compute({name: value for name, value in zip(named, row, strict=True) if value is not None}) for row in rows
+    ]
+    return pa.DictionaryArray.from_arrays(numbers, pa.array(results, pa.string()))
+
+
+def _steps(items: list[T]) -> Iterator[list[T]]:
+    return (items[start : start + STEP_ROWS] for start in range(0, len(items), STEP_ROWS))
+
+
+def _compacted(values: pa.Array) -> pa.Array:
+    """A dictionary array without unused values."""
+    if not isinstance(values, pa.DictionaryArray):
+        return values.dictionary_encode()
+    used = values.indices.dictionary_encode()
+    return pa.DictionaryArray.from_arrays(used.indices, values.dictionary.take(used.dictionary), safe=False)
+
+
+def _lengths(values: pa.Array) -> pa.Array:
+    """The bytes of each value; 0 for null."""
+    if isinstance(values, pa.DictionaryArray):
+        lengths = pc.binary_length(values.dictionary).fill_null(0).take(values.indices)
+    else:  # `binary_length` is several times slower where nulls and values alternate.
+        offsets = pa.Array.from_buffers(pa.int32(), len(values) + 1, [None, values.buffers()[1]], offset=values.offset)
+        lengths = pc.subtract(offsets[1:], offsets[:-1])
+    if not values.null_count:
+        return lengths
+    # This is faster than `fill_null`. The number behind a null is arbitrary, and is multiplied by 0.
+    without_nulls = pa.Array.from_buffers(pa.int32(), len(values), [None, lengths.buffers()[1]])
+    return pc.multiply(without_nulls, values.is_valid().cast(pa.int32()))
+
+
+def _as_written(source: HoleSource, values: pa.Array) -> pa.Array:
+    if source.hole is Hole.ARRAY:
+        values = pc.utf8_slice_codeunits(columns.plain(values), 1, -1)
+    return _escaped(values) if source.is_escaped else values
+
+
+def _escaped(values: pa.Array) -> pa.Array:
+    """The values as the content of JSON strings."""
+    if isinstance(values, pa.DictionaryArray):
+        used = _compacted(values) if len(values.dictionary) > len(values) else values
+        return pa.DictionaryArray.from_arrays(used.indices, _escaped(used.dictionary), safe=False)
+    if not len(values) or not _has_escaped_bytes(strings.content(values)):
+        return values
+    needs_escapes = pc.match_substring_regex(values, r'["\\\x00-\x1f]').fill_null(fill_value=False)
+    if not needs_escapes.true_count:
+        return values
+    escaped = values.filter(needs_escapes)
+    if pc.match_substring_regex(escaped, _OTHER_CONTROLS).true_count:
+        escaped = pa.array(map(notes.escaped, escaped.to_pylist()), pa.string())
+    else:
+        for character, escape in _ESCAPES:
+            escaped = pc.replace_substring(escaped, character, escape)
+    return pc.replace_with_mask(values, needs_escapes, escaped)
+
+
+def _has_escaped_bytes(content: pa.Buffer) -> bool:
+    """True if a text has a quote, a backslash or a control character."""
+    text = content.to_pybytes()
+    codes = pa.Array.from_buffers(pa.uint8(), content.size, [None, content])
+    return b'"' in text or b"\\" in text or pc.less(codes, pa.scalar(0x20, pa.uint8())).true_count > 0

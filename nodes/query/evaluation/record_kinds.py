@@ -1,0 +1,133 @@
+"""Computes `@record(kind)` for whole batches. Python sees only the distinct combinations of its inputs."""
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.arrow import strings
+from common.query.arrow.columns import constant
+from common.query.dimensions import RECORD_KIND
+from common.query.kinds import keys, requests
+from common.query.kinds.requests import METHOD, PATH, STATUS, Role
+from common.query.skeletons import SKELETON_CHARACTERS
+from nodes.query.evaluation import errors, masking
+from nodes.query.reducers import aggregates
+from nodes.storage.batch import Batch
+
+FEW_VALUES = 32  # Python converts so many values in less time than Arrow takes to compile the expressions.
+
+
+def of_batch(batch: Batch, mask: pa.Array, spell: Callable[[str], str] = keys.spelled) -> pa.Array:
+    """The key of each selected message, converted by `spell`, as a dictionary array without unused values."""
+    stored = batch.as_stored()
+    if not mask.true_count:
+        return pa.array([], pa.string()).dictionary_encode()
+    if stored.index:
+        column = stored.cached_dictionary(RECORD_KIND, lambda whole: _keys(whole, constant(len(whole), value=True)))
+        if mask.false_count or not stored.is_whole_part:
+            column = errors.without_unused(column.filter(mask) if mask.false_count else column)
+    else:
+        column = _keys(stored, mask)
+    return _taken(pa.array(map(spell, column.dictionary.to_pylist()), pa.string()).dictionary_encode(), column.indices)
+
+
+def _keys(batch: Batch, mask: pa.Array) -> pa.Array:
+    selection = mask if mask.false_count else None
+    names = batch.names()
+
+    def first_of(fields: Sequence[str], convert: Callable[[pa.Array], pa.Array]) -> pa.Array | None:
+        columns = (batch.field_where(name, selection) for name in fields)
+        return _coalesced([_converted(column, convert) for column in columns if _has_values(column)])
+
+    def of_role(role: Role) -> pa.Array | None:
+        return first_of(role.fields_among(names), lambda values: _valid_parts(values, role))
+
+    marks, cause_forms, mark_numbers = errors.marks(batch, mask, keys.marks_of)
+    statuses = of_role(STATUS)
+    methods = None if statuses is None else of_role(METHOD)
+    paths = None if methods is None else of_role(PATH)
+    error_forms = first_of(keys.error_fields(names), masking.of_texts)
+    columns = [masking.of_stored_texts(batch, selection), mark_numbers, error_forms, methods, paths, statuses]
+
+    rows, indices = _distinct_rows(columns)
+    distinct = (
+        keys.combined(marks[number], requests.from_parts(*request), form, error_form or cause_forms[number])
+        for form, number, error_form, *request in rows
+    )
+    return _taken(pa.array(distinct, pa.string()).dictionary_encode(), indices)
+
+
+def _has_values(column: pa.Array | None) -> bool:
+    return column is not None and column.null_count < len(column)
+
+
+def _valid_parts(values: pa.Array, role: Role) -> pa.Array:
+    """`Role.part_of` for each value, as a dictionary array."""
+    if role is PATH and len(values) > FEW_VALUES:
+        values = _with_equal_numbers(values)
+    distinct = values.dictionary_encode()
+    if len(distinct.dictionary) <= FEW_VALUES:
+        parts = pa.array(map(role.part_of, distinct.dictionary.to_pylist()), pa.string())
+    else:
+        parts = pc.struct_field(pc.extract_regex(distinct.dictionary, role.value), 0)
+        parts = strings.skeletons(parts) if role is PATH else parts
+    return _taken(parts.dictionary_encode(), distinct.indices)
+
+
+def _with_equal_numbers(paths: pa.Array) -> pa.Array:
+    """Put 0 for each segment that is a number. That keeps the shapes, and leaves few paths for the slow expressions."""
+    if pc.max(pc.binary_length(paths)).as_py() > SKELETON_CHARACTERS:  # A shortened path would be cut elsewhere.
+        return paths
+    lists = pc.split_pattern(paths, "/")
+    segments = pc.if_else(pc.ascii_is_decimal(lists.values), "0", lists.values)
+    return pc.binary_join(pa.ListArray.from_arrays(lists.offsets, segments), "/")
+
+
+def _converted(column: pa.Array, convert: Callable[[pa.Array], pa.Array]) -> pa.Array:
+    """Apply a function that takes values without nulls, and returns a dictionary array."""
+    if not isinstance(column, pa.DictionaryArray) and not column.null_count:
+        return convert(column)
+    column = aggregates.compact(column.dictionary_encode())
+    return _taken(convert(column.dictionary), column.indices)
+
+
+def _taken(encoded: pa.Array, indices: pa.Array) -> pa.Array:
+    """`take` for a dictionary array. If its values are all different, as they usually are, the indices can stay."""
+    if len(encoded.dictionary) < len(encoded) or encoded.null_count:
+        return encoded.take(indices)
+    return pa.DictionaryArray.from_arrays(indices.cast(pa.int32(), safe=False), encoded.dictionary_decode(), safe=False)
+
+
+def _coalesced(columns: Sequence[pa.Array]) -> pa.Array | None:
+    """The first value of each row in some dictionary arrays; None if they have no value."""
+    columns = list(filter(_has_values, columns))
+    if len(columns) <= 1:
+        return columns[0] if columns else None
+    unified = pa.chunked_array(columns).unify_dictionaries().chunks
+    return pa.DictionaryArray.from_arrays(pc.coalesce(*(column.indices for column in unified)), unified[0].dictionary)
+
+
+def _distinct_rows(columns: Sequence[pa.Array | None]) -> tuple[list[tuple[Any, ...]], pa.Array]:
+    """The distinct rows of some dictionary arrays, and the index among them of each row. None is a column of nulls."""
+    first, *others = (column for column in columns if column is not None)
+    codes = first.indices
+    possible = len(first.dictionary)
+    for column in others:
+        size = len(column.dictionary) + bool(column.null_count)
+        if size == 1:
+            continue
+        if possible * size >= 2**63:
+            codes = codes.dictionary_encode().indices
+            possible = len(codes)
+        indices = column.indices.fill_null(size - 1) if column.null_count else column.indices
+        codes = pc.add(pc.multiply(codes, pa.scalar(size, pa.int64())), indices)
+        possible *= size
+    encoded = codes.dictionary_encode()
+    examples = pc.inverse_permutation(encoded.indices, max_index=len(encoded.dictionary) - 1)
+    cells = (
+        [None] * len(examples) if column is None else column.take(examples).dictionary_decode().to_pylist()
+        for column in columns
+    )
+    return list(zip(*cells, strict=True)), encoded.indices

@@ -1,0 +1,175 @@
+"""Collects messages as the rows of a table, for a plan that sorts or lists them before any `stats`."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import cast
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.errors import TableLimitError
+from common.query import tree
+from common.query.arrow import columns
+from common.query.caveats import Caveats
+from common.query.dimensions import TEXT, skeleton_field
+from common.query.schema import ID, NOW, Schema, SortKey, column_name, is_internal
+from common.query.stages.base import Stage, TableStage
+from common.query.tree import Builtin, Condition, Subject
+from nodes.query.evaluation.rows import BatchRows, results_column
+from nodes.query.reducers.table.result import ResultTable, TableContext
+from nodes.query.resources.limits import ScanLimits
+from nodes.query.resources.spill import release_memory
+from nodes.query.shortcuts.ranking import SortRanking
+
+WAITING_ROWS = 20_000  # rows to collect before the limit is applied again
+
+
+class MessageList:
+    """The messages so far, with only the columns that the later stages need. Their order is that of their ids.
+
+    Args:
+        schema: of the messages.
+        later: the stages that follow.
+
+    Attributes:
+        terms: those whose results it keeps for the later stages.
+        caveats: those of the later stages about the rows that `add` has dropped.
+        ranking: rules rows out before `part_of` reads them, if the later stages allow that.
+    """
+
+    def __init__(self, schema: Schema, later: Sequence[Stage], context: TableContext) -> None:
+        self._schema = schema
+        self._context = context
+        self._subjects, self.terms = _needed(schema, later)
+        self._up_to_limit = _stages_up_to_limit(later)
+        self.ranking = SortRanking.of(self._up_to_limit)
+        types = {column_name(subject): columns.type_of(schema.type_of(subject).kind) for subject in self._subjects}
+        self._parts = [pa.schema(types | dict.fromkeys(map(results_column, self.terms), pa.bool_())).empty_table()]
+        self._rows = 0
+        self._selected_rows = 0  # after the limit was last applied
+        self.nbytes = 0
+        self.caveats = Caveats()
+
+    @property
+    def subjects(self) -> list[Subject]:
+        """What it reads of each message."""
+        return [*self._subjects, *(subject for term in self.terms for subject in tree.subjects(term))]
+
+    def part_of(self, rows: BatchRows, limits: ScanLimits) -> pa.Table:
+        """The needed columns of a non-empty batch, in any thread. It adds the caveats of dropped rows to `rows`."""
+        cells = {column_name(subject): columns.plain(rows.read(subject)) for subject in self._subjects}
+        results = {results_column(term): rows.meeting(term) for term in self.terms}
+        part = pa.table(cells | results)
+        if self.ranking and len(part) <= self.ranking.limit:
+            return part
+        return self._selected(part, rows.caveats, limits)
+
+    def add(self, part: pa.Table, limits: ScanLimits) -> None:
+        """Keep the rows of a batch, and now and then drop those that a `limit` rules out.
+
+        Raises:
+            TableLimitError: the rows take too much memory.
+        """
+        self._parts.append(self._context.workspace.keep(part))
+        self._rows += len(part)
+        self.nbytes += part.nbytes
+        limit_bytes = self._context.workspace.memory.answer_bytes
+        has_grown = self._rows > 2 * self._selected_rows + WAITING_ROWS or self.nbytes > limit_bytes // 2
+        if self._up_to_limit and has_grown:
+            self._apply_limit(limits)
+        if self._up_to_limit:
+            limit_bytes //= 2  # beyond that, each further part would sort all rows again
+        if self.nbytes > limit_bytes:
+            raise TableLimitError(
+                f"the listed messages have over {limit_bytes // 10**6} MB; "
+                "add a filter, keep fewer rows as with | limit 1000, or raise [memory] budget_mb"
+            )
+
+    def update_ranking(self, limits: ScanLimits) -> None:
+        """Let the rows so far rule out those of further batches."""
+        if self.ranking and self._rows > self._selected_rows:
+            self._apply_limit(limits)
+
+    def spill(self) -> None:
+        """Move the rows to the disk; raises TableLimitError if that is full."""
+        self._parts = list(map(self._context.workspace.spilled, self._parts))
+        release_memory()
+
+    def finish(self, limits: ScanLimits) -> ResultTable:
+        parts, self._parts = self._parts, []
+        return self._as_table(pa.concat_tables(parts), limits)
+
+    def _apply_limit(self, limits: ScanLimits) -> None:
+        selected = self._selected(pa.concat_tables(self._parts), self.caveats, limits)
+        self._parts = [selected]
+        self._rows = self._selected_rows = len(selected)
+        self.nbytes = selected.nbytes
+        if self.ranking:
+            self.ranking.update(selected)
+
+    def _as_table(self, rows: pa.Table, limits: ScanLimits) -> ResultTable:
+        table = ResultTable(rows, self._schema.copy(), self._context, limits)
+        table.order_by([SortKey(ID)])
+        return table
+
+    def _selected(self, rows: pa.Table, caveats: Caveats, limits: ScanLimits) -> pa.Table:
+        """Drop the rows that cannot be in the answer, whatever rows follow.
+
+        The later stages will not see the others, so their caveats are added to `caveats` here.
+        """
+        if not self._up_to_limit:
+            return rows
+        kept, all_caveats = self._trial(rows, limits)
+        is_kept = pc.is_in(rows[ID], kept[ID].combine_chunks())
+        caveats.add(Caveats(hint=all_caveats.hint))
+        if all_caveats.skipped or all_caveats.unmatched or all_caveats.unreadable:
+            _, dropped_caveats = self._trial(rows.filter(pc.invert(is_kept)), limits)
+            caveats.add(replace(dropped_caveats, approximate=set()))  # only cells of the answer can be approximate
+        return rows.filter(is_kept)
+
+    def _trial(self, rows: pa.Table, limits: ScanLimits) -> tuple[pa.Table, Caveats]:
+        """What the stages up to the limit make of some rows."""
+        table = self._as_table(rows, limits)
+        caveats = Caveats()
+        for stage in self._up_to_limit:
+            caveats.add(table.run(stage))
+        return table.in_any_order(), caveats
+
+
+def _needed(schema: Schema, later: Sequence[Stage]) -> tuple[list[Subject], list[Condition]]:
+    """What must be collected from each message, so that the `later` stages can run without it.
+
+    Returns: the subjects whose values become columns, and the terms whose results become columns. The latter test
+        something other than a field, such as all texts or the level, which needs the stored message.
+    """
+    subjects: list[Subject] = [ID]  # The rows are ordered by it.
+    if not schema.is_open:  # An earlier stage has fixed the columns, so nothing else can be read.
+        return [*subjects, *schema.columns], []
+    subjects += [name for name in schema.columns if is_internal(name)]
+    terms: list[Condition] = []
+    schema = schema.copy()
+    for stage in later:
+        tested = [term for condition in stage.conditions() for term, _ in tree.terms(condition)]
+        terms += [cast("Condition", term) for term in tested if isinstance(term.subject, Builtin)]
+        subjects += [subject for subject in stage.reads() if isinstance(subject, str) or subject is Builtin.TEXT]
+        stage.advance(schema)
+        if not schema.is_open:  # The stages after this one see only its columns.
+            break
+        # `extract` keeps the cells that it does not replace, so what a stage writes is needed too.
+        subjects += stage.writes()
+    stored = (_stored_for(subject) for subject in subjects if subject != NOW)
+    return list(dict.fromkeys(stored)), list(dict.fromkeys(terms))
+
+
+def _stored_for(subject: Subject) -> Subject:
+    """The skeleton of a field is computed later, because a stage may still change that field."""
+    field = skeleton_field(subject) if isinstance(subject, str) else ""
+    return field if field and field != TEXT else subject
+
+
+def _stages_up_to_limit(later: Sequence[Stage]) -> Sequence[Stage]:
+    """The first stages, up to one that keeps only the first rows; none if a stage before that needs all rows."""
+    for number, stage in enumerate(later, 1):
+        if isinstance(stage, TableStage) and not stage.only_orders:
+            return later[:number] if stage.keeps_first_rows else ()
+    return ()

@@ -1,0 +1,1 @@
+"""What a query may use: turns, threads, time, memory and the disk."""

@@ -1,0 +1,1 @@
+"""Passes the log to a reducer, window by window. Start at `loop`."""

@@ -1,0 +1,308 @@
+"""The scan: passes the log to a reducer, window by window, until the range ends, the reply is full or time is up.
+
+A *window* has all messages in a range of ids, as batches of Arrow columns. A *reducer* turns their matches into a
+reply, such as a page or a count. The batches of a ParallelReducer are read by other threads, a few windows ahead, and
+the scan's own thread then adds the windows in order.
+
+Arrow kernels release the interpreter lock, so the node serves posts meanwhile.
+"""
+
+import bisect
+import importlib
+import itertools
+import pkgutil
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Executor
+from functools import partial
+from operator import methodcaller
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+from msgspec.structs import replace
+
+from common import ids
+from common.protocol.messages import BaseScanReply, ScanRequest, Unmatched
+from common.protocol.search import NO_SEARCH, condition_of, search_cost, stages_of
+from nodes.query import reducers
+from nodes.query.evaluation import searching
+from nodes.query.reducers.base import ParallelReducer, Reducer, WindowOverflowError
+from nodes.query.resources import threads
+from nodes.query.resources.limits import ScanLimits
+from nodes.query.scan import cuts
+from nodes.query.shortcuts import joining, pruning
+from nodes.storage.batch import Batch, ScanWindow
+from nodes.storage.index import PartIndex, Shortcuts
+from nodes.storage.snapshot import Snapshot
+from nodes.storage.values import ABOVE_ALL
+
+THREAD_ROWS = 2_000  # a shorter batch is not handed to another thread
+# A scan without texts needs this multiple of THREAD_ROWS, because its short batches mostly hold the interpreter lock.
+FIELD_ROWS_FACTOR = 8
+AHEAD_ROWS = 500_000  # no window is started while threads have so many rows beyond the next window to read
+NARROWING = 8  # factor by which a reducer's cost grows when the first window does not fit into a reply
+
+for _module in pkgutil.iter_modules(reducers.__path__, f"{reducers.__name__}."):
+    importlib.import_module(_module.name)  # registers its reducer
+
+
+class _Window(NamedTuple):
+    """A window whose batches other threads may still be reading.
+
+    Attributes:
+        add: passes it to the reducer. It returns a cursor if the reply ends inside the window, and else None.
+        end: its last id in the direction of the scan; None for the last window.
+        unmatched: after `add`, the ids or times of its messages that did not fit a stage.
+        threaded_rows: the number of its messages that other threads read.
+    """
+
+    add: Callable[[], str | None]
+    end: str | None
+    unmatched: list[pa.Array]
+    threaded_rows: int = 0
+
+
+class Scan:
+    """The progress of a reducer through the range of its request.
+
+    Attributes:
+        cursor: up to which the reducer has the messages; None at the start and at the end.
+        fills_cluster: the threads of this node can occupy the processors of all nodes.
+        is_done: the range has ended, or the reply is full.
+        unmatched: the ids or times of the messages that did not fit a stage.
+    """
+
+    def __init__(self, reducer: Reducer[Any]) -> None:
+        self.reducer = reducer
+        self.unmatched: list[pa.Array] = []
+        self.cursor: str | None = None
+        self.is_done = self.fills_cluster = False
+        self._began_s = time.perf_counter()
+        self._added_windows = 0
+        self._has_joined = False
+
+    @classmethod
+    def of(cls, request: ScanRequest, limits: ScanLimits, earlier: "Scan | None") -> "Scan":
+        """The scan for an attempt at a request: that of an earlier attempt if it can continue, else a new one."""
+        if earlier and isinstance(earlier.reducer, ParallelReducer):
+            return earlier
+        return cls(Reducer.by_request[type(request)](request, limits))
+
+    def advance(self, snapshot: Snapshot, limits: ScanLimits) -> None:
+        """Add at least one window, and more until the scan is done or late, or its state becomes large."""
+        self.reducer.limits = limits
+        while not self.is_done:
+            try:
+                with threads.pool() as pool:  # its threads end before the snapshot does
+                    return self._add_windows(snapshot, pool)
+            except WindowOverflowError:
+                if self.cursor is not None:
+                    self.is_done = True  # The next reply covers this window.
+                else:
+                    # The first window does not fit into a reply. A higher cost makes the windows narrower.
+                    limits.budget.check()
+                    self.reducer.cost = NARROWING * max(self.reducer.cost, 1)
+        return None
+
+    def reply(self, snapshot: Snapshot) -> BaseScanReply:
+        """The reply so far. If time ran out, it may suggest cuts: ids at which to divide the rest among the nodes."""
+        request = self.reducer.request
+        limits = self.reducer.limits
+        suggested: tuple[str, ...] = ()
+        wants_cuts = request.scanners and self._gains_by_division(snapshot)
+        if wants_cuts and self.cursor and limits.is_late() and not limits.budget.is_cancelled:
+            split_ratio = limits.split_s / (time.perf_counter() - self._began_s)
+            suggested = cuts.suggest(snapshot, request, self.cursor, split_ratio)
+        reply = self.reducer.finish(self.cursor)
+        unmatched = _count_unmatched(self.unmatched, self.reducer, self.cursor) if self.unmatched else ()
+        return replace(
+            reply,
+            cuts=suggested,
+            unmatched=unmatched,
+            is_readable=self.reducer.readability.is_readable,
+            omits_nothing=self.reducer.omissions.omits_nothing,
+        )
+
+    def _gains_by_division(self, snapshot: Snapshot) -> bool:
+        """False if other nodes would only compete with the threads that filter here. They do help with a bucket."""
+        reducer = self.reducer
+        is_parallel = isinstance(reducer, ParallelReducer) and reducer.limits.allows_threads
+        uses_all_processors = self.fills_cluster and is_parallel and bool(reducer.request.search)
+        return not uses_all_processors or snapshot.has_archive
+
+    def _add_windows(self, snapshot: Snapshot, pool: Executor) -> None:
+        """Add windows to the reducer from the cursor on, until the scan is done, late or cancelled, or grows large."""
+        reducer = self.reducer
+        limits = reducer.limits
+        is_parallel = isinstance(reducer, ParallelReducer) and limits.allows_threads
+        searches_texts = searching.reads_texts(reducer.request.search)
+        reads_only_fields = is_parallel and not (searches_texts or reducer.reads_texts)
+        if reads_only_fields or not self._gains_by_division(snapshot):
+            # The first request of a scan normally returns early, so that the client can divide the rest among the
+            # nodes. That does not pay here. Fields, for example, may be in the cache of this node.
+            limits.end_as_usual()
+
+        planned = _windows(snapshot, reducer, self.cursor)
+        ahead = partial(self._windows_ahead, searches_texts=searches_texts)
+        started = deque[_Window]()
+        was_large = reducer.is_large()
+        is_first = True
+        while True:
+            began_s = time.monotonic()
+            # A late scan starts no further window, but still adds those that it has started. So does one whose state
+            # has just become large, because it must wait for its turn. Each call makes at least one window's progress.
+            if is_first or not (limits.is_late() or (reducer.is_large() and not was_large)):
+                while _has_room(started, ahead() if is_parallel else 0) and (next_window := next(planned, None)):
+                    started.append(self._start(next_window, pool if is_parallel else None))
+            is_first = False
+            if not started:
+                return
+
+            window = started.popleft()
+            reducer.is_last_window = not started and limits.is_late()
+            stop_inside = window.add()
+            self.unmatched += window.unmatched
+            self._added_windows += 1
+            self.cursor = stop_inside or window.end
+            self.is_done = bool(stop_inside) or window.end is None or reducer.is_full()
+            if self.is_done or limits.budget.is_cancelled:
+                return
+            if not started and not limits.may_grow(time.monotonic() - began_s) and reducer.is_heavy():
+                planned = _windows(snapshot, reducer, self.cursor)  # These begin small again.
+
+    def _windows_ahead(self, *, searches_texts: bool) -> int:
+        """How many windows other threads may read beyond the next one. The number grows as the scan goes on."""
+        if self.reducer.limits.is_contended():  # A turn lasts until all its windows are added.
+            return 0
+        if searches_texts:
+            return min(2 * self._added_windows, threads.THREADS)
+        if self._has_joined:  # Such a window may be a single batch, which occupies only one thread.
+            return threads.THREADS
+        # Without a search in texts, a reply is often full after a few windows, which wastes those ahead.
+        return min(self._added_windows // 2, threads.THREADS)
+
+    def _start(self, window: ScanWindow, pool: Executor | None) -> _Window:
+        """Hand the long batches of a window to the threads of `pool`. All other work waits for the result's `add`."""
+        reducer = self.reducer
+        search = reducer.request.search
+        unmatched: list[pa.Array] = []
+
+        def after_stages(batch: Batch, limits: ScanLimits = reducer.limits) -> Batch:
+            """The batch with the fields that the search's stages add. It also feeds the checks for hints."""
+            for piece in batch.pieces:
+                reducer.omissions.add(piece, limits.budget)
+            if not stages_of(search):
+                reducer.readability.add(batch, limits.budget)
+                return batch
+            extracted = searching.staged(batch, search, limits)
+            reducer.readability.add(extracted, limits.budget)
+            if extracted.unmatched.true_count:
+                keys = batch.ids() if reducer.stops_at_ids else batch.times()  # times are faster to read
+                unmatched.append(keys.filter(extracted.unmatched))
+            return extracted
+
+        if not (pool and isinstance(reducer, ParallelReducer)):
+            return _Window(lambda: reducer.add(map(after_stages, window.batches)), window.end, unmatched)
+
+        def prepare(batch: Batch, limits: ScanLimits) -> object:
+            return reducer.prepare(after_stages(batch, limits), limits)
+
+        # Calling an item gives a prepared batch: it either waits for a thread, or does the work itself.
+        results: list[Callable[[], object]] = []
+        threaded_rows = 0
+        for batch in window.batches:
+            batch.caches_texts = False  # no message is decoded afterwards
+            work = partial(prepare, batch, reducer.limits.fork())
+            if self._is_worth_a_thread(batch):
+                results.append(pool.submit(work).result)
+                threaded_rows += len(batch)
+                self._has_joined |= len(batch.pieces) > 1
+            else:
+                results.append(work)
+        return _Window(lambda: reducer.merge([result() for result in results]), window.end, unmatched, threaded_rows)
+
+    def _is_worth_a_thread(self, batch: Batch) -> bool:
+        reads_texts = self.reducer.reads_texts or searching.reads_texts(self.reducer.request.search)
+        least_rows = THREAD_ROWS if reads_texts else FIELD_ROWS_FACTOR * THREAD_ROWS
+        if not batch.allows_threads or len(batch) < least_rows:
+            return False
+        if not (batch.index and batch.is_whole_part) or stages_of(self.reducer.request.search):
+            return True
+        return not self.reducer.is_summarised(batch.index)
+
+
+def _has_room(started: Sequence[_Window], ahead: int) -> bool:
+    """True if another window may be started. In a large segment, one window keeps all threads busy for a while."""
+    rows_ahead = sum(window.threaded_rows for window in itertools.islice(started, 1, None))
+    return len(started) <= ahead and rows_ahead < AHEAD_ROWS
+
+
+def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> Iterator[ScanWindow]:
+    """The windows of a reducer's request from a cursor on, without the parts that their indexes rule out."""
+    request = reducer.request
+    search = request.search
+    indexed_search = search if pruning.uses_indexes(search) else NO_SEARCH
+    index_allows = pruning.pruner_of(condition_of(indexed_search))
+
+    def may_match(part: PartIndex) -> bool:
+        if index_allows(part):
+            return True
+        # The checks for hints must cover the whole range, so they also learn of the parts that the scan skips.
+        reducer.readability.add_skipped(part)
+        reducer.omissions.add_part(part)
+        return False
+
+    joins = joining.plan(reducer)
+    shortcuts = Shortcuts(
+        may_match, cost=pruning.cost_of(indexed_search), joined_fields=joins.fields, joined_rows=joins.rows
+    )
+    if not stages_of(search):  # an index knows nothing about extracted fields
+        shortcuts = shortcuts._replace(is_summarised=reducer.is_summarised)
+
+    after = request.after
+    before = request.before or ABOVE_ALL
+    if cursor and request.newest_first:
+        before = cursor
+    elif cursor:
+        after = cursor
+    filter_cost = search_cost(search) + reducer.condition_cost
+    begins_small = reducer.limits.is_contended() and reducer.is_heavy()
+    return snapshot.windows(
+        after,
+        before,
+        newest_first=request.newest_first,
+        cost=reducer.limits.admit(filter_cost) + reducer.cost,
+        usual_cost=reducer.limits.expect(filter_cost) + reducer.cost,
+        reads_texts=reducer.reads_texts or searching.reads_texts(search),
+        likely_end=reducer.likely_end,
+        reads_all=reducer.reads_all and not begins_small,
+        shortcuts=shortcuts,
+    )
+
+
+def _count_unmatched(arrays: Sequence[pa.Array], reducer: Reducer[Any], cursor: str | None) -> Unmatched:
+    """Count the messages that did not fit a stage, given their ids or times.
+
+    A scan looks beyond its cursor, and a client may use only the start of a reply. So they are counted up to each
+    cursor at which a response can end, and the next response counts none of them again.
+
+    Returns: pairs of such a cursor and the number of messages since the previous one, if there are any. The cursor ""
+        stands for the end of the range.
+    """
+    keys = pa.concat_arrays(arrays).sort()
+    value_of = methodcaller("as_py")
+
+    def total_until(stop: str) -> int:
+        if not stop:
+            return len(keys)
+        bound = stop if reducer.stops_at_ids else ids.time_ms(stop)
+        if reducer.request.newest_first:
+            return len(keys) - bisect.bisect_left(keys, bound, key=value_of)
+        return bisect.bisect_right(keys, bound, key=value_of)
+
+    stops = [*reducer.stops(cursor), cursor or ""]
+    totals = itertools.pairwise([0, *map(total_until, stops)])
+    return tuple(
+        (stop, total - earlier) for stop, (earlier, total) in zip(stops, totals, strict=True) if total > earlier
+    )

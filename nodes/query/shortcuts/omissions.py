@@ -1,0 +1,84 @@
+"""Checks during a scan that its search has no omission (`common.query.omissions`), which spares the facade a search."""
+
+from functools import cache
+
+from common.protocol.messages import BaseScan, Count, Read
+from common.protocol.search import Search, condition_of
+from common.protocol.tables import Tabulate
+from common.query import tree
+from common.query.cost import TimeBudget
+from common.query.omissions import Omission, omissions_of
+from common.query.steps import ALL_MS
+from common.query.text import folded
+from nodes.query.evaluation import filters, sources
+from nodes.query.evaluation.steps import Steps
+from nodes.query.shortcuts import pruning
+from nodes.query.shortcuts.cubes import CubeCounter
+from nodes.storage.batch import Batch
+from nodes.storage.index import TEXT_COLUMN, PartIndex
+
+
+class OmissionCheck:
+    """Checks the batches and the skipped parts of a scan until one may have an omission. Any thread may call it.
+
+    Of a file it reads only the index, so it never makes a scan decode or fetch more.
+
+    Attributes:
+        omits_nothing: no term has missed a message so far that it was meant to find; None if nothing is checked.
+    """
+
+    def __init__(self, request: BaseScan) -> None:
+        gets_hints = isinstance(request, Read | Count | Tabulate) and pruning.uses_indexes(request.search)
+        self._omissions = omissions_of(condition_of(request.search)) if gets_hints else []
+        self.omits_nothing = True if self._omissions else None
+        self._counter_of = cache(_counter_of)
+
+        # Most parts have no text with `name=`. That fact is cached, and rules out the pairs for every value.
+        self._prefixes = {folded(f"{term.subject}=") for term, _, pair in self._omissions if pair}
+        self._not_pairs = [omission for omission in self._omissions if not omission.pair]
+
+    def add_part(self, part: PartIndex) -> None:
+        """Check all messages of a part, by its index alone."""
+        if not self.omits_nothing:
+            return
+        may_have_pairs = any(_may_have_prefix(prefix, part) for prefix in self._prefixes)
+        for omission in self._omissions if may_have_pairs else self._not_pairs:
+            if self._may_miss(omission, part):
+                self.omits_nothing = False
+                return
+
+    def add(self, batch: Batch, budget: TimeBudget) -> None:
+        """Check a batch of stored messages. Only unsealed ones are evaluated; for a file, its index must do."""
+        if not self.omits_nothing:
+            return
+        if batch.index:
+            self.add_part(batch.index)
+        elif batch.allows_threads:  # It is from a file without an index, so nothing can be ruled out.
+            self.omits_nothing = False
+        else:
+            missed = tree.Or(tuple(omission.missed for omission in self._omissions))
+            if filters.Evaluator(batch, None, budget, 0).evaluate(missed).true_count:
+                self.omits_nothing = False
+
+    def _may_miss(self, omission: Omission, part: PartIndex) -> bool:
+        """False if the index proves that the term misses no message of a part. The cheaper proofs come first."""
+        term, meant, pair = omission
+        is_source = not pair and isinstance(meant, tree.Term)  # the same term on `@service` or `@host`
+        if is_source and sources.is_named_by(str(term.subject), part):
+            return False
+        if not pruning.may_match(omission.missed, part):
+            return False
+        # The index may have a cube, a table of counts by field values, that counts the missed messages exactly.
+        missed_counts = self._counter_of(omission).steps(part)
+        if missed_counts is None:
+            return True
+        return bool(missed_counts)
+
+
+def _may_have_prefix(prefix: str, part: PartIndex) -> bool:
+    return not part.is_proven(f"no text has {prefix}", lambda: not part.may_contain(TEXT_COLUMN, prefix))
+
+
+def _counter_of(omission: Omission) -> CubeCounter:
+    """A counter of the messages that an omission's term misses, in one step for all time and without groups."""
+    return CubeCounter(Search.of(omission.missed), Steps(ALL_MS, "").at, ())

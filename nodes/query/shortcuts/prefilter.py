@@ -1,0 +1,161 @@
+"""Evaluates many searches on one batch, with the results of `filters`.
+
+Equal terms are evaluated once. Texts are folded once and pass a prefilter: a tree of regular expressions, whose root
+has the keywords of all terms, and whose children divide them. A term tests only the texts that reach its leaf.
+
+A text is *folded* if it is normalised for comparisons that ignore case. The *keywords* of a term are words of which
+every matching text contains at least one.
+"""
+
+import functools
+import math
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import re2
+
+from common.protocol.search import Search, condition_of, stages_of
+from common.query import tree, words
+from common.query.arrow import strings
+from common.query.arrow.columns import constant
+from common.query.cost import TimeBudget
+from common.query.tree import Builtin
+from nodes.query.evaluation import filters, searching
+from nodes.query.shortcuts import pruning, substrings
+from nodes.storage.batch import Batch
+
+BRANCHES = 6  # A node of a prefilter divides its terms among this many children.
+REGEX_TERMS = 216  # limit on the terms of one expression, whose automaton must stay small
+FEW_BYTES = 50_000  # in so little text, looking for each word is faster than compiling an expression
+
+
+class _RegexNode(NamedTuple):
+    """A regular expression for the keywords of some terms. Each child covers a subset of these terms."""
+
+    expression: str
+    terms: Sequence[tree.Term]
+    children: "Sequence[_RegexNode]"
+
+
+class Prefilter(NamedTuple):
+    """Skips texts that no search can match. A text can match a term only if it contains one of its keywords."""
+
+    keywords: dict[tree.Term, tuple[bytes, ...]]
+    roots: Sequence[_RegexNode]
+
+
+@functools.lru_cache(maxsize=16)
+def prefilter_of(searches: frozenset[Search]) -> Prefilter:
+    """The prefilter for some valid searches. It covers those of their terms on texts that require a keyword."""
+    keywords: dict[tree.Term, Sequence[str]] = {}
+    for search in sorted(filter(pruning.uses_indexes, searches)):
+        for term, _ in tree.terms(condition_of(search)):
+            # The prefilter sees texts without their colours, so it cannot serve a term that looks for colours.
+            if tree.ignores_colours(term) and term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
+                term_keywords = substrings.keywords(words.required_by(term))
+                if term_keywords:
+                    keywords[term] = term_keywords
+
+    def nodes_of(terms: Sequence[tree.Term], terms_per_node: int) -> list[_RegexNode]:
+        nodes = []
+        for start in range(0, len(terms), terms_per_node):
+            node_terms = terms[start : start + terms_per_node]
+            alternatives = {re2.escape(word) for term in node_terms for word in keywords[term]}
+            children = []
+            if len(node_terms) > BRANCHES:
+                children = nodes_of(node_terms, math.ceil(len(node_terms) / BRANCHES))
+            nodes.append(_RegexNode("|".join(sorted(alternatives)), node_terms, children))
+        return nodes
+
+    encoded = {term: tuple(word.encode() for word in term_keywords) for term, term_keywords in keywords.items()}
+    return Prefilter(encoded, nodes_of(list(keywords), REGEX_TERMS))
+
+
+class _Candidates(NamedTuple):
+    """The indices of some values of a column, and these values folded and without colours."""
+
+    rows: pa.Array
+    folded: pa.Array
+
+
+class SharedFilter(filters.Evaluator):
+    """Evaluates the searches of a prefilter on a batch; the budget pays only for the work that is not shared."""
+
+    def __init__(self, batch: Batch, prefilter: Prefilter, budget: TimeBudget) -> None:
+        super().__init__(batch, None, budget, filters.FOLDED_SLICES)
+        self._prefilter = prefilter
+        self._masks: dict[tree.Term, pa.Array] = {}
+        self._candidates_of: dict[tuple[int, ...], tuple[pa.Array, dict[tree.Term, _Candidates]]] = {}
+
+    def matches(self, search: Search) -> tuple[Batch, pa.Array]:
+        """The batch with the fields that a search extracts, and its matches; raises OverrunError beyond the budget."""
+        batch, condition = self._batch, condition_of(search)
+        if batch.index and pruning.uses_indexes(search) and not pruning.may_match(condition, batch.index):
+            return batch, constant(len(batch), value=False)
+        mask = self.evaluate(condition)
+        if not (stages_of(search) and mask.true_count):
+            return batch, mask
+        extracted = searching.after_stages(batch, mask, search, self._budget)
+        return extracted, extracted.mask
+
+    def everything(self) -> tuple[Batch, pa.Array]:
+        """Like `matches`, for a search without conditions."""
+        return self._batch, constant(len(self._batch), value=True)
+
+    def evaluate(self, condition: tree.Condition, wanted: pa.Array | None = None) -> pa.Array:
+        """Tests a term on all messages, because other searches reuse the result."""
+        if not isinstance(condition, tree.Term):
+            return super().evaluate(condition, wanted)
+        if condition not in self._masks:
+            self._masks[condition] = super().evaluate(condition)
+        return self._masks[condition]
+
+    def _test_column(self, term: tree.Term, column: pa.Array) -> pa.Array:
+        """Whether each value of a column passes a term. Only the values that pass the prefilter are tested."""
+        if term not in self._prefilter.keywords or not len(column):
+            return super()._test_column(term, column)
+        is_encoded = isinstance(column, pa.DictionaryArray)
+        values = column.dictionary if is_encoded else column
+        if not len(values):
+            return constant(len(column), value=False)
+        candidates = self._candidates(values).get(term)
+        if candidates is None:
+            return constant(len(column), value=False)
+        if isinstance(term, tree.Contains) and len(term.text) < filters.LONG_WORD:
+            # The candidates are folded already, which the inherited test would do again.
+            with self._budget:
+                passes = pc.match_substring_regex(candidates.folded, re2.escape(term.text))
+        else:
+            passes = super()._test_column(term, values.take(candidates.rows))
+        results = pc.scatter(passes, candidates.rows, max_index=len(values) - 1).fill_null(fill_value=False)
+        return filters.by_row(results, column.indices) if is_encoded else results
+
+    def _candidates(self, values: pa.Array) -> dict[tree.Term, _Candidates]:
+        """For each term of the prefilter that some values may pass, those values."""
+        key = strings.identity(values)
+        if key not in self._candidates_of:
+            by_term: dict[tree.Term, _Candidates] = {}
+            everything = _Candidates(pa.arange(0, len(values)), strings.folded(strings.without_colours(values)))
+            for node in self._prefilter.roots:
+                self._narrow(node, everything, by_term)
+            self._candidates_of[key] = values, by_term  # with `values`, so that their address is not reused
+        return self._candidates_of[key][1]
+
+    def _narrow(self, node: _RegexNode, candidates: _Candidates, by_term: dict[tree.Term, _Candidates]) -> None:
+        """Pass some values down from a node, and add to `by_term` the candidates of each of its terms that has any."""
+        if strings.content(candidates.folded).size > FEW_BYTES:
+            passes = pc.match_substring_regex(candidates.folded, node.expression)
+            if not passes.true_count:
+                return
+            if passes.true_count < filters.MOSTLY * len(passes):
+                candidates = _Candidates(candidates.rows.filter(passes), candidates.folded.filter(passes))
+            if node.children:
+                for child in node.children:
+                    self._narrow(child, candidates, by_term)
+                return
+        # This is a leaf, or little text is left. A term gets all remaining values if any of them has a keyword.
+        joined = strings.content(candidates.folded).to_pybytes()
+        keywords = self._prefilter.keywords
+        by_term |= {term: candidates for term in node.terms if any(word in joined for word in keywords[term])}

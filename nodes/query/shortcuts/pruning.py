@@ -1,0 +1,344 @@
+"""Uses the index of a part of a file to skip rows and columns that cannot match. It never skips a possible match.
+
+A *term* is a leaf of a search's condition, and its *subject* is what it tests: a field, the text, the level, and so on.
+Each `may_…` function returns False only if the index proves that nothing matches. True promises nothing.
+
+The index lists the values of each field that has few. For other columns it has the *shapes*, which are the distinct
+values with "0" for each number and id, and filters that tell which numbers and ids are absent.
+"""
+
+import functools
+import re
+from collections.abc import Callable, Iterable
+from typing import TypeVar, cast
+
+import pyarrow as pa
+import pyarrow.compute as pc
+from msgspec.structs import replace
+
+from common.formats.colours import without_colours
+from common.protocol.search import Search, condition_of
+from common.query import tree, words
+from common.query.cost import term_cost
+from common.query.labels import Label, label_of
+from common.query.loki import required as loki_required
+from common.query.sources import is_denial, name_in
+from common.query.text import LAYOUT, composed, folded
+from common.query.tree import Builtin
+from common.query.words import Words
+from common.topics import shown_name
+from nodes.query.evaluation import labels, parsing_terms, sources
+from nodes.query.evaluation.pushed import subjects as pushed_subjects
+from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
+
+# Work on an index has no time budget, so it is bounded instead.
+MOST_WORDS = 200  # A search with more words uses no index. A term counts as at least one word.
+PYTHON_COST = 32  # Only a term of up to this cost is tested in Python on the listed values of a field.
+PYTHON_VALUES = 32  # And it is tested only if the field has at most this many values.
+
+KeyT = TypeVar("KeyT")
+T = TypeVar("T")
+
+_IN_NUMBER_OR_BOOLEAN = re.compile("[-+.0-9e]+|[true]+|[false]+")
+_FALSE = pa.scalar(value=False)
+
+
+def _once_per_part(function: Callable[[KeyT, PartIndex], T]) -> Callable[[KeyT, PartIndex], T]:
+    """Keep the results while the snapshot of a part lasts: planning a window and filtering it ask the same."""
+
+    @functools.wraps(function)
+    def cached(key: KeyT, part: PartIndex) -> T:
+        if (result := part.verdicts.get((function, key))) is None:
+            result = part.verdicts[function, key] = function(key, part)
+        return cast("T", result)
+
+    return cached
+
+
+@functools.lru_cache(maxsize=256)
+def uses_indexes(search: Search) -> bool:
+    """False if a search has too many words to use indexes."""
+    return _count_words(term for term, _ in tree.terms(condition_of(search))) <= MOST_WORDS
+
+
+@functools.lru_cache(maxsize=256)
+def cost_of(search: Search) -> int:
+    """The work of `may_match`, in look-ups of one word. A term is tested once, however often it occurs."""
+    return max(1, _count_words({term for term, _ in tree.terms(condition_of(search))}))
+
+
+def _count_words(terms: Iterable[tree.Term]) -> int:
+    return sum(max(1, len(list(words.required_by(term)))) for term in terms if not isinstance(term, tree.HasElement))
+
+
+def may_match(condition: tree.Condition, part: PartIndex) -> bool:
+    """False if no message of a part meets a condition."""
+    return pruner_of(condition)(part)
+
+
+@functools.lru_cache(maxsize=1_024)
+def pruner_of(condition: tree.Condition) -> Callable[[PartIndex], bool]:
+    """`may_match` for one condition. A scan asks it about each part, so the tree is taken apart only once."""
+    match condition:
+        case tree.And((operand,)) | tree.Or((operand,)):
+            return pruner_of(operand)
+        case tree.And(operands):
+            return functools.partial(_all_allow, tuple(map(pruner_of, operands)))
+        case tree.Or(operands):
+            return functools.partial(_any_allows, tuple(map(pruner_of, operands)))
+        case tree.Not(operand):
+            return lambda part: not all_match(operand, part)
+    return functools.partial(may_pass, condition)
+
+
+def _all_allow(pruners: Iterable[Callable[[PartIndex], bool]], part: PartIndex) -> bool:
+    for allows in pruners:  # noqa: SIM110 (twice as fast as a generator)
+        if not allows(part):
+            return False
+    return True
+
+
+def _any_allows(pruners: Iterable[Callable[[PartIndex], bool]], part: PartIndex) -> bool:
+    for allows in pruners:  # noqa: SIM110
+        if allows(part):
+            return True
+    return False
+
+
+def all_match(condition: tree.Condition, part: PartIndex) -> bool:
+    """True if the index shows that every message of a part meets a condition. False promises nothing."""
+    match condition:
+        case tree.And(operands):
+            return all(all_match(operand, part) for operand in operands)
+        case tree.Or(operands):
+            return any(all_match(operand, part) for operand in operands)
+        case tree.Not(operand):
+            return not may_match(operand, part)
+        case tree.Contains(str(field), "") if not label_of(field):
+            return part.has_everywhere(field)
+    return all_pass(condition, part)
+
+
+def all_pass(term: tree.Term, part: PartIndex) -> bool:
+    """True if the index shows that every message of a part passes a term, as when all are from the wanted service."""
+    subject = term.subject
+    if isinstance(term, tree.IsNumber) or not is_cheap(term):  # the index does not know the types of values
+        return False
+    if label := label_of(subject):
+        return _all_pass_label(term, label, part)
+    if isinstance(subject, str):
+        # A name that has several Unicode compositions may stand for more than one field.
+        values = _values_everywhere(subject, part) if subject.isascii() else []
+        return bool(values) and all(map(term.passes, values))
+    if subject in (Builtin.SERVICE, Builtin.HOST) and (fields := sources.fields_in(part, subject)):
+        field = fields[0]  # It overrules the others, provided that it gives each message a name.
+        names = [name_in(field, value) for value in _values_everywhere(field, part)]
+        return bool(names) and all(name and not is_denial(field, name) and term.passes(name) for name in names)
+    return False
+
+
+def _all_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
+    """True if one field gives each message this label, and all its values pass."""
+    if not (field := pushed_subjects.only_source(part, label)):
+        return False
+    known = part.values(field)
+    is_quick = len(known.values) <= PYTHON_VALUES or term == tree.Contains(term.subject, "")
+    return known.is_complete and is_quick and all(value and term.passes(value) for value in known.values)
+
+
+def _values_everywhere(field: str, part: PartIndex) -> list[str]:
+    """All values of a field, if each message has it and they are few; otherwise none."""
+    values = part.few_values(field, PYTHON_VALUES)
+    return values if values and part.has_everywhere(field) else []
+
+
+@_once_per_part
+def may_pass(term: tree.Term, part: PartIndex) -> bool:  # noqa: PLR0911 (one for each kind of subject)
+    """False if no message of a part passes a term."""
+    subject = term.subject
+    if isinstance(term, tree.IsNumber):
+        return bool(columns_for(term, part))
+    if subject in tree.ERROR_DIMENSIONS:
+        return True
+    if subject is Builtin.JSON_LINE:
+        fields = labels.fields_in(part)
+        return fields is None or may_match(loki_required.for_json_line(term, tuple(fields)), part)
+    if label := label_of(subject):
+        return _may_pass_label(term, label, part)
+    if isinstance(subject, str):
+        return may_pass_field(term, subject, part)
+    if subject in (Builtin.SERVICE, Builtin.HOST):
+        return _may_pass_service_or_host(term, part)
+    if subject in (Builtin.LEVEL, Builtin.TOPIC):
+        values = part.levels() if subject is Builtin.LEVEL else [shown_name(part.topic)]
+        return not is_cheap(term) or any(map(term.accepts, values))
+    return bool(columns_for(term, part))  # The term tests the text, or all texts.
+
+
+def _may_pass_service_or_host(term: tree.Term, part: PartIndex) -> bool:
+    """False if neither the fields nor the texts of a part give a name that passes a term."""
+    if any(_may_name(term, field, part) for field in sources.fields_in(part, term.subject)):
+        return True
+    if not sources.needs_texts(part, term.subject):
+        return False
+    # A name that comes from a text is a piece of that text. For other terms than equality, any text may do.
+    name = term.text if isinstance(term, tree.Equals) else ""
+    return may_pass(tree.Contains(Builtin.TEXT, name), part)
+
+
+@_once_per_part
+def columns_for(term: tree.Term, part: PartIndex) -> list[str]:
+    """The columns in which a number, or a term about the text or all texts, may match."""
+    if isinstance(term, tree.IsNumber):
+        return _columns_with_number(term, part)
+    columns = [TEXT_COLUMN] if term.subject is Builtin.TEXT else part.entry.text_columns
+    if isinstance(term, tree.Contains):  # the usual search rules out most columns by this alone
+        columns = part.candidates_for_word(columns, term.text)
+        if term.subject is Builtin.ANY_VALUE and _IN_NUMBER_OR_BOOLEAN.fullmatch(term.text):
+            columns += [FIELD + name for name in part.entry.fields if FIELD + name not in part.entry.text_columns]
+    return [column for column in columns if may_pass_column(term, column, part)]
+
+
+def _may_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
+    if not label.reading or part.lacks(LAYOUT):
+        return _may_pass_stored_label(term, label, part)
+    if pushed_subjects.may_have_value(part, label) and may_match(loki_required.for_term(term, label), part):
+        # The texts of a proxy may name every service, so the words alone do not rule out its run.
+        known = None if label.or_text else pushed_subjects.sources_in(part, label)
+        return known is None or _may_pass_sources(term, label, known, part)
+    return not part.has_everywhere(LAYOUT) and _may_pass_stored_label(term, label, part)
+
+
+def _may_pass_stored_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
+    # The index knows a message only with the escapes of its wrapper, and a rebuilt line only in pieces.
+    if label.wrapper_start is not None or label.reads_rebuilt_line:
+        return True
+    if (known := labels.sources_in(part, label)) is not None:
+        return _may_pass_sources(term, label, known, part)
+    if label.origin:
+        return True
+    in_columns = _may_pass_sources(term, label, label.sources(part.entry.fields), part)
+    return in_columns or may_pass_column(term, OVERFLOW_COLUMN, part)
+
+
+def _may_pass_sources(term: tree.Term, label: Label, subjects: Iterable[tree.Subject], part: PartIndex) -> bool:
+    """False if neither the default of a label nor a value of some of its sources passes a term."""
+    if label.default and (not is_cheap(term) or term.accepts(label.default)):
+        return True
+    return any(may_pass(replace(term, subject=subject), part) for subject in subjects)
+
+
+def _may_name(term: tree.Term, field: str, part: PartIndex) -> bool:
+    """False if no service or host that a field names passes a term."""
+    if field not in part.entry.fields or not is_cheap(term):
+        return True
+    if values := part.few_values(field, PYTHON_VALUES):
+        names = (name_in(field, value) for value in values)
+        return any(name is not None and term.passes(name) for name in names)
+    if isinstance(term, tree.Equals):  # The name is a piece of the field's value.
+        return may_pass_field(tree.Contains(field, term.text), field, part)
+    return True
+
+
+@functools.lru_cache(maxsize=1_024)
+def is_cheap(term: tree.Term) -> bool:
+    """True if `term.accepts` may be called for each value in an index."""
+    return term_cost(term) <= PYTHON_COST
+
+
+@functools.lru_cache(maxsize=64)
+def _test_of(term: tree.Term) -> Callable[[str], bool]:
+    """`term.accepts` with a cache, because most parts have the same few values."""
+    return functools.lru_cache(maxsize=2 * PYTHON_VALUES)(term.accepts)
+
+
+def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
+    """False if no value of a field passes a term."""
+    if not name.isascii():  # it may be stored in another composition
+        return True
+    if name not in part.entry.fields:
+        return not part.lacks(name) and may_pass_column(term, OVERFLOW_COLUMN, part)
+    # These terms are often ruled out before the values are loaded. Each `name=value` also has a HasElement.
+    if isinstance(term, tree.HasElement | tree.Compare) and not parsing_terms.may_pass(term, FIELD + name, part):
+        return False
+    if is_cheap(term) and (values := part.few_values(name, PYTHON_VALUES)):
+        plain = map(without_colours, values) if part.may_have_colours(FIELD + name) else ()
+        return any(map(_test_of(term), (*values, *plain)))  # both, because the term may stand for one on a label
+    return may_pass_column(term, FIELD + name, part)
+
+
+def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
+    """False if the shapes, the filters or the values of a column show that none of its values passes a term."""
+    if isinstance(term, tree.OneOf):
+        return _may_be_one_of(term, column, part)
+    if isinstance(term, tree.ParsingTerm) and not parsing_terms.may_pass(term, column, part):
+        return False
+    required = words.required_by(term)
+    if not _holds(required, functools.partial(part.may_contain, column)):
+        return False
+    if column == TEXT_COLUMN and not _may_share_a_shape(required, part):
+        return False
+    return _may_have_value(term, required, column, part)
+
+
+def _may_be_one_of(term: tree.OneOf, column: str, part: PartIndex) -> bool:
+    if column.startswith(FIELD) and (known := part.values(column.removeprefix(FIELD))).is_complete:
+        return not set(term.values).isdisjoint(known.values)
+    equalities = (tree.Equals(term.subject, folded(value)) for value in term.values)
+    return len(term.values) > words.MOST_WORDS or any(may_pass_column(equal, column, part) for equal in equalities)
+
+
+def _may_have_value(term: tree.Term, required: Words, column: str, part: PartIndex) -> bool:
+    """False if the listed values of a column, or the filters of its whole values, rule a term out."""
+    if isinstance(term, tree.Equals):
+        return part.may_equal(column, term.text)
+    values = part.folded_values(column.removeprefix(FIELD)) if column.startswith(FIELD) and required.items else None
+    return values is None or _holds(required, lambda word: word.encode() in values)
+
+
+def _columns_with_number(term: tree.IsNumber, part: PartIndex) -> list[str]:
+    """The columns of fields, and the overflow, that may have a value with the spelling of a number."""
+    entry = part.entry
+    names = (name for name in entry.fields if term.subject is Builtin.ANY_TEXT or term.subject == composed(name))
+    columns = [FIELD + name for name in names]
+    if entry.may_have_overflow:
+        columns.append(OVERFLOW_COLUMN)
+    return [
+        column
+        for spelling in dict.fromkeys(term.spellings)
+        for column in part.candidates_for_number(columns, spelling)
+        if may_pass_column(tree.Equals(term.subject, spelling), column, part)
+    ]
+
+
+def by_shape(term: tree.Term, distinct: pa.Array, part: PartIndex) -> tuple[pa.Array, pa.Array]:
+    """Two masks over the `distinct` shapes: all texts of the shape pass the term, or they must be tested."""
+    possible = _shapes_with(words.required_by(term), part)
+    passes = part.shapes_proving(term.text) if isinstance(term, tree.Contains) else None
+    if passes is None:
+        return pa.repeat(_FALSE, len(distinct)), possible
+    return passes, pc.and_not(possible, passes)
+
+
+def _may_share_a_shape(required: Words, part: PartIndex) -> bool:
+    """False if no single text has all that is required. Among many shapes, each word alone often occurs."""
+    if len(list(required)) <= 1 or part.shapes(TEXT_COLUMN) is None:
+        return True
+    return bool(_shapes_with(required, part).true_count)
+
+
+@_once_per_part
+def _shapes_with(required: Words | str, part: PartIndex) -> pa.Array:
+    """Whether the texts of each of the distinct shapes may have some words."""
+    if isinstance(required, str):
+        return part.shapes_allowing(required)
+    if not required.items:
+        return pa.repeat(pa.scalar(required.needs_all, pa.bool_()), len(part.distinct_shapes()))
+    masks = (_shapes_with(item, part) for item in required.items)
+    return functools.reduce(pc.and_ if required.needs_all else pc.or_, masks)
+
+
+def _holds(required: Words | str, has: Callable[[str], bool]) -> bool:
+    if isinstance(required, str):
+        return has(required)
+    return (all if required.needs_all else any)(_holds(item, has) for item in required.items)

@@ -1,0 +1,118 @@
+"""Drops the messages that cannot be among the first of `sort NUMBER | limit N`, before their other columns are read.
+
+Once a scan has N rows, the last of them is the *threshold*. Few later messages reach it, and the bounds in an index
+mostly show that without a read. This only saves work: the stages still sort and limit the rows that are left.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple, Self
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common import ids
+from common.query.arrow import columns
+from common.query.schema import ID, SortKey
+from common.query.stages.base import Stage
+from common.query.stages.fields import SelectFields
+from common.query.stages.limit import Limit
+from common.query.stages.sort import Sort
+from common.query.tree import Subject
+from nodes.query.evaluation.dimensions import is_stored_name
+from nodes.query.evaluation.rows import BatchRows
+from nodes.storage.index import FIELD, PartIndex
+
+MOST_ROWS = 10_000  # With a higher limit, nearly every batch has rows that reach the threshold.
+
+
+class _Threshold(NamedTuple):
+    """The first sort key of a row, as it is stored and as a number, and the time of that row."""
+
+    cell: pa.Scalar
+    number: float
+    time_ms: int
+
+
+class SortRanking:
+    """The threshold of one scan. Only the scan's thread changes it, and any earlier one stays valid.
+
+    Attributes:
+        key: the first key of the sort.
+        limit: the number of rows that are wanted.
+    """
+
+    def __init__(self, sort: Sort, limit: int) -> None:
+        self.key = sort.keys[0]
+        self._has_one_key = len(sort.keys) == 1
+        self.limit = limit
+        self._reaches = pc.greater_equal if self.key.descending else pc.less_equal
+        self._threshold: _Threshold | None = None
+
+    @classmethod
+    def of(cls, stages: Sequence[Stage]) -> Self | None:
+        """The ranking for stages that only sort and then limit; None for any others."""
+        match stages:
+            case [Sort() as sort, limit] | [Sort() as sort, SelectFields(), limit]:
+                if type(limit) is Limit and 0 < limit.rows <= MOST_ROWS and isinstance(sort.keys[0].subject, str):
+                    return cls(sort, limit.rows)
+        return None
+
+    def update(self, first_rows: pa.Table) -> None:
+        """Take the threshold from the rows that the limit has kept so far, which may be in any order."""
+        if len(first_rows) < self.limit or self.key.column not in first_rows.column_names:
+            return
+        last = first_rows.take(pc.sort_indices(*columns.sortable(first_rows, [self.key, SortKey(ID)]))[-1:])
+        cells = last[self.key.column].combine_chunks()
+        number = _numbers_of(cells)[0].as_py()
+        if number is not None:
+            self._threshold = _Threshold(cells[0], number, ids.time_ms(last[ID][0].as_py()))
+
+    def narrow(self, rows: BatchRows, subject: Subject) -> None:
+        """Drop rows that enough others precede, in any thread. `subject` has the cells of the first key."""
+        threshold = self._threshold
+        if self.rules_out(rows.batch.stored.index, subject) and not rows.batch.is_changed(str(subject)):
+            rows.keep_none()
+            return
+
+        cells = rows.read(subject)
+        is_encoded = isinstance(cells, pa.DictionaryArray)
+        values = cells.dictionary if is_encoded else cells
+
+        def by_row(of_values: pa.Array) -> pa.Array:
+            return of_values.take(cells.indices) if is_encoded else of_values
+
+        numbers = _numbers_of(values)
+        if numbers.null_count and by_row(numbers).null_count > cells.null_count:
+            return  # Some cells are other texts. `sort` must see those among the numbers, because it warns of them.
+        if threshold:
+            is_candidate = self._reaches(numbers, threshold.number)
+            if self._has_one_key and rows.batch.time_bounds()[0] > threshold.time_ms:  # Later rows lose a tie.
+                is_candidate = pc.and_(is_candidate, pc.not_equal(values, threshold.cell))
+            if not is_candidate.true_count:
+                rows.keep_none()
+                return
+            numbers = columns.only(numbers, is_candidate)
+
+        # The batch itself may have enough rows to rule out its others.
+        numbers = by_row(numbers)
+        present = numbers.drop_null()
+        if len(present) > self.limit:
+            select = pc.top_k_unstable if self.key.descending else pc.bottom_k_unstable
+            last = present[select(present, self.limit)[-1].as_py()]
+            rows.keep_present(columns.only(numbers, self._reaches(numbers, last)))
+        elif threshold:
+            rows.keep_present(numbers)
+
+    def rules_out(self, part: PartIndex | None, subject: Subject) -> bool:
+        """True if the index shows that no stored value of a subject reaches the threshold."""
+        threshold = self._threshold
+        if not (threshold and part and isinstance(subject, str) and is_stored_name(subject)):
+            return False
+        if bounds := part.entry.number_bounds.get(FIELD + subject):
+            lowest, highest = bounds
+            return highest < threshold.number if self.key.descending else lowest > threshold.number
+        return part.lacks(subject)
+
+
+def _numbers_of(cells: pa.Array) -> pa.Array:
+    return cells if cells.type == pa.float64() else columns.spelled_numbers(cells)

@@ -1,0 +1,92 @@
+"""Checks during a scan that its comparisons can read all values.
+
+`took>5` silently misses a message with `took=fast`, because that value is *unreadable* as a number. A facade warns of
+this with an example, for which it needs a second search. It skips that search if the scan reports that there is none.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+
+from common.protocol.messages import BaseScan, Count, Read
+from common.protocol.search import staged_of
+from common.protocol.tables import Tabulate, decoded_plan
+from common.query import tree
+from common.query.cost import TimeBudget
+from common.query.plan import on_messages
+from common.query.readability import lenient, unreadable_tests
+from common.query.stages.extract import Extract
+from common.query.stages.where import Where
+from common.query.text import composed
+from nodes.query.evaluation import filters, parsing_terms
+from nodes.query.evaluation.staged import StagedBatch
+from nodes.query.shortcuts import pruning
+from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex
+
+
+class ReadabilityCheck:
+    """Looks at the batches and the skipped parts of a scan, in any thread, until its first doubt.
+
+    Attributes:
+        is_readable: all values that the request compares or sums up were readable so far; None if there are none.
+    """
+
+    def __init__(self, request: BaseScan) -> None:
+        staged = staged_of(request.search)
+        # Each pair has a term that finds unreadable values, and the full condition under which such a value counts.
+        self._tests: set[tuple[tree.Unreadable, tree.Condition]] = set()
+        for condition in _conditions(request):
+            self._tests.update(unreadable_tests(condition).items())
+        for stage in staged.stages:
+            self._tests.update(stage.unreadable_tests().items())
+
+        # These are the messages that the search may miss only because it cannot read one of their values.
+        has_unreadable_value = tree.Or(tuple(unreadable_tests(staged.condition).values()))
+        self._left_out = tree.And((has_unreadable_value, lenient(staged.condition)))
+
+        writes_by_field = Counter(name for stage in staged.stages for name in stage.writes())
+        can_tell = (
+            isinstance(request, Read | Count | Tabulate)
+            and all(isinstance(stage, Extract | Where) for stage in staged.stages)
+            and max(writes_by_field.values(), default=1) == 1  # otherwise a stage may replace an unreadable value
+            and not any(isinstance(term, tree.Unreadable) for term, _ in tree.terms(staged.conditions))
+        )
+        self.is_readable = can_tell if self._tests else None  # False makes the facade run its own search.
+
+    def add_skipped(self, part: PartIndex) -> None:
+        """Note a part that its index has ruled out, maybe because its values are unreadable."""
+        if self.is_readable and pruning.may_match(self._left_out, part):
+            self.is_readable = False
+
+    def add(self, batch: Batch, budget: TimeBudget) -> None:
+        """Note a batch, after the stages of the search."""
+        if self.is_readable and any(_has_unreadable(batch, term, test, budget) for term, test in self._tests):
+            self.is_readable = False
+
+
+def _conditions(request: BaseScan) -> Iterator[tree.Condition]:
+    """The conditions that a request applies to messages. A statistic reads its field as a comparison does."""
+    staged = staged_of(request.search)
+    yield from (staged.condition, *(condition for stage in staged.stages for condition in stage.conditions()))
+    if isinstance(request, Count) and request.of:
+        yield tree.Compare(composed(request.of), ">", "0")
+    if isinstance(request, Tabulate):
+        for stage in on_messages(decoded_plan(request.plan).stages):
+            yield from stage.conditions()
+
+
+def _has_unreadable(batch: Batch, term: tree.Unreadable, test: tree.Condition, budget: TimeBudget) -> bool:
+    if isinstance(batch, StagedBatch):
+        extracted = filters.Evaluator(batch.stored, None, budget, 0, fields=batch)
+        if term.subject in batch.extracted and extracted.evaluate(test, batch.extracted[str(term.subject)]).true_count:
+            return True
+        batch = batch.stored
+    if all(piece.index and not pruning.may_match(term, piece.index) for piece in batch.pieces):
+        return False
+    evaluator = filters.Evaluator(batch, batch.index, budget, 0)
+    if (unreadable := evaluator.evaluate(term)).true_count:
+        return bool(evaluator.evaluate(test, unreadable).true_count)
+    for piece in batch.pieces:
+        if piece.index and piece.is_whole_part:
+            parsing_terms.confirm_readable(term, piece.index)
+    return False
