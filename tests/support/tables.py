@@ -32,8 +32,8 @@ ARRIVAL = "the time of arrival"
 ID_TIME = 18  # so many characters of an id are its time
 
 
-def table(rows, *, sampled=False):
-    """A test with one case for each row. Of a costly table that is `sampled`, `make test` runs a quarter."""
+def table(rows):
+    """A test with one case for each row."""
     cases = {}
     for name, value in rows.items():
         assert value, name
@@ -43,7 +43,7 @@ def table(rows, *, sampled=False):
     def test(log, name):
         log.check(*cases[name])
 
-    return pytest.mark.sampled(test) if sampled else test
+    return test
 
 
 class Stored(NamedTuple):

@@ -71,7 +71,6 @@ def statuses(missing):
     return {line.split()[-1] for line in (line.partition(" {")[0] for line in missing) if "look for w0-" in line}
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("forgets", [False, True])
 def test_an_acknowledged_message_that_is_not_shown_is_missing(forgets):
     """Each acknowledged message is read alone and in the newest page, and recorded as missing if it is not there."""

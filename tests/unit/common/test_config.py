@@ -60,7 +60,6 @@ def test_the_packaged_file_has_the_ports_that_users_know(load):
     assert load(checkout + metrics + "[logs]\ntexts = true\n") == config.load(config.CHECKOUT)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("change", "message"),
     [
@@ -341,7 +340,6 @@ def test_a_running_process_follows_valid_edits_of_the_destinations_only(tmp_path
     assert live.is_invalid
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("tables", "message"),
     [
@@ -475,7 +473,6 @@ WEBHOOK = {"kind": "webhook", "url": "https://ops.test/"}
 LOGIN = {"user": "ann", "password_env": "PASSWORD"}
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("destination", "message"),
     [

@@ -7,7 +7,6 @@ from facade.api.responses import StreamSemaphore
 from facade.app import create_app
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("method", "path", "content_type", "sent", "status", "message"),
     [

@@ -101,7 +101,6 @@ def assemble(monkeypatch):
     scheduler.close()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("own", "registers"), [("127.0.0.1:5000", True), ("0.0.0.0:5000", False), (None, False)])
 def test_a_facade_registers_only_an_address_that_can_be_reached(assemble, own, registers):
     assemble(own)
@@ -154,7 +153,6 @@ def test_the_configured_topics_limits_and_filters_apply_to_posts(assemble):
     assert 413 == http.simulate_post("/facade", json={"msg": "x" * 21}).status_code
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("own", "host", "status"),
     [

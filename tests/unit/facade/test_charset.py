@@ -53,7 +53,6 @@ def test_a_body_that_is_not_valid_in_its_charset_is_refused():
         coding.text_of(b"a\0b", "utf-16le")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("content_type", "body"),
     [

@@ -137,7 +137,6 @@ def test_each_route_takes_each_coding_and_refuses_its_bomb(http, name, encode):
     assert ["a"] * (len(BODIES) + 1) == [text for text, _, _ in stored(http)]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("codec", [cramjam.gzip, cramjam.zstd, cramjam.snappy, cramjam.lz4])
 def test_a_compressed_file_needs_no_header_and_may_have_several_parts(http, codec):
     """That is what `cat *.zst | curl --data-binary @-` sends."""

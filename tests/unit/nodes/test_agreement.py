@@ -129,7 +129,6 @@ class Cluster:
         assert task.cancelled()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("peer", "default", "audit"),
     [
@@ -462,7 +461,6 @@ async def test_a_peer_that_cannot_measure_keeps_everything():
     assert "busy" in report.problem
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("is_full", "limit_bytes", "has_excess"), [(False, 50_000, False), (True, 50_000, False), (True, 1_000, True)]
 )

@@ -217,7 +217,6 @@ async def test_the_only_host_of_a_roster_needs_no_registry_to_make_its_id_final(
     assert FINAL == keeper.held == journal.cluster.cluster_id
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("caller", "expected"),
     [

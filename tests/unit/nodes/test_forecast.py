@@ -48,7 +48,6 @@ def test_the_forecast_is_the_free_space_by_what_the_last_day_wrote(hours):
     assert full_s(hours) == pytest.approx(9 * DAY_S, rel=0.05)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("keeps", "fills"),
     [
@@ -101,7 +100,6 @@ def test_messages_count_with_their_sealed_size():
     assert full_s(range(24), kind=SealingJournal) == pytest.approx(90 * DAY_S, rel=0.05)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("debug", "days"), [({}, 9), ({"retention_gb": 1}, 80), ({"retention_days": 2}, 72)])
 def test_each_topic_grows_up_to_its_own_limit(debug, days):
     """Nine tenths of 1 GB a day go to `debug`. After it has reached its limit, only `default` grows."""
@@ -127,7 +125,6 @@ def test_with_an_archive_the_disk_fills_only_if_it_is_smaller_than_the_local_lim
     assert full_s(range(24), kind=ArchivingJournal) == pytest.approx(days * DAY_S if days else -1, rel=0.05)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("usage", "days"),
     [

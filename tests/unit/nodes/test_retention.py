@@ -36,7 +36,6 @@ def log_after(seconds, hours, *, clocks_h=(0, 0, 0), gb=0.0, text="", meanwhile=
         return [ages[message_id] for message_id in left]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("clocks_h", "left"),
     [

@@ -349,7 +349,6 @@ def test_a_doubtful_clock_is_reported_only_for_topics_with_a_limit_of_age(is_dou
     assert not job.needs_clock("sized")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("steady_ms", "trusted_s"), [(5_000, 5), (0, 9)])
 @in_virtual_time
 async def test_keys_expire_by_the_steady_or_else_the_confirmed_clock_also_after_a_failure(

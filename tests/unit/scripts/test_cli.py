@@ -194,7 +194,6 @@ def test_a_gap_before_a_saved_position_is_a_warning(serve, tmp_path, option):
 # The other programs
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_each_program_is_mounted_with_its_own_options(name):
     """The list of commands does not import it; its own help does."""

@@ -27,7 +27,6 @@ def texts(ended):
     return [message["msg"] for message in objects(ended.stdout)]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [

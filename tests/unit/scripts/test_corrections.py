@@ -33,7 +33,6 @@ def run(shop, capsys, monkeypatch):
     return invoke
 
 
-@pytest.mark.sampled
 @both_programs
 @pytest.mark.parametrize(("query", "code"), [("level:error", 0), ("level==error", 1)])
 def test_a_pipe_gets_the_literal_answer_and_a_terminal_the_corrected_one(run, program, query, code):
@@ -57,7 +56,6 @@ def test_a_query_with_matches_is_only_offered_its_correction(run, program):
     assert "payment" not in run(shown.err.partition("try: threefold ")[2], program).out
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("line", "expected"),
     [

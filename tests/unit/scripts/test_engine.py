@@ -56,7 +56,6 @@ def machine(tmp_path, monkeypatch):
     return made
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("has_java", [False, True])
 def test_a_plain_installation_runs_embedded_without_a_warning(machine, has_java):
     """Also in a checkout, whose config.toml lists the addresses of the demo."""

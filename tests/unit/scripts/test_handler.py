@@ -108,7 +108,6 @@ def test_a_secret_does_not_become_a_field(facade, name, capfd):
     assert f"{name} is ignored" in capfd.readouterr().err
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("wait_s", [None, 600])
 def test_a_burst_waits_for_room_in_the_queue(facade, monkeypatch, wait_s):
     """With `wait_s` it also waits through a failure."""

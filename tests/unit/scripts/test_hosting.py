@@ -201,7 +201,6 @@ def test_the_first_start_after_an_upgrade_keeps_the_earlier_limits(host):
     assert (host.data / data_folder.EARLIER_LIMITS).exists()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("mounts", "expected"),
     [

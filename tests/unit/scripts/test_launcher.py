@@ -182,7 +182,6 @@ def test_a_confirmation_says_if_another_host_keeps_more(monkeypatch, in_force, i
     assert is_applied != ("another host keeps more" in line)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("arguments", [["up"], ["down"], ["kill", "1"], ["start", "1"]])
 def test_the_processes_of_serve_are_left_to_it(machine, arguments):
     machine.path.write_text(machine.path.read_text() + '\n[serve]\nhost = "127.0.0.1:5000"')

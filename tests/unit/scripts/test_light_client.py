@@ -45,7 +45,6 @@ def server(serve, monkeypatch):
     return application
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "arguments",
     [

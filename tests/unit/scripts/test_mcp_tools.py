@@ -144,7 +144,6 @@ def test_the_neighbours_of_a_message_keep_to_the_topic():
     assert ["audit", "audit"] == [request.query["topic"] for request in requests[1:]]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("count", "has_more"), [(50, False), (51, True)])
 def test_alerts_says_if_more_rules_fire_than_it_lists(count, has_more):
     rule = {"name": "a", "firing": 1, "groups": []}

@@ -22,7 +22,6 @@ WEBHOOK = SLACK.replace("slack", "webhook")
 EMAIL = '[notify.ops]\nkind = "email"\nurl = "smtp://127.0.0.1:9"\n'
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("text", "reason"),
     [

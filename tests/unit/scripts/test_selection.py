@@ -147,7 +147,6 @@ def test_cluster_up_keeps_its_commands_if_it_ran_last(machine):
     assert list(folder.glob("journal*"))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("line", ["status", "backup copy", "cluster wipe -y", "cluster verify"])
 def test_an_unused_folder_is_named(machine, line):
     """The host may have been started by another account. Only a wipe succeeds, as scripts begin with one."""
@@ -254,7 +253,6 @@ def test_a_stopped_host_does_not_keep_tokens_from_the_file_of_the_configuration(
     assert {"config.toml", "tokens.toml"} == {file.name for file in machine.folder.glob("*.toml")}
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "has_secrets", "expected"),
     [("other.toml", True, "next.tokens"), ("config.toml", False, "next.tokens"), ("config.toml", True, "host.tokens")],

@@ -47,7 +47,6 @@ def run(tmp_path):
         signal.signal(number, handler)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("line", "text"),
     [
@@ -102,7 +101,6 @@ def debian(monkeypatch):
     monkeypatch.setattr(reachability, "resolve", partial(reachability.resolve, resolver=Resolver(lookup)))
 
 
-@pytest.mark.sampled
 @pytest.mark.usefixtures("debian")
 @pytest.mark.parametrize(
     "options",

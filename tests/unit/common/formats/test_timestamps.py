@@ -17,7 +17,6 @@ def ns(utc):
 BERLIN = Timestamps(ZoneInfo("Europe/Berlin"), lambda: ns("2026-01-02T12:00"))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("line", "utc"),
     [

@@ -38,7 +38,6 @@ def entries(*texts, joiner=None):
     return [entry for line in "\n".join(texts).split("\n") for entry in joiner.add(line)] + list(joiner.flush())
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "trace",
     [

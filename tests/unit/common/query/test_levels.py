@@ -23,7 +23,6 @@ def in_a_scan(text, fields):
     return MessageBatch([Message("", text, canonical(fields))]).levels()[0].as_py() or ""
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("fields", "level"),
     [
@@ -73,7 +72,6 @@ def test_a_field_takes_precedence_over_the_text(fields, level):
     assert level == level_of("DEBUG text", fields) == in_a_scan("DEBUG text", fields)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("text", "level"),
     [

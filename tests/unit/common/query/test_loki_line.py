@@ -17,7 +17,6 @@ def after(stages, text):
     return dict(line.labels.items() - {("app", "web"), ("trace", "t"), (ERROR_DETAILS, line.get(ERROR_DETAILS))})
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("stages", "text", "labels"),
     [

@@ -28,7 +28,6 @@ def condition_for(reading, *values):
     return required.for_term(OneOf(label.subject, values) if values else Contains(label.subject, ""), label)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("stages", "label", "is_changed"),
     [

@@ -27,7 +27,6 @@ def suggested(query):
     return [suggestion.text for suggestion in complete(query).suggestions]
 
 
-@pytest.mark.sampled
 @on(ENTRIES)
 def test_every_text_in_the_outline_of_an_example_is_valid_where_it_is_meant_for(entry):
     outlined = outline(entry.example)

@@ -23,7 +23,6 @@ def names(count):
     return ", ".join(f"f{number}" for number in range(count))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("typed", "meant"),
     [
@@ -67,7 +66,6 @@ def test_spellings_of_one_query(typed, meant):
     assert parse_table(meant)[:2] == parse_table(typed)[:2]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "advice"),
     [

@@ -95,7 +95,6 @@ async def test_an_unresolved_name_fails_requests_until_it_is_resolved():
     assert UNRESOLVED != link.unreachable.reason
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("event", "ips", "has_moved"),
     [(UP, (SECOND,), True), (UP, (SECOND, FIRST), False), (zmq.EVENT_CONNECT_RETRIED, (SECOND, FIRST), True)],

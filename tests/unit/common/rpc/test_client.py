@@ -316,7 +316,6 @@ async def another_program(_reader, writer):
     writer.close()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("kind", "watched"), [(PipelinedTransport, True), (PipelinedTransport, False), (PooledTransport, False)]
 )

@@ -87,7 +87,6 @@ async def test_calls_in_turn_reuse_one_req_socket(kind):
     assert ["REQ"] == [socket_type for _, socket_type in seen]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("kind", "size"), [(PooledTransport, LANE_SOCKETS), (SingleTransport, POOL_SOCKETS)])
 async def test_a_pool_is_bounded_and_further_calls_wait(kind, size):
     """Each call gets its own reply. One that times out in the queue is reported as not sent, and never is."""

@@ -74,7 +74,6 @@ def test_a_table_that_fails_is_exhausted_only_if_its_request_has_ended(system):
         hosts_of(tables_of(system, rule()), 1, 0)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("members", "is_approximate"),
     [
@@ -101,7 +100,6 @@ def test_a_preview_with_a_warning_about_its_limits_is_approximate(system, monkey
     assert previewed(system, new="1h").is_approximate
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("cooldown", "ages_ms"), [("1s", [MINUTE, 55 * SECOND]), ("1h", [MINUTE])])
 def test_matches_in_different_steps_are_notified_apart_unless_a_cooldown_joins_them(system, cooldown, ages_ms):
     system.store([match(MINUTE), match(55 * SECOND)])
@@ -111,7 +109,6 @@ def test_matches_in_different_steps_are_notified_apart_unless_a_cooldown_joins_t
     assert [firing.since for firing in answer.firings] == [*map(ago, ages_ms)]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "members", [{"above": 1}, {"query": "failed | stats count() as n | where n>1"}], ids=["threshold", "table"]
 )
@@ -156,7 +153,6 @@ def replayed(system, **members):
     return new_kinds.replay(tables_of(system, watched), watched, NOW - 230 * MINUTE, NOW)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("minutes", "fired", "matches"),
     [([230], [230], 1), ([280, 229], [], 1), ([229, 180, 130], [229], 3), ([229, 30], [229, 30], 2), ([0], [], 0)],
@@ -220,7 +216,6 @@ def test_a_group_that_is_not_watched_has_stopped_only_when_it_is_overdue(system)
     assert "search" not in stopped.warning
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("others_age_ms", "caveat"), [(100 * HOUR, "searched for a return"), (280 * HOUR, "cut short")]
 )
@@ -235,7 +230,6 @@ def test_a_search_that_ends_early_names_the_groups_that_it_has_found(system, mon
     assert caveat in stopped.warning
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("watch_age_ms", "match_age_ms", "is_warned"),
     [

@@ -195,7 +195,6 @@ def test_an_invalid_rule_is_refused_with_the_reason(api):
 NEW_OPTIONS = [{"new": "30d"}, {"absent": "1h", "delay": "5m", "query": ""}, COMPUTED | {"for": "5m"}]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("members", NEW_OPTIONS)
 def test_an_outdated_evaluator_can_neither_ignore_nor_drop_new_options(api, members):
     """It copies only the members that it knows, and fails on a search that it cannot decode."""
@@ -377,7 +376,6 @@ def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fire
     assert [(ids.text_of_ms(edge_ms + 86_000), None, {"host": "a"}, {})] == firings(absent="30s")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("rule", "expected"),
     [
@@ -594,7 +592,6 @@ def test_a_rule_names_who_changed_and_who_muted_it(api):
     assert "root" == api("PUT", "/logins", rule | {"query": "logout"}).json["changed_by"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("topic", ["audit", "default"])
 @pytest.mark.usefixtures("_few_ranges")
 def test_readers_of_its_topics_learn_who_muted_or_retired_a_group_and_who_removed_a_rule(api, topic):
@@ -614,7 +611,6 @@ def test_readers_of_its_topics_learn_who_muted_or_retired_a_group_and_who_remove
     assert bool(authors) == ("root removed it" in removed["detail"])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "rule",
     [
@@ -751,7 +747,6 @@ def test_a_preview_reports_a_flood_of_new_kinds_once(api, monkeypatch):
     assert {"new_kinds": 2} == firing["values"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("stages", ["| where n>0", "| sort n desc | limit 1"])
 def test_the_preview_of_a_table_computes_each_window_by_itself(api, monkeypatch, stages):
     """Also where `limit` would keep only one row of windows that share a scan."""
@@ -874,7 +869,6 @@ def test_a_preview_leaves_out_a_notification_whose_cooldown_has_not_ended(api):
     assert answer["approximate"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "stages",
     [
@@ -947,7 +941,6 @@ def test_a_rule_is_shown_although_the_search_for_its_warnings_fails(api, monkeyp
         assert 200 == api("GET", "/a").status_code
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("typed", "meant"),
     [("staus>=500", "status>=500"), ("failed | where status=502", "> failed | where status=502"), ("zebra=1", None)],

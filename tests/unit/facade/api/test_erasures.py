@@ -122,7 +122,6 @@ def test_a_confirmation_does_not_cover_another_request_or_a_backfill(log):
     assert list(range(10)) == log.left()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("request_", "left"),
     [
@@ -281,7 +280,6 @@ def shop(log):
     return log
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "expected"),
     [
@@ -351,7 +349,6 @@ def test_a_wrong_list_of_ids_erases_nothing(log):
     assert len(log.left()) == 8
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("failures", "left"), [(2, [8]), (3, [*range(1, 9)])])
 def test_a_page_is_tried_three_times_before_the_erasure_is_interrupted(log, monkeypatch, failures, left):
     attempts = itertools.count(1)
@@ -474,7 +471,6 @@ def test_an_erasure_is_unfinished_until_its_stream_is_closed(log):
     assert "interrupted" == state_of_the_erasure(log)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("failures", "state"), [(2, "complete"), (3, "interrupted")])
 def test_the_search_of_an_erasure_is_tried_three_times(log, monkeypatch, failures, state):
     errors = [UnavailableError("logging-service", "busy")] * failures

@@ -74,7 +74,6 @@ def test_paging_by_the_times_of_lines_returns_each_once(system, http, direction)
         assert [text] == texts(get(http, "query_range", query=WEB, start=time_ns, end=int(time_ns) + 1))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "bound",
     [
@@ -96,7 +95,6 @@ def test_a_form_adds_to_the_url(filled):
     assert 415 == filled.simulate_post(url, json={"query": WEB}).status_code
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "given", "named"),
     [
@@ -149,7 +147,6 @@ def test_an_answer_spans_pages(system, http):
     assert stored[:-1_051:-1] == texts(get(http, "query_range", query=WEB, limit=1_050))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("module", "limit", "path", "query"),
     [
@@ -219,7 +216,6 @@ def push(http, values, parameters=""):
     assert 204 == http.simulate_post(f"/loki/api/v1/push?{parameters}", json=body).status_code
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("written", "parameters", "after_ns"),
     [
@@ -248,7 +244,6 @@ def test_a_pushed_stream_is_one_series_whatever_its_lines_say(http):
     assert ["job", "service_name"] == get(http, "labels").json["data"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "has_warning"),
     [
@@ -281,7 +276,6 @@ def test_a_count_skips_a_value_that_is_no_number_also_in_a_line_with_another_err
     assert "1" == count('| logfmt | took > 1s | __error__!=""')
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("path", ["/v1/messages", "/v1/ingest"])
 @pytest.mark.parametrize("fields", [{"threefold.layout": "job;;forged"}, {"threefold.layout": "two columns", "n": 1}])
 def test_a_record_of_another_route_cannot_pass_for_a_pushed_one(http, path, fields):
@@ -290,7 +284,6 @@ def test_a_record_of_another_route_cannot_pass_for_a_pushed_one(http, path, fiel
     assert ["own"] == texts(get(http, "query_range", query=WEB, start="", end=""))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "path",
     [
@@ -338,7 +331,6 @@ def test_a_form_that_cannot_be_read_whole_is_refused(http, body, headers, status
     assert http.simulate_post("/loki/api/v1/labels", body=body, headers=FORM | headers).status_code == status
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("stage", ["", '| label_format user="{{.user}}!"'], ids=["table", "lines"])
 def test_values_that_are_no_numbers_are_a_warning_and_absent_ones_are_not(filled, stage):
     query = f'sum_over_time({WEB} | user!="" {stage} | unwrap user [1m])'

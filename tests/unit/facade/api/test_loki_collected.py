@@ -65,7 +65,6 @@ def test_a_line_filter_finds_what_the_program_wrote(http, copies):
         assert series(http, f'sum(count_over_time({{pod="cart-0"}} {stages} [1m]))') == [({}, copies)], stages
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("prefers", "namespaces", "displaced", "hosts"),
     [(False, ["own", "prod"], [], ["gate", "node", "shop.example"]), (True, ["prod"], ["own"], ["gate", "node"])],
@@ -109,7 +108,6 @@ def test_every_stage_reads_the_json_line_if_the_collector_is_preferred(system, c
     assert "not JSON" in get(http, "query_range", query='{host="gate"} | json | __error__=""')["warnings"][0]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("stages", ["", '| decolorize |= "up"'], ids=["on the nodes", "in the facade"])
 def test_the_collectors_labels_divide_a_series_only_where_they_are_named(http, stages):
     collect(http, ["up"])

@@ -77,7 +77,6 @@ def test_the_size_of_a_query(shop):
     assert {0} == set(get(shop, "index/stats", query='{app="none"}').values())
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("given", "expected"),
     [
@@ -195,7 +194,6 @@ def test_an_interval_of_zero_is_none(shop):
     assert get(shop, "query_range", query=MAIL) == get(shop, "query_range", query=MAIL, interval="0s")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "given", "named"),
     [

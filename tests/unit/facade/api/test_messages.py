@@ -284,7 +284,6 @@ def test_a_message_is_missing_if_a_listed_node_does_not_have_it(system, http):
     assert 503 == http.simulate_get(f"/v1/messages/{UNKNOWN_ID}").status_code
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "headers", "message"),
     [
@@ -426,7 +425,6 @@ def test_a_record_with_a_key_is_stored_once(http):
     assert 4 + 2 == len(http.simulate_get("/facade").json["logs"])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("records", "query", "listed"), [(30, "", True), (500, "", False), (500, "&results=all", True)]
 )

@@ -15,7 +15,6 @@ def http():
     system.scheduler.close()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("name", ["errors", "Größe > 5 % <b>?"])
 def test_a_search_is_saved_replaced_and_removed(http, name):
     path = f"/v1/searches/{quote(name)}"
@@ -31,7 +30,6 @@ def test_a_search_is_saved_replaced_and_removed(http, name):
     assert [] == http.simulate_get("/v1/searches").json["searches"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "body", "named"),
     [
@@ -59,7 +57,6 @@ def test_at_the_limit_a_search_can_still_be_replaced(http, monkeypatch):
     assert [201, 400, 200] == [response.status_code for response in responses]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("typed", ["x | sort took desc | limit 5", "| stats count() | fill", "x | rename a as b"])
 def test_what_the_outline_gives_to_store_is_accepted(http, typed):
     stored = http.simulate_get("/v1/outline", params={"q": typed}).json["stored"]

@@ -126,7 +126,6 @@ def test_the_cookie_is_secure_if_the_browser_uses_https(http):
     assert "Secure" in sign_in(http, Host="logs.example", Origin="https://logs.example").headers["Set-Cookie"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "page", [{"Sec-Fetch-Site": "same-site"}, {"Sec-Fetch-Site": "cross-site"}, {"Origin": SIBLING}]
 )
@@ -145,7 +144,6 @@ def test_wrong_sign_ins_are_refused_and_count_for_the_rate(system, file):
     assert [400, 400, 403, 403, 429] == [sign_in(http, token).status_code for token in (1, "x" * 9_000, "", "a", "b")]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
@@ -204,7 +202,6 @@ def test_a_reader_saves_a_search_that_only_its_owner_and_admins_of_its_topics_ma
     assert [200, 204] == [send(method, PROXIED).status_code for method in ("PUT", "DELETE")]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("query", ["", "?position=now"])
 @pytest.mark.parametrize(("via", "ends"), [("proxy", True), ("cookie", True), ("token", False)])
 def test_only_the_streams_of_browsers_end_after_some_minutes(system, file, clock, signed_in, query, via, ends):

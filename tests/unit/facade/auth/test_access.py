@@ -113,7 +113,6 @@ def test_without_a_token_file_every_request_is_allowed():
         assert (None, None) == Access().check(scope, sent(None), "127.0.0.1")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("credentials", "status"),
     [
@@ -133,7 +132,6 @@ def test_a_token_is_the_password_of_basic_authentication(system, file, credentia
     assert status == response.status_code
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("encode", [bytes, base64.b64encode])
 @pytest.mark.parametrize(
     ("key", "status"), [(b"id:writer", 200), (b"writer", 200), (b"id:reader", 403), (b"writer:", 401), (b"", 401)]

@@ -296,7 +296,6 @@ def test_a_record_that_no_replica_has_is_given_up_after_some_seconds(logged):
     assert ["warning"] == [line["log_level"] for line in logged if "session reset" in line["event"]]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_lost", [True, False])
 def test_a_restore_is_noticed_while_no_client_reads(is_lost):
     """The first read after `assemble_s` does not wait. While one replica has the records, the session is kept."""

@@ -200,7 +200,6 @@ def overtaken(system, feed):
     return position
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("name", ["position", "since"])
 def test_pages_and_lines_tell_of_a_gap(system, http, overtaken, name):
     """Also if no message follows it. Every line is still a message, and other pages have no new member."""

@@ -141,7 +141,6 @@ def test_without_a_query_the_value_whose_share_has_grown_is_named():
     assert first.kind is FindingKind.GROWN
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("traits", "traffic", "against", "fewest"),
     [

@@ -87,7 +87,6 @@ def in_a_pair_whose_values_have_always_failed_more(errors):
     return period(usual), period(rate)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("example", "cause", "fewest"),
     [

@@ -76,7 +76,6 @@ def stages_of(text):
     return parse_log(f"{{}} {text}").stages
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("text", "names"),
     [
@@ -140,7 +139,6 @@ def test_the_labels_of_a_series_are_those_of_the_single_line(log, asked, text):
     assert log.by_column(reading) == list(map(reading.of_entry, log.entries))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "text",
     [

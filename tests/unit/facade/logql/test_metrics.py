@@ -90,7 +90,6 @@ def test_a_window_has_the_lines_from_after_its_start_to_its_end(
     assert dict(series.points) == pytest.approx(expected, rel=tolerance)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "texts"),
     [
@@ -138,7 +137,6 @@ THREE_HOSTS = " or ".join(having(value, host=value) for value in (1, 2, 4))
 ADDRESS = having(1, at="db:5432")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "expected"),
     [
@@ -205,7 +203,6 @@ def test_an_instant_has_nanoseconds(ask, late_ns, lines):
     assert lines == series.points[0][1]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("index", ["current", "of 0.4.0", "none"])
 def test_only_a_line_precisely_on_a_minute_belongs_to_the_minute_before(monkeypatch, index):
     late_ns = [0, 500, 60 * 10**9 - 500, 60 * 10**9, 60 * 10**9, 60 * 10**9 + 500, 120 * 10**9]
@@ -234,7 +231,6 @@ def test_whole_minutes_are_counted_without_reading_rows(ask, monkeypatch, query)
     assert len(ask(query, Grid.covering(START_MS, END_MS + 120_000, 60_000))) == 2
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("module", "limit"),
     [(evaluation, "SERIES"), (ranges, "INNER_SERIES"), (lines, "FORMATTED_LINES"), (sliding, "WINDOW_SAMPLES")],
@@ -254,7 +250,6 @@ def test_the_work_of_the_facade_ends_with_the_request(ask, monkeypatch):
         ask("vector(1)", MINUTES, must_end=lambda: True)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "query",
     [
@@ -301,7 +296,6 @@ def test_lines_between_two_windows_count_for_neither(ask):
     assert [count for _, count in series.points] == [1, 3, 3, 2]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("aggregation", "function", "join"), [("max", "count", max), ("max", "min", max), ("sum", "avg", sum)]
 )
@@ -390,7 +384,6 @@ def test_a_table_that_is_too_long_for_the_nodes_is_refused(ask, monkeypatch):
         ask('rate({app="web"}[1m])')
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "names"),
     [
@@ -418,7 +411,6 @@ def ask_odd():
         yield ask
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("grid", [AT_END, Grid.covering(END_MS, END_MS + 1, 30_000)], ids=["instant", "sliding"])
 @pytest.mark.parametrize("stage", ["", '| line_format "<{{.app}}>" |= "<"'], ids=["table", "lines"])
 def test_skipped_and_inexact_numbers_are_reported_by_the_names_in_the_query(ask_odd, stage, grid):

@@ -47,7 +47,6 @@ def test_a_range_function_has_all_its_parts():
     )
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "reason"),
     [

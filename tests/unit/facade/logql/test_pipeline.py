@@ -36,7 +36,6 @@ def lines(query, stored=FIELDS):
     return [line for line in applied if line]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "texts"),
     [

@@ -120,7 +120,6 @@ def test_a_line_beyond_the_limits_keeps_its_labels_and_its_members():
     assert entry.line.endswith('the cause"}')
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "is_found"),
     [
@@ -183,7 +182,6 @@ def test_columns_give_the_same_as_single_lines(monkeypatch, count):
     check_columns_against_single_lines(1, count, monkeypatch)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("written", "remainder"),
     [

@@ -37,7 +37,6 @@ def ask():
         yield ask
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "expected"),
     [

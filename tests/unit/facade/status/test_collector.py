@@ -275,7 +275,6 @@ def test_the_status_combines_the_reports_of_nodes_and_registries(cluster):
     assert 136 == split.members[0].partitions
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("late", [NODES[:1], NODES, (REGISTRY, OTHER_REGISTRY), (MESSAGES,)])
 def test_a_listed_process_is_down_only_when_its_silence_lasts(cluster, late):
     """Until then it is shown with its last report, and there are no events."""

@@ -76,7 +76,6 @@ PROMETHEUS_3 = (
 )
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("accept", "media_type"),
     [

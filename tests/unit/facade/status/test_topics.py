@@ -86,7 +86,6 @@ def test_without_topics_nothing_is_added():
     assert 30 == collector.retention_days("")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("last", "words", "days"),
     [

@@ -183,7 +183,6 @@ async def test_no_match_is_lost_in_changes_splits_and_kills(seed, monkeypatch):
         assert posted == set(reported(world))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("before", "ahead_ms", "fired"), [(2, 0, []), (4, 0, [4]), (4, 60_000, [13])])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time

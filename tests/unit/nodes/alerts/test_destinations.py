@@ -282,7 +282,6 @@ def test_pagerduty_gets_a_flood_of_matches_as_one_event(receiver):
     assert 500 == event["payload"]["custom_details"]["description"].count("host=web-")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("kind", "status", "body", "reason", "scope", "wait_s"),
     [
@@ -687,7 +686,6 @@ def test_an_email_is_not_sent_in_clear_text_by_mistake():
     assert [] == server.mails
 
 
-@pytest.mark.sampled
 @pytest.mark.needs("openssl")
 @pytest.mark.parametrize("scheme", ["smtp", "smtps"])
 def test_the_login_is_encrypted_and_the_server_verified(pair, scheme):

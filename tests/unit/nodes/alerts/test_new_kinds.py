@@ -363,7 +363,6 @@ async def test_a_further_name_is_a_new_kind_and_a_further_date_is_not(per_frame)
     assert [True] * 4 == ["total" in values["pattern"] for values in reported]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("per_frame", "expected"), [(False, [None, None]), (True, ["cart.py:refund"])])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
@@ -406,7 +405,6 @@ async def test_endless_names_are_values(wording, per_frame, most):
     assert 1 == len(await reported_after(texts[:-2], texts[-2:], per_frame=per_frame))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("per_frame", "prefix"), [(False, 'Exception in thread "main" '), (True, "")])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time

@@ -663,7 +663,6 @@ async def test_erased_values_leave_the_history_and_the_topic(kind, is_taken_over
         assert not any("ada!" in message.msg for message in world.logs["c"].between(internal=True))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("stats", "is_taken_over"),
     [

@@ -233,7 +233,6 @@ async def test_the_map_ends_with_exactly_the_newest_messages_that_fit(seed):
         assert node.map.report().unverified_s < 5
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("foreign", "passes"), [(0, 1), (NEARLY_EMPTY + 1, 2)])
 @in_virtual_time
 async def test_a_refill_reads_the_window_in_order_and_looks_up_no_id(foreign, passes):

@@ -129,14 +129,12 @@ def test_unsealed_rows_have_the_matches():
         )
 
 
-@pytest.mark.sampled
 async def test_a_file_has_the_matches(sealed):
     for query, search in SEARCHES.items():
         page = await sealed.scan(Read(after="", limit=100, search=search))
         assert letters_of(page.entries) == FINDS[query], query
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("query", ["price=19.90", "état.civil=ok", "@host=box", "-@service=*", "-user=bob"], ids=ascii)
 async def test_a_count_of_a_file_agrees_with_the_search(sealed, query):
     search = Search.of(parse(query))

@@ -51,7 +51,6 @@ async def test_messages_of_more_origins_than_a_page_merges_come_in_the_order_of_
     assert texts_of(*await all_pages(node)) == [str(number) for number in range(len(origins))]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("options", [{}, {"search": search_of("text")}], ids=["all", "search"])
 @pytest.mark.parametrize(("limit", "size"), [("SCANNED", 2), ("PAGE_BYTES", 1_500)])
 async def test_a_page_ends_at_its_limit_on_records_or_bytes(limit, size, options, monkeypatch):

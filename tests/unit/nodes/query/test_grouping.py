@@ -33,7 +33,6 @@ def aggregation_of(query, values, memory=DEFAULT_MEMORY):
     return aggregation
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("way", ["partitions", "shards"])
 def test_equal_keys_meet_whatever_the_other_rows_of_their_partials(monkeypatch, way):
     monkeypatch.setattr(grouping, "UNIQUE_CHECK_ROWS", 0)

@@ -105,7 +105,6 @@ async def test_nodes_filter_and_group_by_the_labels_that_a_facade_shows(seed, mo
         assert groups == {key: count for summary in reply.summaries for key, count in summary.values}, (search, grouped)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("origin", [Origin.FALLBACK, Origin.PREFERRED])
 async def test_an_indexed_segment_knows_the_origin_and_the_line_of_a_collected_record(origin, monkeypatch):
     monkeypatch.setattr(writer, "RARE", 10)

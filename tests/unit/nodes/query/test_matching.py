@@ -100,7 +100,6 @@ async def test_watches_that_reach_the_end_get_one_short_position():
     assert position == (await node.match(watch_of("", position)))[0].next
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_packed", [False, True])
 async def test_a_watch_ends_exactly_at_until(is_packed):
     """Beside a watch without an end. One that has passed it is taken back, and a node says what it lacks of it."""
@@ -202,7 +201,6 @@ async def test_groups_beyond_the_limit_share_one():
     assert {("a",): 2, ("b",): 1, (): 2} == counts_of(await node.match(watch_of(by=("host",), groups=2)))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_sealed", [False, True])
 async def test_forgetting_removes_what_a_position_covers_and_leaves_no_growing_residue(is_sealed):
     """Not a later message with an earlier id, and nothing in another topic."""
@@ -231,7 +229,6 @@ async def test_forgetting_removes_what_a_position_covers_and_leaves_no_growing_r
     ) == (2,)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("few_matches", [0, 100], ids=["in Arrow", "in Python"])
 @pytest.mark.parametrize("by", [(), ("host",)])
 async def test_a_tally_has_the_first_ids_and_the_times_of_its_step(by, few_matches, monkeypatch):
@@ -289,7 +286,6 @@ async def test_a_watch_learns_of_a_gap_only_in_its_own_topics_and_not_from_the_b
     assert not (await node.match(watch_of("", lost.next)))[0].truncated
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("few_bytes", [0, 10_000], ids=["with a prefilter", "without"])
 async def test_many_watches_find_what_each_would_find_alone(few_bytes, monkeypatch):
     monkeypatch.setattr(prefilter, "FEW_BYTES", few_bytes)
@@ -382,7 +378,6 @@ async def test_without_overtime_the_tickets_decide_which_position_moves(monkeypa
         assert [result.behind for result in results] == behind
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("steps", [1, 3])
 async def test_the_tallies_that_do_not_fit_into_a_reply_come_in_the_next_ones(steps, monkeypatch):
     monkeypatch.setattr(matching, "SHARED_BYTES", 2 * match_tallies.ENCODED_BYTES)

@@ -54,7 +54,6 @@ def messages_with(values):
     return [Message(ids.new_id(), f"got {value}", canonical({"v": value})) for value in values]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("query", FINDS)
 def test_all_evaluators_agree(query):
     messages = messages_with(VALUES)
@@ -96,7 +95,6 @@ def test_an_equality_means_the_same_as_a_stored_rule_spells_it(query):
     assert upgraded_search(search) == search
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("kind", "bits", "stride"),
     [

@@ -40,7 +40,6 @@ def read_of(query):
     return Read(after="", limit=10, search=search_of(query))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("possible", "impossible"),
     [
@@ -113,7 +112,6 @@ async def test_a_search_learns_nothing_that_hides_a_match_from_the_next_one(rele
         assert searching.matching(batch, search_of(query)).to_pylist() == expected[query], query
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("records", "is_named"),
     [
@@ -137,7 +135,6 @@ async def test_a_service_in_a_text_is_found_again_after_it_has_been_derived():
     assert not sources.is_named_by("service", batch.index)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("second", "needed"),
     [({"service": "b"}, ["service"]), ({"service": ""}, ["service", "job"]), ({}, ["service", "job"])],
@@ -159,7 +156,6 @@ def test_an_omission_is_noticed_in_rows_and_in_an_index(batch, is_sealed, query,
     assert check.omits_nothing is omits_nothing
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "fields", "omits_nothing"),
     [
@@ -264,7 +260,6 @@ async def test_a_request_for_one_field_gets_the_values_that_its_index_has_left_o
         assert summary.has_more == (not name)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("stored", "may_match"), [("y", False), ('["x"]', True)])
 async def test_a_search_notes_that_a_column_of_0_3_0_has_no_array(stored, may_match):
     with as_in_0_3_0():
@@ -275,7 +270,6 @@ async def test_a_search_notes_that_a_column_of_0_3_0_has_no_array(stored, may_ma
     assert parsing_terms.may_pass(term, f"{FIELD}tags", batch.index) == may_match
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("subject", "cleared"),
     [
@@ -296,7 +290,6 @@ async def test_a_search_clears_only_the_old_columns_that_it_reads_and_that_have_
     assert {column for column in batch.index.entry.text_columns if not batch.index.may_have_colours(column)} == cleared
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("values", "kind", "may_be_unreadable"),
     [([1, 2], "number", False), ([1, True], "number", True), ([1, 2], "duration", True), (["1s"], "duration", False)],

@@ -39,7 +39,6 @@ def part():
     return asyncio.run(indexed_batch(SENT)).index
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("label", "fields"),
     [
@@ -93,7 +92,6 @@ def test_records_with_more_layouts_than_are_cached_keep_their_order(monkeypatch)
     assert values_of([SENT[0], message(), SENT[1]], label_with(Asked.LABEL, "env")) == ["prod", None, "dev"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("stages", "name"),
     [

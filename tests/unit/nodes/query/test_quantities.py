@@ -24,7 +24,6 @@ def test_values_are_read_as_people_log_them(read, expected):
     assert {text: read(text) for text in expected} == expected
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("read", "read_column"),
     [(quantities.number, columns.numbers), (quantities.seconds, columns.seconds), (quantities.size, columns.sizes)],

@@ -50,7 +50,6 @@ CASES = {
 }
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("case", CASES)
 async def test_a_sealed_file_has_the_matches_of_its_messages(case):
     records, expected = CASES[case]

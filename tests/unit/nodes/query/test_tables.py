@@ -36,7 +36,6 @@ def _small_slices(monkeypatch):
     monkeypatch.setattr(listing, "WAITING_ROWS", 0)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "rows"),
     [
@@ -86,7 +85,6 @@ def test_a_query_gives_its_rows(query, rows):
     assert list(table_of(query).rows()) == rows
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "cells"),
     [
@@ -142,7 +140,6 @@ def test_a_cell_that_a_comparison_cannot_read_is_reported_if_it_costs_a_row(quer
     assert bool(table_of(query).caveats.unreadable) == is_reported
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "approximate"),
     [
@@ -355,7 +352,6 @@ def test_a_huge_number_makes_only_the_aggregates_approximate_that_have_read_it()
     assert table.caveats.approximate == {"rounded"}
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "query",
     [

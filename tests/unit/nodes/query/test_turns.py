@@ -282,7 +282,6 @@ async def test_a_large_count_that_gets_no_turn_in_its_overtime_returns_what_it_h
     assert second.steps[0].messages == 3
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("free_bytes", [0, 2**62], ids=["on the disk", "in memory, if the disk is full"])
 @pytest.mark.usefixtures("soon_slow")
 @in_virtual_time
@@ -303,7 +302,6 @@ async def test_a_large_table_waits_until_another_has_ended(log, free_bytes, monk
     assert list(Answer(pages).rows()) == [[host, 3] for host in HOSTS]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("memory", "trial_turns", "turns"),
     [(ROOMY, 3, "baba"), (ROOMY, 1, "baabb"), (LITTLE_MEMORY, 3, "baba")],

@@ -46,7 +46,6 @@ def node(files):
     return files
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("options", "counts"),
     [
@@ -97,7 +96,6 @@ async def test_a_field_list_has_only_the_matches_in_its_range(node, name, option
     assert dict(dict(reply.fields)["host"].values) == values
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "rows"),
     [
@@ -147,7 +145,6 @@ async def test_a_reply_with_room_for_one_form_has_one_and_the_next_replies_have_
     assert [form.last_id for form in second.forms] == [MESSAGES[4].id]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "is_readable"),
     [

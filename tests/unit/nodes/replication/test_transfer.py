@@ -68,7 +68,6 @@ async def test_a_joiner_gets_the_log_but_not_the_identity_of_its_source(tmp_path
         assert copy.name not in (source.name, joiner.name)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("fault", quick_only(["lacks records", "damaged"], ["lacks records", "damaged", "missing"]))
 async def test_a_failed_transfer_leaves_the_journal_as_it_was(tmp_path, fault, logged):
     """Above all, records that only the joiner has are never dropped."""

@@ -348,7 +348,6 @@ async def test_a_restore_removes_the_write_ahead_log_of_a_deleted_journal(paths)
     assert not left.exists()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("cluster_id", "holder"), [("first", "own:1"), ("second", "source:1")])
 def test_a_replaced_journal_keeps_the_holder_of_its_cluster_id_only_with_that_id(tmp_path, cluster_id, holder):
     path, draft = tmp_path / "node.sqlite", tmp_path / "draft.sqlite"

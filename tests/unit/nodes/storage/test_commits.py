@@ -115,7 +115,6 @@ async def test_a_twin_of_a_higher_term_replaces_its_message_also_within_a_batch(
     assert sent(11, keyed(A), B) == await journal.load(11, 0, 2)
 
 
-@pytest.mark.sampled
 @in_rows_and_files
 async def test_a_key_joins_neither_another_text_nor_the_same_one_on_the_next_day(tier):
     """A sealed message stays in its file then."""
@@ -175,7 +174,6 @@ async def test_a_message_and_its_erasure_may_come_in_one_commit(tier, is_erasure
     await check_shows(journal, [B])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("sizes", [SIZES, PACKING], ids=["in rows", "packed"])
 async def test_erasures_keep_their_messages_and_twins_out_of_later_batches(sizes):
     """Also after a restart, and when the key has expired. Each is passed on as it was made."""
@@ -204,7 +202,6 @@ async def test_an_erased_key_may_be_used_for_the_same_text_on_the_next_day():
     await check_shows(journal, [NEXT_DAY])
 
 
-@pytest.mark.sampled
 @in_each_tier
 async def test_an_erasure_reaches_a_twin_that_its_maker_did_not_know(tier):
     """The twin's record becomes an erasure, so that other replicas learn its id."""
@@ -249,7 +246,6 @@ async def test_the_pages_of_claims_keep_no_hash_of_an_erased_text():
     assert paged["b"].matches(B)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("tier", ["blocks", "files"])
 async def test_one_erased_text_among_many_is_enough_for_a_rewrite(tier):
     *others, last = messages(30)

@@ -373,7 +373,6 @@ def test_a_checksum_depends_on_id_and_text():
     )
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("fields", ["{bad", "[]", "5", '{"a": {"b": [1, null]}}', "[" * 5_000])
 async def test_fields_of_a_broken_peer_do_no_harm(journal, fields):
     """A record is stored as it came; a search does not find its fields."""

@@ -181,7 +181,6 @@ def test_a_segment_expires_unread_only_if_each_of_its_origins_is_covered(second,
     assert covers_all == pending.covers_all(cutoffs, entry(5, 9, topic="app"), SPANS)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("decision", "reaches"),
     [
@@ -286,7 +285,6 @@ async def test_a_segment_is_stale_until_each_of_its_cutoffs_is_applied():
 # Aliases
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("tier", ["rows", "blocks"])
 async def test_each_record_of_a_merged_message_keeps_its_own_id_term_and_arrival_time(tier):
     twin = A._replace(id=E.id)

@@ -123,7 +123,6 @@ async def test_an_in_sync_set_fails_if_there_is_not_even_room_for_the_mark():
         await journal.commit([], InSyncSet(2, ()))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("error", "is_in_place", "is_damaged"),
     [

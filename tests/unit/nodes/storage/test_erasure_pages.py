@@ -112,7 +112,6 @@ async def test_the_file_shrinks_to_about_the_ids_once_erasures_are_many(path):
             assert [size.erasure_bytes, size.bytes - empty.bytes] == pytest.approx([10_000 * each_bytes] * 2, rel=0.15)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "damage",
     [

@@ -224,7 +224,6 @@ async def test_default_spares_its_newest_minute_only_up_to_the_bytes_of_a_segmen
     assert is_spared == (until < entries[0].id)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("young", "is_spared"),
     [
@@ -252,7 +251,6 @@ async def test_the_files_of_other_topics_do_not_count_against_a_limit():
     assert ids.previous(id_of(20)) == await journal.find_excess("app", 1_999, 500, seals=False)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("kept", "tolerated"), [(1, 0), (4, 0), (7, 0), (7, 2)])
 async def test_of_unsealed_messages_as_many_stay_as_fit(kept, tolerated):
     """Nothing is removed while the excess is within the tolerance."""

@@ -144,7 +144,6 @@ async def test_commits_fail_after_a_failed_checkpoint_until_it_can_be_repeated(t
         assert journal.commit_now([sent(13, C)], None)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("removal", ["erasure", "cut-off"])
 async def test_a_scrub_is_due_after_a_removal_and_after_a_restart_that_may_have_prevented_it(removal):
     journal = await holding("rows", sent(11, A))
@@ -158,7 +157,6 @@ async def test_a_scrub_is_due_after_a_removal_and_after_a_restart_that_may_have_
     assert restarted(journal).maintenance.needs_scrub
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("job", ["load", "plan_cutoffs", "find_excess"])
 async def test_a_long_catalog_is_checked_before_its_damage_can_reach_other_replicas(monkeypatch, job):
     monkeypatch.setattr(engine, "START_SEGMENTS", 0)
@@ -175,7 +173,6 @@ async def test_a_long_catalog_is_checked_before_its_damage_can_reach_other_repli
     assert journal.health.broken.is_set()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "damage",
     [

@@ -88,7 +88,6 @@ def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips, monk
     assert [] == [row for row in missed if "sqlite_sequence" not in row]  # a higher arrival number does no harm
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "damage",
     [

@@ -75,7 +75,6 @@ async def test_erasing_a_message_leaves_the_claim_of_another_text_with_its_key()
     assert (await claim_of_key(journal, "a")).matches(FIRST)
 
 
-@pytest.mark.sampled
 @in_each_tier
 async def test_a_key_outlives_its_message_until_it_is_a_day_old(tier):
     journal = await with_three_keys(tier)
@@ -84,7 +83,6 @@ async def test_a_key_outlives_its_message_until_it_is_a_day_old(tier):
     assert {"b", "c"} == (await journal.find_keys(["a", "b", "c"])).keys()
 
 
-@pytest.mark.sampled
 @in_each_tier
 async def test_a_message_stays_until_the_last_of_its_records_has_expired(tier):
     journal = new_journal(tier)

@@ -112,7 +112,6 @@ async def test_the_erasures_of_an_earlier_version_stay_in_force(path):
         assert await holds(journal, "b5032b9-erasure")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("days", [0, 7])
 async def test_what_an_earlier_version_removed_does_not_return_by_itself(path, days):
     """A merged id may belong to an erased text. An expired message is repaired only if retention is off."""
@@ -180,7 +179,6 @@ async def test_a_journal_with_messages_adopts_what_it_lacks(path):
         assert imported == (await messages_in(journal))[:100]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("fault", ["in use", "another cluster", "an empty file", "damaged", "no journal of its format"])
 def test_messages_that_cannot_be_adopted_are_left_where_they_are(path, logged, fault):
     """A start that would show an empty log fails with the cure; another cluster's messages are none of its own."""

@@ -65,7 +65,6 @@ def test_a_part_lacks_a_field_only_if_it_knows_all_names_without_a_column():
     assert not part_with(fields=["app"], overflow_names=None).lacks("other")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_full_of_numbers", [False, True])
 async def test_an_index_keeps_the_words_and_values_of_its_part_and_rules_out_others(monkeypatch, is_full_of_numbers):
     """A part with very many numbers has filters of another kind."""

@@ -44,7 +44,6 @@ def one_row_at_a_time(monkeypatch):
     monkeypatch.setattr(retention, "EXPIRE_MESSAGES", 1)
 
 
-@pytest.mark.sampled
 @in_each_tier
 @pytest.mark.usefixtures("one_row_at_a_time")
 async def test_every_read_applies_a_pending_cutoff(tier):

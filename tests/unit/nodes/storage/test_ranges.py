@@ -82,7 +82,6 @@ async def test_a_backlog_of_cutoffs_is_applied_in_small_transactions(count, leng
     assert [(1,)] == journal.tables.query("SELECT count(*) FROM cutoffs")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("text", ["", "[]", '{"origin":11,"upto":99999999999999999999}'])
 async def test_a_malformed_cutoff_removes_nothing(text):
     """Nor does it fail the commit."""
@@ -123,7 +122,6 @@ async def test_keys_do_not_count_for_the_size():
     assert await claim_of_key(journal, records[0].key) is None
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("kind", [MemoryJournal, SealingJournal])
 async def test_duplicates_are_merged_after_their_key_has_expired(kind):
     """A replica may be away for any time."""

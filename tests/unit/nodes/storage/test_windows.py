@@ -59,7 +59,6 @@ def test_a_costly_search_takes_fewer_bytes_of_rows_but_at_least_one_row(rows, mo
     assert [1] * 4 == sizes_of(rows, before=IDS[4], cost=100 * windows.MOST_GROUPS)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("options", "sizes"),
     [
@@ -120,7 +119,6 @@ def test_a_batch_within_a_file_has_the_values_of_just_the_wanted_messages(three_
     assert texts == [message.msg for message in batch.messages(wanted)]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("damaged", ["x'41ff41'", "x'41c3'"], ids=["the separator", "half a character"])
 async def test_a_scan_reports_a_text_that_is_not_utf_8(damaged):
     journal = await holding("rows", sent(11, *ALL[:2]))

@@ -52,7 +52,6 @@ def test_unread_lines_are_found_in_a_copy_of_any_name(machine, name, compress, r
     assert [] == machine.reports()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("first", "later", "expected", "doubts"),
     [
@@ -104,7 +103,6 @@ def test_a_file_that_only_began_like_another_is_stored_from_its_start(machine):
     assert [0, 0, 1, 2] == stored_numbers(machine)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("reason", ["was empty", "has another topic"])
 def test_an_error_log_is_no_copy_of_the_full_log(machine, reason):
     machine.write("", "app.log")
@@ -148,7 +146,6 @@ def test_a_clean_up_and_a_job_that_overwrites_its_log_are_not_reported(machine):
     assert [] == machine.reports()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("copied", "stored"), [((), [0]), ((0, 1, 2), [0, 1, 2])])
 def test_only_the_bytes_that_no_request_and_no_copy_has_are_reported_as_lost(machine, copied, stored):
     machine.write(lines(0, 1))
@@ -168,7 +165,6 @@ def test_only_the_bytes_that_no_request_and_no_copy_has_are_reported_as_lost(mac
     assert f" {len(lines(0)) * (4 - len(stored))} bytes" in loss
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "wrapped",
     [
@@ -195,7 +191,6 @@ def test_an_unreadable_file_is_stored_once_as_a_warning(machine):
     assert [True] == ["app.log" in text for text in machine.doubts()]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("ago_s", "expected"), [(0, [2, 3]), (3_600, [1, 2, 3])])
 def test_since_skips_older_files_at_the_first_start_only(machine, ago_s, expected):
     os.utime(machine.write(lines(0), "old.log"), (1e9, 1e9))
@@ -228,7 +223,6 @@ SAME_SECOND = "".join(f"2025/11/24 08:00:00 [notice] worker {number} starts\n" f
 RESULT = "".join(f"row {number} of 2025-03-01 10:11:{number % 60:02}\n" for number in range(400))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_first_gone", [pytest.param(False, marks=pytest.mark.slow), True])
 @pytest.mark.parametrize(
     ("first", "second"),
@@ -369,7 +363,6 @@ def test_a_renamed_log_is_followed_while_its_writer_pauses_for_minutes(machine):
     assert [0, 1] == stored_numbers(machine)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_log_in_use_that_is_truncated_without_a_copy_is_one_doubt(machine, restarts):
     path = machine.write(lines(0))
@@ -420,7 +413,6 @@ def test_equal_lines_of_two_logs_are_both_stored_on_a_machine_whose_clock_is_not
     assert ["started", "started"] == machine.texts()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("pattern", "paths"), [("*.log", ["app.log"]), ("*", ["app.log", "app.log.1"])])
 def test_what_a_finished_copy_gains_later_is_read_only_under_its_own_name(machine, pattern, paths):
     path = machine.write(lines(0))

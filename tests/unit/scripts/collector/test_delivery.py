@@ -89,7 +89,6 @@ def test_an_answer_of_another_server_confirms_nothing(machine):
     assert [FIRST, SECOND] == machine.texts()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "status", [400, 401, pytest.param(403, marks=pytest.mark.slow), pytest.param(404, marks=pytest.mark.slow)]
 )
@@ -106,7 +105,6 @@ def test_a_refused_request_is_kept(machine, status):
     assert [FIRST, SECOND] == machine.texts()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("hours", "doubts"), [(22, 0), (24, 1)])
 def test_a_request_that_outlives_its_key_is_reported_as_a_possible_duplicate(machine, hours, doubts):
     """After a restart, the collector cannot know whether the previous run has stored it."""

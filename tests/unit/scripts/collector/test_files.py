@@ -123,7 +123,6 @@ def test_a_request_of_several_parts_is_stored_once_and_names_its_rejections(mach
     assert "b.log" in loss
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("fault", "reports"), [("outage", 0), ("lost answer", 1)])
 def test_only_a_request_that_may_be_stored_can_outlive_its_key(machine, fault, reports):
     machine.write('{"msg":"a"}\n')
@@ -234,7 +233,6 @@ def with_retention(machine):
     machine.http = machine.system.http(maker=MessageMaker(retention_days=30))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("before", [None, "", f"{OLD_ROW}1\n"], ids=["new file", "empty file", "old file"])
 def test_a_line_that_was_seen_arriving_is_stored_now_and_keeps_an_old_time(machine, before):
     """Only the backlog is history, even if both are in one request, after a restart, or with a lost answer."""
@@ -391,7 +389,6 @@ def test_a_cut_is_not_used_after_0_4_0_has_moved_the_offset(machine):
     assert 2 == len(machine.texts("level=info"))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("last", "is_cut"), [(f"{TIME} INFO lo", False), ('{"msg":"lo', False), ("\tat a", True), ("", True)]
 )
@@ -399,7 +396,6 @@ def test_a_trace_is_whole_if_the_unfinished_line_after_it_starts_an_entry(machin
     assert is_cut == ("cut" in post_chunk(machine, f"{TIME} ERROR no\n\tat a.B.c(B.java:1)\n{last}", end="limit"))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "hosts"),
     [
@@ -417,7 +413,6 @@ def test_the_name_of_a_file_tells_whether_two_words_are_host_and_program(machine
     assert hosts == [message["fields"].get("host") for message in machine.messages()]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("prefix", ["", "api-1  | ", "Nov 24 08:00:00 box api[7]: "])
 def test_the_text_of_a_dotnet_entry_gives_its_pairs(machine, prefix):
     machine.write(textwrap.indent("fail: Shop.Api[0]\n      declined buyer=eve\n      more\n", prefix))
@@ -447,7 +442,6 @@ def test_all_parts_of_a_long_entry_have_its_level_and_a_number(machine, rest):
     assert f"{len(parts)}/{len(parts)}" == numbers[-1]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("compress", [bytes, gzip.compress])
 def test_an_old_file_that_is_moved_into_a_pattern_is_history(machine, compress):
     with_retention(machine)

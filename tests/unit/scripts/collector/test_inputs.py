@@ -30,7 +30,6 @@ def start(tmp_path, monkeypatch):
         )
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("source", [{"patterns": ["/a.log"]}, {"journal": True}, {"journal_dir": "/j"}])
 @pytest.mark.parametrize(
     ("first", "second", "warns"), [("1h", "60m", False), ("1h", None, False), ("1h", "2h", True), (None, "now", True)]

@@ -51,7 +51,6 @@ def reports(machine):
     return [message["fields"]["level"] for message in machine.messages("@service=threefold-collect")]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_volatile", [True, False])
 def test_boots_with_earlier_clocks_are_stored(machine, is_volatile):
     first = [entry_at(1, "a"), entry_at(2, "b")]
@@ -74,7 +73,6 @@ def test_entries_that_move_to_another_file_are_stored_once(machine):
     assert not reports(machine)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("following", "levels"),
     [
@@ -153,7 +151,6 @@ def test_interleaved_traces_stay_whole_through_small_batches_and_kills(machine, 
     assert sorted(texts * 3) == machine.texts()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("entries", "texts"),
     [

@@ -12,7 +12,6 @@ from scripts.client.collector.options import Settings
 from scripts.launcher.processes import ROOT
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("arguments", "hint"),
     [

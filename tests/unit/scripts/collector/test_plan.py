@@ -58,7 +58,6 @@ def test_each_file_gets_the_settings_of_the_first_source_that_matches_it(machine
     assert "2 records stored, 1 dropped" in capsys.readouterr().err
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("second", [REST, '[[source]]\npatterns = "web*.log"'])
 def test_a_file_that_one_source_excludes_goes_to_the_next(machine, collect, second):
     machine.write("first\n", "web.log")

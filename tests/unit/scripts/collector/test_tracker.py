@@ -356,7 +356,6 @@ def test_a_copy_that_no_pattern_covers_is_read_only_as_far_as_it_is_known(logs):
     assert f"byte {len(STEPS)}" in doubt
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "data", "age_s", "expected", "doubts"),
     [

@@ -45,7 +45,6 @@ def test_content_is_distinctive_by_a_time_or_its_length_unless_it_repeats_itself
     assert is_distinctive == uniqueness.has_distinctive_content(opened(text))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("data", "idle_s", "is_unfinished"),
     [

@@ -24,7 +24,6 @@ def fits(value, kind):
     return True
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("path", [path for path in OPERATIONS if "get" in OPERATIONS[path] and path != "/metrics"])
 def test_a_response_has_exactly_the_fields_of_its_type(system, path):
     """The JSON of each GET can be read as the type in the table, and nothing of it is lost."""

@@ -21,7 +21,6 @@ def _messages(system):
     system.store([Message(ids.id_at(ms(time) * 10**6, 1), "done", "{}") for time in TIMES])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("step", "tz", "expected"),
     [
@@ -46,7 +45,6 @@ def test_fill_and_rate_know_the_length_of_each_month(get):
     assert [0, 0, 3 / (31 * 86_400 - 3_600), 1 / (30 * 86_400)] == [rate for _, rate in rows]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("unit", ["week", "month"])
 @pytest.mark.parametrize(
     ("zone", "time_ms"),

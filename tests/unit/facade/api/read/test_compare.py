@@ -216,7 +216,6 @@ def test_without_a_query_and_a_start_the_newest_quarter_is_compared_with_the_tim
     assert "are the selection" in " ".join(answer["notes"])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("earlier", "against"), [(19, "others"), (20, "both")])
 def test_the_time_before_counts_only_with_twenty_messages(store, get, earlier, against):
     store(stretch(earlier, 5) + stretch(20, 5))

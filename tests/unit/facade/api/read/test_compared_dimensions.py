@@ -44,7 +44,6 @@ def sampled(virtual_scheduler):
     return sample
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("summaries", "options", "name", "is_compared"),
     [

@@ -113,7 +113,6 @@ def test_a_field_list_says_that_rare_names_are_left_out(store, get):
     assert answer["fields"][0].items() >= {"name": "host", "messages": 500, "approximate": False}.items()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("tz", "step", "begin", "hours"),
     [

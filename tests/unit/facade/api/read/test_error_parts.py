@@ -23,7 +23,6 @@ KINDS = Counter(kind for _, _, kind in EXCEPTIONS)
 FEW = [{"_msg": text} for text in (python("KeyError: 7"), python("a.Gone", "get"), "see @error(type)=keyerror")]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_sealed", [False, True])
 def test_a_table_counts_each_kind(system, store, get, is_sealed):
     store([record | {"copy": copy} for copy in "abc" for record in RECORDS])
@@ -41,7 +40,6 @@ def test_a_table_counts_each_kind(system, store, get, is_sealed):
     assert {"cart.py:pay": 6} == step["by"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("search", "expected"),
     [

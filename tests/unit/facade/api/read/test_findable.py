@@ -37,7 +37,6 @@ def names(get, by="@service"):
     return dict(get("table", q=f"| stats count() by {by}")["rows"])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "line",
     [
@@ -105,7 +104,6 @@ def test_the_job_of_a_posted_object_names_a_service_unless_it_is_an_id(http, get
     assert {None: 12, **dict.fromkeys(labels, 2)} == names(get)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("count", [1, 60])
 @pytest.mark.parametrize(("query", "service"), [("", "mail"), ("field.collector.service=worker", "worker")])
 def test_the_job_of_a_line_in_any_format_yields_to_the_path_of_its_file(http, get, count, query, service):
@@ -155,7 +153,6 @@ def test_matches_are_found_and_marked_across_colours(shared_get, q, marked):
     assert [] == get("messages", q="31m")["messages"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "hint"),
     [

@@ -185,7 +185,6 @@ def test_a_distribution_takes_the_most_extreme_numbers(store, get):
     assert 3 == sum(it["messages"] for it in get("counts", of="n", bins=2)["counts"][0]["distribution"])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("given", "named"),
     [

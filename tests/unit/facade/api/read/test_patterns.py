@@ -117,7 +117,6 @@ def test_nodes_and_facades_compute_the_same_forms():
     assert found == [masking.parsed(masking.spelled(form)) for form in found]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("text", "pattern"),
     [
@@ -320,7 +319,6 @@ def test_a_history_of_too_many_texts_still_knows_the_recent_ones_and_says_what_i
     assert answer["approximate"] is True
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "search",
     [

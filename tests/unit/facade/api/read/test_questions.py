@@ -47,7 +47,6 @@ def test_without_fields_a_list_shows_what_its_stages_name(get, store):
     assert [["2026-01-01T00:00:00.002Z", "100", 200, "b", "ERROR failed"]] == answer["rows"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "expected"),
     [
@@ -186,7 +185,6 @@ def test_a_mean_per_minute_counts_the_quiet_minutes_or_says_that_it_does_not(get
     )
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "step", "advice"),
     [
@@ -220,7 +218,6 @@ def test_balanced_accounts_have_no_balance(get, store):
     assert "approximate" not in answer
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("numbers", "total", "is_exact"),
     [
@@ -276,7 +273,6 @@ def test_a_field_in_a_list(get, rows, store):
         assert "web 1" in get("messages", q=q)["message"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "ending",
     [
@@ -313,7 +309,6 @@ def test_the_rate_of_the_present_step_is_not_diluted_by_its_future(rows, store, 
     assert [1] == [row[1] for row in rows("| stats rate()", step="month")]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("values", "hint", "mended", "slowest"),
     [
@@ -330,7 +325,6 @@ def test_a_sort_that_cannot_find_the_slowest_says_how_it_could(get, store, value
     assert "no numbers" not in answer.get("hint", "")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "advice"),
     [
@@ -390,7 +384,6 @@ def test_a_mean_of_large_numbers_that_cancel_is_marked(get, store):
     assert "mean" in get("counts", step="all", of="x")["counts"][0]["approximate_stats"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("route", ["messages", "table"])
 @pytest.mark.parametrize("q", ["> host=b| took=100", "> host=b|took>1", "> host=b|fields host"])
 def test_a_pipe_without_a_space_before_it_is_explained(shared_get, route, q):

@@ -60,7 +60,6 @@ def at(seconds):
     return ids.text_of_ms(BEGIN_MS + 1_000 * seconds)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("params", "counts"),
     [
@@ -76,7 +75,6 @@ def test_each_match_in_the_range_is_counted_in_its_step(get, params, counts):
     assert [step["messages"] for step in get("counts", **params)["counts"]] == counts
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("by", "groups"),
     [
@@ -117,7 +115,6 @@ def test_a_distribution_has_every_number(get):
     assert [list(item.values()) for item in step["distribution"]] == [[0, 5, 1], [5, 10, 2]]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("params", "values"),
     [
@@ -152,7 +149,6 @@ def test_among_new_patterns_a_rare_error_is_chosen_before_frequent_chatter(patte
     assert [pattern["messages"] for pattern in patterns(new_since=at(60))["patterns"]] == [2, 1]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("params", "advice"),
     [
@@ -173,7 +169,6 @@ def test_a_likely_mistake_gets_its_hint(get, params, advice):
     assert advice in get("messages", **params)["hint"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "params",
     [

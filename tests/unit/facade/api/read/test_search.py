@@ -77,7 +77,6 @@ def test_the_documented_mistakes_and_questions_are_answered(http, get):
         )
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "advice"),
     [
@@ -104,7 +103,6 @@ def test_a_hint_judges_the_whole_range_and_nothing_else(get):
     assert "field host" in get("messages", q="host=db", **{"from": last["time"]})["hint"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "advice"),
     [

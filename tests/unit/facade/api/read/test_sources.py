@@ -95,7 +95,6 @@ def test_a_source_for_which_nothing_better_exists_has_no_remedy(http, lines, lev
         ("shop", [f"2025-11-04 08:00:0{n}\tworker-{n}\tI\tdone" for n in range(5)], "description", "shop"),
     ],
 )
-@pytest.mark.sampled
 def test_a_remedy_mends_new_lines_and_then_goes_away(system, http, service, lines, kind, name):
     collect(http, service, lines)
     (source,) = listed(http)

@@ -36,7 +36,6 @@ def test_the_documented_stages_make_their_fields(http, get, store):
                 assert stored | json.loads(made) == messages[0]["fields"], q
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("stage", "text", "fields"),
     [
@@ -61,7 +60,6 @@ def test_a_pattern_makes_the_same_values_in_messages_and_field_lists(get, store,
     assert shown == {field["name"]: field["values"][0]["value"] for field in get("fields", q=f"| {stage}")["fields"]}
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("text", "host"),
     [
@@ -97,7 +95,6 @@ def test_extracted_fields_are_counted_listed_and_highlighted(get, store):
     assert not {"hint", "unmatched"} & (page.keys() - {"unmatched"} | get("messages", q="took").keys())
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "params",
     [
@@ -152,7 +149,6 @@ def test_each_unmatched_message_is_counted_by_one_response(get, store, request, 
     assert 2_200 == total("counts", step="1s") == total("messages", "position", position="", limit=333)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("q", ["a|b", "a | b", "a |b", '"a | extract"', "a | extract b", "|", "a|*"])
 def test_a_bar_without_a_stage_is_text(shared_get, q):
     """As before there were stages."""
@@ -161,7 +157,6 @@ def test_a_bar_without_a_stage_is_text(shared_get, q):
     assert ["a|b a | extract b"] == [message["msg"] for message in get("messages", q=q)["messages"]]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "reason"),
     [

@@ -85,7 +85,6 @@ def assert_is_corrected(get, typed, meant):
     return answer
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.example[0])
 def test_each_rewrite_corrects_its_example(get, row):
     answer = assert_is_corrected(get, *row.example)
@@ -100,7 +99,6 @@ def test_a_guess_gets_all_its_corrections_at_once(get, guess):
     assert get("messages", q=typed)["suggestion"].endswith(meant)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("route", ["messages", "counts", "fields", "table"])
 @pytest.mark.parametrize("q", ["staus:502", "staus==502"])
 def test_answers_and_syntax_errors_have_the_suggestion(get, route, q):
@@ -120,7 +118,6 @@ def test_a_search_is_told_how_to_get_its_stages(get):
     assert get("messages", q="done | stats count()")["suggestion_is_table"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "typed", "meant"),
     [
@@ -135,7 +132,6 @@ def test_the_fields_of_a_count_are_corrected(get, name, typed, meant):
     assert "suggestion" not in get("counts", **{name: meant})
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("route", "parameters", "warning"),
     [
@@ -154,7 +150,6 @@ def test_the_statistics_of_a_level_keep_the_stored_field(get):
     assert "suggestion" not in get("counts", of="level")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("q", ["connection not found", "db:5432", "user:ann"])
 def test_a_pasted_text_that_finds_its_line_is_not_replaced(get, q):
     answer = get("messages", q=q)
@@ -163,7 +158,6 @@ def test_a_pasted_text_that_finds_its_line_is_not_replaced(get, q):
         assert "run_suggestion" not in page
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "q",
     [
@@ -195,7 +189,6 @@ def test_a_field_that_only_another_time_has_is_no_typo(shared_get):
     assert "suggestion" not in get("messages", q="users=1", **{"from": "2026-01-01T00:00:00.001Z"})
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "rows"),
     [

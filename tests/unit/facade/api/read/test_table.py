@@ -45,7 +45,6 @@ def test_a_body_means_the_same_as_a_url(http, get, store):
         assert expected == http.simulate_post("/v1/table", body=body).json
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("body", "advice"),
     [
@@ -79,7 +78,6 @@ def test_a_table_over_a_limit_is_refused_with_advice(get, store):
     assert "fewer columns" in answer["message"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "formula",
     [
@@ -105,7 +103,6 @@ def test_steps_can_be_compared_and_combined(get, store):
     assert [["2026-01-01T00:00:00.004Z", 1]] == later["rows"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "q", "advice"),
     [

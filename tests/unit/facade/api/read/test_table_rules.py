@@ -37,7 +37,6 @@ def at(clock):
     return f"2026-01-01T00:{clock}Z"
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("bounds", "counts"),
     [
@@ -64,7 +63,6 @@ def test_a_rate_counts_only_the_part_of_a_step_that_is_in_the_range(table):
     assert [rate for _, rate in rows] == pytest.approx([2 / 50, 2 / 40])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("formula", "cells"),
     [
@@ -83,7 +81,6 @@ def test_a_formula_computes_each_row(table, formula, cells):
     assert [cell for [cell] in table(f"| math {formula} as x | fields x")["rows"]] == cells
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "rows"),
     [
@@ -105,7 +102,6 @@ def test_a_stage_keeps_its_promise(table, q, rows):
     assert table(q).get("rows") == rows
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "advice"),
     [

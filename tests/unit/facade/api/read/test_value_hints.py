@@ -15,7 +15,6 @@ def get_values(shared_get):
     return shared_get([{"_msg": f"took {value}", "app": app, "v": value} for app, value in values])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "example"),
     [
@@ -46,7 +45,6 @@ def test_a_sum_ignores_blanks_and_names_what_it_leaves_out(get_values):
     assert "250ms" in answer["hint"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "q",
     [

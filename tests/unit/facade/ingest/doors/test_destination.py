@@ -208,7 +208,6 @@ def dated_write(kind, time_s):
     }[kind]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["ingest", "line", "otlp", "loki", "bulk", "document"])
 def test_only_the_limit_in_force_rejects_a_record(system, kind):
     """The server has a typo, 3 days for 30. It asks the cluster only about records that are older than that."""

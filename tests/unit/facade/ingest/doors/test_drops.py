@@ -25,7 +25,6 @@ def texts(http, query=""):
     return [message["msg"] for message in http.simulate_get("/v1/messages", params={"q": query}).json["messages"]]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("route", ROUTES)
 def test_every_route_drops_and_counts_without_a_failure(system, route):
     http = dropping(system, "unrelated", "healthz")
@@ -40,7 +39,6 @@ def test_every_route_drops_and_counts_without_a_failure(system, route):
     assert texts(http) == ["GET /cart"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("query", ["path=/healthz status<400", "level<=debug", '"disk full"', "@service=cron", "-1.5"])
 def test_a_query_drops_what_it_finds_in_a_search(http, query):
     http.simulate_post("/v1/ingest", body="\n".join(LINES))
@@ -88,7 +86,6 @@ def test_a_line_that_looks_like_a_part_is_dropped_too(http):
     assert http.simulate_post("/v1/collect?drop=noise", json=body).json["dropped"] == 2
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("query", "parts"), [("noise", 0), ("-noise", 3), ("unrelated", 3)])
 def test_a_long_record_is_dropped_whole_or_not_at_all(http, query, parts):
     """Its first request has two parts, of which the second has the word; the second request has its rest."""
@@ -103,7 +100,6 @@ def test_a_long_record_is_dropped_whole_or_not_at_all(http, query, parts):
     assert texts(http, "next") == ["next noise -"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "reason"),
     [

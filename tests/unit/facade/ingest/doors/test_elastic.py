@@ -55,7 +55,6 @@ def test_index_and_id_are_the_idempotency_key(http):
     assert ["logs", "x"] == [fields["_index"] for _, _, fields in stored(http)]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "path", ["", "/", "/_license", "/_xpack", "/_nodes/ingest", "/_cluster/health", "/_cat/health"]
 )
@@ -66,7 +65,6 @@ def test_the_checks_of_shippers_succeed(http, path):
         assert "Elasticsearch" == response.headers["X-Elastic-Product"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "call",
     [
@@ -90,7 +88,6 @@ def test_other_paths_say_that_there_is_only_ingestion(http, call):
     assert "only ingestion" in response.json["error"]["reason"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "path",
     [
@@ -139,7 +136,6 @@ def test_the_response_to_fluent_bit_does_not_grow_with_its_chunk(http):
     assert len(response.content) < 1_000
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("agent", ["elastic-transport-ruby/8.3.0 (RUBY_VERSION: 3.2.2)", "Faraday v0.17.3"])
 def test_fluentd_gets_a_final_status_for_a_conflict(http, agent):
     """It accepts a 409 only for `create`."""

@@ -166,7 +166,6 @@ def builtin_examples():
             yield pytest.param(name, example, id=f"{name}-{number}")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("routes", [("loki",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
 @pytest.mark.parametrize(("name", "example"), list(builtin_examples()))
 def test_each_example_is_right_on_every_route_alone_and_in_batches(log, name, example, routes):
@@ -178,7 +177,6 @@ def test_each_example_is_right_on_every_route_alone_and_in_batches(log, name, ex
     doors.check(example, name, routes[:1] if detects else routes)  # the test of names has the other routes
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("keys", "text", "level", "fields"),
     [
@@ -289,7 +287,6 @@ def test_a_format_that_applies_by_itself_does_not_overrule_the_sender(system):
     assert {"role": "cache", "role_extracted": "M"}.items() <= message["fields"].items()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("name", [None, "sales"])
 def test_logql_restores_pushed_lines(system, name):
     doors = Doors(system, MANUAL)
@@ -314,7 +311,6 @@ def test_a_drop_does_not_take_a_trace_for_the_fields_of_the_line_above(system, q
     assert TRACE in message["msg"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("routes", [("loki",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
 @pytest.mark.parametrize(
     ("name", "query"), [("haproxy", "status=503"), ("redis", "level=warn"), ("nextcloud", "level=debug")]
@@ -355,7 +351,6 @@ def test_a_guessed_format_names_no_service_and_no_host(system):
         assert count == len(doors.http.simulate_get("/v1/messages", params={"q": query}).json["messages"])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("setting", ["mask_keys", "mask_fields"])
 def test_a_masked_field_of_a_pattern_is_hidden_in_the_text(system, setting):
     doors = Doors(system, '[formats.shop]\npattern = "<user> <password> <msg>"', **{setting: ("password",)})
@@ -552,7 +547,6 @@ def test_a_format_that_the_user_names_beats_a_detected_one(system, keys):
     assert "caller" not in message["fields"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("routes", [("file",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
 @pytest.mark.parametrize("table", ["", "[formats.postgresql]\n[formats.gitea]\n[formats.gin]"])
 @pytest.mark.parametrize(

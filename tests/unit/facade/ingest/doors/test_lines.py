@@ -198,7 +198,6 @@ def test_a_long_file_of_one_format_is_read_as_its_single_lines(http, many_sample
     assert expected == meanings(http)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("send", "is_split"), [(_by_otlp, False), (_by_filebeat, False), (_by_loki, True), (_by_fluent_bit, True)]
 )
@@ -222,7 +221,6 @@ def test_with_service_names_the_service_whatever_its_field_is_called(http):
     assert "service" not in nameless
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("send", [_by_file, _by_fluent_bit, _by_filebeat, _by_loki, _by_otlp])
 def test_parse_none_stores_lines_verbatim(http, send):
     """They get neither fields nor a time from their text."""
@@ -242,7 +240,6 @@ def test_a_logged_request_body_gives_no_fields(http):
     assert [{"path": "/"}] * 2 == [fields for *_, fields in meanings(http)]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("document", "text", "fields"),
     [

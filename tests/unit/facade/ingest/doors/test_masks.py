@@ -81,7 +81,6 @@ def test_a_value_is_masked_in_any_syntax_within_any_wrappers(system, http):
     assert_nothing_is_revealed(system, http.simulate_post("/v1/messages", json=batch))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("route", ROUTES)
 def test_no_route_stores_a_value_wherever_a_line_has_it(system, http, route):
     requests = [writes(line)[route] for line in HIDING_PLACES]
@@ -90,7 +89,6 @@ def test_no_route_stores_a_value_wherever_a_line_has_it(system, http, route):
     assert len(stored(http)) == len(HIDING_PLACES)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "body"),
     [

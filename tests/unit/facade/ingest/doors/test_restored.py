@@ -35,7 +35,6 @@ def restored(message):
     return as_pushed(message).line
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "odd",
     [

@@ -81,7 +81,6 @@ def test_each_route_stores_the_same_by_column_as_one_by_one(system, monkeypatch,
         assert result(seed) == quick, f"seed {seed}"
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("logger", loggers.LOGGERS)
 def test_the_lines_of_common_loggers_are_not_read_one_by_one(system, http, monkeypatch, logger):
     sent = sent_messages(system)

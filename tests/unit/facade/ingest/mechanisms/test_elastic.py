@@ -21,7 +21,6 @@ def bulk(http, *lines, path="/elastic/logs/_bulk", agent="a client"):
     return http.simulate_post(path, body=body, headers={"User-Agent": agent})
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("agent", "confirmed_parts", "status", "item_statuses"),
     [

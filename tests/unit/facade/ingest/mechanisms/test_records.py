@@ -93,7 +93,6 @@ ODD_RECORDS = {
 }
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("odd", ODD_RECORDS.values(), ids=ODD_RECORDS)
 def test_a_record_is_stored_alike_alone_and_in_a_batch(odd):
     labels = {"app": "web", "port": "80", "env": "a", "env_extracted": "b", "k8s.pod": "p"}

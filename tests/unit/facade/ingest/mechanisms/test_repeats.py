@@ -33,7 +33,6 @@ def post(http, peer, path="/v1/ingest", body="a\na\n", **options):
     return http.simulate_post(path, body=body, content_type="application/json", extras={PEER: peer}, **options)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("path", PUSHES)
 def test_there_is_one_copy_for_each_confirmation(http, path):
     """Any number of abandoned attempts and their repeat are one request, and the next equal one is another."""
@@ -45,7 +44,6 @@ def test_there_is_one_copy_for_each_confirmation(http, path):
     assert [1, 1, 1, 2, 3, 3] == counts
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "other",
     [
@@ -66,7 +64,6 @@ def test_a_request_that_differs_is_no_repeat(system, other):
     assert 2 == len(stored(http))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("fault", ["cut", "kill"])
 @pytest.mark.parametrize("peer", quick_only([WAITS], [GONE, WAITS]))
 def test_the_repeat_of_a_failed_request_stores_what_is_missing(system, http, fault, peer):

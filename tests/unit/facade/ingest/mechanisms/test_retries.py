@@ -15,7 +15,6 @@ LABELS = {f"label-{number}": number for number in range(40)}
 TRACE = "first" + "x" * 30_000 + "last"
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "text", "fields", "retry", "is_replayed"),
     [

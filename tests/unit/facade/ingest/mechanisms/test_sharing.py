@@ -32,7 +32,6 @@ def test_large_requests_wait_for_each_other_and_smaller_ones_pass(system):
         reservations[index].release()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("module", "limit", "value"),
     [(memory, "LARGE_BYTES", 5_000_000), (sink, "RECORDS", 1_999), (turns, "CHECKPOINTS", 100)],
@@ -49,7 +48,6 @@ def test_a_body_over_a_limit_stores_nothing(system, monkeypatch, module, limit, 
     assert [] == http.simulate_get("/facade").json["logs"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("has_neighbour", "parts"), [(False, [2_500, 200]), (True, [1, 625, 625, 625, 625, 200])])
 def test_a_single_post_overtakes_a_large_batch(system, http, monkeypatch, has_neighbour, parts):
     """It is stored while the batch is decoded, and the batch then leaves room at the nodes for more."""

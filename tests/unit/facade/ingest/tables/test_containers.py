@@ -144,7 +144,6 @@ test_lines_are_not_joined_if_they_are_wanted_verbatim_or_their_member_is_named =
         }.items()
         for count in (1, 6)
     },
-    sampled=True,
 )
 
 

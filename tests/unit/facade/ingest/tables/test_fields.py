@@ -116,7 +116,6 @@ test_one_odd_record_keeps_its_own_fields_and_changes_no_other = table(
         ]
         for odd, raw in ODD_AMONG_MANY
     },
-    sampled=True,
 )
 
 FULL = numbered(123) | {"trace": "frame\n" * 8_000} | IMPORTANT
@@ -186,7 +185,6 @@ def fields_of(log, request):
     return stored.fields
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("limits", [{}, {"fields": 8}, {"fields_bytes": 600}])
 @pytest.mark.parametrize(
     ("own", "shared"), [(LABELS | IMPORTANT, {}), (LABELS, IMPORTANT), (IMPORTANT, LABELS), ({}, LABELS | IMPORTANT)]

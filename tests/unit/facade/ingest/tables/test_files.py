@@ -72,7 +72,6 @@ test_a_crash_is_one_record_with_its_own_level = table(
         for name, (level, crash) in CRASHES.items()
         for kind, before in RECORDS.items()
     },
-    sampled=True,
 )
 
 test_the_lines_of_an_entry_are_joined_and_no_others = table(
@@ -270,11 +269,9 @@ test_a_time_that_is_not_used_is_kept_and_counted = table(
         written: unused(written)
         for written in ("2099-11-24T08:00:00Z", "2025-13-45T08:00:00Z", "24-Nov-2025 08:00:00 CST")
     },
-    sampled=True,
 )
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("line", ["line", "\tGrüße " * 30, "x" * 1_000], ids=["flat", "indented", "long"])
 def test_endless_undated_lines_are_stored_in_order_without_loss(log, line):
     """Those without indentation are records of their own."""

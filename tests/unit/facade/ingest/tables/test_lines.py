@@ -89,7 +89,7 @@ def by_each_route(line, text, fields):
 
 
 test_a_line_gives_its_record_by_each_route_alone_and_among_many = table(
-    {name: by_each_route(*row) for name, row in LINES.items()}, sampled=True
+    {name: by_each_route(*row) for name, row in LINES.items()}
 )
 
 
@@ -146,7 +146,6 @@ test_a_pushed_line_gives_its_record_alone_and_among_many = table(
         name: [(push(*[line] * count, **options), *[record_of(*record)] * count) for count in (1, MANY)]
         for name, (line, options, record) in PUSHES.items()
     },
-    sampled=True,
 )
 
 

@@ -258,7 +258,6 @@ test_a_request_may_be_empty_but_not_malformed = table(
 )
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "odd",
     [

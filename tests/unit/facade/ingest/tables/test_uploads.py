@@ -83,7 +83,7 @@ test_the_structure_of_a_body_is_recognised = table(
 )
 
 test_the_label_of_json_does_not_matter = table(
-    {label: [(upload(body, content_type=label), *BOTH) for body in LAYOUTS] for label in (FORM, JSON)}, sampled=True
+    {label: [(upload(body, content_type=label), *BOTH) for body in LAYOUTS] for label in (FORM, JSON)}
 )
 
 BATCHES = [
@@ -337,5 +337,4 @@ test_a_body_has_limits = table(
             (upload(encode(b"a" * 65_537)).under(batch_bytes=65_536), Refused(413)) for encode in (bytes, gzip.compress)
         ],
     },
-    sampled=True,
 )

@@ -22,7 +22,6 @@ async def after_backlog(query, members):
     return [(sent.occasion, sent.group, sent.from_ms, sent.to_ms) for sent in log.sent], log.table_count
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "members", "is_screened"),
     [

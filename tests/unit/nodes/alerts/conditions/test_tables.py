@@ -26,7 +26,6 @@ async def computed(stages):
     return (await log.tables.computed(log.condition.rule, WINDOW)).rows, users
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("stages", "group", "quoted"),
     [
@@ -45,7 +44,6 @@ async def test_a_computed_text_names_the_messages_that_it_quotes_so_that_an_eras
     assert quoted == sorted({users[source] for name, source in rows[group].text_sources if name == "who"})
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("limit", "value", "is_kept"),
     [

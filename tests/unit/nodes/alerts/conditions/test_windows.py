@@ -59,7 +59,6 @@ async def test_a_threshold_fires_at_once_for_a_group_beyond_those_that_it_counts
     assert ["firing"] == await rule.at(START + 3 * SECOND)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("query", "members"), [("boom", THRESHOLD), (f"{COUNT} | where n>2", {"window": "1m"})])
 @in_virtual_time
 async def test_only_the_topics_of_a_rule_count_and_give_it_lines(query, members):
@@ -241,7 +240,6 @@ async def test_a_group_that_receivers_know_but_the_state_lacks_is_resolved():
     assert ["resolved"] == await rule.at(after(1))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "members"),
     [

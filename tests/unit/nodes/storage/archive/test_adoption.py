@@ -154,7 +154,6 @@ async def test_a_node_that_finds_a_replaced_object_deleted_goes_on_with_its_succ
     assert 0 == (await second.report()).damaged_objects
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("has_read_manifest", [False, True])
 async def test_a_copy_with_an_erased_message_is_not_put_back_and_leaves_the_disk(
     memory_node, tmp_path, has_read_manifest

@@ -30,7 +30,6 @@ def kept(node, entries):
     return [index for index, segment in enumerate(entries) if node.tables.folder.has(segment.name)]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("limit_bytes", "expected"), [(50, [0, 1, 2, 3]), (40, [1, 2, 3]), (20, [3]), (19, [])])
 async def test_a_trim_deletes_the_oldest_copies_until_they_fit_beside_the_files(memory_node, limit_bytes, expected):
     first, entries = await with_copies(memory_node, "", "", "", "")

@@ -62,7 +62,6 @@ async def test_a_restore_shows_only_the_later_copy_of_a_message_and_only_the_ori
     assert "b" == (await journal.load(12, 1, 2)).records[0].key
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_damaged", [False, True])
 async def test_a_spooled_message_replaces_its_copy_in_an_object_even_in_a_damaged_one(
     memory_node, bucket, tmp_path, is_damaged

@@ -131,7 +131,6 @@ async def test_jobs_go_on_when_a_trim_fails_which_is_reported_once_they_are_done
         await first.archiver.step()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("lost", ["lead", "sealing"])
 async def test_a_node_stops_writing_to_the_bucket_when_it_no_longer_leads_or_seals(memory_node, jobs, lost):
     first = memory_node("first", leads=True)
@@ -190,7 +189,6 @@ async def test_a_round_uploads_only_records_that_have_settled_and_a_flush_all(me
     assert {11: 3} == jobs.upload.await_args.args[0]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("age_s", "is_due"), [(INTERVAL_S - 1, False), (INTERVAL_S, True), (-INTERVAL_S, True)], ids=str
 )
@@ -203,7 +201,6 @@ async def test_an_upload_is_due_after_the_interval_also_if_the_clock_was_set_bac
     assert expected == [call.kwargs for call in jobs.upload.await_args_list]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("messages", "local_bytes", "options"),
     [

@@ -170,7 +170,6 @@ async def with_objects(memory_node, *segments, sizes=NO_LARGE):
     return first
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("held_up", "is_merged", "is_rewritten"),
     [
@@ -191,7 +190,6 @@ async def test_a_slot_that_is_held_up_stops_merges_in_its_topic_and_rewrites_in_
     assert is_rewritten == await jobs.rewrite()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("topic", "obstacle", "is_replaced"),
     [("", "lost", False), ("", "peer", True), ("_alerts", "peer", False), ("_alerts", "", True)],
@@ -225,7 +223,6 @@ async def test_an_object_with_few_hidden_rows_is_rewritten_only_once_an_hour(mem
     assert {wasteful.name} == names(reading.await_args.args[2])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("urgent", "flushed_at", "is_rewritten"),
     [

@@ -56,7 +56,6 @@ async def plan(journal, settled, *, archived=None, quiet=(), only_full=False):
     return await journal.engine.in_background(read)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("unsealed", [[D], [D, E]], ids=["row", "block"])
 async def test_an_upload_ends_before_the_first_record_that_is_unconfirmed_or_unsealed(unsealed):
     journal = await holding("files", sent(11, A, B, C))

@@ -95,7 +95,6 @@ async def test_a_known_id_is_not_stored_again(earlier, neighbours):
     await check_journal(journal)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("count", [1, 2 * blocks.FEW])
 async def test_few_and_many_ids_are_found_in_overlapping_blocks(count):
     """They are searched in different ways."""
@@ -177,7 +176,6 @@ async def test_retention_by_size_removes_only_what_is_too_much(path):
         assert 0 == await expire(journal, ABOVE_ALL, above_bytes=11_000)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("damage", ["UPDATE blocks SET packed = zeroblob(length(packed))", "DELETE FROM blocks"])
 async def test_damage_is_found(path, tmp_path, damage):
     """By a read, at the next start, and by a backup."""

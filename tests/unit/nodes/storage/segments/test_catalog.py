@@ -77,7 +77,6 @@ async def test_the_other_runs_of_a_set_are_not_those_of_another_set():
     assert [sibling] == catalog.other_runs(sql, run, Tier.FILE)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("cutoff", "is_reached"),
     [

@@ -22,7 +22,6 @@ def chunks_of(values, **options):
     ]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "options", [{}, {"data_page_version": "1.0"}, {"version": "1.0"}, {"data_page_size": 1, "write_batch_size": 64}]
 )

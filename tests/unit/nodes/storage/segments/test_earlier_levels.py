@@ -110,7 +110,6 @@ async def test_stored_levels_are_corrected(changed, indexed_rows, rules):
         assert [message.msg for message in page.entries] == [row[0] for row in rows if row[3] == level]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("rules", [0, 1, 3, 4])
 @pytest.mark.parametrize("doubtful", [[], [("battery level=3", {}, None, None)]])
 async def test_unchanged_levels_are_still_counted_without_rows(doubtful, rules, monkeypatch):
@@ -128,7 +127,6 @@ async def by_service(journal):
     return dict((await Scanner(journal).scan(Count(step_ms=ALL_MS, by=("@service",)))).steps[0].values)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("indexed_rows", [0, 1_000])
 async def test_a_prefix_without_its_fields_names_the_service_and_the_host(indexed_rows):
     """No index rules it out, and nothing that is cached outlives an erasure."""
@@ -144,7 +142,6 @@ async def test_a_prefix_without_its_fields_names_the_service_and_the_host(indexe
     assert await by_service(journal) == {"cron": 2, "shop": 1}
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("unnamed", [[], SAME])
 async def test_services_in_fields_are_counted_without_rows(unnamed, monkeypatch):
     """At once if every message has one, and otherwise from the second time on."""

@@ -35,7 +35,6 @@ def files(monkeypatch):
     return files
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("segment", "indexes", "is_rewritten"),
     [

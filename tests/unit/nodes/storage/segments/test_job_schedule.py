@@ -89,7 +89,6 @@ async def test_only_one_rewrite_an_hour_takes_files_with_few_expired_messages(mo
     assert 1 == wastes.count(0)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("job", ["merge", "add_index"])
 @in_virtual_time
 async def test_spare_work_goes_on_without_a_long_pause_until_none_is_left(monkeypatch, job):
@@ -311,7 +310,6 @@ async def waited_s(journal):
     return round(now_s() - began_s, 3)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("seal_s", "wait_s"), [(0.5, sealer.WAIT_S), (5, 5), (60, sealer.LONGEST_WAIT_S)])
 @in_virtual_time
 async def test_a_batch_waits_for_a_sealer_that_is_behind_as_long_as_the_last_segment_took(monkeypatch, seal_s, wait_s):
@@ -363,7 +361,6 @@ async def test_under_steady_writes_free_space_is_returned_only_at_intervals(monk
 # The patrol
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("count", [2, 5])
 @in_virtual_time
 async def test_the_patrol_finds_each_missing_file_without_pausing_while_it_finds_some(monkeypatch, count):

@@ -48,7 +48,6 @@ def oldest_sources(journal, **limits):
 # Sealing
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("count", [2, 3], ids=["rows", "block"])
 async def test_a_message_that_is_erased_while_it_is_sealed_neither_returns_nor_stays_in_a_file(count):
     journal = in_memory()
@@ -133,7 +132,6 @@ async def test_batches_do_not_wait_for_a_sealer_that_fails(monkeypatch):
     assert 1 == asyncio.get_running_loop().time()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("batches", "limits", "lengths"),
     [
@@ -177,7 +175,6 @@ async def test_sealing_one_topic_leaves_the_others():
     assert not await journal.engine.sealer.seal("app")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("job", "for_readers"),
     [
@@ -239,7 +236,6 @@ async def test_a_merged_file_inherits_the_cutoffs_and_the_unindexed_keys_of_any_
     assert ENTRIES[1:3] == await everything(journal)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("obstacle", ["damaged", "unfinished"])
 async def test_a_file_is_not_merged_while_it_is_damaged_or_the_sealer_fills_it(obstacle):
     journal, names = await with_two_files()
@@ -316,7 +312,6 @@ async def test_erased_texts_leave_the_files_soon_after_a_burst_of_erasures_witho
     assert {1} == numbers_in_files(journal)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("is_disk_full", "left"), [(False, {0, 1}), (True, {1})])
 async def test_a_rewrite_waits_for_the_end_of_a_burst_of_erasures_unless_the_disk_is_full(
     monkeypatch, is_disk_full, left
@@ -330,7 +325,6 @@ async def test_a_rewrite_waits_for_the_end_of_a_burst_of_erasures_unless_the_dis
     assert left == numbers_in_files(journal)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("job", ["expire", "merge"])
 async def test_no_file_is_changed_on_the_word_of_a_catalog_that_fails_its_check(monkeypatch, job):
     journal, _ = await with_file(range_of(ENTRIES[:2]))
@@ -377,7 +371,6 @@ async def test_keys_are_indexed_in_the_background():
     assert ["k"] == indexed_keys(journal)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("age_s", "expected"), [(KEY_S, ["k"]), (KEY_S + 1, [])])
 async def test_only_keys_that_have_not_expired_are_indexed_and_the_others_are_noted_as_forgotten(age_s, expected):
     journal = await with_unindexed_key()
@@ -489,7 +482,6 @@ async def test_a_repair_takes_only_the_messages_of_its_topic_and_its_ids_that_ar
     assert {0, 5} == numbers_in_files(journal)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "ranges",
     [

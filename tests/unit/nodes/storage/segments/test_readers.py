@@ -88,7 +88,6 @@ def reader(request):
     return whole.showing(whole.segment.hiding([HIDDEN]))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_catalog_entry_has_the_bounds_of_all_records(kind):
     whole, spans = stored_as(kind)

@@ -262,7 +262,6 @@ def test_small_sources_and_messages_without_one_share_the_last_run():
     assert [[0, 5], [1, 2], [3, 4]] == divided({"shop": 10, "h": 10, "rare": 9}, fields)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("runs", "expected"), [(3, [[0], [1, 2], [3]]), (1, [[0, 1, 2], [3]])])
 def test_the_smallest_sources_are_joined_to_leave_room_for_the_run_of_the_rest(runs, expected):
     fields = [{"service": name} for name in "abcd"]

@@ -117,7 +117,6 @@ async def test_compact_seals_and_merges_each_topic_apart(path):
         assert {None: 12, "audit": 12, "debug": 12} == dict(table.aggregate("topic, count(*)").fetchall())
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_packed", [True, False])
 async def test_a_range_of_several_topics_becomes_a_block_for_each_long_run(is_packed):
     """Short runs become rows, and all arrive in the order of their sequence numbers."""
@@ -172,7 +171,6 @@ async def test_a_journal_with_a_topic_keeps_format_7(path):
         assert "7" == meta(path)["format"]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("job", ["check", "seal"])
 async def test_a_damaged_topic_of_a_row_is_noticed(path, job):
     """The checksum of a row leaves the topic out."""
@@ -183,7 +181,6 @@ async def test_a_damaged_topic_of_a_row_is_noticed(path, job):
             await (check_journal(journal) if job == "check" else journal.engine.sealer.seal())
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("first", "is_sealed"), [("audit", False), ("debug", True)])
 async def test_an_id_that_two_nodes_imported_into_different_topics_stays_in_one(first, is_sealed):
     """A replica shows it once, with the content of the record that arrived first."""
