@@ -7,6 +7,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import quantities
+from common.query.quantities import BLANKS
 from common.query.schema import Kind, SortKey
 from common.query.tree import EXACT_FLOATS
 
@@ -116,5 +117,10 @@ def sortable(table: pa.Table, keys: Sequence[SortKey]) -> tuple[pa.Table, list[t
 
 def spelled_numbers(texts: pa.Array) -> pa.Array:
     """The number that each text spells, or null."""
-    # Blanks, signs and digits all sort before ":", which rules out most other texts by their first byte.
-    return finite(quantities.numbers(only(texts, pc.less(texts, ":"))))
+    if isinstance(texts, pa.DictionaryArray):
+        return finite(quantities.numbers(texts))
+    # Only a colour code may follow the characters of a number. Like "", it sorts before a blank.
+    may_be_number = pc.less(pc.ascii_ltrim(texts, BLANKS + "+-.0123456789eE"), " ").fill_null(fill_value=False)
+    if not may_be_number.true_count:
+        return pa.nulls(len(texts), pa.float64())
+    return finite(quantities.numbers(only(texts, may_be_number)))

@@ -55,6 +55,11 @@ def offsets_of(values: pa.Array) -> memoryview:
     return memoryview(values.buffers()[1])[4 * values.offset : 4 * (values.offset + len(values) + 1)].cast("i")
 
 
+def bounds(values: pa.Array) -> pa.Array:
+    """`offsets_of` as an array."""
+    return pa.Array.from_buffers(pa.int32(), len(values) + 1, [None, values.buffers()[1]], offset=values.offset)
+
+
 def slices(values: pa.Array, most_bytes: int) -> Iterator[pa.Array]:
     """The values in slices of at most `most_bytes`; a longer value is a slice of its own."""
     offsets, start = offsets_of(values), 0

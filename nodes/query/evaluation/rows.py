@@ -166,14 +166,6 @@ class BatchRows(Rows):
     def keep_present(self, cells: pa.Array) -> None:
         self._keep(cells.is_valid())
 
-    def keep_having(self, subject: Subject) -> pa.Array:
-        """Drop the rows that lack a subject, without reading it again. Returns the indices that the others had."""
-        cells = self.read(subject)
-        kept = pc.indices_nonzero(cells.is_valid())
-        self.keep_present(cells)
-        self._read[subject] = cells.take(kept)
-        return kept
-
     def keep_none(self) -> None:
         self.batch.mask = columns.constant(len(self.batch), value=False)
         self._read.clear()

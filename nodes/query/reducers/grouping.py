@@ -4,8 +4,6 @@ A batch is reduced to a *partial*: a table of keys and states, in which a key ma
 the same form, so a merged table is a partial too.
 """
 
-import functools
-import itertools
 import math
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
@@ -13,20 +11,19 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.query.arrow import strings
 from common.query.arrow.columns import plain
 from common.query.functions.base import Groups, State
-from nodes.query.reducers.shards import Shards
+from nodes.query.reducers.shards import Shards, drained
 from nodes.query.resources import threads
 from nodes.query.resources.spill import Workspace, release_spilled_pages
-from nodes.query.shortcuts import repeats
 
 GROUPS = 3_000_000  # limit on the groups of one Grouping
 STATE_BYTES = 600_000_000  # limit on the merged partials of one query, in memory or on the disk
-WAITING_ROWS, WAITING_PARTIALS = 1_000_000, 2_000  # fewer are not merged before the end
+WAITING_ROWS, WAITING_PARTIALS = 100_000, 2_000  # More are merged, or divided among the shards.
+SHARDED_GROUPS = 50_000  # The hash table of more groups would not fit into the processor's cache.
 SAMPLE_ROWS = 1_024  # tell whether grouping a batch is worth it
-PARTITIONS = 16  # of many groups: their hash tables are smaller, and are built in parallel; a power of two
-UNIQUE_CHECK_ROWS = 20_000  # a shorter table is merged without looking for its unique keys first
-PARTITIONED_ROWS = 100_000  # the size of a slice for one thread; a shorter table is not partitioned
+SLICE_ROWS = 100_000  # that one thread takes at once
 
 
 class CustomMerge(NamedTuple):
@@ -45,6 +42,10 @@ _ONES = pa.repeat(pa.scalar(1, pa.int64()), 65_536)  # shared by the partials th
 class Grouping:
     """Collects and merges partials. A partial may lack some states.
 
+    A merge reads all groups again. So few groups are merged often, which keeps the state small. Many groups are kept in
+    shards, and are merged only when as many rows have come as there may be groups. Either way, a row costs the same
+    however many came before it.
+
     Attributes:
         rows, nbytes: of all partials.
         groups: the number of rows after the last merge.
@@ -54,80 +55,64 @@ class Grouping:
         self.keys, self.merges = list(keys), merges
         self._workspace = workspace
         self.rows = self.nbytes = self.groups = 0
-        self._partials: list[pa.Table] = []
-        self._shards: Shards | None = None  # if set, the first partial is a view of them
+        self._partials: list[pa.Table] = []  # those that are not in the shards
+        self._waiting_rows = 0  # that were added to them since the last merge or division
+        self._shards: Shards | None = None
 
     def add(self, partial: pa.Table) -> None:
         self._partials.append(self._workspace.keep(partial))
         self.rows += len(partial)
         self.nbytes += partial.nbytes
-        may_exceed = self.rows > max(GROUPS, self.groups + WAITING_ROWS)
-        if may_exceed or len(self._partials) > WAITING_PARTIALS:
+        self._waiting_rows += len(partial)
+        if self._waiting_rows <= WAITING_ROWS and len(self._partials) <= WAITING_PARTIALS:
+            return
+        self._divide_if_large()
+        if not self._shards or self.rows > self.groups + GROUPS:
             self.merged()
 
     def spill(self) -> None:
         """Move the partials to the disk; raises TableLimitError if it is full."""
         for number, partial in enumerate(self._partials):
-            if number == 0 and self._shards:
-                self._partials[number] = self._shards.spill()
-            else:
-                self._partials[number] = self._workspace.spilled(partial)
+            self._partials[number] = self._workspace.spilled(partial)
+        if self._shards:
+            self._shards.spill()
 
     def exceeds(self, groups: int) -> bool:
-        """True if it has more than a small number of groups. The first rows mostly tell."""
-        if self.rows <= groups:
-            return False
-        first = pa.concat_tables(self._partials, promote_options="default")[: 4 * groups]
-        return len(grouped(first, self.keys, {})) > groups or len(self.merged()) > groups
+        """True if it has more than so many groups. It merges only in doubt."""
+        return self.groups > groups or (self.rows > groups and self.size() > groups)
+
+    def size(self) -> int:
+        """What counts towards GROUPS, after a merge."""
+        return len(self.merged()) if self.rows else 0
 
     def merged(self) -> pa.Table:
         """One row for each group, in any order. It needs at least one partial."""
-        is_large = self.nbytes > self._workspace.memory.merged_bytes or self.rows > GROUPS
-        if self.rows > self.groups and (self._shards or is_large):  # slower, but it needs little more memory
-            self._merge_in_shards()
-        table = self._merge_partials()
-        self._partials = [table]
+        if self.rows > self.groups:
+            self._merge_all()
+        return self._shards.table() if self._shards else pa.concat_tables(self._partials, promote_options="default")
+
+    def _merge_all(self) -> None:
+        self._divide_if_large()
+        if self._shards:
+            table = self._shards.merged(self._merge)
+        else:
+            table = self._merge(drained(self._partials))
+            self._partials = [table]
         self.rows = self.groups = len(table)
         self.nbytes = table.nbytes
-        return table
+        self._waiting_rows = 0
 
-    def _merge_partials(self) -> pa.Table:
-        """Empty the list of partials into one table. A sample of many rows tells which way is the fastest."""
-        table = pa.concat_tables(self._partials, promote_options="default")
-        self._partials = []
-        if self.rows == self.groups:  # Nothing has been added since the last merge.
-            return table
-        merge = functools.partial(grouped, keys=self.keys, merges=self.merges)
-        texts = [key for key in self.keys if table[key].type == pa.string()]
-        if not texts or len(table) < UNIQUE_CHECK_ROWS:
-            return merge(table)
-        sample = repeats.sample_of(table.select(self.keys))
-        if len(merge(sample)) < repeats.DISTINCT_SHARE * len(sample):  # so few groups fit into the processor's cache
-            return merge(table)
+    def _merge(self, partials: pa.Table) -> pa.Table:
+        """One row for each key. It may run in any thread."""
+        return grouped(partials, self.keys, self.merges)
 
-        # There are many groups. If most keys are provably unique, as ids are, only the other rows are grouped.
-        may_repeat = repeats.candidates(table, sample.select(texts))
-        if may_repeat is not None:
-            groups = merge(table.filter(may_repeat))
-            is_unique = len(groups) == may_repeat.true_count
-            return table if is_unique else pa.concat_tables([groups, table.filter(pc.invert(may_repeat))])
-        if len(table) < PARTITIONED_ROWS:
-            return merge(table)
-
-        # Threads divide each slice into partitions by key, and then group each partition, joined from all slices.
-        slices = slices_of(table)
-        del table  # Each copy of the rows is freed as soon as the next one exists.
-        slices = threads.each(functools.partial(_partitions, texts=texts), slices)
-        return pa.concat_tables(threads.each(merge, map(pa.Table.from_batches, zip(*slices, strict=True))))
-
-    def _merge_in_shards(self) -> None:
+    def _divide_if_large(self) -> None:
+        is_large = self.groups > SHARDED_GROUPS or self.nbytes > self._workspace.memory.merged_bytes
+        if is_large and self.rows and not self._shards:
+            self._shards = Shards(self.keys, self._workspace)
         if self._shards:
-            del self._partials[0]
-        else:
-            merge = functools.partial(grouped, keys=self.keys, merges=self.merges)
-            self._shards = Shards(self.keys, merge, self._workspace)
-        self._partials = [self._shards.absorb(self._partials)]
-        self.rows = self.groups = len(self._partials[0])
+            self._shards.absorb(self._partials)
+            self._waiting_rows = 0
 
 
 def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:
@@ -176,53 +161,37 @@ def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], mer
 
 
 def first_rows(table: pa.Table, order: Order, limit: int) -> pa.Table:
-    """The first rows in an order, with nulls last. The first rows of a sample rule out most others without a sort."""
+    """The first rows in an order, with nulls last. Equal rows keep their order."""
+
+    def first_of(rows: pa.Table) -> pa.Table:
+        numbered = rows.append_column("row number", pa.arange(0, len(rows)))  # It breaks the ties.
+        (batch,) = numbered.combine_chunks().to_batches()
+        first = batch.take(pc.select_k_unstable(batch, limit, [*order, ("row number", "ascending")]))
+        release_spilled_pages()
+        return pa.Table.from_batches([first.drop_columns("row number")])
+
     if not limit or not len(table):
         return table[:0]
-    if len(table) > 8 * max(limit, SAMPLE_ROWS):
-        length = max(limit, SAMPLE_ROWS // 8)
-        sample = pa.Table.from_batches([batch[:length] for batch in table.to_batches(256 * length)])
-        sample = sample[: max(length, len(table) // 8)].combine_chunks()
-        last = pc.sort_indices(sample, order)[limit - 1].as_py()
-        up_to_last = functools.partial(_up_to, bounds=sample.slice(last, 1), order=order)
-        table = pa.concat_tables(threads.each(up_to_last, slices_of(table)))
-    table = table.combine_chunks()
-    return table.take(pc.sort_indices(table, order)[:limit])
+    if len(table) > SLICE_ROWS:
+        table = pa.concat_tables(threads.each(first_of, slices_of(table)))
+    return first_of(table)
 
 
 def slices_of(table: pa.Table) -> list[pa.Table]:
     """A table in slices for threads."""
-    return [table.slice(start, PARTITIONED_ROWS) for start in range(0, len(table), PARTITIONED_ROWS)]
+    return [table.slice(start, SLICE_ROWS) for start in range(0, len(table), SLICE_ROWS)]
 
 
 def without_nulls(column: pa.Array, rows: pa.Array) -> pa.Array:
     """The valid cells of a column, given their `rows`. Texts that fill their buffer are not copied."""
     if column.type == pa.string() and len(rows):
-        _, offsets, data = column.buffers()
-        bounds = pa.Array.from_buffers(pa.int32(), len(column) + 1, [None, offsets], offset=column.offset)
+        data = column.buffers()[2]
+        bounds = strings.bounds(column)
         starts, ends = bounds.take(rows), bounds[1:].take(rows)
         if starts[1:] == ends[:-1] and ends[-1].as_py() - starts[0].as_py() == data.size:
             offsets = pa.concat_arrays([starts, ends[-1:]]).buffers()[1]
             return pa.Array.from_buffers(pa.string(), len(rows), [None, offsets, data])
     return column.take(rows)
-
-
-def _up_to(table: pa.Table, bounds: pa.Table, order: Order) -> pa.Table:
-    """The rows that do not follow the one row of `bounds` in an order."""
-    # The comparison is built from the last sort key to the first: a later key only breaks a tie of an earlier one.
-    is_before = pa.scalar(value=True)
-    for name, direction in reversed(order):
-        column, bound = table[name], bounds[name][0]
-        if bound.is_valid and name == order[-1][0]:
-            is_before = (pc.less_equal if direction == "ascending" else pc.greater_equal)(column, bound)
-        elif bound.is_valid:
-            precedes = (pc.less if direction == "ascending" else pc.greater)(column, bound)
-            is_before = pc.or_kleene(precedes, pc.and_kleene(pc.equal(column, bound), is_before))
-        else:  # Nulls come last, so every value precedes a null bound.
-            is_before = pc.or_kleene(column.is_valid(), is_before)
-    rows = table.filter(is_before)
-    release_spilled_pages()
-    return rows
 
 
 def _ungrouped(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array]) -> pa.Table:
@@ -288,24 +257,3 @@ def _is_diverse(column: pa.Array) -> bool:
         return False
     sample = (column.indices if isinstance(column, pa.DictionaryArray) else column)[:SAMPLE_ROWS]
     return len(sample.unique()) > 0.98 * SAMPLE_ROWS
-
-
-def _partitions(table: pa.Table, texts: Sequence[str]) -> list[pa.RecordBatch]:
-    """Divide rows by the last bytes of some columns. Arrow has no hash function; an uneven division is only slower."""
-    (rows,) = table.combine_chunks().to_batches()
-    total = functools.reduce(pc.add, (_last_bytes(rows[name]) for name in texts))
-    numbers = pc.bit_wise_and(total, pa.scalar(PARTITIONS - 1, pa.uint8()))
-    order = pc.sort_indices(numbers)
-    starts = pc.search_sorted(numbers.take(order), pa.array(range(PARTITIONS + 1), pa.uint8())).to_pylist()
-    rows = rows.take(order)
-    return [rows[start:stop] for start, stop in itertools.pairwise(starts)]
-
-
-def _last_bytes(texts: pa.Array) -> pa.Array:
-    """The last byte of each text; 0 for an empty or absent one."""
-    validity, offsets, data = texts.buffers()
-    ends = pa.Array.from_buffers(pa.int32(), len(texts), [validity, offsets[4:]], offset=texts.offset)
-    if not pc.min(lengths := pc.binary_length(texts)).as_py():
-        ends = pc.if_else(pc.equal(lengths, 0), pa.scalar(None, pa.int32()), ends)
-    content = pa.Array.from_buffers(pa.uint8(), data.size, [None, data])
-    return content.take(pc.subtract(ends, pa.scalar(1, pa.int32()))).fill_null(0)

@@ -1,4 +1,7 @@
-"""Keeps very many groups in shards that are merged one by one, because a merge needs several times its input."""
+"""Divides rows with many different keys into shards, which are merged one by one.
+
+A merge needs several times the memory of its input, and is twice as fast if its hash table fits the processor's cache.
+"""
 
 import functools
 import itertools
@@ -9,39 +12,52 @@ import pyarrow.compute as pc
 
 from common.query.arrow import strings
 from nodes.query.resources import threads
-from nodes.query.resources.spill import Workspace, release_memory
+from nodes.query.resources.spill import Workspace, release_memory, release_spilled_pages
 
 SHARDS = 64  # a power of two up to 256
 DIVIDED_BYTES = 8_000_000  # of rows are divided at once, or less on a small host; that takes four times as much
+WORD_BYTES = 8
 
 _MIXER = pa.scalar(0x9E3779B97F4A7C15, pa.uint64())  # moves every bit of a number into its highest byte
+_PADDINGS = pa.array(["\0" * (-length % WORD_BYTES) for length in range(WORD_BYTES)])
 
 
 class Shards:
-    """Rows with different keys. `merge` makes one row of those with equal keys."""
+    """Lists of tables. All rows with equal keys are in the same list."""
 
-    def __init__(self, keys: Sequence[str], merge: Callable[[pa.Table], pa.Table], workspace: Workspace) -> None:
-        self._keys, self._merge, self._workspace = keys, merge, workspace
+    def __init__(self, keys: Sequence[str], workspace: Workspace) -> None:
+        self._keys = keys
+        self._workspace = workspace
         self._shards = [list[pa.Table]() for _ in range(SHARDS)]
 
-    def absorb(self, tables: list[pa.Table]) -> pa.Table:
-        """Empty a list into the shards, which frees each table as soon as possible. Returns all groups."""
-        bundle_bytes = min(DIVIDED_BYTES, self._workspace.memory.merged_bytes // 2)
-        threads.each(self._divide, _bundles(tables, bundle_bytes))
-        threads.each(self._merge_shard, filter(None, self._shards))
-        return self._all_groups()
+    def absorb(self, tables: list[pa.Table]) -> None:
+        """Empty a list into the shards, which frees each table as soon as possible."""
+        for bundle in _bundles(tables, min(DIVIDED_BYTES, self._workspace.memory.merged_bytes // 2)):
+            self._divide(bundle)
+            release_spilled_pages()
 
-    def spill(self) -> pa.Table:
-        """Move the shards to the disk. Returns all groups."""
-        for shard in filter(None, self._shards):
-            shard[:] = map(self._workspace.spilled, shard)
-        return self._all_groups()
+    def merged(self, merge: Callable[[pa.Table], pa.Table]) -> pa.Table:
+        """Replace the rows of each shard by what `merge` makes of them. Returns the rows of all shards."""
 
-    def _all_groups(self) -> pa.Table:
+        def merge_shard(shard: list[pa.Table]) -> None:
+            shard.append(self._workspace.keep(merge(drained(shard))))
+            release_spilled_pages()
+
+        threads.each(merge_shard, filter(None, self._shards))
+        release_memory()
+        return self.table()
+
+    def table(self) -> pa.Table:
+        """The rows of all shards, without a copy."""
         return pa.concat_tables(itertools.chain(*self._shards), promote_options="default")
 
+    def spill(self) -> None:
+        """Move the shards to the disk; raises TableLimitError if it is full."""
+        for shard in filter(None, self._shards):
+            shard[:] = [self._workspace.spilled(pa.concat_tables(shard, promote_options="default").combine_chunks())]
+
     def _divide(self, bundle: list[pa.Table]) -> None:
-        (rows,) = _drained(bundle).combine_chunks().to_batches()
+        (rows,) = drained(bundle).combine_chunks().to_batches()
         total = functools.reduce(pc.add, (_hashes(rows[key]) for key in self._keys))
         numbers = pc.bit_wise_and(total, pa.scalar(SHARDS - 1, pa.uint8()))
         order = pc.sort_indices(numbers)
@@ -55,11 +71,13 @@ class Shards:
                 shard.append(spilled[start:stop])
             elif start < stop:
                 shard.append(pa.Table.from_batches([rows.take(order[start:stop])]))
-        release_memory()
 
-    def _merge_shard(self, shard: list[pa.Table]) -> None:
-        shard.append(self._workspace.keep(self._merge(_drained(shard))))
-        release_memory()
+
+def drained(tables: list[pa.Table]) -> pa.Table:
+    """Empty a list into one table. A column that some of them lack is null in their rows."""
+    table = pa.concat_tables(tables, promote_options="default")
+    tables.clear()
+    return table
 
 
 def _bundles(tables: list[pa.Table], bundle_bytes: int) -> Iterator[list[pa.Table]]:
@@ -76,23 +94,24 @@ def _bundles(tables: list[pa.Table], bundle_bytes: int) -> Iterator[list[pa.Tabl
         yield bundle
 
 
-def _drained(tables: list[pa.Table]) -> pa.Table:
-    table = pa.concat_tables(tables, promote_options="default")
-    tables.clear()
-    return table
-
-
 def _hashes(cells: pa.Array) -> pa.Array:
-    """A byte that depends on the whole of each cell; 0 for null. Arrow has no hash function, but its sums wrap."""
-    if cells.null_count == len(cells):
-        return pa.nulls(len(cells), pa.uint8()).fill_null(0)
-    if isinstance(cells, pa.DictionaryArray):
-        return _hashes(cells.dictionary).take(cells.indices).fill_null(0)
-    if cells.type != pa.string():
-        mixed = pc.multiply(cells.cast(pa.float64(), safe=False).view(pa.uint64()), _MIXER)
-        return pc.shift_right(mixed, pa.scalar(56, pa.uint64())).cast(pa.uint8()).fill_null(0)
-    texts = pa.concat_arrays([pa.array(["\0"]), cells.fill_null("") if cells.null_count else cells])
+    """A byte that depends on the whole of each cell; 0 for null. Arrow has no hash function, but its numbers wrap."""
+    if cells.type == pa.string():
+        numbers = _word_sums(cells.fill_null("") if cells.null_count else cells)
+    else:
+        numbers = cells.cast(pa.float64(), safe=False).fill_null(0.0).view(pa.uint64())
+    return pc.shift_right(pc.multiply(numbers, _MIXER), pa.scalar(56, pa.uint64())).cast(pa.uint8())
+
+
+def _word_sums(texts: pa.Array) -> pa.Array:
+    """The sum of the 64-bit words of each text, which is padded with zeros."""
+    odd_bytes = pc.bit_wise_and(pc.binary_length(texts), pa.scalar(WORD_BYTES - 1, pa.int32()))
+    if pc.max(odd_bytes).as_py():
+        texts = pc.binary_join_element_wise(texts, _PADDINGS.take(odd_bytes), "")
     content = strings.content(texts)
-    sums = pc.cumulative_sum(pa.Array.from_buffers(pa.uint8(), content.size, [None, content]))
-    at_ends = sums.take(pc.subtract(pc.cumulative_sum(pc.binary_length(texts)), 1))
-    return pc.subtract(at_ends[1:], at_ends[:-1])
+    words = pa.Array.from_buffers(pa.uint64(), content.size // WORD_BYTES, [None, content])
+    # The sum of a text is the difference between the running sums at its two ends.
+    running = pa.concat_arrays([pa.array([0], pa.uint64()), pc.cumulative_sum(words)])
+    offsets = strings.bounds(texts)
+    at_bounds = running.take(pc.divide(pc.subtract(offsets, offsets[0]), pa.scalar(WORD_BYTES, pa.int32())))
+    return pc.subtract(at_bounds[1:], at_bounds[:-1])

@@ -1,8 +1,9 @@
 """Groups rows for the aggregates of one `stats`. It knows only their interfaces (`common.query.functions.base`).
 
 Each batch is reduced to *partials* (`nodes.query.reducers.grouping`). The *main* grouping has a row for each group,
-with the states of the aggregates. One that needs the different values of a group also has a *side* grouping, with a row
-for each group and value. At the end, the results of the sides become states of the main grouping.
+with the states of the aggregates. One that needs the different values of a group also has a *side* grouping. For
+`distinct`, that has a row for each group and value; for percentiles and the like, it is `value_lists`. At the end, the
+results of the sides become states of the main grouping.
 """
 
 import functools
@@ -13,28 +14,25 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.errors import TableLimitError
-from common.query import sketch
 from common.query.arrow import columns
 from common.query.expressions import Aggregate
 from common.query.functions.base import CUSTOM, AggregateFunction, Finishing, ListAggregate, State, StateAggregate
-from common.query.schema import ColumnType, Kind, Schema, SortKey, Timeframe
+from common.query.schema import ColumnType, Kind, Schema, Timeframe
 from common.query.stages.stats import Stats, makes_steps
-from common.query.tree import EVERYTHING, Condition, Subject
+from common.query.tree import EVERYTHING, Condition
 from nodes.query.evaluation.rows import POSITION_CHARACTERS, BatchRows
 from nodes.query.reducers import grouping
 from nodes.query.reducers.grouping import CustomMerge, Grouping, grouped, partial_of
-from nodes.query.reducers.shards import Shards
+from nodes.query.reducers.table import value_lists
+from nodes.query.reducers.table.value_lists import ValueLists
 from nodes.query.resources import threads
-from nodes.query.resources.spill import Workspace, release_memory
+from nodes.query.resources.spill import Workspace, release_memory, release_spilled_pages
 
 MAIN = "main"
-SPARSE_ROWS = 8_192  # In a shorter batch, leaving out the rows without a number saves no time.
 
 Partials = dict[str, pa.Table]  # by the name of their grouping
 
 _RESULT = "result"  # the only part of the state of a ListAggregate in the main grouping
-_WEIGHTS = {"weight": "sum"}  # the state of a value in a side grouping
-_POINTS = {**_WEIGHTS, "point": "max"}  # the same for numbers that may be sketched; `value` is then their bucket
 _ADVICE = "choose a shorter range, add a filter, or group by fewer values, such as @shape(path) instead of path"
 
 
@@ -92,12 +90,12 @@ class Aggregation:
         stats.update(output_schema)
         self._step_column = output_schema.step_column
         self._outputs = _outputs_of(stats, output_schema)
-        self._number_source = _only_number_source(self._outputs)
         self._groupings = {MAIN: Grouping(self.keys, _main_merges(self._outputs), workspace)}
         for output in self._outputs:
-            if output.side:
-                self._groupings[output.side] = Grouping([*self.keys, "value"], _side_merges(output), workspace)
-        self._sketched: set[str] = set()  # the sides whose values are buckets
+            if isinstance(output.function, ListAggregate):
+                self._groupings[output.side] = ValueLists(self.keys, workspace, may_sketch=output.function.may_sketch)
+            elif output.side:
+                self._groupings[output.side] = Grouping([*self.keys, "value"], {}, workspace)
         self._merged_bytes = 0
 
         # This partial gives the keys their types. Without dimensions, it is the one row that exists for any input.
@@ -110,20 +108,35 @@ class Aggregation:
         return sum(groups.nbytes for groups in self._groupings.values())
 
     def partials(self, rows: BatchRows) -> Partials:
-        """Reduce some rows to a partial for each grouping. There must be one. It consumes them, in any thread."""
+        """Reduce at least one row to partials. The result depends only on the rows, and any thread may ask for it."""
         keys = self._keys_of(rows)
-        source = self._number_source
-        if source is None or len(rows) < SPARSE_ROWS or 2 * rows.read(source).null_count < len(rows):
-            return self._partials(rows, keys, self._outputs)
-
-        # Most rows lack the number, as where only requests have a duration. They only count, and give the groups.
-        counted = self._partials(rows, keys, [output for output in self._outputs if output.aggregate.value is None])
-        kept = rows.keep_having(source)
-        if not len(kept):
-            return counted
-        keys = {name: key.take(kept) for name, key in keys.items()}
-        partials = self._partials(rows, keys, [output for output in self._outputs if output.aggregate.value])
-        return partials | {MAIN: pa.concat_tables([counted[MAIN], partials[MAIN]], promote_options="default")}
+        partials = Partials()
+        states = State()
+        picked = State()  # the values among which an aggregate picks by position
+        masks: dict[Condition, pa.Array | None] = {EVERYTHING: None}
+        for output in self._outputs:
+            condition = output.aggregate.condition
+            if condition not in masks:
+                masks[condition] = rows.meeting(condition)
+            values = _values_of(output, rows, masks[condition])
+            has_values = values.null_count < len(values)
+            if output.side and has_values and output.side not in partials:  # Several aggregates may share a side.
+                partials[output.side] = self._side_partial(keys, values, output.side)
+            if output.side or not isinstance(output.function, StateAggregate):
+                continue
+            state = output.named(output.function.add(values))
+            if output.function.picks_row:
+                # `first` and `last` group the numbers of the rows instead of their values, which are looked up below.
+                picked |= state
+                state = {part: columns.only(pa.arange(0, len(rows)), cells.is_valid()) for part, cells in state.items()}
+            states |= state
+        main = partial_of(keys, states, self._groupings[MAIN].merges)
+        # A picked value gets the position of its row as a prefix. The lowest text of all batches is then the first.
+        for part, cells in picked.items():
+            indices = main[part].combine_chunks()
+            texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
+            main = main.set_column(main.column_names.index(part), part, texts)
+        return partials | {MAIN: main}
 
     def counted_partials(self, keys: Sequence[pa.Array], counts: Callable[[Condition], pa.Array]) -> Partials:
         """The partials of groups whose rows are counted already. No aggregate may have a value."""
@@ -137,7 +150,7 @@ class Aggregation:
     def add(self, partials: Partials) -> None:
         """Add the partials of a batch, and merge or spill the state if it has grown; raises TableLimitError."""
         for name, partial in partials.items():
-            self._groupings[name].add(_in_buckets(partial) if name in self._sketched else partial)
+            self._groupings[name].add(partial)
         # A merge reads all groups again, so merges become rarer as the groups grow, up to the limit.
         memory = self.workspace.memory
         due_bytes = min(4 * self._merged_bytes + memory.merged_bytes, grouping.STATE_BYTES + memory.merged_bytes // 2)
@@ -176,34 +189,6 @@ class Aggregation:
             release_memory()
         return pa.concat_tables(results)
 
-    def _partials(self, rows: BatchRows, keys: State, outputs: Sequence[_Output]) -> Partials:
-        partials = Partials()
-        states = State()
-        picked = State()  # the values among which an aggregate picks by position
-        masks: dict[Condition, pa.Array | None] = {EVERYTHING: None}
-        for output in outputs:
-            condition = output.aggregate.condition
-            if condition not in masks:
-                masks[condition] = rows.meeting(condition)
-            values = _values_of(output, rows, masks[condition])
-            if output.side and output.side not in partials:  # Several aggregates may share a side.
-                partials[output.side] = self._side_partial(keys, values, output.side)
-            if output.side or not isinstance(output.function, StateAggregate):
-                continue
-            state = output.named(output.function.add(values))
-            if output.function.picks_row:
-                # `first` and `last` group the numbers of the rows instead of their values, which are looked up below.
-                picked |= state
-                state = {part: columns.only(pa.arange(0, len(rows)), cells.is_valid()) for part, cells in state.items()}
-            states |= state
-        main = partial_of(keys, states, self._groupings[MAIN].merges)
-        # A picked value gets the position of its row as a prefix. The lowest text of all batches is then the first.
-        for part, cells in picked.items():
-            indices = main[part].combine_chunks()
-            texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
-            main = main.set_column(main.column_names.index(part), part, texts)
-        return partials | {MAIN: main}
-
     def _keys_of(self, rows: BatchRows) -> State:
         keys = []
         for dimension in self._by:
@@ -229,9 +214,9 @@ class Aggregation:
             rows = pc.indices_nonzero(values.is_valid())
             keys = {name: key.take(rows) for name, key in keys.items()}
             values = grouping.without_nulls(values, rows)
-        merges = self._groupings[side].merges
-        partial = partial_of(keys | {"value": values}, {"weight": values.is_valid()} if merges else {}, merges)
-        return partial.append_column("point", partial["value"]) if merges is _POINTS else partial
+        if isinstance(self._groupings[side], ValueLists):
+            return value_lists.partial_of(keys, values)
+        return partial_of(keys | {"value": values}, {}, {})
 
     def _merge(self) -> None:
         """Merge all partials, and enforce the limits. Percentiles become approximate before a table is refused."""
@@ -239,17 +224,13 @@ class Aggregation:
             if groups.rows:
                 groups.merged()
         for name, groups in self._groupings.items():
-            is_large = groups.groups > grouping.GROUPS or self.nbytes > grouping.STATE_BYTES
-            can_sketch = groups.merges is _POINTS and name not in self._sketched
-            if is_large and groups.rows and can_sketch:
-                # Replace the exact numbers by a sketch, in which close numbers share one bucket.
-                self._mark_sketched(name)
-                buckets = Grouping(groups.keys, _POINTS, self.workspace)
-                self._groupings[name] = buckets
-                for batch in groups.merged().to_batches():
-                    buckets.add(_in_buckets(pa.Table.from_batches([batch])))
-                buckets.merged()
-            if self._groupings[name].rows > grouping.GROUPS:
+            is_large = groups.size() > grouping.GROUPS or self.nbytes > grouping.STATE_BYTES
+            if isinstance(groups, ValueLists) and groups.may_sketch and groups.rows:
+                if is_large and not groups.is_sketched:
+                    groups.to_sketch()
+                if groups.is_sketched:
+                    self.approximate.update(output.aggregate.name for output in self._users_of(name))
+            if is_large and groups.size() > grouping.GROUPS:
                 what = "groups" if name == MAIN else f"different values for {self._users_of(name)[0].aggregate.name}"
                 raise TableLimitError(f"the table has over {grouping.GROUPS:,} {what}; {_ADVICE}")
         self._merged_bytes = self.nbytes
@@ -258,23 +239,15 @@ class Aggregation:
     def _users_of(self, side: str) -> list[_Output]:
         return [output for output in self._outputs if output.side == side]
 
-    def _mark_sketched(self, side: str) -> None:
-        self._sketched.add(side)
-        self.approximate.update(output.aggregate.name for output in self._users_of(side))
-
     def _finish_side(self, side: str) -> pa.Table:
         """Consume a side grouping, and return its results as a partial of the main one."""
         values = self._groupings.pop(side)
-        tables = [values.merged().drop_columns("value") if values.merges is _POINTS else values.merged()]
-        has_lists = bool(values.merges)
-        del values
-        if not has_lists:  # no value is in two slices, so their states can be merged
-            reduce = functools.partial(self._states_of_values, side=side)
-            return pa.concat_tables(threads.each(reduce, grouping.slices_of(tables[0])), promote_options="default")
-        reduce = functools.partial(self._results_of_lists, side=side)
-        if tables[0].nbytes > self.workspace.memory.merged_bytes:
-            return Shards(self.keys, reduce, self.workspace).absorb(tables)
-        return reduce(tables[0])
+        if isinstance(values, ValueLists):
+            batches = filter(len, values.merged().to_batches())
+            return pa.concat_tables(self._results_of_lists(batch, side) for batch in batches)
+        # No value is in two slices, so their states can be merged.
+        reduce = functools.partial(self._states_of_values, side=side)
+        return pa.concat_tables(threads.each(reduce, grouping.slices_of(values.merged())), promote_options="default")
 
     def _states_of_values(self, values: pa.Table, side: str) -> pa.Table:
         """The main partial for some rows of a side grouping, for aggregates that count each value once."""
@@ -287,32 +260,15 @@ class Aggregation:
             table = table.append_column(part, cells.cast(pa.int64()) if cells.type == pa.bool_() else cells)
         return self.workspace.keep(grouped(table, self.keys, _main_merges(self._users_of(side))))
 
-    def _results_of_lists(self, values: pa.Table, side: str) -> pa.Table:
-        """The main partial for all rows that some groups have in a side grouping."""
-        # Numbers that may be sketched are in the column `point`, and any other values in `value`.
-        name = "point" if "point" in values.column_names else "value"
-        is_huge = len(values) > sketch.EXACT_POINTS and values.nbytes > self.workspace.memory.merged_bytes
-        if is_huge and name == "point":  # The caller has divided the groups already, so a few of them are huge.
-            self._mark_sketched(side)
-            values = pa.concat_tables(map(self._sketch_of, grouping.slices_of(values)))
-
-        # An aggregate gets the values of each group as a sorted list, with how often each has occurred.
-        values = values.combine_chunks()
-        values = values.take(pc.sort_indices(*columns.sortable(values, [SortKey(name)])))
-        groups = values.group_by(self.keys, use_threads=False).aggregate([(name, "list"), ("weight", "list")])
-        lists = groups[f"{name}_list"].combine_chunks()
-        weights = groups["weight_list"].combine_chunks()
-        partial = groups.select(self.keys)
+    def _results_of_lists(self, lists: pa.RecordBatch, side: str) -> pa.Table:
+        """The main partial for some rows of `ValueLists`."""
+        partial = pa.Table.from_batches([lists.select(self.keys)])
         for output in self._users_of(side):
             if isinstance(output.function, ListAggregate):
-                results = output.function.finish(lists, weights, output.result)
+                results = output.function.finish(lists["values"], lists["weights"], output.result)
                 partial = partial.append_column(output.prefix + _RESULT, results)
-        return partial
-
-    def _sketch_of(self, points: pa.Table) -> pa.Table:
-        """One point for the close ones of each group."""
-        with_values = points.append_column("value", points["point"])
-        return grouped(_in_buckets(with_values), [*self.keys, "value"], _POINTS).drop_columns("value")
+        release_spilled_pages()
+        return self.workspace.keep(partial)
 
     def _rows_of(self, groups: pa.Table) -> pa.Table:
         table = {dimension.name: groups[key] for dimension, key in zip(self._by, self.keys, strict=False)}
@@ -345,17 +301,6 @@ def _outputs_of(stats: Stats, output_schema: Schema) -> list[_Output]:
     return outputs
 
 
-def _only_number_source(outputs: Sequence[_Output]) -> Subject | None:
-    """The name whose numbers the aggregates read, if they read nothing else; otherwise None."""
-    sources = set[Subject]()
-    for output in outputs:
-        if value := output.aggregate.value:
-            if value.function or not output.function.reads_numbers:
-                return None
-            sources.add(value.source)
-    return sources.pop() if len(sources) == 1 else None
-
-
 def _main_merges(outputs: Sequence[_Output]) -> grouping.Merges:
     merges: dict[str, str | CustomMerge] = {}
     for output in outputs:
@@ -366,12 +311,6 @@ def _main_merges(outputs: Sequence[_Output]) -> grouping.Merges:
         for part, kernel in output.function.merges.items():
             merges[output.prefix + part] = custom if kernel == CUSTOM else kernel
     return merges
-
-
-def _side_merges(output: _Output) -> grouping.Merges:
-    if not isinstance(output.function, ListAggregate):
-        return {}
-    return _POINTS if output.function.may_sketch else _WEIGHTS
 
 
 def _values_of(output: _Output, rows: BatchRows, wanted: pa.Array | None) -> pa.Array:
@@ -408,9 +347,3 @@ def _result_of(output: _Output, groups: pa.Table, finishing: Finishing) -> pa.Ar
         return cells
     cells = columns.finite(cells)
     return cells if function.without_values is None else cells.fill_null(float(function.without_values))
-
-
-def _in_buckets(points: pa.Table) -> pa.Table:
-    """Give close numbers the same key, so that the highest one stands for them."""
-    buckets = sketch.buckets_of(points["point"].combine_chunks())
-    return points.set_column(points.column_names.index("value"), "value", buckets)

@@ -2,7 +2,7 @@
 
 import math
 import random
-from collections import Counter
+from collections import Counter, defaultdict
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -14,14 +14,11 @@ from common.query.parser import parse_table
 from common.query.schema import Schema, Timeframe
 from nodes.query.evaluation.rows import TableRows
 from nodes.query.reducers import grouping, shards
+from nodes.query.reducers.table import value_lists
 from nodes.query.reducers.table.aggregation import Aggregation
 from nodes.query.resources import spill, threads
 from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.query.resources.spill import Workspace
-from nodes.query.shortcuts import repeats
-from tests.support.selection.cases import quick_only
-
-ID_FORMS = ["{}", "é{}é", "{}@example.com", "request-{:012}"]
 
 
 def aggregation_of(query, values, memory=DEFAULT_MEMORY):
@@ -33,59 +30,57 @@ def aggregation_of(query, values, memory=DEFAULT_MEMORY):
     return aggregation
 
 
-@pytest.mark.parametrize("way", ["partitions", "shards"])
-def test_equal_keys_meet_whatever_the_other_rows_of_their_partials(monkeypatch, way):
-    monkeypatch.setattr(grouping, "UNIQUE_CHECK_ROWS", 0)
-    monkeypatch.setattr(grouping, "PARTITIONED_ROWS", 4)
-    monkeypatch.setattr(repeats, "candidates", lambda *_: None)
-    monkeypatch.setattr(repeats, "DISTINCT_SHARE", 0)
+@pytest.fixture(params=["at once", "in shards", "on the disk"])
+def workspace(request, monkeypatch):
+    monkeypatch.setattr(spill, "FREE_BYTES", 0)
     monkeypatch.setattr(shards, "SHARDS", 4)
-    workspace = Workspace(DEFAULT_MEMORY if way == "partitions" else DEFAULT_MEMORY._replace(merged_bytes=60))
+    monkeypatch.setattr(grouping, "WAITING_ROWS", 3)
+    workspace = Workspace(DEFAULT_MEMORY if request.param == "at once" else DEFAULT_MEMORY._replace(merged_bytes=60))
+    workspace.is_spilling = request.param == "on the disk"
+    return workspace
+
+
+def test_equal_keys_meet_whatever_the_other_rows_of_their_partials(workspace):
     groups, expected = grouping.Grouping(["key"], {"n": "sum"}, workspace), Counter()
-    for keys in (["a", None, "", "bc"], ["bc", "a", "d", "", None], [None], ["", "d"]):
+    words = ["12345678", "a" * 200, "abcdefgh"]
+    for keys in (["a", None, "", "é", *words], ["é", "a", "a\0", "", None], [None], words, [""], [], words[::-1]):
         expected.update(keys)
-        groups.add(pa.table({"key": pa.array(keys, pa.string()), "n": [1] * len(keys)}))
-        assert sorted(expected.values()) == sorted(groups.merged()["n"].to_pylist())
+        groups.add(pa.table({"key": ["cut", *keys], "n": [1] * (1 + len(keys))})[1:])
+        assert expected == Counter(dict(zip(*groups.merged().to_pydict().values(), strict=True)))
+        assert len(expected) == groups.groups
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("texts", [[None], [""], [None, "", "\0", "é", "a" * 200, *map(str, range(300))]])
-@pytest.mark.parametrize("way", ["partitions", "shards", "shards on disk"])
-def test_partitions_keep_equal_keys_together(monkeypatch, texts, way):
-    monkeypatch.setattr(grouping, "UNIQUE_CHECK_ROWS", 300)
-    monkeypatch.setattr(grouping, "PARTITIONED_ROWS", 700)
-    workspace = Workspace(DEFAULT_MEMORY if way == "partitions" else DEFAULT_MEMORY._replace(merged_bytes=700))
-    workspace.is_spilling = way == "shards on disk"
-    chance, groups, expected = random.Random(1), grouping.Grouping(["a", "b"], {"n": "sum"}, workspace), Counter()
-    for _ in range(3):
-        a, b = chance.choices(texts, k=1_000), chance.choices(texts[:3], k=1_000)
-        expected.update(zip(a, b, strict=True))
-        groups.add(pa.table({"a": pa.array(a, pa.string()), "b": pa.array(b, pa.string()), "n": [1] * len(a)}))
+@pytest.mark.parametrize("values", [[-1.5, 0.0, 2.0, 10.0], ["9", "10", "", "a"]])
+def test_each_group_lists_its_values_in_order_with_their_weights(workspace, values):
+    chance, expected = random.Random(1), defaultdict(Counter)
+    lists = value_lists.ValueLists(["step", "host"], workspace, may_sketch=False)
+    for start in (0, 2, 4):  # Every other step lies in two batches.
+        steps, hosts, cells = (chance.choices(pool, k=30) for pool in (range(start, start + 3), ["a", None], values))
+        for step, host, cell in zip(steps, hosts, cells, strict=True):
+            expected[step, host][cell] += 1
+        lists.add(value_lists.partial_of({"step": pa.array(steps), "host": pa.array(hosts)}, pa.array(cells)))
 
-        assert expected == {(row["a"], row["b"]): row["n"] for row in groups.merged().to_pylist()}
+    assert lists.size() == sum(map(len, expected.values()))
+    for row in lists.merged().to_pylist():
+        weights = expected.pop((row["step"], row["host"]))
+        assert row["values"] == sorted(weights, key=values.index)
+        assert row["weights"] == [weights[value] for value in row["values"]]
+    assert not expected
 
 
-@pytest.mark.sampled
-@pytest.mark.parametrize("rounds", [1, repeats.ROUNDS])
-@pytest.mark.parametrize("form", quick_only(ID_FORMS[1::2], ID_FORMS))
-def test_rare_repeats_among_ids_are_merged(monkeypatch, form, rounds):
-    """Texts that differ only in the middle or by blanks have the same fingerprint, and stay apart."""
-    monkeypatch.setattr(grouping, "UNIQUE_CHECK_ROWS", 300)
-    monkeypatch.setattr(grouping, "PARTITIONED_ROWS", 700)
-    monkeypatch.setattr(repeats, "DISTINCT_SHARE", 0)
-    monkeypatch.setattr(repeats, "ROUNDS", rounds)
-    monkeypatch.setattr(repeats, "SLICE_ROWS", 700)
-    chance, groups, expected = random.Random(1), grouping.Grouping(["id"], {"n": "sum"}, Workspace()), Counter()
-    for _ in range(3):
-        texts = [None, "", " ", "a" * 20, "a" * 21, *map(form.format, chance.choices(range(30_000), k=1_000))]
-        expected.update(texts)
-        groups.add(pa.table({"id": texts, "n": [1] * len(texts)}))
+def test_the_merges_of_many_groups_read_at_most_twice_the_rows_that_were_added(monkeypatch):
+    for name, value in {"GROUPS": 60, "SHARDED_GROUPS": 5, "WAITING_ROWS": 9}.items():
+        monkeypatch.setattr(grouping, name, value)
+    monkeypatch.setattr(shards, "SHARDS", 2)
+    sizes, original = [], grouping.grouped
+    monkeypatch.setattr(grouping, "grouped", lambda rows, *rest: sizes.append(len(rows)) or original(rows, *rest))
+    groups = grouping.Grouping(["key"], {"n": "sum"}, Workspace())
+    for start in [*range(0, 50, 10)] * 6:
+        groups.add(partial_with(range(start, start + 10)))
+        assert groups.rows <= 2 * grouping.GROUPS
 
-        assert expected == dict(zip(*groups.merged().to_pydict().values(), strict=True))
-    assert (
-        repeats.candidates(groups.merged(), repeats.sample_of(groups.merged().select(["id"]))).false_count
-        > len(expected) / 2
-    )
+    assert groups.merged()["n"].to_pylist() == [6] * 50
+    assert sum(sizes) <= 2 * 300
 
 
 @pytest.mark.parametrize("dimensions", [1, 2, 16])
@@ -115,7 +110,7 @@ def test_nulls_are_dropped_from_any_slice_even_if_they_hide_bytes():
 @pytest.mark.parametrize("values", [[None, 1, 2], [None] * 50 + [1], range(100)])
 @pytest.mark.parametrize("directions", [("descending", "ascending"), ("ascending", "descending")])
 def test_the_first_rows_are_those_of_a_full_sort(limit, values, directions, monkeypatch):
-    monkeypatch.setattr(grouping, "SAMPLE_ROWS", 100)
+    monkeypatch.setattr(grouping, "SLICE_ROWS", 300)
     chance, order = random.Random(limit), list(zip("ab", directions, strict=True))
     table = pa.table({name: chance.choices(values, k=1_000) for name in "ab"} | {"row": pa.arange(0, 1_000)})
 
@@ -158,9 +153,7 @@ def test_a_grouping_exceeds_a_limit_by_its_groups_and_not_by_its_rows(keys, exce
     assert groups.exceeds(2) == exceeds
 
 
-@pytest.mark.parametrize(
-    "limits", [{"WAITING_PARTIALS": 2}, {"GROUPS": 4, "WAITING_ROWS": 0}, {"GROUPS": 0, "WAITING_ROWS": 4}]
-)
+@pytest.mark.parametrize("limits", [{"WAITING_PARTIALS": 2}, {"WAITING_ROWS": 4}])
 def test_partials_wait_up_to_a_limit_and_then_take_the_room_of_their_groups(limits, monkeypatch):
     monkeypatch.setattr(shards, "SHARDS", 1)
     for name, value in limits.items():

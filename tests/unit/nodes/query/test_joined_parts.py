@@ -94,7 +94,6 @@ def meaning_of(reply):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 async def test_joined_parts_have_the_answers_of_unsealed_rows(seed, monkeypatch):
-    monkeypatch.setattr("nodes.query.reducers.table.aggregation.SPARSE_ROWS", 0)
     monkeypatch.setattr("nodes.query.scan.loop.THREAD_ROWS", 1)
     rng = random.Random(seed)
     files = [messages_of_file(rng, rng.choice(["shop", "cart"]), is_regular=rng.random() < 0.8) for _ in range(6)]

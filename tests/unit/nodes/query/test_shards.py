@@ -16,8 +16,10 @@ def test_no_merge_gets_more_than_a_tenth_of_the_rows(key_of):
         sizes.append(len(rows))
         return rows.group_by("key").aggregate([])
 
-    shards = Shards(["key"], merge, Workspace())
+    shards = Shards(["key"], Workspace())
     shards.absorb([table])
+    shards.merged(merge)
 
     assert max(sizes) < len(table) / 10
-    assert table.sort_by("key") == shards.absorb([table[7:], table[:1]]).sort_by("key")
+    shards.absorb([table[7:], table[:1]])
+    assert table.sort_by("key") == shards.merged(merge).sort_by("key")

@@ -8,7 +8,7 @@ from common.protocol.tables import Answer
 from common.query.arrow import columns
 from common.query.stages import fill
 from nodes.query.reducers import grouping
-from nodes.query.reducers.table import aggregation, answer, listing
+from nodes.query.reducers.table import answer, listing
 from nodes.query.resources.memory import DEFAULT_MEMORY
 from nodes.storage.batch import MessageBatch
 from tests.unit.nodes.query.small_logs import NOW_MS, message, reducer_of, table_request
@@ -350,22 +350,3 @@ def test_a_huge_number_makes_only_the_aggregates_approximate_that_have_read_it()
     messages = [message(host="a", n=2**53 + 1), message(host="a", n=1), message(host="b", n=1), message(host="b", n=2)]
     table = table_of("| stats min(n) if (host=b) as exact, min(n) as rounded", messages)
     assert table.caveats.approximate == {"rounded"}
-
-
-@pytest.mark.parametrize(
-    "query",
-    [
-        "| stats count(), mean(n), stddev(n), p50(n), max(n) if (host=a), count() if (idle) by host",
-        "| stats sum(n) by seconds(dur)",
-        "| stats count(), sum(never) by host",
-        "| limit 99 | stats count(), min(n), p99(n)",
-    ],
-)
-def test_leaving_out_the_rows_without_a_number_changes_no_answer(query, monkeypatch):
-    messages = MESSAGES + [message("idle", ms=NOW_MS + 3_000, host=host, dur="long") for host in "aabccc"]
-    expected = table_of(query, messages)
-    monkeypatch.setattr(aggregation, "SPARSE_ROWS", 0)
-
-    actual = table_of(query, messages)
-
-    assert expected == actual
