@@ -4,9 +4,13 @@ A *hook* is a function or a method of the plain engine that is complete by itsel
 `shortcuts/` with faster functions for some hooks. Such a function takes the hook's arguments, and returns either a
 result that gives the same answer, or None to decline:
 
-    @hook                                       @shortcut_for(filters.may_match)
-    def may_match(condition, part):             def _by_index(condition, part):
-        return True                                 return False if ... else None
+    @hook
+    def may_match(search: Search, part: PartIndex) -> bool:
+        return True
+
+    @shortcut_for(searching.may_match)
+    def _skip_part(search: Search, part: PartIndex) -> bool | None:
+        return False if index_rules_out(search, part) else None
 
 The environment variable QUERY_SHORTCUTS_OFF lists the shortcuts that a process does not take, as in "cubes,pruning",
 or is "all".
@@ -20,6 +24,7 @@ from typing import Any, ParamSpec, TypeVar, cast
 
 P = ParamSpec("P")
 R = TypeVar("R")
+OwnerT = TypeVar("OwnerT")
 
 ALL = "all"
 
@@ -60,3 +65,15 @@ def shortcut_for(hooked: Callable[..., R]) -> Callable[[Callable[P, R | None]], 
 def plain(hooked: Callable[P, R]) -> Callable[P, R]:
     """The body of a hook, for a shortcut that only narrows its input."""
     return cast("Callable[P, R]", vars(hooked)["__wrapped__"])
+
+
+def state_of(create: Callable[[OwnerT], R]) -> Callable[[OwnerT], R]:
+    """Call a function only once for each object, such as a reducer. A shortcut keeps its state for a scan this way."""
+    name = f"{create.__module__}.{create.__name__}"
+
+    @functools.wraps(create)
+    def get(owner: OwnerT) -> R:
+        states = vars(owner)
+        return cast("R", states[name] if name in states else states.setdefault(name, create(owner)))
+
+    return get

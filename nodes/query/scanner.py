@@ -7,26 +7,22 @@ import asyncio
 import contextlib
 import math
 import time
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from common import ids
 from common.protocol.alerts import Match, Watched
-from common.protocol.messages import PAGE_MESSAGES, BaseScanReply, Count, Counted, ReadSince, ScanRequest, StepCount
-from common.protocol.summaries import SentSummary
+from common.protocol.messages import BaseScanReply, ReadSince, ScanRequest
 from common.protocol.tables import Tabulate, Tabulated
-from common.query.steps import step_at
 from nodes.query import feed, shortcuts
 from nodes.query.resources import threads
 from nodes.query.resources.limits import ScanLimits, ScanQueue
 from nodes.query.resources.memory import QueryMemory
 from nodes.query.resources.turns import PrioritySemaphore, ScanThreads, WorkTime
 from nodes.query.scan import views
+from nodes.query.scan.immediate import reply_without_scan
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.snapshot import Snapshot
-from nodes.storage.values import ABOVE_ALL, HOUR_MS
 
 if TYPE_CHECKING:
     from nodes.query.reducers.table.job import TableJob
@@ -75,8 +71,8 @@ class Scanner:
         def take_turn(snapshot: Snapshot, limits: ScanLimits) -> BaseScanReply | None:
             """Advance the scan, and return its reply; None if it needs another turn."""
             nonlocal scan
-            if isinstance(request, Count) and not request.needs_scan:
-                return _count_whole_hours(snapshot, request)
+            if immediate := reply_without_scan(snapshot, request):
+                return immediate
             from nodes.query.scan.loop import Scan  # noqa: PLC0415 (imports pyarrow)
 
             shortcuts.load()
@@ -179,6 +175,8 @@ class Scanner:
         """
 
         def work(snapshot: Snapshot, limits: ScanLimits | None = None) -> feed.FeedPage:
+            if request.search:
+                shortcuts.load()
             return feed.read(snapshot, request, limits, stored=stored, live=live)
 
         if request.search:
@@ -191,6 +189,7 @@ class Scanner:
         def work(snapshot: Snapshot, limits: ScanLimits) -> tuple[Watched, ...]:
             from nodes.query.watches import matching  # noqa: PLC0415 (imports pyarrow)
 
+            shortcuts.load()
             return matching.match(snapshot, request, limits, stored=stored, live=live)
 
         return await self._run(work, None)  # each watch has topics of its own
@@ -232,29 +231,3 @@ class Scanner:
 def _continuation(request: ScanRequest, cursor: str) -> int:
     """Identifies the request that continues a scan from a cursor. A long scan consists of many short requests."""
     return hash((type(request), request.search, cursor))
-
-
-def _count_whole_hours(snapshot: Snapshot, request: Count) -> Counted:
-    """Answer an unfiltered count, whose steps consist of whole hours, from the journal's sums for each hour."""
-    after = request.after
-    before = request.before or ABOVE_ALL
-    first_ms = ids.time_ms(after) if after else 0
-    last_ms = ids.time_ms(before) if request.before else ids.HIGHEST_MS
-    first_hour = first_ms // HOUR_MS
-    last_hour = last_ms // HOUR_MS
-    by_step = Counter[int]()
-    cursor = None
-    for hour, messages in snapshot.hourly_counts(first_hour, last_hour):
-        begin_ms, _ = step_at(hour * HOUR_MS, request.step_ms)
-        if begin_ms not in by_step and len(by_step) == PAGE_MESSAGES:
-            cursor = ids.last_id(begin_ms - 1)  # The reply is full, so the next one begins with this step.
-            break
-        if hour in (first_hour, last_hour):
-            # The range may cover only a part of this hour, so its messages are counted. All bounds are exclusive.
-            id_before_hour = ids.previous(ids.first_id(hour * HOUR_MS))
-            id_after_hour = ids.first_id((hour + 1) * HOUR_MS)
-            by_step[begin_ms] += snapshot.count_between(max(after, id_before_hour), min(before, id_after_hour))
-        else:
-            by_step[begin_ms] += messages
-    steps = tuple(StepCount(begin_ms, messages) for begin_ms, messages in by_step.items() if messages)
-    return Counted(steps=steps, summaries=tuple(SentSummary(step.messages) for step in steps), next=cursor, node="")

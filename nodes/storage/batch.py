@@ -46,6 +46,7 @@ class Batch(ABC):
         columns: the names of the fields that have a column of their own. All others are in `overflow`.
         index: of the part of a file that has these messages, and maybe others.
         is_whole_part: the batch has all messages of that part, so the counts in the index describe it exactly.
+        file_rows: its rows in the file, if it has an index and no row of that part is hidden.
         allows_threads: another thread may read it. Otherwise it needs the connection of the snapshot's thread.
         caches_texts: decoded texts may stay in a cache. Clear it if `messages` will not be called.
     """
@@ -53,6 +54,7 @@ class Batch(ABC):
     columns: Collection[str] = ()
     index: PartIndex | None = None
     is_whole_part = False
+    file_rows: range | None = None
     allows_threads = False
     caches_texts = True
 
@@ -83,18 +85,9 @@ class Batch(ABC):
         """Like `messages`, with only their ids, texts and fields. It also works in a thread that `allows_threads`."""
         return self.messages(rows)
 
-    @property
-    def pieces(self) -> Sequence["Batch"]:
-        """The batches that make up this one, in row order. Ids ascend within a piece, but not across pieces."""
-        return (self,)
-
-    def by_part(self, derive: "Callable[[Batch], pa.Array]") -> pa.Array:
-        """Apply `derive` to each piece and concatenate the results. A joined batch itself has no texts or index."""
-        return derive(self)
-
-    def having(self, _fields: Iterable[str], /) -> "Batch":
-        """A batch that may leave out the messages which lack any of some fields. It may have no times."""
-        return self
+    def of_rows(self, _rows: range, /) -> "Batch":
+        """Other rows of the same part. Only a batch with `file_rows` has them."""
+        raise NotImplementedError
 
     def as_stored(self) -> "Batch":
         """The same messages without what the stages of a query have changed."""
@@ -143,14 +136,6 @@ class Batch(ABC):
         """The shapes of the texts, as a dictionary array; None if they are unknown."""
         return None
 
-    def cached(self, _name: str, derive: "Callable[[Batch], pa.Array]", /) -> pa.Array:
-        """A costly column. With an `index`, `derive` gets the whole part, and its result is kept under the name."""
-        return derive(self)
-
-    def cached_dictionary(self, name: str, derive: "Callable[[Batch], pa.Array]", /) -> pa.Array:
-        """Like `cached` for a dictionary array, which decoding texts does not evict. Its indices may have any width."""
-        return self.cached(name, derive)
-
     def ids_where(self, mask: pa.Array) -> pa.Array:
         """The ids for which a mask is true."""
         return self.ids().filter(mask) if mask.false_count else self.ids()
@@ -170,14 +155,6 @@ class Batch(ABC):
         """
         yield mask, self.texts()
 
-    def narrowed(self, mask: pa.Array, _column: str, _finds: Callable[[memoryview], object], /) -> pa.Array:
-        """Clear the mask for messages that can be ruled out without decoding a column. A batch need not do so.
-
-        `_finds` searches stored bytes, which hold the values of many messages. If it finds nothing, none of them can
-        match. The column has the texts or one field, and is named as in an index.
-        """
-        return mask
-
     def field_where(self, name: str, mask: pa.Array | None) -> pa.Array | None:
         """Like `field`, for all messages or at least one that a mask selects. Dictionary indices may have any width."""
         column = self.field(name)
@@ -192,7 +169,7 @@ class ScanWindow(NamedTuple):
     """All messages in a range of ids.
 
     Attributes:
-        batches: none is empty, and their `pieces` ascend by id; they may overlap.
+        batches: none is empty, and each ascends by id; they may overlap.
         end: the last id of the range in the direction of the scan; None for the last window.
     """
 

@@ -356,7 +356,7 @@ class StorageEngine:
     def _on_snapshot(
         self, connection: sqlite3.Connection, work: Callable[[Log], T], fetched: Fetched | None = None
     ) -> T:
-        with self.segments.pinned(), snapshot(connection) as sql:
+        with self.segments.pinned(), self.segments.results.reading(), snapshot(connection) as sql:
             return work(Log(sql, self.segments, fetched))
 
     async def _run(self, database: Database | ConnectionPool, work: Callable[[sqlite3.Connection], T]) -> T:
@@ -467,6 +467,8 @@ class StorageEngine:
                 self.segments.erasures.load(connection)
                 self.needs_scrub = True
             self.cache.apply(change)
+            if change.erased:
+                self.segments.results.discard_erased(change.erased)
             self._has_deferred |= change.is_deferred
             if change.removed:
                 self.needs_scrub = True

@@ -35,6 +35,7 @@ from nodes.storage.segments.index.id_filter import EVERYTHING
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, Cube, PartEntry, Values
 from nodes.storage.segments.index.shapes import shapes_of
 from nodes.storage.segments.parquet.columns import FIELD
+from nodes.storage.segments.results import ResultKey
 from nodes.storage.segments.store import Segments
 
 __all__ = [
@@ -302,6 +303,14 @@ class PartIndex:
 
         return self._source.segments.decoded.get((self._source.name, (key, self.rows.start)), load)
 
+    def recall(self, question: bytes) -> Any:
+        """What `remember` has kept for a question; None if it has nothing."""
+        return self._source.segments.results.recall(self._key_of(question))
+
+    def remember(self, question: bytes, result: object, size_bytes: int) -> None:
+        """Keep a result for later scans, if there is room. An erasure in this part discards it."""
+        self._source.segments.results.remember(self._key_of(question), result, size_bytes)
+
     # For the rest of storage
 
     @property
@@ -325,6 +334,9 @@ class PartIndex:
         return size
 
     # Internals
+
+    def _key_of(self, question: bytes) -> ResultKey:
+        return ResultKey(self._source.name, self.entry.first_id, self.entry.last_id, question)
 
     def _has_filters(self, column: str) -> bool:
         """False if the filters of ids, numbers and addresses may lack what colours divide or surround."""
@@ -476,15 +488,11 @@ class Shortcuts(NamedTuple):
         may_match: False if it can skip the part.
         is_summarised: True if it needs no rows for a batch that is the whole part.
         cost: of these tests, in look-ups of one word. A regular expression takes no longer than its words.
-        joined_fields: if it needs only these fields and the levels, in any order, one batch may have several parts.
-        joined_rows: limit on the length of such a batch.
     """
 
     may_match: Callable[[PartIndex], bool] = lambda _part: True
     is_summarised: Callable[[PartIndex], bool] = lambda _part: False
     cost: int = 1
-    joined_fields: Collection[str] = ()
-    joined_rows: int = 0
 
 
 class IndexSource(NamedTuple):

@@ -1,14 +1,11 @@
 """Computes the values of `common.query.error_kinds` for whole batches.
 
-Reading a stack trace in Python is slow, so it is done as seldom as possible. Indexes rule out the columns without
-clues. Of the messages whose texts and fields have the same shapes, only one is read, unless its result has a digit,
-which a shape hides. Traces that differ only in the case of a letter count as equal.
+Reading a stack trace in Python is slow, so only the *suspects* are read: the messages with a clue of an error.
 """
 
 import functools
-import re
 from collections.abc import Callable, Mapping
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -20,9 +17,9 @@ from common.query.dimensions import ERROR_PARTS
 from common.query.error_kinds import ErrorMarks
 from nodes.query.evaluation import masking
 from nodes.query.evaluation.staged import spread
+from nodes.query.hooks import hook
 from nodes.query.reducers import aggregates
 from nodes.storage.batch import Batch
-from nodes.storage.index import FIELD
 
 T = TypeVar("T")
 
@@ -30,24 +27,13 @@ T = TypeVar("T")
 FEW_TEXTS = 100
 FEW_BYTES = 2_000
 
-_DIGIT = re.compile("[0-9]")
-# The digits in these common package names never vary, so one trace of each shape is enough.
-_NUMBERED_PACKAGE = re.compile(r"^(?:sqlite3|psycopg2|urllib3|jinja2|boto3|okhttp3|org\.h2|Mysql2|SQLite3)\b")
-
 
 def part(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     """One of ERROR_PARTS for each selected message, as a dictionary array."""
     read = functools.partial(error_kinds.part_of, dimension)
-    stored = batch.as_stored()
-    is_message = ERROR_PARTS[dimension] == "message"  # it has users' values, so it is always read, and not kept
-
-    def derive(source: Batch, selected: pa.Array) -> pa.Array:
-        values, indices = _read_distinct(source, selected, read, bool if is_message else _has_digit)
-        return pa.array(values, pa.string()).dictionary_encode().take(indices)
-
-    if is_message or not stored.index:
-        return derive(stored, mask)
-    return stored.cached(dimension, lambda whole: derive(whole, constant(len(whole), value=True))).filter(mask)
+    is_message = ERROR_PARTS[dimension] == "message"
+    values, indices = _read_distinct(batch.as_stored(), mask, read, None if is_message else lambda value: value)
+    return pa.array(values, pa.string()).dictionary_encode().take(indices)
 
 
 def kinds(batch: Batch, mask: pa.Array, *, per_frame: bool) -> pa.Array:
@@ -65,49 +51,55 @@ def marks(
     batch: Batch, mask: pa.Array, read: Callable[[str, Mapping[str, str]], ErrorMarks]
 ) -> tuple[list[ErrorMarks], list[str], pa.Array]:
     """The distinct marks, the forms of their causes, and as a dictionary array each selected message's index."""
-    distinct, indices = _read_distinct(batch, mask, read, lambda each: _has_digit(each.signature))
+    distinct, indices = _read_distinct(batch, mask, read, lambda each: each.signature)
     lines = [each.cause for each in distinct]
     cause_forms = masking.of_texts(pa.array(lines)).to_pylist() if any(lines) else lines
     return distinct, cause_forms, pa.DictionaryArray.from_arrays(indices, pa.arange(0, len(distinct)))
 
 
 def _read_distinct(
-    batch: Batch, mask: pa.Array, read: Callable[[str, Mapping[str, str]], T], may_vary: Callable[[T], bool]
+    batch: Batch,
+    mask: pa.Array,
+    read: Callable[[str, Mapping[str, str]], T],
+    names_in: Callable[[T], str | None] | None,
 ) -> tuple[list[T], pa.Array]:
     """The distinct results of `read`, and the index among them for each selected message.
 
-    Messages without clues get index 0. If `may_vary` accepts a result, each message of that shape is read separately.
+    `names_in` gives the names from a program's code that a result quotes. It is None if results quote users' values.
     """
-    results = {read("", {}): 0}
-    suspects = _Suspects(batch, mask) if mask.true_count else None
+    results = {read("", {}): 0}  # Messages without clues get index 0.
+    suspects = Suspects(batch, mask) if mask.true_count else None
     if not suspects or not suspects.mask.true_count:
         return [*results], pa.repeat(pa.scalar(0, pa.int32()), mask.true_count)
-
-    def read_where(wanted: pa.Array) -> pa.Array:
-        values = (read(text, fields) for text, fields in suspects.contents(wanted))
-        return pa.array([results.setdefault(value, len(results)) for value in values], pa.int32())
-
-    groups = suspects.groups()
-    firsts = pc.index_in(pc.unique(groups), groups)
-    is_first = pc.inverse_permutation(firsts, max_index=len(groups) - 1).is_valid()
-    indices = read_where(is_first).take(groups)
-
-    is_doubtful = pc.and_not(pa.array(map(may_vary, results), pa.bool_()).take(indices), is_first)
-    if is_doubtful.true_count:
-        indices = pc.replace_with_mask(indices, is_doubtful, read_where(is_doubtful))
+    indices = read_suspects(suspects, constant(suspects.mask.true_count, value=True), read, results, names_in)
     return [*results], spread(indices, suspects.mask.filter(mask)).fill_null(0)
 
 
-class _Suspects:
+@hook
+def read_suspects(
+    suspects: "Suspects",
+    wanted: pa.Array,
+    read: Callable[[str, Mapping[str, str]], Any],
+    results: dict[Any, int],
+    _names_in: Callable[[Any], str | None] | None,
+    /,
+) -> pa.Array:
+    """Read the wanted suspects, and return the number of each one's result. New ones are added to `results`."""
+    values = (read(text, fields) for text, fields in suspects.contents(wanted))
+    return pa.array([results.setdefault(value, len(results)) for value in values], pa.int32())
+
+
+class Suspects:
     """The selected messages of a batch that have a clue in their text or in a field.
 
     Attributes:
         mask: selects them in the batch.
+        text_codes: a number for the shape of each one's text.
+        fields: the columns that may tell of their errors.
     """
 
     def __init__(self, batch: Batch, mask: pa.Array) -> None:
-        shapes = batch.shapes()
-        shapes = masking.shapes_of_texts(batch.texts_where(mask)) if shapes is None else shapes.filter(mask)
+        shapes = masking.shapes_in(batch, mask if mask.false_count else None)
         is_suspect = text_has_clue = _has_clue(shapes)
 
         clues = []
@@ -120,23 +112,15 @@ class _Suspects:
 
         self.mask = spread(is_suspect, mask).fill_null(fill_value=False)
         shapes = shapes.filter(is_suspect)
-        self._text_codes = pc.if_else(text_has_clue.filter(is_suspect), shapes.indices, -1)  # other texts do not count
+        self.text_codes = pc.if_else(text_has_clue.filter(is_suspect), shapes.indices, -1)  # other texts do not count
         self._batch = batch
         self._reads_texts = text_has_clue.true_count > 0
-        self._fields: dict[str, pa.Array] = {}
+        self.fields: dict[str, pa.Array] = {}
         for name in batch.names() if is_suspect.true_count else ():
             if name in clues or causes.is_companion(name, clues):
                 column = batch.field_where(name, self.mask)
                 if column is not None and column.null_count < len(column):
-                    self._fields[name] = without_unused(column)
-
-    def groups(self) -> pa.Array:
-        """Give messages with equal shapes the same number. Groups are numbered in the order of their first message."""
-        groups = self._text_codes.dictionary_encode().indices
-        for column in self._fields.values():
-            codes = masking.shapes_of_texts(column.dictionary).indices.take(column.indices).fill_null(-1)
-            groups = pc.add(pc.shift_left(groups.cast(pa.int64()), 32), codes).dictionary_encode().indices
-        return groups
+                    self.fields[name] = without_unused(column)
 
     def contents(self, wanted: pa.Array) -> list[tuple[str, dict[str, str]]]:
         """Return the text and the relevant fields of each message that `wanted` selects."""
@@ -144,26 +128,25 @@ class _Suspects:
         if self._reads_texts:
             texts = self._batch.texts_where(spread(wanted, self.mask).fill_null(fill_value=False)).to_pylist()
         rows: list[dict[str, str]] = [{} for _ in texts]
-        for name, column in self._fields.items():
+        for name, column in self.fields.items():
             for fields, value in zip(rows, column.filter(wanted).dictionary_decode().to_pylist(), strict=True):
                 if value is not None:
                     fields[name] = value
         return list(zip(texts, rows, strict=True))
 
 
+@hook
+def columns_to_examine(batch: Batch) -> set[str]:
+    """The fields with a column of their own that may have a clue."""
+    return set(batch.columns)
+
+
 def _fields_to_examine(batch: Batch) -> list[str]:
     """The fields that may have a clue."""
-    names = set(batch.columns)
-    if index := batch.index:
-        with_texts = [FIELD + name for name in names if FIELD + name in index.entry.text_columns]
-        names = {column.removeprefix(FIELD) for column in index.columns_with_shape(causes.CLUE, with_texts)}
+    names = columns_to_examine(batch)
     overflow = batch.overflow()
     names.update(pc.unique(overflow.names.filter(_has_clue(overflow.values))).to_pylist())
     return sorted(names.union(filter(_always_counts, batch.names())))
-
-
-def _has_digit(text: str | None) -> bool:
-    return bool(text and _DIGIT.search(_NUMBERED_PACKAGE.sub("", text)))
 
 
 def _always_counts(field: str) -> bool:

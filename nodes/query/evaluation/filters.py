@@ -1,16 +1,16 @@
 """Evaluates an expression tree on a batch.
 
-Most fields are dictionary-encoded, so a term tests each distinct value once, and the rows look up the result. With an
-index, it reads only the columns in which it may match, and only the texts whose shapes leave a doubt. Conditions on
-fields come first, and each condition is tested only on the messages that the earlier ones have left undecided.
+Most fields are dictionary-encoded, so a term tests each distinct value once, and the rows look up the result.
+Conditions on fields come first, and each condition is tested only on the messages that the earlier ones have left
+undecided.
 
 A *mask* has one boolean for each message of the batch. The mask `wanted` selects the messages whose result matters.
-The *shape* of a text is its lower-case form with "0" for each number and id, and the index has that of each message.
 The fields that have no column of their own are together in the batch's *overflow*.
 """
 
 import enum
-from collections.abc import Callable, Iterable, Iterator
+import re
+from collections.abc import Iterable, Iterator
 from functools import cached_property, lru_cache, partial
 from typing import TypeGuard
 
@@ -18,35 +18,38 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
-from common.query import tree, words
+from common.query import tree
 from common.query.arrow import strings
 from common.query.arrow.columns import constant
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
 from common.query.labels import Label, is_in_line, label_of
-from common.query.loki import required
 from common.query.loki.readings import Asked, decode_reading
 from common.query.text import LAYOUT, NOTES, composed
 from common.query.tree import Builtin
 from nodes.query.evaluation import errors, json_lines, masking, parsing_terms, record_kinds, sources
 from nodes.query.evaluation.pushed import subjects as pushed_subjects
-from nodes.query.shortcuts import colours, pruning, substrings
+from nodes.query.hooks import hook
 from nodes.storage.batch import Batch, spellings_of
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
 SLICE_BYTES = 1_000_000  # So many bytes of strings are tested at once, because they stay in the processor's cache.
 LONG_WORD = 100  # For a word of at least so many characters, RE2 may need quadratic time.
-RARE_NUMBER = 5  # A number of at least so many characters is missing in most row groups.
 FOLDED_SLICES = 16  # limit on the folded slices of a batch that are kept for the next term of a long search
 # If more than these shares of the values are wanted, testing all values is faster than picking out the wanted ones.
 MOSTLY = 3 / 4  # for texts
 OFTEN = 1 / 3  # for texts, if the word needs no folding
-SPARSE = 1 / 8  # for fields and shapes
-FEW_KEYWORDS = 4  # looking for more takes as long as the regular expression that requires one of them
+SPARSE = 1 / 8  # for fields
 FEW_VALUES = 4  # comparing each row with so many matching values is faster than a lookup
+PYTHON_COST = 32  # Only a term of up to this cost may be tested in Python, on the few values of a field.
+
+# Printable ASCII without letters, and without ; < = > and `, which Unicode composition can make or consume.
+_UNAFFECTED = re.compile(r"[ -:?@\[-_{-~]*")
 
 
 class Evaluator:
     """Evaluates conditions on one batch, in steps of bounded work that a budget pays for.
+
+    Shortcuts may use `index`, which is that of the batch or None.
 
     Terms that name a field read it from `fields`, if that is given. Without `keeps_texts`, each term decodes the
     texts again; for a single term that is faster, because it reuses the memory of one row group.
@@ -62,18 +65,19 @@ class Evaluator:
         *,
         keeps_texts: bool = True,
     ) -> None:
-        self._batch = batch
+        self.batch = batch
         self._fields = batch if fields is None else fields
-        self._index = index
+        self.index = index
         self._budget = budget
         self._kept_slices = kept_slices
         self._keeps_texts = keeps_texts
         self._derived: dict[Builtin, pa.Array] = {}
         self._folded: dict[tuple[int, ...], tuple[pa.Array, pa.Array]] = {}
 
+    @hook
     def evaluate(self, condition: tree.Condition, wanted: pa.Array | None = None) -> pa.Array:
         """Whether each message meets a condition. Where the mask `wanted` is false, the result is arbitrary."""
-        length = len(self._batch)
+        length = len(self.batch)
         wanted = constant(length, value=True) if wanted is None else wanted
         if not wanted.true_count:
             return wanted
@@ -84,9 +88,8 @@ class Evaluator:
                 # Each operand is tested only on the messages that no earlier one has accepted.
                 union = constant(length, value=False)
                 for operand in self._ordered(operands):
-                    if not self._index or pruning.may_match(operand, self._index):
-                        undecided = pc.and_not(wanted, union) if union.true_count else wanted
-                        union = _any_of(length, [union, self.evaluate(operand, undecided)])
+                    undecided = pc.and_not(wanted, union) if union.true_count else wanted
+                    union = _any_of(length, [union, self.evaluate(operand, undecided)])
                 return union
             case tree.And(operands):
                 # Each operand is tested only on the messages that all earlier ones have accepted.
@@ -96,57 +99,59 @@ class Evaluator:
                 return wanted
         return self._evaluate_term(condition, wanted)
 
+    @hook
+    def may_pass_in(self, _term: tree.Term, _column: str, /) -> bool:
+        """False if a term need not be tested on a column, which is named as in an index."""
+        return True
+
+    @hook
+    def may_have_colours(self) -> bool:
+        return True
+
+    @hook
+    def lines_to_test(self, _term: tree.Term, wanted: pa.Array, /) -> pa.Array:
+        """The wanted messages whose lines must be restored for a term of LogQL. The others do not pass it."""
+        return wanted
+
     def _evaluate_term(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
         if isinstance(term, tree.IsNumber):
             return self._test_numbers(term, wanted)
         if isinstance(term, tree.Regex) and term.subject is Builtin.JSON_LINE:
             return self._test_json_lines(term, wanted)
         if term.subject is Builtin.RECORD_KIND:
-            return _spread(self._test_column(term, record_kinds.of_batch(self._batch, wanted)), wanted)
+            return spread_results(self._test_column(term, record_kinds.of_batch(self.batch, wanted)), wanted)
         if term.subject in tree.ERROR_DIMENSIONS:
-            values = errors.part(self._batch, tree.ERROR_DIMENSIONS[term.subject], wanted)
-            return _spread(self._test_column(term, values), wanted)
-        if self._index:
-            if self._fields is self._batch and pruning.all_pass(term, self._index):
-                return wanted
-            colours.check(self._batch, self._index, term.subject)
+            values = errors.part(self.batch, tree.ERROR_DIMENSIONS[term.subject], wanted)
+            return spread_results(self._test_column(term, values), wanted)
         return _any_of(len(wanted), self._test_subject(term, wanted))
 
     def _ordered(self, operands: tuple[tree.Condition, ...]) -> Iterable[tree.Condition]:
         """The cheapest first. Only in files are fields cheaper than texts."""
-        return _cheapest_first(operands) if self._index else operands
+        return _cheapest_first(operands) if self.index else operands
 
     def _test_subject(self, term: tree.Term, wanted: pa.Array) -> Iterator[pa.Array]:
         """The results of a term for the columns that its subject stands for."""
-        index = self._index
-
-        def may_pass(column: str) -> bool:
-            return not index or column in pruning.columns_for(term, index)
-
         if isinstance(term.subject, str):
-            if not index or pruning.may_pass(term, index):
-                yield from self._test_named(term, term.subject, wanted)
+            yield from self._test_named(term, term.subject, wanted)
         elif term.subject not in (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.ANY_VALUE):
             yield self._test_column(term, self._derived_column(term.subject))
-        elif may_pass(TEXT_COLUMN):
-            yield self._test_texts(term, wanted)
+        elif self.may_pass_in(term, TEXT_COLUMN):
+            yield self.test_texts(term, wanted)
         if term.subject in (Builtin.ANY_TEXT, Builtin.ANY_VALUE):
-            yield from self._test_all_fields(term, wanted, may_pass)
+            yield from self._test_all_fields(term, wanted)
 
-    def _test_all_fields(
-        self, term: tree.Term, wanted: pa.Array, may_pass: Callable[[str], bool]
-    ) -> Iterator[pa.Array]:
+    def _test_all_fields(self, term: tree.Term, wanted: pa.Array) -> Iterator[pa.Array]:
         """Yield a mask for each column of fields in which a term on ANY_TEXT or ANY_VALUE finds something."""
-        batch = self._batch
+        batch = self.batch
         is_searched = partial(_searches_field, term)
         needs_strings = term.subject is Builtin.ANY_TEXT  # Numbers and booleans are stored as texts, too.
         for name in filter(is_searched, batch.columns):
-            if may_pass(FIELD + name):
+            if self.may_pass_in(term, FIELD + name):
                 mask = self._test_field(term, batch, name, wanted)
                 if mask.true_count:
                     yield pc.and_(mask, batch.is_text(name)) if needs_strings else mask
 
-        if not may_pass(OVERFLOW_COLUMN):
+        if not self.may_pass_in(term, OVERFLOW_COLUMN):
             return
         # The overflow has an element for each field of each message, with its row, its name and its value.
         members = batch.overflow()
@@ -163,18 +168,15 @@ class Evaluator:
         return (self._test_field(term, self._fields, stored, wanted) for stored in spellings_of(self._fields, name))
 
     def _test_label(self, term: tree.Term, label: Label, wanted: pa.Array) -> pa.Array:
-        if _runs_stages(term) and (layouts := self._batch.field(LAYOUT)) is not None:
-            # Restoring a line takes many times as long as looking for words in its stored values.
-            wanted = pc.and_(wanted, layouts.is_valid())
-            wanted = pc.and_(wanted, self.evaluate(required.for_term(term, label), wanted))
+        if _runs_stages(term) and (layouts := self.batch.field(LAYOUT)) is not None:
+            wanted = self.lines_to_test(term, pc.and_(wanted, layouts.is_valid()))
             if not wanted.true_count:
                 return wanted
         return self._test_column(term, pushed_subjects.column(self._fields, label, wanted, self._budget, self.evaluate))
 
     def _test_json_lines(self, term: tree.Regex, wanted: pa.Array) -> pa.Array:
-        """Spelling a line takes many times as long as looking for words in its stored values, so that comes first."""
-        batch = self._batch.as_stored()
-        wanted = pc.and_(wanted, self.evaluate(required.for_json_line(term, tuple(batch.names())), wanted))
+        batch = self.batch.as_stored()
+        wanted = self.lines_to_test(term, wanted)
         if not wanted.true_count:
             return wanted
         spelled = json_lines.spellings(batch, wanted, term.pattern, self._budget)
@@ -183,21 +185,20 @@ class Evaluator:
 
     def _test_numbers(self, term: tree.IsNumber, wanted: pa.Array) -> pa.Array:
         """Whether each message has a field whose value is a JSON number, not a string, in one of a term's spellings."""
-        batch = self._batch
-        index = self._index
+        batch = self.batch
         masks = []
 
         def is_subject(name: str) -> bool:
             return term.subject in (Builtin.ANY_TEXT, composed(name))
 
-        def may_have(column: str) -> bool:
-            return not index or column in pruning.columns_for(term, index)
-
         for name in filter(is_subject, batch.columns):
-            if may_have(FIELD + name):
+            if self.may_pass_in(term, FIELD + name):
                 mask = self._test_field(term, batch, name, wanted)
                 masks.append(pc.and_not(mask, batch.is_text(name)) if mask.true_count else mask)
-        if may_have(OVERFLOW_COLUMN) and (mask := self._test_column(term, batch.overflow().values)).true_count:
+        if (
+            self.may_pass_in(term, OVERFLOW_COLUMN)
+            and (mask := self._test_column(term, batch.overflow().values)).true_count
+        ):
             members = batch.overflow().filter(pc.and_not(mask, batch.overflow().is_text))
             is_named = pa.array(map(is_subject, members.names.dictionary.to_pylist()), pa.bool_())
             masks.append(pc.is_in(pa.arange(0, len(batch)), members.rows.filter(is_named.take(members.names.indices))))
@@ -206,94 +207,45 @@ class Evaluator:
     def _test_field(self, term: tree.Term, batch: Batch, name: str, wanted: pa.Array) -> pa.Array:
         """Whether one field of each message passes a term. If few messages are wanted, only their values are read."""
         is_sparse = wanted.true_count < SPARSE * len(wanted)
-        if not is_sparse and batch is self._batch and name in batch.columns:
-            # A search for a long number may rule out whole row groups before they are decoded.
-            narrowed = self._narrowed(term, FIELD + name, wanted)
-            if not narrowed.true_count:
-                return narrowed
-            if 2 * narrowed.true_count <= wanted.true_count:
-                wanted = narrowed
-                is_sparse = True
         column = batch.field_where(name, wanted if is_sparse else None)
         if column is None:
             return constant(len(wanted), value=False)
-        if batch.index and batch.is_whole_part and not is_sparse:
-            # All values of the part are at hand, so later scans can learn from them.
-            parsing_terms.note_values(term, name, column, batch.index)
         results = self._test_column(term, column)
-        return _spread(results, wanted) if is_sparse else results
+        return spread_results(results, wanted) if is_sparse else results
 
-    def _test_texts(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
-        """Whether the text of each message passes a term. It reads as few texts as their shapes allow."""
+    @hook
+    def test_texts(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
+        """Whether the text of each message passes a term."""
         if isinstance(term, tree.Pattern):
             with self._budget:
                 return by_row(masking.fitting(self._forms.dictionary, term.template), self._forms.indices)
-        shapes = self._shapes
-        is_sparse = wanted.true_count < SPARSE * len(wanted)
-        if not self._index and not is_sparse:
-            return self._test_column(term, self._batch.texts())
-        # The shapes are those of the whole part. They save nothing if they outnumber the messages of this batch.
-        if not self._index or shapes is None or len(shapes.dictionary) > len(shapes):
-            return self._read_and_test(term, wanted)
+        if not self.index and wanted.true_count >= SPARSE * len(wanted):  # All terms then share one array.
+            return self._test_column(term, self.batch.texts())
+        return self.read_and_test(term, wanted)
 
-        # A shape proves a match, or rules it out, or leaves a doubt. Only the texts in doubt are read.
-        shape_passes, shape_in_doubt = pruning.by_shape(term, shapes.dictionary, self._index)
-        if is_sparse:
-            wanted_shapes = shapes.indices.filter(wanted)
-            passes = _spread(by_row(shape_passes, wanted_shapes), wanted)
-            in_doubt = _spread(by_row(shape_in_doubt, wanted_shapes), wanted)
-        else:
-            are_most_in_doubt = not shape_passes.true_count and shape_in_doubt.true_count > len(shapes.dictionary) / 2
-            if are_most_in_doubt and _is_verbatim(term):  # The term is a number, which most shapes may have.
-                return self._read_and_test(term, wanted)
-            passes = by_row(shape_passes, shapes.indices)
-            in_doubt = pc.and_(by_row(shape_in_doubt, shapes.indices), wanted)
-        if not in_doubt.true_count:
-            return passes
-        return pc.or_(passes, self._read_and_test(term, in_doubt))
-
-    def _read_and_test(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
+    def read_and_test(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
         """Decode the wanted texts and test them. For any other text, the mask has either its result or false."""
-        is_dense = wanted.true_count > (OFTEN if _is_verbatim(term) else MOSTLY) * len(wanted)
-        if is_dense and not self._keeps_texts:
-            wanted = self._narrowed(term, TEXT_COLUMN, wanted)
-        if not wanted.true_count:
-            return wanted
+        is_dense = wanted.true_count > (OFTEN if is_verbatim(term) else MOSTLY) * len(wanted)
         if not (is_dense or self._keeps_texts):
-            return _spread(self._test_column(term, self._batch.texts_where(wanted)), wanted)
-        chunks = self._batch.text_chunks(wanted, keep=self._keeps_texts)
+            return spread_results(self._test_column(term, self.batch.texts_where(wanted)), wanted)
+        chunks = self.batch.text_chunks(wanted, keep=self._keeps_texts)
         if is_dense:
             results = [within if texts is None else self._test_column(term, texts) for within, texts in chunks]
             return pa.concat_arrays(results)
         chosen = pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
-        return _spread(self._test_column(term, chosen), wanted)  # each test compiles its expression again
-
-    def _narrowed(self, term: tree.Term, column: str, wanted: pa.Array) -> pa.Array:
-        """`wanted` without the row groups whose undecoded pages lack the number that a term looks for."""
-        if _is_verbatim(term) and len(term.text) >= RARE_NUMBER and not self._may_have_colours:
-            return self._batch.narrowed(wanted, column, substrings.finder(term.text))
-        return wanted
-
-    @cached_property
-    def _may_have_colours(self) -> bool:
-        index = self._batch.index
-        return not index or any(map(index.may_have_colours, index.entry.text_columns))
+        return spread_results(self._test_column(term, chosen), wanted)  # each test compiles its expression again
 
     @cached_property
     def _forms(self) -> pa.Array:
-        return masking.of_batch(self._batch)
+        return masking.of_batch(self.batch)
 
     def _derived_column(self, subject: Builtin) -> pa.Array:
         if subject is Builtin.TOPIC:
-            return self._batch.topics()
+            return self.batch.topics()
         if subject not in self._derived:
             is_level = subject is Builtin.LEVEL
-            self._derived[subject] = self._batch.levels() if is_level else sources.column(self._batch, subject)
+            self._derived[subject] = self.batch.levels() if is_level else sources.column(self.batch, subject)
         return self._derived[subject]
-
-    @cached_property
-    def _shapes(self) -> pa.Array | None:
-        return self._batch.shapes() if self._index else None
 
     def _test_column(self, term: tree.Term, column: pa.Array) -> pa.Array:
         if not len(column):
@@ -311,12 +263,11 @@ class Evaluator:
     def _test(self, term: tree.Term, values: pa.Array) -> pa.Array:
         """`term.passes` for each of some strings; null counts as false."""
         with self._budget:
-            if self._may_have_colours and tree.ignores_colours(term):
+            if tree.ignores_colours(term) and self.may_have_colours():
                 values = strings.without_colours(values)
             match term:
                 case tree.Contains(text=text):
-                    values = self._comparable(values, text)
-                    results = _test_among(substrings.candidates(values, (text,)), values, partial(_containing, text))
+                    results = containing(text, self._comparable(values, text))
                 case tree.Equals(text=text):
                     results = pc.equal(self._comparable(values, text), pa.scalar(text, pa.string()))
                 case tree.OneOf():
@@ -326,27 +277,20 @@ class Evaluator:
                 case tree.Wildcard() if 2 * term_cost(term) > tree.PATTERN_INSTRUCTIONS:  # RE2 may take seconds
                     results = pa.array(value is not None and term.accepts(value) for value in values.to_pylist())
                 case tree.Wildcard() | tree.WildWord() | tree.Regex():
-                    results = self._test_expression(term, values)
+                    results = self.test_expression(term, values)
                 case tree.HasSkeleton(skeleton=skeleton):
                     results = pc.equal(strings.skeletons(values), skeleton)
                 case tree.ParsingTerm():
                     results = parsing_terms.accepted(term, values)
         return results
 
-    def _test_expression(self, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array) -> pa.Array:
-        """Runs the expression only near the keywords of the term, if those are rare."""
-
-        def test(some: pa.Array) -> pa.Array:
-            comparable = strings.composed(some) if isinstance(term, tree.Regex) else self._fold(some)
-            return pc.match_substring_regex(comparable, term.expression)
-
-        keywords = substrings.keywords(words.required_by(term))
-        if 0 < len(keywords) <= FEW_KEYWORDS and strings.is_ascii(values):  # folding other letters is slower than RE2
-            return _test_among(substrings.candidates(pc.ascii_lower(values), keywords), values, test)
-        return test(values)
+    @hook
+    def test_expression(self, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array) -> pa.Array:
+        comparable = strings.composed(values) if isinstance(term, tree.Regex) else self._fold(values)
+        return pc.match_substring_regex(comparable, term.expression)
 
     def _comparable(self, values: pa.Array, word: str) -> pa.Array:
-        return self._fold(values) if substrings.needs_folding(word) else values
+        return self._fold(values) if needs_folding(word) else values
 
     def _fold(self, values: pa.Array) -> pa.Array:
         """The folded values. Up to `kept_slices` are kept, because folding other letters than ASCII is slow."""
@@ -389,10 +333,10 @@ def _effort_of(term: tree.Term) -> _TermEffort:
     if _runs_stages(term) or term.subject is Builtin.JSON_LINE:
         return _TermEffort.LOGQL_STAGES
     if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
-        is_word = isinstance(term, tree.Contains) and not _is_verbatim(term)  # Shapes cannot decide a number.
+        is_word = isinstance(term, tree.Contains) and not is_verbatim(term)  # Shapes cannot decide a number.
         return _TermEffort.WORD if is_word else _TermEffort.OTHER
     may_need_texts = term.subject in (Builtin.SERVICE, Builtin.HOST, *tree.ERROR_DIMENSIONS)
-    return _TermEffort.SIMPLE_FIELD if pruning.is_cheap(term) and not may_need_texts else _TermEffort.OTHER
+    return _TermEffort.SIMPLE_FIELD if is_cheap(term) and not may_need_texts else _TermEffort.OTHER
 
 
 def _runs_stages(term: tree.Term) -> bool:
@@ -408,25 +352,31 @@ def _searches_field(term: tree.Term, name: str) -> bool:
     return name not in NOTES and (not isinstance(term, tree.LineRegex) or is_in_line(name, term.stream_labels))
 
 
-def _is_verbatim(term: tree.Term) -> TypeGuard[tree.Contains]:
+def needs_folding(word: str) -> bool:
+    """False if a text contains the word exactly when the folded text does, as for numbers and IPv4 addresses."""
+    return not _UNAFFECTED.fullmatch(word)
+
+
+@lru_cache(maxsize=1_024)
+def is_cheap(term: tree.Term) -> bool:
+    """True if `term.accepts` may be called for each of a few values, without a budget."""
+    return term_cost(term) <= PYTHON_COST
+
+
+def is_verbatim(term: tree.Term) -> TypeGuard[tree.Contains]:
     """True for a word that is found in the stored bytes as they are."""
-    return isinstance(term, tree.Contains) and not substrings.needs_folding(term.text)
+    return isinstance(term, tree.Contains) and not needs_folding(term.text)
 
 
-def _test_among(candidates: pa.Array | None, values: pa.Array, test: Callable[[pa.Array], pa.Array]) -> pa.Array:
-    """The results of a test that only the `candidates` can pass; None stands for all values."""
-    if candidates is None:
-        return test(values)
-    return _spread(test(values.filter(candidates)), candidates) if candidates.true_count else candidates
-
-
-def _containing(word: str, values: pa.Array) -> pa.Array:
+@hook
+def containing(word: str, values: pa.Array) -> pa.Array:
+    """Whether each string contains a word."""
     if len(word) >= LONG_WORD:
         return pc.match_substring(values, word)
     return pc.match_substring_regex(values, re2.escape(word))  # twice as fast as match_substring
 
 
-def _spread(results: pa.Array, selected: pa.Array) -> pa.Array:
+def spread_results(results: pa.Array, selected: pa.Array) -> pa.Array:
     """The results of the selected rows as a mask over all rows, with false for the others."""
     if not results.true_count:
         return constant(len(selected), value=False)

@@ -1,8 +1,7 @@
 """Computes the forms of `common.query.masking` for whole batches.
 
 The *form* of a message is its text with numbers, ids, paths and the like masked. It depends only on the text's *shape*,
-which is the text in lower case with "0" for each number and id. The index of a file has the shapes, and they are few,
-so each is masked once, and no text is read.
+which is the text in lower case with "0" for each number and id. Shapes are few, so each is masked once.
 """
 
 from collections.abc import Callable
@@ -15,35 +14,11 @@ from common.formats.causes import ERROR_FIELDS
 from common.query import masking
 from common.query.arrow import strings
 from nodes.query.evaluation.staged import StagedBatch
+from nodes.query.hooks import hook
 from nodes.storage.batch import Batch
 from nodes.storage.index import shapes_of
 
 SLICE_BYTES = 500_000  # Shapes are computed for so many bytes of text at once, because that holds the interpreter lock.
-CACHE_BYTES = 8_000_000  # The _FormCache is emptied when it exceeds this size.
-ENTRY_BYTES = 150  # It needs this much for each shape, besides the characters.
-
-
-class _FormCache:
-    """The forms of recent shapes, for all threads. Most shapes recur in every part, and masking is slow."""
-
-    def __init__(self) -> None:
-        self._forms: dict[str, str] = {}
-        self._size_bytes = 0
-
-    def of_shapes(self, shapes: pa.Array) -> pa.Array:
-        """The form of each of some distinct shapes, as a dictionary array."""
-        if self._size_bytes > CACHE_BYTES:
-            self._forms, self._size_bytes = {}, 0
-        known, wanted = self._forms, shapes.to_pylist()  # another thread may replace the dict
-        if missing := [shape for shape in wanted if shape not in known]:
-            unknown = pa.array(missing, pa.string())
-            forms = _of_shapes(unknown).dictionary_decode()
-            known.update(zip(missing, forms.to_pylist(), strict=True))
-            self._size_bytes += unknown.nbytes + forms.nbytes + ENTRY_BYTES * len(missing)
-        return pa.array([known[shape] for shape in wanted], pa.string()).dictionary_encode()
-
-
-_CACHE = _FormCache()
 
 
 def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
@@ -76,20 +51,23 @@ def joined(forms: pa.Array, others: pa.Array, join: Callable[[str, Any], str]) -
     return pa.array(texts, pa.string()).dictionary_encode().take(pairs.indices)
 
 
+@hook
 def of_stored_texts(batch: Batch, mask: pa.Array | None) -> pa.Array:
     """Like `of_batch`, but without the errors in fields."""
-    if (shapes := batch.shapes()) is None:
-        return of_texts(batch.texts() if mask is None else batch.texts_where(mask))
-    if mask is None and batch.is_whole_part:
-        return _CACHE.of_shapes(shapes.dictionary).take(shapes.indices)
-    used = (shapes.indices if mask is None else shapes.indices.filter(mask)).dictionary_encode()
-    return _CACHE.of_shapes(shapes.dictionary.take(used.dictionary)).take(used.indices)
+    shapes = shapes_in(batch, mask)
+    return forms_of(shapes.dictionary).take(shapes.indices)
+
+
+@hook
+def shapes_in(batch: Batch, mask: pa.Array | None) -> pa.Array:
+    """The shape of each selected text, as a dictionary array without unused values."""
+    return shapes_of_texts(batch.texts() if mask is None else batch.texts_where(mask))
 
 
 def of_texts(texts: pa.Array) -> pa.Array:
     """The form of each text, as a dictionary array. `texts` must not be empty."""
     shapes = shapes_of_texts(texts)
-    return _of_shapes(shapes.dictionary).take(shapes.indices)
+    return forms_of(shapes.dictionary).take(shapes.indices)
 
 
 def fitting(distinct: pa.Array, template: str) -> pa.Array:
@@ -102,7 +80,8 @@ def shapes_of_texts(texts: pa.Array) -> pa.Array:
     return pa.concat_arrays([shapes_of(strings.folded(some)) for some in strings.slices(texts, SLICE_BYTES)])
 
 
-def _of_shapes(shapes: pa.Array) -> pa.Array:
+def forms_of(shapes: pa.Array) -> pa.Array:
+    """The form of each shape, as a dictionary array."""
     for expression, steps in masking.WRAPPERS:
         if (is_wrapped := pc.match_substring_regex(shapes, expression)).true_count:
             shapes = pc.replace_with_mask(shapes, is_wrapped, _applied(steps, shapes.filter(is_wrapped)))

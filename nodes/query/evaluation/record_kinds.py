@@ -7,8 +7,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import strings
-from common.query.arrow.columns import constant
-from common.query.dimensions import RECORD_KIND
 from common.query.kinds import keys, requests
 from common.query.kinds.requests import METHOD, PATH, STATUS, Role
 from common.query.skeletons import SKELETON_CHARACTERS
@@ -24,12 +22,7 @@ def of_batch(batch: Batch, mask: pa.Array, spell: Callable[[str], str] = keys.sp
     stored = batch.as_stored()
     if not mask.true_count:
         return pa.array([], pa.string()).dictionary_encode()
-    if stored.index:
-        column = stored.cached_dictionary(RECORD_KIND, lambda whole: _keys(whole, constant(len(whole), value=True)))
-        if mask.false_count or not stored.is_whole_part:
-            column = errors.without_unused(column.filter(mask) if mask.false_count else column)
-    else:
-        column = _keys(stored, mask)
+    column = _keys(stored, mask)
     return _taken(pa.array(map(spell, column.dictionary.to_pylist()), pa.string()).dictionary_encode(), column.indices)
 
 

@@ -14,7 +14,7 @@ from common.query.arrow import columns
 from common.query.caveats import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
 from common.query.cost import TimeBudget
 from common.query.dimensions import PATTERN, is_field
-from common.query.expressions import Formula, Value
+from common.query.expressions import Formula
 from common.query.functions.base import CellFunction
 from common.query.labels import label_of
 from common.query.readability import lenient, unreadable_tests
@@ -29,6 +29,7 @@ from nodes.query.evaluation.formatted import FormattedLines
 from nodes.query.evaluation.parsing_terms import RELATIONS
 from nodes.query.evaluation.pushed import subjects as pushed_subjects
 from nodes.query.evaluation.staged import StagedBatch, WrittenField
+from nodes.query.hooks import hook
 from nodes.storage.batch import Batch, MessageBatch, lack_fraction
 
 FEW_ROWS = 8  # So few rows, as a ranking leaves them, mostly lie in a few row groups.
@@ -78,9 +79,9 @@ class BatchRows(Rows):
         """For some rows, texts of POSITION_CHARACTERS that ascend with the rows of the whole input."""
         return self.batch.ids().take(pc.indices_nonzero(self.batch.mask).take(indices))
 
-    def on_millisecond(self) -> pa.Array:
-        """Whether the time of each row is a whole millisecond."""
-        return self._selected(self.batch.stored.cached("on millisecond", lambda batch: lack_fraction(batch.ids())))
+    def on_millisecond(self, among: pa.Array) -> pa.Array:
+        """Whether each row is selected by a mask, and its time is a whole millisecond."""
+        return pc.replace_with_mask(among, among, lack_fraction(self.batch.stored.ids_where(self._mask_of(among))))
 
     @contextlib.contextmanager
     def reporting_only(self, wanted: pa.Array | None) -> Iterator[None]:
@@ -177,14 +178,10 @@ class BatchRows(Rows):
             self.caveats.unmatched += unmatched.true_count - batch.unmatched.true_count
             batch.unmatched = unmatched
 
+    @hook
     def _evaluated(
         self, formula: Formula, column: str, readings: list[tuple[pa.Array, pa.Array]], *, as_number: bool
     ) -> pa.Array:
-        """Takes the sizes of pushed lines from their parts, because restoring the lines is slow."""
-        if isinstance(formula, Value) and formula.function == "length" and (label := label_of(formula.source)):
-            sizes = pushed_subjects.line_bytes(self.batch, label, self.batch.mask, self.budget)
-            if sizes is not None:
-                return sizes.cast(pa.float64())
         return super()._evaluated(formula, column, readings, as_number=as_number)
 
     def _are_texts(self, cells: pa.Array) -> bool:

@@ -1,12 +1,13 @@
 """Applies a whole search to a batch: its condition on the stored messages, and then its stages."""
 
 import math
+from collections.abc import Iterable
 from functools import lru_cache
 
 import pyarrow as pa
 
 from common.protocol.search import Search, condition_of, search_cost, staged_of, stages_of
-from common.query import tree
+from common.query import tree, words
 from common.query.cost import TimeBudget
 from common.query.labels import may_read_text
 from common.query.stages.where import Where
@@ -14,9 +15,13 @@ from nodes.query.evaluation import dimensions
 from nodes.query.evaluation.filters import FOLDED_SLICES, Evaluator
 from nodes.query.evaluation.rows import BatchRows
 from nodes.query.evaluation.staged import StagedBatch
+from nodes.query.hooks import hook
 from nodes.query.resources.limits import UNLIMITED_COST, ScanLimits
-from nodes.query.shortcuts import pruning
 from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex
+
+# Work on an index has no time budget, so it is bounded instead.
+MOST_WORDS = 200  # A search with more words uses no index. A term counts as at least one word.
 
 
 def matching(batch: Batch, search: Search, limits: ScanLimits | None = None) -> pa.Array:
@@ -46,27 +51,34 @@ def reads_texts(search: Search) -> bool:
     return _text_readers(search) > 0
 
 
+@hook
+def may_match(_search: Search, _part: PartIndex, /) -> bool:
+    """False if a search need not read a part of a file."""
+    return True
+
+
 @lru_cache(maxsize=256)
-def required_fields(search: Search) -> list[str]:
-    """The fields that each match has."""
-    return sorted(_required_by(condition_of(search)))
+def uses_indexes(search: Search) -> bool:
+    """False if a search has too many words to use indexes."""
+    return _count_words(term for term, _ in tree.terms(condition_of(search))) <= MOST_WORDS
 
 
-def _required_by(condition: tree.Condition) -> set[str]:
-    match condition:
-        case tree.And(operands):
-            return set().union(*map(_required_by, operands))
-        case tree.Or(operands):
-            return set.intersection(*map(_required_by, operands)) if operands else set()
-        case tree.Not():
-            return set()
-    return {condition.subject} if isinstance(condition.subject, str) else set()
+@lru_cache(maxsize=256)
+def index_cost(search: Search) -> int:
+    """The work of `may_match`, in look-ups of one word. A term is tested once, however often it occurs."""
+    if not uses_indexes(search):
+        return 1
+    return max(1, _count_words({term for term, _ in tree.terms(condition_of(search))}))
+
+
+def _count_words(terms: Iterable[tree.Term]) -> int:
+    return sum(max(1, len(list(words.required_by(term)))) for term in terms if not isinstance(term, tree.HasElement))
 
 
 def _matching_stored(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array:
     limits.start_batch(len(batch))
     kept_slices = FOLDED_SLICES if search_cost(search) > UNLIMITED_COST else 0
-    index = batch.index if pruning.uses_indexes(search) else None
+    index = batch.index if uses_indexes(search) else None
     evaluator = Evaluator(batch, index, limits.budget, kept_slices, keeps_texts=_text_readers(search) > 1)
     return evaluator.evaluate(condition_of(search))
 

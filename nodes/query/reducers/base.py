@@ -9,11 +9,10 @@ import pyarrow as pa
 from common.protocol.messages import BaseScanReply, ScanRequest
 from common.protocol.search import stages_of
 from common.protocol.tables import Tabulate
-from common.query.tree import Condition, Subject
 from nodes.query.evaluation import searching
+from nodes.query.hooks import hook
+from nodes.query.reducers import checks
 from nodes.query.resources.limits import ScanLimits
-from nodes.query.shortcuts.omissions import OmissionCheck
-from nodes.query.shortcuts.readability import ReadabilityCheck
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 
@@ -52,8 +51,8 @@ class Reducer(ABC, Generic[RequestT]):
 
     def __init__(self, request: RequestT, limits: ScanLimits) -> None:
         self.request, self.limits = request, limits
-        self.readability = ReadabilityCheck(request)
-        self.omissions = OmissionCheck(request)
+        self.readability = checks.for_readability(request)
+        self.omissions = checks.for_omissions(request)
 
     @abstractmethod
     def add(self, batches: Iterable[Batch]) -> str | None:
@@ -89,13 +88,10 @@ class Reducer(ABC, Generic[RequestT]):
         """True if ending the reply here would make the result approximate. Only a ParallelReducer can get more time."""
         return False
 
+    @hook
     def is_summarised(self, _part: PartIndex, /) -> bool:
         """True if `add` needs only the index of a batch that is this whole part."""
         return False
-
-    def unordered_inputs(self) -> tuple[Sequence[Subject], Sequence[Condition]] | None:
-        """All that it reads and tests besides the search; None if it needs batches that ascend by id."""
-        return None
 
     def stops(self, _cursor: str | None, /) -> Sequence[str]:
         """The cursors at which a client may truncate the finished reply, in the order of the scan."""
@@ -117,4 +113,9 @@ class ParallelReducer(Reducer[RequestT], Generic[RequestT, PreparedT]):
         """Like `add`, for the prepared batches of one window."""
 
     def add(self, batches: Iterable[Batch]) -> str | None:
-        return self.merge([self.prepare(batch, self.limits) for batch in batches])
+        return self.merge(self.condensed([self.prepare(batch, self.limits) for batch in batches]))
+
+    @hook
+    def condensed(self, prepared: list[Any]) -> list[Any]:
+        """The prepared batches of a window as `merge` takes them. A shortcut may have prepared some in its own form."""
+        return prepared

@@ -1,14 +1,12 @@
 """Counts the matching messages in each step of time. A batch is sorted by id, so each step is one slice of it.
 
 A request may divide each step into *groups* (`by`, `by_level` or `group`), and may ask for statistics of a numeric
-field (`of`). Steps are finished in the order of time, so only the *current* step has a large state. Where possible, the
-counts come from a *cube*: a table of counts by time, level and fields in the index of a part of a file.
+field (`of`). Steps are finished in the order of time, so only the *current* step has a large state.
 """
 
-import functools
 import heapq
 import itertools
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from operator import itemgetter, sub
 from typing import NamedTuple
 
@@ -17,24 +15,21 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.protocol.messages import COUNTED_VALUES, PAGE_BYTES, PAGE_MESSAGES, REPLY_BYTES, Count, Counted, StepCount
-from common.protocol.search import NO_SEARCH
 from common.protocol.summaries import SENT_VALUES, FinalSteps, SentCaveats, SentHistogram, SentSummary
 from common.query.arrow.columns import constant
-from common.query.dimensions import LEVEL, PATTERN, VALUE_CHARACTERS, characters_of, is_field, key_of
+from common.query.dimensions import LEVEL, PATTERN
 from common.query.reducers.summaries import Summary
 from common.query.sketch import EXACT_POINTS
-from common.query.sources import SUBJECTS
-from common.query.steps import ALL_MS, even_ms
-from common.query.tree import Condition, Subject
+from common.query.steps import even_ms
 from nodes.query.evaluation import dimensions, searching, staged
 from nodes.query.evaluation.steps import Steps
+from nodes.query.hooks import hook
 from nodes.query.reducers import aggregates, grouping
 from nodes.query.reducers.base import ParallelReducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.resources.spill import Workspace
-from nodes.query.shortcuts.cubes import CubeCounter, CubeSteps, Group
 from nodes.storage.batch import Batch, columns_named
-from nodes.storage.index import GRAINS_MS, PartIndex
+from nodes.storage.index import GRAINS_MS
 
 POINT_BYTES = 12  # One point of a distribution takes this much of a reply.
 PART_BYTES = 24  # A distribution takes this much of a reply, besides its points and its value.
@@ -59,29 +54,33 @@ class _StepSlice(NamedTuple):
     rows: pa.RecordBatch | None = None
 
 
-class _BatchSteps(NamedTuple):
-    """The steps of a batch: their starts, their numbers of matches, and those matches, which are sliced on demand."""
+class BatchSteps(NamedTuple):
+    """The matches of a batch by step.
+
+    Attributes:
+        starts, messages: the start of each step, and its number of matches.
+        groups: the messages by value: a dict for each step, or one partial for all steps.
+        group_bounds: the first row of each step in that partial.
+        rows: see `aggregates.rows_of`; for the matches that have the field of the statistics.
+        row_ends: where each step ends in those.
+    """
 
     starts: Sequence[int] = ()
     messages: Sequence[int] = ()
-    groups: Iterable[dict[str, int] | pa.Table] = ()
+    groups: Sequence[dict[str, int]] | pa.Table = ()
+    group_bounds: Sequence[int] = ()
     rows: pa.RecordBatch | None = None
-
-    def by_step(self) -> Iterator[tuple[int, _StepSlice]]:
-        offset, groups = 0, iter(self.groups)
-        for begin_ms, messages in zip(self.starts, self.messages, strict=True):
-            yield begin_ms, _StepSlice(messages, next(groups, {}), self.rows and self.rows.slice(offset, messages))
-            offset += messages
+    row_ends: Sequence[int] = ()
 
 
-class CountReducer(ParallelReducer[Count, list[_BatchSteps | CubeSteps]], answers=Count):
+class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
     """The summary of each step. The first and last may continue in other replies, so they keep over `top` values."""
 
     reads_all = True
 
     def __init__(self, request: Count, limits: ScanLimits) -> None:
         super().__init__(request, limits)
-        self._steps = Steps(request.step_ms, request.tz)
+        self.steps = Steps(request.step_ms, request.tz)
         self._totals = dict[int, int]()  # the whole state if there are neither groups nor statistics
         self.cost = len(request.by[1:]) + dimensions.cost_of(request.group)
         self.reads_texts = dimensions.reads_texts(request.group)
@@ -89,13 +88,9 @@ class CountReducer(ParallelReducer[Count, list[_BatchSteps | CubeSteps]], answer
         if request.after and length_ms and length_ms < GRAINS_MS[0]:  # longer steps use cubes, which need whole parts
             full_ms = ids.time_ms(request.after) + (PAGE_MESSAGES + 1) * length_ms
             self.likely_end = ids.last_id(min(full_ms, ids.HIGHEST_MS))
-        names = request.group or ((LEVEL,) if request.by_level else request.by)
+        self.names = request.group or ((LEVEL,) if request.by_level else request.by)
         # Counts of levels add up exactly in pieces. A reply that ended inside a part would make its cubes useless.
-        self._keeps_steps_whole = bool(request.of or request.by) or names != (LEVEL,)
-        self._cubes = CubeCounter(request.search, self._steps.at, names)
-        self._step_sizes = CubeCounter(NO_SEARCH, self._steps.at, ())
-        self._uses_cubes = all(map(is_field, request.by))  # in `by`, even `@level` names a stored field
-        self._key_of = functools.lru_cache(SENT_VALUES)(functools.partial(_key_of, request.group))
+        self._keeps_steps_whole = bool(request.of or request.by) or self.names != (LEVEL,)
         self._finished: dict[int, SentSummary] = {}
         self._histograms: list[SentHistogram] = []
         self._caveats: list[SentCaveats] = []
@@ -106,44 +101,33 @@ class CountReducer(ParallelReducer[Count, list[_BatchSteps | CubeSteps]], answer
         self._workspace = Workspace(limits.memory)  # it never spills, because a reply can end early instead
         self._values = grouping.Grouping(["group"], _MERGES, self._workspace)  # not in its summary yet either
 
-    def prepare(self, batch: Batch, limits: ScanLimits) -> list[_BatchSteps | CubeSteps]:
+    @hook
+    def prepare(self, batch: Batch, limits: ScanLimits) -> BatchSteps:
         """Count the matches of one batch by step and group, and collect their numbers for statistics."""
         request = self.request
-        cube_steps = self._cube_steps(batch.index) if batch.index and batch.is_whole_part else None
-        if cube_steps is not None and not (cube_steps and request.of):
-            return [cube_steps]
-
-        counts_jointly = len(batch.pieces) > 1 and self._is_one_step(*batch.time_bounds())
-        if counts_jointly:
-            batch = batch.having(searching.required_fields(request.search))
         mask = searching.matching(batch, request.search, limits)
         if not mask.true_count:
-            return []
+            return BatchSteps()
         groups = _groups(batch, request, mask)
-        number_columns = columns_named(batch, request.of) if request.of else []
-        rows = aggregates.rows_of(dimensions.first_of(number_columns, mask), groups) if number_columns else None
+        steps = self.count(batch, mask, groups)
+        if not (request.of and (number_columns := columns_named(batch, request.of))):
+            return steps
+        numbers = dimensions.first_of(number_columns, mask)
+        having = pc.indices_nonzero(numbers.is_valid())
+        if not len(having):
+            return steps
+        if numbers.null_count:
+            numbers, groups = numbers.take(having), groups and groups.take(having)
+        step_ends = pa.array(itertools.accumulate(steps.messages), having.type)
+        row_ends = pc.search_sorted(having, step_ends).to_pylist()
+        return steps._replace(rows=aggregates.rows_of(numbers, groups), row_ends=row_ends)
 
-        # A step is one slice only where the ids ascend, so a joined batch with several steps is counted by piece.
-        counted: list[_BatchSteps | CubeSteps] = []
-        matches = slice(0, 0)
-        for piece in [batch] if counts_jointly else batch.pieces:
-            within, mask = mask[: len(piece)], mask[len(piece) :]
-            matches = slice(matches.stop, matches.stop + within.true_count)
-            if within.true_count:
-                steps = self._count(piece, within, groups and groups[matches])
-                counted.append(steps._replace(rows=rows and rows[matches]))
-        return counted
-
-    def merge(self, prepared: Sequence[list[_BatchSteps | CubeSteps]]) -> str | None:
+    def merge(self, prepared: Sequence[BatchSteps]) -> str | None:
         """Add the batches of one window, step by step. Returns a cursor if the reply ends inside the window."""
-        counted = list(itertools.chain.from_iterable(prepared))
-        batches = [steps for steps in counted if isinstance(steps, _BatchSteps)]
-        from_cubes = (steps for steps in counted if isinstance(steps, list))
-        batches.append(self._from_cubes(from_cubes))
         if not (self.request.is_grouped or self.request.of):
-            return self._add_totals(batches)
-        last_step_ms = max((steps.starts[-1] for steps in batches if steps.starts), default=None)
-        for begin_ms, matches in heapq.merge(*map(_BatchSteps.by_step, batches), key=itemgetter(0)):
+            return self._add_totals(prepared)
+        last_step_ms = max((steps.starts[-1] for steps in prepared if steps.starts), default=None)
+        for begin_ms, matches in heapq.merge(*map(self._by_step, prepared), key=itemgetter(0)):
             if begin_ms != self._begin_ms:
                 # A late reply ends between two steps, so that no step is sent in pieces. It keeps what has been read,
                 # except for the last step of the last window, which may continue in the next window.
@@ -204,63 +188,26 @@ class CountReducer(ParallelReducer[Count, list[_BatchSteps | CubeSteps]], answer
             return False
         return len(self._current.values.counts) > SENT_VALUES or self._values.exceeds(SENT_VALUES)
 
-    def is_summarised(self, part: PartIndex) -> bool:
-        return not self.request.of and self._cube_steps(part) is not None
-
-    def unordered_inputs(self) -> tuple[Sequence[Subject], Sequence[Condition]] | None:
-        request = self.request
-        if request.of and request.step_ms != ALL_MS:  # Its replies end inside parts, so cached joins would not recur.
-            return None
-        stored = [*request.by, request.of] if request.of else request.by
-        if LEVEL in stored or request.of in SUBJECTS:  # There these name stored fields.
-            return None
-        return [*request.group, *stored], ()
-
     def stops(self, cursor: str | None) -> list[str]:
         """The cursor before each step, including the step in which the reply ends, which may have no matches yet."""
         starts = set(self._finished)
         if end := cursor or self.request.before:
-            starts.add(self._steps.at(ids.time_ms(end))[0])
+            starts.add(self.steps.at(ids.time_ms(end))[0])
         return [ids.last_id(begin_ms - 1) for begin_ms in sorted(starts) if begin_ms]
 
-    def _is_one_step(self, first_ms: int, last_ms: int) -> bool:
-        return last_ms < self._steps.at(first_ms)[1]
-
-    def _cube_steps(self, part: PartIndex) -> CubeSteps | None:
-        return self._cubes.steps(part) if self._uses_cubes else None
-
-    def _from_cubes(self, parts: Iterable[CubeSteps]) -> _BatchSteps:
-        """Add up some parts by step. The runs of a set share their steps, so this leaves far fewer to merge."""
-        by_step: dict[int, dict[Group, int]] = {}
-        for begin_ms, groups in itertools.chain.from_iterable(parts):
-            totals = by_step.setdefault(begin_ms, {})
-            for group, messages in groups.items():
-                totals[group] = totals.get(group, 0) + messages
-        starts = sorted(by_step)
-        steps = [by_step[begin_ms] for begin_ms in starts]
-        return _BatchSteps(starts, [sum(groups.values()) for groups in steps], map(self._by_key, steps))
-
-    def _by_key(self, groups: dict[Group, int]) -> dict[str, int]:
-        counts: dict[str, int] = {}
-        for group, messages in groups.items():
-            if key := self._key_of(group):
-                counts[key] = counts.get(key, 0) + messages
-        return counts
-
-    def _count(self, batch: Batch, mask: pa.Array, groups: pa.Array | None) -> _BatchSteps:
+    @hook
+    def count(self, batch: Batch, mask: pa.Array, groups: pa.Array | None) -> BatchSteps:
         """Count the matches by step and group. One step more than a reply can have is kept, to tell where it ends."""
-        if batch.index and batch.is_whole_part and (cube_steps := self._cube_steps(batch.index)):
-            return self._from_cubes([cube_steps])
         first_ms, last_ms = batch.time_bounds()
-        begin_ms, end_ms = self._steps.at(first_ms)
+        begin_ms, end_ms = self.steps.at(first_ms)
         starts = [begin_ms]
         messages = [mask.true_count]
         if last_ms >= end_ms:  # The batch spans several steps. Each is a sequence of equal starts.
-            encoded = self._encoded_starts(batch, mask)
+            encoded = self.encoded_starts(batch, mask)
             starts, ends = (array[: PAGE_MESSAGES + 1].to_pylist() for array in (encoded.values, encoded.run_ends))
             messages = list(map(sub, ends, [0, *ends]))
         if groups is None:
-            return _BatchSteps(starts, messages)
+            return BatchSteps(starts, messages)
 
         length = sum(messages)  # The matches beyond these steps are left to the next reply.
         keys = {"step": pc.run_end_decode(encoded[:length])} if len(starts) > 1 else {}
@@ -270,22 +217,19 @@ class CountReducer(ParallelReducer[Count, list[_BatchSteps | CubeSteps]], answer
         if len(starts) > 1:
             partial = partial.sort_by("step")
             bounds = pc.search_sorted(partial["step"].combine_chunks(), pa.array(starts, pa.int64())).to_pylist()
-        return _BatchSteps(starts, messages, self._sliced(partial.select(["group", "messages"]), bounds))
+        return BatchSteps(starts, messages, partial.select(["group", "messages"]), bounds)
 
-    def _encoded_starts(self, batch: Batch, mask: pa.Array) -> pa.RunEndEncodedArray:
-        """The start of the step of each match. A cube tells where each step ends, which saves decoding the times."""
-        if not (batch.index and batch.is_whole_part and (sizes := self._step_sizes.steps(batch.index))):
-            return self._steps.encoded_starts(batch.times().filter(mask) if mask.false_count else batch.times())
-        starts, ends = list[int](), list[int]()
-        row = total = 0
-        for begin_ms, groups in sizes:
-            step_rows = groups[()]  # these counts have no dimensions, and so one group
-            if matches := mask.slice(row, step_rows).true_count:
-                total += matches
-                starts.append(begin_ms)
-                ends.append(total)
-            row += step_rows
-        return pa.RunEndEncodedArray.from_arrays(pa.array(ends, pa.int32()), pa.array(starts, pa.int64()))
+    @hook
+    def encoded_starts(self, batch: Batch, mask: pa.Array) -> pa.RunEndEncodedArray:
+        """The start of the step of each match."""
+        return self.steps.encoded_starts(batch.times_where(mask))
+
+    def _by_step(self, steps: BatchSteps) -> Iterator[tuple[int, _StepSlice]]:
+        is_partial = isinstance(steps.groups, pa.Table)
+        groups = self._sliced(steps.groups, steps.group_bounds) if is_partial else iter(steps.groups)
+        rows = (steps.rows[start:end] for start, end in itertools.pairwise([0, *steps.row_ends]) if steps.rows)
+        for begin_ms, messages in zip(steps.starts, steps.messages, strict=True):
+            yield begin_ms, _StepSlice(messages, next(groups, {}), next(rows, None))
 
     def _sliced(self, partial: pa.Table, starts: Sequence[int]) -> Iterator[dict[str, int] | pa.Table]:
         """Yield the groups of each step, given the first row of each: as a dict if they are few, else as a table.
@@ -307,7 +251,7 @@ class CountReducer(ParallelReducer[Count, list[_BatchSteps | CubeSteps]], answer
                 counts[value] = counts.get(value, 0) + count
             yield counts
 
-    def _add_totals(self, prepared: Sequence[_BatchSteps]) -> str | None:
+    def _add_totals(self, prepared: Sequence[BatchSteps]) -> str | None:
         for steps in prepared:
             added = dict(zip(steps.starts, steps.messages, strict=True))
             for begin_ms in added.keys() & self._totals.keys():
@@ -320,7 +264,7 @@ class CountReducer(ParallelReducer[Count, list[_BatchSteps | CubeSteps]], answer
         current = self._current
         request = self.request
         is_plain = not (request.of or request.bins or self._values.rows) and len(current.values.counts) <= FEW_KEYS
-        if is_plain and self._finished and self._begin_ms is not None:  # a shortcut for thousands of short steps
+        if is_plain and self._finished and self._begin_ms is not None:  # quicker for thousands of short steps
             # The most frequent value comes first, and equally frequent ones are in alphabetical order.
             values = sorted(sorted(current.values.counts.items()), key=itemgetter(1), reverse=True)
             self._keep(
@@ -363,7 +307,7 @@ class CountReducer(ParallelReducer[Count, list[_BatchSteps | CubeSteps]], answer
         final = request.final  # Its range is that of the whole question, of which this request may be a split.
         if not final or self._begin_ms is None:
             return None
-        begin_ms, end_ms = self._steps.at(self._begin_ms)
+        begin_ms, end_ms = self.steps.at(self._begin_ms)
         has_start = request.after == final.after or request.after < ids.first_id(begin_ms)
         last_id = ids.last_id(min(end_ms - 1, ids.HIGHEST_MS))
         has_end = cursor >= last_id if cursor else (request.before == final.before or request.before > last_id)
@@ -410,13 +354,6 @@ class CountReducer(ParallelReducer[Count, list[_BatchSteps | CubeSteps]], answer
             self._bytes += 3 * (len(value.encode()) + 12)
         for numbers in sent.numbers:
             self._bytes += PART_BYTES + POINT_BYTES * len(numbers.points)
-
-
-def _key_of(names: Sequence[str], group: Group) -> str:
-    """Like `_groups`, for a group of a cube; "" for none. Without the names of dimensions, it is the first value."""
-    if names:
-        return key_of(value and value[: characters_of(name)] for name, value in zip(names, group, strict=True))
-    return next((value[:VALUE_CHARACTERS] for value in group if value is not None), "")
 
 
 def _groups(batch: Batch, request: Count, mask: pa.Array) -> pa.Array | None:

@@ -8,15 +8,14 @@ import pyarrow as pa
 from common.protocol.messages import Survey, Surveyed
 from common.protocol.summaries import SENT_VALUES, SentSummary
 from common.query.reducers.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
-from common.query.sources import SUBJECTS
 from common.query.text import composed
 from nodes.query.evaluation import staged
 from nodes.query.evaluation.staged import StagedBatch
+from nodes.query.hooks import hook
 from nodes.query.reducers import aggregates
 from nodes.query.reducers.base import Reducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.storage.batch import Batch
-from nodes.storage.index import PartIndex, Values
 
 REPLY_VALUES = 8_000  # limit on the values of all fields in a reply; each has at most 400 bytes
 
@@ -29,7 +28,7 @@ class FieldReducer(Reducer[Survey], answers=Survey):
     def __init__(self, request: Survey, limits: ScanLimits) -> None:
         super().__init__(request, limits)
         limit = KEPT_VALUES if request.name else SENT_VALUES
-        self._fields: dict[str, Summary] = defaultdict(lambda: Summary(values=Tally(limit)))
+        self.fields: dict[str, Summary] = defaultdict(lambda: Summary(values=Tally(limit)))
         self._messages = 0
         self._skipped: set[str] = set()  # names beyond the limit of some batch
 
@@ -40,32 +39,20 @@ class FieldReducer(Reducer[Survey], answers=Survey):
                 names = [self.request.name] if self.request.name else _names(batch, mask)
                 self._skipped.update(names[FIELD_NAMES:])
                 for name in names[:FIELD_NAMES]:
-                    self._add_field(name, batch, mask)
+                    self.add_field(name, batch, mask)
 
     def finish(self, cursor: str | None) -> Surveyed:
-        listed = most_common(self._fields)
+        listed = most_common(self.fields)
         for name in self._skipped.intersection(listed):
             listed[name].values.is_approximate = True
         fields = tuple((name, SentSummary.of(summary, REPLY_VALUES // len(listed))) for name, summary in listed.items())
-        has_more = bool(self._skipped) or len(self._fields) > len(listed)
+        has_more = bool(self._skipped) or len(self.fields) > len(listed)
         return Surveyed(messages=self._messages, fields=fields, has_more=has_more, next=cursor)
 
-    def is_summarised(self, part: PartIndex) -> bool:
-        if self.request.search or self.request.name in SUBJECTS:
-            return False
-        if name := self.request.name:
-            return part.lacks(name) or bool(self._indexed(part, name))
-        return not part.entry.may_have_overflow
-
-    def _add_field(self, name: str, batch: Batch, mask: pa.Array) -> None:
-        """Count the values of one field in the messages that a mask selects."""
-        fields = self._fields
-        if batch.index and batch.is_whole_part and not mask.false_count:  # The index describes exactly these messages.
-            indexed = self._indexed(batch.index, name)
-            if indexed:
-                fields[name].messages += indexed.messages
-                fields[name].values.add_distinct(indexed.values, indexed.counts, has_more=indexed.has_more)
-                return
+    @hook
+    def add_field(self, name: str, batch: Batch, mask: pa.Array) -> bool:
+        """Count the values of one field in the messages that a mask selects. Returns whether the list has it now."""
+        fields = self.fields
         # A name in the request may also be `@service`, `@host` or a label. Any other name is that of a stored field.
         columns = staged.columns_of(batch, name) if self.request.name else [batch.field(name)]
         for column in columns:
@@ -76,13 +63,7 @@ class FieldReducer(Reducer[Survey], answers=Survey):
                 fields[name].messages += len(values)
                 groups = aggregates.groups(values.dictionary_encode(), keeps_empty=True)
                 aggregates.add_values(fields[name].values, groups)
-
-    def _indexed(self, part: PartIndex, name: str) -> Values | None:
-        """The values of a field from an index. A request for one field gets more of them than an index keeps."""
-        if name not in part.entry.fields or self.request.name in SUBJECTS:
-            return None
-        values = part.values(name)
-        return None if self.request.name and (values.has_more or not name.isascii()) else values
+        return name in fields
 
 
 def _names(batch: Batch, mask: pa.Array) -> list[str]:

@@ -31,7 +31,7 @@ _TOTALS = {"messages": "sum", "level": "max", "first_ms": "min"}
 
 
 class _BatchForms(NamedTuple):
-    """The matches in one batch, as in `_FormTable`. `last_ids` may lack the forms that newer windows have."""
+    """The matches in one batch, as in `_FormTable`."""
 
     forms: pa.Array
     totals: pa.Table
@@ -55,22 +55,13 @@ class PatternReducer(ParallelReducer[Classify, _BatchForms | None], answers=Clas
         if not mask.true_count:
             return None
         forms = record_kinds.of_batch(batch, mask, listed) if self.request.kinds else masking.of_batch(batch, mask)
-        newer = self._table  # It has the windows that are merged already, whose messages are all newer.
         times = batch.times().filter(mask) if self.request.dated else pa.repeat(0, len(forms))
         first_ms = times[0].as_py()
         last_ms = times[-1].as_py()
-        step_ms = trend_step_ms(first_ms, max(last_ms, newer.last_ms))
+        step_ms = trend_step_ms(first_ms, last_ms)
         totals = _totals(forms.indices, batch.levels().filter(mask).dictionary_encode(), times, step_ms)
 
-        # The reply names the newest message of each form. Ids are slow to read, so they are read only for new forms.
-        last_ids: dict[str, str] = {}
-        if self.request.dated:
-            is_new = pc.invert(pc.is_in(forms.dictionary, newer.forms))
-            if is_new.true_count:
-                # This gives the last match of each form, which is its newest, because a batch is sorted by id.
-                last_rows = pc.inverse_permutation(forms.indices, max_index=len(is_new) - 1)
-                newest = batch.ids().take(pc.indices_nonzero(mask).take(last_rows.filter(is_new)))
-                last_ids = dict(zip(forms.dictionary.filter(is_new).to_pylist(), newest.to_pylist(), strict=True))
+        last_ids = _last_ids(batch, mask, forms) if self.request.dated else {}
         return _BatchForms(forms.dictionary, totals, last_ids, first_ms, last_ms)
 
     def merge(self, prepared: Sequence[_BatchForms | None]) -> None:
@@ -148,6 +139,14 @@ class _FormTable:
         table = table.append_column("step", pc.divide(table["first_ms"], _int(self.step_ms)))
         grouped = table.group_by(["form", "step"], use_threads=False).aggregate(list(_TOTALS.items()))
         return grouped.drop_columns("step").rename_columns(["form", *_TOTALS])
+
+
+def _last_ids(batch: Batch, mask: pa.Array, forms: pa.Array) -> dict[str, str]:
+    """The id of the last match of each form, which is its newest. Ids are slow to read, so no others are."""
+    last_matches = pc.inverse_permutation(forms.indices, max_index=len(forms.dictionary) - 1).drop_null().sort()
+    rows = pc.indices_nonzero(mask).take(last_matches).cast(pa.int32()) if mask.false_count else last_matches
+    newest = batch.as_stored().ids_where(pc.inverse_permutation(rows, max_index=len(batch) - 1).is_valid())
+    return dict(zip(forms.take(last_matches).dictionary_decode().to_pylist(), newest.to_pylist(), strict=True))
 
 
 def _totals(codes: pa.Array, levels: pa.Array, times: pa.Array, step_ms: int) -> pa.Table:

@@ -17,21 +17,21 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Executor
 from functools import partial
 from operator import methodcaller
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import pyarrow as pa
 from msgspec.structs import replace
 
 from common import ids
 from common.protocol.messages import BaseScanReply, ScanRequest, Unmatched
-from common.protocol.search import NO_SEARCH, condition_of, search_cost, stages_of
+from common.protocol.search import search_cost, stages_of
 from nodes.query import reducers
 from nodes.query.evaluation import searching
+from nodes.query.hooks import hook
 from nodes.query.reducers.base import ParallelReducer, Reducer, WindowOverflowError
 from nodes.query.resources import threads
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.scan import cuts
-from nodes.query.shortcuts import joining, pruning
 from nodes.storage.batch import Batch, ScanWindow
 from nodes.storage.index import PartIndex, Shortcuts
 from nodes.storage.snapshot import Snapshot
@@ -45,6 +45,13 @@ NARROWING = 8  # factor by which a reducer's cost grows when the first window do
 
 for _module in pkgutil.iter_modules(reducers.__path__, f"{reducers.__name__}."):
     importlib.import_module(_module.name)  # registers its reducer
+
+
+class PreparedBatch(NamedTuple):
+    """The result of `ParallelReducer.prepare`, and the ids or times of the messages that did not fit a stage."""
+
+    result: object
+    unmatched: list[pa.Array]
 
 
 class _Window(NamedTuple):
@@ -80,7 +87,7 @@ class Scan:
         self.is_done = self.fills_cluster = False
         self._began_s = time.perf_counter()
         self._added_windows = 0
-        self._has_joined = False
+        self._has_overflowed = False
 
     @classmethod
     def of(cls, request: ScanRequest, limits: ScanLimits, earlier: "Scan | None") -> "Scan":
@@ -99,6 +106,8 @@ class Scan:
             except WindowOverflowError:
                 if self.cursor is not None:
                     self.is_done = True  # The next reply covers this window.
+                elif not self._has_overflowed:
+                    self._has_overflowed = True
                 else:
                     # The first window does not fit into a reply. A higher cost makes the windows narrower.
                     limits.budget.check()
@@ -120,9 +129,30 @@ class Scan:
             reply,
             cuts=suggested,
             unmatched=unmatched,
-            is_readable=self.reducer.readability.is_readable,
-            omits_nothing=self.reducer.omissions.omits_nothing,
+            is_readable=self.reducer.readability.holds,
+            omits_nothing=self.reducer.omissions.holds,
         )
+
+    @hook
+    def may_match(self, part: PartIndex) -> bool:
+        """False if the scan skips a part of a file. The checks for advice must still learn of it."""
+        if searching.may_match(self.reducer.request.search, part):
+            return True
+        self.reducer.readability.add_part(part)
+        self.reducer.omissions.add_part(part)
+        return False
+
+    @hook
+    def is_summarised(self, part: PartIndex) -> bool:
+        """True if the scan reads no rows for a batch that is this whole part. A window can have many of those."""
+        return not stages_of(self.reducer.request.search) and self.reducer.is_summarised(part)
+
+    @hook
+    def prepare(self, batch: Batch, limits: ScanLimits) -> list[PreparedBatch]:
+        """All the work of a ParallelReducer on a batch, in any thread. The result may come in several pieces."""
+        unmatched: list[pa.Array] = []
+        reducer = cast("ParallelReducer[Any, object]", self.reducer)
+        return [PreparedBatch(reducer.prepare(self._after_stages(batch, limits, unmatched), limits), unmatched)]
 
     def _gains_by_division(self, snapshot: Snapshot) -> bool:
         """False if other nodes would only compete with the threads that filter here. They do help with a bucket."""
@@ -143,7 +173,7 @@ class Scan:
             # nodes. That does not pay here. Fields, for example, may be in the cache of this node.
             limits.end_as_usual()
 
-        planned = _windows(snapshot, reducer, self.cursor)
+        planned = self._windows(snapshot)
         ahead = partial(self._windows_ahead, searches_texts=searches_texts)
         started = deque[_Window]()
         was_large = reducer.is_large()
@@ -169,7 +199,7 @@ class Scan:
             if self.is_done or limits.budget.is_cancelled:
                 return
             if not started and not limits.may_grow(time.monotonic() - began_s) and reducer.is_heavy():
-                planned = _windows(snapshot, reducer, self.cursor)  # These begin small again.
+                planned = self._windows(snapshot)  # These begin small again.
 
     def _windows_ahead(self, *, searches_texts: bool) -> int:
         """How many windows other threads may read beyond the next one. The number grows as the scan goes on."""
@@ -177,108 +207,90 @@ class Scan:
             return 0
         if searches_texts:
             return min(2 * self._added_windows, threads.THREADS)
-        if self._has_joined:  # Such a window may be a single batch, which occupies only one thread.
-            return threads.THREADS
         # Without a search in texts, a reply is often full after a few windows, which wastes those ahead.
         return min(self._added_windows // 2, threads.THREADS)
+
+    def _windows(self, snapshot: Snapshot) -> Iterator[ScanWindow]:
+        """The windows from the cursor on."""
+        reducer = self.reducer
+        request = reducer.request
+        after = request.after
+        before = request.before or ABOVE_ALL
+        if self.cursor and request.newest_first:
+            before = self.cursor
+        elif self.cursor:
+            after = self.cursor
+        shortcuts = Shortcuts(self.may_match, cost=searching.index_cost(request.search))
+        if not self._has_overflowed:  # Summarised parts make a window long at any cost.
+            shortcuts = shortcuts._replace(is_summarised=self.is_summarised)
+        filter_cost = search_cost(request.search) + reducer.condition_cost
+        begins_small = reducer.limits.is_contended() and reducer.is_heavy()
+        return snapshot.windows(
+            after,
+            before,
+            newest_first=request.newest_first,
+            cost=reducer.limits.admit(filter_cost) + reducer.cost,
+            usual_cost=reducer.limits.expect(filter_cost) + reducer.cost,
+            reads_texts=reducer.reads_texts or searching.reads_texts(request.search),
+            likely_end=reducer.likely_end,
+            reads_all=reducer.reads_all and not begins_small,
+            shortcuts=shortcuts,
+        )
 
     def _start(self, window: ScanWindow, pool: Executor | None) -> _Window:
         """Hand the long batches of a window to the threads of `pool`. All other work waits for the result's `add`."""
         reducer = self.reducer
-        search = reducer.request.search
         unmatched: list[pa.Array] = []
+        if not isinstance(reducer, ParallelReducer):
+            staged = (self._after_stages(batch, reducer.limits, unmatched) for batch in window.batches)
+            return _Window(partial(reducer.add, staged), window.end, unmatched)
 
-        def after_stages(batch: Batch, limits: ScanLimits = reducer.limits) -> Batch:
-            """The batch with the fields that the search's stages add. It also feeds the checks for hints."""
-            for piece in batch.pieces:
-                reducer.omissions.add(piece, limits.budget)
-            if not stages_of(search):
-                reducer.readability.add(batch, limits.budget)
-                return batch
-            extracted = searching.staged(batch, search, limits)
-            reducer.readability.add(extracted, limits.budget)
-            if extracted.unmatched.true_count:
-                keys = batch.ids() if reducer.stops_at_ids else batch.times()  # times are faster to read
-                unmatched.append(keys.filter(extracted.unmatched))
-            return extracted
-
-        if not (pool and isinstance(reducer, ParallelReducer)):
-            return _Window(lambda: reducer.add(map(after_stages, window.batches)), window.end, unmatched)
-
-        def prepare(batch: Batch, limits: ScanLimits) -> object:
-            return reducer.prepare(after_stages(batch, limits), limits)
-
-        # Calling an item gives a prepared batch: it either waits for a thread, or does the work itself.
-        results: list[Callable[[], object]] = []
+        # Calling a task either waits for a thread, or does the work itself.
+        tasks = deque[Callable[[], list[PreparedBatch]]]()
         threaded_rows = 0
         for batch in window.batches:
-            batch.caches_texts = False  # no message is decoded afterwards
-            work = partial(prepare, batch, reducer.limits.fork())
-            if self._is_worth_a_thread(batch):
-                results.append(pool.submit(work).result)
+            batch.caches_texts = not pool  # No message is decoded afterwards, but a costly scan cuts row groups.
+            task = partial(self.prepare, batch, reducer.limits.fork() if pool else reducer.limits)
+            if pool and self._is_worth_a_thread(batch):
+                tasks.append(pool.submit(task).result)
                 threaded_rows += len(batch)
-                self._has_joined |= len(batch.pieces) > 1
             else:
-                results.append(work)
-        return _Window(lambda: reducer.merge([result() for result in results]), window.end, unmatched, threaded_rows)
+                tasks.append(task)
+
+        def add() -> str | None:
+            results = []
+            while tasks:
+                for prepared in tasks.popleft()():  # Dropping a task frees the columns of its batch.
+                    results.append(prepared.result)
+                    unmatched.extend(prepared.unmatched)
+            return reducer.merge(reducer.condensed(results))
+
+        return _Window(add, window.end, unmatched, threaded_rows)
+
+    def _after_stages(self, batch: Batch, limits: ScanLimits, unmatched: list[pa.Array]) -> Batch:
+        """The batch with the fields that the search's stages add. It also feeds `unmatched` and the checks."""
+        reducer = self.reducer
+        if stages_of(reducer.request.search):
+            batch = staged = searching.staged(batch, reducer.request.search, limits)
+            if staged.unmatched.true_count:
+                keys = batch.ids() if reducer.stops_at_ids else batch.times()  # times are faster to read
+                unmatched.append(keys.filter(staged.unmatched))
+        reducer.omissions.add(batch, limits.budget)
+        reducer.readability.add(batch, limits.budget)
+        return batch
 
     def _is_worth_a_thread(self, batch: Batch) -> bool:
         reads_texts = self.reducer.reads_texts or searching.reads_texts(self.reducer.request.search)
         least_rows = THREAD_ROWS if reads_texts else FIELD_ROWS_FACTOR * THREAD_ROWS
         if not batch.allows_threads or len(batch) < least_rows:
             return False
-        if not (batch.index and batch.is_whole_part) or stages_of(self.reducer.request.search):
-            return True
-        return not self.reducer.is_summarised(batch.index)
+        return not (batch.index and batch.is_whole_part and self.is_summarised(batch.index))
 
 
 def _has_room(started: Sequence[_Window], ahead: int) -> bool:
     """True if another window may be started. In a large segment, one window keeps all threads busy for a while."""
     rows_ahead = sum(window.threaded_rows for window in itertools.islice(started, 1, None))
     return len(started) <= ahead and rows_ahead < AHEAD_ROWS
-
-
-def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> Iterator[ScanWindow]:
-    """The windows of a reducer's request from a cursor on, without the parts that their indexes rule out."""
-    request = reducer.request
-    search = request.search
-    indexed_search = search if pruning.uses_indexes(search) else NO_SEARCH
-    index_allows = pruning.pruner_of(condition_of(indexed_search))
-
-    def may_match(part: PartIndex) -> bool:
-        if index_allows(part):
-            return True
-        # The checks for hints must cover the whole range, so they also learn of the parts that the scan skips.
-        reducer.readability.add_skipped(part)
-        reducer.omissions.add_part(part)
-        return False
-
-    joins = joining.plan(reducer)
-    shortcuts = Shortcuts(
-        may_match, cost=pruning.cost_of(indexed_search), joined_fields=joins.fields, joined_rows=joins.rows
-    )
-    if not stages_of(search):  # an index knows nothing about extracted fields
-        shortcuts = shortcuts._replace(is_summarised=reducer.is_summarised)
-
-    after = request.after
-    before = request.before or ABOVE_ALL
-    if cursor and request.newest_first:
-        before = cursor
-    elif cursor:
-        after = cursor
-    filter_cost = search_cost(search) + reducer.condition_cost
-    begins_small = reducer.limits.is_contended() and reducer.is_heavy()
-    return snapshot.windows(
-        after,
-        before,
-        newest_first=request.newest_first,
-        cost=reducer.limits.admit(filter_cost) + reducer.cost,
-        usual_cost=reducer.limits.expect(filter_cost) + reducer.cost,
-        reads_texts=reducer.reads_texts or searching.reads_texts(search),
-        likely_end=reducer.likely_end,
-        reads_all=reducer.reads_all and not begins_small,
-        shortcuts=shortcuts,
-    )
 
 
 def _count_unmatched(arrays: Sequence[pa.Array], reducer: Reducer[Any], cursor: str | None) -> Unmatched:

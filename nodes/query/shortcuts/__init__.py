@@ -4,6 +4,8 @@ import functools
 import importlib
 import pkgutil
 
+from nodes.query.shortcuts import hourly_sums  # noqa: F401 (it serves nodes that have not imported pyarrow)
+
 NAMES = [module.name for module in pkgutil.iter_modules(__path__) if not module.ispkg]
 
 

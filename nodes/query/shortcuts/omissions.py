@@ -10,27 +10,36 @@ from common.query.cost import TimeBudget
 from common.query.omissions import Omission, omissions_of
 from common.query.steps import ALL_MS
 from common.query.text import folded
-from nodes.query.evaluation import filters, sources
+from nodes.query.evaluation import filters, searching
 from nodes.query.evaluation.steps import Steps
+from nodes.query.hooks import shortcut_for
+from nodes.query.reducers import checks
 from nodes.query.shortcuts import pruning
-from nodes.query.shortcuts.cubes import CubeCounter
+from nodes.query.shortcuts.index import source_fields
+from nodes.query.shortcuts.index.cube_counts import CubeCounter
 from nodes.storage.batch import Batch
 from nodes.storage.index import TEXT_COLUMN, PartIndex
 
 
-class OmissionCheck:
+@shortcut_for(checks.for_omissions)
+def _check(request: BaseScan) -> checks.AdviceCheck | None:
+    check = OmissionCheck(request)
+    return None if check.holds is None else check
+
+
+class OmissionCheck(checks.AdviceCheck):
     """Checks the batches and the skipped parts of a scan until one may have an omission. Any thread may call it.
 
     Of a file it reads only the index, so it never makes a scan decode or fetch more.
 
     Attributes:
-        omits_nothing: no term has missed a message so far that it was meant to find; None if nothing is checked.
+        holds: no term has missed a message so far that it was meant to find; None if nothing is checked.
     """
 
     def __init__(self, request: BaseScan) -> None:
-        gets_hints = isinstance(request, Read | Count | Tabulate) and pruning.uses_indexes(request.search)
+        gets_hints = isinstance(request, Read | Count | Tabulate) and searching.uses_indexes(request.search)
         self._omissions = omissions_of(condition_of(request.search)) if gets_hints else []
-        self.omits_nothing = True if self._omissions else None
+        self.holds = True if self._omissions else None
         self._counter_of = cache(_counter_of)
 
         # Most parts have no text with `name=`. That fact is cached, and rules out the pairs for every value.
@@ -39,32 +48,33 @@ class OmissionCheck:
 
     def add_part(self, part: PartIndex) -> None:
         """Check all messages of a part, by its index alone."""
-        if not self.omits_nothing:
+        if not self.holds:
             return
         may_have_pairs = any(_may_have_prefix(prefix, part) for prefix in self._prefixes)
         for omission in self._omissions if may_have_pairs else self._not_pairs:
             if self._may_miss(omission, part):
-                self.omits_nothing = False
+                self.holds = False
                 return
 
     def add(self, batch: Batch, budget: TimeBudget) -> None:
         """Check a batch of stored messages. Only unsealed ones are evaluated; for a file, its index must do."""
-        if not self.omits_nothing:
+        if not self.holds:
             return
+        batch = batch.as_stored()
         if batch.index:
             self.add_part(batch.index)
         elif batch.allows_threads:  # It is from a file without an index, so nothing can be ruled out.
-            self.omits_nothing = False
+            self.holds = False
         else:
             missed = tree.Or(tuple(omission.missed for omission in self._omissions))
             if filters.Evaluator(batch, None, budget, 0).evaluate(missed).true_count:
-                self.omits_nothing = False
+                self.holds = False
 
     def _may_miss(self, omission: Omission, part: PartIndex) -> bool:
         """False if the index proves that the term misses no message of a part. The cheaper proofs come first."""
         term, meant, pair = omission
         is_source = not pair and isinstance(meant, tree.Term)  # the same term on `@service` or `@host`
-        if is_source and sources.is_named_by(str(term.subject), part):
+        if is_source and source_fields.is_named_by(str(term.subject), part):
             return False
         if not pruning.may_match(omission.missed, part):
             return False

@@ -16,14 +16,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
-from common.protocol.search import Search, condition_of, stages_of
+from common.protocol.search import Search, condition_of
 from common.query import tree, words
 from common.query.arrow import strings
 from common.query.arrow.columns import constant
 from common.query.cost import TimeBudget
 from common.query.tree import Builtin
 from nodes.query.evaluation import filters, searching
-from nodes.query.shortcuts import pruning, substrings
+from nodes.query.hooks import shortcut_for
+from nodes.query.shortcuts import block_search
+from nodes.query.watches import matching
 from nodes.storage.batch import Batch
 
 BRANCHES = 6  # A node of a prefilter divides its terms among this many children.
@@ -46,15 +48,20 @@ class Prefilter(NamedTuple):
     roots: Sequence[_RegexNode]
 
 
+@shortcut_for(matching.evaluator_for)
+def _shared(batch: Batch, searches: frozenset[Search], budget: TimeBudget) -> filters.Evaluator:
+    return SharedFilter(batch, prefilter_of(searches), budget)
+
+
 @functools.lru_cache(maxsize=16)
 def prefilter_of(searches: frozenset[Search]) -> Prefilter:
     """The prefilter for some valid searches. It covers those of their terms on texts that require a keyword."""
     keywords: dict[tree.Term, Sequence[str]] = {}
-    for search in sorted(filter(pruning.uses_indexes, searches)):
+    for search in sorted(filter(searching.uses_indexes, searches)):
         for term, _ in tree.terms(condition_of(search)):
             # The prefilter sees texts without their colours, so it cannot serve a term that looks for colours.
             if tree.ignores_colours(term) and term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
-                term_keywords = substrings.keywords(words.required_by(term))
+                term_keywords = block_search.keywords(words.required_by(term))
                 if term_keywords:
                     keywords[term] = term_keywords
 
@@ -88,21 +95,6 @@ class SharedFilter(filters.Evaluator):
         self._prefilter = prefilter
         self._masks: dict[tree.Term, pa.Array] = {}
         self._candidates_of: dict[tuple[int, ...], tuple[pa.Array, dict[tree.Term, _Candidates]]] = {}
-
-    def matches(self, search: Search) -> tuple[Batch, pa.Array]:
-        """The batch with the fields that a search extracts, and its matches; raises OverrunError beyond the budget."""
-        batch, condition = self._batch, condition_of(search)
-        if batch.index and pruning.uses_indexes(search) and not pruning.may_match(condition, batch.index):
-            return batch, constant(len(batch), value=False)
-        mask = self.evaluate(condition)
-        if not (stages_of(search) and mask.true_count):
-            return batch, mask
-        extracted = searching.after_stages(batch, mask, search, self._budget)
-        return extracted, extracted.mask
-
-    def everything(self) -> tuple[Batch, pa.Array]:
-        """Like `matches`, for a search without conditions."""
-        return self._batch, constant(len(self._batch), value=True)
 
     def evaluate(self, condition: tree.Condition, wanted: pa.Array | None = None) -> pa.Array:
         """Tests a term on all messages, because other searches reuse the result."""

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from common.formats.colours import without_colours
 from common.protocol.search import Search, condition_of
 from common.query import tree, words
-from common.query.cost import term_cost
+from common.query.arrow.columns import constant
 from common.query.labels import Label, label_of
 from common.query.loki import required as loki_required
 from common.query.sources import is_denial, name_in
@@ -27,20 +27,55 @@ from common.query.text import LAYOUT, composed, folded
 from common.query.tree import Builtin
 from common.query.words import Words
 from common.topics import shown_name
-from nodes.query.evaluation import labels, parsing_terms, sources
-from nodes.query.evaluation.pushed import subjects as pushed_subjects
+from nodes.query.evaluation import searching
+from nodes.query.evaluation.filters import Evaluator, is_cheap
+from nodes.query.hooks import shortcut_for, state_of
+from nodes.query.shortcuts.index import colours, column_types, label_fields, pushed_fields, source_fields
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
-# Work on an index has no time budget, so it is bounded instead.
-MOST_WORDS = 200  # A search with more words uses no index. A term counts as at least one word.
-PYTHON_COST = 32  # Only a term of up to this cost is tested in Python on the listed values of a field.
-PYTHON_VALUES = 32  # And it is tested only if the field has at most this many values.
+PYTHON_VALUES = 32  # A term is tested on the listed values of a field only if they are at most so many.
 
 KeyT = TypeVar("KeyT")
 T = TypeVar("T")
 
 _IN_NUMBER_OR_BOOLEAN = re.compile("[-+.0-9e]+|[true]+|[false]+")
-_FALSE = pa.scalar(value=False)
+
+
+@shortcut_for(searching.may_match)
+def _skip_part(search: Search, part: PartIndex) -> bool | None:
+    return None if _pruner_for(search)(part) else False
+
+
+@shortcut_for(Evaluator.evaluate)
+def _skip_condition(evaluator: Evaluator, condition: tree.Condition, wanted: pa.Array | None = None) -> pa.Array | None:
+    """The result of a condition that no message meets, or of a term that all pass."""
+    part = evaluator.index
+    if not part or (wanted is not None and not wanted.true_count):
+        return None
+    if not may_match(condition, part):
+        return constant(len(evaluator.batch), value=False)
+    if isinstance(condition, tree.Term):
+        if all_pass(condition, part):
+            return constant(len(evaluator.batch), value=True)
+        colours.check(evaluator.batch, part, condition.subject)
+    return None
+
+
+@shortcut_for(Evaluator.may_pass_in)
+def _skip_column(evaluator: Evaluator, term: tree.Term, column: str) -> bool | None:
+    return False if evaluator.index and column not in columns_for(term, evaluator.index) else None
+
+
+@shortcut_for(Evaluator.may_have_colours)
+@state_of
+def _skip_colours(evaluator: Evaluator) -> bool | None:
+    part = evaluator.batch.index
+    return False if part and not any(map(part.may_have_colours, part.entry.text_columns)) else None
+
+
+@functools.lru_cache(maxsize=256)
+def _pruner_for(search: Search) -> Callable[[PartIndex], bool]:
+    return pruner_of(condition_of(search) if searching.uses_indexes(search) else tree.EVERYTHING)
 
 
 def _once_per_part(function: Callable[[KeyT, PartIndex], T]) -> Callable[[KeyT, PartIndex], T]:
@@ -53,22 +88,6 @@ def _once_per_part(function: Callable[[KeyT, PartIndex], T]) -> Callable[[KeyT, 
         return cast("T", result)
 
     return cached
-
-
-@functools.lru_cache(maxsize=256)
-def uses_indexes(search: Search) -> bool:
-    """False if a search has too many words to use indexes."""
-    return _count_words(term for term, _ in tree.terms(condition_of(search))) <= MOST_WORDS
-
-
-@functools.lru_cache(maxsize=256)
-def cost_of(search: Search) -> int:
-    """The work of `may_match`, in look-ups of one word. A term is tested once, however often it occurs."""
-    return max(1, _count_words({term for term, _ in tree.terms(condition_of(search))}))
-
-
-def _count_words(terms: Iterable[tree.Term]) -> int:
-    return sum(max(1, len(list(words.required_by(term)))) for term in terms if not isinstance(term, tree.HasElement))
 
 
 def may_match(condition: tree.Condition, part: PartIndex) -> bool:
@@ -130,7 +149,7 @@ def all_pass(term: tree.Term, part: PartIndex) -> bool:
         # A name that has several Unicode compositions may stand for more than one field.
         values = _values_everywhere(subject, part) if subject.isascii() else []
         return bool(values) and all(map(term.passes, values))
-    if subject in (Builtin.SERVICE, Builtin.HOST) and (fields := sources.fields_in(part, subject)):
+    if subject in (Builtin.SERVICE, Builtin.HOST) and (fields := source_fields.fields_in(part, subject)):
         field = fields[0]  # It overrules the others, provided that it gives each message a name.
         names = [name_in(field, value) for value in _values_everywhere(field, part)]
         return bool(names) and all(name and not is_denial(field, name) and term.passes(name) for name in names)
@@ -139,7 +158,7 @@ def all_pass(term: tree.Term, part: PartIndex) -> bool:
 
 def _all_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
     """True if one field gives each message this label, and all its values pass."""
-    if not (field := pushed_subjects.only_source(part, label)):
+    if not (field := pushed_fields.only_source(part, label)):
         return False
     known = part.values(field)
     is_quick = len(known.values) <= PYTHON_VALUES or term == tree.Contains(term.subject, "")
@@ -161,7 +180,7 @@ def may_pass(term: tree.Term, part: PartIndex) -> bool:  # noqa: PLR0911 (one fo
     if subject in tree.ERROR_DIMENSIONS:
         return True
     if subject is Builtin.JSON_LINE:
-        fields = labels.fields_in(part)
+        fields = label_fields.fields_in(part)
         return fields is None or may_match(loki_required.for_json_line(term, tuple(fields)), part)
     if label := label_of(subject):
         return _may_pass_label(term, label, part)
@@ -177,9 +196,9 @@ def may_pass(term: tree.Term, part: PartIndex) -> bool:  # noqa: PLR0911 (one fo
 
 def _may_pass_service_or_host(term: tree.Term, part: PartIndex) -> bool:
     """False if neither the fields nor the texts of a part give a name that passes a term."""
-    if any(_may_name(term, field, part) for field in sources.fields_in(part, term.subject)):
+    if any(_may_name(term, field, part) for field in source_fields.fields_in(part, term.subject)):
         return True
-    if not sources.needs_texts(part, term.subject):
+    if not source_fields.needs_texts(part, term.subject):
         return False
     # A name that comes from a text is a piece of that text. For other terms than equality, any text may do.
     name = term.text if isinstance(term, tree.Equals) else ""
@@ -202,9 +221,9 @@ def columns_for(term: tree.Term, part: PartIndex) -> list[str]:
 def _may_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
     if not label.reading or part.lacks(LAYOUT):
         return _may_pass_stored_label(term, label, part)
-    if pushed_subjects.may_have_value(part, label) and may_match(loki_required.for_term(term, label), part):
+    if pushed_fields.may_have_value(part, label) and may_match(loki_required.for_term(term, label), part):
         # The texts of a proxy may name every service, so the words alone do not rule out its run.
-        known = None if label.or_text else pushed_subjects.sources_in(part, label)
+        known = None if label.or_text else pushed_fields.sources_in(part, label)
         return known is None or _may_pass_sources(term, label, known, part)
     return not part.has_everywhere(LAYOUT) and _may_pass_stored_label(term, label, part)
 
@@ -213,7 +232,7 @@ def _may_pass_stored_label(term: tree.Term, label: Label, part: PartIndex) -> bo
     # The index knows a message only with the escapes of its wrapper, and a rebuilt line only in pieces.
     if label.wrapper_start is not None or label.reads_rebuilt_line:
         return True
-    if (known := labels.sources_in(part, label)) is not None:
+    if (known := label_fields.sources_in(part, label)) is not None:
         return _may_pass_sources(term, label, known, part)
     if label.origin:
         return True
@@ -240,12 +259,6 @@ def _may_name(term: tree.Term, field: str, part: PartIndex) -> bool:
     return True
 
 
-@functools.lru_cache(maxsize=1_024)
-def is_cheap(term: tree.Term) -> bool:
-    """True if `term.accepts` may be called for each value in an index."""
-    return term_cost(term) <= PYTHON_COST
-
-
 @functools.lru_cache(maxsize=64)
 def _test_of(term: tree.Term) -> Callable[[str], bool]:
     """`term.accepts` with a cache, because most parts have the same few values."""
@@ -259,7 +272,7 @@ def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
     if name not in part.entry.fields:
         return not part.lacks(name) and may_pass_column(term, OVERFLOW_COLUMN, part)
     # These terms are often ruled out before the values are loaded. Each `name=value` also has a HasElement.
-    if isinstance(term, tree.HasElement | tree.Compare) and not parsing_terms.may_pass(term, FIELD + name, part):
+    if isinstance(term, tree.HasElement | tree.Compare) and not column_types.may_pass(term, FIELD + name, part):
         return False
     if is_cheap(term) and (values := part.few_values(name, PYTHON_VALUES)):
         plain = map(without_colours, values) if part.may_have_colours(FIELD + name) else ()
@@ -271,7 +284,7 @@ def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
     """False if the shapes, the filters or the values of a column show that none of its values passes a term."""
     if isinstance(term, tree.OneOf):
         return _may_be_one_of(term, column, part)
-    if isinstance(term, tree.ParsingTerm) and not parsing_terms.may_pass(term, column, part):
+    if isinstance(term, tree.ParsingTerm) and not column_types.may_pass(term, column, part):
         return False
     required = words.required_by(term)
     if not _holds(required, functools.partial(part.may_contain, column)):
@@ -311,30 +324,21 @@ def _columns_with_number(term: tree.IsNumber, part: PartIndex) -> list[str]:
     ]
 
 
-def by_shape(term: tree.Term, distinct: pa.Array, part: PartIndex) -> tuple[pa.Array, pa.Array]:
-    """Two masks over the `distinct` shapes: all texts of the shape pass the term, or they must be tested."""
-    possible = _shapes_with(words.required_by(term), part)
-    passes = part.shapes_proving(term.text) if isinstance(term, tree.Contains) else None
-    if passes is None:
-        return pa.repeat(_FALSE, len(distinct)), possible
-    return passes, pc.and_not(possible, passes)
-
-
 def _may_share_a_shape(required: Words, part: PartIndex) -> bool:
     """False if no single text has all that is required. Among many shapes, each word alone often occurs."""
     if len(list(required)) <= 1 or part.shapes(TEXT_COLUMN) is None:
         return True
-    return bool(_shapes_with(required, part).true_count)
+    return bool(shapes_with(required, part).true_count)
 
 
 @_once_per_part
-def _shapes_with(required: Words | str, part: PartIndex) -> pa.Array:
+def shapes_with(required: Words | str, part: PartIndex) -> pa.Array:
     """Whether the texts of each of the distinct shapes may have some words."""
     if isinstance(required, str):
         return part.shapes_allowing(required)
     if not required.items:
         return pa.repeat(pa.scalar(required.needs_all, pa.bool_()), len(part.distinct_shapes()))
-    masks = (_shapes_with(item, part) for item in required.items)
+    masks = (shapes_with(item, part) for item in required.items)
     return functools.reduce(pc.and_ if required.needs_all else pc.or_, masks)
 
 

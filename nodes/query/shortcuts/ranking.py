@@ -12,14 +12,22 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.query.arrow import columns
+from common.query.caveats import Caveats
 from common.query.schema import ID, SortKey
 from common.query.stages.base import Stage
 from common.query.stages.fields import SelectFields
 from common.query.stages.limit import Limit
 from common.query.stages.sort import Sort
+from common.query.steps import ALL_MS
 from common.query.tree import Subject
 from nodes.query.evaluation.dimensions import is_stored_name
 from nodes.query.evaluation.rows import BatchRows
+from nodes.query.evaluation.steps import Steps
+from nodes.query.hooks import plain, shortcut_for, state_of
+from nodes.query.reducers.table.listing import MessageList
+from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
+from nodes.query.shortcuts.index.cube_counts import CubeCounter
+from nodes.storage.batch import Batch
 from nodes.storage.index import FIELD, PartIndex
 
 MOST_ROWS = 10_000  # With a higher limit, nearly every batch has rows that reach the threshold.
@@ -34,7 +42,7 @@ class _Threshold(NamedTuple):
 
 
 class SortRanking:
-    """The threshold of one scan. Only the scan's thread changes it, and any earlier one stays valid.
+    """The threshold of one scan. Any thread may change it, because an earlier one stays valid.
 
     Attributes:
         key: the first key of the sort.
@@ -47,6 +55,7 @@ class SortRanking:
         self.limit = limit
         self._reaches = pc.greater_equal if self.key.descending else pc.less_equal
         self._threshold: _Threshold | None = None
+        self._first_rows: pa.Table | None = None
 
     @classmethod
     def of(cls, stages: Sequence[Stage]) -> Self | None:
@@ -59,6 +68,9 @@ class SortRanking:
 
     def update(self, first_rows: pa.Table) -> None:
         """Take the threshold from the rows that the limit has kept so far, which may be in any order."""
+        if first_rows is self._first_rows:
+            return
+        self._first_rows = first_rows
         if len(first_rows) < self.limit or self.key.column not in first_rows.column_names:
             return
         last = first_rows.take(pc.sort_indices(*columns.sortable(first_rows, [self.key, SortKey(ID)]))[-1:])
@@ -112,6 +124,68 @@ class SortRanking:
             lowest, highest = bounds
             return highest < threshold.number if self.key.descending else lowest > threshold.number
         return part.lacks(subject)
+
+
+@shortcut_for(TableReducer.apply_stages)
+def _drop_outranked(reducer: TableReducer, rows: BatchRows, numbers: range) -> BatchRows | None:
+    if not (ranking := _present_ranking(reducer)):
+        return None
+    # A last stage `fields` reads all of its columns, so the ranking comes before it.
+    source = _selected_source(reducer, ranking)
+    earlier = numbers[:-1] if source else numbers
+    plain(TableReducer.apply_stages)(reducer, rows, earlier)
+    if len(rows):
+        ranking.narrow(rows, source or ranking.key.subject)
+    return plain(TableReducer.apply_stages)(reducer, rows, numbers[len(earlier) :])
+
+
+@shortcut_for(TableReducer.prepare)
+def _count_outranked(reducer: TableReducer, batch: Batch, _limits: object) -> ReducedBatch | None:
+    """Does not search a part if its index tells the number of its matches, and that none is among the first rows."""
+    ranking = _present_ranking(reducer)
+    if not (ranking and batch.index and batch.is_whole_part and reducer.request.search) or len(reducer.scanned) > 1:
+        return None
+    source = _selected_source(reducer, ranking) if reducer.scanned else ranking.key.subject
+    if not (source and ranking.rules_out(batch.index, source)):
+        return None
+    steps = _match_counter(reducer).steps(batch.index)
+    return None if steps is None else ReducedBatch(sum(groups[()] for _, groups in steps), Caveats())
+
+
+@shortcut_for(MessageList.has_grown)
+def _after_each_batch(messages: MessageList) -> bool | None:
+    """Applying the limit raises the threshold."""
+    return True if _ranking_of(messages) else None
+
+
+@shortcut_for(MessageList.selected)
+def _within_limit(messages: MessageList, rows: pa.Table, *_: object) -> pa.Table | None:
+    ranking = _ranking_of(messages)
+    return rows if ranking and len(rows) <= ranking.limit else None
+
+
+@state_of
+def _ranking_of(messages: MessageList) -> SortRanking | None:
+    return SortRanking.of(messages.up_to_limit)
+
+
+@state_of
+def _match_counter(reducer: TableReducer) -> CubeCounter:
+    return CubeCounter(reducer.request.search, Steps(ALL_MS, "").at, ())
+
+
+def _present_ranking(reducer: TableReducer) -> SortRanking | None:
+    messages = reducer.collected
+    if not (isinstance(messages, MessageList) and (ranking := _ranking_of(messages))):
+        return None
+    ranking.update(messages.first_rows)
+    return ranking
+
+
+def _selected_source(reducer: TableReducer, ranking: SortRanking) -> Subject | None:
+    """What the sort key is a copy of, if the last stage within the scan is `fields`."""
+    last = reducer.scanned[-1] if reducer.scanned else None
+    return dict(last.columns).get(ranking.key.column) if isinstance(last, SelectFields) else None
 
 
 def _numbers_of(cells: pa.Array) -> pa.Array:

@@ -17,18 +17,27 @@ from common.query.readability import lenient, unreadable_tests
 from common.query.stages.extract import Extract
 from common.query.stages.where import Where
 from common.query.text import composed
-from nodes.query.evaluation import filters, parsing_terms
+from nodes.query.evaluation import filters
 from nodes.query.evaluation.staged import StagedBatch
+from nodes.query.hooks import shortcut_for
+from nodes.query.reducers import checks
 from nodes.query.shortcuts import pruning
+from nodes.query.shortcuts.index import column_types
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 
 
-class ReadabilityCheck:
+@shortcut_for(checks.for_readability)
+def _check(request: BaseScan) -> checks.AdviceCheck | None:
+    check = ReadabilityCheck(request)
+    return None if check.holds is None else check
+
+
+class ReadabilityCheck(checks.AdviceCheck):
     """Looks at the batches and the skipped parts of a scan, in any thread, until its first doubt.
 
     Attributes:
-        is_readable: all values that the request compares or sums up were readable so far; None if there are none.
+        holds: all values that the request compares or sums up were readable so far; None if there are none.
     """
 
     def __init__(self, request: BaseScan) -> None:
@@ -51,17 +60,17 @@ class ReadabilityCheck:
             and max(writes_by_field.values(), default=1) == 1  # otherwise a stage may replace an unreadable value
             and not any(isinstance(term, tree.Unreadable) for term, _ in tree.terms(staged.conditions))
         )
-        self.is_readable = can_tell if self._tests else None  # False makes the facade run its own search.
+        self.holds = can_tell if self._tests else None  # False makes the facade run its own search.
 
-    def add_skipped(self, part: PartIndex) -> None:
+    def add_part(self, part: PartIndex) -> None:
         """Note a part that its index has ruled out, maybe because its values are unreadable."""
-        if self.is_readable and pruning.may_match(self._left_out, part):
-            self.is_readable = False
+        if self.holds and pruning.may_match(self._left_out, part):
+            self.holds = False
 
     def add(self, batch: Batch, budget: TimeBudget) -> None:
         """Note a batch, after the stages of the search."""
-        if self.is_readable and any(_has_unreadable(batch, term, test, budget) for term, test in self._tests):
-            self.is_readable = False
+        if self.holds and any(_has_unreadable(batch, term, test, budget) for term, test in self._tests):
+            self.holds = False
 
 
 def _conditions(request: BaseScan) -> Iterator[tree.Condition]:
@@ -81,12 +90,11 @@ def _has_unreadable(batch: Batch, term: tree.Unreadable, test: tree.Condition, b
         if term.subject in batch.extracted and extracted.evaluate(test, batch.extracted[str(term.subject)]).true_count:
             return True
         batch = batch.stored
-    if all(piece.index and not pruning.may_match(term, piece.index) for piece in batch.pieces):
+    if batch.index and not pruning.may_match(term, batch.index):
         return False
     evaluator = filters.Evaluator(batch, batch.index, budget, 0)
     if (unreadable := evaluator.evaluate(term)).true_count:
         return bool(evaluator.evaluate(test, unreadable).true_count)
-    for piece in batch.pieces:
-        if piece.index and piece.is_whole_part:
-            parsing_terms.confirm_readable(term, piece.index)
+    if batch.index and batch.is_whole_part:
+        column_types.confirm_readable(term, batch.index)
     return False

@@ -18,21 +18,25 @@ from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import NamedTuple
 
+import pyarrow as pa
 from msgspec import structs
 
 from common.errors import InvalidMessageError, OverrunError
 from common.protocol.alerts import Match, Watch, Watched
 from common.protocol.messages import REASON_CHARACTERS
 from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
-from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search, search_cost, upgraded_search
+from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search, condition_of, search_cost, stages_of, upgraded_search
+from common.query.arrow.columns import constant
+from common.query.cost import TimeBudget
 from common.topics import Topics
 from nodes.query import feed
-from nodes.query.evaluation import dimensions
+from nodes.query.evaluation import dimensions, searching
+from nodes.query.evaluation.filters import FOLDED_SLICES, Evaluator
+from nodes.query.hooks import hook
 from nodes.query.resources.limits import BATCH_S, UNLIMITED_COST, ScanLimits
 from nodes.query.scan import views
-from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
 from nodes.query.watches.match_tallies import MatchTallies, Selector
-from nodes.storage.batch import RecordChunk
+from nodes.storage.batch import Batch, RecordChunk
 from nodes.storage.snapshot import Snapshot
 
 CHUNK_RECORDS = 32_768
@@ -308,10 +312,10 @@ def _evaluate(
     """
     additions = {watcher: watcher.tallies.addition() for watcher in watchers}
     ends_s = time.thread_time() + CHUNK_S
-    prefilter = prefilter_of(frozenset(watcher.watch.search for watcher in watchers))
+    searches = frozenset(watcher.watch.search for watcher in watchers)
     limits.budget.limit_s = BATCH_S if is_single else SHARED_S
     for topic, batch in chunk.batches:
-        shared_filter = SharedFilter(batch, prefilter, limits.budget)
+        evaluator = evaluator_for(batch, searches, limits.budget)
         selector = Selector(batch)
         interested = [watcher for watcher in additions if watcher.view.shows(topic)]
         for watcher in interested:
@@ -320,7 +324,7 @@ def _evaluate(
                 continue
             limits.start_batch(len(batch))
             try:
-                staged_batch, mask = shared_filter.matches(watcher.watch.search)
+                staged_batch, mask = matches_of(evaluator, watcher.watch.search, limits.budget)
             except OverrunError:
                 if limits.budget.is_cancelled:
                     raise
@@ -328,9 +332,27 @@ def _evaluate(
                     del additions[watcher]
                     continue
                 # The message counts as a match, because a false alarm is better than a rule that is stuck.
-                staged_batch, mask = shared_filter.everything()
+                staged_batch, mask = batch, constant(len(batch), value=True)
             selector.tally(additions[watcher], staged_batch, mask, watcher.watch)
     return additions
+
+
+@hook
+def evaluator_for(batch: Batch, _searches: frozenset[Search], budget: TimeBudget, /) -> Evaluator:
+    """The evaluator that some searches share for a batch."""
+    return Evaluator(batch, None, budget, FOLDED_SLICES)
+
+
+def matches_of(evaluator: Evaluator, search: Search, budget: TimeBudget) -> tuple[Batch, pa.Array]:
+    """The batch with the fields that a search extracts, and its matches; raises OverrunError beyond the budget."""
+    batch = evaluator.batch
+    if batch.index and not searching.may_match(search, batch.index):
+        return batch, constant(len(batch), value=False)
+    mask = evaluator.evaluate(condition_of(search))
+    if not (stages_of(search) and mask.true_count):
+        return batch, mask
+    extracted = searching.after_stages(batch, mask, search, budget)
+    return extracted, extracted.mask
 
 
 def _interleaved(orders: Iterable[Sequence[int]]) -> list[int]:

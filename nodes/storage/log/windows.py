@@ -32,7 +32,6 @@ from nodes.storage.log.reader import Course, Log, together
 from nodes.storage.log.streams import Place, decoded, descending_id, merge
 from nodes.storage.segments.arrow.fields import FieldArrays, gathered
 from nodes.storage.segments.arrow.file_batch import FileBatch
-from nodes.storage.segments.arrow.joined_batch import join_parts
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import FileReader
@@ -357,7 +356,7 @@ def _batches(
         if count:
             yield _row_batch(log, count, after, before)
     parts = (FileBatch(file, rows, log.message, part) for file, rows, part in pieces if isinstance(file, FileReader))
-    yield from join_parts(filter(len, parts), shortcuts)
+    yield from filter(len, parts)
     blocks = [reader for reader, rows, _ in pieces if rows and isinstance(reader, BlockReader)]
     for group in batched(blocks, attrgetter("segment.content_bytes"), max_bytes=BLOCK_BYTES, max_items=len(blocks)):
         if joined := _block_batch(log, group, after, before):

@@ -28,7 +28,7 @@ from common.errors import DamagedError, StoreError
 from nodes.storage.index import PartIndex
 from nodes.storage.segments.catalog import Segment, Span, is_intact
 from nodes.storage.segments.index.parts import parts_of
-from nodes.storage.segments.parquet import chunks, columns, dictionaries, field_columns, footers, images, pages
+from nodes.storage.segments.parquet import chunks, columns, field_columns, footers, images
 from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.remote import (
@@ -55,7 +55,6 @@ STRETCH_ROWS = 1_024  # A stretch has this many consecutive rows, which are deco
 CLOSE_ROWS = 16  # Stretches are used if on average this many rows of each are wanted.
 FEW_GROUPS = 8  # Ids in so many row groups are looked up there, because hashing all ids of a file takes longer.
 CACHED_TEXT_GROUPS = 4  # A read of more texts is part of a long scan, which would only flush the cache.
-LACKING_SHARE = 0.5  # This share of row groups must be ruled out undecoded, because the others are decompressed twice.
 # The end of an object is fetched in one request, as the least of these shares that is expected to have what is needed.
 FOOTER_SHARE = 1 / 50
 INDEX_SHARE = 1 / 4
@@ -255,15 +254,6 @@ class FileReader(Reader):
         cache = self._segments.columns if len(rows) <= RARE_ROWS else self._segments.decoded
         return cache.get((self.segment.name, tuple(rows)), load)
 
-    def rare_texts(self, rows: Sequence[int], read: Callable[[], pa.Array]) -> pa.Array:
-        """The texts of up to RARE_ROWS rows, from the cache or else from `read`."""
-
-        def load() -> tuple[pa.Array, int]:
-            texts = read()
-            return texts, texts.get_total_buffer_size() + 2 * OBJECT_BYTES
-
-        return self._segments.columns.get((self.segment.name, "texts", *rows), load)
-
     def records_in(self, rows: Sequence[int]) -> pa.RecordBatch:
         """At least one row as RECORDS. The result is not cached, so a long read does not evict its own row groups."""
         ordered = sorted(rows)
@@ -311,60 +301,24 @@ class FileReader(Reader):
         return arrays.chunk(0) if arrays.num_chunks == 1 else arrays.combine_chunks()
 
     def scanned_column(self, name: str, groups: Sequence[int]) -> pa.Array:
-        """Like `column`. A dictionary-encoded one is a `cached_column`."""
+        """Like `column`. A dictionary-encoded one is cached, with the narrowest type of indices."""
         if name not in self.footer.dictionaries:
             return self.column(name, groups)
 
-        def decode() -> pa.Array:
-            field = dictionaries.EncodedField.of(self.stored_chunks(name, groups)) if name.startswith(FIELD) else None
-            return field.cells() if field else self.column(name, groups)
-
-        return self.cached_column((self.segment.name, name, *groups), decode)
-
-    def cached_column(self, key: tuple[object, ...], decode: Callable[[], pa.Array]) -> pa.Array:
-        """A dictionary array with the narrowest type of indices. It is cached while the files in its key exist."""
-
         def load() -> tuple[pa.Array, int]:
-            array = decode()
+            array = self.column(name, groups)
             values = pa.concat_arrays([array.dictionary])  # without spare capacity
             narrowest = next(kind for kind in _INDEX_TYPES if len(values) <= 2**kind.bit_width)
             array = pa.DictionaryArray.from_arrays(array.indices.cast(narrowest, safe=False), values, safe=False)
             return array, array.get_total_buffer_size() + 2 * OBJECT_BYTES
 
-        return self._segments.columns.get(key, load)
-
-    def stored_chunks(self, name: str, groups: Sequence[int]) -> list[dictionaries.ColumnChunk]:
-        """The verified chunks of a column."""
-        starts = self.footer.starts
-        with self._verified(groups, [name]) as (image, places):
-            return [
-                dictionaries.ColumnChunk(starts[group + 1] - starts[group], bytes(image[start:end]))
-                for group, (start, end) in zip(groups, places, strict=True)
-            ]
+        return self._segments.columns.get((self.segment.name, name, *groups), load)
 
     def texts(self, groups: Sequence[int], *, may_cache: bool = True) -> Iterator[pa.Array]:
         """The texts of each row group, decoded on demand. A few are cached, because a page decodes its matches next."""
         if may_cache and len(groups) <= CACHED_TEXT_GROUPS:
             return (self._cached(("msg", group), partial(self.column, "msg", [group])) for group in groups)
         return (table.column(0).chunk(0) for table in self._tables(groups, ["msg"], by_group=True))
-
-    def groups_lacking(self, name: str, groups: Sequence[int], finds: Callable[[memoryview], object]) -> list[int]:
-        """Return row groups in whose undecoded column the search `finds` nothing, so that they need no decoding.
-
-        The list may be incomplete: cached groups are not tried, and it gives up if too few can be ruled out.
-        """
-        lacking: list[int] = []
-        uncached = [group for group in groups if not self._is_cached((name, group))]
-        if not uncached:
-            return lacking
-        with self._verified(uncached, [name]) as (image, places):
-            for tried, (start, end) in enumerate(places):
-                if len(lacking) < LACKING_SHARE * tried:
-                    break
-                contents = pages.plain_contents(image[start:end])
-                if contents and not any(map(finds, contents)):
-                    lacking.append(uncached[tried])
-        return lacking
 
     def corrected_levels(self, group: int) -> pa.Array | None:
         """What `keep_levels` has cached for a row group, or None."""
@@ -651,7 +605,7 @@ class FileReader(Reader):
         _, footer, leaves = self._metadata
         encoded = [leaves[name][0] for name in names if name in footer.dictionaries]
         numbers = [number for name in names for number in leaves[name]]
-        with self._verified(groups, names) as (image, _):
+        with self._verified(groups, names) as image:
             file = pa.BufferReader(pa.py_buffer(image))
             for part, its_groups in itertools.groupby(groups, self.part_of):
                 parquet = pq.ParquetReader()
@@ -664,8 +618,8 @@ class FileReader(Reader):
                     yield parquet.read_row_groups(indices, column_indices=numbers, use_threads=False)
 
     @contextlib.contextmanager
-    def _verified(self, groups: Sequence[int], names: Sequence[str]) -> Iterator[tuple[memoryview, list[ByteRange]]]:
-        """Provide a buffer of the file's size that has only these columns of these row groups, and their places.
+    def _verified(self, groups: Sequence[int], names: Sequence[str]) -> Iterator[memoryview]:
+        """Provide a buffer of the file's size that has only these columns of these row groups.
 
         They are verified against their checksums. An I/O or Arrow error, also one in the caller's `with` body, is
         reported as damage of the segment.
@@ -690,7 +644,7 @@ class FileReader(Reader):
                 for (start, end), number in needed.items():
                     if not chunks.is_intact(checksums, number, image[start:end]):
                         raise self._segments.report(name, "the checksum of a column is wrong")
-                yield image, list(needed)
+                yield image
         except (OSError, pa.ArrowException) as error:
             raise self._segments.report(name, error) from error
 
@@ -722,13 +676,6 @@ class FileReader(Reader):
     def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> dict[ByteRange, int]:
         """Map the byte range of each requested column chunk to its number among the chunks of the file."""
         leaves = [leaf for name in names for leaf in self._metadata.leaves[name]]
-        data, footer, all_leaves = self._metadata
-        if isinstance(data, bytes) and len(names) == 1 and names[0].startswith(FIELD):
-            # Parsing the metadata of all columns would take half as long as decoding this one.
-            places = footers.dictionary_chunks(data, footer.offsets, groups, names[0])
-            if places:
-                width = sum(map(len, all_leaves.values()))
-                return {place: group * width + leaves[0] for group, place in zip(groups, places, strict=True)}
         numbers: dict[ByteRange, int] = {}
         for part, its_groups in itertools.groupby(groups, self.part_of):
             parquet = self._parquet(part)

@@ -17,6 +17,7 @@ from nodes.storage.segments.cache import Cache, CacheBudget
 from nodes.storage.segments.catalog import BLOCK, HISTORY, SEALED, Segment, is_intact
 from nodes.storage.segments.claims import ClaimIndex
 from nodes.storage.segments.remote import ByteRange, Fetched, Remote, fetch
+from nodes.storage.segments.results import ResultCache
 from nodes.storage.values import IdRange
 
 logger = structlog.get_logger()
@@ -101,6 +102,7 @@ class Segments:
         self.indexes = Cache(INDEX_BYTES, budget, reserved_share=INDEX_SHARE)
         self.checksums = Cache(CHECKSUM_BYTES, budget)
         self.columns = Cache(COLUMN_BYTES, budget)
+        self.results = ResultCache(budget)
         self._pins: set[object] = set()  # a token for each read that is running; see `pinned`
         self._suspects: set[str] = set()  # files that may not be listed
         self._garbage: dict[str, set[object]] = {}  # the pins that may still need each unlisted file
@@ -157,7 +159,8 @@ class Segments:
             self.folder.remove(name)
             del self._garbage[name]
         if unlisted:  # Their cached columns may have erased values.
-            self.columns.discard_if(lambda key: not unlisted.isdisjoint(key))
+            self.columns.discard_if(lambda key: key[0] in unlisted)
+            self.results.discard_if(lambda key: key.file in unlisted)
         return not self._garbage
 
     def look_for(self, listed: Iterable[Segment]) -> None:

@@ -7,7 +7,6 @@ A batch has few layouts. So each question is answered once for each layout, whic
 values. All arrays here have an element for each selected record, and null for an absent value.
 """
 
-from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, Generic, TypeVar
@@ -27,7 +26,7 @@ from nodes.query.evaluation.pushed import clocks
 from nodes.storage.batch import Batch
 
 FEW_LAYOUTS, ROWS_PER_LAYOUT = 64, 8  # with more layouts than both allow, lines are restored faster one by one
-MOST_SOURCES = 256  # Each costs a pass over all records, so with more it is faster to restore the lines.
+
 SLICE_ROWS = 4_096
 STEP_ROWS = 200  # that Python processes between two checks of the budget
 
@@ -130,7 +129,7 @@ class PushedRecords:
         for source, number in part_numbers.items():
             if not isinstance(source, HoleSource):
                 continue
-            column = self._stored(source)
+            column = self.stored(source)
             if len(part_numbers) > 1:
                 column = columns.only(column, pc.equal(number_by_record, number))
             if convert:
@@ -162,35 +161,6 @@ class PushedRecords:
             start += count
         return pa.concat_arrays(pieces).take(pc.inverse_permutation(order.cast(pa.int64())))
 
-    def line_bytes(self) -> pa.Array:
-        """The size of each of the `lines`, as the sum of its parts. No line is joined."""
-        distinct = self.layouts.distinct
-        fixed_bytes = [0] * len(distinct)
-        uses = defaultdict[HoleSource, list[int]](lambda: [0] * len(distinct))  # how often each layout has a source
-        for number, layout in enumerate(distinct):
-            for part in layout.parts:
-                if isinstance(part, str):
-                    fixed_bytes[number] += len(part.encode())
-                elif isinstance(part.hole, Clock):
-                    fixed_bytes[number] += len(part.hole.spelled(0, ""))
-                    if part.hole.has_rest:
-                        uses[part._replace(hole=Hole.REMAINDER)][number] += 1
-                else:
-                    uses[part][number] += 1
-            if len(uses) > MOST_SOURCES:
-                return pc.binary_length(self.lines)
-
-        total = self.layouts.by_record(fixed_bytes, pa.int32())
-        for source, counts in uses.items():
-            self.budget.check()
-            times = self.layouts.by_record(counts, pa.int32())
-            values = self._stored(source)
-            if source.is_escaped and source.hole in (Hole.TEXT, Hole.TEXT_AND_BREAK):
-                # The plain lines among the texts are full of quotes. Unlike `columns.only`, this drops their bytes.
-                values = pc.filter(values, columns.true_or_null(len(self), times.cast(pa.bool_())), "emit_null")
-            total = pc.add(total, pc.multiply(_lengths(_as_written(source, values)), times))
-        return total
-
     def texts_in_lines(self) -> pa.Array:
         """The stored texts, and null where a line lacks its text. A line may have it with the escapes of JSON."""
         holes = (Hole.TEXT, Hole.TEXT_AND_BREAK)
@@ -215,7 +185,7 @@ class PushedRecords:
                 )
                 if has_clock.true_count:
                     with self.budget:
-                        values = self._stored(source)
+                        values = self.stored(source)
                         results = pc.or_(results, pc.and_(has_clock, pc.match_substring(values, word.upper())))
         return results
 
@@ -261,10 +231,11 @@ class PushedRecords:
     def _written(self, source: HoleSource) -> pa.Array:
         """The stored values as lines have them."""
         if source not in self._in_lines:
-            self._in_lines[source] = _as_written(source, self._stored(source))
+            self._in_lines[source] = as_written(source, self.stored(source))
         return self._in_lines[source]
 
-    def _stored(self, source: HoleSource) -> pa.Array:
+    def stored(self, source: HoleSource) -> pa.Array:
+        """The value that each record has stored for a hole in its layout."""
         if source.hole is Hole.TEXT:
             return self._texts
         if source.hole is Hole.TEXT_AND_BREAK:
@@ -353,21 +324,7 @@ def _compacted(values: pa.Array) -> pa.Array:
     return pa.DictionaryArray.from_arrays(used.indices, values.dictionary.take(used.dictionary), safe=False)
 
 
-def _lengths(values: pa.Array) -> pa.Array:
-    """The bytes of each value; 0 for null."""
-    if isinstance(values, pa.DictionaryArray):
-        lengths = pc.binary_length(values.dictionary).fill_null(0).take(values.indices)
-    else:  # `binary_length` is several times slower where nulls and values alternate.
-        offsets = pa.Array.from_buffers(pa.int32(), len(values) + 1, [None, values.buffers()[1]], offset=values.offset)
-        lengths = pc.subtract(offsets[1:], offsets[:-1])
-    if not values.null_count:
-        return lengths
-    # This is faster than `fill_null`. The number behind a null is arbitrary, and is multiplied by 0.
-    without_nulls = pa.Array.from_buffers(pa.int32(), len(values), [None, lengths.buffers()[1]])
-    return pc.multiply(without_nulls, values.is_valid().cast(pa.int32()))
-
-
-def _as_written(source: HoleSource, values: pa.Array) -> pa.Array:
+def as_written(source: HoleSource, values: pa.Array) -> pa.Array:
     if source.hole is Hole.ARRAY:
         values = pc.utf8_slice_codeunits(columns.plain(values), 1, -1)
     return _escaped(values) if source.is_escaped else values

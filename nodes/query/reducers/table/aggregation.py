@@ -205,8 +205,8 @@ class Aggregation:
     def _starts_of(self, times: pa.Array, rows: BatchRows) -> pa.Array:
         starts = self._step_starts(times)
         # Ids are slow to read, and matter only in the first millisecond of a step.
-        if self._includes_ends and pc.equal(times, starts).true_count:
-            return self._step_starts(pc.subtract(times, rows.on_millisecond().cast(pa.int64())))
+        if self._includes_ends and (is_first := pc.equal(times, starts)).true_count:
+            return self._step_starts(pc.subtract(times, rows.on_millisecond(is_first).cast(pa.int64())))
         return starts
 
     def _side_partial(self, keys: State, values: pa.Array, side: str) -> pa.Table:

@@ -51,8 +51,8 @@ def pages_of(reducer: TableReducer, unmatched: int, limits: ScanLimits) -> list[
     head = Tabulated(
         rows=first,
         messages=reducer.messages,
-        is_readable=reducer.readability.is_readable,
-        omits_nothing=reducer.omissions.omits_nothing,
+        is_readable=reducer.readability.holds,
+        omits_nothing=reducer.omissions.holds,
     )
     return [head.with_caveats(caveats, list(shown)), *(Tabulated(rows=page) for page in others)]
 

@@ -16,10 +16,10 @@ from common.query.schema import ID, NOW, Schema, SortKey, column_name, is_intern
 from common.query.stages.base import Stage, TableStage
 from common.query.tree import Builtin, Condition, Subject
 from nodes.query.evaluation.rows import BatchRows, results_column
+from nodes.query.hooks import hook
 from nodes.query.reducers.table.result import ResultTable, TableContext
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.resources.spill import release_memory
-from nodes.query.shortcuts.ranking import SortRanking
 
 WAITING_ROWS = 20_000  # rows to collect before the limit is applied again
 
@@ -34,19 +34,19 @@ class MessageList:
     Attributes:
         terms: those whose results it keeps for the later stages.
         caveats: those of the later stages about the rows that `add` has dropped.
-        ranking: rules rows out before `part_of` reads them, if the later stages allow that.
+        up_to_limit: the later stages up to one that keeps only the first rows; none if all rows are needed.
+        first_rows: those that the limit kept when it was last applied.
     """
 
     def __init__(self, schema: Schema, later: Sequence[Stage], context: TableContext) -> None:
         self._schema = schema
         self._context = context
         self._subjects, self.terms = _needed(schema, later)
-        self._up_to_limit = _stages_up_to_limit(later)
-        self.ranking = SortRanking.of(self._up_to_limit)
+        self.up_to_limit = _stages_up_to_limit(later)
         types = {column_name(subject): columns.type_of(schema.type_of(subject).kind) for subject in self._subjects}
         self._parts = [pa.schema(types | dict.fromkeys(map(results_column, self.terms), pa.bool_())).empty_table()]
         self._rows = 0
-        self._selected_rows = 0  # after the limit was last applied
+        self.first_rows = self._parts[0]
         self.nbytes = 0
         self.caveats = Caveats()
 
@@ -59,10 +59,7 @@ class MessageList:
         """The needed columns of a non-empty batch, in any thread. It adds the caveats of dropped rows to `rows`."""
         cells = {column_name(subject): columns.plain(rows.read(subject)) for subject in self._subjects}
         results = {results_column(term): rows.meeting(term) for term in self.terms}
-        part = pa.table(cells | results)
-        if self.ranking and len(part) <= self.ranking.limit:
-            return part
-        return self._selected(part, rows.caveats, limits)
+        return self.selected(pa.table(cells | results), rows.caveats, limits)
 
     def add(self, part: pa.Table, limits: ScanLimits) -> None:
         """Keep the rows of a batch, and now and then drop those that a `limit` rules out.
@@ -74,10 +71,9 @@ class MessageList:
         self._rows += len(part)
         self.nbytes += part.nbytes
         limit_bytes = self._context.workspace.memory.answer_bytes
-        has_grown = self._rows > 2 * self._selected_rows + WAITING_ROWS or self.nbytes > limit_bytes // 2
-        if self._up_to_limit and has_grown:
+        if self.up_to_limit and (self.has_grown() or self.nbytes > limit_bytes // 2):
             self._apply_limit(limits)
-        if self._up_to_limit:
+        if self.up_to_limit:
             limit_bytes //= 2  # beyond that, each further part would sort all rows again
         if self.nbytes > limit_bytes:
             raise TableLimitError(
@@ -85,14 +81,15 @@ class MessageList:
                 "add a filter, keep fewer rows as with | limit 1000, or raise [memory] budget_mb"
             )
 
-    def update_ranking(self, limits: ScanLimits) -> None:
-        """Let the rows so far rule out those of further batches."""
-        if self.ranking and self._rows > self._selected_rows:
-            self._apply_limit(limits)
+    @hook
+    def has_grown(self) -> bool:
+        """True if it is time to apply the limit again."""
+        return self._rows > 2 * len(self.first_rows) + WAITING_ROWS
 
     def spill(self) -> None:
         """Move the rows to the disk; raises TableLimitError if that is full."""
         self._parts = list(map(self._context.workspace.spilled, self._parts))
+        self.first_rows = self._parts[0]
         release_memory()
 
     def finish(self, limits: ScanLimits) -> ResultTable:
@@ -100,24 +97,24 @@ class MessageList:
         return self._as_table(pa.concat_tables(parts), limits)
 
     def _apply_limit(self, limits: ScanLimits) -> None:
-        selected = self._selected(pa.concat_tables(self._parts), self.caveats, limits)
+        selected = self.selected(pa.concat_tables(self._parts), self.caveats, limits)
         self._parts = [selected]
-        self._rows = self._selected_rows = len(selected)
+        self._rows = len(selected)
         self.nbytes = selected.nbytes
-        if self.ranking:
-            self.ranking.update(selected)
+        self.first_rows = selected
 
     def _as_table(self, rows: pa.Table, limits: ScanLimits) -> ResultTable:
         table = ResultTable(rows, self._schema.copy(), self._context, limits)
         table.order_by([SortKey(ID)])
         return table
 
-    def _selected(self, rows: pa.Table, caveats: Caveats, limits: ScanLimits) -> pa.Table:
+    @hook
+    def selected(self, rows: pa.Table, caveats: Caveats, limits: ScanLimits) -> pa.Table:
         """Drop the rows that cannot be in the answer, whatever rows follow.
 
         The later stages will not see the others, so their caveats are added to `caveats` here.
         """
-        if not self._up_to_limit:
+        if not self.up_to_limit:
             return rows
         kept, all_caveats = self._trial(rows, limits)
         is_kept = pc.is_in(rows[ID], kept[ID].combine_chunks())
@@ -131,7 +128,7 @@ class MessageList:
         """What the stages up to the limit make of some rows."""
         table = self._as_table(rows, limits)
         caveats = Caveats()
-        for stage in self._up_to_limit:
+        for stage in self.up_to_limit:
             caveats.add(table.run(stage))
         return table.in_any_order(), caveats
 

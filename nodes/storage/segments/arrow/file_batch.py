@@ -18,10 +18,10 @@ from common.query.level_fields import is_read
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
 from nodes.storage.batch import Batch, rows_by_code
-from nodes.storage.index import TEXT_COLUMN, PartIndex
+from nodes.storage.index import PartIndex
 from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.fields import FieldArrays
-from nodes.storage.segments.file_reader import RARE_ROWS, FileReader
+from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.parquet import columns
 from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.values import Stored
@@ -47,6 +47,7 @@ class FileBatch(Batch):
         self.columns = index.entry.fields if index else reader.footer.fields
         self.index = index
         self.is_whole_part = index is not None and index.rows == rows and self._mask is None
+        self.file_rows = rows if index and reader.shows_all(index.rows) else None
 
     def __len__(self) -> int:
         return len(self._rows) if self._mask is None else int(self._mask.true_count)
@@ -61,6 +62,13 @@ class FileBatch(Batch):
         if self.index and (values := self.index.few_values(field, 1)) and self.index.has_everywhere(field):
             return values[0]
         return None
+
+    def of_rows(self, rows: range, /) -> "FileBatch":
+        if rows == self._rows:
+            return self
+        batch = FileBatch(self.reader, rows, self._message, self.index)
+        batch.caches_texts = self.caches_texts
+        return batch
 
     def ids(self) -> pa.Array:
         return self._column("id")
@@ -88,23 +96,10 @@ class FileBatch(Batch):
             return None
         return self._visible(shapes, self.index.rows.start)
 
-    def cached(self, name: str, derive: Callable[[Batch], pa.Array], /) -> pa.Array:
-        if not (index := self.index):
-            return derive(self)
-        return self._visible(index.derived(name.encode(), lambda: derive(self._whole(index))), index.rows.start)
-
-    def cached_dictionary(self, name: str, derive: Callable[[Batch], pa.Array], /) -> pa.Array:
-        if not (index := self.index):
-            return derive(self)
-        key = self.reader.segment.name, index.rows, name
-        return self._visible(self.reader.cached_column(key, lambda: derive(self._whole(index))), index.rows.start)
-
     def texts_where(self, mask: pa.Array) -> pa.Array:
         """Reads only the row groups that have such texts."""
-        if not 0 < mask.true_count <= RARE_ROWS:
-            return self._read_texts(mask)
-        rows = self._in_file(pc.indices_nonzero(mask).to_pylist())
-        return self.reader.rare_texts(rows, lambda: self._read_texts(mask))
+        chunks = self.text_chunks(mask, keep=False)
+        return pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
 
     def text_chunks(self, mask: pa.Array, *, keep: bool) -> Iterator[tuple[pa.Array, pa.Array | None]]:
         """Decodes one row group at a time, so that its texts are still in the processor's cache when they are used."""
@@ -119,21 +114,6 @@ class FileBatch(Batch):
             if keep and texts is not None:
                 self._texts[group] = texts
             yield within, texts
-
-    def narrowed(self, mask: pa.Array, column: str, finds: Callable[[memoryview], object], /) -> pa.Array:
-        """Clear the mask for each row group in whose undecoded pages of a column `finds` finds nothing."""
-        is_decoded = column in self._arrays or (column == TEXT_COLUMN and self._texts)
-        if is_decoded or column in self.reader.footer.dictionaries or len(self._group_slices) == 1:
-            return mask
-        all_false = pc.and_not(mask, mask)
-        wanted_groups = [group for group, rows in self._group_slices.items() if mask[rows].true_count]
-        lacking_groups = self.reader.groups_lacking(column, wanted_groups, finds)
-        if lacking_groups == wanted_groups:
-            return all_false
-        pieces = []
-        for group, rows in self._group_slices.items():
-            pieces.append(all_false[rows] if group in lacking_groups else mask[rows])
-        return pa.concat_arrays(pieces)
 
     def field_where(self, name: str, mask: pa.Array | None) -> pa.Array | None:
         """Reads only the row groups that have such messages, unless most do."""
@@ -264,16 +244,6 @@ class FileBatch(Batch):
     def _column(self, name: str) -> pa.Array:
         self._arrays[name] = widened(self._stored_column(name))
         return self._arrays[name]
-
-    def _whole(self, index: PartIndex) -> "FileBatch":
-        """All rows of a part. Other snapshots share a cached column, so it must also have the hidden rows."""
-        whole = FileBatch(self.reader, index.rows, self._message, index)
-        whole._mask = None
-        return whole
-
-    def _read_texts(self, mask: pa.Array) -> pa.Array:
-        chunks = self.text_chunks(mask, keep=False)
-        return pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
 
     def _column_where(self, name: str, mask: pa.Array) -> pa.Array:
         reader = self.reader

@@ -25,7 +25,7 @@ from facade.logql.parser import parse_log
 from facade.logql.pipeline import LogPipeline
 from nodes.query.evaluation.pushed import pipeline, records
 from nodes.query.evaluation.searching import matching
-from nodes.query.shortcuts import pruning
+from nodes.query.shortcuts import line_sizes, pruning
 from nodes.storage.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
 from tests.support.ingest import pushed_messages
@@ -160,7 +160,7 @@ def check_columns_against_single_lines(seed, count, monkeypatch):
     messages = messages_of(streams.push_body(sent))
     entries = list(map(restored, messages))
     batch, everything = MessageBatch(messages), constant(len(messages), value=True)
-    sizes = records.PushedRecords(batch, everything, TimeBudget(60)).line_bytes()
+    sizes = line_sizes.line_bytes(records.PushedRecords(batch, everything, TimeBudget(60)))
     assert [len(entry.line.encode()) for entry in entries] == sizes.to_pylist()
     for case in cases.random_cases(sent, seed, count):
         with suppress(RequestError):

@@ -11,6 +11,7 @@ from common.protocol.position import EPOCH_S, NOW, draw_incarnation
 from common.protocol.search import Search
 from common.protocol.tables import Answer, Tabulate, encoded_plan
 from common.query.parser import parse, parse_table
+from nodes.query import shortcuts
 from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.resources.memory import DEFAULT_MEMORY
@@ -24,6 +25,8 @@ from tests.support.nodes.memory import MemoryJournal, MemoryTables
 NOW_MS = 1_800_000_000_000  # a whole hour
 ORIGINS = [draw_incarnation((), EPOCH_S + number + 1) for number in range(40)]
 NUMBERS = itertools.count()
+
+shortcuts.load()  # for the tests that bypass the scanner
 
 
 class Node:

@@ -18,6 +18,7 @@ from common.query.message import DecodedMessage
 from common.query.parser import parse
 from nodes.query.evaluation import searching
 from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
+from nodes.query.watches.matching import matches_of
 from nodes.storage.batch import MessageBatch
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import SegmentLimits
@@ -64,7 +65,7 @@ def test_all_evaluators_agree(query):
         assert list(map(Matcher(search).matches, messages)) == expected
         assert searching.matching(batch, search).to_pylist() == expected
         shared = SharedFilter(batch, prefilter_of(frozenset([search])), TimeBudget(60))
-        assert shared.matches(search)[1].to_pylist() == expected
+        assert matches_of(shared, search, TimeBudget(60))[1].to_pylist() == expected
 
 
 @pytest.mark.sampled

@@ -12,10 +12,10 @@ from common.query import tree
 from common.query.cost import TimeBudget
 from common.query.labels import Label
 from common.query.steps import ALL_MS
-from nodes.query.evaluation import labels, parsing_terms, searching, sources
+from nodes.query.evaluation import searching, sources
 from nodes.query.evaluation.steps import Steps
-from nodes.query.shortcuts import colours, pruning
-from nodes.query.shortcuts import cubes as cube_counts
+from nodes.query.shortcuts import pruning
+from nodes.query.shortcuts.index import colours, column_types, cube_counts, label_fields, source_fields
 from nodes.query.shortcuts.omissions import OmissionCheck
 from nodes.query.shortcuts.readability import ReadabilityCheck
 from nodes.storage.batch import MessageBatch
@@ -91,14 +91,14 @@ async def test_a_list_of_values_that_is_not_complete_proves_nothing(monkeypatch)
 
 
 def test_a_search_uses_indexes_up_to_a_number_of_words():
-    words = [tree.Contains(tree.Builtin.TEXT, f"w{number}") for number in range(pruning.MOST_WORDS + 1)]
-    assert pruning.uses_indexes(Search.of(tree.Or(tuple(words[1:]))))
-    assert not pruning.uses_indexes(Search.of(tree.Or(tuple(words))))
+    words = [tree.Contains(tree.Builtin.TEXT, f"w{number}") for number in range(searching.MOST_WORDS + 1)]
+    assert searching.uses_indexes(Search.of(tree.Or(tuple(words[1:]))))
+    assert not searching.uses_indexes(Search.of(tree.Or(tuple(words))))
 
 
 @pytest.mark.parametrize(("query", "cost"), [("", 1), ("a=1 b=2", 2), ('msg~"disk.*full" n>1', 3)])
 def test_each_word_and_each_other_term_costs_a_look_up(query, cost):
-    assert pruning.cost_of(search_of(query)) == cost
+    assert searching.index_cost(search_of(query)) == cost
 
 
 @pytest.mark.slow
@@ -125,14 +125,14 @@ async def test_a_search_learns_nothing_that_hides_a_match_from_the_next_one(rele
 )
 async def test_an_index_tells_whether_the_field_service_names_every_service(records, is_named):
     batch = await indexed_batch([message(**fields) for fields in records])
-    assert sources.is_named_by("service", batch.index) == is_named
+    assert source_fields.is_named_by("service", batch.index) == is_named
 
 
 async def test_a_service_in_a_text_is_found_again_after_it_has_been_derived():
     batch = await indexed_batch([message(service="a"), message("Jan  2 03:04:05 box sshd[41]: accepted")])
     assert sources.column(batch, tree.Builtin.SERVICE).to_pylist() == ["a", "sshd"]
-    assert sources.needs_texts(batch.index, tree.Builtin.SERVICE)
-    assert not sources.is_named_by("service", batch.index)
+    assert source_fields.needs_texts(batch.index, tree.Builtin.SERVICE)
+    assert not source_fields.is_named_by("service", batch.index)
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ async def test_a_service_in_a_text_is_found_again_after_it_has_been_derived():
 )
 async def test_a_label_needs_no_source_after_one_that_is_always_set(second, needed):
     batch = await indexed_batch([message(service="a", job="j"), message(job="j", **second)])
-    assert labels.sources_in(batch.index, Label("service_name")) == needed
+    assert label_fields.sources_in(batch.index, Label("service_name")) == needed
 
 
 @pytest.mark.parametrize(
@@ -153,7 +153,7 @@ def test_an_omission_is_noticed_in_rows_and_in_an_index(batch, is_sealed, query,
     check = OmissionCheck(read_of(query))
     check.add(batch if is_sealed else MessageBatch(MESSAGES), TimeBudget(60))
     check.add(MessageBatch([message()]), TimeBudget(60))
-    assert check.omits_nothing is omits_nothing
+    assert check.holds is omits_nothing
 
 
 @pytest.mark.parametrize(
@@ -168,7 +168,7 @@ def test_an_omission_is_noticed_in_rows_and_in_an_index(batch, is_sealed, query,
 async def test_an_index_tells_whether_another_field_has_what_a_term_means(query, fields, omits_nothing):
     check = OmissionCheck(read_of(query))
     check.add_part((await indexed_batch([message(**fields), message(app="shop", status=200)])).index)
-    assert check.omits_nothing is omits_nothing
+    assert check.holds is omits_nothing
 
 
 @pytest.mark.parametrize(
@@ -189,7 +189,7 @@ def test_a_scan_vouches_only_for_the_values_that_it_has_read_as_numbers(batch, s
     for stored in (MessageBatch(MESSAGES), batch, batch):
         check = ReadabilityCheck(scan_request)
         check.add(stored, TimeBudget(60))
-        assert check.is_readable is is_readable
+        assert check.holds is is_readable
 
 
 @pytest.mark.parametrize(
@@ -260,16 +260,6 @@ async def test_a_request_for_one_field_gets_the_values_that_its_index_has_left_o
         assert summary.has_more == (not name)
 
 
-@pytest.mark.parametrize(("stored", "may_match"), [("y", False), ('["x"]', True)])
-async def test_a_search_notes_that_a_column_of_0_3_0_has_no_array(stored, may_match):
-    with as_in_0_3_0():
-        batch = await indexed_batch([message(tags="x"), message(tags=stored)])
-    [term] = (term for term, _ in tree.terms(condition_of(search_of("tags=x"))) if isinstance(term, tree.HasElement))
-    assert parsing_terms.may_pass(term, f"{FIELD}tags", batch.index)
-    parsing_terms.note_values(term, "tags", batch.field("tags"), batch.index)
-    assert parsing_terms.may_pass(term, f"{FIELD}tags", batch.index) == may_match
-
-
 @pytest.mark.parametrize(
     ("subject", "cleared"),
     [
@@ -296,4 +286,4 @@ async def test_a_search_clears_only_the_old_columns_that_it_reads_and_that_have_
 )
 async def test_an_index_tells_whether_a_comparison_can_read_a_column(values, kind, may_be_unreadable):
     part = (await indexed_batch([message(v=value) for value in values])).index
-    assert parsing_terms.may_pass(tree.Unreadable("v", kind), f"{FIELD}v", part) == may_be_unreadable
+    assert column_types.may_pass(tree.Unreadable("v", kind), f"{FIELD}v", part) == may_be_unreadable

@@ -14,6 +14,7 @@ from common.query.loki.readings import Asked, PushReading
 from common.query.tree import Builtin
 from nodes.query.evaluation.pushed import numbers, records, subjects
 from nodes.query.shortcuts import pruning
+from nodes.query.shortcuts.index import pushed_fields
 from nodes.storage.batch import MessageBatch
 from tests.unit.facade.logql.test_columns import stages_of
 from tests.unit.facade.logql.test_pushed import pushed, restored
@@ -58,7 +59,7 @@ def part():
     ids=range(12),
 )
 def test_stored_fields_stand_for_a_label_only_if_they_have_it_as_it_was_sent(part, label, fields):
-    assert subjects.sources_in(part, label) == fields
+    assert pushed_fields.sources_in(part, label) == fields
 
 
 @pytest.mark.parametrize(
@@ -72,7 +73,7 @@ def test_a_selector_skips_a_part_in_which_no_stream_has_its_value(part, name, va
 async def test_a_part_with_other_records_is_searched_by_their_fields_too():
     part = (await indexed_batch([*SENT, message(env="test")._replace(id=SENT[0].id[:-12] + "f" * 12)])).index
     label = label_with(Asked.STREAM_LABEL, "env")
-    assert subjects.sources_in(part, label) is None
+    assert pushed_fields.sources_in(part, label) is None
     assert pruning.may_pass(tree.OneOf(label.subject, ("test",)), part)
     assert pruning.may_pass(tree.OneOf(label_with(Asked.IN_CLOCK, "env").subject, ("test",)), part)
 
@@ -148,15 +149,15 @@ def test_an_absent_value_is_not_combined_like_any_present_one():
 async def test_a_part_without_a_cube_of_its_layouts_proves_nothing_about_its_labels(monkeypatch):
     part = (await indexed_batch(SENT)).index  # The shared one has cached what its cube says.
     monkeypatch.setattr(type(part), "cube", lambda *_: None)
-    assert subjects.sources_in(part, label_with(Asked.STREAM_LABEL, "env")) is None
-    assert subjects.may_have_value(part, label_with(Asked.IN_CLOCK, "2025"))
+    assert pushed_fields.sources_in(part, label_with(Asked.STREAM_LABEL, "env")) is None
+    assert pushed_fields.may_have_value(part, label_with(Asked.IN_CLOCK, "2025"))
 
 
 @pytest.mark.slow
 async def test_a_word_is_looked_for_in_the_times_of_lines_only_if_a_time_can_spell_it():
     messages = pushed(['{"time":"2025-11-24T08:00:00.123Z","msg":"paid"}', '{"msg":"paid"}'])
     part = (await indexed_batch(sorted(messages))).index
-    assert subjects.may_have_value(part, label_with(Asked.IN_CLOCK, "24t08"))
-    assert not subjects.may_have_value(part, label_with(Asked.IN_CLOCK, "paid"))
+    assert pushed_fields.may_have_value(part, label_with(Asked.IN_CLOCK, "24t08"))
+    assert not pushed_fields.may_have_value(part, label_with(Asked.IN_CLOCK, "paid"))
     assert list(map(bool, values_of(messages, label_with(Asked.IN_CLOCK, "24t08")))) == [True, False]
     assert not any(values_of(messages, label_with(Asked.IN_CLOCK, "24t09")))

@@ -15,6 +15,7 @@ from nodes.query import scanner
 from nodes.query.reducers import patterns
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.scan.loop import Scan
+from nodes.query.shortcuts import hourly_sums
 from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, search_of, table_request
 
 MINUTE_MS = 60_000
@@ -174,7 +175,7 @@ async def test_a_scan_tells_whether_a_text_has_the_wanted_pair_even_in_a_file_th
 
 
 async def test_a_count_of_whole_hours_has_the_first_id_of_an_hour_and_continues_with_it(monkeypatch):
-    monkeypatch.setattr(scanner, "PAGE_MESSAGES", 2)
+    monkeypatch.setattr(hourly_sums, "PAGE_MESSAGES", 2)
     node = Node()
     await node.add([Message(ids.first_id(NOW_MS + hour * HOUR_MS), "text") for hour in range(3)])
     request = Count(step_ms=HOUR_MS, before=ids.first_id(NOW_MS + 2 * HOUR_MS + 1))

@@ -490,8 +490,8 @@ async def test_what_an_index_proves_of_all_messages_holds_for_each(seed):
                     assert not any(message.satisfies(condition) for message in decoded), condition
                 omissions = OmissionCheck(Count(step_ms=ALL_MS, search=Search.of(condition)))
                 omissions.add_part(part)
-                proofs[omissions.omits_nothing] += 1
-                for omission in omissions_of(condition) if omissions.omits_nothing else ():
+                proofs[omissions.holds] += 1
+                for omission in omissions_of(condition) if omissions.holds else ():
                     assert not any(message.satisfies(omission.missed) for message in decoded), omission
         return proofs
 

@@ -13,6 +13,7 @@ from common.query.cost import TimeBudget
 from common.query.parser import parse
 from facade.api.read import omissions
 from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
+from nodes.query.watches.matching import matches_of
 from nodes.storage.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
 
@@ -202,7 +203,7 @@ def test_rules_and_live_streams_match_across_colours(q):
     search, message = Search.of(parse(q)), Message(ids.new_id(), COLOURED)
     rules = SharedFilter(MessageBatch([message]), prefilter_of(frozenset([search])), TimeBudget(math.inf))
 
-    assert [True] == rules.matches(search)[1].to_pylist()
+    assert [True] == matches_of(rules, search, TimeBudget(60))[1].to_pylist()
     assert Matcher(search).matches(message)
 
 

@@ -12,10 +12,12 @@ from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
 def check(batch: Batch, part: PartIndex, subject: Subject) -> None:
     """Read the unchecked columns that a subject may stand for. Without colours, later scans use their filters again."""
-    for column in part.unchecked_for_colours():
+    for column in part.unchecked_for_colours() if batch.file_rows else ():
         if _may_read(subject, column, part):
-            has_colours = batch.cached(f"colours in {column}", partial(_has_colours, column))
-            if not has_colours.true_count:
+            has_colours = part.is_proven(
+                f"colours in {column}", partial(_has_colours, column, batch.of_rows(part.rows))
+            )
+            if not has_colours:
                 part.confirm_no_colours(column)
 
 
@@ -27,8 +29,7 @@ def _may_read(subject: Subject, column: str, part: PartIndex) -> bool:
     return subject not in (Builtin.LEVEL, Builtin.TOPIC)
 
 
-def _has_colours(column: str, whole: Batch) -> pa.Array:
-    """The same result for each row, because that is the form of a cached column."""
+def _has_colours(column: str, whole: Batch) -> bool:
     if column == TEXT_COLUMN:
         values = whole.texts()
     elif column == OVERFLOW_COLUMN:
@@ -37,4 +38,4 @@ def _has_colours(column: str, whole: Batch) -> pa.Array:
         values = whole.field(column.removeprefix(FIELD))
     if isinstance(values, pa.DictionaryArray):
         values = values.dictionary
-    return pa.repeat(pa.scalar(values is not None and strings.has_colours(values)), len(whole))
+    return values is not None and strings.has_colours(values)

@@ -1,24 +1,49 @@
 """Finds rare words in blocks of joined strings, which is five times as fast as testing each string."""
 
 import functools
-import re
 from collections.abc import Callable
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
+from common.query import tree
 from common.query.arrow import strings
-from common.query.words import Words
+from common.query.words import Words, required_by
+from nodes.query.evaluation import filters
+from nodes.query.evaluation.filters import Evaluator
+from nodes.query.hooks import plain, shortcut_for
 
 SHORTEST_KEYWORD = 3  # A word with fewer characters rules out too little.
 LONGEST_KEYWORD = 24  # Of a longer word, the beginning is enough.
+FEW_KEYWORDS = 4  # looking for more takes as long as the regular expression that requires one of them
 BLOCK_VALUES = 64
 FEW_VALUES = 512  # So many values are tested in the time that compiling another expression takes.
 
-# Printable ASCII without letters, and without ; < = > and `, which Unicode composition can make or consume.
-_UNAFFECTED = re.compile(r"[ -:?@\[-_{-~]*")
 _BLOCK_BITS = pa.scalar(2**BLOCK_VALUES - 1, pa.uint64()), pa.scalar(0, pa.uint64())
+
+
+@shortcut_for(filters.containing)
+def _word(word: str, values: pa.Array) -> pa.Array | None:
+    return _test_among(candidates(values, (word,)), values, functools.partial(plain(filters.containing), word))
+
+
+@shortcut_for(Evaluator.test_expression)
+def _expression(
+    evaluator: Evaluator, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array
+) -> pa.Array | None:
+    """Runs the expression only near its keywords."""
+    wanted = keywords(required_by(term))
+    if not (0 < len(wanted) <= FEW_KEYWORDS and strings.is_ascii(values)):  # Folding other letters is slower than RE2.
+        return None
+    test = functools.partial(plain(Evaluator.test_expression), evaluator, term)
+    return _test_among(candidates(pc.ascii_lower(values), wanted), values, test)
+
+
+def _test_among(mask: pa.Array | None, values: pa.Array, test: Callable[[pa.Array], pa.Array]) -> pa.Array | None:
+    if mask is None or not mask.true_count:
+        return mask
+    return filters.spread_results(test(values.filter(mask)), mask)
 
 
 def candidates(values: pa.Array, words: tuple[str, ...]) -> pa.Array | None:
@@ -36,20 +61,6 @@ def candidates(values: pa.Array, words: tuple[str, ...]) -> pa.Array | None:
     # Each block becomes 64 bits that are all 1 or all 0. Read as booleans, they are the mask of its strings.
     bits = pc.if_else(hits, *_BLOCK_BITS).buffers()[1] if hits.true_count else pa.py_buffer(bytes(8 * len(hits)))
     return pa.Array.from_buffers(pa.bool_(), len(values), [None, bits])
-
-
-@functools.lru_cache(maxsize=64)
-def finder(word: str) -> Callable[[memoryview], object]:
-    """A search whose result is true at least for all bytes that contain an ASCII word."""
-    options = re2.Options()
-    options.encoding, options.literal = re2.Options.Encoding.LATIN1, True
-    search: Callable[[memoryview], object] = re2.compile(word[:LONGEST_KEYWORD].encode(), options).search
-    return search
-
-
-def needs_folding(word: str) -> bool:
-    """False if a text contains the word exactly when the folded text does, as for numbers and IPv4 addresses."""
-    return not _UNAFFECTED.fullmatch(word)
 
 
 def keywords(required: Words | str) -> tuple[str, ...]:

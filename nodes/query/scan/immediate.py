@@ -1,0 +1,11 @@
+"""The hook for a request that needs no scan. This module does not import pyarrow."""
+
+from common.protocol.messages import BaseScanReply, ScanRequest
+from nodes.query.hooks import hook
+from nodes.storage.snapshot import Snapshot
+
+
+@hook
+def reply_without_scan(_snapshot: Snapshot, _request: ScanRequest, /) -> BaseScanReply | None:
+    """The reply to a request; None if the log must be scanned for it."""
+    return None

@@ -1,0 +1,20 @@
+"""Lets pruning skip a part whose lowest and highest number both fail a comparison, such as `took>5000`."""
+
+from common.query import tree
+from nodes.query.hooks import shortcut_for
+from nodes.query.shortcuts.index import column_types
+from nodes.storage.index import PartIndex
+
+
+@shortcut_for(column_types.may_pass)
+def _outside_bounds(term: tree.ParsingTerm, column: str, part: PartIndex) -> bool | None:
+    bounds = part.entry.number_bounds.get(column)
+    return False if bounds and isinstance(term, tree.Compare) and not _may_compare(term, bounds) else None
+
+
+def _may_compare(term: tree.Compare, bounds: tuple[float, float]) -> bool:
+    """False if no number within two bounds passes a term."""
+    number = float(term.number)
+    if abs(number) >= tree.EXACT_FLOATS and number in bounds:  # Only the digits can tell such large integers apart.
+        return True
+    return any(tree.RELATIONS[term.relation](bound, number) for bound in bounds)

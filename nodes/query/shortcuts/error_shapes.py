@@ -1,0 +1,64 @@
+"""Reads only one stack trace of each shape, and skips the columns whose shapes have no clue of an error.
+
+A shape hides digits, so all of its traces are read if the first result has one. It also hides the case of letters:
+traces in one batch that differ in nothing else count as equal.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.formats import causes
+from nodes.query.evaluation import errors, masking
+from nodes.query.hooks import plain, shortcut_for
+from nodes.storage.batch import Batch
+from nodes.storage.index import FIELD
+
+_DIGIT = re.compile("[0-9]")
+# The digits in these common package names never vary, so one trace of each shape is enough.
+_NUMBERED_PACKAGE = re.compile(r"^(?:sqlite3|psycopg2|urllib3|jinja2|boto3|okhttp3|org\.h2|Mysql2|SQLite3)\b")
+
+
+@shortcut_for(errors.read_suspects)
+def _one_of_each_shape(
+    suspects: errors.Suspects,
+    _all: pa.Array,
+    read: Callable[[str, Mapping[str, str]], Any],
+    results: dict[Any, int],
+    names_in: Callable[[Any], str | None] | None,
+) -> pa.Array:
+    def read_where(wanted: pa.Array) -> pa.Array:
+        return plain(errors.read_suspects)(suspects, wanted, read, results, names_in)
+
+    groups = _groups(suspects)
+    firsts = pc.index_in(pc.unique(groups), groups)
+    is_first = pc.inverse_permutation(firsts, max_index=len(groups) - 1).is_valid()
+    indices = read_where(is_first).take(groups)
+
+    may_vary = [_has_digit(names_in(result)) if names_in else bool(result) for result in results]
+    is_doubtful = pc.and_not(pa.array(may_vary, pa.bool_()).take(indices), is_first)
+    return pc.replace_with_mask(indices, is_doubtful, read_where(is_doubtful)) if is_doubtful.true_count else indices
+
+
+@shortcut_for(errors.columns_to_examine)
+def _columns_with_clues(batch: Batch) -> set[str] | None:
+    if not (part := batch.index):
+        return None
+    with_texts = [FIELD + name for name in batch.columns if FIELD + name in part.entry.text_columns]
+    return {column.removeprefix(FIELD) for column in part.columns_with_shape(causes.CLUE, with_texts)}
+
+
+def _groups(suspects: errors.Suspects) -> pa.Array:
+    """Give messages with equal shapes the same number. Groups are numbered in the order of their first message."""
+    groups = suspects.text_codes.dictionary_encode().indices
+    for column in suspects.fields.values():
+        codes = masking.shapes_of_texts(column.dictionary).indices.take(column.indices).fill_null(-1)
+        groups = pc.add(pc.shift_left(groups.cast(pa.int64()), 32), codes).dictionary_encode().indices
+    return groups
+
+
+def _has_digit(text: str | None) -> bool:
+    return bool(text and _DIGIT.search(_NUMBERED_PACKAGE.sub("", text)))

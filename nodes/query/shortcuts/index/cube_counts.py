@@ -1,0 +1,264 @@
+"""Counts the matches of a part from one of its cubes, without reading a row.
+
+A *cube* is a table of counts in the index of a part of a file. Each of its *combinations* is an interval of time, a
+level and the values of some fields, with the number of messages that have these. An *axis* is one column of that table,
+as a list of values and a one-byte *code* for each combination. The first axis has the levels.
+
+A cube has some hundred combinations, for which a call to Arrow costs more than the work. So a set of them is an integer
+with one byte for each, and a term is evaluated by `bytes.translate`.
+"""
+
+import functools
+import itertools
+import operator
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from common.protocol.search import Search, condition_of
+from common.query import tree
+from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, skeleton_field
+from common.query.labels import Label, label_of, may_read_text
+from common.query.skeletons import skeleton_of
+from common.query.sources import SUBJECTS
+from common.query.text import LAYOUT
+from common.query.tree import Builtin
+from common.topics import shown_name
+from nodes.query.evaluation import searching
+from nodes.query.evaluation.filters import is_cheap
+from nodes.query.shortcuts.index import label_fields, pushed_fields, source_fields
+from nodes.storage.index import MINUTE_MS, Cube, PartIndex
+
+KEPT_VALUES = 256  # limit on the values whose results a term keeps; most parts have the same ones
+KEPT_PARTS = 2_048  # limit on the parts whose counts are cached; a table may cover any number
+
+Group = tuple[str | None, ...]  # the value of each dimension; None if it is absent
+CubeSteps = list[tuple[int, dict[Group, int]]]  # the start of each step that has matches, and their number by group
+
+
+class CubeCounter:
+    """Counts the matches of one search from cubes.
+
+    Args:
+        step_at: returns the start and the end of the step that contains a time.
+        dimensions: by which matches are grouped.
+        includes_ends: a step includes its end instead of its start, as in LogQL. The counts may then list a step twice.
+    """
+
+    def __init__(
+        self,
+        search: Search,
+        step_at: Callable[[int], tuple[int, int]],
+        dimensions: Sequence[str],
+        *,
+        includes_ends: bool = False,
+    ) -> None:
+        self._step_at = step_at
+        self._includes_ends = includes_ends
+        # The subject of each dimension, and whether it groups by the skeletons of its values.
+        self._dimensions = [(_subject_of(name), bool(skeleton_field(name))) for name in dimensions]
+        self._condition = condition_of(search)
+        terms = [term for term, _ in tree.terms(self._condition)]
+        self._tests = {term: functools.lru_cache(KEPT_VALUES)(term.passes) for term in terms}
+
+        # A cube needs an axis for all that the terms test and the dimensions group by. Labels of LogQL, the service
+        # and the host (the sources) are derived from fields, which differ from part to part.
+        self._subjects = {*(term.subject for term in terms), *map(_subject_of, dimensions)}
+        self._labels = list(filter(None, map(label_of, self._subjects)))
+        self._fields = [subject for subject in self._subjects if isinstance(subject, str) and not label_of(subject)]
+        self._sources = self._subjects.intersection(SUBJECTS.values())
+
+        self._is_possible = (
+            searching.uses_indexes(search)
+            and all(map(is_cheap, terms))
+            and not any(isinstance(term, tree.IsNumber) for term in terms)  # a cube knows no types
+            and not any(map(may_read_text, self._subjects))  # a cube has no texts
+            and all(map(str.isascii, self._fields))  # another name may be stored in several Unicode compositions
+        )
+        self._counted: dict[PartIndex, CubeSteps | None] = {}
+
+    def steps(self, part: PartIndex) -> CubeSteps | None:
+        """The counts of the whole part; None if no cube can answer the request."""
+        counted = self._counted
+        if len(counted) > KEPT_PARTS:
+            counted = self._counted = {}  # It is replaced and not cleared, because other threads may still use it.
+        if self._is_possible and part not in counted:
+            axes_and_cube = self._cube_of(part)
+            counted[part] = self._count(*axes_and_cube) if axes_and_cube else None
+        return counted.get(part)
+
+    def _cube_of(self, part: PartIndex) -> tuple[list[tree.Subject], Cube] | None:
+        """A cube with an axis for each needed subject that occurs in a part, and the subjects of its axes in order.
+
+        Returns None if the index has no such cube.
+        """
+        # Choose a stored cube that has the fields themselves, and those from which sources and labels are derived.
+        needed: list[tree.Subject] = [name for name in self._fields if not part.lacks(name)]
+        label_sources: dict[Label, list[tree.Subject]] = {}
+        for label in self._labels:
+            subjects = pushed_fields.sources_in(part, label)
+            if subjects is None:
+                return None
+            label_sources[label] = subjects
+            needed += subjects
+        source_subjects = self._sources.union(subject for subject in SUBJECTS.values() if subject in needed)
+        needed += [name for source in source_subjects for name in source_fields.fields_in(part, source)]
+        named_cube = part.cube([name for name in needed if isinstance(name, str)])
+        if not named_cube or any(source_fields.needs_texts(part, source) for source in source_subjects):
+            return None
+        needs_levels = Builtin.LEVEL in self._subjects or Builtin.LEVEL in needed
+        if needs_levels and not part.has_current_levels():  # An earlier release may have derived other levels.
+            return None
+
+        # Compute a further axis, as its values and its codes, for each subject that is not stored.
+        field_names, stored = named_cube
+        stored_axes: list[tree.Subject] = [Builtin.LEVEL, *field_names]
+        derived = {source: source_fields.axis(source, field_names, stored) for source in source_subjects}
+        if Builtin.TOPIC in self._subjects:  # A part has one topic, so each combination has the code 0.
+            derived[Builtin.TOPIC] = [shown_name(part.topic)], bytes(len(stored.counts))
+        if not (with_sources := _extended(stored_axes, stored, derived)):
+            return None
+        axes, cube = with_sources
+        derived = {}
+        for label, subjects in label_sources.items():
+            numbers = {subject: axes.index(subject) for subject in subjects}
+            is_pushed = label.reading and not part.lacks(LAYOUT)
+            if not is_pushed and label_fields.simplified(label, part).origin:
+                derived[label.subject] = label_fields.derived_axis(label, numbers, cube)
+            else:
+                derived[label.subject] = label_fields.axis(label, list(numbers.values()), cube)
+        return _extended(axes, cube, derived)
+
+    def _count(self, axes: list[tree.Subject], cube: Cube) -> CubeSteps | None:
+        """The matches in a cube by step and group; None if its intervals are too coarse for the steps."""
+        # Assign each interval to its step. The combinations are sorted by interval, so those of a step are consecutive.
+        end_ms = 0
+        stops: dict[int, int] = {}  # By the start of a step: the index at which its combinations end.
+        # With `includes_ends`, a message precisely on the start of a step belongs to the step before. For each step
+        # that may have such messages, this has the index at which the combinations of its first interval end.
+        edges: dict[int, int] = {}
+        for first_ms, last_ms, stop in cube.cells:
+            if first_ms >= end_ms:
+                begin_ms, end_ms = self._step_at(first_ms)
+                if self._includes_ends and first_ms == begin_ms:
+                    edges[begin_ms] = stop
+            if last_ms >= end_ms:  # The interval reaches into the next step.
+                return None
+            stops[begin_ms] = stop
+        if edges and (cube.on_minute is None or any(begin_ms % MINUTE_MS for begin_ms in edges)):
+            return None  # A cube counts such messages only for whole minutes, and one of 0.4.0 not at all.
+
+        matches = self._select(self._condition, axes, cube).to_bytes(len(cube.counts))  # 1 or 0 for each combination
+        codes, groups = self._groups(axes, cube)
+        steps: CubeSteps = []
+        for begin_ms, span, counts in self._shares(cube, stops, edges):
+            within = matches[span]
+            if 0 not in within:
+                totals = _totals(codes[span], counts, groups)
+            elif 1 in within:
+                totals = _totals(itertools.compress(codes[span], within), itertools.compress(counts, within), groups)
+            else:
+                continue
+            if totals:
+                steps.append((begin_ms, totals))
+        return steps
+
+    def _shares(
+        self, cube: Cube, stops: dict[int, int], edges: dict[int, int]
+    ) -> Iterator[tuple[int, slice, list[int]]]:
+        """Yield the start of a step, a slice of the combinations, and how many messages each gives to that step."""
+        start = 0
+        for begin_ms, stop in stops.items():
+            counts = cube.counts[start:stop]
+            if begin_ms in edges and cube.on_minute:
+                # Move the messages that lie precisely on the start of this step to the step before.
+                earlier = list(map(cube.on_minute.get, range(start, edges[begin_ms]), itertools.repeat(0)))
+                yield self._step_at(begin_ms - 1)[0], slice(start, edges[begin_ms]), earlier
+                counts[: len(earlier)] = map(operator.sub, counts, earlier)
+            yield begin_ms, slice(start, stop), counts
+            start = stop
+
+    def _select(self, condition: tree.Condition, axes: list[tree.Subject], cube: Cube) -> int:
+        """The combinations that meet a condition, as an integer with a byte of 1 or 0 for each.
+
+        No message has a subject that is not among the axes, so a term on it is false.
+        """
+        match condition:
+            case tree.And((operand,)):
+                return self._select(operand, axes, cube)
+            case tree.And(operands):
+                everything = int.from_bytes(b"\1" * len(cube.counts))
+                return functools.reduce(
+                    operator.and_, (self._select(operand, axes, cube) for operand in operands), everything
+                )
+            case tree.Or(operands):
+                return functools.reduce(operator.or_, (self._select(operand, axes, cube) for operand in operands), 0)
+            case tree.Not(operand):
+                return self._select(tree.EVERYTHING, axes, cube) ^ self._select(operand, axes, cube)
+        if condition.subject not in axes:
+            return 0
+        axis = axes.index(condition.subject)
+        # Each value is tested once. `translate` then replaces each code by its result, and that of no value by 0.
+        accepted = bytes(map(self._tests[condition], cube.values[axis]))
+        return int.from_bytes(cube.codes[axis].translate(accepted.ljust(256, b"\0")))
+
+    def _groups(self, axes: list[tree.Subject], cube: Cube) -> tuple[Sequence[int], list[Group]]:
+        """For each combination an index into a list of groups, and that list, in which a group may repeat.
+
+        Without dimensions, there is one group, and there are no indices.
+        """
+        columns: list[tuple[bytes, list[str | None]]] = []  # The codes and the values of each dimension.
+        for subject, by_skeleton in self._dimensions:
+            if subject in axes:
+                axis = axes.index(subject)
+                values = map(skeleton_of, cube.values[axis]) if by_skeleton else cube.values[axis]
+                columns.append((cube.codes[axis], [*values, None]))  # The last code stands for an absent value.
+            else:  # No message of the part has this subject.
+                columns.append((bytes(len(cube.counts)), [None]))
+        if not columns:
+            return b"", [()]
+        if len(columns) == 1:  # The codes of a single dimension can serve as the indices.
+            ((only_codes, only_values),) = columns
+            return only_codes, list(zip(only_values))
+        numbers = defaultdict[Group, int](itertools.count().__next__)  # A new group gets the next number.
+        groups = zip(*(map(values.__getitem__, codes) for codes, values in columns), strict=True)
+        return list(map(numbers.__getitem__, groups)), list(numbers)
+
+
+def _extended(
+    axes: list[tree.Subject], cube: Cube, derived: dict[tree.Subject, tuple[list[str], bytes] | None]
+) -> tuple[list[tree.Subject], Cube] | None:
+    """A cube and the subjects of its axes, with further axes; None if one has too many values for codes of one byte."""
+    if None in derived.values():
+        return None
+    if not derived:
+        return axes, cube
+    values, codes = zip(*filter(None, derived.values()), strict=True)
+    return [*axes, *derived], replace(cube, values=[*cube.values, *values], codes=[*cube.codes, *codes])
+
+
+def _totals(codes: Iterable[int], counts: Iterable[int], groups: list[Group]) -> dict[Group, int]:
+    """Add up some counts by the groups that their codes stand for. A group without messages is left out."""
+    if len(groups) == 1:
+        return {groups[0]: total} if (total := sum(counts)) else {}
+    by_code = [0] * len(groups)
+    totals: dict[Group, int] = {}
+    for code, count in zip(codes, counts):  # noqa: B905 (a keyword makes the call slow, and most steps are short)
+        by_code[code] += count
+    for code, count in enumerate(by_code):
+        if count:
+            totals[groups[code]] = totals.get(groups[code], 0) + count
+    return totals
+
+
+def _subject_of(dimension: str) -> tree.Subject:
+    """What the values of a dimension are made of."""
+    if is_field(dimension):
+        return SUBJECTS.get(dimension, dimension)
+    if dimension == LEVEL:
+        return Builtin.LEVEL
+    if dimension == TOPIC:
+        return Builtin.TOPIC
+    field = skeleton_field(dimension)
+    return Builtin.TEXT if field in ("", TEXT) else field  # Patterns and `@shape(msg)` are computed from the text.

@@ -1,0 +1,112 @@
+"""Tells from the index of a part which fields give a label of LogQL (`evaluation.labels`)."""
+
+from common.query.labels import DETECTED_LEVEL, Label
+from common.query.loki.origins import Origin
+from common.query.sources import SERVICE_NAME, UNKNOWN_SERVICE
+from common.query.tree import Subject
+from nodes.storage.index import MOST_VALUES, Cube, PartIndex
+
+
+def simplified(label: Label, part: PartIndex) -> Label:
+    """The label without its `origin`, if that changes no value in a part."""
+    if not label.origin or (fields := fields_in(part)) is None:
+        return label
+    plain = label._replace(origin=Origin.IGNORED)
+    if not label.origin_inputs(fields):
+        return plain
+    if label.origin is not Origin.FALLBACK or label.or_label:
+        return label
+    for field in map(str, label.sources(fields)):
+        if label.name == SERVICE_NAME and _may_be_unknown(field, part):
+            break
+        if _is_always_set(field, part):
+            return plain
+    return label
+
+
+def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
+    """The sources that a label needs in a part; None if the part has more names of fields than its index lists."""
+    fields = fields_in(part)
+    if fields is None and label.name != DETECTED_LEVEL:
+        return None
+    sources = label.sources(fields or ())
+    if simplified(label, part).origin:
+        return list(dict.fromkeys([*sources, *label.origin_inputs(fields or ())]))
+    for count, source in enumerate(sources[:-1], 1):
+        if isinstance(source, str) and _is_always_set(source, part):  # then a smaller cube suffices
+            return sources[:count]
+    return sources
+
+
+def axis(label: Label, source_axes: list[int], cube: Cube) -> tuple[list[str], bytes] | None:
+    """Derive a label for each combination of a cube, which is a table of counts by the values of some fields.
+
+    Args:
+        label: the one to derive.
+        source_axes: the numbers of the cube's axes that have its sources, in the order of precedence.
+        cube: each of its axes has a list of values, and for each combination a one-byte code, which is an index into
+            that list. The code after the last index stands for an absent value.
+
+    Returns: the values and the codes of such an axis for the label; None if it has too many values.
+    """
+    candidates = [label.default, *(value for source in source_axes for value in cube.values[source])]
+    values = list(dict.fromkeys(filter(None, candidates)))  # An empty value counts as absent.
+    if len(values) > MOST_VALUES:
+        return None
+    code_of = {value: code for code, value in enumerate(values)}
+    absent = len(values)
+    codes = bytes([absent]) * len(cube.counts)
+    for rank, source in enumerate(source_axes):
+        # Convert the codes of this source to those of the label. They fill in the combinations without a value.
+        conversion = bytes(code_of.get(value, absent) for value in cube.values[source]).ljust(256, bytes([absent]))
+        fallbacks = cube.codes[source].translate(conversion)
+        if rank == 0:
+            codes = fallbacks
+        elif absent in codes:
+            codes = bytes(other if code == absent else code for code, other in zip(codes, fallbacks, strict=True))
+    if label.default:
+        codes = codes.replace(bytes([absent]), bytes([code_of[label.default]]))
+    return values, codes
+
+
+def derived_axis(label: Label, axes: dict[Subject, int], cube: Cube) -> tuple[list[str], bytes] | None:
+    """Like `axis`, for a label with an `origin`. `axes` has the number of the axis of each of its `sources_in`."""
+    combinations = list(zip(*(cube.codes[at] for at in axes.values()), strict=True))
+    choices = [[*cube.values[at], ""] for at in axes.values()]
+    results = {
+        codes: label.derived({subject: texts[code] for subject, texts, code in zip(axes, choices, codes, strict=True)})
+        for codes in dict.fromkeys(combinations)
+    }
+    values = list(dict.fromkeys(filter(None, results.values())))
+    if len(values) > MOST_VALUES:
+        return None
+    code_of = {value: code for code, value in enumerate([*values, None])}
+    return values, bytes(code_of[results[codes]] for codes in combinations)
+
+
+def fields_in(part: PartIndex) -> list[str] | None:
+    """The names of all fields of a part; None if its index does not list them all."""
+    others = part.entry.overflow_names
+    return None if others is None else [*part.entry.fields, *others]
+
+
+def _may_be_unknown(field: str, part: PartIndex) -> bool:
+    if field not in part.entry.fields:
+        return True
+    known = part.values(field)
+    return not known.is_complete or UNKNOWN_SERVICE in known.values
+
+
+def _is_always_set(field: str, part: PartIndex) -> bool:
+    """True if a cube shows that each message of a part has a value in a field, and none is empty."""
+
+    def prove() -> bool:
+        named_cube = part.cube([field])
+        if not named_cube:
+            return False
+        names, cube = named_cube
+        at = 1 + names.index(field)  # The first axis has the levels.
+        absent_code = len(cube.values[at])
+        return "" not in cube.values[at] and absent_code not in cube.codes[at]
+
+    return part.is_proven(f"{field} is always set", prove)

@@ -1,0 +1,115 @@
+"""Like `label_fields`, for a part that may have pushed records. The cube of their layouts tells how each was sent."""
+
+from collections import Counter
+from collections.abc import Callable
+
+import pyarrow as pa
+
+from common.query.labels import DEFAULTS, DETECTED_LEVEL, Label
+from common.query.loki import notes
+from common.query.loki.clocks import Clock
+from common.query.loki.notes import HoleSource
+from common.query.loki.readings import Asked, decode_reading
+from common.query.sources import LOKI_SERVICE_LABELS, SERVICE_NAME
+from common.query.text import LAYOUT
+from common.query.tree import Builtin, Subject
+from nodes.query.shortcuts.index import label_fields
+from nodes.storage.index import PartIndex
+
+
+def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
+    """The fields from which a label takes its value in a part, by precedence; None if stored fields cannot tell it."""
+    if not label.reading or part.lacks(LAYOUT):
+        return label_fields.sources_in(part, label)
+    # Fields can replace a reading only if it asks for this label as it was sent, and all records were pushed.
+    reading = decode_reading(label.reading)
+    if reading.stages or reading.label != label.name or not part.has_everywhere(LAYOUT):
+        return None
+    if reading.asked is Asked.STREAM_LABEL and label.name != DETECTED_LEVEL:
+        return _sent_fields(part, label.name, lambda layout: layout.stream)
+    if reading.asked is not Asked.LABEL:
+        return None
+    fields = _sent_fields(part, label.name, lambda layout: layout.metadata | layout.stream)
+    if fields is not None and label.name == DETECTED_LEVEL:
+        return [*fields, Builtin.LEVEL]  # A record that was sent without this label gets its derived level.
+    return fields
+
+
+def only_source(part: PartIndex, label: Label) -> str | None:
+    """The field from which every record of a part takes a label, if there is one."""
+    is_pushed = label.reading and part.has_everywhere(LAYOUT)
+    if label.or_text or (not is_pushed and label_fields.simplified(label, part).origin):
+        return None
+    match sources_in(part, label):
+        case [str(field)] if part.has_everywhere(field):
+            return field
+    return None
+
+
+def may_have_value(part: PartIndex, label: Label) -> bool:
+    """False if the layouts of a part show that none of its pushed records gives a label a value.
+
+    They can show that only for the reading IN_CLOCK, which asks whether the timestamp in a line contains a word.
+    """
+    reading = decode_reading(label.reading)
+    if reading.asked is not Asked.IN_CLOCK:
+        return True
+    named_cube = part.cube([LAYOUT])
+    if not named_cube:
+        return True
+    field_names, cube = named_cube
+    axis = 1 + field_names.index(LAYOUT)  # The first axis has the levels.
+    holes: set[notes.Hole | Clock] = set()
+    for layout in cube.values[axis]:
+        _, line_half = notes.halves(layout)
+        holes.update(source.hole for source in notes.decode_line(line_half).sources)
+    return any(isinstance(hole, Clock) and hole.may_contain(reading.label) for hole in holes)
+
+
+def _sent_fields(
+    part: PartIndex, name: str, labels_of: Callable[[notes.LabelLayout], dict[str, notes.Part]]
+) -> list[Subject] | None:
+    """The fields that hold the label `name` as shippers sent it, in a part in which all records were pushed.
+
+    A field may also come from the line itself, and is then no label. So this returns None unless the index proves that
+    each record with one of these fields has sent it as a label. `labels_of` selects the labels of a layout that count.
+    """
+    records_by_labels = _records_by_labels(part)
+    if not records_by_labels:
+        return None
+
+    # Loki copies `service_name` from another label if it was not sent.
+    candidates = (name, *LOKI_SERVICE_LABELS) if name == SERVICE_NAME else (name,)
+    used_fields = set[str]()  # Those from which some record takes the label.
+    records_sending = Counter[str]()  # By field: how many records have sent it as a label.
+    for labels_half, count in records_by_labels.items():
+        sent = labels_of(notes.decode_labels(labels_half))
+        value = sent.get(name)
+        if isinstance(value, HoleSource) and value.field in candidates:
+            used_fields.add(value.field)
+        elif value not in (None, DEFAULTS.get(name)):  # The value is in the layout itself, or in some other field.
+            return None
+        for field in candidates:
+            if sent.get(field) == HoleSource(notes.Hole.FIELD, field):
+                records_sending[field] += count
+
+    for field in used_fields:
+        if field not in part.entry.fields or part.values(field).messages != records_sending[field]:
+            return None
+    return [field for field in candidates if field in used_fields]
+
+
+def _records_by_labels(part: PartIndex) -> dict[str, int]:
+    """The number of records with each first half of a layout; empty if no cube counts the layouts."""
+
+    def count() -> pa.Array:
+        records = Counter[str]()
+        if named_cube := part.cube([LAYOUT]):
+            field_names, cube = named_cube
+            axis = 1 + field_names.index(LAYOUT)  # The first axis has the levels.
+            halves = [notes.halves(layout)[0] for layout in cube.values[axis]]
+            for code, messages in zip(cube.codes[axis], cube.counts, strict=True):
+                records[halves[code]] += messages
+        return pa.array([records], pa.map_(pa.string(), pa.int64()))
+
+    return dict(part.derived(b"records by labels", count)[0].as_py())

@@ -1,0 +1,68 @@
+"""Tells from the index of a part where its messages have their service or host (`evaluation.sources`)."""
+
+import functools
+
+from common.query.sources import FIELDS, SUBJECTS, name_in
+from common.query.tree import Subject
+from nodes.query.evaluation.sources import DENIED, MAY_NAME, name_or_denial
+from nodes.storage.index import MOST_VALUES, Cube, PartIndex
+
+ONLY_FIELDS = "only fields name {}"  # a claim about a part
+
+
+def needs_texts(part: PartIndex, subject: Subject) -> bool:
+    """False if no message of a part has its service or host from its text."""
+
+    def prove() -> bool:
+        fields = fields_in(part, subject)
+        if fields and (cube := part.cube(fields)) and None not in _names(subject, *cube):
+            return True
+        return not part.may_have_shape(MAY_NAME[subject])
+
+    return not part.is_proven(ONLY_FIELDS.format(subject), prove)
+
+
+def is_named_by(field: str, part: PartIndex) -> bool:
+    """True if no message of a part has its service or host from anywhere but `field`, which is `service` or `host`."""
+    subject = SUBJECTS[f"@{field}"]
+
+    def prove() -> bool:
+        fields = fields_in(part, subject)
+        if fields[:1] == [field] and part.has_everywhere(field):
+            known = part.values(field)
+            if known.is_complete and all(name_in(field, value) is not None for value in known.values):
+                return True
+        return set(fields) <= {field} and not needs_texts(part, subject)
+
+    return part.is_proven(f"only the field {field} names it", prove)
+
+
+def fields_in(part: PartIndex, subject: Subject) -> list[str]:
+    """The fields that may name the service or the host in a part, in the order of precedence."""
+    if part.entry.overflow_names is None:
+        return list(FIELDS[subject])
+    return list(_among(subject, (*part.entry.fields, *part.entry.overflow_names)))
+
+
+@functools.lru_cache(maxsize=256)
+def _among(subject: Subject, names: tuple[str, ...]) -> tuple[str, ...]:
+    """The fields among these names that may name the subject. Cached, because most parts have the same fields."""
+    return tuple(field for field in FIELDS[subject] if field in names)
+
+
+def axis(subject: Subject, fields: list[str], cube: Cube) -> tuple[list[str], bytes] | None:
+    """The values and codes of a further axis for a cube that has all `fields_in` its part; None if too many."""
+    names = [None if name == DENIED else name for name in _names(subject, fields, cube)]
+    values = [name for name in dict.fromkeys(names) if name is not None]
+    codes = {name: code for code, name in enumerate([*values, None])}
+    return (values, bytes(map(codes.__getitem__, names))) if len(values) <= MOST_VALUES else None
+
+
+def _names(subject: Subject, fields: list[str], cube: Cube) -> list[str | None]:
+    """For each combination of a cube with these `fields`, the service or the host that they name, or None."""
+    names: list[str | None] = [None] * len(cube.counts)
+    for field in filter(fields.__contains__, FIELDS[subject]):
+        at = 1 + fields.index(field)  # The first axis of a cube has the levels.
+        by_code = [*(name_or_denial(field, value) for value in cube.values[at]), None]
+        names = [by_code[code] if name is None else name for name, code in zip(names, cube.codes[at], strict=True)]
+    return names

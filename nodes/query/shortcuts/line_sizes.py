@@ -1,0 +1,90 @@
+"""Adds up the size of a pushed line from its pieces, for `bytes_over_time`, instead of restoring the line."""
+
+from collections import defaultdict
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.arrow import columns
+from common.query.cost import TimeBudget
+from common.query.expressions import Formula, Value
+from common.query.labels import Label, label_of
+from common.query.loki.clocks import Clock
+from common.query.loki.notes import Hole, HoleSource
+from common.query.loki.readings import Asked, PushReading, decode_reading
+from common.query.text import LAYOUT
+from nodes.query.evaluation.pushed import subjects
+from nodes.query.evaluation.pushed.records import PushedRecords, as_written
+from nodes.query.evaluation.rows import BatchRows
+from nodes.query.evaluation.staged import spread
+from nodes.query.hooks import shortcut_for
+from nodes.storage.batch import Batch
+
+MOST_SOURCES = 256  # Each costs a pass over all records, so with more it is faster to restore the lines.
+
+
+@shortcut_for(BatchRows._evaluated)
+def _length_of_lines(rows: BatchRows, formula: Formula, *_: object, **__: object) -> pa.Array | None:
+    if not (isinstance(formula, Value) and formula.function == "length" and (label := label_of(formula.source))):
+        return None
+    sizes = sizes_of(rows.batch, label, rows.batch.mask, rows.budget)
+    return None if sizes is None else sizes.cast(pa.float64())
+
+
+def sizes_of(batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget) -> pa.Array | None:
+    """The size of each wanted value of a label, if that has the lines as they were pushed; otherwise None."""
+    if not label.reading or decode_reading(label.reading) != PushReading(Asked.LINE):
+        return None
+    stored = batch.as_stored()
+    layouts = stored.field(LAYOUT)
+    if layouts is None or not (is_pushed := pc.and_(layouts.is_valid(), wanted)).true_count:
+        return None
+    sizes = pa.concat_arrays([line_bytes(records) for records in PushedRecords(stored, is_pushed, budget).slices()])
+    if is_pushed.true_count == wanted.true_count:
+        return sizes
+    others = columns.plain(subjects.column(batch, label, pc.and_not(wanted, is_pushed), budget))
+    return pc.coalesce(spread(sizes, is_pushed), pc.binary_length(others)).filter(wanted)
+
+
+def line_bytes(records: PushedRecords) -> pa.Array:
+    """The size of each of the `lines`, as the sum of its parts. No line is joined."""
+    distinct = records.layouts.distinct
+    fixed_bytes = [0] * len(distinct)
+    uses = defaultdict[HoleSource, list[int]](lambda: [0] * len(distinct))  # how often each layout has a source
+    for number, layout in enumerate(distinct):
+        for part in layout.parts:
+            if isinstance(part, str):
+                fixed_bytes[number] += len(part.encode())
+            elif isinstance(part.hole, Clock):
+                fixed_bytes[number] += len(part.hole.spelled(0, ""))
+                if part.hole.has_rest:
+                    uses[part._replace(hole=Hole.REMAINDER)][number] += 1
+            else:
+                uses[part][number] += 1
+        if len(uses) > MOST_SOURCES:
+            return pc.binary_length(records.lines)
+
+    total = records.layouts.by_record(fixed_bytes, pa.int32())
+    for source, counts in uses.items():
+        records.budget.check()
+        times = records.layouts.by_record(counts, pa.int32())
+        values = records.stored(source)
+        if source.is_escaped and source.hole in (Hole.TEXT, Hole.TEXT_AND_BREAK):
+            # The plain lines among the texts are full of quotes. Unlike `columns.only`, this drops their bytes.
+            values = pc.filter(values, columns.true_or_null(len(records), times.cast(pa.bool_())), "emit_null")
+        total = pc.add(total, pc.multiply(_lengths(as_written(source, values)), times))
+    return total
+
+
+def _lengths(values: pa.Array) -> pa.Array:
+    """The bytes of each value; 0 for null."""
+    if isinstance(values, pa.DictionaryArray):
+        lengths = pc.binary_length(values.dictionary).fill_null(0).take(values.indices)
+    else:  # `binary_length` is several times slower where nulls and values alternate.
+        offsets = pa.Array.from_buffers(pa.int32(), len(values) + 1, [None, values.buffers()[1]], offset=values.offset)
+        lengths = pc.subtract(offsets[1:], offsets[:-1])
+    if not values.null_count:
+        return lengths
+    # This is faster than `fill_null`. The number behind a null is arbitrary, and is multiplied by 0.
+    without_nulls = pa.Array.from_buffers(pa.int32(), len(values), [None, lengths.buffers()[1]])
+    return pc.multiply(without_nulls, values.is_valid().cast(pa.int32()))

@@ -1,0 +1,43 @@
+"""Takes the frequent values of a field from the index, for a list of fields, if every message of a part matches."""
+
+from typing import Any
+
+import pyarrow as pa
+
+from common.protocol.messages import Survey
+from common.query.sources import SUBJECTS
+from nodes.query.hooks import shortcut_for
+from nodes.query.reducers.base import Reducer
+from nodes.query.reducers.fields import FieldReducer
+from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex, Values
+
+
+@shortcut_for(FieldReducer.add_field)
+def _add_listed(reducer: FieldReducer, name: str, batch: Batch, mask: pa.Array) -> bool | None:
+    if not (batch.index and batch.is_whole_part) or mask.false_count:
+        return None
+    if not (listed := _listed(reducer.request, batch.index, name)):
+        return None
+    summary = reducer.fields[name]
+    summary.messages += listed.messages
+    summary.values.add_distinct(listed.values, listed.counts, has_more=listed.has_more)
+    return True
+
+
+@shortcut_for(Reducer.is_summarised)
+def _lists_all(reducer: Reducer[Any], part: PartIndex) -> bool | None:
+    request = reducer.request
+    if not isinstance(request, Survey) or request.search or request.name in SUBJECTS:
+        return None
+    if request.name:
+        return part.lacks(request.name) or bool(_listed(request, part, request.name)) or None
+    return not part.entry.may_have_overflow or None
+
+
+def _listed(request: Survey, part: PartIndex, name: str) -> Values | None:
+    """The values of a field in an index. A request for one field gets more of them than an index keeps."""
+    if name not in part.entry.fields or request.name in SUBJECTS:
+        return None
+    values = part.values(name)
+    return None if request.name and (values.has_more or not name.isascii()) else values

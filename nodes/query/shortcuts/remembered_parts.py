@@ -1,0 +1,186 @@
+"""Remembers what a scan has computed from each part of a file, so that asking again costs only what is new.
+
+A result depends only on the rows of a file, which never change, and on the *question*: the request without its range.
+Late records, merges and restores bring other files, and a token's topics select whole files. A part that hides a row,
+after an erasure or a cut-off, is always scanned. So is everything for a stage that reads `now()`.
+
+A window may end inside a part. The part is then remembered in *pieces*, and a later batch takes those that lie within
+it. A page needs the messages themselves, so only the numbers of its matching rows are remembered.
+"""
+
+import hashlib
+import pickle
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+from msgspec.structs import replace
+
+from common.protocol.messages import Classify, Count, Read
+from common.protocol.search import stages_of
+from common.query.schema import NOW
+from nodes.query.hooks import plain, shortcut_for, state_of
+from nodes.query.reducers.base import Reducer
+from nodes.query.reducers.pages import PageReducer
+from nodes.query.reducers.table.reducer import TableReducer
+from nodes.query.resources.limits import ScanLimits
+from nodes.query.scan.loop import PreparedBatch, Scan
+from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex
+
+MOST_PIECES = 64  # of one part
+MOST_BYTES = 2_000_000  # A larger result takes about as long to merge as to compute.
+MOST_MATCHES = 1_000  # With more matches in a part, a page is soon full anyway.
+PIECE_BYTES = 300  # memory for a piece, besides its content
+MATCH_BYTES = 40
+
+_CODEC = pa.Codec("lz4_raw")
+
+_Doubts = tuple[bool, bool]  # whether the checks for readability and for omissions had failed after a part was read
+
+
+class _Piece(NamedTuple):
+    """The result of `Scan.prepare` for some rows. As compressed bytes, it has a known size, and nothing changes it."""
+
+    rows: range
+    content: bytes
+    full_bytes: int
+    doubts: _Doubts
+
+
+class _Pieces(NamedTuple):
+    """The pieces of a part, in the order of their rows. They do not overlap."""
+
+    pieces: tuple[_Piece, ...] = ()
+
+
+class _MatchingRows(NamedTuple):
+    """The matches among the `searched` rows of a part."""
+
+    searched: range
+    matches: list[int]
+
+
+class _SkippedPart(NamedTuple):
+    doubts: _Doubts
+
+
+@shortcut_for(Scan.may_match)
+def _may_match(scan: Scan, part: PartIndex) -> bool | None:
+    if not (question := _question_of(scan.reducer)):
+        return None
+    known = part.recall(question)
+    if isinstance(known, _SkippedPart):
+        _repeat_doubts(scan.reducer, known.doubts)
+        return False
+    if known or plain(Scan.may_match)(scan, part):
+        return True
+    part.remember(question, _SkippedPart(_doubts_of(scan.reducer)), 0)
+    return False
+
+
+@shortcut_for(Scan.is_summarised)
+def _has_whole_part(scan: Scan, part: PartIndex) -> bool | None:
+    question = _question_of(scan.reducer)
+    is_whole = question and sum(len(piece.rows) for piece in _pieces_of(part, question)) == len(part.rows)
+    return True if is_whole else None
+
+
+@shortcut_for(Scan.prepare)
+def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[PreparedBatch] | None:
+    """Takes the pieces that lie within a batch, and computes the gaps between them."""
+    question = _question_of(scan.reducer)
+    part, rows = batch.index, batch.file_rows
+    if not (question and part and rows):
+        return None
+
+    def compute(gap: range) -> list[PreparedBatch]:
+        if not gap:
+            return []
+        computed = plain(Scan.prepare)(scan, batch.of_rows(gap), limits)
+        _add_piece(part, question, gap, computed, _doubts_of(scan.reducer))
+        return computed
+
+    prepared = []
+    start = rows.start
+    for piece in _pieces_of(part, question):
+        if start <= piece.rows.start and piece.rows.stop <= rows.stop:
+            prepared += compute(range(start, piece.rows.start))
+            prepared += pickle.loads(_CODEC.decompress(piece.content, piece.full_bytes))  # noqa: S301 (our own memory)
+            _repeat_doubts(scan.reducer, piece.doubts)
+            start = piece.rows.stop
+    return prepared + compute(range(start, rows.stop))
+
+
+@shortcut_for(PageReducer.matching_rows)
+def _matching_rows(reducer: PageReducer, batch: Batch) -> pa.Array | None:
+    question = _question_of(reducer)
+    part, rows = batch.index, batch.file_rows
+    if not (question and part and rows):
+        return None
+    known = part.recall(question)
+    if not isinstance(known, _MatchingRows) or rows.stop < known.searched.start or known.searched.stop < rows.start:
+        known = _MatchingRows(rows[:0], [])
+    searched = range(min(rows.start, known.searched.start), max(rows.stop, known.searched.stop))
+    if searched == known.searched:
+        return pa.array([row - rows.start for row in known.matches if row in rows], pa.uint64())
+
+    indices = plain(PageReducer.matching_rows)(reducer, batch)
+    if len(known.matches) + len(indices) <= MOST_MATCHES:
+        matches = sorted({*known.matches, *(rows[index] for index in indices.to_pylist())})
+        part.remember(question, _MatchingRows(searched, matches), MATCH_BYTES * len(matches))
+    return indices
+
+
+@state_of
+def _question_of(reducer: Reducer[Any]) -> bytes | None:
+    """A digest of all that the result for some rows depends on; None if it is not remembered."""
+    request = reducer.request
+    stages = [*stages_of(request.search)]
+    question: object
+    if isinstance(request, Read):
+        question = request.search
+    elif isinstance(request, Count | Classify):
+        whole = replace(request, after="", before="", session=(), ticket=0, scanners=0, brief=False, topics=None)
+        question = replace(whole, final=None) if isinstance(whole, Count) else whole
+    elif isinstance(reducer, TableReducer) and reducer.stats:  # The rows that a list keeps depend on earlier parts.
+        stages += reducer.scanned
+        question = request.search, replace(reducer.plan, stages=tuple(reducer.scanned))
+    else:
+        return None
+    if any(NOW in stage.reads() for stage in stages):
+        return None
+    # A request may quote a value that is erased later, so the cache gets only this digest.
+    return hashlib.sha256(repr(question).encode()).digest()
+
+
+def _pieces_of(part: PartIndex, question: bytes) -> tuple[_Piece, ...]:
+    known = part.recall(question)
+    return known.pieces if isinstance(known, _Pieces) else ()
+
+
+def _add_piece(part: PartIndex, question: bytes, rows: range, prepared: list[PreparedBatch], doubts: _Doubts) -> None:
+    """Remember a result, unless it overlaps an earlier one, as the moving edge of a range does."""
+    if any(piece.rows.start < rows.stop and rows.start < piece.rows.stop for piece in _pieces_of(part, question)):
+        return
+    encoded = pickle.dumps(prepared, pickle.HIGHEST_PROTOCOL)
+    if len(encoded) > MOST_BYTES:
+        return
+    new = _Piece(rows, _CODEC.compress(encoded, asbytes=True), len(encoded), doubts)
+    earlier = _pieces_of(part, question)  # Another thread may have added one meanwhile.
+    if len(earlier) == MOST_PIECES:
+        earlier = ()
+    before = (piece for piece in earlier if piece.rows.stop <= rows.start)
+    after = (piece for piece in earlier if piece.rows.start >= rows.stop)
+    pieces = (*before, new, *after)
+    part.remember(question, _Pieces(pieces), sum(PIECE_BYTES + len(piece.content) for piece in pieces))
+
+
+def _doubts_of(reducer: Reducer[Any]) -> _Doubts:
+    """A doubt may stem from another part. That only costs the facade a second search."""
+    return not reducer.readability.holds, not reducer.omissions.holds
+
+
+def _repeat_doubts(reducer: Reducer[Any], doubts: _Doubts) -> None:
+    for check, is_doubtful in zip((reducer.readability, reducer.omissions), doubts, strict=True):
+        if check.holds and is_doubtful:
+            check.holds = False

@@ -1,0 +1,19 @@
+"""Looks for the words of a LogQL filter in the stored values, and restores only the lines that have them."""
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query import tree
+from common.query.labels import label_of
+from common.query.loki import required
+from nodes.query.evaluation.filters import Evaluator
+from nodes.query.hooks import shortcut_for
+
+
+@shortcut_for(Evaluator.lines_to_test)
+def _with_required_words(evaluator: Evaluator, term: tree.Term, wanted: pa.Array) -> pa.Array:
+    if label := label_of(term.subject):
+        condition = required.for_term(term, label)
+    else:
+        condition = required.for_json_line(term, tuple(evaluator.batch.as_stored().names()))
+    return pc.and_(wanted, evaluator.evaluate(condition, wanted))

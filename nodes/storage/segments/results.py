@@ -1,0 +1,89 @@
+"""The cache for what queries have computed from the parts of files.
+
+A file is named by the hash of its content, so a result never becomes wrong. It is discarded only to free memory, or
+because it may contain an erased value.
+"""
+
+import contextlib
+import time
+from collections.abc import Collection, Iterator
+from typing import Any, NamedTuple
+
+from nodes.storage.segments.cache import Cache, CacheBudget
+from nodes.storage.values import IdRange
+
+RESULT_BYTES = 96_000_000
+RESULT_SHARE = 1 / 4  # It takes at most this share of the limit on all caches, and no other cache evicts it.
+ENTRY_BYTES = 700  # memory for an entry, besides its result
+# A result that was used so recently is not evicted. Otherwise a question that does not fit would evict the results of
+# all dashboards, and then each of its own before it is asked again.
+PROTECTED_S = 120
+
+
+class ResultKey(NamedTuple):
+    """A part of a file, and the digest of a question."""
+
+    file: str
+    first_id: str
+    last_id: str
+    question: bytes
+
+
+class ResultCache(Cache):
+    """Any thread may use it. Each value is a result with the time of its last use."""
+
+    def __init__(self, budget: CacheBudget) -> None:
+        super().__init__(RESULT_BYTES, budget, reserved_share=RESULT_SHARE)
+        self._erased_during: dict[object, IdRange | None] = {}  # for each running read
+
+    def recall(self, key: ResultKey) -> Any:
+        """The result for a key, or None."""
+        with self._lock:
+            if key not in self._values:
+                return None
+            (result, _), size = self._values.pop(key)
+            self._values[key] = (result, time.monotonic()), size
+            return result
+
+    def remember(self, key: ResultKey, result: object, size_bytes: int) -> None:
+        """Add or replace a result, unless protected ones fill the cache."""
+        size = size_bytes + ENTRY_BYTES
+        now_s = time.monotonic()
+        with self._lock:
+            while self.size_bytes + size > self.reserved_bytes:
+                if not self._values:
+                    return
+                (_, used_s), _ = next(iter(self._values.values()))
+                if now_s - used_s < PROTECTED_S:
+                    return
+                self.evict_oldest()
+            _, replaced_size = self._values.pop(key, (None, 0))
+            self._values[key] = (result, now_s), size
+            self.size_bytes += size - replaced_size
+            self._budget.make_room()
+
+    def discard_erased(self, message_ids: Collection[str]) -> None:
+        """Discard the results of the parts that may have some messages, whose erasure is committed."""
+        erased = IdRange(min(message_ids), max(message_ids))
+        with self._lock:
+            for read, earlier in self._erased_during.items():
+                first, last = earlier or erased
+                self._erased_during[read] = IdRange(min(first, erased.first), max(last, erased.last))
+        self._discard_within(erased)
+
+    @contextlib.contextmanager
+    def reading(self) -> Iterator[None]:
+        """Surround a read. Its snapshot still shows what is erased meanwhile, so that is discarded again at its end."""
+        read = object()
+        with self._lock:
+            self._erased_during[read] = None
+        try:
+            yield
+        finally:
+            with self._lock:
+                erased = self._erased_during.pop(read)
+            if erased:
+                self._discard_within(erased)
+
+    def _discard_within(self, bounds: IdRange) -> None:
+        self.discard_if(lambda key: key.first_id <= bounds.last and bounds.first <= key.last_id)

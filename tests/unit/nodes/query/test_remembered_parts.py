@@ -1,0 +1,129 @@
+"""Asking again reads only what is new, and what is remembered is bounded and keeps no erased value."""
+
+import pickle
+from types import SimpleNamespace
+
+import pytest
+
+from common.protocol.messages import Classify, Count, Read
+from nodes.query.evaluation import searching
+from nodes.query.shortcuts import remembered_parts
+from nodes.storage.segments import results
+from nodes.storage.segments.cache import CacheBudget
+from nodes.storage.segments.results import ENTRY_BYTES, PROTECTED_S, RESULT_SHARE, ResultCache, ResultKey
+from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, search_of
+
+pytestmark = pytest.mark.shortcuts
+
+FILES = [
+    [message("disk full", ms=NOW_MS + 60_000 * file + 1_000 * n, user=f"user{file}{n}", n=n) for n in range(4)]
+    for file in range(3)
+]
+DISK = search_of("disk")
+BY_USER = "disk | stats sum(n) by user"
+ASKS = {
+    "count": lambda node, **bounds: node.scan(Count(step_ms=1_000, search=DISK, of="n", **bounds)),
+    "table": lambda node, **bounds: node.table(BY_USER, **bounds),
+    "patterns": lambda node, **bounds: node.scan(Classify(**bounds)),
+    "page": lambda node, after="": node.scan(Read(after=after, limit=100, search=DISK)),
+}
+
+
+async def node_with(files):
+    node = Node(indexed_rows=0)
+    for messages in files:
+        await node.add_sealed(messages)
+    return node
+
+
+@pytest.fixture
+def searched(monkeypatch):
+    """The length of each batch that a scan searches."""
+    lengths = []
+    matching = searching.matching
+    monkeypatch.setattr(
+        searching, "matching", lambda batch, *rest: lengths.append(len(batch)) or matching(batch, *rest)
+    )
+    return lengths
+
+
+@pytest.mark.parametrize("ask", ASKS)
+async def test_a_range_that_has_moved_on_costs_only_its_edge_and_the_new_file(ask, searched):
+    node = await node_with(FILES[:2])
+    await ASKS[ask](node)
+    await node.add_sealed(FILES[2])
+    searched.clear()
+
+    await ASKS[ask](node, after=FILES[0][0].id)
+
+    assert sorted(searched) == ([4] if ask == "page" else [3, 4])
+
+
+async def test_a_widened_range_adds_only_the_rest_of_a_part(searched):
+    node = await node_with(FILES[:1])
+    narrow = await node.table(BY_USER, after=FILES[0][0].id, before=FILES[0][3].id)
+    wide = await node.table(BY_USER)
+    again = await node.table(BY_USER)
+
+    assert searched == [2, 1, 1]
+    assert list(narrow.rows()) == [["user01", 1], ["user02", 2]]
+    assert list(wide.rows()) == list(again.rows()) == [[f"user0{n}", n] for n in range(4)]
+
+
+async def test_another_time_step_or_topic_gets_its_own_answer():
+    node = await node_with([FILES[0], [message("disk full", "audit", n=100)]])
+    total = "disk | stats sum(n)"
+    for query, options, numbers in [
+        (total, {}, [106]),
+        (total, {"topics": ("",)}, [6]),
+        (total, {"step_ms": 2_000}, [101, 5]),
+        (total, {"step_ms": 3_000}, [103, 3]),
+        ("| math now() - @time as age | stats max(age)", {"now_ms": NOW_MS + 5_000}, [5]),
+        ("| math now() - @time as age | stats max(age)", {"now_ms": NOW_MS + 9_000}, [9]),
+    ]:
+        assert [row[-1] for row in (await node.table(query, **options)).rows()] == numbers, options
+
+
+async def test_an_erased_value_leaves_the_cache_at_once_and_does_not_return(monkeypatch):
+    uncompressed = SimpleNamespace(compress=lambda data, **_: data, decompress=lambda data, _: data)
+    monkeypatch.setattr(remembered_parts, "_CODEC", uncompressed)
+    node = await node_with(FILES[:2])
+    entries = node.journal.engine.segments.results._values
+    await node.table(BY_USER)
+    await node.table("user=user00 | stats sum(n)")
+    assert b"user00" in pickle.dumps(entries)
+
+    await node.remove(await node.journal.plan_erasure(FILES[0][0].id))
+    assert b"user10" in pickle.dumps(entries)
+    await node.scan(Count(step_ms=1_000, by=("user",), of="n", after=FILES[0][1].id))  # Its dictionary has all users.
+
+    assert len(list((await node.table(BY_USER)).rows())) == 7
+    assert b"user00" not in pickle.dumps(entries)
+
+
+def test_a_read_that_began_before_an_erasure_leaves_no_result_for_that_part():
+    cache = ResultCache(CacheBudget())
+    keys = [ResultKey("file", name, name, b"") for name in "abc"]
+    with cache.reading():
+        cache.discard_erased(["a"])
+        cache.discard_erased(["b"])
+        for key in keys:
+            cache.remember(key, "result", 0)
+    assert list(map(cache.recall, keys)) == [None, None, "result"]
+
+
+def test_a_full_cache_keeps_what_is_in_use_and_evicts_the_rest_later(monkeypatch):
+    clock = SimpleNamespace(monotonic=lambda: 0)
+    monkeypatch.setattr(results, "time", clock)
+    cache = ResultCache(CacheBudget(2 * ENTRY_BYTES / RESULT_SHARE))
+    used, unused, new = keys = [ResultKey(name, "", "", b"") for name in "abc"]
+    for key in keys:
+        cache.remember(key, "result", 0)
+    assert cache.recall(new) is None
+
+    clock.monotonic = lambda: PROTECTED_S
+    assert cache.recall(used)
+    cache.remember(new, "result", 0)
+
+    assert list(map(cache.recall, (used, unused, new))) == ["result", None, "result"]
+    assert cache.size_bytes == 2 * ENTRY_BYTES
