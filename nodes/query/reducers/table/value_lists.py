@@ -1,0 +1,126 @@
+"""Collects the different values of each group, for percentiles and every other `ListAggregate`.
+
+A partial has one row for each group: its keys, the list of its `values` in the order of cells, and the list of their
+`weights`, which say how often each has occurred. That is the form which the aggregates read. So a group that lies in
+one batch, as most steps of time do, is never touched again.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query import sketch
+from common.query.arrow import columns
+from common.query.schema import SortKey
+from nodes.query.reducers.grouping import Grouping, grouped
+from nodes.query.resources.spill import Workspace
+
+NUMBER_BYTES = 16  # of a number and its weight
+PIECE_SHARE = 1 / 16  # of `QueryMemory.merged_bytes` is unpacked at once
+
+
+class ValueLists(Grouping):
+    """Merges the results of `partial_of`.
+
+    Attributes:
+        may_sketch: the values are numbers, of which close ones may be merged; see `common.query.sketch`.
+        is_sketched: that has happened.
+    """
+
+    def __init__(self, keys: Sequence[str], workspace: Workspace, *, may_sketch: bool) -> None:
+        super().__init__(keys, {}, workspace)
+        self.may_sketch = may_sketch
+        self.is_sketched = False
+
+    def size(self) -> int:
+        """The number of values in all groups."""
+        return int(pc.sum(pc.list_value_length(self.merged()["values"])).as_py()) if self.rows else 0
+
+    def merged(self) -> pa.Table:
+        was_sketched = self.is_sketched
+        super().merged()
+        if self.is_sketched and not was_sketched:  # The answer must not depend on which shards came after that.
+            self.to_sketch()
+        return super().merged()
+
+    def to_sketch(self) -> None:
+        """From now on, keep only the highest number of each bucket."""
+        self.is_sketched = True
+        self._merge_all()
+
+    def _merge(self, partials: pa.Table) -> pa.Table:
+        """Merge piece by piece, because shards cannot divide the values of one group."""
+        limit_bytes = self._workspace.memory.merged_bytes
+        most_numbers = max(sketch.EXACT_POINTS, limit_bytes // NUMBER_BYTES)
+        batches = partials.to_batches()
+        merged = partials[:0]
+        while batches:
+            # A piece is larger than the result so far, so that this is not merged again too often.
+            room_bytes = max(PIECE_SHARE * limit_bytes, 3 * merged.nbytes)
+            piece = merged.to_batches()
+            while batches and room_bytes > 0:
+                piece.append(batches.pop())
+                room_bytes -= piece[-1].nbytes
+            merged = self._merge_piece(pa.concat_batches(piece))
+            if self.may_sketch and pc.max(pc.list_value_length(merged["values"])).as_py() > most_numbers:
+                self.is_sketched = True
+        return merged
+
+    def _merge_piece(self, rows: pa.RecordBatch) -> pa.Table:
+        finished = rows[:0]
+        if not self.is_sketched:
+            groups, _ = _numbered(rows.select(self.keys).columns)
+            is_alone = pc.equal(groups.value_counts().field("counts"), 1).take(groups)
+            if not is_alone.false_count:
+                return pa.Table.from_batches([rows])
+            if is_alone.true_count:
+                finished = rows.filter(is_alone)
+                rows = rows.filter(pc.invert(is_alone))
+
+        groups, examples = _numbered(rows.select(self.keys).columns)
+        values = rows["values"].flatten()
+        group_of_value = groups.take(pc.list_parent_indices(rows["values"]))
+        points = pa.table({"group": group_of_value, "value": values, "weight": rows["weights"].flatten()})
+        if self.is_sketched:
+            points = points.append_column("bucket", sketch.buckets_of(values))
+            points = grouped(points, ["group", "bucket"], {"value": "max", "weight": "sum"})
+        else:
+            points = grouped(points, ["group", "value"], {"weight": "sum"})
+        lists = _as_lists({key: rows[key].take(examples) for key in self.keys}, points)
+        return pa.concat_tables([pa.Table.from_batches([finished]), lists]) if len(finished) else lists
+
+
+def partial_of(keys: Mapping[str, pa.Array], values: pa.Array) -> pa.Table:
+    """The partial of at least one row. No value is null."""
+    groups, examples = _numbered(keys.values())
+    encoded = columns.plain(values).dictionary_encode()
+    # A group and a value become one integer, which Arrow counts fastest.
+    base = pa.scalar(len(encoded.dictionary), pa.int64())
+    codes, weights = pc.add(pc.multiply(groups, base), encoded.indices).value_counts().flatten()
+    values = encoded.dictionary.take(pc.remainder(codes, base))
+    points = pa.table({"group": pc.divide(codes, base), "value": values, "weight": weights})
+    return _as_lists({name: columns.plain(key.take(examples)) for name, key in keys.items()}, points)
+
+
+def _numbered(keys: Iterable[pa.Array]) -> tuple[pa.Array, pa.Array]:
+    """The number of each row's group, in the order of their first rows, and the index of one row of each group."""
+    groups = None
+    for key in keys:
+        encoded = key.dictionary_encode()
+        size = len(encoded.dictionary)
+        codes = encoded.indices.cast(pa.int64()).fill_null(size)
+        if groups is not None:
+            codes = pc.add(pc.multiply(groups, pa.scalar(size + 1, pa.int64())), codes)
+        groups = codes.dictionary_encode().indices
+    return groups, pc.inverse_permutation(groups, max_index=pc.max(groups).as_py())
+
+
+def _as_lists(keys: Mapping[str, pa.Array], points: pa.Table) -> pa.Table:
+    """A partial, given a row for each `group` and `value` with its `weight`. A group is an index into the keys."""
+    points = points.combine_chunks()
+    sortable, order = columns.sortable(points, [SortKey("group"), SortKey("value")])
+    (rows,) = points.take(pc.sort_indices(sortable.combine_chunks(), order)).to_batches()
+    offsets = pa.concat_arrays([pa.array([0], pa.int32()), pc.run_end_encode(rows["group"]).run_ends])
+    values, weights = (pa.ListArray.from_arrays(offsets, rows[name]) for name in ("value", "weight"))
+    return pa.table({**keys, "values": values, "weights": weights})
