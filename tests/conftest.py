@@ -6,6 +6,7 @@ import os
 import signal
 import weakref
 from contextlib import ExitStack
+from unittest.mock import patch
 
 import greenlet
 import hypothesis
@@ -14,6 +15,7 @@ import structlog
 from coverage import Coverage
 
 from common.rpc.client import SingleTransport
+from nodes.query import hooks
 from scripts.prepare import prepare
 from tests.support.clusters import restore, running_cluster
 from tests.support.forking import templates
@@ -248,3 +250,12 @@ def _no_greenlet_is_left(request):
             left.throw()
         except greenlet.error:  # it belongs to a thread that has ended
             continue
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item):
+    """Under QUERY_SHORTCUTS_OFF, give the shortcuts back to a test of the work that they save."""
+    if not (hooks.switched_off and item.get_closest_marker("shortcuts")):
+        return (yield)
+    with patch.object(hooks, "switched_off", set()):
+        return (yield)

@@ -52,10 +52,10 @@ def hook(function: Callable[P, R]) -> Callable[P, R]:
     return call
 
 
-def shortcut_for(hooked: Callable[..., R]) -> Callable[[Callable[P, R | None]], Callable[P, R | None]]:
+def shortcut_for(hooked: Callable[..., object]) -> Callable[[Callable[P, R]], Callable[P, R]]:
     """Register a function for a hook, under the name of its module. Several are asked in no particular order."""
 
-    def register(function: Callable[P, R | None]) -> Callable[P, R | None]:
+    def register(function: Callable[P, R]) -> Callable[P, R]:
         _shortcuts[hooked].append((function.__module__.rpartition(".")[2], function))
         return function
 

@@ -25,8 +25,8 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from nodes.query.reducers.table.job import TableJob
     from nodes.query.scan.loop import Scan
+    from nodes.query.scan.table_job import TableJob
 
 TABLES = 8  # limit on the tables that are computed at once; others wait
 TRIALS = 8  # limit on the waiting tables that try to finish beside those
@@ -123,8 +123,8 @@ class Scanner:
         usage = WorkTime(self._journal.scan_s)
 
         def start() -> "TableJob":
-            from nodes.query.reducers.table.job import TableJob  # noqa: PLC0415
             from nodes.query.resources.spill import Workspace  # noqa: PLC0415 (imports pyarrow)
+            from nodes.query.scan.table_job import TableJob  # noqa: PLC0415
 
             shortcuts.load()
             return TableJob(request, limits, Workspace(self.memory, self._journal.folder))

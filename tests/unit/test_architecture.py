@@ -65,6 +65,7 @@ JOURNAL_MEMBERS = {
     "comparison": "hours count_until hour_after lacking removals",
     "sizes": "size stored_topics usages topic_growth topic_sizes",
 }
+QUERY_LAYERS = ("hooks", "resources", "evaluation", "reducers", "scan", "feed", "watches", "shortcuts", "scanner")
 STORAGE_LAYERS = (
     ("values",),
     ("db",),
@@ -247,6 +248,18 @@ def test_storage_has_layers():
 
     assert within
     assert [] == [(importer, imported) for importer, imported in within if layer(imported) > layer(importer)]
+
+
+def test_the_query_engine_has_layers_and_only_its_entry_knows_the_shortcuts():
+    def layer(module):
+        return QUERY_LAYERS.index(module.split(".")[2])
+
+    edges = [(module_of(file), name) for file, name in imports()]
+    within = [edge for edge in edges if all(module.startswith("nodes.query.") for module in edge)]
+    reading_indexes = files_with(r"\b(index|part)\.(entry|cube|values|lacks|may_\w+)\b|batch\.shapes\(")
+
+    assert [] == [(importer, imported) for importer, imported in within if layer(imported) > layer(importer)]
+    assert {"shortcuts"} == {file.split("/")[2] for file in reading_indexes if file.startswith("nodes/query/")}
 
 
 def test_others_import_only_the_interface_of_storage():

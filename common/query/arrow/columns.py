@@ -124,3 +124,27 @@ def spelled_numbers(texts: pa.Array) -> pa.Array:
     if not may_be_number.true_count:
         return pa.nulls(len(texts), pa.float64())
     return finite(quantities.numbers(only(texts, may_be_number)))
+
+
+def compact(column: pa.Array) -> pa.Array:
+    """A dictionary array whose dictionary is no longer than itself, so that a short slice is cheap to work on."""
+    return column.dictionary_decode().dictionary_encode() if len(column.dictionary) > len(column) else column
+
+
+def without_nulls(column: pa.Array, rows: pa.Array) -> pa.Array:
+    """The valid cells of a column, given their `rows`. Texts that fill their buffer are not copied."""
+    if column.type == pa.string() and len(rows):
+        data = column.buffers()[2]
+        bounds = strings.bounds(column)
+        starts, ends = bounds.take(rows), bounds[1:].take(rows)
+        if starts[1:] == ends[:-1] and ends[-1].as_py() - starts[0].as_py() == data.size:
+            offsets = pa.concat_arrays([starts, ends[-1:]]).buffers()[1]
+            return pa.Array.from_buffers(pa.string(), len(rows), [None, offsets, data])
+    return column.take(rows)
+
+
+def without_unused(column: pa.Array) -> pa.Array:
+    """A column as a dictionary array without unused values."""
+    column = column.dictionary_encode()
+    used = column.indices.dictionary_encode()
+    return pa.DictionaryArray.from_arrays(used.indices, column.dictionary.take(used.dictionary), safe=False)

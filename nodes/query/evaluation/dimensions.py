@@ -6,6 +6,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import strings
+from common.query.arrow.columns import compact, without_nulls
 from common.query.dimensions import (
     END,
     ERROR_PARTS,
@@ -28,7 +29,6 @@ from common.query.kinds.keys import spelled
 from common.query.labels import label_of, may_read_text
 from common.query.schema import INTERNAL
 from nodes.query.evaluation import errors, masking, record_kinds, staged
-from nodes.query.reducers import aggregates, grouping
 from nodes.storage.batch import Batch, columns_named
 
 COMPUTED_COST = 8  # of a dimension that is computed from each value, in the unit of `common.query.cost`
@@ -101,12 +101,12 @@ def first_of(columns: Sequence[pa.Array], mask: pa.Array) -> pa.Array:
 
 def _selected(values: pa.Array, mask: pa.Array) -> pa.Array:
     if values.type == pa.string() and mask == values.is_valid():
-        return grouping.without_nulls(values, pc.indices_nonzero(mask))
+        return without_nulls(values, pc.indices_nonzero(mask))
     return values.filter(mask)
 
 
 def _encoded(values: pa.Array) -> pa.Array:
-    return aggregates.compact(values.dictionary_encode())
+    return compact(values.dictionary_encode())
 
 
 def _key_parts(column: pa.Array, characters: int) -> pa.Array:

@@ -12,13 +12,12 @@ import pyarrow.compute as pc
 
 from common.formats import causes
 from common.query import error_kinds
-from common.query.arrow.columns import constant
+from common.query.arrow.columns import compact, constant, without_unused
 from common.query.dimensions import ERROR_PARTS
 from common.query.error_kinds import ErrorMarks
 from nodes.query.evaluation import masking
 from nodes.query.evaluation.staged import spread
 from nodes.query.hooks import hook
-from nodes.query.reducers import aggregates
 from nodes.storage.batch import Batch
 
 T = TypeVar("T")
@@ -68,7 +67,7 @@ def _read_distinct(
     `names_in` gives the names from a program's code that a result quotes. It is None if results quote users' values.
     """
     results = {read("", {}): 0}  # Messages without clues get index 0.
-    suspects = Suspects(batch, mask) if mask.true_count else None
+    suspects = SuspectMessages(batch, mask) if mask.true_count else None
     if not suspects or not suspects.mask.true_count:
         return [*results], pa.repeat(pa.scalar(0, pa.int32()), mask.true_count)
     indices = read_suspects(suspects, constant(suspects.mask.true_count, value=True), read, results, names_in)
@@ -77,7 +76,7 @@ def _read_distinct(
 
 @hook
 def read_suspects(
-    suspects: "Suspects",
+    suspects: "SuspectMessages",
     wanted: pa.Array,
     read: Callable[[str, Mapping[str, str]], Any],
     results: dict[Any, int],
@@ -89,7 +88,7 @@ def read_suspects(
     return pa.array([results.setdefault(value, len(results)) for value in values], pa.int32())
 
 
-class Suspects:
+class SuspectMessages:
     """The selected messages of a batch that have a clue in their text or in a field.
 
     Attributes:
@@ -157,15 +156,8 @@ def _has_clue(column: pa.Array) -> pa.Array:
     if not len(column):
         return constant(0, value=False)
     if isinstance(column, pa.DictionaryArray):
-        column = aggregates.compact(column)
+        column = compact(column)
         return _has_clue(column.dictionary).take(column.indices).fill_null(fill_value=False)
     if len(column) <= FEW_TEXTS and column.nbytes <= FEW_BYTES:
         return pa.array([causes.has_clue(text or "") for text in column.to_pylist()], pa.bool_())
     return pc.match_substring_regex(column, f"(?i){causes.CLUE}").fill_null(fill_value=False)
-
-
-def without_unused(column: pa.Array) -> pa.Array:
-    """A column as a dictionary array without unused values."""
-    column = column.dictionary_encode()
-    used = column.indices.dictionary_encode()
-    return pa.DictionaryArray.from_arrays(used.indices, column.dictionary.take(used.dictionary), safe=False)

@@ -7,11 +7,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import strings
+from common.query.arrow.columns import compact
 from common.query.kinds import keys, requests
 from common.query.kinds.requests import METHOD, PATH, STATUS, Role
 from common.query.skeletons import SKELETON_CHARACTERS
 from nodes.query.evaluation import errors, masking
-from nodes.query.reducers import aggregates
 from nodes.storage.batch import Batch
 
 FEW_VALUES = 32  # Python converts so many values in less time than Arrow takes to compile the expressions.
@@ -82,7 +82,7 @@ def _converted(column: pa.Array, convert: Callable[[pa.Array], pa.Array]) -> pa.
     """Apply a function that takes values without nulls, and returns a dictionary array."""
     if not isinstance(column, pa.DictionaryArray) and not column.null_count:
         return convert(column)
-    column = aggregates.compact(column.dictionary_encode())
+    column = compact(column.dictionary_encode())
     return _taken(convert(column.dictionary), column.indices)
 
 

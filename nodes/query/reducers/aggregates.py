@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 
 from common.query import sketch
 from common.query.arrow import quantities
-from common.query.arrow.columns import widened
+from common.query.arrow.columns import compact, widened
 from common.query.dimensions import VALUE_CHARACTERS
 from common.query.functions.min import Minimum
 from common.query.functions.sum import Sum
@@ -73,11 +73,6 @@ def add_cells(histogram: Histogram, column: pa.Array) -> None:
         pa.table({"cell": cells, "count": counts}).group_by("cell", use_threads=False).aggregate([("count", "sum")])
     )
     histogram.add(exponent, zip(totals["cell"].to_pylist(), totals["count_sum"].to_pylist(), strict=True))
-
-
-def compact(column: pa.Array) -> pa.Array:
-    """A dictionary array whose dictionary is no longer than itself, so that a short slice is cheap to work on."""
-    return column.dictionary_decode().dictionary_encode() if len(column.dictionary) > len(column) else column
 
 
 def rows_of(texts: pa.Array, groups: pa.Array | None) -> pa.RecordBatch:

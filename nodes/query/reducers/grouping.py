@@ -11,7 +11,6 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.arrow import strings
 from common.query.arrow.columns import plain
 from common.query.functions.base import Groups, State
 from nodes.query.reducers.shards import Shards, drained
@@ -180,18 +179,6 @@ def first_rows(table: pa.Table, order: Order, limit: int) -> pa.Table:
 def slices_of(table: pa.Table) -> list[pa.Table]:
     """A table in slices for threads."""
     return [table.slice(start, SLICE_ROWS) for start in range(0, len(table), SLICE_ROWS)]
-
-
-def without_nulls(column: pa.Array, rows: pa.Array) -> pa.Array:
-    """The valid cells of a column, given their `rows`. Texts that fill their buffer are not copied."""
-    if column.type == pa.string() and len(rows):
-        data = column.buffers()[2]
-        bounds = strings.bounds(column)
-        starts, ends = bounds.take(rows), bounds[1:].take(rows)
-        if starts[1:] == ends[:-1] and ends[-1].as_py() - starts[0].as_py() == data.size:
-            offsets = pa.concat_arrays([starts, ends[-1:]]).buffers()[1]
-            return pa.Array.from_buffers(pa.string(), len(rows), [None, offsets, data])
-    return column.take(rows)
 
 
 def _ungrouped(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array]) -> pa.Table:

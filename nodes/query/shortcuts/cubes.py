@@ -46,7 +46,7 @@ def _has_cubes(reducer: Reducer[Any], part: PartIndex) -> bool | None:
 
 @shortcut_for(CountReducer.prepare)
 @shortcut_for(TableReducer.prepare)
-def _prepare(reducer: Reducer[Any], batch: Batch, _limits: ScanLimits) -> Any:
+def _prepare(reducer: Reducer[Any], batch: Batch, _limits: ScanLimits) -> _PartCounts | None:
     counts = _counts_of(reducer, batch.index) if batch.index and batch.is_whole_part else None
     return None if counts and any(counts.by_condition) and _needs_numbers(reducer) else counts
 

@@ -24,7 +24,7 @@ _NUMBERED_PACKAGE = re.compile(r"^(?:sqlite3|psycopg2|urllib3|jinja2|boto3|okhtt
 
 @shortcut_for(errors.read_suspects)
 def _one_of_each_shape(
-    suspects: errors.Suspects,
+    suspects: errors.SuspectMessages,
     _all: pa.Array,
     read: Callable[[str, Mapping[str, str]], Any],
     results: dict[Any, int],
@@ -51,7 +51,7 @@ def _columns_with_clues(batch: Batch) -> set[str] | None:
     return {column.removeprefix(FIELD) for column in part.columns_with_shape(causes.CLUE, with_texts)}
 
 
-def _groups(suspects: errors.Suspects) -> pa.Array:
+def _groups(suspects: errors.SuspectMessages) -> pa.Array:
     """Give messages with equal shapes the same number. Groups are numbered in the order of their first message."""
     groups = suspects.text_codes.dictionary_encode().indices
     for column in suspects.fields.values():

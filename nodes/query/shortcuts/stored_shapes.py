@@ -3,8 +3,9 @@
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.query.arrow.columns import without_unused
 from common.query.tree import Subject
-from nodes.query.evaluation import errors, masking, sources
+from nodes.query.evaluation import masking, sources
 from nodes.query.hooks import plain, shortcut_for
 from nodes.query.shortcuts.index import source_fields
 from nodes.storage.batch import Batch
@@ -41,7 +42,7 @@ def _shapes(batch: Batch, mask: pa.Array | None) -> pa.Array | None:
     shapes = batch.shapes()
     if shapes is None or (mask is None and batch.is_whole_part):
         return shapes
-    return errors.without_unused(shapes if mask is None else shapes.filter(mask))
+    return without_unused(shapes if mask is None else shapes.filter(mask))
 
 
 @shortcut_for(masking.of_stored_texts)

@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 
 from common.errors import TableLimitError
 from common.query.arrow import columns
+from common.query.arrow.columns import without_nulls
 from common.query.expressions import Aggregate
 from common.query.functions.base import CUSTOM, AggregateFunction, Finishing, ListAggregate, State, StateAggregate
 from common.query.schema import ColumnType, Kind, Schema, Timeframe
@@ -213,7 +214,7 @@ class Aggregation:
         if values.null_count:
             rows = pc.indices_nonzero(values.is_valid())
             keys = {name: key.take(rows) for name, key in keys.items()}
-            values = grouping.without_nulls(values, rows)
+            values = without_nulls(values, rows)
         if isinstance(self._groupings[side], ValueLists):
             return value_lists.partial_of(keys, values)
         return partial_of(keys | {"value": values}, {}, {})

@@ -9,6 +9,7 @@ import pyarrow.compute as pc
 import pytest
 
 from common.errors import TableLimitError
+from common.query.arrow.columns import without_nulls
 from common.query.cost import TimeBudget
 from common.query.parser import parse_table
 from common.query.schema import Schema, Timeframe
@@ -103,7 +104,7 @@ def test_nulls_are_dropped_from_any_slice_even_if_they_hide_bytes():
     texts = pa.array([None, "", "ab", None, "é", None])
     hiding = pa.Array.from_buffers(pa.string(), 6, [pa.py_buffer(b"\x12"), *texts.buffers()[1:]])
     for column in (whole[start:stop] for whole in (texts, hiding) for stop in range(7) for start in range(stop)):
-        assert column.drop_null() == grouping.without_nulls(column, pc.indices_nonzero(column.is_valid()))
+        assert column.drop_null() == without_nulls(column, pc.indices_nonzero(column.is_valid()))
 
 
 @pytest.mark.parametrize("limit", [0, 1, 10, 110])

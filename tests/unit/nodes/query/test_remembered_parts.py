@@ -78,8 +78,8 @@ async def test_another_time_step_or_topic_gets_its_own_answer():
         (total, {"topics": ("",)}, [6]),
         (total, {"step_ms": 2_000}, [101, 5]),
         (total, {"step_ms": 3_000}, [103, 3]),
-        ("| math now() - @time as age | stats max(age)", {"now_ms": NOW_MS + 5_000}, [5]),
-        ("| math now() - @time as age | stats max(age)", {"now_ms": NOW_MS + 9_000}, [9]),
+        ("| math now() - @time as age | stats max(age)", {"now_ms": NOW_MS + 5_000}, [5_000]),
+        ("| math now() - @time as age | stats max(age)", {"now_ms": NOW_MS + 9_000}, [9_000]),
     ]:
         assert [row[-1] for row in (await node.table(query, **options)).rows()] == numbers, options
 
