@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.arrow import quantities
+from common.query.arrow import quantities, strings
 from common.query.quantities import BLANKS
 from common.query.schema import Kind, SortKey
 from common.query.tree import EXACT_FLOATS

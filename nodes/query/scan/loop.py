@@ -47,7 +47,7 @@ for _module in pkgutil.iter_modules(reducers.__path__, f"{reducers.__name__}."):
     importlib.import_module(_module.name)  # registers its reducer
 
 
-class BatchOutcome(NamedTuple):
+class ScannedBatch(NamedTuple):
     """The result of `ParallelReducer.prepare`, and the ids or times of the messages that did not fit a stage."""
 
     result: object
@@ -148,11 +148,11 @@ class Scan:
         return not stages_of(self.reducer.request.search) and self.reducer.is_summarised(part)
 
     @hook
-    def prepare(self, batch: Batch, limits: ScanLimits) -> list[BatchOutcome]:
+    def prepare(self, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]:
         """All the work of a ParallelReducer on a batch, in any thread. The result may come in several pieces."""
         unmatched: list[pa.Array] = []
         reducer = cast("ParallelReducer[Any, object]", self.reducer)
-        return [BatchOutcome(reducer.prepare(self._after_stages(batch, limits, unmatched), limits), unmatched)]
+        return [ScannedBatch(reducer.prepare(self._after_stages(batch, limits, unmatched), limits), unmatched)]
 
     def _gains_by_division(self, snapshot: Snapshot) -> bool:
         """False if other nodes would only compete with the threads that filter here. They do help with a bucket."""
@@ -246,7 +246,7 @@ class Scan:
             return _Window(partial(reducer.add, staged), window.end, unmatched)
 
         # Calling a task either waits for a thread, or does the work itself.
-        tasks = deque[Callable[[], list[BatchOutcome]]]()
+        tasks = deque[Callable[[], list[ScannedBatch]]]()
         threaded_rows = 0
         for batch in window.batches:
             batch.caches_texts = not pool  # No message is decoded afterwards, but a costly scan cuts row groups.

@@ -24,7 +24,7 @@ from nodes.query.reducers.base import Reducer
 from nodes.query.reducers.pages import PageReducer
 from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.resources.limits import ScanLimits
-from nodes.query.scan.loop import BatchOutcome, Scan
+from nodes.query.scan.loop import Scan, ScannedBatch
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 
@@ -87,14 +87,14 @@ def _has_whole_part(scan: Scan, part: PartIndex) -> bool | None:
 
 
 @shortcut_for(Scan.prepare)
-def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[BatchOutcome] | None:
+def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch] | None:
     """Takes the pieces that lie within a batch, and computes the gaps between them."""
     question = _question_of(scan.reducer)
     part, rows = batch.index, batch.file_rows
     if not (question and part and rows):
         return None
 
-    def compute(gap: range) -> list[BatchOutcome]:
+    def compute(gap: range) -> list[ScannedBatch]:
         if not gap:
             return []
         computed = plain(Scan.prepare)(scan, batch.of_rows(gap), limits)
@@ -159,7 +159,7 @@ def _pieces_of(part: PartIndex, question: bytes) -> tuple[_Piece, ...]:
     return known.pieces if isinstance(known, _Pieces) else ()
 
 
-def _add_piece(part: PartIndex, question: bytes, rows: range, prepared: list[BatchOutcome], doubts: _Doubts) -> None:
+def _add_piece(part: PartIndex, question: bytes, rows: range, prepared: list[ScannedBatch], doubts: _Doubts) -> None:
     """Remember a result, unless it overlaps an earlier one, as the moving edge of a range does."""
     if any(piece.rows.start < rows.stop and rows.start < piece.rows.stop for piece in _pieces_of(part, question)):
         return
