@@ -15,6 +15,7 @@ from common.query.stages.base import Stage
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
+from common.query.steps import ALL_MS
 from common.query.tree import Compare
 from facade.logql.metrics.grid import RangeWindows
 
@@ -58,4 +59,8 @@ def _plan(
     if measured:
         stages = [Math(_NUMBER, measured), *fields, *stages, Where(Compare("weight", ">", "0"))]
     in_milliseconds = Math("start", Value("start"))
+    if len(windows.starts_ms) == 1:
+        # The range of the scan is the only bucket, which gets the start 0. Such a plan is the same at any time, so
+        # nodes can reuse their results when a dashboard refreshes.
+        return Plan((*stages, in_milliseconds), ALL_MS)
     return WindowPlan((*stages, in_milliseconds), windows.starts_ms.step, phases_ms=windows.phases_ms)

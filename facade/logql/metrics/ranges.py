@@ -224,7 +224,7 @@ class RangeFunction:
         labels = slice(1, 1 + series.identity.width)
         try:
             for row in self._source.rows(self._translation.search, *self._windows.bounds(), plan, self._pass_on):
-                bucket_ms = row[0]
+                bucket_ms = row[0] if len(starts_ms) > 1 else starts_ms[0]
                 is_in_window = (bucket_ms - starts_ms.start) % starts_ms.step < length_ms
                 if is_in_window:
                     number = math.nan if row[-2] is None else row[-2]  # None means that a sum has overflowed.

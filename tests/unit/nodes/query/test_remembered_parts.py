@@ -12,6 +12,7 @@ from nodes.storage.segments import results
 from nodes.storage.segments.cache import CacheBudget
 from nodes.storage.segments.results import ENTRY_BYTES, PROTECTED_S, RESULT_SHARE, ResultCache, ResultKey
 from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, search_of
+from tests.unit.nodes.query.test_shortcuts import HOUR_S, START_S, random_log
 
 pytestmark = pytest.mark.shortcuts
 
@@ -127,3 +128,16 @@ def test_a_full_cache_keeps_what_is_in_use_and_evicts_the_rest_later(monkeypatch
 
     assert list(map(cache.recall, (used, unused, new))) == ["result", None, "result"]
     assert cache.size_bytes == 2 * ENTRY_BYTES
+
+
+@pytest.mark.parametrize("route", ["query", "query_range"])
+def test_a_panel_that_refreshes_at_any_second_reads_no_file_again(route, searched):
+    query = 'sum by (app) (bytes_over_time({app="web"} |= "paid" [4h]))'
+    with random_log(0) as log:
+        log.push("web")
+        log.seal()
+        for now_s in (START_S + 3 * HOUR_S + 7, START_S + 3 * HOUR_S + 38):
+            searched.clear()
+            params = {"query": query, "time": now_s, "start": now_s - HOUR_S, "end": now_s, "step": 600}
+            assert log.http.simulate_get(f"/loki/api/v1/{route}", params=params).json["data"]["result"]
+    assert searched == []
