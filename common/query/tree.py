@@ -380,7 +380,10 @@ def subjects(condition: Condition) -> list[Subject]:
 
 
 def holds(condition: Condition, passes: Callable[[Term], bool]) -> bool:
-    """Evaluate a tree for one row, given the results of its terms. `nodes.query.evaluation.filters` does so for whole batches."""
+    """Evaluate a tree for one row, given the results of its terms.
+
+    `nodes.query.evaluation.filters` does so for whole batches.
+    """
     match condition:
         case And(operands):
             return all(holds(operand, passes) for operand in operands)

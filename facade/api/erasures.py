@@ -42,8 +42,12 @@ from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name, stored_name
 from facade import coding, problem
 from facade.api import erasure_records, json_body, matched_fields, middleware, query, responses, topics
+from facade.api.advisor import answers
+from facade.api.advisor.answers import SearchOutcome
+from facade.api.advisor.findings import (
+    hint_of,
+)
 from facade.api.documents import NO_STORE
-from facade.api.read import hints
 from facade.api.read.presenter import message_body
 from facade.api.schema import (
     ErasureByIds,
@@ -108,7 +112,7 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     matches = _find(client, wanted, context.timing, context.must_end)
     refusals = _refusals(client, tuple(matches.by_topic), context.timing)
     if body.confirm is False:
-        hint = hints.for_search(services, wanted, context.must_end, has_matches=bool(matches))
+        hint = hint_of(answers.for_search(services, wanted, SearchOutcome(bool(matches)), context.must_end))
         response.data = msgspec.json.encode(_preview(body, services, matches, refusals, request, hint=hint))
         return
 

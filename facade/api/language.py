@@ -11,7 +11,7 @@ from common.query.completion import complete
 from common.query.outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query
-from facade.api.read import suggestions
+from facade.api.advisor import suggestions
 from facade.api.services import Services
 
 

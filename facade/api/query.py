@@ -52,6 +52,7 @@ class Query:
         newest_first: descending order of ids.
         search: what the messages must have.
         given: the parameters, with `from` and `to` as absolute times, so that the next page has the same bounds.
+        sent: the parameters as they were sent, which are equal when a relative range is asked again.
         extras: those of EXTRAS that the client wants.
     """
 
@@ -62,6 +63,7 @@ class Query:
     search: Search = NO_SEARCH
     given: Parameters = field(default_factory=dict)
     extras: frozenset[str] = frozenset()
+    sent: Parameters = field(default_factory=dict, compare=False)
 
     def request(self, limit: int = PAGE_MESSAGES) -> Read:
         """The request to a node for the first of these messages."""
@@ -114,6 +116,7 @@ def parse(
         search=search(parameters, has_topics=has_topics, formats=formats),
         extras=extras(given),
         given={**parameters, **absolute_times},
+        sent=parameters,
     )
 
 

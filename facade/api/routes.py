@@ -23,13 +23,14 @@ from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope
 from facade import problem
 from facade.api import documents, erasures, language, searches, topics
+from facade.api.advisor import suggestions
 from facade.api.alerts import handlers as alerts
 from facade.api.alerts.schema import Alert, AlertList, AlertPreview, AlertRequest, AlertTest, MuteRequest, RetireRequest
 from facade.api.loki.routes import LOKI_IN_PATHS, LOKI_ROUTES
 from facade.api.page import PAGES
 from facade.api.query import EXTRAS, LIMIT
 from facade.api.read import handlers as read
-from facade.api.read import suggestions, table
+from facade.api.read import table
 from facade.api.read.compare import Comparison, Reference, compare_messages
 from facade.api.read.counts import PERCENTILES, SORT
 from facade.api.read.feed import WAIT_S

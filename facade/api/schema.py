@@ -145,6 +145,7 @@ class Advised(Struct, frozen=True, kw_only=True):
 
     hint: Hint | UnsetType = UNSET
     suggestion: Annotated[str, Meta(description="The last `q` with all its corrections")] | UnsetType = UNSET
+    suggestion_reasons: Annotated[str, Meta(description="`hint` without the suggestion itself")] | UnsetType = UNSET
     suggested_parameters: (
         Annotated[dict[str, str], Meta(description="What changes with it: `by`, `group`, `of` or `from`")] | UnsetType
     ) = UNSET

@@ -11,9 +11,11 @@ from common.formats.lines.catalog import FormatCatalog
 from common.protocol.alert_rules import Rule
 from common.query.loki.origins import Origin
 from common.topics import DEFAULT, Topics
+from facade.api.advisor.findings import (
+    Findings,
+)
 from facade.api.responses import MakeDocument, StreamSemaphore
 from facade.api.running import RunningQueries
-from facade.api.schema import Advised
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
 from facade.client.client import Client
@@ -51,7 +53,7 @@ class Services:
     topics: Mapping[str, TopicSettings]
     seen_fields: dict[tuple[Topics, str], str] = field(default_factory=dict)
     format_checks: dict[tuple[Topics, str], float] = field(default_factory=dict)
-    rule_advice: dict[Rule, tuple[float, Advised]] = field(default_factory=dict)
+    rule_advice: dict[Rule, tuple[float, Findings]] = field(default_factory=dict)
     destinations: Mapping[str, str] = field(default_factory=dict)
     queries: RunningQueries = field(default_factory=RunningQueries)
     access: Access = field(default_factory=Access)

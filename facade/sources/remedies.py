@@ -19,8 +19,8 @@ from common.formats.lines.matching import CompiledFormat
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import unwrapped
-from common.query.guesses.formats import format_stage
 from common.query.sources import COLLECTOR_HOST
+from common.query.stages.format import format_stage
 from facade.ingest.parsing.choice import FormatChoice
 from facade.ingest.parsing.reading import PLAIN_TEXT, Gain, LineReading, fitting_formats
 from facade.ingest.turns import checkpoint

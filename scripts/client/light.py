@@ -151,7 +151,7 @@ def _has_extras(client: Client) -> bool:
 
 
 def _can_run(suggestion: Suggestion) -> bool:
-    return sys.stdout.isatty() and not suggestion.is_table
+    return sys.stdout.isatty() and suggestion.may_run and not suggestion.is_table
 
 
 def _read_corrected(options: argparse.Namespace, suggestion: Suggestion) -> int:

@@ -258,5 +258,7 @@ def advice_of(search: Search) -> Json:
         "suggestion": str(search.suggestion),
         "suggested_parameters": search.suggestion.parameters,
         "suggestion_is_table": search.suggestion.is_table,
+        "suggestion_reasons": search.suggestion.reasons,
+        "run_suggestion": search.suggestion.may_run,
     }
     return {name: value for name, value in advice.items() if value}

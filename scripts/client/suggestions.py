@@ -8,6 +8,7 @@ from typing import Any, Self
 PROPERTIES = (
     "hint",
     "suggestion",
+    "suggestion_reasons",
     "suggested_parameters",
     "suggestion_is_table",
     "run_suggestion",
@@ -23,10 +24,15 @@ class Suggestion(str):
     Attributes:
         parameters: the URL parameters that change with it: `by`, `group`, `of` or `from`.
         is_table: it is a query for `Client.table`.
+        may_run: it keeps the meaning of what was typed, and may replace that. Otherwise only offer it.
+        hint, reasons: the server's explanation, with and without the query itself.
     """
 
     parameters: Mapping[str, str] = {}
     is_table = False
+    may_run = False
+    hint = ""
+    reasons = ""
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -34,6 +40,10 @@ class Suggestion(str):
         suggestion = cls(document.get("suggestion", ""))
         suggestion.parameters = document.get("suggested_parameters", {})
         suggestion.is_table = document.get("suggestion_is_table", False)
+        suggestion.may_run = document.get("run_suggestion", False)
+        if suggestion:
+            suggestion.hint = document.get("hint", "")
+            suggestion.reasons = document.get("suggestion_reasons", suggestion.hint)  # An older server sends none.
         return suggestion
 
 
@@ -42,7 +52,7 @@ NO_SUGGESTION = Suggestion()
 
 def reasons(hint: str, suggestion: Suggestion) -> str:
     """A hint or an error without the suggestion at its end, for a program that shows that in its own way."""
-    return hint.partition(f" Try: {suggestion}")[0] if suggestion else hint
+    return hint.replace(suggestion.hint, suggestion.reasons)
 
 
 def corrected_arguments(suggestion: Suggestion, options: Sequence[Option]) -> list[str]:

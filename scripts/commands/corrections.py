@@ -24,8 +24,8 @@ class CorrectionError(Exception):
 
 
 def run_instead(suggestion: Suggestion, hint: str) -> None:
-    """Raise CorrectionError if there is a suggestion, and a person reads the output."""
-    if not suggestion or not sys.stdout.isatty():
+    """Raise CorrectionError if the server allows running a suggestion, and a person reads the output."""
+    if not suggestion.may_run or not sys.stdout.isatty():
         return
     meta = click.get_current_context().meta
     if HAS_RUN not in meta and not any(option[0] in _CONTINUING for option in meta[OPTIONS]):

@@ -1,4 +1,7 @@
-"""The meaning of LogQL's stages, for one line. `nodes.query.evaluation.pushed` computes the usual ones for whole columns."""
+"""The meaning of LogQL's stages, for one line.
+
+`nodes.query.evaluation.pushed` computes the usual ones for whole columns.
+"""
 
 import functools
 from collections.abc import Callable, Iterable, Mapping

@@ -1,6 +1,8 @@
 """The stage `format`, which reads stored lines by a line format."""
 
 import functools
+import json
+import re
 import threading
 from collections.abc import Sequence
 from typing import Annotated, Self
@@ -112,3 +114,9 @@ def _compiled(name: str, keys: str, _thread: int) -> CompiledFormat:
         return CompiledFormat(name, msgspec.json.decode(keys, type=FormatDescription))
     except msgspec.DecodeError as error:
         raise ValueError(f"the description of the format is not valid: {error}") from error
+
+
+def format_stage(name: str) -> str:
+    """The text of the stage that applies a format."""
+    is_bare = re.fullmatch(r"[\w.-]+", name)
+    return f"format {name if is_bare else json.dumps(name, ensure_ascii=False)}"

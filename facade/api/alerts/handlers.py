@@ -21,11 +21,17 @@ from common.protocol.alerts import AlertReport
 from common.protocol.content import MESSAGE_BYTES
 from common.protocol.position import NOW
 from common.protocol.search import NO_SEARCH, Search, staged_of, upgraded_search
-from common.protocol.tables import Answer, Tabulated
 from common.telemetry.metrics import Timing
 from common.topics import is_within
 from facade.api import json_body, query, topics
-from facade.api.alerts import entries, mistakes, preview, validation, views
+from facade.api.advisor import rules as advisor
+from facade.api.advisor import suggestions
+from facade.api.advisor.findings import (
+    Correction,
+    Findings,
+    hint_of,
+)
+from facade.api.alerts import entries, preview, validation, views
 from facade.api.alerts.schema import (
     Alert,
     AlertDestination,
@@ -38,9 +44,6 @@ from facade.api.alerts.schema import (
     RetireRequest,
 )
 from facade.api.alerts.senders import Senders, WatchFacts
-from facade.api.alerts.warnings import recent_warning
-from facade.api.read import hints, omissions, suggestions, table, table_hints
-from facade.api.schema import Advised
 from facade.api.services import Services
 from facade.client import alerts, objects
 from facade.client.client import Client
@@ -72,9 +75,9 @@ def list_all(services: Services, request: falcon.Request, response: falcon.Respo
         if entry.rule and is_within(entry.rule.topics, services.client.topics)
     ]
     if request.get_header("Prefer") != MINIMAL:
-        unproven = [stored.entries[alert.name].rule for alert in listed if mistakes.is_unproven(alert)]
-        advice = mistakes.check_all(services, [*filter(None, unproven)], request.context.must_end)
-        listed = [_with_advice(alert, advice.get(alert.name, Advised())) for alert in listed]
+        unproven = [stored.entries[alert.name].rule for alert in listed if advisor.is_unproven(alert)]
+        advice = advisor.check_all(services, [*filter(None, unproven)], request.context.must_end)
+        listed = [_with_advice(alert, advice.get(alert.name, ())) for alert in listed]
     destinations = [AlertDestination(name, kind) for name, kind in services.destinations.items()]
     json_body.answer(response, AlertList(listed, destinations, address))
 
@@ -87,8 +90,8 @@ def get(services: Services, request: falcon.Request, response: falcon.Response, 
     retired = views.retired_groups(request, rule, stored.retirements.of(entry))
     alert = replace(alert, retired_groups=retired or msgspec.UNSET)
     if request.get_header("Prefer") != MINIMAL:  # The following warnings cost searches of the log.
-        warning = recent_warning(services.within(rule.topics), rule, request.context.must_end)
-        alert = _checked(services, request, alert, rule, warning)
+        recent = advisor.recent(services.within(rule.topics), rule, request.context.must_end)
+        alert = _checked(services, request, alert, rule, recent)
         if rule.kind is RuleKind.ABSENT:
             senders = _senders(services, request, entry, rule, stored, report=report)
             stopped = senders.stopped()
@@ -214,22 +217,12 @@ def show_preview(services: Services, request: falcon.Request, response: falcon.R
     if rule.kind is RuleKind.ABSENT:
         answer = replace(answer, senders=_survey(services, request, rule))
 
-    # The rule's query gets the hints that it would get as a table or as a search.
-    within = services.within(rule.topics)
     must_end = request.context.must_end
-    advice = mistakes.check(services, rule, must_end)
-    answer = replace(answer, suggestion=advice.suggestion)
-    if advice.suggestion:
-        hint = advice.hint
-    elif rule.plan:
-        question = table.parse({"q": rule.query}, has_topics=services.has_topics, formats=services.formats)
-        counted = Answer([Tabulated(rows=b"[]", messages=answer.matches)])
-        hint = table_hints.for_table(within, question.messages, question.table.plan, counted, must_end)
-    else:
-        wanted = query.Query(search=rule.search, given={"q": rule.query})
-        hint = hints.for_search(within, wanted, must_end, has_matches=answer.matches > 0)
-        hint = hint or hints.for_dimensions(within, rule.search, rule.by, must_end)
-    json_body.answer(response, replace(answer, hint=hint or _omission(services, request, rule) or msgspec.UNSET))
+    findings = advisor.check(services, rule, must_end)
+    suggestion = _suggestion_in(findings)
+    if not suggestion:
+        findings = advisor.for_preview(services, rule, answer.matches, must_end)
+    json_body.answer(response, replace(answer, suggestion=suggestion, hint=hint_of(findings) or msgspec.UNSET))
 
 
 def _survey(services: Services, request: falcon.Request, rule: Rule) -> AlertSenders:
@@ -256,24 +249,25 @@ def _senders(
     return Senders(services.client, rule, watch, request.context.timing, request.context.must_end)
 
 
-def _checked(services: Services, request: falcon.Request, alert: Alert, rule: Rule, warning: str = "") -> Alert:
-    """A rule with its suggestion, or else with `warning`, or else with any other hint about its query."""
-    advice = mistakes.check(services, rule, request.context.must_end) if mistakes.is_unproven(alert) else Advised()
-    if advice.suggestion:
-        return _with_advice(alert, advice)
-    return _with_warning(alert, warning or advice.hint or _omission(services, request, rule))
+def _checked(services: Services, request: falcon.Request, alert: Alert, rule: Rule, recent: Findings = ()) -> Alert:
+    """A rule with its suggestion, or else with the `recent` findings, or else with any other about its query."""
+    must_end = request.context.must_end
+    findings = advisor.check(services, rule, must_end) if advisor.is_unproven(alert) else ()
+    if not _suggestion_in(findings):
+        findings = recent or findings or advisor.omitted(services, rule, must_end)
+    return _with_advice(alert, findings)
 
 
-def _with_advice(alert: Alert, advice: Advised) -> Alert:
-    return _with_warning(replace(alert, suggestion=advice.suggestion), advice.hint or "")
+def _with_advice(alert: Alert, findings: Findings) -> Alert:
+    return _with_warning(replace(alert, suggestion=_suggestion_in(findings)), hint_of(findings))
+
+
+def _suggestion_in(findings: Findings) -> str | msgspec.UnsetType:
+    return next((finding.meant.query for finding in findings if isinstance(finding, Correction)), msgspec.UNSET)
 
 
 def _with_warning(alert: Alert, warning: str) -> Alert:
     return replace(alert, warning=f"{alert.warning or ''} {warning}".strip() or msgspec.UNSET)
-
-
-def _omission(services: Services, request: falcon.Request, rule: Rule) -> str:
-    return omissions.for_rule(services.within(rule.topics).client, rule.search, request.context.must_end)
 
 
 def _rule(services: Services, request: falcon.Request, name: str) -> Rule:

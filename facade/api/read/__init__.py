@@ -4,6 +4,5 @@ Most reads parse their parameters into a request, have the nodes scan the range,
 runs out of time answers with what it has, and with a cursor to continue or a note on what it left out. Messages are
 read either in the order of their ids, by a *cursor*, or in the order of their arrival, by a *position* (`feed`).
 
-A response may carry a *hint*: a sentence about a likely mistake in the query (`hints`), a value that a comparison could
-not read (`unreadable`), or messages that its author probably wanted too (`omissions`). A hint never changes the result.
+The hints and suggestions of a response come from `facade.api.advisor`.
 """

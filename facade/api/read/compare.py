@@ -18,7 +18,11 @@ from common.formats.lines.catalog import FormatCatalog
 from common.protocol.messages import Page, Read
 from common.telemetry.metrics import Timing
 from facade.api import query
-from facade.api.read import hints, suggestions
+from facade.api.advisor import answers, suggestions
+from facade.api.advisor.answers import SearchOutcome
+from facade.api.advisor.findings import (
+    members_of,
+)
 from facade.api.schema import Advised
 from facade.api.services import Services
 from facade.client.client import Client
@@ -103,10 +107,10 @@ def compare_messages(services: Services, request: falcon.Request, response: falc
         answer = compare(client, question, source, context.timing)
     finally:
         client.comparisons.release()
-    advice = hints.advice_for_search(
-        services, question.messages, context.must_end, has_matches=source.total.matches > 0
+    findings = answers.for_search(
+        services, question.messages, SearchOutcome(source.total.matches > 0), context.must_end
     )
-    response.data = msgspec.json.encode(replace(answer, **advice))
+    response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
 
 
 def parse(

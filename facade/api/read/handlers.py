@@ -13,7 +13,12 @@ from common.protocol.position import BEGINNING, NOW, PREFIX
 from common.protocol.search import stages_of
 from facade import coding
 from facade.api import query, responses, schema
-from facade.api.read import counts, events, feed, fields, hints, patterns, suggestions, unreadable
+from facade.api.advisor import answers, suggestions
+from facade.api.advisor.answers import SearchOutcome
+from facade.api.advisor.findings import (
+    members_of,
+)
+from facade.api.read import counts, events, feed, fields, patterns
 from facade.api.read.presenter import Presenter, message_body
 from facade.api.schema import EVENTS
 from facade.api.services import Services
@@ -76,145 +81,30 @@ def count_messages(services: Services, request: falcon.Request, response: falcon
     context = request.context
     question = counts.parse(request.params, has_topics=services.has_topics, formats=services.formats)
     answer, scan = counts.count(services.client, question, context.timing, context.must_end)
-
-    wanted = question.messages
-    has_matches = bool(answer.counts)
-    hint = _mistake(services, request, wanted, has_matches=has_matches, end=answer.next, is_readable=scan.is_readable)
-    field = question.request.of  # the numeric field of the statistics
-    if field and has_matches:
-        if not hint and not scan.is_readable:
-            hint = unreadable.for_statistics(services.client, wanted, field, context.must_end, answer.next)
-        is_last_response = not answer.next
-        if not hint and is_last_response and not any(step.stats for step in answer.counts):
-            hint = f"None of these messages has a number in the field {field}."
-    if not hint:
-        hint = _omission(
-            services, request, wanted, has_matches=has_matches, end=answer.next, omits_nothing=scan.omits_nothing
-        )
-    lacks_values = _lacks_values(question, answer)
-    advice = _suggestion(
-        services, request, wanted, hint, has_matches=has_matches, end=answer.next, lacks_values=lacks_values
-    )
-    response.data = msgspec.json.encode(replace(answer, **advice))
+    outcome = SearchOutcome(bool(answer.counts), answer.next, scan.is_readable, scan.omits_nothing)
+    findings = answers.for_count(services, request.params, question, answer, outcome, must_end=context.must_end)
+    response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
 
 
 @suggestions.corrects_errors
 def list_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     wanted, survey, top = fields.parse(request.params, has_topics=services.has_topics, formats=services.formats)
     answer = fields.survey(services.client, survey, top, request.context.timing, request.context.must_end)
-    advice = _advice(services, request, wanted, has_matches=answer.messages > 0)
-    response.data = msgspec.json.encode(replace(answer, **advice))
+    findings = answers.for_search(services, wanted, SearchOutcome(answer.messages > 0), request.context.must_end)
+    response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
 
 
 @suggestions.corrects_errors
 def list_patterns(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     question = patterns.parse(request.params, has_topics=services.has_topics, formats=services.formats)
     answer = patterns.PatternSearch(services.client, request.context.timing, request.context.must_end).answer(question)
-    advice = _advice(services, request, question.messages, has_matches=answer.messages > 0 or answer.approximate)
-    response.data = msgspec.json.encode(replace(answer, **advice))
+    outcome = SearchOutcome(answer.messages > 0 or answer.approximate)
+    findings = answers.for_search(services, question.messages, outcome, request.context.must_end)
+    response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
 
 
 def _presenter(services: Services, wanted: query.Query) -> Presenter:
     return Presenter(services.client.scheduler, wanted.extras, wanted.search, services.default_topic)
-
-
-def _advice(
-    services: Services,
-    request: falcon.Request,
-    wanted: query.Query,
-    *,
-    has_matches: bool,
-    end: str | None = None,
-    is_readable: bool = False,
-    omits_nothing: bool = False,
-) -> suggestions.Advice:
-    """The hint and suggestion of a response, about a mistake in the query or else about messages that it leaves out.
-
-    `end` is the cursor of the next response; None in the last one. `is_readable` and `omits_nothing` say that the nodes
-    have already ruled out unreadable values and omissions, which saves a search for them.
-    """
-    hint = _mistake(services, request, wanted, has_matches=has_matches, end=end, is_readable=is_readable)
-    hint = hint or _omission(services, request, wanted, has_matches=has_matches, end=end, omits_nothing=omits_nothing)
-    return _suggestion(services, request, wanted, hint, has_matches=has_matches, end=end)
-
-
-def _suggestion(
-    services: Services,
-    request: falcon.Request,
-    wanted: query.Query,
-    hint: str,
-    *,
-    has_matches: bool,
-    end: str | None,
-    lacks_values: bool = False,
-) -> suggestions.Advice:
-    """The suggestion with its own hint, or else `hint`. Only the first and the last response look for one."""
-    if _is_in_the_middle(wanted, end):
-        return {"hint": hint} if hint else {}
-    is_partial = end or not {"after", "position", "since"}.isdisjoint(wanted.given)
-    return suggestions.for_answer(
-        services,
-        suggestions.parameters_of(request),
-        hint,
-        request.context.must_end,
-        has_matches=None if is_partial and not has_matches else has_matches,
-        lacks_values=lacks_values,
-    )
-
-
-def _lacks_values(question: counts.Question, answer: schema.Counts) -> bool:
-    """True if no match has a field that they are grouped by, or if some lack one that has a derived form."""
-    messages = sum(step.messages for step in answer.counts)
-    for index, name in enumerate(question.request.by[:1] or question.request.group):
-        groups = (group for step in answer.counts for group in step.groups or ())
-        having = sum(group.messages for group in groups if group.values[index] is not None)
-        having += sum(sum(step.by.values()) for step in answer.counts if step.by)
-        if having < messages and (not having or name in ("service", "host", "level")):
-            return True
-    return False
-
-
-def _mistake(
-    services: Services,
-    request: falcon.Request,
-    wanted: query.Query,
-    *,
-    has_matches: bool,
-    end: str | None,
-    is_readable: bool,
-) -> str:
-    """The hint for a mistake in a query. Only the first and the last response check for missing fields."""
-    must_end = request.context.must_end
-    if _is_in_the_middle(wanted, end):
-        hint = hints.for_text(wanted)
-    else:
-        hint = hints.for_query(services, wanted, must_end, has_matches=has_matches)
-    if not (hint or is_readable):
-        hint = unreadable.for_comparisons(services.client, wanted, must_end, end)
-    return hint
-
-
-def _omission(
-    services: Services,
-    request: falcon.Request,
-    wanted: query.Query,
-    *,
-    has_matches: bool,
-    end: str | None,
-    omits_nothing: bool,
-) -> str:
-    """The hint for what a query leaves out. Only the first and the last response look for that."""
-    if _is_in_the_middle(wanted, end):
-        return ""
-    must_end = request.context.must_end
-    return hints.for_omissions(
-        services, wanted, must_end, has_matches=has_matches, end=end, omits_nothing=omits_nothing
-    )
-
-
-def _is_in_the_middle(wanted: query.Query, end: str | None) -> bool:
-    """True for a response that continues an earlier one, and that a later one continues."""
-    return bool(end) and "after" in wanted.given
 
 
 def _from_position(
@@ -269,10 +159,11 @@ def _from_position(
     wanted = query.Query(search=reader.search, given=request.params)
     # Only a reader's first request gets the hints that cost requests to the nodes, because it may poll often.
     if position in (BEGINNING, NOW):
-        advice = _advice(services, request, wanted, has_matches=bool(messages))
+        advice = members_of(
+            answers.for_search(services, wanted, SearchOutcome(bool(messages)), request.context.must_end)
+        )
     else:
-        hint = suggestions.for_spelling(services, query.as_list(request.params.get("q", []))) or hints.for_text(wanted)
-        advice = {"hint": hint} if hint else {}
+        advice = members_of(answers.for_poll(services, wanted))
     unmatched = reader.unmatched if stages_of(reader.search) else msgspec.UNSET
     answer = schema.MessagePage(messages, following, page.more, page.truncated or msgspec.UNSET, unmatched, **advice)
     response.data = msgspec.json.encode(answer)
@@ -306,15 +197,8 @@ def _page(services: Services, request: falcon.Request, response: falcon.Response
         page = responses.fill_page(scan, limit, context.must_end) if wanted.search else next(scan)
     response.set_header("X-Logging-Node", page.node)
     messages = list(_presenter(services, wanted).bodies(page.entries))
-    advice = _advice(
-        services,
-        request,
-        wanted,
-        has_matches=bool(messages),
-        end=page.next,
-        is_readable=scan.is_readable,
-        omits_nothing=scan.omits_nothing,
-    )
+    outcome = SearchOutcome(bool(messages), page.next, scan.is_readable, scan.omits_nothing)
+    advice = members_of(answers.for_search(services, wanted, outcome, context.must_end))
     answer = schema.MessagePage(messages, page.next, unmatched=scan.unmatched(page.next), **advice)
     response.data = msgspec.json.encode(answer)
     if page.next:

@@ -25,7 +25,11 @@ from common.query import parser
 from common.query.plan import combined
 from common.telemetry.metrics import Timing
 from facade.api import query, responses
-from facade.api.read import hints, suggestions
+from facade.api.advisor import answers, suggestions
+from facade.api.advisor.answers import SearchOutcome
+from facade.api.advisor.findings import (
+    members_of,
+)
 from facade.api.schema import Advised
 from facade.api.services import Services
 from facade.client.scans import DividedScan
@@ -111,8 +115,8 @@ def list_sources(services: Services, request: falcon.Request, response: falcon.R
     selection = {name: value for name, value in request.params.items() if name != "top"}
     wanted = query.parse(selection, has_topics=services.has_topics, formats=services.formats)
     answer = SourceSurvey(services, wanted, context.timing, context.must_end).answer(top)
-    advice = hints.advice_for_search(services, wanted, context.must_end, has_matches=answer.messages > 0)
-    response.data = msgspec.json.encode(replace(answer, **advice))
+    findings = answers.for_search(services, wanted, SearchOutcome(answer.messages > 0), context.must_end)
+    response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
 
 
 class SourceSurvey:

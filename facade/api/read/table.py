@@ -17,12 +17,13 @@ from common.formats.lines.catalog import FormatCatalog
 from common.protocol.search import NO_SEARCH, TOO_LONG, TREE_CHARACTERS, Search, staged_of, stages_of
 from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
 from common.query.parser import TableQuery, parse_table
-from common.query.plan import SEARCH_STAGES, StagedQuery, combined, stored_subjects
-from common.query.stages.limit import Limit
-from common.query.stages.where import Where
+from common.query.plan import SEARCH_STAGES, StagedQuery, combined
 from common.query.tree import EVERYTHING
 from facade.api import query, topics
-from facade.api.read import suggestions, table_hints
+from facade.api.advisor import answers, suggestions
+from facade.api.advisor.findings import (
+    members_of,
+)
 from facade.api.read.handlers import stream
 from facade.api.responses import CHUNK_BYTES
 from facade.api.schema import TableBody
@@ -156,24 +157,7 @@ def _without_rows(
         approximate=[name for name in columns if name in caveats.approximate] or UNSET,
         unmatched=caveats.unmatched if caveats.unmatched or stages_of(question.request.search) else UNSET,
         rows=[],
-        **_advice(services, question, given, answer, must_end),
-    )
-
-
-def _advice(
-    services: Services, question: TableQuestion, given: query.Parameters, answer: Answer, must_end: Callable[[], bool]
-) -> suggestions.Advice:
-    plan = question.table.plan
-    hint = table_hints.for_table(services, question.messages, plan, answer, must_end)
-    step = str(given.get("step") or "all")
-    if not hint and step != "all" and query.step(step) != plan.step_ms:
-        hint = f"The step {step} is ignored, because the query has its own in bin(…)."
-    # A plan that keeps all its rows shows a message without the field as null. Any other may hide it.
-    lacks_values = not {"service", "host"}.isdisjoint(stored_subjects(plan.stages)) and (
-        any(isinstance(stage, Limit | Where) for stage in plan.stages) or b"null" in answer.pages[-1].json_rows()
-    )
-    return suggestions.for_answer(
-        services, given, hint, must_end, has_matches=answer.messages > 0, reads_stages=True, lacks_values=lacks_values
+        **members_of(answers.for_table(services, given, question.messages, plan, answer, must_end=must_end)),
     )
 
 

@@ -71,7 +71,6 @@ class Feed {
     this.loaded = false;
     this.error = "";
     this.errorPosition = undefined; // in the query
-    this.serverErrorsHint = ""; // its part about 5xx lines that the query leaves out
     this.hint = ""; // about a likely mistake in the query
     this.serverErrorsHint = ""; // its part about 5xx lines that the query leaves out
     this.locked = false;

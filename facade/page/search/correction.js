@@ -46,7 +46,7 @@ export function useCorrection(view, go) {
     if (answer.messages?.length && !answer.run_suggestion) {
       setCorrection({ search: outline.typed, offer: { ...answer, suggestion: answer.suggestion ?? outline.stored } });
       latest.current.go({ search: outline.typed });
-    } else if (answer.suggestion && answer.suggestion !== text) {
+    } else if (answer.run_suggestion && answer.suggestion !== text) {
       run(answer, text, outline.typed);
     } else {
       setCorrection(null);

@@ -31,6 +31,15 @@ def test_a_typed_guess_is_corrected_and_can_be_searched_literally(strict_page, l
         expect(page.locator(".total b")).to_have_text("0")
 
 
+def test_a_guess_whose_meaning_is_in_doubt_is_only_offered(strict_page, log):
+    page = strict_page
+    page.goto(url(log))
+    for typed, meant in (("code:502", "status=502"), ("index=security charge | where took>500", "> charge")):
+        search(page, typed)
+        expect(page.locator(".correction")).to_contain_text(f"Did you mean {meant}")
+        expect(page.get_by_role("searchbox")).to_have_value(typed)
+
+
 def test_a_link_runs_as_it_is_and_offers_the_suggestion(strict_page, log):
     page = strict_page
     page.goto(url(log, q="level:error"))

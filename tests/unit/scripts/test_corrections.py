@@ -50,6 +50,14 @@ def test_a_pipe_gets_the_literal_answer_and_a_terminal_the_corrected_one(run, pr
 
 
 @both_programs
+def test_a_terminal_is_only_offered_a_correction_whose_meaning_is_in_doubt(run, program):
+    shown = run("read index=security payment", program, at_terminal=True)
+    assert "payment" not in shown.out
+    assert "try: threefold" in shown.err
+    assert 1 == shown.err.count("payment")  # The hint does not repeat the query.
+
+
+@both_programs
 def test_a_query_with_matches_is_only_offered_its_correction(run, program):
     shown = run("read -- -level:error", program, at_terminal=True)
     assert "payment 9" in shown.out

@@ -18,7 +18,8 @@ from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
-from facade.api.alerts import bounded, handlers, new_kinds, preview, senders, warnings
+from facade.api.advisor import rules as advisor
+from facade.api.alerts import bounded, handlers, new_kinds, preview, senders
 from facade.api.alerts.senders import WatchFacts
 from facade.auth.access import Access
 from facade.client import alerts, objects
@@ -936,7 +937,7 @@ def test_a_retirement_warns_of_a_typo_only_if_its_group_is_not_among_those_that_
 def test_a_rule_is_shown_although_the_search_for_its_warnings_fails(api, monkeypatch):
     api("PUT", "/a", {"query": "| stats max(took) as m", "window": "1m", "notify": "ops"})
     for error in (UnavailableError(MESSAGES, "down"), CostlyQueryError("slow")):
-        monkeypatch.setattr(warnings, "DividedScan", Mock(side_effect=error))
+        monkeypatch.setattr(advisor, "DividedScan", Mock(side_effect=error))
 
         assert 200 == api("GET", "/a").status_code
 

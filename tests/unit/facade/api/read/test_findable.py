@@ -11,7 +11,7 @@ from common.protocol.content import Message
 from common.protocol.search import Matcher, Search
 from common.query.cost import TimeBudget
 from common.query.parser import parse
-from facade.api.read import omissions
+from facade.api.advisor import omissions
 from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
 from nodes.query.watches.matching import matches_of
 from nodes.storage.batch import MessageBatch

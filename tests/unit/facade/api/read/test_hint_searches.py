@@ -13,7 +13,11 @@ from common.protocol.content import Message, canonical
 from common.protocol.messages import Page, Surveyed
 from common.protocol.summaries import SentSummary
 from facade.api import query
-from facade.api.read import hints, lookups, omissions, table, table_hints, unreadable
+from facade.api.advisor import answers, lookups, omissions, screening, unreadable
+from facade.api.advisor.findings import FieldUse, hint_of
+from facade.api.advisor.missing import field as missing_field
+from facade.api.advisor.missing import field_of_plan
+from facade.api.read import table
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 from tests.unit.facade.api.read.scripted import ScriptedNode
 
@@ -55,7 +59,7 @@ def asked(q, **parameters):
 
 
 def missing(services, *names, must_end=bool, **parameters):
-    return hints.for_missing_field(services, query.parse(parameters), names, must_end)
+    return hint_of(missing_field(services, query.parse(parameters), names, FieldUse.STAGE, must_end))
 
 
 def leaves_after_one_request(services):
@@ -75,26 +79,26 @@ def leaves_after_one_request(services):
     ],
 )
 def test_a_likely_mistake_gets_its_advice(q, advice):
-    assert advice in hints.for_text(asked(q))
+    assert advice in hint_of(answers.for_text(asked(q)))
 
 
 @pytest.mark.parametrize("q", ['"status:500"', 'status:500 "status:500"', "-localhost:8080", "other(path)>5"])
 def test_a_query_that_may_mean_what_it_says_gets_no_hint(q):
-    assert hints.for_text(asked(q)) == ""
+    assert answers.for_text(asked(q)) == []
 
 
 def test_a_range_of_one_millisecond_does_not_end_before_it_starts():
     start = ids.text_of_ms(BEGIN_MS)
 
-    assert hints.for_text(query.parse({"from": start, "to": ids.text_of_ms(BEGIN_MS + 1)})) == ""
-    assert hints.for_text(query.parse({"to": start})) == ""
-    assert "ends before" in hints.for_text(query.parse({"from": start, "to": ids.text_of_ms(BEGIN_MS - 1)}))
+    assert answers.for_text(query.parse({"from": start, "to": ids.text_of_ms(BEGIN_MS + 1)})) == []
+    assert answers.for_text(query.parse({"to": start})) == []
+    assert "ends before" in hint_of(answers.for_text(query.parse({"from": start, "to": ids.text_of_ms(BEGIN_MS - 1)})))
 
 
 def test_a_dimension_stands_for_its_stored_field_or_for_none():
     names = ["host", "@shape(path)", "@host", "@pattern", "@level", "@time"]
 
-    assert list(hints.fields_behind(names)) == ["host", "path"]
+    assert list(screening.fields_behind(names)) == ["host", "path"]
 
 
 # Missing fields
@@ -200,13 +204,13 @@ def test_with_declared_topics_a_field_named_topic_probably_means_them(facade, na
 def test_only_stored_fields_that_the_matches_do_not_prove_are_looked_up(facade, q, has_matches, name):
     services = facade(NOTHING)
 
-    hint = hints.for_query(services, asked(q), bool, has_matches=has_matches)
+    hint = hint_of(answers.for_names(services, asked(q), bool, has_matches=has_matches))
 
     assert f"field {name}." in hint if name else services.client.requests == []
 
 
 def test_a_missing_field_is_named_without_a_search_of_the_texts(facade):
-    assert "quote it" in hints.for_query(facade(NOTHING), asked("user=eve"), bool, has_matches=False)
+    assert "quote it" in hint_of(answers.for_names(facade(NOTHING), asked("user=eve"), bool, has_matches=False))
 
 
 @pytest.mark.parametrize(
@@ -216,15 +220,18 @@ def test_a_missing_field_is_named_without_a_search_of_the_texts(facade):
 def test_a_table_explains_why_its_field_may_be_missing(facade, q, advice):
     question = table.parse({"q": q})
 
-    assert advice in table_hints.for_missing_field(facade(NOTHING), question.messages, question.table.plan, bool)
+    assert advice in hint_of(field_of_plan(facade(NOTHING), question.messages, question.table.plan, bool))
 
 
 # Omissions
 
 
-def omitted(services, q, *, must_end=bool, has_matches=False, omits_nothing=False, **parameters):
-    wanted = asked(q, **parameters)
-    return hints.for_omissions(services, wanted, must_end, has_matches=has_matches, omits_nothing=omits_nothing)
+def omitted(services, q, *, must_end=bool, has_matches=False, **parameters):
+    return hint_of(omissions.for_search(services.client, asked(q, **parameters), must_end, has_matches=has_matches))
+
+
+def advised(services, wanted, **outcome):
+    return hint_of(answers.for_search(services, wanted, answers.SearchOutcome(has_matches=True, **outcome), bool))
 
 
 def test_an_omission_gets_only_the_advice_that_applies_to_its_example(facade):
@@ -243,7 +250,7 @@ def test_an_omission_gets_only_the_advice_that_applies_to_its_example(facade):
 def test_the_newest_page_looks_for_omissions_only_near_its_own_messages(facade, order, is_limited):
     services = facade(found(status=500))
 
-    assert "5xx" in hints.for_omissions(services, asked("level=error", order=order), bool, has_matches=True, end=NOW_ID)
+    assert "5xx" in advised(services, asked("level=error", order=order), end=NOW_ID)
 
     [request] = services.client.requests
     assert request.after == (ids.first_id(ids.time_ms(NOW_ID) - 3_600_000) if is_limited else "")
@@ -261,16 +268,16 @@ def test_a_search_with_matches_spends_only_one_request_on_omissions(facade, has_
 
 
 def test_a_reply_that_omits_nothing_saves_the_search_for_omissions_only_without_a_cursor(facade):
-    assert omitted(facade(found(status=500)), "level=error", omits_nothing=True) == ""
-    assert "5xx" in omitted(facade(found(status=500)), "level=error", omits_nothing=True, after=NOW_ID)
+    assert advised(facade(found(status=500)), asked("level=error"), omits_nothing=True) == ""
+    assert "5xx" in advised(facade(found(status=500)), asked("level=error", after=NOW_ID), omits_nothing=True)
 
 
 def test_a_search_that_can_omit_nothing_costs_no_request(facade):
     services = facade()
 
     assert omitted(services, "disk") == ""
-    assert omitted(services, "", **{"field.user": "eve"}) == ""
-    assert omissions.for_rule(services.client, asked("level=error").search, bool) == ""
+    assert advised(services, asked("", **{"field.user": "eve"})) == ""
+    assert omissions.for_rule(services.client, asked("level=error").search, bool) == []
     assert services.client.requests == []
 
 
@@ -285,7 +292,7 @@ def test_the_search_for_omissions_ends_when_the_client_has_left(facade):
 @pytest.mark.parametrize("error", [FAILURE, CostlyQueryError("too costly")])
 def test_a_hint_whose_search_fails_is_left_out(facade, error):
     assert omitted(facade(error), "level=error") == ""
-    assert unreadable.for_comparisons(facade(error).client, asked("v>1"), bool) == ""
+    assert unreadable.for_comparisons(facade(error).client, asked("v>1"), bool) == []
 
 
 def test_a_hint_whose_search_would_be_too_long_is_left_out(facade, monkeypatch):
@@ -293,12 +300,12 @@ def test_a_hint_whose_search_would_be_too_long_is_left_out(facade, monkeypatch):
     monkeypatch.setattr(unreadable, "TREE_CHARACTERS", 1)
 
     assert omitted(facade(found(status=500)), "level=error") == ""
-    assert unreadable.for_comparisons(facade(found(v="fast")).client, asked("v>1"), bool) == ""
+    assert unreadable.for_comparisons(facade(found(v="fast")).client, asked("v>1"), bool) == []
 
 
 def test_a_comparison_of_ranges_warns_of_unreadable_values_and_of_omissions(facade):
-    assert "fast" in hints.for_search(facade(found(v="fast"), found()), asked("v>1"), bool, has_matches=True)
-    assert "5xx" in hints.for_search(facade(found(status=500)), asked("level=error"), bool, has_matches=True)
+    assert "fast" in advised(facade(found(v="fast"), found()), asked("v>1"))
+    assert "5xx" in advised(facade(found(status=500)), asked("level=error"))
 
 
 # Unreadable values
@@ -307,16 +314,15 @@ def test_a_comparison_of_ranges_warns_of_unreadable_values_and_of_omissions(faca
 def test_the_newest_unreadable_value_is_named_however_many_replies_that_takes(facade):
     services = facade(NOTHING_YET, found(v="fast"))
 
-    assert "fast" in unreadable.found_in(services.client, asked("v>1"), bool)
+    assert "fast" in hint_of(unreadable.for_comparisons(services.client, asked("v>1"), bool))
     assert services.client.requests[0].newest_first
 
 
 def test_a_search_that_runs_out_of_time_says_what_it_has_not_checked(facade, monkeypatch):
     monkeypatch.setattr(unreadable, "SEARCH_S", 0)
 
-    assert ids.time_text(NOW_ID) in unreadable.for_comparisons(facade(NOTHING_YET).client, asked("v>1"), bool)
-    assert unreadable.for_comparisons(facade(NOTHING).client, asked("v>1"), bool) == ""
-    assert unreadable.found_in(facade(NOTHING_YET).client, asked("v>1"), bool) == ""
+    assert ids.time_text(NOW_ID) in hint_of(unreadable.for_comparisons(facade(NOTHING_YET).client, asked("v>1"), bool))
+    assert unreadable.for_comparisons(facade(NOTHING).client, asked("v>1"), bool) == []
 
 
 def test_the_search_for_unreadable_values_ends_when_the_client_has_left(facade):
@@ -329,13 +335,13 @@ def test_the_search_for_unreadable_values_ends_when_the_client_has_left(facade):
 
 
 def test_an_example_that_the_facade_can_read_gives_no_hint(facade):
-    assert unreadable.for_comparisons(facade(found(v=5)).client, asked("v>1"), bool) == ""
+    assert unreadable.for_comparisons(facade(found(v=5)).client, asked("v>1"), bool) == []
 
 
 def test_a_query_without_comparisons_needs_no_search_for_unreadable_values(facade):
     node = facade().client
 
-    assert unreadable.for_comparisons(node, asked('disk | extract "<a>" | a=1'), bool) == ""
+    assert unreadable.for_comparisons(node, asked('disk | extract "<a>" | a=1'), bool) == []
     assert node.requests == []
 
 
@@ -352,7 +358,7 @@ def test_only_the_range_that_a_response_has_covered_is_checked(facade):
 
 @pytest.mark.parametrize(("value", "advice"), [("250ms", "sum(seconds(v))"), ("2KB", "sum(bytes(v))"), ("n/a", "")])
 def test_statistics_that_skip_a_value_name_the_function_that_reads_its_unit(facade, value, advice):
-    hint = unreadable.for_statistics(facade(found(v=value)).client, asked(""), "v", bool, None)
+    hint = hint_of(unreadable.for_statistics(facade(found(v=value)).client, asked(""), "v", bool, None))
 
     assert value in hint
     assert advice in hint if advice else "sum(" not in hint

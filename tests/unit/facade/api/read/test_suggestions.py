@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from common.query.guesses import names, rewrites
-from facade.api.read import lookups
+from facade.api.advisor import lookups, suggestions
+from facade.api.advisor.guesses import names, rewrites
 from scripts.launcher.processes import ROOT
 
 RECORDS = [
@@ -25,6 +25,7 @@ RECORDS = [
     {"_msg": "connection not found at db:5432 for rhost=10.0.0.7 (user:ann, exit code -9", "app": "shop"},
 ]
 ROWS = [*rewrites.WHOLE_QUERY, *rewrites.STAGES, *rewrites.CONDITIONS, *rewrites.COLUMNS]
+# A suggestion after ⇒ is run, and one after ≈ is only offered.
 GUESSES = r"""
 service:nginx @http.status_code:>=500 ⇒ @service=nginx status>=500
 source:api status:(error OR warn) ⇒ @service=api level=(error, warn)
@@ -32,32 +33,32 @@ source:api status:(error OR warn) ⇒ @service=api level=(error, warn)
 status:[500 TO 599] AND NOT path:\/a ⇒ (status>=500 status<=599) AND NOT path=/a
 status:(4xx OR 5xx) ⇒ status=(4*, 5*)
 message:"disk full" and level: error ⇒ "disk full" AND level=error
-path:pay @duration_ms:>1s ⇒ path=*pay* took_ms>1000
+path:pay @duration_ms:>1s ≈ path=*pay* took_ms>1000
 level:error db:5432 ⇒ level=error db:5432
 service!=api ⇒ @service!=api
 levl>=error ⇒ level>=error
 request_time > 500ms ⇒ request_time>0.5
 staus = 5xx or level = 'error' ⇒ status=5* OR level="error"
-status not in (200, 404) ⇒ status!=(200, 404)
-no such file or directory ⇒ "no such file or directory"
-user not in sudoers ⇒ "user not in sudoers"
-not found, computing it ⇒ "not found, computing it"
-lease not held anymore ⇒ "lease not held anymore"
-KeyError: 'bank' ⇒ KeyError: "bank"
+status not in (200, 404) ≈ status!=(200, 404)
+no such file or directory ≈ "no such file or directory"
+user not in sudoers ≈ "user not in sudoers"
+not found, computing it ≈ "not found, computing it"
+lease not held anymore ≈ "lease not held anymore"
+KeyError: 'bank' ≈ KeyError: "bank"
 @shape(path)!=(a,b) ⇒ (@shape(path)!=a @shape(path)!=b)
 service:shpo ⇒ @service=shop
-service:nginx latency>1s ⇒ @service=nginx request_time>1
-service:shop latency>1s ⇒ @service=shop latency>1s
+service:nginx latency>1s ≈ @service=nginx request_time>1
+service:shop latency>1s ≈ @service=shop latency>1s
 | stats latest(_time) ⇒ | stats last(@time)
 timeout not cron ⇒ timeout NOT cron
-level>=error | where took > 500 ⇒ > level>=error | where took_ms>500
+level>=error | where took > 500 ≈ > level>=error | where took_ms>500
 {job="nginx"} != "x" |~ `\d+` | json | status >= 500 ⇒ @service=nginx -"x" msg~"\d+" status>=500
 {service_name=~".+"} | detected_level=~"error|fatal" ⇒ level=(error, fatal)
 sum by (service) (count_over_time({level="error"}[1h])) ⇒ level=error | stats count() as count by @service
 topk(3, sum(rate({app="a"} | json [5m])) by (path)) ⇒ app=a | stats rate() as rate by path | sort rate desc | limit 3
-quantile_over_time(0.95, {app="api"} | unwrap took_ms [5m]) ⇒ @service=api | stats p95(took_ms) as value by bin(5m)
+quantile_over_time(0.95, {app="api"} | unwrap took_ms [5m]) ≈ @service=api | stats p95(took_ms) as value by bin(5m)
 _time:5m | stats by (_time:1m) count() n | sort by (n desc) ⇒ | stats count() as n by bin(1m) | sort by (n desc)
-index=main sourcetype=nginx | stats count by uri | head ⇒ @service=nginx | stats count by path | limit 10
+index=main sourcetype=nginx | stats count by uri | head ≈ @service=nginx | stats count by path | limit 10
 | stats count if (5xx) by service | sort service ⇒ | stats count if (status=5*) by @service | sort @service
 disk | table _time host message ⇒ disk | fields @time, @host, msg
 select * from logs where message like '%disk%' order by ts desc limit 5; ⇒ "disk" | sort @time desc | limit 5
@@ -66,6 +67,53 @@ select date_trunc('hour', ts) as h, avg(took_ms) from logs group by 1 ⇒ | stat
 select distinct path from logs ⇒ | stats count() as count by path
 (user:ann, exit ⇒ "(user:ann, exit"
 exit code -9 ⇒ "exit code -9"
+"""
+LOOKALIKES = [
+    {"_msg": "disk time-out uid=12", "app": "card", "user": "joanna", "path": "/api/pay", "status": 502, "port": 5432},
+    {"_msg": "done", "app": "shop", "user": "bob", "source": "stdout", "client_ip": "::1", "id": 7, "took_ms": 9},
+]
+MEANINGS = r"""
+user:bo* ⇒ user=bo*
+user:bo? ≈ user=bo?
+path:pay ⇒ path=*pay*
+user:ann ≈ user=*ann*
+user:/jo.*/ ⇒ user~"jo.*"
+user:/an.*/ ≈ user~"an.*"
+user like 'b%' ⇒ user=b*
+user like 'b_b' ≈ user=b_b
+user:"b*" ≈ user="b"*
+port:5?? ≈ port=5*
+message:bob ≈ bob
+uid=1 ≈ "uid=1"
+user:(b* AND NOT bo) ⇒ (user=b* AND NOT user=bo)
+user:(bob eve) ≈ user=(bob, eve)
++disk done ≈ disk done
+id:7 (disk OR done) ⇒ id=7 (disk OR done)
+id:7 disk OR done ≈ id=7 disk OR done
+id:7 TERM(done) ≈ id=7 TERM(done)
+user rlike 'b' ≈ user rlike "b"
+user <> 'bob' ⇒ user!="bob"
+status <> 200 ≈ status!=200
+select * from shop where id = 7 ≈ id=7
+where user = path ≈ user=path
+index=security disk ≈ disk
+index=main latest=-1h ≈ latest=-1h
+{path=~".+"} ⇒ path=*
+{path=~"/a|"} ≈ path~"^(/a|)$"
+{app="$app"} ≈ app="$app"
+disk | grep 'a\|b' ⇒ disk msg~"a|b"
+disk | grep time.out ≈ disk "time.out"
+cat x | grep disk ≈ cat x "disk"
+@http.status_code:502 ⇒ status=502
+code:502 ≈ status=502
+user.id:7 ≈ id=7
+client_id=1 ≈ client_ip=1
+took>1s ⇒ took_ms>1000
+took>5 ≈ took_ms>5
+job:shop ⇒ @service=shop
+source:shop ≈ @service=shop
+@service=cart ≈ @service=card
+| top url ≈ | top path
 """
 
 
@@ -94,8 +142,8 @@ def test_each_rewrite_corrects_its_example(get, row):
 @pytest.mark.slow
 @pytest.mark.parametrize("guess", GUESSES.strip().splitlines())
 def test_a_guess_gets_all_its_corrections_at_once(get, guess):
-    typed, meant = guess.split(" ⇒ ")
-    assert assert_is_corrected(get, typed, meant)["run_suggestion"]
+    typed, arrow, meant = re.split(" ([⇒≈]) ", guess)
+    assert (arrow == "⇒") == ("run_suggestion" in assert_is_corrected(get, typed, meant))
     assert get("messages", q=typed)["suggestion"].endswith(meant)
 
 
@@ -105,6 +153,33 @@ def test_answers_and_syntax_errors_have_the_suggestion(get, route, q):
     answer = get(route, q=q)
     assert "status=502" == answer["suggestion"]
     assert answer["run_suggestion"]
+
+
+@pytest.mark.usefixtures("get")
+@pytest.mark.parametrize("case", MEANINGS.strip().splitlines())
+def test_a_suggestion_runs_only_if_it_keeps_the_meaning(shared_get, case):
+    typed, arrow, meant = re.split(" ([⇒≈]) ", case)
+    answer = shared_get(LOOKALIKES)("suggestion", q=typed)
+    assert meant == answer["suggestion"]
+    assert (arrow == "⇒") == ("run_suggestion" in answer)
+
+
+def test_a_doubt_remains_if_its_search_runs_out_of_time(get, monkeypatch):
+    assert get("messages", q="message:disk")["run_suggestion"]
+    monkeypatch.setattr(lookups, "PROBE_S", 0)
+    assert "run_suggestion" not in get("messages", q="message:disk")
+
+
+def test_a_correct_search_is_not_rewritten(get, monkeypatch):
+    monkeypatch.delattr(suggestions, "for_answer")
+    for q in ("disk -tmp", '"disk full" OR done', "path=/a status>=500"):
+        assert get("messages", q=q)["messages"]
+
+
+def test_the_reasons_of_a_suggestion_have_a_property_of_their_own(get):
+    answer = get("messages", q="status:502")
+    assert answer["hint"].startswith(answer["suggestion_reasons"])
+    assert answer["suggestion"] not in answer["suggestion_reasons"]
 
 
 def test_the_hint_about_5xx_has_a_property_of_its_own(get):

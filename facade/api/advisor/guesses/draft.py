@@ -1,9 +1,11 @@
 """What a rewrite can ask about the log, and what it can note besides the new text."""
 
+import enum
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
-from common.query.guesses import names, quotes
+from facade.api.advisor.guesses import names, quotes
 
 _ALWAYS_KNOWN = (*names.BUILTINS, "@level", "@topic", "@pattern")
 
@@ -29,6 +31,27 @@ class LogFacts:
         return ()
 
 
+class Dialect(enum.Enum):
+    """A language in which some forms that are valid here have another meaning."""
+
+    KUSTO = enum.auto()
+    LOGQL = enum.auto()
+    SPLUNK = enum.auto()
+    SQL = enum.auto()
+
+
+class Doubt(NamedTuple):
+    """A reason to only offer a correction.
+
+    Attributes:
+        search: can show that the doubt does not matter for the stored messages; "" if no search can.
+        must_match: the search shows that by a match. Otherwise it looks for a counterexample, and must find none.
+    """
+
+    search: str = ""
+    must_match: bool = False
+
+
 @dataclass
 class Draft:
     """The state of one correction.
@@ -40,6 +63,8 @@ class Draft:
         renamed: the corrected names, which later stages must use too.
         parameters: those of the request that change with the query.
         sentences: one for each correction.
+        dialects: those that the query shows signs of.
+        quoted_sentences: the number of corrections that have put English words in quotes.
     """
 
     log: LogFacts
@@ -49,6 +74,26 @@ class Draft:
     renamed: dict[str, str] = field(default_factory=dict)
     parameters: dict[str, str] = field(default_factory=dict)
     sentences: list[str] = field(default_factory=list)
+    doubts: list[Doubt] = field(default_factory=list)
+    dialects: set[Dialect] = field(default_factory=set)
+    quoted_sentences: int = 0
+
+    def doubt(self) -> None:
+        self.doubts.append(Doubt())
+
+    def doubt_if_found(self, counterexample: str) -> None:
+        self.doubts.append(Doubt(quotes.revealed(counterexample) if self.is_on_messages else ""))
+
+    def doubt_unless_found(self, search: str) -> None:
+        self.doubts.append(Doubt(quotes.revealed(search) if self.is_on_messages else "", must_match=True))
+
+    def doubt_guessed_name(self, typed: str, meant: str) -> None:
+        """Note a doubt unless a result of `field_for` is the only field that the typed name surely stands for."""
+        if typed == meant or not self.is_on_messages:
+            return
+        known = () if names.builtin_for(typed) or meant in names.BUILTINS else self.log.field_names()
+        if {name for name in (meant, *known) if names.is_surely(typed, name)} != {meant}:
+            self.doubt()
 
     def finds(self, search: str) -> bool | None:
         return self.log.finds(quotes.revealed(search)) if self.is_on_messages else None

@@ -8,17 +8,16 @@ from typing import NamedTuple
 from common.errors import QueryError
 from common.query import parser
 from common.query.dimensions import LEVEL, skeleton_field
-from common.query.guesses import CHARACTERS, quotes
 from common.query.outline import MARK
 from common.query.parts import read_pipeline
 from common.query.plan import StagedQuery, on_messages, required_conditions, stored_subjects
 from common.query.schema import is_internal
-from common.query.stages.format import ApplyFormat
+from common.query.stages.format import ApplyFormat, format_stage
 from common.query.text import folded
 from common.query.tree import And, Builtin, Condition, Equals, Subject, subjects, terms
+from facade.api.advisor.guesses import CHARACTERS, quotes
 
 LEVEL_NAME = "level"  # stands for the level among the names of fields
-_BARE_NAME = re.compile(r"[\w.-]+")
 _SERVICE_SUBJECTS = (Builtin.SERVICE, "service")
 
 
@@ -70,11 +69,6 @@ class UnformattedQuery(NamedTuple):
         moved = " ".join(each.text for each in self.conjuncts if not each.names.isdisjoint(given))
         stages = [format_stage(name), *([f"where {moved}"] if moved else []), *self.later]
         return " | ".join([self.selection(given), *stages]).strip()
-
-
-def format_stage(name: str) -> str:
-    """The text of the stage that applies a format."""
-    return f"format {name if _BARE_NAME.fullmatch(name) else quotes.phrase(name)}"
 
 
 @functools.lru_cache(maxsize=256)

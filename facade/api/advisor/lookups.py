@@ -9,12 +9,12 @@ from common.errors import RequestError, ServiceError
 from common.protocol.content import Message
 from common.protocol.messages import Page, Survey, Surveyed
 from common.protocol.search import Search
-from common.query.guesses.draft import LogFacts
 from common.query.message import DecodedMessage
 from common.query.text import NOTES, folded
 from common.query.tree import Builtin, Contains, Equals
 from common.telemetry.metrics import Timing
 from facade.api import query
+from facade.api.advisor.guesses.draft import LogFacts
 from facade.api.read import fields
 from facade.api.services import Services
 from facade.client.scans import DividedScan

@@ -6,14 +6,16 @@ They translate only the structure, and leave conditions and names to later rewri
 import re
 from re import Match
 
+import re2
+
 from common import durations
 from common.query import functions, stages
-from common.query.guesses import quotes
-from common.query.guesses.draft import Draft
 from common.query.steps import HOUR_MS
+from facade.api.advisor.guesses import names, quotes
+from facade.api.advisor.guesses.draft import Dialect, Draft
 
 SELECT = (
-    r"(?is)\Aselect (?P<distinct>distinct )?(?P<columns>.+?)(?= from | where | group by )(?: from \S+?)?"
+    r"(?is)\Aselect (?P<distinct>distinct )?(?P<columns>.+?)(?= from | where | group by )(?: from (?P<table>\S+?))?"
     r"(?: where (?P<where>.+?))?(?: group by (?P<groups>.+?))?(?: having (?P<having>.+?))?"
     r"(?: order by (?P<order>.+?))?(?: limit (?P<limit>\d+))? ?;?\Z"
 )
@@ -23,11 +25,12 @@ METRIC = (
     r"(?P<log>\{.*?)(?:\| ?unwrap (?P<value>[\w.()]+)(?: ?\| ?__error__=\"\")?)? ?\[(?P<range>[\w$]+)\][ )]+"
     r"(?:by ?\((?P<after>[^()]*)\)[ )]*)?(?P<threshold>[<>]=? ?[\d.]+)?\Z"
 )
+_WHOLE_LOG = r"(?i)(?:logs?|messages|events|records|threefold|t|table)?"  # Another table may be a part of the log.
 _CALL = r"(?i)(?!lower|len|round|floor|bin)\w+ ?\(.*\)"
 _TIME_BUCKET = r'(?i)(?:date_trunc|time_bucket)\(("[^"]*"), ?[\w@]+\)'
 
 
-def select(match: Match[str], _draft: Draft) -> str | None:
+def select(match: Match[str], draft: Draft) -> str | None:
     columns = _items(re.sub(_TIME_BUCKET, _bin, match["columns"]))
     expressions = _expressions(columns)
     if not expressions:
@@ -48,6 +51,13 @@ def select(match: Match[str], _draft: Draft) -> str | None:
 
     aggregates = [defined(name) for name, expression in expressions.items() if re.fullmatch(_CALL, expression)]
     groups = list(expressions) if match["distinct"] else listed(match["groups"] or "")
+    is_dropped = (aggregates or groups) and any(
+        name not in groups and defined(name) not in aggregates for name in expressions
+    )
+    if is_dropped or (match["distinct"] and match["groups"]) or not re.fullmatch(_WHOLE_LOG, match["table"] or ""):
+        draft.doubt()
+    if re.search(r"(?i)(?:\A|\b(?:and|or) )(?:not )?(?!\d)[\w.]+(?: and | or |\Z)", match["where"] or ""):
+        draft.doubt()  # A name alone is a boolean column, and no word to search for.
     parts = [match["where"] or ""]
     if aggregates or groups:
         parts.append(_stats(", ".join(aggregates) or "count() as count", list(map(defined, groups))))
@@ -86,12 +96,16 @@ def metric(match: Match[str], draft: Draft) -> str | None:
     is_additive = function in ("count", "rate", "sum")
     if match["outer"] not in (None, "sum" if is_additive else function):  # That would depend on Loki's streams.
         return None
+    if "[" in match["log"]:  # It is an expression of several ranges, such as a ratio.
+        return None
     name = "value" if match["value"] else function
     if match["quantile"]:
         function = f"p{float(match['quantile']) * 100:g}"
     value = re.sub(r"^duration\w*\(", "seconds(", match["value"] or "")
     groups = _items(match["before"] or match["after"] or "")
     length_ms = durations.typed_ms(match["range"])  # None for a variable of Grafana
+    if _depends_on_loki(match, has_length=bool(length_ms)):
+        draft.doubt()
     if length_ms and (match["top"] or (groups and length_ms >= HOUR_MS)):
         draft.parameters["from"] = match["range"]
     elif not match["top"] and match["range"] != "$__range":
@@ -104,21 +118,42 @@ def metric(match: Match[str], draft: Draft) -> str | None:
     return " | ".join(parts)
 
 
-def selector(match: Match[str], _draft: Draft) -> str:
+def _depends_on_loki(match: Match[str], *, has_length: bool) -> bool:
+    """True if the result of a metric query depends on Loki's streams, or on the step that Grafana would choose."""
+    is_per_stream = not (match["outer"] or match["after"])
+    if match["threshold"] and not has_length:
+        return True
+    if is_per_stream and (match["threshold"] or match["top"]):
+        return True
+    return match["outer"] == "avg" or "rate_counter" in match[0]
+
+
+def selector(match: Match[str], draft: Draft) -> str:
     """Translate the labels in braces, and give a negative line filter after them the `|` that the others have."""
     terms = []
     for name, operator, value in re.findall(r'([\w.@]+) ?(=~|!~|!=|=) ?("[^"]*"|[^\s,]+)', match["labels"]):
-        if operator == "=~" and quotes.content(value) in (".+", ".*"):
-            continue  # Loki needs a label, so this is how its users ask for everything.
-        terms.append(_label(name, operator, value))
+        pattern = quotes.content(value) if operator == "=~" else ""
+        # Loki needs a label, so `job=~".+"` is how its users ask for everything.
+        if pattern == ".*" or (pattern == ".+" and names.builtin_for(name) == "@service"):
+            if pattern == ".+" and not names.is_surely(name, "@service"):
+                draft.doubt_if_found(f"{name}=*")
+        else:
+            terms.append(f"{name}=*" if pattern == ".+" else _label(name, operator, value, draft))
     return " ".join(terms) + (" |" if match["negative"] else " ")
 
 
-def label_filter(match: Match[str], _draft: Draft) -> str:
-    return _label(match[1], "=~", match[2])
+def label_filter(match: Match[str], draft: Draft) -> str:
+    """Translate `=~` as in LogQL, where it matches a whole value. In Perl and others, a part suffices."""
+    name, value = match.groups()
+    if value[0] == "/":
+        draft.doubt()
+    elif Dialect.LOGQL not in draft.dialects:
+        field = draft.field_for(name)
+        draft.doubt_if_found(f"{field}~{_regex(quotes.content(value))} -({_label(field, '=~', value, draft)})")
+    return _label(name, "=~", value, draft)
 
 
-def _label(name: str, operator: str, value: str) -> str:
+def _label(name: str, operator: str, value: str, draft: Draft) -> str:
     text = quotes.content(value)
     sign = "!" if operator[0] == "!" else ""
     if not text:
@@ -129,7 +164,18 @@ def _label(name: str, operator: str, value: str) -> str:
         return name + operator + value
     if re.fullmatch(r"[\w-]+(?:\|[\w-]+)+", text):
         return f"{name}{sign}=({text.replace('|', ', ')})"
+    if _matches_empty(text):  # Then Loki also matches a line without the label.
+        draft.doubt_if_found(f"-{draft.field_for(name)}=*")
     return f"{name}{sign}~{_regex(f'^({text})$')}"
+
+
+def _matches_empty(pattern: str) -> bool:
+    options = re2.Options()
+    options.log_errors = False
+    try:
+        return bool(re2.fullmatch(pattern, "", options))
+    except re2.error:
+        return False
 
 
 def line_filters(match: Match[str], _draft: Draft) -> str:
@@ -148,10 +194,21 @@ def _regex(pattern: str) -> str:
     return quotes.regex(pattern.replace("\\\\", "\\"))
 
 
-def grep(match: Match[str], _draft: Draft) -> str:
+def grep(match: Match[str], draft: Draft) -> str:
+    """Translate a pattern of grep. Without -E, `|+?(){}` are operators only after a backslash."""
     flags, pattern = match.groups()
-    text = quotes.content(pattern).replace("\\|", "|")
-    term = f"msg~{quotes.regex(text)}" if re.search(r"[|*^$\[\\]", text) else quotes.phrase(text)
+    text = quotes.content(pattern).replace("\\\\", "\\").replace('\\"', '"')
+    is_extended = "E" in flags or match[0].startswith("egrep")
+    if re.search(r"[|*^$\[\\+?({]" if is_extended else r"[|*^$\[\\]", text):
+        if not is_extended:
+            if re.search(r"(?<!\\)\||[+?(){}]", text):
+                draft.doubt()
+            text = text.replace("\\|", "|")
+        term = f"msg~{quotes.regex(text)}"
+    else:
+        term = quotes.phrase(text)
+        if "." in text:  # It is usually meant as a dot, but matches any character.
+            draft.doubt_if_found(f"msg~{quotes.regex('.'.join(map(re.escape, text.split('.'))))} -{term}")
     return f"-{term}" if "v" in flags else term
 
 
@@ -178,12 +235,16 @@ def our_function(match: Match[str], _draft: Draft) -> str | None:
     return next((name for name, function in functions.aggregates().items() if word in function.foreign_names), None)
 
 
-def percentile(match: Match[str], _draft: Draft) -> str | None:
+def percentile(match: Match[str], draft: Draft) -> str | None:
     """Translate a call with a name and a number in either order. A number below 1 is a quantile."""
     number, name = match.groups() if match[1][0].isdigit() else match.groups()[::-1]
     if not re.fullmatch(r"\d+(?:\.\d+)?", number):
         return None
-    return f"p{float(number) * (100 if float(number) < 1 else 1):g}({name})"
+    is_quantile = match[0].lower().startswith("quantile")
+    is_fraction = float(number) < 1 or (is_quantile and float(number) == 1)
+    if is_fraction != is_quantile:
+        draft.doubt()
+    return f"p{float(number) * (100 if is_fraction else 1):g}({name})"
 
 
 def _stats(aggregates: str, groups: list[str]) -> str:

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from common.query import levels
 from common.query.dimensions import ERROR_NAME
-from common.query.guesses import languages, quotes, terms
-from common.query.guesses.draft import Draft
+from facade.api.advisor.guesses import languages, quotes, terms
+from facade.api.advisor.guesses.draft import Dialect, Draft
 
 
 class Rewrite(NamedTuple):
@@ -22,6 +22,8 @@ class Rewrite(NamedTuple):
         replacement: a template, or a function that returns the new text, or None to keep the match.
         sentence: explains it. {typed} and {meant} stand for the match and its replacement.
         unless_found: the match is a condition, which stays if some message meets it.
+        doubtful: a pattern. If the typed text has it, the correction is only offered. A function may note doubts too.
+        needs_log: it corrects a name or a value by the stored messages, and never the spelling.
     """
 
     example: tuple[str, str]
@@ -29,6 +31,8 @@ class Rewrite(NamedTuple):
     replacement: str | Callable[[re.Match[str], Draft], str | None]
     sentence: str
     unless_found: bool = False
+    doubtful: str = ""
+    needs_log: bool = False
 
 
 _WORD_START = r"(?<![^\s(])"
@@ -55,7 +59,14 @@ _PROSE = (
     rf"|(?:{_WORD} )+not(?: {_WORD}){{2,}}"
     rf"|(?:{_WORD} ){{3,}}(?:and|or)(?: {_WORD})+"
 )
-ONE_PHRASE = "Quotes find the words as one phrase. The operators are AND, OR and NOT, in capitals."
+_ALWAYS = "."
+
+DIALECTS = {  # the signs of each one in a whole query
+    Dialect.KUSTO: r"\| ?(?:summarize|take|project|extend) |\A\w+ \| where \S+ == ",
+    Dialect.LOGQL: r"\{ ?[\w.]+ ?[=!]|\|[=~]",
+    Dialect.SPLUNK: r"\b(?:index|sourcetype|earliest)=|\| ?(?:timechart|eval|dedup|rex|table|search)\b",
+    Dialect.SQL: r"(?i)\A(?:select|where) | not (?:in ?\(|i?like |between )|<>",
+}
 
 SPACED_OPERATOR = rf"{_FIELD}(?: =?(!=|!~|<=|>=|[=~<>]) | ([!<>]?=(?![=~])|[<>](?=[\d.]+{_END}))|([<>]=?) )(?=\S)"
 
@@ -72,6 +83,7 @@ WHOLE_QUERY = (
         r'\A[^"]*(?<![^\s=:])"[^"|]+\Z',
         r'\g<0>"',
         "A quote must be closed.",
+        doubtful=r'".* (?:\S+[=:<>]\S|AND |OR |NOT )',  # It may end before that condition.
     ),
     Rewrite(
         ("@error(type)=KeyError", "@error(type) = KeyError"),
@@ -217,6 +229,7 @@ STAGES = (
         r"\A(?:eval|extend|math) (\w+) ?= ?([^=]+)\Z",
         r"math \2 as \1",
         "math computes a field.",
+        doubtful=r"\b(?!(?:round|floor|abs|len|lower)\()\w+\(|[\"^]",
     ),
     Rewrite(
         ('| rex field=path "(?P<x>a)"', '| regexp "(?P<x>a)" from path'),
@@ -229,6 +242,7 @@ STAGES = (
         r"\A\w+(?= [^=<>!~])",
         languages.our_stage,
         "The stage {typed} is called {meant}.",
+        doubtful=r"(?i)fillnull|makecontinuous",
     ),
     Rewrite(
         ("| extract took <ms>ms", '| extract "took <ms>ms"'),
@@ -271,6 +285,7 @@ STAGES = (
         r"\b\w+(?=\()",
         languages.our_function,
         "The function {typed} is called {meant}.",
+        doubtful=r"(?i)\A(?:list|array_agg|collect|stdev|std)\Z",  # They keep repeats, or are for a sample.
     ),
     Rewrite(
         ("| stats count() hits", "| stats count() as hits"),
@@ -289,6 +304,7 @@ STAGES = (
         r"\Asort (?:by ?)?(?:\(([^()]+)\)|(\S+))(?= desc| limit)( desc)?(?: limit (\d+))?\Z",
         languages.sort,
         "desc follows a name, and limit is a stage of its own.",
+        doubtful=r",.*\) desc",  # LogsQL reverses all the names.
     ),
 )
 
@@ -300,6 +316,7 @@ CONDITIONS = (
         rf"(?P<ago>\d\w+)(?:@\w)?(?: TO (?:now|\*)\]| latest=now)?{_END}",
         terms.time_range,
         "The time range is not part of a query.",
+        doubtful=r"\w@|\dM",  # Splunk rounds the time down, and M may be months.
     ),
     Rewrite(
         ("disk AND time > now() - interval '1 hour'", "disk"),
@@ -334,8 +351,8 @@ CONDITIONS = (
     ),
     Rewrite(
         ("status between 500 and 599", "(status>=500 status<=599)"),
-        rf"{_FIELD}(?i: between (\d[\w.]*) and |=(\d+)\.\.)(\d[\w.]*){_END}",
-        r"(\1>=\2\3 \1<=\4)",
+        rf"{_FIELD}((?i: not))?(?i: between (\d[\w.]*) and |=(\d+)\.\.)(\d[\w.]*){_END}",
+        lambda match, _: ("-" if match[2] else "") + match.expand(r"(\1>=\3\4 \1<=\5)"),
         "A range is two comparisons.",
     ),
     Rewrite(
@@ -343,6 +360,7 @@ CONDITIONS = (
         rf"(?i){_START}(?P<name>{_NAME}) (?P<not>not )?in ?[(\[](?P<values>[^()\[\]]+)[)\]]",
         terms.value_list,
         "A list of values follows =.",
+        doubtful=r"(?i)[(\[] ?select |\.\.",
     ),
     Rewrite(
         ("@shape(path)=(/a, /b/*)", "(@shape(path)=/a OR @shape(path)=/b/*)"),
@@ -371,20 +389,20 @@ CONDITIONS = (
     Rewrite(
         ("+disk !tmp", "disk -tmp"),
         rf'{_WORD_START}[+!](?=[^\W\d]|["(@])',
-        lambda match, _: "-" if match[0] == "!" else "",
+        terms.sign,
         "Every term is required, and a minus excludes one.",
     ),
     Rewrite(
         ("level:error", "level=error"),
-        rf"{_FIELD}( : |: ?)(?!//|:|\\(?!/))((?:range|in)?[(\[{{][^()\[\]{{}}]*[)\]}}]|[^\s()]+){_END}",
+        rf"{_FIELD}( : |: ?)(?!//|:|\\(?!/))((?:range|in)?[(\[{{][^()\[\]{{}}]*[)\]}}]|/[^\s/]+/|[^\s()]+){_END}",
         terms.colon,
         "A field is tested with = or a comparison, not with a colon.",
     ),
     Rewrite(
         ("connection not found", '"connection not found"'),
         rf"{_WORD_START}(?:{_PROSE}){_END}",
-        terms.phrase,
-        ONE_PHRASE,
+        terms.prose,
+        "Quotes find the words as one phrase. The operators are AND, OR and NOT, in capitals.",
     ),
     Rewrite(
         ("timeout or refused", "timeout OR refused"),
@@ -405,6 +423,7 @@ CONDITIONS = (
         terms.value_list,
         "A list of values has parentheses and commas.",
         unless_found=True,
+        doubtful=r"=\d\d?,\d{3}\b|,0\d|\|(?:head|tail|sort|wc|uniq|logfmt)\b",  # It may be one number, or a stage.
     ),
     Rewrite(
         ("status=502 status=504", "status=(502, 504)"),
@@ -412,11 +431,12 @@ CONDITIONS = (
         r"\1=(\2, \3)",
         "A list finds any of several values.",
         unless_found=True,
+        doubtful=_ALWAYS,
     ),
     Rewrite(
         ("status=5xx", "status=5*"),
         rf"{_FIELD}!?=(?:{_CLASS}|\((?:\w+, )*{_CLASS}(?:, \w+)*\)){_END}",
-        lambda match, _: re.sub(r"(?<=\d)[xX?]+(?!\w)", "*", match[0]),
+        terms.status_class,
         "A * stands for any digits.",
         unless_found=True,
     ),
@@ -430,7 +450,7 @@ CONDITIONS = (
     Rewrite(
         ("status:error", "level=error"),
         rf"{_START}status((?:!?=|>=)(?:{_LEVEL}|\({_LEVEL}(?:, {_LEVEL})*\))){_END}",
-        r"level\1",
+        terms.status_as_level,
         "What Datadog calls the status is the level.",
         unless_found=True,
     ),
@@ -445,6 +465,7 @@ CONDITIONS = (
         rf'{_FIELD}(!?=)("[^"]*"){_END}',
         terms.star_outside,
         "A * is a wildcard only outside the quotes.",
+        doubtful=_ALWAYS,
     ),
     Rewrite(
         ('*"disk full"*', '"disk full"'),
@@ -463,48 +484,56 @@ CONDITIONS = (
         rf'{_START}(?:/(?=[^/]*(?:[|+\\\[]|\.[*?]))([^/"]+)/|(\w+(?:(?:\.[*+]|\|)\w+)+)|~"([^"]*)"){_END}',
         lambda match, _: "msg~" + quotes.regex(match.expand(r"\1\2\3")),
         "msg~ searches for a regular expression.",
+        doubtful=r"\A/.*[<@&~#]|\|(?:head|tail|sort|wc|uniq|grep|logfmt)\b",  # an operator of Lucene, or a stage
     ),
     Rewrite(
         ("timeout~ disk^2", "timeout disk"),
         rf"{_START}([a-zA-Z]{{3,}})(?:~|\^[\d.]+){_END}",
         r"\1",
         "A search is neither fuzzy nor ranked, as in Lucene.",
+        doubtful="~",
     ),
     Rewrite(
         ("index=main disk", "disk"),
         rf"{_WORD_START}index=([^\s()\d][^\s()]*)",
         terms.without_index,
         "A search needs no index.",
+        needs_log=True,
     ),
     Rewrite(
         ("service=nginx", "@service=nginx"),
         rf"{_FIELD}(!?)([=~](?:\([^()]*\)|[^\s()]+))",
         terms.source,
         "{meant} finds more, because messages name their service and host in several ways.",
+        needs_log=True,
     ),
     Rewrite(
         ("@service=ngnix", "@service=nginx"),
         rf'(?:(?<={_WORD_START}@service=)|(?<={_WORD_START}service=))(?:[\w.-]++|"[^"]+"){_END}',
         terms.existing_service,
         "No service is called {typed}. Did you mean {meant}?",
+        needs_log=True,
     ),
     Rewrite(
         ("exit rhost=10.0.0.7", 'exit "rhost=10.0.0.7"'),
         rf"{_FIELD}=[^\s()*]+{_END}",
         terms.pair_in_text,
         "Messages have {typed} only in their text, so quote it.",
+        needs_log=True,
     ),
     Rewrite(
         ("staus>=500", "status>=500"),
         rf"{_START}{_NAME}(?=[=~<>]|![=~])",
         terms.existing_field,
         "No message has a field {typed}. Did you mean {meant}?",
+        needs_log=True,
     ),
     Rewrite(
         ("took_us>5000", "took_ms>5"),
         rf"{_FIELD}([<>]=?)(\d[\w.]*){_END}",
         terms.in_other_duration,
         "The messages have their duration in another field and unit, so {typed} is {meant}.",
+        needs_log=True,
     ),
     Rewrite(
         ("msg=disk", "disk"),
@@ -512,6 +541,7 @@ CONDITIONS = (
         r"\1",
         "msg= compares the whole text, and a word or a phrase finds a part.",
         unless_found=True,
+        doubtful=_ALWAYS,
     ),
     Rewrite(
         ("took_ms>1s", "took_ms>1000"),

@@ -1,6 +1,7 @@
 """Corrects a first guess at a query, by the table in `rewrites`. What a query matches never depends on this package."""
 
 import functools
+import itertools
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -8,11 +9,11 @@ from typing import NamedTuple
 
 from common.errors import QueryError
 from common.query import parser, stages
-from common.query.guesses import quotes, rewrites
-from common.query.guesses.draft import Draft, LogFacts
-from common.query.guesses.rewrites import Rewrite
 from common.query.outline import MARK, outline
 from common.query.parts import read_pipeline
+from facade.api.advisor.guesses import doubts, quotes, rewrites
+from facade.api.advisor.guesses.draft import Doubt, Draft, LogFacts
+from facade.api.advisor.guesses.rewrites import Rewrite
 
 CHARACTERS = 1_000  # A longer query is not corrected, because some patterns take quadratic time.
 PASSES = 4  # One rewrite may enable an earlier one, so a condition is rewritten up to this many times.
@@ -26,22 +27,33 @@ _compiled = functools.cache(re.compile)  # The parsers' many patterns would push
 
 
 class CorrectedQuery(NamedTuple):
-    """A valid query, the parameters that change with it, and the reasons for its corrections."""
+    """A valid query, the parameters that change with it, and the reasons for its corrections.
+
+    Attributes:
+        doubts: why it may not mean what was typed.
+        only_narrows: it only puts a sentence in quotes, whose words find it anyway.
+    """
 
     query: str
     parameters: Mapping[str, str]
     sentences: Sequence[str]
     is_table: bool = False
+    doubts: Sequence[Doubt] = ()
+    only_narrows: bool = False
 
-    @property
-    def hint(self) -> str:
-        changes = "".join(f", with {name}={value}" for name, value in self.parameters.items())
-        return f"{' '.join(dict.fromkeys(self.sentences))} Try: {self.query}{changes}"
 
-    @property
-    def only_narrows(self) -> bool:
-        """True if it only puts a sentence in quotes, whose words find it anyway. An `or` may still have meant OR."""
-        return set(self.sentences) == {rewrites.ONE_PHRASE} and " or " not in self.query
+def may_be_foreign(text: str) -> bool:
+    """False if no rewrite of the spelling can apply to a query. This test is much cheaper than `corrected`."""
+    if len(text) > CHARACTERS:
+        return False
+    query = _normalised(text)
+    if "|" in query:
+        return True
+    for rows, seen in ((rewrites.WHOLE_QUERY, query), (rewrites.CONDITIONS, _without_spaced_operators(query))):
+        for row in rows:
+            if not row.needs_log and _compiled(row.pattern).search(seen):
+                return True
+    return False
 
 
 def corrected(
@@ -65,11 +77,13 @@ def corrected(
     """
     if len(text) > CHARACTERS or quotes.revealed(text) != text:
         return None
+    if not (log or columns or may_be_foreign(text)):
+        return None
     is_marked = parser.is_pipeline(text)
     draft = Draft(log or LogFacts(), frozenset(re.findall(_DEFINED_NAME, " ".join([text, *other_queries]))))
-    query = re.sub(r"(?a)\s+", " ", quotes.hidden(text)).strip().removeprefix(MARK)
-    if re.match(r"stats [\w.]+\(", query):
-        query = f"| {query}"
+    query = _normalised(text)
+    draft.dialects = {dialect for dialect, sign in rewrites.DIALECTS.items() if _compiled(sign).search(query)}
+    doubts.check_typed(query, draft)
     query = _rewritten(query, rewrites.WHOLE_QUERY, draft)
     query = _pipeline(query, draft, has_topics=has_topics, is_plain=not (reads_stages or is_marked))
     draft.is_on_messages = True
@@ -84,6 +98,17 @@ def corrected(
     if suggestion and suggestion.is_table and columns:
         return _with_groups(suggestion, columns, has_topics=has_topics)
     return suggestion
+
+
+def _normalised(text: str) -> str:
+    """A query as the rewrites see it."""
+    query = re.sub(r"(?a)\s+", " ", quotes.hidden(text)).strip().removeprefix(MARK)
+    return f"| {query}" if re.match(r"stats [\w.]+\(", query) else query
+
+
+def _without_spaced_operators(condition: str) -> str:
+    """Spaces around an operator are valid. They are removed so that the patterns need not allow for them."""
+    return quotes.hidden(_compiled(rewrites.SPACED_OPERATOR).sub(r"\1\2\3\4", condition))
 
 
 def _with_groups(table: CorrectedQuery, columns: Mapping[str, str], *, has_topics: bool) -> CorrectedQuery:
@@ -101,7 +126,7 @@ def _with_groups(table: CorrectedQuery, columns: Mapping[str, str], *, has_topic
                 del unused[grouping]
     sentences = [*table.sentences, *(f"The table leaves out {name}={value}." for name, value in unused.items())]
     parameters = {name: value for name, value in table.parameters.items() if name not in columns}
-    return CorrectedQuery(query, parameters, sentences, is_table=True)
+    return CorrectedQuery(query, parameters, sentences, is_table=True, doubts=[Doubt()] if unused else table.doubts)
 
 
 def _validated(query: str, draft: Draft, *, has_topics: bool, reads_stages: bool) -> CorrectedQuery | None:
@@ -115,13 +140,18 @@ def _validated(query: str, draft: Draft, *, has_topics: bool, reads_stages: bool
     if has_pipes and not outlined.stages:  # Some stage was not understood.
         return None
     is_table = outlined.table is not None if reads_stages else outlined.is_computed
+    if not draft.sentences:  # The query is in our own language, and lacks at most its mark.
+        draft.doubts.clear()
     if is_table and not reads_stages:
         draft.sentences.append(rewrites.NEEDS_TABLE)
     elif not is_table and _needs_mark(query, outlined.stored, has_topics=has_topics):
         query = outlined.stored
         if not reads_stages:
             draft.sentences.append(rewrites.NEEDS_MARK)
-    return CorrectedQuery(query, draft.parameters, draft.sentences, is_table) if draft.sentences else None
+    if not draft.sentences:
+        return None
+    only_narrows = draft.quoted_sentences == len(draft.sentences) and " or " not in query  # That may have meant OR.
+    return CorrectedQuery(query, draft.parameters, draft.sentences, is_table, draft.doubts, only_narrows)
 
 
 def _pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: bool) -> str:
@@ -155,7 +185,14 @@ def _pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: bool) -> 
     filters = [condition for condition in filters if condition]
     if len(filters) > 1:
         filters = [f"({condition})" if " OR " in condition else condition for condition in filters]
-    return " | ".join([" ".join(filters), *later]).strip()
+    search = " ".join(filters)
+    conditions = [
+        stage[len("where ") :] for stage in itertools.takewhile(lambda stage: _keyword(stage) == "where", later)
+    ]
+    doubts.check_missing_values(
+        " ".join(f"({each})" for each in (search, *conditions) if each), draft, has_topics=has_topics
+    )
+    return " | ".join([search, *later]).strip()
 
 
 def _keyword(stage: str) -> str:
@@ -169,12 +206,12 @@ def _keyword(stage: str) -> str:
 
 def _condition(text: str, draft: Draft) -> str:
     for _ in range(PASSES):
-        # Spaces around an operator are valid. They are removed so that the patterns need not allow for them.
-        before = quotes.hidden(_compiled(rewrites.SPACED_OPERATOR).sub(r"\1\2\3\4", text))
+        before = _without_spaced_operators(text)
         text = _rewritten(before, rewrites.CONDITIONS, draft)
         if text == before:
             break
         text = re.sub(r"(?i)\A(?:and )+|(?: and)+\Z| and(?= and )", "", text)  # A term beside it was removed.
+    doubts.check_condition(text, draft)
     return text
 
 
@@ -183,7 +220,10 @@ def _stage(text: str, draft: Draft) -> str:
     pieces = re.split(_CONDITION_OF_FUNCTION, text)
     pieces[::2] = [_rewritten(piece, rewrites.COLUMNS, draft) for piece in pieces[::2]]
     if draft.is_on_messages:
+        start = draft.parameters.get("from")
         pieces[1::2] = [_condition(piece, draft) for piece in pieces[1::2]]
+        if draft.parameters.get("from") != start:  # That time was meant for one function only.
+            draft.doubt()
     return "".join(pieces)
 
 
@@ -219,6 +259,8 @@ def _replacement(row: Rewrite, draft: Draft, match: re.Match[str]) -> str:
     meant = match.expand(row.replacement) if isinstance(row.replacement, str) else row.replacement(match, draft)
     if meant is None or meant == typed:
         return typed
+    if row.doubtful and re.search(row.doubtful, quotes.revealed(typed)):
+        draft.doubt()
     if draft.is_on_messages or typed not in draft.renamed:  # Otherwise an earlier stage has explained it.
         draft.sentences.append(quotes.revealed(row.sentence.format(typed=typed, meant=meant)))
     return meant

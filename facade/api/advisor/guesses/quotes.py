@@ -6,6 +6,8 @@ A hidden ASCII character is moved to a private plane of Unicode, where it is nei
 import json
 import re
 
+import re2
+
 _PLANE = 0xF0000
 _HIDE = {code: _PLANE + code for code in range(128)}
 _REVEAL = {moved: code for code, moved in _HIDE.items()}
@@ -37,3 +39,8 @@ def phrase(text: str) -> str:
 def regex(pattern: str) -> str:
     """A regular expression in quotes. Unlike in a phrase, backslashes are not doubled."""
     return '"' + re.sub(r'(?<!\\)"', r'\\"', revealed(pattern)) + '"'
+
+
+def whole_pair(pair: str) -> str:
+    """The regular expression that finds a pair such as `user=eve` in a text, but not `user=evelyn`."""
+    return rf"(?:^|[^\w.-]){re2.escape(revealed(pair))}(?:$|[^\w.-]|\.(?:$|\s))"

@@ -16,14 +16,19 @@ from common import ids
 from common.errors import CostlyQueryError, ServiceError
 from common.protocol.messages import Page
 from common.protocol.search import TREE_CHARACTERS, Search, staged_of
-from common.query import quantities
 from common.query.message import DecodedMessage
 from common.query.message_row import MessageRow
 from common.query.plan import StagedQuery
-from common.query.readability import described, explained, lenient, unreadable_tests
+from common.query.readability import lenient, unreadable_tests
 from common.query.stages.where import Where
 from common.query.text import composed
 from common.query.tree import And, Condition, Or, Unreadable
+from facade.api.advisor.findings import (
+    FieldUse,
+    Findings,
+    UncheckedValues,
+    UnreadableExample,
+)
 from facade.api.query import Query
 from facade.api.read.presenter import after_stages
 from facade.client.client import Client
@@ -39,52 +44,31 @@ class _Suspect(NamedTuple):
         query: selects the messages to examine.
         depth: the number of its stages that run before the tests.
         tests: for each value that is read there, the condition that finds a message in which it is unreadable.
-        hint_for: makes the hint from the term and an example of its value.
+        use: what reads the values.
     """
 
     query: StagedQuery
     depth: int
     tests: dict[Unreadable, Condition]
-    hint_for: Callable[[Unreadable, str], str]
+    use: FieldUse
 
 
-class _Finding(NamedTuple):
-    hint: str = ""
-    has_example: bool = False
-
-
-def for_comparisons(client: Client, wanted: Query, must_end: Callable[[], bool], end: str | None = None) -> str:
-    """The hint for a value that no comparison can read, in a message that the other conditions allow; else "".
+def for_comparisons(client: Client, wanted: Query, must_end: Callable[[], bool], end: str | None = None) -> Findings:
+    """A value that no comparison can read, in a message that the other conditions allow.
 
     With the cursor at the `end` of a response, only the values up to there are checked.
     """
-    return _search(client, _until(wanted, end), _suspects(staged_of(wanted.search)), must_end).hint
+    return _search(client, _until(wanted, end), _suspects(staged_of(wanted.search)), must_end)
 
 
-def found_in(client: Client, wanted: Query, must_end: Callable[[], bool]) -> str:
-    """Like `for_comparisons`, but also "" if the time has not sufficed to find out."""
-    finding = _search(client, wanted, _suspects(staged_of(wanted.search)), must_end)
-    return finding.hint if finding.has_example else ""
-
-
-def for_statistics(client: Client, wanted: Query, field: str, must_end: Callable[[], bool], end: str | None) -> str:
+def for_statistics(
+    client: Client, wanted: Query, field: str, must_end: Callable[[], bool], end: str | None
+) -> Findings:
     """Like `for_comparisons`, for a match whose field is no number."""
     staged = staged_of(wanted.search)
     term = Unreadable(composed(field), "number")
-    suspect = _Suspect(staged, len(staged.stages), {term: term}, _for_skipped)
-    return _search(client, _until(wanted, end), [suspect], must_end).hint
-
-
-def _for_formula(term: Unreadable, value: str) -> str:
-    return f"A formula has no result for {described(term, value)}."
-
-
-def _for_skipped(term: Unreadable, value: str) -> str:
-    hint = f"The statistics leave out {described(term, value)}."
-    for function, read in (("seconds", quantities.seconds), ("bytes", quantities.size)):
-        if read(value) is not None:
-            return f"{hint} A table reads units: | stats sum({function}({term.subject}))."
-    return hint
+    suspect = _Suspect(staged, len(staged.stages), {term: term}, FieldUse.STATISTICS)
+    return _search(client, _until(wanted, end), [suspect], must_end)
 
 
 def _until(wanted: Query, end: str | None) -> Query:
@@ -100,19 +84,19 @@ def _suspects(staged: StagedQuery) -> Iterator[_Suspect]:
     """What to look for before the stages, and before each of them."""
     tolerant = staged.with_conditions(lenient)
     if tests := unreadable_tests(staged.condition):
-        yield _Suspect(tolerant, 0, tests, explained)
+        yield _Suspect(tolerant, 0, tests, FieldUse.CONDITION)
     for depth, stage in enumerate(staged.stages):
         tests = stage.unreadable_tests()
         if tests and stage.conditions():
-            yield _Suspect(tolerant, depth, tests, explained)
+            yield _Suspect(tolerant, depth, tests, FieldUse.CONDITION)
         elif tests:  # the later filters would drop a message for the result that it lacks
-            yield _Suspect(replace(tolerant, stages=tolerant.stages[:depth]), depth, tests, _for_formula)
+            yield _Suspect(replace(tolerant, stages=tolerant.stages[:depth]), depth, tests, FieldUse.STAGE)
 
 
-def _search(client: Client, wanted: Query, suspects: Iterable[_Suspect], must_end: Callable[[], bool]) -> _Finding:
-    """The hint for the newest unreadable value in the range. It is "" if there is none, or if no node answers."""
+def _search(client: Client, wanted: Query, suspects: Iterable[_Suspect], must_end: Callable[[], bool]) -> Findings:
+    """The newest unreadable value in the range. There is no finding if no node answers."""
     ends_s = time.monotonic() + SEARCH_S
-    for staged, depth, tests, hint_for in suspects:
+    for staged, depth, tests, use in suspects:
         search = Search.of(_narrowed(staged, depth, Or(tuple(tests.values()))))
         if len(search.tree) > TREE_CHARACTERS or must_end():
             break
@@ -125,15 +109,10 @@ def _search(client: Client, wanted: Query, suspects: Iterable[_Suspect], must_en
                     entry = page.entries[0]
                     message = DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id)
                     example = _value_in(after_stages(message, earlier, client.scheduler), tests)
-                    if not example:
-                        return _Finding()
-                    term, value = example
-                    return _Finding(hint_for(term, value), has_example=True)
+                    return [UnreadableExample(*example, use)] if example else []
                 if page.next and (time.monotonic() >= ends_s or must_end()):
-                    return _Finding(
-                        f"Messages before {ids.time_text(page.next)} were not checked for unreadable values."
-                    )
-    return _Finding()
+                    return [UncheckedValues(page.next)]
+    return []
 
 
 def _narrowed(staged: StagedQuery, depth: int, condition: Condition) -> StagedQuery:

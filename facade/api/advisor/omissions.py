@@ -6,15 +6,14 @@ the latter finds, unless the nodes have ruled that out (`nodes.query.shortcuts.o
 hint there may still be such messages.
 """
 
-import json
-import re
+import dataclasses
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-import re2
 from msgspec.structs import replace
 
+from common import ids
 from common.errors import CostlyQueryError, ServiceError
 from common.protocol.messages import Page
 from common.protocol.search import TREE_CHARACTERS, Search, staged_of
@@ -30,39 +29,51 @@ from common.query.tree import (
     Or,
     Regex,
 )
+from facade.api.advisor.findings import (
+    Findings,
+    OmittedPair,
+    OmittedServerErrors,
+    OmittedSource,
+    QueryFinding,
+)
+from facade.api.advisor.guesses import quotes
+from facade.api.advisor.lookups import range_of
 from facade.api.query import Query
 from facade.client.client import Client
 from facade.client.scans import DividedScan
 
 SEARCH_S = 1.0  # After a search without matches, an example is sought for this long. Otherwise it gets one request.
-
-SERVER_ERRORS_HINT = (
-    "Some messages with a status of 5xx have no level, as in access logs. "
-    "To include them, write (level>=error OR status>=500)."
-)
+BEYOND_PAGE_MS = 3_600_000  # The newest page looks for omissions up to this long before its oldest message.
 
 
-def for_search(client: Client, wanted: Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
-    """The hint for a message in the range that only a narrow term keeps from matching; else ""."""
+def for_search(
+    client: Client, wanted: Query, must_end: Callable[[], bool], *, has_matches: bool, end: str | None = None
+) -> Findings:
+    """The narrow terms that alone keep a message in the range from matching. `end` is the cursor of the next page."""
     staged = staged_of(wanted.search)
     omissions = omissions_of(staged.condition)
     if not omissions:
-        return ""
+        return []
+    whole = range_of(wanted.given)
+    if has_matches and end and wanted.newest_first:  # The newest page must not take longer as the log grows.
+        earliest_ms = max(ids.time_ms(end) - BEYOND_PAGE_MS, 0)
+        whole = dataclasses.replace(whole, after=max(whole.after, ids.first_id(earliest_ms)))
+
     # Look for a message that the search does not find, but that it would find if its terms were widened. That implies
     # `missed`, which is added only because it lets indexes prune.
     missed = _missed_by_a_term(omissions)
     omissions = list(map(_with_whole_pair, omissions))
     omitted = And((missed, Not(staged.condition), _widened(staged.condition, omissions)))
     limit_s = 0.0 if has_matches else SEARCH_S
-    return _hint(client, wanted, StagedQuery(omitted, staged.stages), omissions, must_end, limit_s=limit_s)
+    return _search(client, whole, StagedQuery(omitted, staged.stages), omissions, must_end, limit_s=limit_s)
 
 
-def for_rule(client: Client, search: Search, must_end: Callable[[], bool]) -> str:
-    """The hint for a `service` or `host` that misses any message. Those that a rule waits for may not exist yet."""
+def for_rule(client: Client, search: Search, must_end: Callable[[], bool]) -> Findings:
+    """A `service` or `host` that misses any message. Those that a rule waits for may not exist yet."""
     omissions = omitted_sources(staged_of(search).condition)
     if not omissions:
-        return ""
-    return _hint(client, Query(), _missed_by_a_term(omissions), omissions, must_end, limit_s=0.0)
+        return []
+    return _search(client, Query(), _missed_by_a_term(omissions), omissions, must_end, limit_s=0.0)
 
 
 def _missed_by_a_term(omissions: Sequence[Omission]) -> Condition:
@@ -73,7 +84,7 @@ def _with_whole_pair(omission: Omission) -> Omission:
     """Narrow an omission to the texts that have its whole pair: `user=eve` does not mean `user=evelyn`."""
     if not omission.pair:
         return omission
-    whole = Regex(Builtin.TEXT, rf"(?:^|[^\w.-]){re2.escape(omission.pair)}(?:$|[^\w.-]|\.(?:$|\s))")
+    whole = Regex(Builtin.TEXT, quotes.whole_pair(omission.pair))
     return omission._replace(meant=And((omission.meant, whole)))
 
 
@@ -86,7 +97,7 @@ def _widened(condition: Condition, omissions: Sequence[Omission]) -> Condition:
     return Or((condition, *meant)) if meant else condition
 
 
-def _hint(
+def _search(
     client: Client,
     wanted: Query,
     omitted: Condition | StagedQuery,
@@ -94,16 +105,16 @@ def _hint(
     must_end: Callable[[], bool],
     *,
     limit_s: float,
-) -> str:
-    """Search the range of `wanted` for the newest message that is `omitted`, and return the advice that applies to it.
+) -> Findings:
+    """Search the range of `wanted` for the newest message that is `omitted`, and return the findings about it.
 
-    Returns "" if none is found within `limit_s`, or if no node answers. At least one request is made.
+    There are none if no message is found within `limit_s`, or if no node answers. At least one request is made.
     """
     if isinstance(omitted, StagedQuery) and not omitted.stages:
         omitted = omitted.condition
     search = Search.of(omitted)
     if len(search.tree) > TREE_CHARACTERS or must_end():
-        return ""
+        return []
     request = replace(wanted.request(1), search=search, newest_first=True)
     ends_s = time.monotonic() + limit_s
     with suppress(ServiceError, CostlyQueryError), DividedScan(client, request, Page, wanted=1) as scan:
@@ -111,29 +122,17 @@ def _hint(
             if page.entries:
                 entry = page.entries[0]
                 example = DecodedMessage(entry.msg, entry.fields)
-                advice = [_advice(omission) for omission in omissions if example.satisfies(omission.missed)]
-                return " ".join(dict.fromkeys(advice))  # Several omissions may have the same advice.
+                findings = [_finding(omission) for omission in omissions if example.satisfies(omission.missed)]
+                return list(dict.fromkeys(findings))  # Several omissions may have the same finding.
             if time.monotonic() >= ends_s or must_end():
                 break
-    return ""
+    return []
 
 
-def _advice(omission: Omission) -> str:
+def _finding(omission: Omission) -> QueryFinding:
     term, meant, pair = omission
     if pair:
-        return f"Some messages have {pair} only in their text. To find them, quote it: {_phrase(pair)}."
+        return OmittedPair(pair)
     if meant == SERVER_ERROR:
-        return SERVER_ERRORS_HINT
-    example = f"@{term.subject}={_quoted(term.text)}" if isinstance(term, Equals) else f"@{term.subject}"
-    return (
-        f"{example} finds more: {term.subject} is only the field of that name, "
-        f"and some messages name their {term.subject} in another way."
-    )
-
-
-def _quoted(value: str) -> str:
-    return value if re.fullmatch(r"[\w./:-]+", value) else _phrase(value)
-
-
-def _phrase(text: str) -> str:
-    return json.dumps(text, ensure_ascii=False)
+        return OmittedServerErrors()
+    return OmittedSource(str(term.subject), term.text if isinstance(term, Equals) else None)

@@ -26,6 +26,23 @@ _SYNONYMS = (
     "bytes size body_bytes_sent bytes_sent response_size",
     "duration latency took elapsed response_time request_time dur rt",
 )
+# Only these surely name the same thing. A `code` may be no status, a `url` has a host, and a `node` runs many hosts.
+_EQUIVALENTS = (
+    "msg message _raw",
+    BUILTINS["level"],
+    "@service service.name svc app app.name application compose_service",
+    "@host host.name",
+    BUILTINS["@time"],
+    "status status_code http.status http.status_code http.response.status_code res.statusCode response_code",
+    "path request_path url.path http.path http.url_details.path uri_path",
+    "method http.method request_method http.request.method",
+    "client client_ip remote_addr remote_ip network.client.ip",
+    "user_agent http_user_agent",
+    "user username",
+    "namespace kube_namespace k8s.namespace.name kubernetes.namespace kubernetes.namespace_name",
+    "pod pod_name k8s.pod.name kubernetes.pod.name",
+)
+SHORTEST_WRONG_LETTER = 6  # In a shorter word, another letter often makes another word, as in port and post.
 SHORTEST_TYPO = 4  # Shorter names that differ in one letter, such as pid and uid, are different words.
 
 
@@ -72,6 +89,25 @@ def similar(name: str, known: Sequence[str]) -> str:
             if is_similar(name, other):
                 return other
     return ""
+
+
+def is_surely(name: str, other: str) -> bool:
+    """True if a name that no message has can hardly stand for anything but the field `other`."""
+    both = {_letters(name), _letters(other)}
+    is_equivalent = any(both <= group for group in _EQUIVALENT_LETTERS)
+    return is_equivalent or _is_respelled(name, other) or is_surely_mistyped(name, other)
+
+
+def is_surely_mistyped(name: str, other: str) -> bool:
+    """Like `is_mistyped`, but false for names such as client_id and client_ip, or pid and ppid."""
+    if not is_mistyped(name, other) or len(_words(name)) != len(_words(other)):
+        return False
+    for typed, meant in zip(_words(name), _words(other), strict=True):
+        has_wrong_letter = len(typed) == len(meant) and sorted(typed) != sorted(meant)
+        shortest = SHORTEST_WRONG_LETTER if has_wrong_letter else SHORTEST_TYPO
+        if typed != meant and (len(meant) < shortest or meant.endswith(("id", "ip"))):
+            return False
+    return True
 
 
 def _is_respelled(name: str, other: str) -> bool:
@@ -122,3 +158,4 @@ def without_unit(name: str) -> str:
 
 _BUILTIN_BY_LETTERS = {_letters(name): builtin for builtin, names in BUILTINS.items() for name in names.split()}
 _SYNONYM_LETTERS = [set(map(_letters, group.split())) for group in _SYNONYMS]
+_EQUIVALENT_LETTERS = [set(map(_letters, group.split())) for group in _EQUIVALENTS]

@@ -1,37 +1,41 @@
 """Adds the corrected query to answers and to syntax errors, and decides whether a client should run it.
 
-`common.query.guesses` makes the corrections. The nodes are asked only if something is suspicious already: the spelling,
-a hint, or a group without a value. So a query that is right costs no further request. `late_formats`
-suggests the stage `format`.
+`guesses` makes the corrections, and `late_formats` adds the stage `format`. The nodes are asked only if something is
+suspicious already: the spelling, a finding, or a group without a value.
 """
 
 import functools
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any
 
 import falcon
 
 from common.errors import QueryError, RequestError
-from common.query import guesses
-from common.query.guesses import CorrectedQuery, quotes
 from common.query.outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query
-from facade.api.read import late_formats
-from facade.api.read.lookups import StoredLog, range_of
-from facade.api.read.omissions import SERVER_ERRORS_HINT
+from facade.api.advisor import guesses, late_formats, screening
+from facade.api.advisor.findings import (
+    Ambiguity,
+    Correction,
+    Findings,
+    ForeignSpelling,
+    MissingField,
+    OmittedServerErrors,
+    OmittedSource,
+    Pitfall,
+    QueryFinding,
+    members_of,
+)
+from facade.api.advisor.guesses import CorrectedQuery, doubts, quotes
+from facade.api.advisor.lookups import StoredLog, range_of
 from facade.api.schema import Advised
 from facade.api.services import Services
 
-Advice = dict[str, Any]  # the members of `Advised` that a response has
 Handler = Callable[[Services, falcon.Request, falcon.Response], None]
 
-NO_SUCH_FIELD = "No message has a field"  # begins a hint
-
 _PLAIN_SOURCE = re.compile(r"(?<![\w@.])(?:service|host)\b")
-_EXCLUDED_SOURCE = re.compile(r"(?:-|NOT )\(?(?:service|host) ?[=~]|(?<![\w@.])(?:service|host) ?![=~]")
 _NEGATION_OR_CHOICE = re.compile(r"(?<![^\s(])(?:-[^\s>-]|NOT\b|OR\b)|![=~]")
 _spelling = functools.lru_cache(maxsize=256)(guesses.corrected)
 
@@ -50,58 +54,57 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
     except QueryError:
         reads_stages = True
         has_matches = False
-    advice = _advice(services, request.params, must_end, has_matches=has_matches, reads_stages=reads_stages)
-    if not advice and has_matches is None:
-        advice = late_formats.advice(
+    correction = _correction(services, request.params, must_end, has_matches=has_matches, reads_stages=reads_stages)
+    if not correction and has_matches is None:
+        correction = late_formats.correction(
             services, request.params, must_end, has_matches=None, lacks_field=False, reads_stages=reads_stages
         )
-    json_body.answer(response, Advised(**advice))
+    json_body.answer(response, Advised(**members_of([correction] if correction else [])))
 
 
 def for_answer(
     services: Services,
     parameters: query.Parameters,
-    hint: str,
+    findings: Findings,
     must_end: Callable[[], bool],
     *,
     has_matches: bool | None,
     reads_stages: bool = False,
     lacks_values: bool = False,
-) -> Advice:
-    """The suggestion for a valid request with its own hint, or else only the given `hint`.
+) -> Findings:
+    """The correction of a valid request, or else the given `findings`.
 
     `has_matches` is None if the answer covers only a part of the range, and has no match. `lacks_values` says that some
     matches lack a field that they are grouped by. `reads_stages` is as in `guesses.corrected`.
     """
     *others, text = query.as_list(parameters.get("q", ""))
     spelling = _spelling(text, has_topics=services.has_topics, reads_stages=reads_stages)
-    lacks_field = hint.startswith(NO_SUCH_FIELD)
-    if not spelling and (
-        advice := late_formats.advice(
+    if not spelling:
+        lacks_field = any(isinstance(finding, MissingField) for finding in findings)
+        correction = late_formats.correction(
             services, parameters, must_end, has_matches=has_matches, lacks_field=lacks_field, reads_stages=reads_stages
         )
-    ):
-        return advice
-    # Most searches for errors have the hint about 5xx. It shows no mistake, but may hide the hint about a source.
-    is_suspicious = _PLAIN_SOURCE.search(text) if hint == SERVER_ERRORS_HINT else hint
-    if spelling or is_suspicious or lacks_values or _EXCLUDED_SOURCE.search(text):
-        advice = _advice(services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages)
-        if advice:
-            if lacks_values and _still_applies(hint, text, advice):
-                advice["hint"] = f"{hint} {advice['hint']}"
-            return advice
-    if spelling and not hint and (has_matches is False or _NEGATION_OR_CHOICE.search(text)):
-        hint = _for_unknown_names(services, parameters, text, must_end)
-    hint = hint or for_spelling(services, others)
-    if SERVER_ERRORS_HINT in hint:
-        return {"hint": hint, "server_errors_hint": SERVER_ERRORS_HINT}
-    return {"hint": hint} if hint else {}
+        if correction:
+            return [correction]
+    # Most searches for errors omit 5xx lines. That shows no mistake, but may hide the finding about a source.
+    is_suspicious = _PLAIN_SOURCE.search(text) if findings == [OmittedServerErrors()] else findings
+    if spelling or is_suspicious or lacks_values or screening.excludes_source(text):
+        correction = _correction(services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages)
+        if correction and lacks_values and _only_regroups(text, correction.meant):
+            return [*filter(_outlasts_regrouping, findings), correction]
+        if correction:
+            return [correction]
+    if spelling and not findings and (has_matches is False or _NEGATION_OR_CHOICE.search(text)):
+        findings = _for_unknown_names(services, parameters, text, must_end)
+    return findings or for_spelling(services, others)
 
 
-def for_spelling(services: Services, texts: Sequence[str]) -> str:
-    """The hint for the first of some searches that is spelled as in another tool; else "". It costs no request."""
-    suggestions = (_spelling(text, has_topics=services.has_topics) for text in texts)
-    return next((suggestion.hint for suggestion in suggestions if suggestion), "")
+def for_spelling(services: Services, texts: Sequence[str]) -> Findings:
+    """The first of some searches that is spelled as in another tool. It costs no request."""
+    for text in texts:
+        if meant := _spelling(text, has_topics=services.has_topics):
+            return [ForeignSpelling(meant)]
+    return []
 
 
 def for_rule(
@@ -126,16 +129,10 @@ def correcting(
     try:
         yield
     except QueryError as error:
-        advice = _advice(services, parameters, must_end, has_matches=False, reads_stages=reads_stages)
-        if not advice:
+        correction = _correction(services, parameters, must_end, has_matches=False, reads_stages=reads_stages)
+        if not correction:
             raise
-        raise QueryError(f"{error}. {advice['hint']}", error.position, advice) from error
-
-
-def parameters_of(request: falcon.Request) -> query.Parameters:
-    """The parameters that a suggestion may use. Only in a count does `by` name a field."""
-    is_count = request.uri_template == "/v1/counts"
-    return {name: value for name, value in request.params.items() if is_count or name != "by"}
+        raise QueryError(f"{error}. {correction.text()}", error.position, members_of([correction])) from error
 
 
 def corrects_errors(handler: Handler) -> Handler:
@@ -143,20 +140,25 @@ def corrects_errors(handler: Handler) -> Handler:
 
     @functools.wraps(handler)
     def handle(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-        with correcting(services, parameters_of(request), request.context.must_end):
+        try:
             handler(services, request, response)
+        except QueryError:
+            is_count = request.uri_template == "/v1/counts"  # Only there does `by` name a field.
+            parameters = {name: value for name, value in request.params.items() if is_count or name != "by"}
+            with correcting(services, parameters, request.context.must_end):
+                raise
 
     return handle
 
 
-def _advice(
+def _correction(
     services: Services,
     parameters: query.Parameters,
     must_end: Callable[[], bool],
     *,
     has_matches: bool | None,
     reads_stages: bool,
-) -> Advice:
+) -> Correction | None:
     *others, text = query.as_list(parameters.get("q", ""))
     has_topics = services.has_topics
     new_log = functools.partial(StoredLog, services, range_of(parameters), must_end)
@@ -181,28 +183,30 @@ def _advice(
         needs_quotes = log.finds(suggestion.query) is False and log.finds(phrase)
     if needs_quotes:
         quoted = correct(phrase) or CorrectedQuery(phrase, {}, ())
-        suggestion = quoted._replace(sentences=["Messages have this in their text, so quote it.", *quoted.sentences])
+        sentences = ["Messages have this in their text, so quote it.", *quoted.sentences]
+        suggestion = quoted._replace(sentences=sentences, doubts=doubts.of_quoted_pair(text.strip()))
     if not suggestion:
-        return {}
+        return None
 
+    if not doubts.are_dispelled(suggestion.doubts, log):
+        return Correction(suggestion)
     if has_matches is None:
         has_matches = log.has_match(search)
-    should_run = has_matches is False or _is_safe(log, search, _search_of(suggestion.query, has_topics=has_topics))
-    advice = {
-        "hint": suggestion.hint,
-        "suggestion": suggestion.query,
-        "suggested_parameters": suggestion.parameters,
-        "suggestion_is_table": suggestion.is_table,
-        "run_suggestion": should_run,
-    }
-    return {name: value for name, value in advice.items() if value}
+    may_run = has_matches is False or _is_safe(log, search, _search_of(suggestion.query, has_topics=has_topics))
+    return Correction(suggestion, may_run)
 
 
-def _still_applies(hint: str, text: str, advice: Advice) -> bool:
-    """True if a suggestion only groups by @service or @host, and the hint has another cause, such as skipped values."""
-    has_other_cause = hint and SERVER_ERRORS_HINT not in hint and not re.search(r"\b(?:service|host|level)\b", hint)
-    typed, meant = (re.sub(r"[@\s]", "", each) for each in (text or "*", advice["suggestion"]))
-    return bool(has_other_cause) and typed == meant and "of" not in advice.get("suggested_parameters", ())
+def _only_regroups(text: str, meant: CorrectedQuery) -> bool:
+    """True if a suggestion changes only the groups, as from `service` to `@service`."""
+    typed, suggested = (re.sub(r"[@\s]", "", each) for each in (text or "*", meant.query))
+    return typed == suggested and "of" not in meant.parameters
+
+
+def _outlasts_regrouping(finding: QueryFinding) -> bool:
+    """True for a finding with another cause than the groups, such as skipped values."""
+    if isinstance(finding, MissingField):
+        return finding.name not in ("service", "host", "level")
+    return not isinstance(finding, OmittedSource | OmittedServerErrors)
 
 
 def _is_phrase(text: str) -> bool:
@@ -235,12 +239,12 @@ def _columns(parameters: query.Parameters) -> Mapping[str, str]:
 
 def _for_unknown_names(
     services: Services, parameters: query.Parameters, text: str, must_end: Callable[[], bool]
-) -> str:
-    """The hint for a `name:value` that has no correction, because there is no such field; else ""."""
+) -> Findings:
+    """The first `name:value` that has no correction, because there is no such field."""
     log = StoredLog(services, range_of(parameters), must_end)
     for name in re.findall(
         r"(?<![^\s(-])(?!(?:localhost|\w+\.\S+):\d)@?([^\W\d][\w.-]*+):(?!//)\S", quotes.hidden(text)
     ):
         if log.has_field_in_range(name) is False:
-            return f"No message has a field {name}, and {name}:… is a text to search for. A field is tested with =."
-    return ""
+            return [Ambiguity(Pitfall.COLON_AS_TEXT, name)]
+    return []

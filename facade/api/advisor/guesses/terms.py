@@ -5,9 +5,9 @@ from re import Match
 
 from common import durations
 from common.query import quantities
-from common.query.guesses import names, quotes
-from common.query.guesses.draft import Draft
 from common.query.sources import SUBJECTS
+from facade.api.advisor.guesses import doubts, names, quotes
+from facade.api.advisor.guesses.draft import Draft
 
 _ADDRESS_OR_LINE = (
     r"(?:localhost|node:[\w/]+|\S+\.(?:com|net|org|io|local|internal|c|cc|cpp|cs|go|java|js|php|py|rb|rs|ts)):[\d:]+"
@@ -25,11 +25,37 @@ def phrase(match: Match[str], _draft: Draft) -> str:
     return quotes.phrase(match[0])
 
 
+def prose(match: Match[str], draft: Draft) -> str:
+    """Quote English words. Unless some message has them, their `not` or `or` may have been an operator after all."""
+    quoted = quotes.phrase(match[0])
+    draft.quoted_sentences += 1
+    draft.doubt_unless_found(quoted)
+    return quoted
+
+
+def sign(match: Match[str], draft: Draft) -> str:
+    if match[0] == "!":
+        return "-"
+    terms = re.sub(r"\([^()]*\)|\[[^\[\]]*\]", "x", match.string).split()
+    if any(term[0] not in "+-!" for term in terms):  # Beside a required term, Lucene's others are optional.
+        draft.doubt()
+    return ""
+
+
+def _is_required(match: Match[str]) -> bool:
+    """True if a term is surely neither negated nor one of several choices."""
+    before = match.string[: match.start()]
+    others = re.sub(r"\([^()]*\)", "x", before) + re.sub(r"\([^()]*\)", "x", match.string[match.end() :])
+    return not (re.search(r"(?i)\bor\b|\|\||(?:[-!]|not ?)\(", others) or re.search(r"(?i)(?:-|\bnot )\Z", before))
+
+
 def time_range(match: Match[str], draft: Draft) -> str | None:
     """Move a relative time from the query into the parameter `from`."""
     duration = re.sub(r'[\s"]', "", quotes.revealed(match["ago"])).lower()
     if durations.typed_ms(duration) is None:
         return None
+    if not (_is_required(match) and draft.is_on_messages) or draft.parameters.get("from", duration) != duration:
+        draft.doubt()
     draft.parameters["from"] = duration
     return ""
 
@@ -43,7 +69,7 @@ def colon(match: Match[str], draft: Draft) -> str | None:
     if is_prose or builtin == "@time" or re.fullmatch(_ADDRESS_OR_LINE, match[0]):
         return None
     if typed.lower().lstrip("_@") in ("msg", "message"):
-        return f"msg{value}" if value[0] in "~=" else value
+        return f"msg{value}" if value[0] in "~=" else _in_text(value, draft)
     if draft.is_stored(typed) and not draft.log.has_field(typed):
         typed = typed.removeprefix("@")  # Datadog marks each attribute so.
     name = draft.field_for(typed)
@@ -52,28 +78,63 @@ def colon(match: Match[str], draft: Draft) -> str | None:
         return None
 
     if re.fullmatch(rf"(?:[<>=~]|![=~]|(?:range|in)?[(\[{{]).*|{_REGEX}", value):
-        return _test(typed, value)
+        return _test(typed, value, draft)
     value = re.sub(r"\\([/:-])", r"\1", value)
     # In Lucene and LogsQL, a word also matches a part of a value.
-    may_be_part = name and not builtin and not re.search(r"^\d|\*", value)
+    may_be_part = name and not builtin and not re.search(r'^\d|\*|^""', value)
     if may_be_part and draft.finds(f"{name}={value}") is False and draft.finds(f"{name}=*{value}*"):
+        whole_word = quotes.regex(rf"\b{re.escape(quotes.content(value))}\b")  # They find no ann in joanna.
+        draft.doubt_if_found(f"{name}=*{value}* {name}!~{whole_word}")
         return f"{typed}=*{value}*"
     return f"{typed}={value}"
 
 
-def _test(name: str, value: str) -> str | None:
+def _in_text(words: str, draft: Draft) -> str:
+    """Words that were typed for the text alone. Here they search the fields too."""
+    if re.search(r"(?i)(?<!\bor)(?<!\band)(?<!\bnot) (?!or |and )", words):  # In Lucene, `(a b)` may be either word.
+        draft.doubt()
+    for word in re.findall(r'"[^"]*"|\w[^\s()]*', words) if words[0] != "/" else ():
+        if word.upper() not in ("AND", "OR", "NOT"):
+            draft.doubt_if_found(f"{word} -msg=*{word.rstrip('*')}*")
+    return words
+
+
+def _test(name: str, value: str, draft: Draft) -> str | None:
     """The condition for a comparison, a range, a list or a regular expression after a colon."""
     if re.match(r"[<>=~]|![=~]", value):
         return name + value
     if value.startswith(("[", "{", "range")):
+        if "," in value and not value.startswith("range"):  # It may be a list.
+            draft.doubt()
         return _range(name, value.removeprefix("range"))
     if listed := re.fullmatch(r"(?:in)?\((.*)\)", value):
-        if listed[1].startswith(("<", ">")):
-            return re.sub(r"(?=[<>])", name, value)
-        return _list(name, "=", listed[1])
+        return _group(name, listed[1], draft)
     if re.fullmatch(_REGEX, value):
-        return f"{name}~{quotes.regex(value[1:-1])}"
+        # Lucene matches a whole value or a whole word, by the type of the field. Other tools match any part.
+        field = draft.field_for(name)
+        pattern = value[1:-1]
+        draft.doubt_if_found(f"{field}~{quotes.regex(pattern)} {field}!~{quotes.regex(f'^({pattern})$')}")
+        if re.search("[/<@&~#]", quotes.revealed(pattern).replace("\\/", "")):  # a path, or an operator of Lucene
+            draft.doubt()
+        return f"{name}~{quotes.regex(pattern)}"
     return None
+
+
+def _group(name: str, text: str, draft: Draft) -> str:
+    """The condition for `name:(…)`, which has a list of values or a boolean expression of them."""
+    if re.search(r"(?i)(?<!\bor)(?<!\band)(?<!\bnot)(?<!,) (?!or |and |[<>]|\d+\b)", text.strip()):
+        draft.doubt()  # A blank is OR in Lucene, AND in LogsQL, and a part of a phrase in KQL.
+    if not re.search(r"(?i)(?<!\S)(?:and |not |&&|[<>+!]|-(?!\d))", text):
+        if re.search(r"(?<!\S)-", text):  # a negative number, or an excluded one
+            draft.doubt()
+        return _list(name, "=", text)
+    tests = []
+    for prefix, word in re.findall(r"([-+!]?)(\S+)", re.sub(r"([<>]=?) ", r"\1", text)):
+        if word.upper() in ("AND", "OR", "NOT", "&&", "||"):
+            tests.append(word)
+        else:
+            tests.append(f"{prefix}{name}{'' if word[0] in '<>' else '='}{word}")
+    return f"({' '.join(tests)})"
 
 
 def _range(name: str, text: str) -> str | None:
@@ -101,19 +162,43 @@ def shape_list(match: Match[str], _draft: Draft) -> str:
     return f"({conjunction.join(shape + operator + value.strip() for value in values.split(','))})"
 
 
-def like(match: Match[str], _draft: Draft) -> str:
+def like(match: Match[str], draft: Draft) -> str:
     """Translate LIKE, `contains`, `startswith` and `endswith`. An `_` stays, because it is rarely a wildcard."""
     name, negation, verb, value = match.groups()
     text = quotes.content(value)
     by_verb = {"contains": ["", text, ""], "startswith": [text, ""], "endswith": ["", text]}
     parts = by_verb.get(verb.lower()) or text.split("%")
-    sign = "-" if negation else ""
+    # Without a %, CloudWatch's `like` finds a part of the value, and SQL's only the whole.
+    if "\\" in text or (verb.lower() not in by_verb and (len(parts) == 1 or re.search(r"[_\[*?]", text))):
+        draft.doubt()
+    minus = "-" if negation else ""
     inner = [part for part in parts if part]
-    if names.builtin_for(name) == "msg" and parts == ["", *inner[:1], ""]:
-        return f'{sign}"{"".join(inner)}"'
+    if names.builtin_for(name) == "msg" and not _is_other_field(name, draft) and parts == ["", *inner[:1], ""]:
+        draft.doubt_guessed_name(name, "msg")
+        return minus + _in_text(quotes.hidden(f'"{"".join(inner)}"'), draft)
     if re.fullmatch(r"[\w./:@-]*", "".join(parts)):
-        return f"{sign}{name}={'*'.join(parts)}"
-    return f"{sign}{name}~{quotes.regex('(?s)^' + '.*'.join(map(re.escape, parts)) + '$')}"
+        return f"{minus}{name}={'*'.join(parts)}"
+    return f"{minus}{name}~{quotes.regex('(?s)^' + '.*'.join(map(re.escape, parts)) + '$')}"
+
+
+def _is_other_field(name: str, draft: Draft) -> bool:
+    """True if a name such as `body` is a field of its own here, and not the text."""
+    return not names.is_surely(name, "msg") and bool(name in draft.made or draft.log.has_field(name))
+
+
+def status_class(match: Match[str], draft: Draft) -> str:
+    """Translate `5xx` and `5??`. A `*` also matches more or fewer digits, which only a status cannot have."""
+    name = match[1]
+    test = re.sub(r"(?<=\d)[xX?]+(?!\w)", "*", match[0].removeprefix(name))
+    field = draft.field_for(name)
+    if field != "status":
+        draft.doubt_if_found(f'{field}{test.removeprefix("!")} {field}!~"^...$"')
+    return name + test
+
+
+def status_as_level(match: Match[str], draft: Draft) -> str:
+    draft.doubt_if_found('status~"^[a-z]"')  # Then the field has words, and just not this one.
+    return f"level{match[1]}"
 
 
 def null_test(match: Match[str], draft: Draft) -> str | None:
@@ -136,7 +221,10 @@ def without_index(match: Match[str], draft: Draft) -> str | None:
     if not draft.is_stored("index") or draft.log.has_field("index") is not False:
         return None
     candidates = [] if match[1] == "*" else [f"@topic={match[1]}", f"@service={match[1]}"]
-    return next(filter(draft.finds, candidates), "")
+    meant = next(filter(draft.finds, candidates), "")
+    if not meant and not (quotes.content(match[1]) in ("main", "*") and _is_required(match)):
+        draft.doubt()
+    return meant
 
 
 def source(match: Match[str], draft: Draft) -> str | None:
@@ -152,37 +240,66 @@ def source(match: Match[str], draft: Draft) -> str | None:
         draft.service_term = draft.service_term or derived + test
     if derived not in SUBJECTS or not draft.is_stored(name) or derived + test in match.string:
         return None
-    if derived != f"@{name}" and draft.finds(name + test) is not False:
+    may_be_meant = derived != f"@{name}" and draft.finds(name + test) is not False
+    if may_be_meant:
         may_widen = draft.sentences and draft.finds(f"{name}{test} -{derived}{test}") is False
         if not may_widen:
             return None
-    return derived + negation + test if draft.finds(f"{derived}{test} -{name}{test}") else None
+    if not draft.finds(f"{derived}{test} -{name}{test}"):
+        return None
+    if may_be_meant:
+        draft.doubt()
+    elif not names.is_surely(name, derived):
+        # A name such as `job` surely stands for the service only if it is no field, and its value names a service.
+        is_one_name = re.fullmatch(r'=(?:[\w.-]+|"[^"]*"|\([\w., -]+\))', test)
+        if not is_one_name or draft.log.has_field(name) is not False:
+            draft.doubt()
+    return derived + negation + test
 
 
 def existing_service(match: Match[str], draft: Draft) -> str | None:
     if not draft.is_on_messages or draft.log.has_service(typed := quotes.content(match[0])) is not False:
         return None
     plain_names = (name for name in draft.log.service_names() if re.fullmatch(r"[\w.-]+", name))
-    return next((name for name in plain_names if names.is_mistyped(typed, name)), None)
+    similar = [name for name in plain_names if names.is_mistyped(typed, name)]
+    if not similar:
+        return None
+    if len(similar) > 1 or not names.is_surely_mistyped(typed, similar[0]):
+        draft.doubt()
+    return similar[0]
 
 
 def pair_in_text(match: Match[str], draft: Draft) -> str | None:
     is_missing = draft.is_stored(match[1]) and draft.log.has_field(match[1]) is False
     quoted = quotes.phrase(match[0])
-    return quoted if is_missing and draft.finds(quoted) else None
+    if not (is_missing and draft.finds(quoted)):
+        return None
+    draft.doubts += doubts.of_quoted_pair(quotes.revealed(match[0]))
+    return quoted
 
 
 def existing_field(match: Match[str], draft: Draft) -> str | None:
     name = draft.field_for(match[0])
-    return name if re.fullmatch(r"@?[\w./-]+", name) and name != "@time" else None
+    if not re.fullmatch(r"@?[\w./-]+", name) or name == "@time":
+        return None
+    draft.doubt_guessed_name(match[0], name)
+    has_bare_number = re.match(r"[!<>=]+\(?[\d.]+(?![\w.])", match.string[match.end() :])
+    # A number may be on another scale: Datadog's duration has nanoseconds, and syslog's severity counts downwards.
+    has_other_scale = names.unit_in(name) != names.unit_in(match[0]) or (name == "level" and name != match[0])
+    if has_bare_number and has_other_scale:
+        draft.doubt()
+    return name
 
 
 def existing_column(match: Match[str], draft: Draft) -> str | None:
     name = draft.field_for(match[0])
     needs_step = name == "@time" and re.match(r"top |stats .* by ", match.string[: match.start()])
     if needs_step or not re.fullmatch(r"@?[\w.]+", name):
+        if draft.is_stored(match[0]):
+            draft.doubt()
         return None
     if name != match[0]:
+        draft.doubt_guessed_name(match[0], name)
         draft.renamed[match[0]] = name
     return name
 
@@ -207,6 +324,8 @@ def in_other_duration(match: Match[str], draft: Draft) -> str | None:
     seconds = quantities.seconds(quantity) if number is None else number * unit.size
     if not other_unit or other_unit.kind != "duration" or seconds is None:
         return None
+    if names.without_unit(name) != names.without_unit(other):
+        draft.doubt()
     return f"{other}{operator}{seconds / other_unit.size:.12g}"
 
 

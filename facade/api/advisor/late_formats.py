@@ -18,14 +18,19 @@ from common.formats.lines.description import FORMAT_FIELD
 from common.formats.lines.matching import CompiledFormat
 from common.query import sources
 from common.query.dimensions import LEVEL
-from common.query.guesses import CorrectedQuery, quotes
-from common.query.guesses.formats import LEVEL_NAME, UnformattedQuery, format_stage, unformatted
 from common.query.line_fields import CONTAINERS
 from common.query.outline import MARK, outline
 from common.query.parser import is_pipeline
+from common.query.stages.format import format_stage
 from common.query.tree import Builtin
 from facade.api import query
-from facade.api.read.lookups import StoredLog, range_of
+from facade.api.advisor.findings import (
+    Correction,
+    MissedServices,
+)
+from facade.api.advisor.guesses import CorrectedQuery, quotes
+from facade.api.advisor.guesses.formats import LEVEL_NAME, UnformattedQuery, unformatted
+from facade.api.advisor.lookups import StoredLog, range_of
 from facade.api.services import Services
 from facade.ingest.parsing.naming import names_in
 
@@ -34,7 +39,7 @@ KEPT_CHECKS = 1_000
 MOST_SEARCHES = 6  # limit on the searches for a line, in one check
 
 
-def advice(
+def correction(
     services: Services,
     parameters: query.Parameters,
     must_end: Callable[[], bool],
@@ -42,55 +47,45 @@ def advice(
     has_matches: bool | None,
     lacks_field: bool,
     reads_stages: bool,
-) -> dict[str, object]:
-    """The members of `Advised` that suggest the stage; none if it would add nothing.
+) -> Correction | None:
+    """The query with the stage; None if it would add nothing.
 
     `lacks_field` says that no message has a field which the query names. For the others, see `suggestions.for_answer`.
     """
     *others, text = query.as_list(parameters.get("q", ""))
-    typed = unformatted(text, has_topics=services.has_topics, reads_stages=reads_stages)
+    has_named_services = any(description.services for description in services.formats.configured.values())
+    may_apply = lacks_field or has_named_services or "service" in text  # Otherwise the query is not parsed again.
+    typed = unformatted(text, has_topics=services.has_topics, reads_stages=reads_stages) if may_apply else None
     if not typed or any("|" in other for other in others):  # Their stages would come first.
-        return {}
+        return None
     columns = (name for key in ("by", "group", "of") for name in str(parameters.get(key, "")).split(","))
     names = typed.names | {LEVEL_NAME if name == LEVEL else name for name in columns if name}
     is_for_all_services = not (typed.services or lacks_field)
-    has_named_services = any(description.services for description in services.formats.configured.values())
     if not names or (is_for_all_services and not (has_named_services and _level_tests(typed))):
-        return {}
+        return None
 
     looks_right = has_matches is not False and not lacks_field
     checked = services.format_checks
     key = services.client.topics, repr([parameters.get(name) for name in ("q", "by", "group", "of", "from", "to")])
     if looks_right and time.monotonic() < checked.get(key, 0.0):
-        return {}
+        return None
     log = StoredLog(services, range_of(parameters), must_end)
     if is_for_all_services:
         if missed := _missed_services(services.formats, log, typed):
             service, line_format = next(iter(missed.items()))
             narrowed = typed.of_service(service)
             suggestion = _suggestion(services, text, narrowed, line_format, LEVEL_NAME, reads_stages=reads_stages)
-            hint = f"The answer misses lines of {', '.join(missed)} that were stored without the level of their format."
-            return _members(suggestion, hint, is_run=False)
+            return MissedServices(suggestion, services=list(missed))
     else:
         for line_format in _candidates(services.formats, log, typed, names, lacks_field=lacks_field):
             if name := _lacking_name(log, typed, line_format, names, looks_right=looks_right):
                 suggestion = _suggestion(services, text, typed, line_format, name, reads_stages=reads_stages)
                 # Without a service, the format might also fit the lines of other programs.
-                return _members(suggestion, suggestion.hint, is_run=has_matches is False and bool(typed.services))
+                return Correction(suggestion, may_run=has_matches is False and bool(typed.services))
     if len(checked) >= KEPT_CHECKS:
         checked.clear()
     checked[key] = time.monotonic() + KEPT_S
-    return {}
-
-
-def _members(suggestion: CorrectedQuery, hint: str, *, is_run: bool) -> dict[str, object]:
-    members = {
-        "hint": hint,
-        "suggestion": suggestion.query,
-        "suggestion_is_table": suggestion.is_table,
-        "run_suggestion": is_run,
-    }
-    return {member: value for member, value in members.items() if value}
+    return None
 
 
 def _level_tests(typed: UnformattedQuery) -> list[str]:
