@@ -11,7 +11,7 @@ from common.query.cost import TimeBudget
 from common.query.expressions import Aggregate, Constant, Dimension, Formula, Literal, Value
 from common.query.functions.base import CellFunction, Input
 from common.query.schema import TEXTS, Cell, ColumnType, Schema, SortKey, Timeframe
-from common.query.tree import Condition, Subject
+from common.query.tree import Builtin, Condition, Subject
 
 Cells = Any  # a cell for each row. A stage only passes them on: they are an Arrow column, or the cell of one message.
 
@@ -86,6 +86,10 @@ class Rows(ABC):
     @abstractmethod
     def count_unmatched(self, cells: Cells) -> None:
         """Report the rows whose cell is absent as `unmatched`."""
+
+    def compute_from_text(self, function: CellFunction) -> Cells:
+        """The result of a function for the text of each message."""
+        return self.compute(function, self.read(Builtin.TEXT))
 
     def transform(self, function: Callable[..., Cell], *arguments: Cells, result: ColumnType = TEXTS) -> Cells:
         """`compute` for a plain function of texts. The result is absent if any argument is."""

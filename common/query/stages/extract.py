@@ -65,8 +65,11 @@ class Extract(RowStage, frozen=True):
         return max(1, int(compiled(self.expression, captures=True).programsize) // 2)
 
     def apply(self, rows: Rows) -> None:
-        texts = rows.field(self.source) if isinstance(self.source, str) else rows.read(self.source)
-        matches = rows.compute(_FirstMatch(self, rows.budget), texts)
+        function = FirstMatch(self, rows.budget)
+        if isinstance(self.source, str):
+            matches = rows.compute(function, rows.field(self.source))
+        else:
+            matches = rows.compute_from_text(function)
         rows.count_unmatched(matches)
         for number, name in enumerate(self.names):
             rows.write_present(name, rows.compute(_Capture(number), matches))
@@ -100,15 +103,15 @@ class Extract(RowStage, frozen=True):
         return {name: text for name, text in zip(self.names, self.captures(value) or (), strict=False) if text}
 
 
-class _FirstMatch(CellFunction):
+class FirstMatch(CellFunction):
     """The groups of a match: a list for one text, and a struct for each text of a column."""
 
     def __init__(self, stage: Extract, budget: TimeBudget) -> None:
-        self._stage = stage
+        self.stage = stage
         self._budget = budget
 
     def of_cells(self, text: str) -> list[str] | None:
-        return self._stage.captures(text)
+        return self.stage.captures(text)
 
     def of_columns(self, texts: Column) -> Column:
         encoded = texts.dictionary_encode()  # hashing a value is many times as fast as capturing from it
@@ -117,7 +120,7 @@ class _FirstMatch(CellFunction):
         return self._captured(texts.cast(pa.string()))
 
     def _captured(self, texts: Column) -> Column:
-        stage = self._stage
+        stage = self.stage
         parts = []
         for stored in strings.slices(texts, STEP_WORK // stage.cost()):
             some = strings.without_colours(stored) if stage.ignores_colours else stored
@@ -128,12 +131,16 @@ class _FirstMatch(CellFunction):
                     inner = strings.composed(strings.without_colours(inner) if stage.ignores_colours else inner)
                     fits = pc.match_substring_regex(inner, stage.expression).fill_null(fill_value=False)
                     candidates = pc.if_else(fits, inner, candidates)
-                parts.append(pc.extract_regex(candidates, stage.expression))
+                parts.append(self._groups(candidates))
         return pa.concat_arrays(parts)
+
+    def _groups(self, texts: Column) -> Column:
+        """The groups in texts that are unwrapped and composed already."""
+        return pc.extract_regex(texts, self.stage.expression)
 
 
 class _Capture(CellFunction):
-    """The text of one group of a _FirstMatch; absent if it is empty."""
+    """The text of one group of a FirstMatch; absent if it is empty."""
 
     def __init__(self, number: int) -> None:
         self._number = number

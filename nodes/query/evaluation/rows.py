@@ -117,6 +117,11 @@ class BatchRows(Rows):
         cells = pa.repeat(cell, len(self))
         return cells if isinstance(cell, str) else columns.finite(cells)
 
+    @hook
+    def compute_from_text(self, function: CellFunction) -> pa.Array:
+        return super().compute_from_text(function)
+
+    @hook
     def compute(self, function: CellFunction, *arguments: pa.Array) -> pa.Array:
         if len(arguments) != 1:
             return _as_cells(function.of_columns(*arguments))

@@ -1,0 +1,124 @@
+"""Applies the template of `extract` by cutting each text at its fixed pieces, because RE2 captures slowly.
+
+A placeholder ends at the first occurrence of the piece after it. Within one line, a later occurrence never helps, so
+one search for each piece suffices. Texts with several lines are left to RE2.
+"""
+
+import functools
+import re
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.arrow import strings
+from common.query.arrow.columns import only
+from common.query.functions.base import CellFunction
+from common.query.stages.extract import FirstMatch
+from nodes.query.evaluation.rows import BatchRows
+from nodes.query.hooks import shortcut_for
+
+FEW_TEXTS = 256  # RE2 is faster for fewer texts, because it needs only one call.
+SAMPLE_SHARE = 8  # One in so many texts tells whether they repeat.
+
+# Line breaks end a placeholder. The long s is the only letter of a composed text that RE2 folds to an ASCII letter.
+_NEEDS_RE2 = ("\n", "\r", "\N{LATIN SMALL LETTER LONG S}")
+# A stage has only the expression of its template (`common.formats.templates`). These read it back.
+_PIECE = r"(?:[ 0-9A-Za-z]|\\[!-/:-@\[-`{-~])*"
+_ANY, _WORD, _LAST_WORD, _REST = ".*?", r"[^ \n]*", r"[^ \r\n]*", r"[^\r\n]*"
+_VALUE = "|".join(map(re.escape, (_ANY, _WORD, _LAST_WORD, _REST)))
+_PLACEHOLDER = re.compile(rf"(?:\(\?P<(\w+)>({_VALUE})\)|({_VALUE}))({_PIECE})")
+_TEMPLATE = re.compile(rf"(?:\(\?m\)\^|(?P<first>{_PIECE}))(?P<placeholders>(?:{_PLACEHOLDER.pattern})+)")
+_ZERO = pa.scalar(0, pa.int32())
+
+
+class _Cut(NamedTuple):
+    """Takes the text up to the next `piece`, which is in lower case, or all that is left if that is "".
+
+    Attributes:
+        group: gets that text; "" to skip it.
+        is_optional: a text without the piece fits too, and is taken to its end.
+    """
+
+    group: str
+    piece: str
+    is_optional: bool = False
+
+
+@shortcut_for(BatchRows.compute)
+def _cut_templates(rows: BatchRows, function: CellFunction, *arguments: pa.Array) -> pa.Array | None:
+    if not isinstance(function, FirstMatch) or len(arguments[0]) < FEW_TEXTS or not _cuts_of(function.stage.pattern):
+        return None
+    return _Cutter(function.stage, rows.budget).of_columns(*arguments)
+
+
+class _Cutter(FirstMatch):
+    def of_columns(self, texts: pa.Array) -> pa.Array:
+        if texts.type == pa.string():
+            sample = texts[: len(texts) // SAMPLE_SHARE]
+            if 2 * len(sample.unique()) > len(sample):  # Finding the different texts would cost more than it saves.
+                return self._captured(texts)
+        return super().of_columns(texts)
+
+    def _groups(self, texts: pa.Array) -> pa.Array:
+        if len(texts) < FEW_TEXTS:
+            return super()._groups(texts)
+        groups = _cut(texts, _cuts_of(self.stage.pattern))
+        content = strings.content(texts).to_pybytes()
+        present = [mark for mark in _NEEDS_RE2 if mark.encode()[:1] in content]  # One byte is found much faster.
+        if not present:
+            return groups
+        needs_re2 = pc.match_substring_regex(texts, "|".join(present)).fill_null(fill_value=False)
+        return pc.if_else(needs_re2, super()._groups(only(texts, needs_re2)), groups)
+
+
+@functools.lru_cache(maxsize=256)
+def _cuts_of(pattern: str) -> list[_Cut]:
+    """The cuts that give the groups of an expression; none unless it is that of a template in ASCII."""
+    template = _TEMPLATE.fullmatch(pattern)
+    if not template:
+        return []
+    cuts = [_Cut("", _unescaped(template["first"]))] if template["first"] else []
+    placeholders = _PLACEHOLDER.findall(template["placeholders"])
+    for number, (group, captured, skipped, piece) in enumerate(placeholders, 1):
+        value = captured or skipped
+        if (value == _ANY and piece) or (value == _WORD and piece == " "):
+            cuts.append(_Cut(group, _unescaped(piece)))
+        elif value in (_LAST_WORD, _REST) and not piece and number == len(placeholders):
+            cuts.append(_Cut(group, " " if value == _LAST_WORD else "", is_optional=True))
+        else:  # Only `regexp` can say this.
+            return []
+    return cuts
+
+
+def _unescaped(piece: str) -> str:
+    return re.sub(r"\\(.)", r"\1", piece).lower()
+
+
+def _cut(texts: pa.Array, cuts: list[_Cut]) -> pa.Array:
+    """A struct with the groups of each text; null if it does not fit."""
+    bounds = strings.bounds(texts)
+    starts, ends = bounds[:-1], bounds[1:]  # of what is left of each text, in the buffer of all
+    fits = texts.is_valid()
+    groups = {}
+    for number, cut in enumerate(cuts):
+        stops = ends
+        if cut.piece:
+            rests = _between(texts, starts, ends) if number else texts
+            distances = pc.find_substring(pc.ascii_lower(rests), cut.piece)
+            is_found = pc.and_kleene(fits, pc.greater_equal(distances, _ZERO))
+            stops = pc.if_else(is_found, pc.add(starts, distances), ends)
+            if not cut.is_optional:
+                fits = is_found
+        if cut.group:
+            groups[cut.group] = _between(texts, starts, stops)
+        starts = pc.min_element_wise(pc.add(stops, pa.scalar(len(cut.piece), pa.int32())), ends)
+    return pa.StructArray.from_arrays(list(groups.values()), names=list(groups), mask=pc.invert(fits))
+
+
+def _between(texts: pa.Array, starts: pa.Array, stops: pa.Array) -> pa.Array:
+    """A slice of each text, given its positions in the buffer of all. Arrow's kernel has the same bounds for all."""
+    # Two positions become one little-endian number. Read as offsets, these mark each slice and the gap after it.
+    pairs = pc.add(pc.multiply(stops, pa.scalar(2**32, pa.int64())), starts)
+    with_gaps = pa.Array.from_buffers(pa.string(), 2 * len(texts) - 1, [None, pairs.buffers()[1], texts.buffers()[2]])
+    return with_gaps.take(pa.arange(0, len(with_gaps), 2))

@@ -1,0 +1,45 @@
+"""Lets `extract` and `regexp` read only the texts whose shapes, in the index, have the words of their pattern.
+
+The other texts cannot fit, unless they are wrappers, in which the words may be escaped.
+"""
+
+import functools
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.formats.wrappers import WRAPPER_MARKS
+from common.query import words
+from common.query.schema import column_name
+from common.query.stages.extract import FirstMatch
+from common.query.tree import Builtin, Regex
+from nodes.query.evaluation.filters import by_row
+from nodes.query.evaluation.rows import BatchRows
+from nodes.query.hooks import shortcut_for
+from nodes.query.shortcuts import pruning
+
+
+@shortcut_for(BatchRows.compute_from_text)
+def _skip_other_shapes(rows: BatchRows, function: object) -> pa.Array | None:
+    stored, mask = rows.batch.stored, rows.batch.mask
+    if not (isinstance(function, FirstMatch) and function.stage.ignores_colours and stored.index):
+        return None
+    shapes = stored.shapes()
+    if shapes is None or rows.batch.written_field(column_name(Builtin.TEXT)):
+        return None
+    possible = pruning._shapes_with(_required_by(function.stage.pattern), stored.index)
+    wanted = pc.and_(mask, by_row(possible, shapes.indices))
+    if wanted.true_count == len(rows):
+        return None
+    if not wanted.true_count:
+        return pa.nulls(len(rows), pa.struct([(name, pa.string()) for name in function.stage.names]))
+    matches = rows.compute(function, stored.texts_where(wanted))
+    places = pc.indices_nonzero(wanted.filter(mask)).view(pa.int64())
+    return matches.take(pc.inverse_permutation(places, max_index=len(rows) - 1))
+
+
+@functools.lru_cache(maxsize=256)
+def _required_by(pattern: str) -> words.Words:
+    marks = [mark.decode() for mark in WRAPPER_MARKS]
+    marks.append("\N{NOT EQUAL TO}")  # A shape has this for the end of "msg=" if a combining slash follows.
+    return words.Words(needs_all=False, items=(words.required_by(Regex(Builtin.TEXT, pattern)), *marks))
