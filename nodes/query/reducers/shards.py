@@ -62,15 +62,16 @@ class Shards:
         numbers = pc.bit_wise_and(total, pa.scalar(SHARDS - 1, pa.uint8()))
         order = pc.sort_indices(numbers)
         starts = pc.search_sorted(numbers.take(order), pa.array(range(SHARDS), pa.uint8())).to_pylist()
+        rows = rows.take(order)
         # In memory, each shard gets a copy that is freed with it. On the disk, one write for all shards is faster.
         spilled = None
         if self._workspace.is_spilling:
-            spilled = self._workspace.spilled(pa.Table.from_batches([rows.take(order)]))
+            spilled = self._workspace.spilled(pa.Table.from_batches([rows]))
         for shard, (start, stop) in zip(self._shards, itertools.pairwise([*starts, len(rows)]), strict=True):
             if start < stop and spilled:
                 shard.append(spilled[start:stop])
             elif start < stop:
-                shard.append(pa.Table.from_batches([rows.take(order[start:stop])]))
+                shard.append(pa.Table.from_batches([pa.concat_batches([rows[start:stop]])]))
 
 
 def drained(tables: list[pa.Table]) -> pa.Table:
