@@ -19,7 +19,7 @@ from nodes.query.resources.spill import Workspace, release_spilled_pages
 
 GROUPS = 3_000_000  # limit on the groups of one Grouping
 STATE_BYTES = 600_000_000  # limit on the merged partials of one query, in memory or on the disk
-WAITING_ROWS, WAITING_PARTIALS = 100_000, 2_000  # More are merged, or divided among the shards.
+WAITING_ROWS, WAITING_PARTIALS = 100_000, 2_000  # Fewer are not merged before the end.
 SHARDED_GROUPS = 50_000  # The hash table of more groups would not fit into the processor's cache.
 SAMPLE_ROWS = 1_024  # tell whether grouping a batch is worth it
 SLICE_ROWS = 100_000  # that one thread takes at once
@@ -55,18 +55,14 @@ class Grouping:
         self._workspace = workspace
         self.rows = self.nbytes = self.groups = 0
         self._partials: list[pa.Table] = []  # those that are not in the shards
-        self._waiting_rows = 0  # that were added to them since the last merge or division
         self._shards: Shards | None = None
 
     def add(self, partial: pa.Table) -> None:
         self._partials.append(self._workspace.keep(partial))
         self.rows += len(partial)
         self.nbytes += partial.nbytes
-        self._waiting_rows += len(partial)
-        if self._waiting_rows <= WAITING_ROWS and len(self._partials) <= WAITING_PARTIALS:
-            return
-        self._divide_if_large()
-        if not self._shards or self.rows > self.groups + GROUPS:
+        most_waiting = GROUPS if self.groups > SHARDED_GROUPS else WAITING_ROWS
+        if self.rows > self.groups + most_waiting or len(self._partials) > WAITING_PARTIALS:
             self.merged()
 
     def spill(self) -> None:
@@ -91,27 +87,19 @@ class Grouping:
         return self._shards.table() if self._shards else pa.concat_tables(self._partials, promote_options="default")
 
     def _merge_all(self) -> None:
-        self._divide_if_large()
-        if self._shards:
+        if self._shards or self.groups > SHARDED_GROUPS or self.nbytes > self._workspace.memory.merged_bytes:
+            self._shards = self._shards or Shards(self.keys, self._workspace)
+            self._shards.absorb(self._partials)
             table = self._shards.merged(self._merge)
         else:
             table = self._merge(drained(self._partials))
             self._partials = [table]
         self.rows = self.groups = len(table)
         self.nbytes = table.nbytes
-        self._waiting_rows = 0
 
     def _merge(self, partials: pa.Table) -> pa.Table:
         """One row for each key. It may run in any thread."""
         return grouped(partials, self.keys, self.merges)
-
-    def _divide_if_large(self) -> None:
-        is_large = self.groups > SHARDED_GROUPS or self.nbytes > self._workspace.memory.merged_bytes
-        if is_large and self.rows and not self._shards:
-            self._shards = Shards(self.keys, self._workspace)
-        if self._shards:
-            self._shards.absorb(self._partials)
-            self._waiting_rows = 0
 
 
 def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:

@@ -32,9 +32,9 @@ class Shards:
 
     def absorb(self, tables: list[pa.Table]) -> None:
         """Empty a list into the shards, which frees each table as soon as possible."""
-        for bundle in _bundles(tables, min(DIVIDED_BYTES, self._workspace.memory.merged_bytes // 2)):
-            self._divide(bundle)
-            release_spilled_pages()
+        bundle_bytes = min(DIVIDED_BYTES, self._workspace.memory.merged_bytes // 2)
+        threads.each(self._divide, _bundles(tables, bundle_bytes))
+        release_memory()
 
     def merged(self, merge: Callable[[pa.Table], pa.Table]) -> pa.Table:
         """Replace the rows of each shard by what `merge` makes of them. Returns the rows of all shards."""
@@ -54,7 +54,7 @@ class Shards:
     def spill(self) -> None:
         """Move the shards to the disk; raises TableLimitError if it is full."""
         for shard in filter(None, self._shards):
-            shard[:] = [self._workspace.spilled(pa.concat_tables(shard, promote_options="default").combine_chunks())]
+            shard[:] = [self._workspace.spilled(table) for table in shard]
 
     def _divide(self, bundle: list[pa.Table]) -> None:
         (rows,) = drained(bundle).combine_chunks().to_batches()
@@ -72,6 +72,7 @@ class Shards:
                 shard.append(spilled[start:stop])
             elif start < stop:
                 shard.append(pa.Table.from_batches([pa.concat_batches([rows[start:stop]])]))
+        release_spilled_pages()
 
 
 def drained(tables: list[pa.Table]) -> pa.Table:

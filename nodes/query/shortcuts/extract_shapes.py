@@ -27,7 +27,7 @@ def _skip_other_shapes(rows: BatchRows, function: object) -> pa.Array | None:
     shapes = stored.shapes()
     if shapes is None or rows.batch.written_field(column_name(Builtin.TEXT)):
         return None
-    possible = pruning._shapes_with(_required_by(function.stage.pattern), stored.index)
+    possible = pruning.shapes_with(_required_by(function.stage.pattern), stored.index)
     wanted = pc.and_(mask, by_row(possible, shapes.indices))
     if wanted.true_count == len(rows):
         return None

@@ -30,6 +30,7 @@ TEXTS = [
 LINES = ['{{"msg":"paid \\"{n}\\"","took":{n},"zone":"own"}}', "level=warn msg=slow took={n}", "GET /cart/{n} paid"]
 SMALL_INPUTS = {  # With these limits, a log of a few hundred messages is long enough for each shortcut.
     "nodes.query.shortcuts.block_search.FEW_VALUES": 0,
+    "nodes.query.shortcuts.cutting.FEW_TEXTS": 0,
     "nodes.query.shortcuts.prefilter.FEW_BYTES": 0,
     "nodes.query.scan.loop.THREAD_ROWS": 15,
 }
@@ -58,6 +59,7 @@ QUESTIONS = [
     ("/v1/table", {"q": "| stats count(), count() if (level=error) by service", "step": "1h"}),
     ("/v1/table", {"q": "| stats p50(took), first(n), distinct(n) by service"}),
     ("/v1/table", {"q": "| stats count() by @error(kind), @error(message), @record(kind)"}),
+    ("/v1/table", {"q": '| extract "from <ip> port" | stats count() by ip'}),
     ("/v1/table", {"q": "service=* | sort -n | limit 4 | fields n, msg"}),
     ("/v1/table", {"q": "| fields n, service | sort n | limit 3"}),
     ("/loki/api/v1/query_range", {"query": 'sum by (app, zone) (count_over_time({app=~".+"}[30m]))'}),
