@@ -15,6 +15,7 @@ from nodes.storage.values import IdRange
 RESULT_BYTES = 96_000_000
 RESULT_SHARE = 1 / 4  # It takes at most this share of the limit on all caches, and no other cache evicts it.
 ENTRY_BYTES = 700  # memory for an entry, besides its result
+UNCHECKED_BYTES = 100_000  # The other caches make room after so much, because that is slower than adding an entry.
 # A result that was used so recently is not evicted. Otherwise a question that does not fit would evict the results of
 # all dashboards, and then each of its own before it is asked again.
 PROTECTED_S = 120
@@ -34,6 +35,7 @@ class ResultCache(Cache):
 
     def __init__(self, budget: CacheBudget) -> None:
         super().__init__(RESULT_BYTES, budget, reserved_share=RESULT_SHARE)
+        self._unchecked_bytes = 0
         self._erased_during: dict[object, IdRange | None] = {}  # for each running read
 
     def recall(self, key: ResultKey) -> Any:
@@ -60,7 +62,10 @@ class ResultCache(Cache):
             _, replaced_size = self._values.pop(key, (None, 0))
             self._values[key] = (result, now_s), size
             self.size_bytes += size - replaced_size
-            self._budget.make_room()
+            self._unchecked_bytes += size
+            if self._unchecked_bytes > UNCHECKED_BYTES:
+                self._unchecked_bytes = 0
+                self._budget.make_room()
 
     def discard_erased(self, message_ids: Collection[str]) -> None:
         """Discard the results of the parts that may have some messages, whose erasure is committed."""
