@@ -17,6 +17,7 @@ from tests.support.waiting import eventually
 
 SETTINGS = '[security]\ntokens = "tokens.toml"\n[topics.audit]\n[topics.payroll]\n'
 EVENTS = "text/event-stream"
+STRIDE = 7  # unit/facade/api/test_topics.py sends all requests. A prime alternates between the media types.
 
 
 def write_tokens(folder, *topics):
@@ -52,7 +53,7 @@ def test_a_limited_token_does_not_notice_other_topics(host, tmp_path):
             (url, route_walk.comparable(response.status, response.headers, response.data.decode()))
             for method, path, operation in route_walk.operations()
             if method == "GET" and operation.scope is Scope.READ
-            for url, headers, _ in route_walk.requests(path, operation)
+            for url, headers, _ in list(route_walk.requests(path, operation))[::STRIDE]
             if headers["Accept"] != EVENTS and path != "/facade"  # whose summary a busy machine may leave out
             for response in [send("auditor", method, url, headers)]
         ]

@@ -93,6 +93,7 @@ def requests(texts, service="shop"):
 
 
 ROUTES = (*requests([]), "send")
+BATCH_ROUTES = ("file", "loki")  # for batches of every example; the first one of a format takes all routes
 
 
 class Doors:
@@ -171,10 +172,11 @@ def builtin_examples():
 def test_each_example_is_right_on_every_route_alone_and_in_batches(log, name, example, routes):
     detects = builtins()[name].needs_detection or example.needs_detection
     doors = Doors(log.system, DETECT if detects else "")
+    batch_routes = ROUTES if example == builtins()[name].examples[0] else BATCH_ROUTES
     if builtins(detects=detects)[name].mark or builtins(detects=detects)[name].members:
-        doors.check(example, None, routes, batch_routes=("file", "loki") if detects else ROUTES)
+        doors.check(example, None, routes, BATCH_ROUTES if detects else batch_routes)
         routes = routes[:1]  # no pre-filter stands before a named format
-    doors.check(example, name, routes[:1] if detects else routes)  # the test of names has the other routes
+    doors.check(example, name, routes[:1] if detects else routes, batch_routes)  # the test of names has the others
 
 
 @pytest.mark.parametrize(
@@ -401,7 +403,7 @@ def named_examples():
 @pytest.mark.parametrize(("name", "example"), named_examples())
 def test_with_the_setting_each_example_is_right_under_the_name_of_its_program(log, name, example, routes):
     doors = Doors(log.system, DETECT, usual_names(name)[0])
-    doors.check(example, None, routes, batch_routes=("file", "loki"))
+    doors.check(example, None, routes, BATCH_ROUTES)
     assert not doors.catalog.unmatched
 
 
