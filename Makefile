@@ -70,7 +70,9 @@ suite-quick: $(addprefix quick-part-,$(shell seq $(QUICK_PROCESSES)))
 # pytest takes 20 s to rewrite all assertions so that they show their values. So only failed tests run that way, a second
 # time, and the part fails whatever their result is then. CI rewrites at once, because its long suite needs that anyway.
 QUICK_PART = $(PYTEST) --suite quick --part $*/$(QUICK_PROCESSES) --costs 0 -o console_output_style=classic \
-	-o cache_dir=.pytest_cache/part-$* $(FOLDERS)
+	-o cache_dir=.pytest_cache/part-$* -p no:logging $(ONLY_OWN_FOLDERS) $(FOLDERS)
+# By default pytest ends by deleting the temporary folders of earlier runs, which takes minutes after the long suite.
+ONLY_OWN_FOLDERS := -o tmp_path_retention_policy=failed -o tmp_path_retention_count=100
 quick-part-%: $(CHECKABLE)
 ifdef CI
 	@$(QUICK_PART)

@@ -6,6 +6,7 @@ import os
 import signal
 import weakref
 from contextlib import ExitStack
+from functools import cache
 from unittest.mock import patch
 
 import greenlet
@@ -24,6 +25,7 @@ from tests.support.selection.cases import mark_unsampled_as_slow
 from tests.support.selection.costs import Costs
 from tests.support.selection.groups import GroupScheduling, NetworkLock, engines_of, sort_key
 from tests.support.selection.requirements import MissingRequirements
+from tests.support.selection.rows import JoinedRows
 
 # Tests whose processes count for `make coverage`. Measuring is slow, and the others show nothing new.
 MEASURED = (
@@ -62,6 +64,8 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     config.pluginmanager.register(Costs(config))
     config.pluginmanager.register(NetworkLock())
+    if config.getoption("part"):
+        config.pluginmanager.register(JoinedRows())
 
 
 def pytest_ignore_collect(collection_path, config):
@@ -98,9 +102,10 @@ def pytest_collection_modifyitems(config, items):
     items.sort(key=sort_key)
 
 
-def pytest_collection_finish():
-    """Keep the garbage collector from visiting all modules and tests again and again."""
+def pytest_collection_finish(session):
+    """All modules, tests and hooks are known now, so they need not be visited again and again."""
     gc.freeze()
+    session.gethookproxy = cache(session.gethookproxy)
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -144,7 +149,7 @@ def _signals():
         signal.signal(number, handler)
 
 
-@pytest.fixture(autouse=True, scope="module")
+@pytest.fixture(autouse=any(name.startswith("COVERAGE_") for name in os.environ), scope="module")
 def _processes_that_do_not_count(request):
     """Start the processes of tests that are not in MEASURED without coverage."""
     with pytest.MonkeyPatch.context() as patch:

@@ -48,6 +48,7 @@ def slow_tables(monkeypatch):
     return computations
 
 
+@pytest.mark.slow
 def test_a_read_outlasts_the_deadline_and_is_done_once():
     simulation = started()
     events = slow_down(simulation, "read", LONG_S)

@@ -22,6 +22,7 @@ def test_wrong_options_are_named_in_the_error(tmp_path):
     assert "70000 is not in the range 1<=x<=65535" in impossible.stderr
 
 
+@pytest.mark.slow
 def test_the_registry_answers_from_its_options(tmp_path, transport):
     """--port and --service-ips replace what config.toml says."""
     write_config(tmp_path / "config.toml")

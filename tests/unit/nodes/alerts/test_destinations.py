@@ -3,6 +3,8 @@
 import asyncio
 import base64
 import html
+import io
+import logging
 import re
 import socket
 import threading
@@ -542,13 +544,15 @@ def test_a_date_in_retry_after_is_by_the_clock_of_the_server(receiver):
     assert failure_of(destinations_of({"kind": "slack", "url": receiver.url})).retry_after_s == 40
 
 
-def test_a_response_is_neither_read_nor_logged(receiver, caplog):
+def test_a_response_is_neither_read_nor_logged(receiver, monkeypatch):
     """An endless body is not awaited, and a malformed header does not put the URL into the log."""
+    log = io.StringIO()
+    monkeypatch.setattr(logging.root, "handlers", [logging.StreamHandler(log)])
     receiver.headers = {"Content-Length": "999999999999", "no header": "x"}
     send(destinations_of({"kind": "webhook", "url": f"{receiver.url}/{PRIVATE}"}))
 
     assert receiver.notifications
-    assert PRIVATE not in caplog.text
+    assert PRIVATE not in log.getvalue()
 
 
 def test_a_destination_that_is_down_or_unknown_is_an_error():

@@ -41,6 +41,7 @@ async def assert_whole(path):
         await check_journal(journal)
 
 
+@pytest.mark.slow
 async def test_the_start_shrinks_the_pages_unless_a_backup_reads_them(path):
     await leave_earlier_journal(path)
     with closing(sqlite3.connect(path)) as backup:

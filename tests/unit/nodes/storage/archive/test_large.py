@@ -60,6 +60,7 @@ async def test_history_in_the_bucket_is_merged_and_stays_large(node, tmp_path):
         await check_journal(one.journal)
 
 
+@pytest.mark.slow
 async def test_short_reads_fetch_little_of_a_large_object(memory_node, tmp_path):
     """Also with empty caches. A search that goes on fetches the other parts."""
     draw = random.Random(0).randbytes

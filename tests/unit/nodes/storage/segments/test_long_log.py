@@ -105,6 +105,7 @@ async def test_no_work_grows_with_the_catalog():
     assert {} == {name: (short[name], cost) for name, cost in long.items() if cost > 1.3 * short[name] + 5}
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_jobs_of_an_idle_journal_sleep():
     """Only the look for missing files goes on. The next commit is sealed in time all the same."""
