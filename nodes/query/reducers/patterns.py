@@ -44,6 +44,7 @@ class PatternReducer(ParallelReducer[Classify, _BatchForms | None], answers=Clas
     """The number, level and trend of the messages of each form. The facade merges similar forms into patterns."""
 
     cost = 1
+    reads_all = True
 
     def __init__(self, request: Classify, limits: ScanLimits) -> None:
         super().__init__(request, limits)
