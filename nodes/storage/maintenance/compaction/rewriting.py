@@ -16,13 +16,12 @@ from nodes.storage.segments import writer
 from nodes.storage.segments.arrow import merging, ordering
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.segments.parquet import columns
+from nodes.storage.segments.parquet import columns, field_columns
 from nodes.storage.segments.parquet.columns import CHECKSUM
 from nodes.storage.segments.sums import Sums, sums_of, total
 from nodes.storage.values import SegmentLimits
 
-_COMPRESSED = pa.ipc.IpcWriteOptions(compression="zstd", use_threads=False)
-_ONE_THREAD = pa.ipc.IpcReadOptions(use_threads=False)
+_CODEC = pa.Codec("zstd", 1)
 
 Rest = Callable[[], None]  # It is called between the steps of encoding, and may pause the thread.
 
@@ -42,22 +41,26 @@ class _PendingRun:
     def __init__(self) -> None:
         self.outline = writer.Outline()
         self.sums = list[Sums]()
-        self._compressed = deque[pa.Buffer]()
+        self._compressed = deque[tuple[bytes, int]]()  # each batch, and its size before compression
 
     def add(self, rows: pa.RecordBatch) -> None:
         """Keep some rows. Their checksums are only needed for the sums, and are dropped."""
+        rows = field_columns.without_empty(rows)  # A source has only some of the fields of all sources.
         self.outline.add(rows)
         self.sums += merging.sums_of_rows(rows)
         rows = rows.drop_columns(CHECKSUM)
         sink = pa.BufferOutputStream()
-        with pa.ipc.new_stream(sink, rows.schema, options=_COMPRESSED) as stream:
+        with pa.ipc.new_stream(sink, rows.schema) as stream:
             stream.write_batch(rows)
-        self._compressed.append(sink.getvalue())
+        # The stream's own compression would start anew for each of some hundred small buffers.
+        data = sink.getvalue()
+        self._compressed.append((_CODEC.compress(data, asbytes=True), len(data)))
 
     def take_batches(self) -> Iterator[pa.RecordBatch]:
         """All rows. Each batch is forgotten when it is read."""
         while self._compressed:
-            yield from pa.ipc.open_stream(self._compressed.popleft(), options=_ONE_THREAD)
+            compressed, size = self._compressed.popleft()
+            yield from pa.ipc.open_stream(_CODEC.decompress(compressed, size))
 
 
 def encode(parts: Iterable[pa.RecordBatch], limits: SegmentLimits, rest: Rest) -> Iterator[NewSegment]:

@@ -15,15 +15,21 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.content import canonical
+from common.query.arrow import strings
 from common.query.text import fields_of
 
-ESCAPED_BYTES = bytes(range(0x20)) + b'"\\'  # JSON escapes these in a string
-
+_ESCAPED_BYTES = bytes(range(0x20)) + b'"\\'  # JSON escapes these in a string
 _CHARACTER = r'[^"\\\x00-\x1f]'
 _ESCAPE = r'\\(["\\bfnrt]|u00(0[0-7bef]|1[0-9a-f]))'  # only those that `canonical` writes
 _MEMBER = rf'^{_CHARACTER}*":("({_CHARACTER}|{_ESCAPE})*"|-?[0-9][0-9.e+-]*|true|false)$'  # without its first quote
 
 _FIRST_OFFSET = pa.array([0], pa.int32())
+
+# These are the fixed texts of `join`: around a name by state and then by type of value, and at the end by state.
+_AROUND_NAMES = [pa.array([before, after]) for before in ('{"', ',"', '","') for after in ('":', '":"')]
+_ENDS = pa.array(["", "}", '"}'])
+_FIRST_STATE = pa.array([0], pa.int8())
+_NOTHING = pa.scalar("")
 
 _dumps = partial(json.dumps, ensure_ascii=False, separators=(",", ":"))
 
@@ -111,13 +117,37 @@ def gathered(sources: Sequence[tuple[FieldArrays, Sequence[int]]], order: pa.Arr
 
 
 def join(members: FieldArrays, count: int) -> pa.Array:
-    """The fields of `count` messages as canonical JSON; "" for a message without fields."""
-    names = escape(members.names.dictionary).take(members.names.indices)
-    escaped = escape(members.values.dictionary).take(members.values.indices)
-    quote = pc.if_else(members.is_text, '"', "")
-    texts = pc.binary_join_element_wise('"', names, '":', quote, escaped, quote, "")
-    joined = pc.binary_join(pa.ListArray.from_arrays(offsets(members.rows, count), texts), ",")
-    return pc.if_else(pc.equal(joined, ""), "", pc.binary_join_element_wise("{", joined, "}", ""))
+    """The fields of `count` messages as canonical JSON, given escaped values; "" for a message without fields."""
+    if not len(members.rows):
+        return pa.repeat(_NOTHING, count)
+    # Each field is two pieces: its value, and before it a *head*, which is everything since the previous value.
+    # So `{"a":"x","b":1}` is `{"a":"`, `x`, `","b":` and `1`, followed by its end. Each name has six possible heads.
+    names = escape(members.names.dictionary)
+    heads = [pc.binary_join_element_wise(before, names, after, _NOTHING) for before, after in _AROUND_NAMES]
+    values = members.values.dictionary
+    pieces = pa.concat_arrays([values, *heads])
+    # No field refers to a null, and `take` is faster if it need not look for any.
+    pieces = pa.Array.from_buffers(pa.string(), len(pieces), [None, *pieces.buffers()[1:]])
+
+    # The *state* after a field is 1, or 2 if a string must still be closed. Before a message's first field it is 0.
+    is_text = members.is_text.cast(pa.int8())
+    states = pa.concat_arrays([_FIRST_STATE, pc.add(is_text, pa.scalar(1, pa.int8()))])
+    has_previous = pa.concat_arrays([_FIRST_STATE, pc.equal(members.rows[1:], members.rows[:-1]).cast(pa.int8())])
+    states_before = pc.multiply(states[:-1], has_previous)
+    head_kinds = pc.add(pc.add(states_before, states_before), is_text)
+    head_starts = pa.arange(len(values), len(pieces), len(names))
+    head_indices = pc.add(head_starts.take(head_kinds), members.names.indices)
+
+    # One `take` lays all pieces end to end. With fewer offsets, the same bytes are one text for each message.
+    _, piece_offsets, data = pieces.take(_interleaved(head_indices, members.values.indices)).buffers()
+    piece_offsets = pa.Array.from_buffers(pa.int32(), 2 * len(is_text) + 1, [None, piece_offsets])
+    field_offsets = offsets(members.rows, count)
+    text_offsets = piece_offsets.take(pc.add(field_offsets, field_offsets))
+    texts = pa.Array.from_buffers(pa.string(), count, [None, text_offsets.buffers()[1], data])
+
+    has_fields = pc.not_equal(field_offsets[1:], field_offsets[:-1]).cast(pa.int8())
+    last_states = pc.multiply(states.take(field_offsets[1:]), has_fields)
+    return pc.binary_join_element_wise(texts, _ENDS.take(last_states), _NOTHING)
 
 
 def offsets(rows: pa.Array, count: int) -> pa.Array:
@@ -125,6 +155,12 @@ def offsets(rows: pa.Array, count: int) -> pa.Array:
     by_row = pc.run_end_encode(rows)
     ends = pc.scatter(by_row.run_ends, by_row.values, max_index=count - 1) if count else by_row.run_ends
     return pc.fill_null_forward(pa.concat_arrays([_FIRST_OFFSET, ends]))  # an empty list ends where the last one did
+
+
+def _interleaved(even: pa.Array, odd: pa.Array) -> pa.Array:
+    """The indices of two arrays in turns. Each pair is computed as the halves of one little-endian 64-bit number."""
+    pairs = pc.add(even, pc.multiply(odd, pa.scalar(2**32, pa.int64())))
+    return pa.Array.from_buffers(pa.int32(), 2 * len(pairs), [None, pairs.buffers()[1]])
 
 
 def _member(name: str, value: object) -> bytes:
@@ -140,6 +176,11 @@ def _unescape(texts: pa.Array) -> pa.Array:
 
 def escape(texts: pa.Array) -> pa.Array:
     """Some texts as they stand between the quotes of JSON."""
+    if texts.null_count == len(texts):
+        return texts
+    content = strings.content(texts).to_pybytes()
+    if len(content.translate(None, _ESCAPED_BYTES)) == len(content):  # This is much faster than a test of each text.
+        return texts
     return _convert(texts, pc.match_substring_regex(texts, r'["\\\x00-\x1f]'), lambda text: canonical(text)[1:-1])
 
 

@@ -84,7 +84,7 @@ def merged_rows(readers: Sequence[FileReader], limits: SegmentLimits) -> Iterato
     # Small batches are joined, because each later step has a fixed cost for each column of a batch.
     most_bytes = int(BATCH_SHARE * limits.segment_bytes)
     for some in batched(ascending, _memory_of, max_bytes=most_bytes, max_items=MOST_BATCHES):
-        yield _with_sizes_and_checksums(pa.concat_batches(some))
+        yield _with_sizes_and_checksums(ordering.joined(some))
 
 
 def sums_of_rows(rows: pa.RecordBatch) -> list[Sums]:

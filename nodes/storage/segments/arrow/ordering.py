@@ -1,7 +1,7 @@
 """Puts records in the order of time, and cuts them into the contents of segments."""
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -70,13 +70,15 @@ def cut(batches: Iterable[pa.RecordBatch], most_rows: int, most_bytes: int) -> I
     for batch in batches:
         start = 0
         while start < len(batch):
-            # Take rows up to and including the first one that reaches the limit on bytes.
-            totals = pc.cumulative_sum(batch[SIZE].slice(start, free_rows))
-            length = min(len(totals), pc.search_sorted(totals, free_bytes).as_py() + 1)
-            slices.append(batch.slice(start, length))
-            start += length
-            free_rows -= length
-            free_bytes -= totals[length - 1].as_py()
+            rows = batch if not start and len(batch) <= free_rows else batch.slice(start, free_rows)
+            size = pc.sum(rows[SIZE]).as_py()
+            if size >= free_bytes:  # Take rows up to and including the first one that reaches the limit.
+                last = pc.search_sorted(pc.cumulative_sum(rows[SIZE]), free_bytes).as_py()
+                rows = rows.slice(0, last + 1)
+            slices.append(rows)
+            start += len(rows)
+            free_rows -= len(rows)
+            free_bytes -= size
             if not free_rows or free_bytes <= 0:
                 yield slices
                 slices = []
@@ -87,8 +89,12 @@ def cut(batches: Iterable[pa.RecordBatch], most_rows: int, most_bytes: int) -> I
 
 def in_groups(batches: Iterable[pa.RecordBatch], most_rows: int, most_bytes: int) -> Iterator[pa.RecordBatch]:
     """Like `cut`, with each list as one batch."""
-    for slices in cut(batches, most_rows, most_bytes):
-        yield slices[0] if len(slices) == 1 else pa.concat_batches(slices)
+    return map(joined, cut(batches, most_rows, most_bytes))
+
+
+def joined(batches: Sequence[pa.RecordBatch]) -> pa.RecordBatch:
+    """Some batches as one. A single one is not copied."""
+    return batches[0] if len(batches) == 1 else pa.concat_batches(batches)
 
 
 def ascending(sources: Iterable[OrderedSource]) -> Iterator[pa.RecordBatch]:

@@ -8,32 +8,33 @@ has one byte for each field: twice its column number, plus 1 for a string.
 """
 
 import functools
+import itertools
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Sequence
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.content import canonical
-from common.query.arrow import strings
 from nodes.storage.segments.arrow import fields as field_arrays
 from nodes.storage.segments.arrow.fields import FieldArrays
 from nodes.storage.segments.parquet.columns import FIELD, FIELD_COLUMNS, OVERFLOW, OVERFLOW_TYPE, RECORDS
 
-# JSON is joined layout by layout if there are at most FEW_LAYOUTS, or if they have LAYOUT_ROWS rows on average.
-FEW_LAYOUTS = 8
-LAYOUT_ROWS = 100
+FEW_LAYOUTS = 8  # Up to this many, JSON is joined layout by layout, which has a lower fixed cost than the long form.
+
+_ONE = pa.scalar(1, pa.uint8())
 
 
 def names_of(rows: pa.RecordBatch) -> list[str]:
     """The fields that have a column, by column number."""
-    return [name.removeprefix(FIELD) for name in rows.column_names if name.startswith(FIELD)]
+    return [name.removeprefix(FIELD) for name in rows.schema.names if name.startswith(FIELD)]
 
 
 def counts_of(rows: pa.RecordBatch) -> Counter[str]:
     """How many rows have each field. Of the fields in the overflow, only the most frequent are counted."""
     counts = Counter({name: len(rows) - rows[FIELD + name].null_count for name in names_of(rows)})
-    return counts + frequent_names(rows["overflow"].flatten().field("name"))
+    overflow = rows["overflow"].flatten()
+    return counts + frequent_names(overflow.field("name")) if len(overflow) else counts
 
 
 def frequent_names(names: pa.Array) -> Counter[str]:
@@ -80,8 +81,21 @@ def rearranged(rows: pa.RecordBatch, names: Sequence[str]) -> dict[str, pa.Array
     # No value moves, so the columns are kept, and only their numbers in `layout` change.
     absent = pa.nulls(count, pa.string())
     columns = {FIELD + name: rows[FIELD + name] if name in old_names else absent for name in names}
-    new_numbers = {number: names.index(name) for number, name in enumerate(old_names) if name in names}
-    return columns | {"layout": _renumbered(rows["layout"], new_numbers), "overflow": rows["overflow"]}
+    return columns | {"layout": _renumbered(rows["layout"], old_names, names), "overflow": rows["overflow"]}
+
+
+def without_empty(rows: pa.RecordBatch) -> pa.RecordBatch:
+    """Some rows without the columns of the fields that none of them has."""
+    count = len(rows)
+    kept = rows.select(
+        [
+            index
+            for index, name in enumerate(rows.schema.names)
+            if not name.startswith(FIELD) or rows.column(index).null_count < count
+        ]
+    )
+    layout = _renumbered(rows["layout"], names_of(rows), names_of(kept))
+    return kept.set_column(kept.schema.get_field_index("layout"), "layout", layout)
 
 
 def decode(rows: pa.RecordBatch, names: Sequence[str]) -> pa.RecordBatch:
@@ -94,18 +108,20 @@ def as_json(rows: pa.RecordBatch, names: Sequence[str]) -> pa.Array:
     """The fields of each row as the JSON text that was stored."""
     layouts = rows["layout"].dictionary_encode()
     used_layouts = layouts.indices.unique()
-    has_many_layouts = len(used_layouts) > max(FEW_LAYOUTS, len(rows) // LAYOUT_ROWS)
-    if has_many_layouts or not len(rows) or len(rows["overflow"].flatten()):
-        texts = field_arrays.join(long_form(rows, names), len(rows))
+    if len(used_layouts) > FEW_LAYOUTS or not len(rows) or len(rows["overflow"].flatten()):
+        texts = field_arrays.join(long_form(rows, names, field_arrays.escape), len(rows))
     else:
         texts = _joined_by_layout(rows, names, layouts, used_layouts)
     return pc.coalesce(rows["verbatim"], texts) if rows["verbatim"].null_count < len(rows) else texts
 
 
-def long_form(rows: pa.RecordBatch, names: Sequence[str]) -> FieldArrays:
+def long_form(
+    rows: pa.RecordBatch, names: Sequence[str], convert: Callable[[pa.Array], pa.Array] = lambda values: values
+) -> FieldArrays:
     """Convert the field columns of some rows to the long form, which has one entry for each field of each row.
 
-    `names` are the fields that have a column. The dictionaries of the result may have a value several times.
+    `names` are the fields that have a column. `convert` is applied to the values of each column, or to its dictionary.
+    The dictionaries of the result may have a value several times, and unused entries.
     """
     count = len(rows)
     # Each byte of `layout` stands for one field. Its buffers are read as a list of bytes for each row, without a copy.
@@ -115,24 +131,52 @@ def long_form(rows: pa.RecordBatch, names: Sequence[str]) -> FieldArrays:
     lists = pa.Array.from_buffers(pa.list_(pa.uint8()), count, [None, offsets], 0, layout.offset, [all_codes])
     codes = lists.flatten()
     parents = lists.value_parent_indices()  # the row of each field
-    numbers = pc.shift_right(codes, 1)  # its column number
-    is_overflow = pc.equal(numbers, OVERFLOW)
+    numbers = pc.shift_right(codes, _ONE)  # its column number
+    is_text = pc.bit_wise_and(codes, _ONE).cast(pa.bool_())
     overflow = rows["overflow"].flatten()
-    overflow_indices = pc.cumulative_sum(is_overflow.cast(pa.int64()), start=-1)  # The overflow has the same order.
+    if len(overflow):
+        is_overflow = pc.equal(numbers, pa.scalar(OVERFLOW, pa.uint8()))
+        numbers = pc.if_else(is_overflow, pa.scalar(None, pa.uint8()), numbers)
 
-    def gather(in_columns: list[pa.Array], indices: pa.Array, member: str) -> pa.Array:
-        """The name or value of each field: from `in_columns` if the field has a column, else from the overflow."""
-        indices = pc.if_else(is_overflow, overflow_indices, pc.add(indices, len(overflow)))
-        return pa.DictionaryArray.from_arrays(indices, pa.concat_arrays([overflow.field(member), *in_columns]))
+    # The values stay where they are, in a dictionary or in a plain column. Only their indices are gathered.
+    all_rows = pa.arange(0, count).cast(pa.int32())
+    indices = []
+    values = []
+    for name in names:
+        column = rows[FIELD + name]
+        if isinstance(column, pa.DictionaryArray) and len(column.dictionary) <= count:
+            indices.append(column.indices)
+            values.append(column.dictionary)
+        else:  # A few rows may come with the dictionary of a whole row group, which is not worth converting.
+            indices.append(all_rows)
+            values.append(without_dictionary(column))
+    starts = pa.array(itertools.accumulate(map(len, values), initial=0), pa.int32())
+    # The grid has the indices of all columns end to end. A field's cell is its column's start, plus its row.
+    grid = pa.chunked_array(indices, pa.int32()).combine_chunks()
+    cells = pc.add(pc.multiply(numbers, pa.scalar(count, pa.int64())), parents)
+    value_indices = pc.add(grid.take(cells), starts.take(numbers))
+    name_indices = numbers.cast(pa.int32())
+    all_names = pa.array(names, pa.string())
 
-    # With the columns laid end to end, the value of a field is at its column number times `count`, plus its row.
-    grid = [rows[FIELD + name].cast(pa.string()) for name in names]
+    if len(overflow):  # It has its fields in the order of the layouts.
+        other_names = overflow.field("name").dictionary_encode()
+        name_indices = _filled(name_indices, other_names.indices, len(names))
+        value_indices = _filled(value_indices, pa.arange(0, len(overflow)), starts[-1].as_py())
+        all_names = pa.concat_arrays([all_names, other_names.dictionary])
+        values.append(overflow.field("value"))
+    all_values = pa.chunked_array(map(convert, values), pa.string()).combine_chunks()
     return FieldArrays(
         parents,
-        gather([pa.array(names, pa.string())], numbers, "name"),
-        gather(grid, pc.add(pc.multiply(numbers, count), parents), "value"),
-        pc.bit_wise_and(codes, 1).cast(pa.bool_()),
+        pa.DictionaryArray.from_arrays(name_indices, all_names, safe=False),
+        pa.DictionaryArray.from_arrays(value_indices, all_values, safe=False),
+        is_text,
     )
+
+
+def _filled(indices: pa.Array, others: pa.Array, start: int) -> pa.Array:
+    """Replace each null among some indices by the next of `others`, which count from `start`."""
+    shifted = pc.add(others.cast(pa.int32()), pa.scalar(start, pa.int32()))
+    return pc.replace_with_mask(indices, indices.is_null(), shifted)
 
 
 def _from_long_form(parsed: FieldArrays, count: int, names: Sequence[str]) -> dict[str, pa.Array]:
@@ -159,13 +203,18 @@ def _from_long_form(parsed: FieldArrays, count: int, names: Sequence[str]) -> di
     return columns
 
 
-def _renumbered(layout: pa.Array, new_numbers: Mapping[int, int]) -> pa.Array:
-    """A column `layout` with other column numbers."""
-    if all(old == new for old, new in new_numbers.items()):
+def _renumbered(layout: pa.Array, old_names: Sequence[str], names: Sequence[str]) -> pa.Array:
+    """A column `layout` for another list of columns, which must have all fields that its rows refer to."""
+    if old_names == names:
         return layout
     if isinstance(layout, pa.DictionaryArray):
-        return pa.DictionaryArray.from_arrays(layout.indices, _renumbered(layout.dictionary, new_numbers))
-    table = bytes(2 * new_numbers.get(code // 2, code // 2) + code % 2 for code in range(256))
+        return pa.DictionaryArray.from_arrays(layout.indices, _renumbered(layout.dictionary, old_names, names))
+    new_numbers = {name: number for number, name in enumerate(names)}
+    table = bytearray(range(256))
+    for old, name in enumerate(old_names):
+        new = new_numbers.get(name, old)
+        table[2 * old] = 2 * new
+        table[2 * old + 1] = 2 * new + 1
     _, offsets, data = layout.buffers()
     translated = pa.py_buffer(data.to_pybytes().translate(table))
     return pa.Array.from_buffers(pa.binary(), len(layout), [None, offsets, translated], offset=layout.offset)
@@ -209,9 +258,7 @@ def _escaped(column: pa.Array) -> pa.Array:
         if len(column.dictionary) <= len(column):
             return _escaped(column.dictionary).take(column.indices)
         column = column.dictionary_decode()
-    content = strings.content(column).to_pybytes()
-    needs_escapes = len(content.translate(None, field_arrays.ESCAPED_BYTES)) < len(content)
-    return field_arrays.escape(column) if needs_escapes else column
+    return field_arrays.escape(column)
 
 
 @functools.lru_cache(maxsize=1_024)

@@ -1,5 +1,6 @@
 """A seeded property test: fields come back exactly, whichever of them have columns, and however they are joined."""
 
+import itertools
 import random
 
 import pyarrow as pa
@@ -62,6 +63,27 @@ def test_fields_come_back_exactly_after_any_change_of_columns(seed, monkeypatch)
         else:
             kept = sorted(rng.sample(range(len(texts)), len(texts) // 2 + 1))
             texts, rows = [texts[row] for row in kept], rows.take(kept)
+        if rng.random() < 0.5:
+            rows = field_columns.without_empty(rows)
         names = random_names(rng)
         rows = as_read(rng, field_columns.rearranged(rows, names) | {"verbatim": rows["verbatim"]})
         assert names == field_columns.names_of(rows)
+
+
+@pytest.mark.parametrize("names", [[], ["b"], ["unused", "b", 'q"', "a"]])
+def test_fields_of_many_layouts_come_back_exactly_without_the_empty_columns(names):
+    """Strings, numbers and messages without fields follow each other in every order, in columns and in the overflow."""
+    objects = [
+        dict(zip(chosen, values, strict=True))
+        for length in (2, 1)
+        for chosen in itertools.permutations(["a", "b", 'q"'], length)
+        for values in itertools.product([1, "", 'é"\n'], repeat=length)
+    ]
+    texts = ["", *map(canonical, objects), "", "", '{"a":1}', ""]
+    array = pa.array(texts)
+    rows = as_read(random.Random(1), field_columns.encode(array, *fields.split(array), names))
+
+    rows = field_columns.without_empty(rows)
+
+    assert [name for name in names if name != "unused"] == field_columns.names_of(rows)
+    assert texts == field_columns.as_json(rows, field_columns.names_of(rows)).to_pylist()

@@ -37,7 +37,8 @@ def test_fields_come_back_exactly(count):
         for row, fields in enumerate(objects)
         for name, value in fields.items()
     ]
-    assert texts == field_arrays.join(parsed, count).to_pylist()
+    escaped = field_arrays.escape(parsed.values.dictionary_decode()).dictionary_encode()
+    assert texts == field_arrays.join(parsed._replace(values=escaped), count).to_pylist()
     assert [] == inexact
 
 
