@@ -181,7 +181,7 @@ class FileWriter:
             self._rest()
             group = groups.pop(0)
             self._add_group(group)
-            index_inputs.append(building.input_of(group))
+            index_inputs.append(building.input_of(group, self._footer.dictionaries))
             numbered.append(group.select(["origin", "sequence", "arrival"]))
         if self._is_indexed:
             self._indexes.append(building.build(index_inputs, self._footer.fields, self._rest))

@@ -150,12 +150,17 @@ def _encode_large(
             continue
         file = writer.FileWriter(outline, limits, rest, merge.run_set or merge.new_run_set)
         for part in ordering.in_parts(run.take_batches(), outline.length, outline.content_bytes, limits):
-            file.add_part(part)
-            part.clear()  # Otherwise its rows would stay in memory during the pause.
+            file.add_part(_drained(part))
             _release_memory()
             yield None
         files.append(NewSegment(*file.finish(), total(run.sums)))
     yield from files
+
+
+def _drained(batches: list[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+    """Empty a list from its start, so that the memory of each batch can be reused as soon as it is converted."""
+    while batches:
+        yield batches.pop(0)
 
 
 def _resting(batches: Iterable[pa.RecordBatch], rest: Rest) -> Iterator[pa.RecordBatch]:

@@ -1,7 +1,5 @@
 """Reads the visible rows of some files in the order of their ids, column by column, for a merge or a rewrite."""
 
-import array
-import zlib
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import cached_property
@@ -123,9 +121,7 @@ def _with_sizes_and_checksums(rows: pa.RecordBatch) -> pa.RecordBatch:
         fields = pc.if_else(has_no_fields, None, fields)
     # This is `values.checksum_of` for whole columns. The two must give the same numbers.
     messages = pc.binary_join_element_wise(rows["id"], rows["msg"], fields, _SPACE, null_handling="skip")
-    checksums = array.array("I", map(zlib.crc32, messages.view(pa.binary()).to_pylist()))
-    column = pa.Array.from_buffers(pa.uint32(), len(rows), [None, pa.py_buffer(checksums)])
-    return rows.append_column(SIZE, sizes).append_column(CHECKSUM, column)
+    return rows.append_column(SIZE, sizes).append_column(CHECKSUM, columns.hashes(messages))
 
 
 def _typed(column: pa.Array, has_dictionary: bool) -> pa.Array:

@@ -5,7 +5,7 @@ compact sets of those ids and numbers, and a *gram* is a short piece of an id by
 counts messages by time, level and fields.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -38,11 +38,13 @@ SLICE_BYTES = 1_000_000  # of strings that are processed at once, because some s
 _ENCODED = pa.dictionary(pa.int32(), pa.string())
 
 
-def input_of(group: pa.RecordBatch) -> pa.RecordBatch:
-    """What `build` needs of a row group. Fields and levels become dictionary arrays, which take less memory."""
-    plain = {name: group[name] for name in ("id", "time", "layout", TEXT_COLUMN, OVERFLOW_COLUMN)}
-    names = [name for name in group.column_names if name == "level" or name.startswith(FIELD)]
-    return pa.record_batch(plain | {name: group[name].dictionary_encode() for name in names})
+def input_of(group: pa.RecordBatch, repetitive: Container[str]) -> pa.RecordBatch:
+    """What `build` needs of a row group. The `repetitive` columns become dictionary arrays, which take less memory."""
+    columns = {name: group[name] for name in ("id", "time", "layout", TEXT_COLUMN, OVERFLOW_COLUMN)}
+    for name in group.schema.names:
+        if name == "level" or name.startswith(FIELD):
+            columns[name] = group[name].dictionary_encode() if name in repetitive else group[name]
+    return pa.record_batch(columns)
 
 
 def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable[[], None]) -> BuiltPart:

@@ -18,6 +18,7 @@ FIELD_COLUMNS = 100  # limit on those columns; below OVERFLOW
 OVERFLOW = 127  # the column number of a field that is in the column `overflow`
 OVERFLOW_TYPE = pa.list_(pa.struct({"name": pa.string(), "value": pa.string(), "is_text": pa.bool_()}))
 FOOTER_KEY = b"threefold"
+HASHED_AT_ONCE = 512  # Python reuses the memory of so few texts, and other threads can run between two slices.
 
 # Records in memory, before they are encoded and after they are decoded: the attributes of Record, then those of Stored.
 RECORDS = pa.schema(
@@ -119,8 +120,11 @@ def footer_bytes(file: pa.NativeFile) -> bytes:
 
 
 def hashes(texts: pa.Array) -> pa.Array:
-    """The CRC-32 of those ids or keys that are not null, for the columns that index them."""
-    crcs = array.array("I", map(zlib.crc32, texts.drop_null().view(pa.binary()).to_pylist()))
+    """The CRC-32 of each text that is not null."""
+    present = texts.drop_null().view(pa.binary())
+    crcs = array.array("I")
+    for start in range(0, len(present), HASHED_AT_ONCE):
+        crcs.extend(map(zlib.crc32, present.slice(start, HASHED_AT_ONCE).to_pylist()))
     return pa.Array.from_buffers(pa.uint32(), len(crcs), [None, pa.py_buffer(crcs)])
 
 
