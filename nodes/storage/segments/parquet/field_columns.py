@@ -22,6 +22,7 @@ from nodes.storage.segments.parquet.columns import FIELD, FIELD_COLUMNS, OVERFLO
 
 FEW_LAYOUTS = 8  # Up to this many, JSON is joined layout by layout, which has a lower fixed cost than the long form.
 
+_NO_NAMES = pa.array([], pa.string())
 _ONE = pa.scalar(1, pa.uint8())
 
 
@@ -33,8 +34,8 @@ def names_of(rows: pa.RecordBatch) -> list[str]:
 def counts_of(rows: pa.RecordBatch) -> Counter[str]:
     """How many rows have each field. Of the fields in the overflow, only the most frequent are counted."""
     counts = Counter({name: len(rows) - rows[FIELD + name].null_count for name in names_of(rows)})
-    overflow = rows["overflow"].flatten()
-    return counts + frequent_names(overflow.field("name")) if len(overflow) else counts
+    overflow_names = _overflow_names(rows)
+    return counts + frequent_names(overflow_names) if len(overflow_names) else counts
 
 
 def frequent_names(names: pa.Array) -> Counter[str]:
@@ -73,7 +74,7 @@ def rearranged(rows: pa.RecordBatch, names: Sequence[str]) -> dict[str, pa.Array
     old_names = names_of(rows)
     count = len(rows)
     loses_column = any(rows[FIELD + name].null_count < count for name in old_names if name not in names)
-    overflow_names = rows["overflow"].flatten().field("name")
+    overflow_names = _overflow_names(rows)
     gains_column = len(overflow_names) and pc.is_in(overflow_names, pa.array(names, pa.string())).true_count
     if loses_column or gains_column:  # Values move between the overflow and the columns.
         return _from_long_form(long_form(rows, old_names), count, names)
@@ -171,6 +172,12 @@ def long_form(
         pa.DictionaryArray.from_arrays(value_indices, all_values, safe=False),
         is_text,
     )
+
+
+def _overflow_names(rows: pa.RecordBatch) -> pa.Array:
+    """The name of each field in the overflow. Most files have none, and flattening their nulls would take time."""
+    overflow = rows["overflow"]
+    return _NO_NAMES if overflow.null_count == len(rows) else overflow.flatten().field("name")
 
 
 def _filled(indices: pa.Array, others: pa.Array, start: int) -> pa.Array:
