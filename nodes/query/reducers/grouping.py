@@ -11,7 +11,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.arrow.columns import plain
+from common.query.arrow.columns import plain, without_nulls
 from common.query.functions.base import Groups, State
 from nodes.query.reducers.shards import Shards, drained
 from nodes.query.resources import threads
@@ -125,8 +125,9 @@ def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], mer
     Arrow groups by one integer three times as fast as by two columns, and counts it ten times as fast. So the keys of
     a row become one code. Rows that nearly all differ are left for the merge.
     """
-    if any(map(_is_diverse, keys.values())):
-        return _ungrouped(keys, states)
+    for name, column in keys.items():
+        if _is_diverse(column):
+            return _grouped_where_absent(name, keys, states, merges)
     columns = {name: column.dictionary_encode() for name, column in keys.items()}
     if math.prod(len(column.dictionary) + 1 for column in columns.values()) >= 2**63:  # The codes would overflow.
         return grouped(_ungrouped(keys, states), list(keys), merges)
@@ -167,6 +168,28 @@ def first_rows(table: pa.Table, order: Order, limit: int) -> pa.Table:
 def slices_of(table: pa.Table) -> list[pa.Table]:
     """A table in slices for threads."""
     return [table.slice(start, SLICE_ROWS) for start in range(0, len(table), SLICE_ROWS)]
+
+
+def _grouped_where_absent(
+    key: str, keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], merges: Merges
+) -> pa.Table:
+    """The partial of some rows, in which only those are grouped that lack one key, such as the id of a request."""
+    column = keys[key]
+    if not column.null_count:
+        return _ungrouped(keys, states)
+    rows = pc.indices_nonzero(column.is_valid())
+    present = _ungrouped(
+        {name: without_nulls(cells, rows) if name == key else cells.take(rows) for name, cells in keys.items()},
+        {name: cells.take(rows) for name, cells in states.items()},
+    )
+    is_absent = column.is_null()
+    nulls = pa.nulls(column.null_count, pa.dictionary(pa.int32(), present[key].type))
+    absent = partial_of(
+        {name: nulls if name == key else cells.filter(is_absent) for name, cells in keys.items()},
+        {name: cells.filter(is_absent) for name, cells in states.items()},
+        merges,
+    )
+    return pa.concat_tables([present, absent])
 
 
 def _ungrouped(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array]) -> pa.Table:
@@ -228,7 +251,9 @@ def _total(state: pa.Array, kernel: str) -> pa.Array:
 
 
 def _is_diverse(column: pa.Array) -> bool:
-    if min(len(column), len(getattr(column, "dictionary", column))) < SAMPLE_ROWS:
+    """True if a column has many values, of which the first ones nearly all differ."""
+    values = len(column) - column.null_count
+    if min(values, len(getattr(column, "dictionary", column))) < SAMPLE_ROWS:
         return False
-    sample = (column.indices if isinstance(column, pa.DictionaryArray) else column)[:SAMPLE_ROWS]
-    return len(sample.unique()) > 0.98 * SAMPLE_ROWS
+    sample = getattr(column, "indices", column)[: SAMPLE_ROWS * len(column) // values].drop_null()
+    return len(sample.unique()) > 0.98 * max(len(sample), SAMPLE_ROWS / 2)

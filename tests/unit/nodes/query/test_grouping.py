@@ -100,6 +100,24 @@ def test_a_partial_has_the_totals_of_its_rows(dimensions, state):
     assert dict(expected) == dict(totals)
 
 
+@pytest.mark.parametrize("by", ["id", "host, id", "len(id), id"])
+def test_ids_that_some_rows_lack_give_the_same_groups_if_they_are_left_for_the_merge(by, monkeypatch):
+    cells = {"id": ["a", None, "bb", None, "a", None], "host": list("xxyxxy"), "n": ["1", "2", "3", None, "5", "6"]}
+    stats = parse_table(f"| stats count() as c, sum(n), stddev(n), last(n), distinct(n) by {by}").plan.stages[0]
+
+    def groups():
+        aggregation = Aggregation(stats, Schema(), Timeframe(None, None, 0, None), Workspace(), None)
+        partials = aggregation.partials(
+            TableRows({name: pa.array(cells[name]) for name in cells}, TimeBudget(math.inf))
+        )
+        aggregation.add(partials)
+        return len(partials["main"]), sorted(aggregation.finish().to_pylist(), key=str)
+
+    _, expected = groups()
+    monkeypatch.setattr(grouping, "SAMPLE_ROWS", 2)
+    assert groups() == (len(expected) + 1, expected)
+
+
 def test_nulls_are_dropped_from_any_slice_even_if_they_hide_bytes():
     texts = pa.array([None, "", "ab", None, "é", None])
     hiding = pa.Array.from_buffers(pa.string(), 6, [pa.py_buffer(b"\x12"), *texts.buffers()[1:]])
