@@ -53,7 +53,7 @@ def hook(function: Callable[P, R]) -> Callable[P, R]:
 
 
 def shortcut_for(hooked: Callable[..., object]) -> Callable[[Callable[P, R]], Callable[P, R]]:
-    """Register a function for a hook, under the name of its module. Several are asked in no particular order."""
+    """Register a function for a hook, under the name of its module. Of several, the first result counts."""
 
     def register(function: Callable[P, R]) -> Callable[P, R]:
         _shortcuts[hooked].append((function.__module__.rpartition(".")[2], function))
@@ -62,12 +62,12 @@ def shortcut_for(hooked: Callable[..., object]) -> Callable[[Callable[P, R]], Ca
     return register
 
 
-def plain(hooked: Callable[P, R]) -> Callable[P, R]:
-    """The body of a hook, for a shortcut that only narrows its input."""
+def without_shortcuts(hooked: Callable[P, R]) -> Callable[P, R]:
+    """The body of a hook, for a shortcut that leaves some of the work to it."""
     return cast("Callable[P, R]", vars(hooked)["__wrapped__"])
 
 
-def state_of(create: Callable[[OwnerT], R]) -> Callable[[OwnerT], R]:
+def once_per_object(create: Callable[[OwnerT], R]) -> Callable[[OwnerT], R]:
     """Call a function only once for each object, such as a reducer. A shortcut keeps its state for a scan this way."""
     name = f"{create.__module__}.{create.__name__}"
 

@@ -1,7 +1,7 @@
 """The index: what storage knows about some messages without reading them. It is the third part of the read interface.
 
 A file consists of *parts* of up to 65,536 messages, and each part has a `PartIndex`. Recent messages have none. A scan
-meets an index twice: its `Shortcuts` decide whether the part is read at all, and `Batch.index` helps to filter it.
+meets an index twice: its `PartTests` decide whether the part is read at all, and `Batch.index` helps to filter it.
 
 - **Pruning.** The `may_…` methods return False only if no message of the part matches. True promises nothing.
 - **Exact answers.** `values` has the frequent values of a field, and `cube` has counts by time, level and fields. Both
@@ -48,7 +48,7 @@ __all__ = [
     "Cube",
     "PartEntry",
     "PartIndex",
-    "Shortcuts",
+    "PartTests",
     "Values",
     "shapes_of",
 ]
@@ -481,7 +481,7 @@ class PartIndex:
         return self._source.segments.decoded if is_bulky else self._source.segments.indexes
 
 
-class Shortcuts(NamedTuple):
+class PartTests(NamedTuple):
     """What a scan can tell from the index of a part.
 
     Attributes:

@@ -31,7 +31,7 @@ from nodes.storage.write import aliases
 
 if TYPE_CHECKING:
     from nodes.storage.batch import RecordChunk, ScanWindow
-    from nodes.storage.index import Shortcuts
+    from nodes.storage.index import PartTests
 
 __all__ = ["SegmentExtent", "Snapshot"]
 
@@ -90,7 +90,7 @@ class Snapshot:
         reads_texts: bool = True,
         likely_end: str = "",
         reads_all: bool = False,
-        shortcuts: "Shortcuts | None" = None,
+        shortcuts: "PartTests | None" = None,
     ) -> "Iterator[ScanWindow]":
         """Scan the messages between two exclusive ids, in windows that each take a bounded amount of work.
 

@@ -93,7 +93,8 @@ class SuspectMessages:
 
     Attributes:
         mask: selects them in the batch.
-        text_codes: a number for the shape of each one's text.
+        texts: theirs, or empty ones if none has a clue.
+        text_codes: a number for the shape of each text; -1 if it has no clue.
         fields: the columns that may tell of their errors.
     """
 
@@ -112,8 +113,7 @@ class SuspectMessages:
         self.mask = spread(is_suspect, mask).fill_null(fill_value=False)
         shapes = shapes.filter(is_suspect)
         self.text_codes = pc.if_else(text_has_clue.filter(is_suspect), shapes.indices, -1)  # other texts do not count
-        self._batch = batch
-        self._reads_texts = text_has_clue.true_count > 0
+        self.texts = batch.texts_where(self.mask) if text_has_clue.true_count else pa.repeat("", len(shapes))
         self.fields: dict[str, pa.Array] = {}
         for name in batch.names() if is_suspect.true_count else ():
             if name in clues or causes.is_companion(name, clues):
@@ -123,9 +123,7 @@ class SuspectMessages:
 
     def contents(self, wanted: pa.Array) -> list[tuple[str, dict[str, str]]]:
         """Return the text and the relevant fields of each message that `wanted` selects."""
-        texts = [""] * wanted.true_count
-        if self._reads_texts:
-            texts = self._batch.texts_where(spread(wanted, self.mask).fill_null(fill_value=False)).to_pylist()
+        texts = self.texts.filter(wanted).to_pylist()
         rows: list[dict[str, str]] = [{} for _ in texts]
         for name, column in self.fields.items():
             for fields, value in zip(rows, column.filter(wanted).dictionary_decode().to_pylist(), strict=True):

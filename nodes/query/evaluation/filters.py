@@ -106,6 +106,7 @@ class Evaluator:
 
     @hook
     def may_have_colours(self) -> bool:
+        """False if no value of the batch has the colours of a terminal, which terms ignore."""
         return True
 
     @hook
@@ -286,6 +287,7 @@ class Evaluator:
 
     @hook
     def test_expression(self, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array) -> pa.Array:
+        """Whether each string matches the expression of a term."""
         comparable = strings.composed(values) if isinstance(term, tree.Regex) else self._fold(values)
         return pc.match_substring_regex(comparable, term.expression)
 

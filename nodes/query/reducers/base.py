@@ -93,6 +93,10 @@ class Reducer(ABC, Generic[RequestT]):
         """True if `add` needs only the index of a batch that is this whole part."""
         return False
 
+    def places_of(self, batch: Batch, mask: pa.Array) -> pa.Array:
+        """What tells between which `stops` some messages lie: their ids, or their times, which are faster to read."""
+        return batch.ids_where(mask) if self.stops_at_ids else batch.times_where(mask)
+
     def stops(self, _cursor: str | None, /) -> Sequence[str]:
         """The cursors at which a client may truncate the finished reply, in the order of the scan."""
         return ()

@@ -42,7 +42,7 @@ class Grouping:
     """Collects and merges partials. A partial may lack some states.
 
     A merge reads all groups again. So few groups are merged often, which keeps the state small. Many groups are kept in
-    shards, and are merged only when as many rows have come as there may be groups. Either way, a row costs the same
+    shards, and are merged only after GROUPS further rows. Either way, a row costs the same
     however many came before it.
 
     Attributes:

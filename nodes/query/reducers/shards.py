@@ -15,7 +15,7 @@ from nodes.query.resources import threads
 from nodes.query.resources.spill import Workspace, release_memory, release_spilled_pages
 
 SHARDS = 64  # a power of two up to 256
-DIVIDED_BYTES = 8_000_000  # of rows are divided at once, or less on a small host; that takes four times as much
+DIVIDED_BYTES = 8_000_000  # Rows are divided in bundles of up to this size, which needs four times the memory.
 WORD_BYTES = 8
 
 _MIXER = pa.scalar(0x9E3779B97F4A7C15, pa.uint64())  # moves every bit of a number into its highest byte

@@ -50,23 +50,20 @@ class Workspace:
 
     def spilled(self, table: pa.Table) -> pa.Table:
         """A copy of a table on the disk. Raises TableLimitError if there is no room."""
-        sink = pa.BufferOutputStream()
-        with pa.ipc.new_stream(sink, table.schema) as writer:
-            writer.write_table(table)
-        encoded = sink.getvalue()
+        content = encoded(table)
         try:
             with self._lock:
-                stored = self._store(encoded)
+                stored = self._store(content)
         except OSError as error:
             raise _no_room(error.strerror or str(error)) from error
-        return pa.ipc.open_stream(stored).read_all()
+        return decoded(stored)
 
-    def _store(self, encoded: pa.Buffer) -> pa.Buffer:
-        if shutil.disk_usage(self._folder or tempfile.gettempdir()).free < FREE_BYTES + encoded.size:
+    def _store(self, content: pa.Buffer) -> pa.Buffer:
+        if shutil.disk_usage(self._folder or tempfile.gettempdir()).free < FREE_BYTES + content.size:
             raise _no_room("it is nearly full")
-        if self._file is None or self._file.free_bytes < encoded.size:
-            self._file = _MappedFile(self._folder, max(FILE_BYTES, encoded.size))
-        return self._file.append(encoded)
+        if self._file is None or self._file.free_bytes < content.size:
+            self._file = _MappedFile(self._folder, max(FILE_BYTES, content.size))
+        return self._file.append(content)
 
 
 class _MappedFile:
@@ -91,6 +88,18 @@ class _MappedFile:
             written += os.pwrite(self._descriptor, data[written:], start + written)
         self._end = start + data.size + -data.size % ALIGNMENT
         return pa.py_buffer(self._mapping).slice(start, data.size)
+
+
+def encoded(table: pa.Table) -> pa.Buffer:
+    sink = pa.BufferOutputStream()
+    with pa.ipc.new_stream(sink, table.schema) as writer:
+        writer.write_table(table)
+    return sink.getvalue()
+
+
+def decoded(content: pa.Buffer | bytes) -> pa.Table:
+    """A table that shares the memory of its `encoded` form."""
+    return pa.ipc.open_stream(content).read_all()
 
 
 def release_memory() -> None:

@@ -33,7 +33,7 @@ from nodes.query.resources import threads
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.scan import cuts
 from nodes.storage.batch import Batch, ScanWindow
-from nodes.storage.index import PartIndex, Shortcuts
+from nodes.storage.index import PartIndex, PartTests
 from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import ABOVE_ALL
 
@@ -220,7 +220,7 @@ class Scan:
             before = self.cursor
         elif self.cursor:
             after = self.cursor
-        shortcuts = Shortcuts(self.may_match, cost=searching.index_cost(request.search))
+        shortcuts = PartTests(self.may_match, cost=searching.index_cost(request.search))
         if not self._has_overflowed:  # Summarised parts make a window long at any cost.
             shortcuts = shortcuts._replace(is_summarised=self.is_summarised)
         filter_cost = search_cost(request.search) + reducer.condition_cost
@@ -273,8 +273,7 @@ class Scan:
         if stages_of(reducer.request.search):
             batch = staged = searching.staged(batch, reducer.request.search, limits)
             if staged.unmatched.true_count:
-                keys = batch.ids() if reducer.stops_at_ids else batch.times()  # times are faster to read
-                unmatched.append(keys.filter(staged.unmatched))
+                unmatched.append(reducer.places_of(staged.stored, staged.unmatched))
         reducer.omissions.add(batch, limits.budget)
         reducer.readability.add(batch, limits.budget)
         return batch

@@ -12,7 +12,7 @@ from common.query.arrow import strings
 from common.query.words import Words, required_by
 from nodes.query.evaluation import filters
 from nodes.query.evaluation.filters import Evaluator
-from nodes.query.hooks import plain, shortcut_for
+from nodes.query.hooks import shortcut_for, without_shortcuts
 
 SHORTEST_KEYWORD = 3  # A word with fewer characters rules out too little.
 LONGEST_KEYWORD = 24  # Of a longer word, the beginning is enough.
@@ -25,7 +25,9 @@ _BLOCK_BITS = pa.scalar(2**BLOCK_VALUES - 1, pa.uint64()), pa.scalar(0, pa.uint6
 
 @shortcut_for(filters.containing)
 def _word(word: str, values: pa.Array) -> pa.Array | None:
-    return _test_among(candidates(values, (word,)), values, functools.partial(plain(filters.containing), word))
+    return _test_among(
+        candidates(values, (word,)), values, functools.partial(without_shortcuts(filters.containing), word)
+    )
 
 
 @shortcut_for(Evaluator.test_expression)
@@ -36,7 +38,7 @@ def _expression(
     wanted = keywords(required_by(term))
     if not (0 < len(wanted) <= FEW_KEYWORDS and strings.is_ascii(values)):  # Folding other letters is slower than RE2.
         return None
-    test = functools.partial(plain(Evaluator.test_expression), evaluator, term)
+    test = functools.partial(without_shortcuts(Evaluator.test_expression), evaluator, term)
     return _test_among(candidates(pc.ascii_lower(values), wanted), values, test)
 
 

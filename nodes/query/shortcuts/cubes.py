@@ -20,7 +20,7 @@ from common.query.stages.stats import Stats, makes_steps
 from common.query.steps import ALL_MS
 from common.query.tree import EVERYTHING, And, Builtin, Condition
 from nodes.query.evaluation.steps import Steps
-from nodes.query.hooks import shortcut_for, state_of
+from nodes.query.hooks import once_per_object, shortcut_for
 from nodes.query.reducers.base import ParallelReducer, Reducer
 from nodes.query.reducers.counts import BatchSteps, CountReducer
 from nodes.query.reducers.table.aggregation import Aggregation
@@ -95,12 +95,12 @@ def _counts_of(reducer: Reducer[Any], part: PartIndex) -> _PartCounts | None:
     return _PartCounts(by_condition) if by_condition else None
 
 
-@state_of
+@once_per_object
 def _step_counter(reducer: CountReducer) -> CubeCounter:
     return CubeCounter(NO_SEARCH, reducer.steps.at, ())
 
 
-@state_of
+@once_per_object
 def _counters(reducer: Reducer[Any]) -> dict[Condition, CubeCounter]:
     """A counter for each condition under which a reducer counts rows; none if cubes cannot answer it.
 

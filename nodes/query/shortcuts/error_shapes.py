@@ -1,7 +1,6 @@
 """Reads only one stack trace of each shape, and skips the columns whose shapes have no clue of an error.
 
-A shape hides digits, so all of its traces are read if the first result has one. It also hides the case of letters:
-traces in one batch that differ in nothing else count as equal.
+A shape hides digits, so all of its traces are read if the first result has one.
 """
 
 import re
@@ -12,11 +11,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.formats import causes
+from common.query.arrow.columns import only
 from nodes.query.evaluation import errors, masking
-from nodes.query.hooks import plain, shortcut_for
+from nodes.query.hooks import shortcut_for, without_shortcuts
 from nodes.storage.batch import Batch
 from nodes.storage.index import FIELD
 
+_NUMBER_OR_ID = "[A-Fa-f-]*[0-9][0-9A-Fa-f-]*"
 _DIGIT = re.compile("[0-9]")
 # The digits in these common package names never vary, so one trace of each shape is enough.
 _NUMBERED_PACKAGE = re.compile(r"^(?:sqlite3|psycopg2|urllib3|jinja2|boto3|okhttp3|org\.h2|Mysql2|SQLite3)\b")
@@ -31,7 +32,7 @@ def _one_of_each_shape(
     names_in: Callable[[Any], str | None] | None,
 ) -> pa.Array:
     def read_where(wanted: pa.Array) -> pa.Array:
-        return plain(errors.read_suspects)(suspects, wanted, read, results, names_in)
+        return without_shortcuts(errors.read_suspects)(suspects, wanted, read, results, names_in)
 
     groups = _groups(suspects)
     firsts = pc.index_in(pc.unique(groups), groups)
@@ -53,11 +54,19 @@ def _columns_with_clues(batch: Batch) -> set[str] | None:
 
 def _groups(suspects: errors.SuspectMessages) -> pa.Array:
     """Give messages with equal shapes the same number. Groups are numbered in the order of their first message."""
-    groups = suspects.text_codes.dictionary_encode().indices
+    keys = [_spellings(only(suspects.texts, pc.greater_equal(suspects.text_codes, 0)))]
     for column in suspects.fields.values():
-        codes = masking.shapes_of_texts(column.dictionary).indices.take(column.indices).fill_null(-1)
-        groups = pc.add(pc.shift_left(groups.cast(pa.int64()), 32), codes).dictionary_encode().indices
+        keys.append(masking.shapes_of_texts(column.dictionary).indices.take(column.indices))
+        keys.append(_spellings(column.dictionary).take(column.indices))
+    groups = suspects.text_codes.dictionary_encode().indices
+    for codes in keys:
+        groups = pc.add(pc.shift_left(groups.cast(pa.int64()), 32), codes.fill_null(-1)).dictionary_encode().indices
     return groups
+
+
+def _spellings(texts: pa.Array) -> pa.Array:
+    """A number for each text without its numbers and ids. Unlike a shape, it tells HttpError from HTTPError."""
+    return pc.replace_substring_regex(texts, _NUMBER_OR_ID, "0").dictionary_encode().indices
 
 
 def _has_digit(text: str | None) -> bool:

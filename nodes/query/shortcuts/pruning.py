@@ -29,7 +29,7 @@ from common.query.words import Words
 from common.topics import shown_name
 from nodes.query.evaluation import searching
 from nodes.query.evaluation.filters import Evaluator, is_cheap
-from nodes.query.hooks import shortcut_for, state_of
+from nodes.query.hooks import once_per_object, shortcut_for
 from nodes.query.shortcuts.index import colours, column_types, label_fields, pushed_fields, source_fields
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
@@ -67,7 +67,7 @@ def _skip_column(evaluator: Evaluator, term: tree.Term, column: str) -> bool | N
 
 
 @shortcut_for(Evaluator.may_have_colours)
-@state_of
+@once_per_object
 def _skip_colours(evaluator: Evaluator) -> bool | None:
     part = evaluator.batch.index
     return False if part and not any(map(part.may_have_colours, part.entry.text_columns)) else None

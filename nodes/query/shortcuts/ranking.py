@@ -23,7 +23,7 @@ from common.query.tree import Subject
 from nodes.query.evaluation.dimensions import is_stored_name
 from nodes.query.evaluation.rows import BatchRows
 from nodes.query.evaluation.steps import Steps
-from nodes.query.hooks import plain, shortcut_for, state_of
+from nodes.query.hooks import once_per_object, shortcut_for, without_shortcuts
 from nodes.query.reducers.table.listing import MessageList
 from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
 from nodes.query.shortcuts.index.cube_counts import CubeCounter
@@ -127,16 +127,16 @@ class SortRanking:
 
 
 @shortcut_for(TableReducer.apply_stages)
-def _drop_outranked(reducer: TableReducer, rows: BatchRows, numbers: range) -> BatchRows | None:
+def _drop_outranked(reducer: TableReducer, rows: BatchRows, indices: range) -> BatchRows | None:
     if not (ranking := _present_ranking(reducer)):
         return None
     # A last stage `fields` reads all of its columns, so the ranking comes before it.
     source = _selected_source(reducer, ranking)
-    earlier = numbers[:-1] if source else numbers
-    plain(TableReducer.apply_stages)(reducer, rows, earlier)
+    earlier = indices[:-1] if source else indices
+    without_shortcuts(TableReducer.apply_stages)(reducer, rows, earlier)
     if len(rows):
         ranking.narrow(rows, source or ranking.key.subject)
-    return plain(TableReducer.apply_stages)(reducer, rows, numbers[len(earlier) :])
+    return without_shortcuts(TableReducer.apply_stages)(reducer, rows, indices[len(earlier) :])
 
 
 @shortcut_for(TableReducer.prepare)
@@ -164,12 +164,12 @@ def _within_limit(messages: MessageList, rows: pa.Table, *_: object) -> pa.Table
     return rows if ranking and len(rows) <= ranking.limit else None
 
 
-@state_of
+@once_per_object
 def _ranking_of(messages: MessageList) -> SortRanking | None:
     return SortRanking.of(messages.up_to_limit)
 
 
-@state_of
+@once_per_object
 def _match_counter(reducer: TableReducer) -> CubeCounter:
     return CubeCounter(reducer.request.search, Steps(ALL_MS, "").at, ())
 

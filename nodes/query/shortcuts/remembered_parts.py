@@ -2,14 +2,16 @@
 
 A result depends only on the rows of a file, which never change, and on the *question*: the request without its range.
 Late records, merges and restores bring other files, and a token's topics select whole files. A part that hides a row,
-after an erasure or a cut-off, is always scanned. So is everything for a stage that reads `now()`.
+after an erasure or a cut-off, gets no result from here. A scan that reads `now()` is never remembered.
 
 A window may end inside a part. The part is then remembered in *pieces*, and a later batch takes those that lie within
 it. A page needs the messages themselves, so only the numbers of its matching rows are remembered.
 """
 
 import hashlib
+import io
 import pickle
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -19,10 +21,12 @@ from common.protocol.messages import Classify, Count, Read
 from common.protocol.search import stages_of
 from common.query.schema import NOW
 from common.query.stages.base import Stage
-from nodes.query.hooks import plain, shortcut_for, state_of
+from nodes.query import hooks
+from nodes.query.hooks import once_per_object, shortcut_for, without_shortcuts
 from nodes.query.reducers.base import Reducer
 from nodes.query.reducers.pages import PageReducer
 from nodes.query.reducers.table.reducer import TableReducer
+from nodes.query.resources import spill
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.scan.loop import Scan, ScannedBatch
 from nodes.storage.batch import Batch
@@ -36,7 +40,12 @@ MATCH_BYTES = 40
 
 _CODEC = pa.Codec("lz4_raw")
 
-_Doubts = tuple[bool, bool]  # whether the checks for readability and for omissions had failed after a part was read
+
+class _Doubts(NamedTuple):
+    """Which checks for advice (`reducers.checks`) had failed when a part was read."""
+
+    readability: bool
+    omissions: bool
 
 
 class _Piece(NamedTuple):
@@ -65,15 +74,23 @@ class _SkippedPart(NamedTuple):
     doubts: _Doubts
 
 
+@dataclass
+class _UnpackedParts:
+    """The parts that one turn of a scan takes whole from the cache, and the size of their results."""
+
+    first_ids: set[str] = field(default_factory=set)
+    size_bytes: int = 0
+
+
 @shortcut_for(Scan.may_match)
 def _may_match(scan: Scan, part: PartIndex) -> bool | None:
     if not (question := _question_of(scan.reducer)):
         return None
     known = part.recall(question)
     if isinstance(known, _SkippedPart):
-        _repeat_doubts(scan.reducer, known.doubts)
+        _restore_doubts(scan.reducer, known.doubts)
         return False
-    if known or plain(Scan.may_match)(scan, part):
+    if known or without_shortcuts(Scan.may_match)(scan, part):
         return True
     part.remember(question, _SkippedPart(_doubts_of(scan.reducer)), 0)
     return False
@@ -81,9 +98,22 @@ def _may_match(scan: Scan, part: PartIndex) -> bool | None:
 
 @shortcut_for(Scan.is_summarised)
 def _has_whole_part(scan: Scan, part: PartIndex) -> bool | None:
+    """A window may have hundreds of such parts, and unpacks them all. So the memory limits those of a turn."""
+    request = scan.reducer.request
+    if isinstance(request, Count) and request.of:  # The numbers of so long a window would only fit a reply as a sketch.
+        return None
     question = _question_of(scan.reducer)
-    is_whole = question and sum(len(piece.rows) for piece in _pieces_of(part, question)) == len(part.rows)
-    return True if is_whole else None
+    pieces = _pieces_of(part, question) if question else ()
+    if sum(len(piece.rows) for piece in pieces) < len(part.rows):
+        return None
+    limits = scan.reducer.limits
+    turn = _unpacked_in(limits)
+    if part.entry.first_id not in turn.first_ids:
+        if turn.size_bytes > limits.memory.merged_bytes:
+            return None
+        turn.first_ids.add(part.entry.first_id)
+        turn.size_bytes += sum(piece.full_bytes for piece in pieces)
+    return True
 
 
 @shortcut_for(Scan.prepare)
@@ -97,7 +127,7 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
     def compute(gap: range) -> list[ScannedBatch]:
         if not gap:
             return []
-        computed = plain(Scan.prepare)(scan, batch.of_rows(gap), limits)
+        computed = without_shortcuts(Scan.prepare)(scan, batch.of_rows(gap), limits)
         _add_piece(part, question, gap, computed, _doubts_of(scan.reducer))
         return computed
 
@@ -107,7 +137,7 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
         if start <= piece.rows.start and piece.rows.stop <= rows.stop:
             prepared += compute(range(start, piece.rows.start))
             prepared += pickle.loads(_CODEC.decompress(piece.content, piece.full_bytes))  # noqa: S301 (our own memory)
-            _repeat_doubts(scan.reducer, piece.doubts)
+            _restore_doubts(scan.reducer, piece.doubts)
             start = piece.rows.stop
     return prepared + compute(range(start, rows.stop))
 
@@ -125,14 +155,14 @@ def _matching_rows(reducer: PageReducer, batch: Batch) -> pa.Array | None:
     if searched == known.searched:
         return pa.array([row - rows.start for row in known.matches if row in rows], pa.uint64())
 
-    indices = plain(PageReducer.matching_rows)(reducer, batch)
+    indices = without_shortcuts(PageReducer.matching_rows)(reducer, batch)
     if len(known.matches) + len(indices) <= MOST_MATCHES:
         matches = sorted({*known.matches, *(rows[index] for index in indices.to_pylist())})
         part.remember(question, _MatchingRows(searched, matches), MATCH_BYTES * len(matches))
     return indices
 
 
-@state_of
+@once_per_object
 def _question_of(reducer: Reducer[Any]) -> bytes | None:
     """A digest of all that the result for some rows depends on; None if it is not remembered."""
     request = reducer.request
@@ -151,7 +181,12 @@ def _question_of(reducer: Reducer[Any]) -> bytes | None:
     if any(NOW in stage.reads() for stage in stages):
         return None
     # A request may quote a value that is erased later, so the cache gets only this digest.
-    return hashlib.sha256(repr(question).encode()).digest()
+    return hashlib.sha256(repr((question, sorted(hooks.switched_off))).encode()).digest()
+
+
+@once_per_object
+def _unpacked_in(_turn: ScanLimits) -> _UnpackedParts:
+    return _UnpackedParts()
 
 
 def _pieces_of(part: PartIndex, question: bytes) -> tuple[_Piece, ...]:
@@ -163,12 +198,12 @@ def _add_piece(part: PartIndex, question: bytes, rows: range, prepared: list[Sca
     """Remember a result, unless it overlaps an earlier one, as the moving edge of a range does."""
     if any(piece.rows.start < rows.stop and rows.start < piece.rows.stop for piece in _pieces_of(part, question)):
         return
-    encoded = pickle.dumps(prepared, pickle.HIGHEST_PROTOCOL)
+    encoded = _encoded(prepared)
     if len(encoded) > MOST_BYTES:
         return
     new = _Piece(rows, _CODEC.compress(encoded, asbytes=True), len(encoded), doubts)
     earlier = _pieces_of(part, question)  # Another thread may have added one meanwhile.
-    if len(earlier) == MOST_PIECES:
+    if len(earlier) == MOST_PIECES:  # Narrow ranges have fragmented the part. A wider one can then start over.
         earlier = ()
     before = (piece for piece in earlier if piece.rows.stop <= rows.start)
     after = (piece for piece in earlier if piece.rows.start >= rows.stop)
@@ -176,12 +211,21 @@ def _add_piece(part: PartIndex, question: bytes, rows: range, prepared: list[Sca
     part.remember(question, _Pieces(pieces), sum(PIECE_BYTES + len(piece.content) for piece in pieces))
 
 
+def _encoded(prepared: list[ScannedBatch]) -> bytes:
+    """Pickle a result. Tables get Arrow's own format, because the pickle of a slice would have its whole buffer."""
+    file = io.BytesIO()
+    pickler = pickle.Pickler(file, pickle.HIGHEST_PROTOCOL)
+    pickler.dispatch_table = {pa.Table: lambda table: (spill.decoded, (spill.encoded(table).to_pybytes(),))}
+    pickler.dump(prepared)
+    return file.getvalue()
+
+
 def _doubts_of(reducer: Reducer[Any]) -> _Doubts:
     """A doubt may stem from another part. That only costs the facade a second search."""
-    return not reducer.readability.holds, not reducer.omissions.holds
+    return _Doubts(not reducer.readability.holds, not reducer.omissions.holds)
 
 
-def _repeat_doubts(reducer: Reducer[Any], doubts: _Doubts) -> None:
+def _restore_doubts(reducer: Reducer[Any], doubts: _Doubts) -> None:
     for check, is_doubtful in zip((reducer.readability, reducer.omissions), doubts, strict=True):
         if check.holds and is_doubtful:
             check.holds = False

@@ -6,7 +6,7 @@ import pyarrow.compute as pc
 from common.query.arrow.columns import without_unused
 from common.query.tree import Subject
 from nodes.query.evaluation import masking, sources
-from nodes.query.hooks import plain, shortcut_for
+from nodes.query.hooks import shortcut_for, without_shortcuts
 from nodes.query.shortcuts.index import source_fields
 from nodes.storage.batch import Batch
 
@@ -61,7 +61,7 @@ def _names(batch: Batch, subject: Subject, wanted: pa.Array) -> pa.Array | None:
     if (shapes := batch.shapes()) is not None:
         may_name = pc.match_substring_regex(shapes.dictionary, sources.MAY_NAME[subject])
         wanted = pc.and_(wanted, may_name.take(shapes.indices))
-    names = plain(sources.names_in_texts)(batch, subject, wanted)
+    names = without_shortcuts(sources.names_in_texts)(batch, subject, wanted)
     if batch.is_whole_part and names.null_count == len(names):
         part.confirm(source_fields.ONLY_FIELDS.format(subject))
     return names

@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 from common.query import tree, words
 from common.query.arrow.columns import constant
 from nodes.query.evaluation.filters import SPARSE, Evaluator, by_row, is_verbatim, spread_results
-from nodes.query.hooks import shortcut_for, state_of
+from nodes.query.hooks import once_per_object, shortcut_for
 from nodes.query.shortcuts import pruning
 from nodes.storage.index import PartIndex
 
@@ -41,7 +41,7 @@ def _test_shapes(evaluator: Evaluator, term: tree.Term, wanted: pa.Array) -> pa.
     return pc.or_(passes, evaluator.read_and_test(term, in_doubt))
 
 
-@state_of
+@once_per_object
 def _shapes_of(evaluator: Evaluator) -> pa.Array | None:
     return evaluator.batch.shapes()
 

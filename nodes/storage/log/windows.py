@@ -27,7 +27,7 @@ from common.batches import batched
 from common.protocol.content import Message
 from nodes.storage.batch import Batch, JsonBatch, ScanWindow
 from nodes.storage.db.connections import UnusableError
-from nodes.storage.index import PartIndex, Shortcuts
+from nodes.storage.index import PartIndex, PartTests
 from nodes.storage.log.reader import Course, Log, together
 from nodes.storage.log.streams import Place, decoded, descending_id, merge
 from nodes.storage.segments.arrow.fields import FieldArrays, gathered
@@ -67,7 +67,7 @@ def windows(
     reads_texts: bool = True,
     likely_end: str = "",
     reads_all: bool = False,
-    shortcuts: Shortcuts | None = None,
+    shortcuts: PartTests | None = None,
 ) -> Iterator[ScanWindow]:
     """Divide the messages between two exclusive ids into windows, lazily and in the direction of the scan.
 
@@ -84,7 +84,7 @@ def windows(
         shortcuts: tests on a part's index, by which the scan skips the rows of that part.
     """
     # Each part is tested several times: to end a window, to plan fetches, and to make batches.
-    shortcuts = shortcuts or Shortcuts()
+    shortcuts = shortcuts or PartTests()
     shortcuts = shortcuts._replace(may_match=cache(shortcuts.may_match), is_summarised=cache(shortcuts.is_summarised))
     needs_rows = partial(_needs_rows, shortcuts, (after, before))
     # When the scan misses a segment that is in the bucket, `read_ahead` plans the further downloads from this.
@@ -156,11 +156,11 @@ class _Listing:
         return itertools.takewhile(is_begun, itertools.chain(self._reached, further()))
 
 
-def _is_summarised(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
+def _is_summarised(shortcuts: PartTests, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
     return part.is_between(*bounds) and reader.shows_all(part.rows) and shortcuts.is_summarised(part)
 
 
-def _needs_rows(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
+def _needs_rows(shortcuts: PartTests, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
     return part.overlaps(*bounds) and shortcuts.may_match(part) and not _is_summarised(shortcuts, bounds, reader, part)
 
 
@@ -259,7 +259,7 @@ def _groups_in(part: PartIndex, segment: Segment) -> int:
 
 
 def _end_of_groups(
-    log: Log, listing: _Listing, bounds: tuple[str, str], size: _WindowSize, *, shortcuts: Shortcuts, goal: str
+    log: Log, listing: _Listing, bounds: tuple[str, str], size: _WindowSize, *, shortcuts: PartTests, goal: str
 ) -> str | None:
     """Find the id at which a window has enough work in segments; None if the whole range has less.
 
@@ -344,7 +344,7 @@ def _is_good_end(end_id: str, end: _End, open_parts: Mapping[str, IdRange], work
 
 
 def _batches(
-    log: Log, segments: Sequence[Segment], after: str, before: str, shortcuts: Shortcuts, *, has_rows: bool
+    log: Log, segments: Sequence[Segment], after: str, before: str, shortcuts: PartTests, *, has_rows: bool
 ) -> Iterator[Batch]:
     """Yield the messages of one window: a batch of SQLite rows, then the parts of files, then the blocks."""
     # All segments are opened first, so that a miss fetches their indexes from the bucket in parallel.
@@ -384,7 +384,7 @@ def _row_batch(log: Log, count: int, after: str, before: str) -> Batch:
 
 
 def _pieces(
-    reader: Reader, after: str, before: str, shortcuts: Shortcuts
+    reader: Reader, after: str, before: str, shortcuts: PartTests
 ) -> list[tuple[Reader, range, PartIndex | None]]:
     """The rows of a segment between two ids, by part, without the parts that are ruled out."""
     if not reader.indexes:

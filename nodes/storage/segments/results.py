@@ -17,7 +17,7 @@ RESULT_SHARE = 1 / 4  # It takes at most this share of the limit on all caches, 
 ENTRY_BYTES = 700  # memory for an entry, besides its result
 UNCHECKED_BYTES = 100_000  # The other caches make room after so much, because that is slower than adding an entry.
 # A result that was used so recently is not evicted. Otherwise a question that does not fit would evict the results of
-# all dashboards, and then each of its own before it is asked again.
+# all dashboards, and also its own before they are reused.
 PROTECTED_S = 120
 
 
@@ -52,7 +52,7 @@ class ResultCache(Cache):
         size = size_bytes + ENTRY_BYTES
         now_s = time.monotonic()
         with self._lock:
-            while self.size_bytes + size > self.reserved_bytes:
+            while self.size_bytes + size - self._values.get(key, (None, 0))[1] > self.reserved_bytes:
                 if not self._values:
                     return
                 (_, used_s), _ = next(iter(self._values.values()))
@@ -78,7 +78,7 @@ class ResultCache(Cache):
 
     @contextlib.contextmanager
     def reading(self) -> Iterator[None]:
-        """Surround a read. Its snapshot still shows what is erased meanwhile, so that is discarded again at its end."""
+        """A running read may cache values that are erased meanwhile, so discard those parts again when it ends."""
         read = object()
         with self._lock:
             self._erased_during[read] = None

@@ -122,6 +122,10 @@ class TableReducer(ParallelReducer[Tabulate, ReducedBatch]):
     def is_heavy(self) -> bool:
         return super().is_heavy() or any(stage.cost() for stage in self.scanned)
 
+    def places_of(self, _batch: Batch, mask: pa.Array) -> pa.Array:
+        """A table has no stops, so only the number of the messages matters."""
+        return pa.nulls(mask.true_count)
+
     def spill(self) -> None:
         """Move the state to the disk; raises TableLimitError if that is full."""
         self.collected.spill()
@@ -137,12 +141,12 @@ class TableReducer(ParallelReducer[Tabulate, ReducedBatch]):
         return table
 
     @hook
-    def apply_stages(self, rows: BatchRows, numbers: range) -> BatchRows:
-        """Run the row stages that have these numbers in `scanned`, and return the same rows."""
-        for number in numbers:
-            stage = self.scanned[number]
-            if self._texts[number] and len(rows):
-                rows.note_unreadable(stage, self._texts[number])
+    def apply_stages(self, rows: BatchRows, indices: range) -> BatchRows:
+        """Run the row stages that have these indices in `scanned`, and return the same rows."""
+        for index in indices:
+            stage = self.scanned[index]
+            if self._texts[index] and len(rows):
+                rows.note_unreadable(stage, self._texts[index])
             if isinstance(stage, RowStage) and len(rows):
                 stage.apply(rows)
         return rows

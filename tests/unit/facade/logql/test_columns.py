@@ -199,6 +199,7 @@ def test_a_batch_with_too_many_layouts_or_labels_is_read_line_by_line(log, monke
     assert list(map(log.by_column, readings)) == expected
 
 
+@pytest.mark.shortcuts
 def test_sizes_are_those_of_the_lines_beside_other_records_and_restore_no_line(monkeypatch):
     lines = [*LINES, *TIMED_LINES]
     messages = pushed(lines, {"app": "shop"})

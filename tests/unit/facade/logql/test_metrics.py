@@ -204,6 +204,7 @@ def test_an_instant_has_nanoseconds(ask, late_ns, lines):
 
 
 @pytest.mark.parametrize("index", ["current", "of 0.4.0", "none"])
+@pytest.mark.shortcuts
 def test_only_a_line_precisely_on_a_minute_belongs_to_the_minute_before(monkeypatch, index):
     late_ns = [0, 500, 60 * 10**9 - 500, 60 * 10**9, 60 * 10**9, 60 * 10**9 + 500, 120 * 10**9]
     messages = [Message(ids.id_at(START_MS * 10**6 + ns, n), "done", '{"app":"web"}') for n, ns in enumerate(late_ns)]
@@ -226,6 +227,7 @@ def test_only_a_line_precisely_on_a_minute_belongs_to_the_minute_before(monkeypa
         'rate({app=~"[wW].*"} | json | level="error" [5m] offset 1m)',
     ],
 )
+@pytest.mark.shortcuts
 def test_whole_minutes_are_counted_without_reading_rows(ask, monkeypatch, query):
     monkeypatch.delattr(reducer, "BatchRows")
     assert len(ask(query, Grid.covering(START_MS, END_MS + 120_000, 60_000))) == 2

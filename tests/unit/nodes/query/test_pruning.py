@@ -244,10 +244,12 @@ async def test_a_step_that_includes_its_end_gets_the_messages_precisely_on_it():
         (table_request("| stats count() by env, len(env)"), False),
     ],
 )
+@pytest.mark.shortcuts
 def test_a_reducer_does_without_the_rows_only_if_the_index_has_its_answer(batch, scan_request, is_summarised):
     assert reducer_of(scan_request).is_summarised(batch.index) == is_summarised
 
 
+@pytest.mark.shortcuts
 async def test_a_request_for_one_field_gets_the_values_that_its_index_has_left_out(monkeypatch):
     monkeypatch.setattr(building, "SENT_VALUES", 1)
     batch = await indexed_batch([message(host=host) for host in "aab"])

@@ -1,17 +1,22 @@
 """Asking again reads only what is new, and what is remembered is bounded and keeps no erased value."""
 
 import pickle
+from functools import partial
 from types import SimpleNamespace
 
+import pyarrow as pa
 import pytest
 
 from common.protocol.messages import Classify, Count, Read
 from nodes.query.evaluation import searching
+from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
+from nodes.query.scan.loop import Scan
 from nodes.query.shortcuts import remembered_parts
 from nodes.storage.segments import results
 from nodes.storage.segments.cache import CacheBudget
 from nodes.storage.segments.results import ENTRY_BYTES, PROTECTED_S, RESULT_SHARE, ResultCache, ResultKey
-from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, search_of
+from nodes.storage.values import ABOVE_ALL
+from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, reducer_of, search_of, table_request
 from tests.unit.nodes.query.test_shortcuts import HOUR_S, START_S, random_log
 
 pytestmark = pytest.mark.shortcuts
@@ -141,3 +146,26 @@ def test_a_panel_that_refreshes_at_any_second_reads_no_file_again(route, searche
             params = {"query": query, "time": now_s, "start": now_s - HOUR_S, "end": now_s, "step": 600}
             assert log.http.simulate_get(f"/loki/api/v1/{route}", params=params).json["data"]["result"]
     assert searched == []
+
+
+async def test_a_window_takes_no_more_remembered_parts_than_fit_into_memory_and_into_an_exact_reply():
+    node = await node_with(FILES)
+    percentiles = Count(step_ms=1_000, of="n")
+    await node.scan(percentiles)
+    await node.table(BY_USER)
+
+    def summarised(request, memory, snapshot):
+        scan = Scan(reducer_of(request, memory))
+        batches = (batch for window in snapshot.windows("", ABOVE_ALL) for batch in window.batches)
+        return sum(scan.is_summarised(batch.index) for batch in batches)
+
+    assert await node.journal.long_read(partial(summarised, table_request(BY_USER), DEFAULT_MEMORY)) == 3
+    assert await node.journal.long_read(partial(summarised, table_request(BY_USER), QueryMemory.of(100))) == 1
+    assert await node.journal.long_read(partial(summarised, percentiles, DEFAULT_MEMORY)) == 0
+
+
+def test_a_slice_is_remembered_without_the_rest_of_its_buffer():
+    rows = pa.table({"n": pa.arange(0, 100_000)})[5:7]
+    encoded = remembered_parts._encoded([rows])
+    assert len(encoded) < 1_000
+    assert pickle.loads(encoded) == [rows]  # noqa: S301

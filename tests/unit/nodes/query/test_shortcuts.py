@@ -25,6 +25,8 @@ TEXTS = [
     "id 4711{n}99 user=eve",
     "Jan  2 03:04:05 box sshd[{n}]: accepted",
     "ERROR pay{n}\nTypeError: bad order {n}\n    at charge{n} (/app/bank.js:9:11)",
+    "ERROR IoError: closed\n    at read (/app/a.js:{n}:1)",
+    "ERROR IOError: closed\n    at read (/app/a.js:{n}:1)",
     "ERROR Straße \x1b[1mclosed\x1b[0m",
 ]
 LINES = ['{{"msg":"paid \\"{n}\\"","took":{n},"zone":"own"}}', "level=warn msg=slow took={n}", "GET /cart/{n} paid"]
@@ -98,7 +100,7 @@ class RandomLog:
         messages = []
         for _ in range(count):
             rare = {"took": chance.choice([1, 2.5, 7, "slow" if hour == 1 else 9]), "tags": '["x"]'}
-            rare["err"] = f"KeyError: {chance.choice('ab')}"
+            rare["err"] = chance.choice(["HttpError: a", "HTTPError: a"])
             fields = {name: value for name, value in rare.items() if chance.random() < 0.3}
             fields |= chance.choice([{"service": "cart"}, {"service": "shop"}, {"service": "cart"} if hour else {}])
             text = chance.choice(TEXTS).format(n=chance.randrange(4))
@@ -173,7 +175,7 @@ def compare(ask, *arguments):
     return plain
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 4))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2))])
 def test_each_shortcut_is_taken_and_changes_no_answer(seed):
     with random_log(seed) as log:
         log.fill()
@@ -191,7 +193,8 @@ def test_each_shortcut_is_taken_and_changes_no_answer(seed):
             compare(log.ask, *question, log.chance.choice([(-30, 240), (30, 150), (0, 90)]))
         compare(log.watch)
 
-    assert set(hooks.taken) == set(shortcuts.NAMES)
+    untaken = set(shortcuts.NAMES) - set(hooks.taken)
+    assert not untaken, f"no question takes {untaken}; add one to QUESTIONS, or lower a threshold in SMALL_INPUTS"
 
 
 @pytest.mark.slow

@@ -233,6 +233,7 @@ def test_the_rows_that_a_limit_drops_early_still_count_as_unmatched():
     assert table_of('| sort @time | extract "took <ms>ms" | limit 1').caveats.unmatched == 2
 
 
+@pytest.mark.shortcuts
 def test_a_table_tells_whether_its_scan_has_met_an_unreadable_value_or_an_omission():
     table = table_of("host=a | stats count()")
     assert table.messages == 2

@@ -159,10 +159,12 @@ async def test_a_reply_with_room_for_one_form_has_one_and_the_next_replies_have_
         ("host=a", None),
     ],
 )
+@pytest.mark.shortcuts
 async def test_a_scan_tells_whether_an_unreadable_value_may_have_cost_a_match(node, query, is_readable):
     assert (await node.scan(Read(after="", limit=10, search=search_of(query)))).is_readable is is_readable
 
 
+@pytest.mark.shortcuts
 async def test_a_readable_part_of_a_file_promises_nothing_about_its_rest(node):
     request = Read(after=MESSAGES[1].id, limit=10, search=search_of("n>0"))
     assert (await node.scan(request)).is_readable
@@ -170,10 +172,12 @@ async def test_a_readable_part_of_a_file_promises_nothing_about_its_rest(node):
 
 
 @pytest.mark.parametrize(("query", "omits_nothing"), [("user=eve", False), ("host=a", True), ("idle", None)])
+@pytest.mark.shortcuts
 async def test_a_scan_tells_whether_a_text_has_the_wanted_pair_even_in_a_file_that_it_skips(node, query, omits_nothing):
     assert (await node.scan(Read(after="", limit=10, search=search_of(query)))).omits_nothing is omits_nothing
 
 
+@pytest.mark.shortcuts
 async def test_a_count_of_whole_hours_has_the_first_id_of_an_hour_and_continues_with_it(monkeypatch):
     monkeypatch.setattr(hourly_sums, "PAGE_MESSAGES", 2)
     node = Node()

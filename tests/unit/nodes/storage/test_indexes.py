@@ -330,6 +330,7 @@ def as_in_0_3_0():
 @pytest.mark.sampled
 @pytest.mark.parametrize("has_shapes", [False, True])
 @pytest.mark.parametrize("release", [as_in_0_4_0, nullcontext])
+@pytest.mark.shortcuts
 async def test_an_index_prunes_no_match_among_colours_and_still_prunes_other_parts(release, has_shapes, monkeypatch):
     monkeypatch.setattr(building, "_has_shapes", lambda _: has_shapes)
     monkeypatch.setattr(building, "SENT_VALUES", 5)
@@ -624,6 +625,7 @@ async def test_a_scan_of_bulky_sections_and_columns_evicts_no_index(monkeypatch)
         assert [] == await searched(node.journal, absent)
 
 
+@pytest.mark.shortcuts
 async def test_rare_matches_stay_cached_although_their_row_groups_do_not():
     node = Node(indexed_rows=0)
     messages = [new_message("paid" if row % 10 else f"quota-{row}", ms=START_MS + row) for row in range(40)]
@@ -639,6 +641,7 @@ async def test_rare_matches_stay_cached_although_their_row_groups_do_not():
     assert [messages[20].id] == await searched(node.journal, search)
 
 
+@pytest.mark.shortcuts
 async def test_bounds_spare_reads_and_keep_no_erased_number():
     node = Node(segment_rows=40, indexed_rows=0)
     messages = [new_message(ms=START_MS + row, n=str(row) if row else 987_654) for row in range(120)]

@@ -7,7 +7,7 @@ import pyarrow as pa
 import pytest
 
 from common.errors import StoreError
-from nodes.storage.index import Shortcuts
+from nodes.storage.index import PartTests
 from nodes.storage.log import windows
 from nodes.storage.read import chunks
 from nodes.storage.snapshot import Snapshot
@@ -74,15 +74,15 @@ def test_windows_in_files_begin_with_one_row_group_and_prefer_to_end_with_a_file
 
 
 def test_a_window_has_many_parts_whose_index_is_enough_unless_the_range_cuts_them(three_files):
-    summarised = Shortcuts(is_summarised=lambda _: True)
+    summarised = PartTests(is_summarised=lambda _: True)
     assert [24] == sizes_of(three_files, shortcuts=summarised)
     assert [1, 6, 16] == sizes_of(three_files, IDS[0], shortcuts=summarised)
-    assert [2, 6] == sizes_of(three_files, shortcuts=Shortcuts(may_match=lambda part: part.entry.first_id == IDS[8]))
+    assert [2, 6] == sizes_of(three_files, shortcuts=PartTests(may_match=lambda part: part.entry.first_id == IDS[8]))
 
 
 def test_a_scan_tells_the_read_ahead_its_range_and_the_parts_whose_rows_it_needs(three_files):
     log = three_files.tables.view()
-    shortcuts = Shortcuts(may_match=lambda part: part.entry.first_id != IDS[16], is_summarised=lambda _: True)
+    shortcuts = PartTests(may_match=lambda part: part.entry.first_id != IDS[16], is_summarised=lambda _: True)
     next(Snapshot(log).windows(IDS[0], ABOVE_ALL, newest_first=True, reads_texts=False, shortcuts=shortcuts))
 
     assert IDS[0] == log.course.after

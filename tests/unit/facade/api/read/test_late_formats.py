@@ -98,6 +98,7 @@ def test_the_suggestion_adds_the_stage(http, route, typed, meant, is_run):
     assert not ask(http, route, meant).keys() & {"suggestion", "detail"}
 
 
+@pytest.mark.shortcuts
 def test_a_query_that_no_format_concerns_costs_no_request(http, system):
     def requests_for(q):
         system.transport.called.clear()
