@@ -44,9 +44,7 @@ from facade import coding, problem
 from facade.api import erasure_records, json_body, matched_fields, middleware, query, responses, topics
 from facade.api.advisor import answers
 from facade.api.advisor.answers import SearchOutcome
-from facade.api.advisor.findings import (
-    hint_of,
-)
+from facade.api.advisor.findings import hint_of
 from facade.api.documents import NO_STORE
 from facade.api.read.presenter import message_body
 from facade.api.schema import (

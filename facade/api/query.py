@@ -52,7 +52,7 @@ class Query:
         newest_first: descending order of ids.
         search: what the messages must have.
         given: the parameters, with `from` and `to` as absolute times, so that the next page has the same bounds.
-        sent: the parameters as they were sent, which are equal when a relative range is asked again.
+        sent: the parameters as they were sent. Unlike `given`, they stay the same when a relative range is repeated.
         extras: those of EXTRAS that the client wants.
     """
 

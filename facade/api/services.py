@@ -11,9 +11,7 @@ from common.formats.lines.catalog import FormatCatalog
 from common.protocol.alert_rules import Rule
 from common.query.loki.origins import Origin
 from common.topics import DEFAULT, Topics
-from facade.api.advisor.findings import (
-    Findings,
-)
+from facade.api.advisor.findings import Findings
 from facade.api.responses import MakeDocument, StreamSemaphore
 from facade.api.running import RunningQueries
 from facade.auth.access import Access

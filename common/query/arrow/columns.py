@@ -119,7 +119,7 @@ def spelled_numbers(texts: pa.Array) -> pa.Array:
     """The number that each text spells, or null."""
     if isinstance(texts, pa.DictionaryArray):
         return finite(quantities.numbers(texts))
-    # Only a colour code may follow the characters of a number. Like "", it sorts before a blank.
+    # Trimming the characters of a number leaves "" or a colour code. Both sort before a blank.
     may_be_number = pc.less(pc.ascii_ltrim(texts, BLANKS + "+-.0123456789eE"), " ").fill_null(fill_value=False)
     if not may_be_number.true_count:
         return pa.nulls(len(texts), pa.float64())

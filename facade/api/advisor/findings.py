@@ -83,7 +83,7 @@ class MissedServices(Correction):
 
 @dataclass(frozen=True)
 class ForeignSpelling(QueryFinding):
-    """A correction that only the hint has, because the log was not asked, or because it is not for the last `q`."""
+    """A correction that appears only in the hint: it was not checked against the log, or is not for the last `q`."""
 
     meant: CorrectedQuery
 
@@ -134,7 +134,7 @@ class Ambiguity(QueryFinding):
 
 @dataclass(frozen=True)
 class StageWarning(QueryFinding):
-    """What a stage says about its own use. Its file has the sentence, and a node may have sent it."""
+    """What a stage says about its own use. The sentence comes from the stage's module, possibly via a node."""
 
     sentence: str
 

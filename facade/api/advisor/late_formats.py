@@ -24,10 +24,7 @@ from common.query.parser import is_pipeline
 from common.query.stages.format import format_stage
 from common.query.tree import Builtin
 from facade.api import query
-from facade.api.advisor.findings import (
-    Correction,
-    MissedServices,
-)
+from facade.api.advisor.findings import Correction, MissedServices
 from facade.api.advisor.guesses import CorrectedQuery, quotes
 from facade.api.advisor.guesses.formats import LEVEL_NAME, UnformattedQuery, unformatted
 from facade.api.advisor.lookups import StoredLog, range_of

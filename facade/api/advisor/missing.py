@@ -6,9 +6,7 @@ from common.protocol.search import Search, stages_of
 from common.query.dimensions import TOPIC
 from common.query.plan import Plan, is_changed, on_messages, stored_subjects
 from common.query.schema import TIME
-from common.query.tree import (
-    Subject,
-)
+from common.query.tree import Subject
 from common.topics import shown_name
 from facade.api import query
 from facade.api.advisor.findings import FieldUse, Findings, MissingField, UnknownTopic

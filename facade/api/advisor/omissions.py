@@ -20,22 +20,8 @@ from common.protocol.search import TREE_CHARACTERS, Search, staged_of
 from common.query.message import DecodedMessage
 from common.query.omissions import SERVER_ERROR, Omission, omissions_of, omitted_sources
 from common.query.plan import StagedQuery
-from common.query.tree import (
-    And,
-    Builtin,
-    Condition,
-    Equals,
-    Not,
-    Or,
-    Regex,
-)
-from facade.api.advisor.findings import (
-    Findings,
-    OmittedPair,
-    OmittedServerErrors,
-    OmittedSource,
-    QueryFinding,
-)
+from common.query.tree import And, Builtin, Condition, Equals, Not, Or, Regex
+from facade.api.advisor.findings import Findings, OmittedPair, OmittedServerErrors, OmittedSource, QueryFinding
 from facade.api.advisor.guesses import quotes
 from facade.api.advisor.lookups import range_of
 from facade.api.query import Query

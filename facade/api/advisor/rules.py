@@ -17,12 +17,7 @@ from common.protocol.search import upgraded_search
 from common.protocol.tables import Answer, Tabulated, decoded_plan
 from facade.api import query
 from facade.api.advisor import answers, missing, omissions, suggestions, unreadable
-from facade.api.advisor.findings import (
-    Correction,
-    Findings,
-    RecentFinding,
-    UnreadableExample,
-)
+from facade.api.advisor.findings import Correction, Findings, RecentFinding, UnreadableExample
 from facade.api.advisor.guesses import quotes
 from facade.api.advisor.lookups import StoredLog
 from facade.api.alerts.schema import Alert
@@ -32,7 +27,7 @@ from facade.client.scans import DividedScan
 
 REMEMBERED_S = 60.0
 LIST_S = 1.0  # After this time, a list begins no further check. The next list goes on with the other rules.
-RECENT_MS = 3_600_000  # `recent` checks the messages of this time, or those of a longer window.
+RECENT_MS = 3_600_000  # `recent` looks back this far, or over the rule's window if that is longer.
 
 _UNCHECKED = (-math.inf, ())
 
@@ -120,7 +115,7 @@ def _mistakes(services: Services, rule: Rule, must_end: Callable[[], bool]) -> F
 
 
 def _has_match(services: Services, wanted: query.Query) -> bool:
-    """False also if the first reply does not tell."""
+    """True if the first reply to a search has a match. The rest of the range is not searched."""
     with (
         suppress(ServiceError, CostlyQueryError),
         DividedScan(services.client, wanted.request(1), Page, wanted=1) as scan,

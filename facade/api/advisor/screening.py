@@ -17,22 +17,9 @@ from common.query.parts import joined, read_pipeline
 from common.query.plan import StagedQuery, is_changed
 from common.query.schema import TIME, is_internal
 from common.query.sources import SUBJECTS
-from common.query.tree import (
-    And,
-    Builtin,
-    Condition,
-    Equals,
-    Not,
-    Or,
-    Subject,
-    subjects,
-    terms,
-)
+from common.query.tree import And, Builtin, Condition, Equals, Not, Or, Subject, subjects, terms
 from facade.api.advisor import guesses
-from facade.api.advisor.findings import (
-    Ambiguity,
-    Pitfall,
-)
+from facade.api.advisor.findings import Ambiguity, Pitfall
 
 # A text in quotes. Its `owner` is what makes it a pattern rather than a phrase, such as ~ or `| extract`.
 _QUOTED = re.compile(r'(?P<owner>~|@pattern!?=|\|\s*(?:extract|regexp)\s*)?"(?:[^"\\]|\\.)*"', re.DOTALL)
@@ -97,7 +84,7 @@ def screen(search: Search, *texts: str) -> Suspicions:
 
 @functools.lru_cache(maxsize=256)
 def may_need_suggestion(*texts: str) -> bool:
-    """False if queries without any finding need no suggestion, except for the services of configured formats."""
+    """True if a query may need a suggestion even without a finding. The caller checks for configured formats."""
     # A query that selects a service may need the stage `format`.
     return any("service" in text or excludes_source(text) or guesses.may_be_foreign(text) for text in texts)
 

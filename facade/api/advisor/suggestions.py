@@ -203,7 +203,7 @@ def _only_regroups(text: str, meant: CorrectedQuery) -> bool:
 
 
 def _outlasts_regrouping(finding: QueryFinding) -> bool:
-    """True for a finding with another cause than the groups, such as skipped values."""
+    """True for a finding that the grouping has not caused, such as skipped values."""
     if isinstance(finding, MissingField):
         return finding.name not in ("service", "host", "level")
     return not isinstance(finding, OmittedSource | OmittedServerErrors)

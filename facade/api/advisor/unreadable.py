@@ -23,12 +23,7 @@ from common.query.readability import lenient, unreadable_tests
 from common.query.stages.where import Where
 from common.query.text import composed
 from common.query.tree import And, Condition, Or, Unreadable
-from facade.api.advisor.findings import (
-    FieldUse,
-    Findings,
-    UncheckedValues,
-    UnreadableExample,
-)
+from facade.api.advisor.findings import FieldUse, Findings, UncheckedValues, UnreadableExample
 from facade.api.query import Query
 from facade.api.read.presenter import after_stages
 from facade.client.client import Client

@@ -26,11 +26,7 @@ from common.topics import is_within
 from facade.api import json_body, query, topics
 from facade.api.advisor import rules as advisor
 from facade.api.advisor import suggestions
-from facade.api.advisor.findings import (
-    Correction,
-    Findings,
-    hint_of,
-)
+from facade.api.advisor.findings import Correction, Findings, hint_of
 from facade.api.alerts import entries, preview, validation, views
 from facade.api.alerts.schema import (
     Alert,

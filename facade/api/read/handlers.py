@@ -15,9 +15,7 @@ from facade import coding
 from facade.api import query, responses, schema
 from facade.api.advisor import answers, suggestions
 from facade.api.advisor.answers import SearchOutcome
-from facade.api.advisor.findings import (
-    members_of,
-)
+from facade.api.advisor.findings import members_of
 from facade.api.read import counts, events, feed, fields, patterns
 from facade.api.read.presenter import Presenter, message_body
 from facade.api.schema import EVENTS

@@ -27,9 +27,7 @@ from common.telemetry.metrics import Timing
 from facade.api import query, responses
 from facade.api.advisor import answers, suggestions
 from facade.api.advisor.answers import SearchOutcome
-from facade.api.advisor.findings import (
-    members_of,
-)
+from facade.api.advisor.findings import members_of
 from facade.api.schema import Advised
 from facade.api.services import Services
 from facade.client.scans import DividedScan

@@ -21,9 +21,7 @@ from common.query.plan import SEARCH_STAGES, StagedQuery, combined
 from common.query.tree import EVERYTHING
 from facade.api import query, topics
 from facade.api.advisor import answers, suggestions
-from facade.api.advisor.findings import (
-    members_of,
-)
+from facade.api.advisor.findings import members_of
 from facade.api.read.handlers import stream
 from facade.api.responses import CHUNK_BYTES
 from facade.api.schema import TableBody

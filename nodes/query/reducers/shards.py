@@ -97,7 +97,7 @@ def _bundles(tables: list[pa.Table], bundle_bytes: int) -> Iterator[list[pa.Tabl
 
 
 def _hashes(cells: pa.Array) -> pa.Array:
-    """A byte that depends on the whole of each cell; 0 for null. Arrow has no hash function, but its numbers wrap."""
+    """A byte that depends on the whole of each cell; 0 for null. Arrow has no hash function, so this multiplies."""
     if cells.type == pa.string():
         numbers = _word_sums(cells.fill_null("") if cells.null_count else cells)
     else:

@@ -166,7 +166,7 @@ class FileWriter:
         self._topics: set[str] = set()
 
     def add_part(self, batches: Iterable[pa.RecordBatch]) -> None:
-        """Write the next rows, which all have the same columns. Every part of every file passes here."""
+        """Write the next rows, whose batches may have different field columns. Every part of every file passes here."""
         groups = []
         for rows in ordering.in_groups(map(self._stored_columns, batches), self._group_rows, self._group_bytes):
             self._rest()

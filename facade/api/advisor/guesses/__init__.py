@@ -150,7 +150,7 @@ def _validated(query: str, draft: Draft, *, has_topics: bool, reads_stages: bool
             draft.sentences.append(rewrites.NEEDS_MARK)
     if not draft.sentences:
         return None
-    only_narrows = draft.quoted_sentences == len(draft.sentences) and " or " not in query  # That may have meant OR.
+    only_narrows = draft.quoted_sentences == len(draft.sentences) and " or " not in query  # `or` may have meant OR.
     return CorrectedQuery(query, draft.parameters, draft.sentences, is_table, draft.doubts, only_narrows)
 
 

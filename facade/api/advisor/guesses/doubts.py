@@ -1,4 +1,4 @@
-"""Finds reasons why a corrected query may mean something else than what was typed. Such a query is only offered.
+"""Finds reasons why a corrected query may mean something other than what was typed. Such a query is only offered.
 
 Each rewrite notes the doubts about its own work. This module examines what the rewrites have left. The parser takes
 almost anything as a word, so a wildcard or an operator that no rewrite knows would silently become a text to search
@@ -37,7 +37,7 @@ _FOREIGN_OPERATOR = (
     r"|offset|eq|ne|[gl][te]|[gl]te|\*|/|(?:in|is|has|to|limit)(?= (?:[\W\d]|(?:not|null|true|false|empty)\b))"
     r"|(?:order|sort|group) by) "
 )
-# Forms that have another meaning in a dialect, or with None in any. They are sought in the query as it was typed.
+# Forms that have another meaning in a dialect; None stands for any dialect. They are sought in the typed query.
 _FALSE_FRIENDS = (
     # a command or a table in place of the first condition
     (None, r"(?i)\A(?:z?cat|tail|[ezf]?grep|rg|journalctl|(?:kubectl|docker) logs|from|filter|fields) |\Alogs ?\|"),
@@ -50,7 +50,7 @@ _FALSE_FRIENDS = (
     (Dialect.SPLUNK, r"\A(?:(?!\| ?(?:sort|stats|top|rare|dedup|(?:time)?chart)\b).)*\| ?head\b"),
     (Dialect.SPLUNK, "`"),  # a macro
     (None, r"(?i)\Aselect .*(?:\w[*/]\w|\d -\d)"),  # arithmetic, which is a name, a wildcard or a negation here
-    (Dialect.KUSTO, r"\| ?(?:top \d+ by |(?:sort|order) by (?![^|]* (?:asc|desc)\b))"),  # Both sort downwards.
+    (Dialect.KUSTO, r"\| ?(?:top \d+ by |(?:sort|order) by (?![^|]* (?:asc|desc)\b))"),  # Both sort descending.
     (Dialect.LOGQL, r"\}.*[|,r] ?\w+ ?!~"),  # The pattern must match a whole label.
     (Dialect.SQL, r"(?i) (?:join|union|case|over)\b|\(select |--|\|\|| limit \d+,"),
 )

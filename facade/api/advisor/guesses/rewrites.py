@@ -83,7 +83,7 @@ WHOLE_QUERY = (
         r'\A[^"]*(?<![^\s=:])"[^"|]+\Z',
         r'\g<0>"',
         "A quote must be closed.",
-        doubtful=r'".* (?:\S+[=:<>]\S|AND |OR |NOT )',  # It may end before that condition.
+        doubtful=r'".* (?:\S+[=:<>]\S|AND |OR |NOT )',  # The phrase may end before a later condition.
     ),
     Rewrite(
         ("@error(type)=KeyError", "@error(type) = KeyError"),

@@ -83,7 +83,7 @@ def colon(match: Match[str], draft: Draft) -> str | None:
     # In Lucene and LogsQL, a word also matches a part of a value.
     may_be_part = name and not builtin and not re.search(r'^\d|\*|^""', value)
     if may_be_part and draft.finds(f"{name}={value}") is False and draft.finds(f"{name}=*{value}*"):
-        whole_word = quotes.regex(rf"\b{re.escape(quotes.content(value))}\b")  # They find no ann in joanna.
+        whole_word = quotes.regex(rf"\b{re.escape(quotes.content(value))}\b")  # Those tools find only whole words.
         draft.doubt_if_found(f"{name}=*{value}* {name}!~{whole_word}")
         return f"{typed}=*{value}*"
     return f"{typed}={value}"
@@ -197,7 +197,7 @@ def status_class(match: Match[str], draft: Draft) -> str:
 
 
 def status_as_level(match: Match[str], draft: Draft) -> str:
-    draft.doubt_if_found('status~"^[a-z]"')  # Then the field has words, and just not this one.
+    draft.doubt_if_found('status~"^[a-z]"')  # A status that holds words may be meant as it was typed.
     return f"level{match[1]}"
 
 

@@ -16,8 +16,8 @@ from common.query.schema import SortKey
 from nodes.query.reducers.grouping import Grouping, grouped
 from nodes.query.resources.spill import Workspace
 
-NUMBER_BYTES = 16  # of a number and its weight
-PIECE_SHARE = 1 / 16  # of `QueryMemory.merged_bytes` is unpacked at once
+NUMBER_BYTES = 16  # the size of a number with its weight
+PIECE_SHARE = 1 / 16  # A merge unpacks about this share of `QueryMemory.merged_bytes` at once.
 
 
 class ValueLists(Grouping):
@@ -25,7 +25,7 @@ class ValueLists(Grouping):
 
     Attributes:
         may_sketch: the values are numbers, of which close ones may be merged; see `common.query.sketch`.
-        is_sketched: that has happened.
+        is_sketched: close numbers are being merged, so the results are approximate.
     """
 
     def __init__(self, keys: Sequence[str], workspace: Workspace, *, may_sketch: bool) -> None:
@@ -40,7 +40,7 @@ class ValueLists(Grouping):
     def merged(self) -> pa.Table:
         was_sketched = self.is_sketched
         super().merged()
-        if self.is_sketched and not was_sketched:  # The answer must not depend on which shards came after that.
+        if self.is_sketched and not was_sketched:  # Shards that were merged before the switch are still exact.
             self.to_sketch()
         return super().merged()
 
@@ -56,7 +56,7 @@ class ValueLists(Grouping):
         batches = partials.to_batches()
         merged = partials[:0]
         while batches:
-            # A piece is larger than the result so far, so that this is not merged again too often.
+            # A piece is larger than the result so far, so that the result is not merged again too often.
             room_bytes = max(PIECE_SHARE * limit_bytes, 3 * merged.nbytes)
             piece = merged.to_batches()
             while batches and room_bytes > 0:
@@ -92,7 +92,7 @@ class ValueLists(Grouping):
 
 
 def partial_of(keys: Mapping[str, pa.Array], values: pa.Array) -> pa.Table:
-    """The partial of at least one row. No value is null."""
+    """The partial of some rows. There must be at least one row, and no value may be null."""
     groups, examples = _numbered(keys.values())
     encoded = columns.plain(values).dictionary_encode()
     # A group and a value become one integer, which Arrow counts fastest.

@@ -52,7 +52,7 @@ class _PendingRun:
         sink = pa.BufferOutputStream()
         with pa.ipc.new_stream(sink, rows.schema) as stream:
             stream.write_batch(rows)
-        # The stream's own compression would start anew for each of some hundred small buffers.
+        # The stream's own compression would start anew for each of hundreds of small buffers.
         data = sink.getvalue()
         self._compressed.append((_CODEC.compress(data, asbytes=True), len(data)))
 

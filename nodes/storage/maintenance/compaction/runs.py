@@ -83,7 +83,7 @@ class RunPlan:
         source_indices = pc.index_in(_sources_of(RowBatch(rows)), self._sources)  # null for a small source, or none
         run_numbers = self._run_numbers.take(source_indices).fill_null(self.run_count - 1)
         order = pc.array_sort_indices(run_numbers)  # stable, so each run keeps the order of ids
-        rows = pc.take(rows, order, boundscheck=False)  # The check would be repeated for each column.
+        rows = pc.take(rows, order, boundscheck=False)  # A bounds check would be repeated for each column.
         starts = pc.search_sorted(run_numbers.take(order), pa.arange(0, self.run_count + 1).cast(pa.int32()))
         for run, (start, stop) in enumerate(itertools.pairwise(starts.to_pylist())):
             if start < stop:

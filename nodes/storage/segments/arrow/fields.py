@@ -25,7 +25,8 @@ _MEMBER = rf'^{_CHARACTER}*":("({_CHARACTER}|{_ESCAPE})*"|-?[0-9][0-9.e+-]*|true
 
 _FIRST_OFFSET = pa.array([0], pa.int32())
 
-# These are the fixed texts of `join`: around a name by state and then by type of value, and at the end by state.
+# The punctuation of `join`, which explains the states. `_AROUND_NAMES` is indexed by 2 * state + is_text, and `_ENDS`
+# by the state after the last field.
 _AROUND_NAMES = [pa.array([before, after]) for before in ('{"', ',"', '","') for after in ('":', '":"')]
 _ENDS = pa.array(["", "}", '"}'])
 _FIRST_STATE = pa.array([0], pa.int8())
@@ -158,7 +159,7 @@ def offsets(rows: pa.Array, count: int) -> pa.Array:
 
 
 def _interleaved(even: pa.Array, odd: pa.Array) -> pa.Array:
-    """The indices of two arrays in turns. Each pair is computed as the halves of one little-endian 64-bit number."""
+    """Alternate the elements of two arrays of indices. Each pair is computed as one little-endian 64-bit number."""
     pairs = pc.add(even, pc.multiply(odd, pa.scalar(2**32, pa.int64())))
     return pa.Array.from_buffers(pa.int32(), 2 * len(pairs), [None, pairs.buffers()[1]])
 

@@ -18,7 +18,7 @@ FIELD_COLUMNS = 100  # limit on those columns; below OVERFLOW
 OVERFLOW = 127  # the column number of a field that is in the column `overflow`
 OVERFLOW_TYPE = pa.list_(pa.struct({"name": pa.string(), "value": pa.string(), "is_text": pa.bool_()}))
 FOOTER_KEY = b"threefold"
-HASHED_AT_ONCE = 512  # Python reuses the memory of so few texts, and other threads can run between two slices.
+HASHED_AT_ONCE = 512  # Small slices of texts let Python reuse their memory, and let other threads run in between.
 
 # Records in memory, before they are encoded and after they are decoded: the attributes of Record, then those of Stored.
 RECORDS = pa.schema(

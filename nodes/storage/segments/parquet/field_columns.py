@@ -159,7 +159,7 @@ def long_form(
     name_indices = numbers.cast(pa.int32())
     all_names = pa.array(names, pa.string())
 
-    if len(overflow):  # It has its fields in the order of the layouts.
+    if len(overflow):  # The overflow lists its fields in the same order as the layouts.
         other_names = overflow.field("name").dictionary_encode()
         name_indices = _filled(name_indices, other_names.indices, len(names))
         value_indices = _filled(value_indices, pa.arange(0, len(overflow)), starts[-1].as_py())
