@@ -29,8 +29,8 @@ class Suggestion(str):
     """
 
     parameters: Mapping[str, str] = {}
-    is_table = False
-    may_run = False
+    is_table: bool = False
+    may_run: bool = False
     hint = ""
     reasons = ""
 

@@ -189,7 +189,7 @@ def _correction(
         return None
 
     if not doubts.are_dispelled(suggestion.doubts, log):
-        return Correction(suggestion)
+        return Correction(suggestion._replace(sentences=[*suggestion.sentences, doubts.WARNING]))
     if has_matches is None:
         has_matches = log.has_match(search)
     may_run = has_matches is False or _is_safe(log, search, _search_of(suggestion.query, has_topics=has_topics))

@@ -82,6 +82,8 @@ def corrected(
     is_marked = parser.is_pipeline(text)
     draft = Draft(log or LogFacts(), frozenset(re.findall(_DEFINED_NAME, " ".join([text, *other_queries]))))
     query = _normalised(text)
+    if any(_compiled(pattern).search(query) for pattern in rewrites.UNTRANSLATABLE):
+        return None
     draft.dialects = {dialect for dialect, sign in rewrites.DIALECTS.items() if _compiled(sign).search(query)}
     doubts.check_typed(query, draft)
     query = _rewritten(query, rewrites.WHOLE_QUERY, draft)
@@ -189,9 +191,9 @@ def _pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: bool) -> 
     conditions = [
         stage[len("where ") :] for stage in itertools.takewhile(lambda stage: _keyword(stage) == "where", later)
     ]
-    doubts.check_missing_values(
-        " ".join(f"({each})" for each in (search, *conditions) if each), draft, has_topics=has_topics
-    )
+    selection = " ".join(f"({each})" for each in (search, *conditions) if each)
+    doubts.check_missing_values(selection, draft, has_topics=has_topics)
+    doubts.check_missing_groups(selection, later, draft)
     return " | ".join([search, *later]).strip()
 
 

@@ -17,6 +17,8 @@ from common.query.tree import Builtin, Contains, terms
 from facade.api.advisor.guesses import quotes
 from facade.api.advisor.guesses.draft import Dialect, Doubt, Draft, LogFacts
 
+WARNING = "The suggestion may differ in meaning from what you typed."
+
 _TERM = re.compile(
     r"""
     -?(?: (?P<name> @\w+\([^()]*\)\ ? | @?\w[\w./-]* | "[^"]*" ) (?P<operator> !?[=~] | [<>]=? ) \ ? )?
@@ -43,9 +45,7 @@ _FALSE_FRIENDS = (
     (None, r"(?i)\A(?:z?cat|tail|[ezf]?grep|rg|journalctl|(?:kubectl|docker) logs|from|filter|fields) |\Alogs ?\|"),
     (None, r"\Asearch (?!index=|sourcetype=)"),
     (Dialect.KUSTO, r"\A\w+ ?\|"),
-    (None, r"\blimit=0\b|_time:\S+ offset |(?:\||\W!)= ?ip\("),  # no limit, a shifted range, and a function
-    # These stages become a sort by time, which undoes an earlier order.
-    (None, r"\| ?(?:sort|order|stats|top|timechart)\b.*\| ?(?:tail|last|dedup)\b"),
+    (None, r"\blimit=0\b|(?:\||\W!)= ?ip\("),  # no limit, and a function
     (Dialect.SPLUNK, r"\| ?tail\b|\b(?:first|last)\("),  # Its rows begin with the newest, and ours with the oldest.
     (Dialect.SPLUNK, r"\A(?:(?!\| ?(?:sort|stats|top|rare|dedup|(?:time)?chart)\b).)*\| ?head\b"),
     (Dialect.SPLUNK, "`"),  # a macro
@@ -91,7 +91,7 @@ def check_condition(condition: str, draft: Draft) -> None:
     for term in _TERM.finditer(condition):
         name, operator, value = term.groups("")
         if re.fullmatch(r"@?[\w./-]+", name) and draft.is_stored(name) and draft.log.has_field(name) is False:
-            draft.doubt()  # It may be an option of another tool, such as `latest=-1h`.
+            draft.doubt()  # It may be an option of another tool, such as `maxspan=1h`.
         elif operator.endswith("~"):
             _check_regex(name, quotes.content(value), draft)
         elif not name and value not in _OPERATORS:
@@ -99,6 +99,9 @@ def check_condition(condition: str, draft: Draft) -> None:
         elif name and not name.startswith(("@shape(", "@record(", "@pattern")):  # Their values have a syntax of ours.
             for each in re.split(", ?", value[1:-1]) if value[0] == "(" else [value]:
                 _check_value(name, each, draft)
+                if operator in ("=", "!=") and re.fullmatch(r"-?(?:\d+\.|0)\d+", each):
+                    # Other tools compare numbers, and = compares spellings: 500.0 is not 500.
+                    draft.doubt_if_found(f"{name}>={each} {name}<={each} {name}!={each}")
 
 
 def check_missing_values(search: str, draft: Draft, *, has_topics: bool) -> None:
@@ -112,6 +115,16 @@ def check_missing_values(search: str, draft: Draft, *, has_topics: bool) -> None
                 name = quotes.phrase(term.subject) if isinstance(term.subject, str) else _NAMES.get(term.subject)
                 if name:
                     draft.doubts.append(Doubt(f"({quotes.revealed(search)}) -{name}=*"))
+
+
+def check_missing_groups(search: str, stages: Sequence[str], draft: Draft) -> None:
+    """Splunk leaves out a row that lacks a field of `by`, except in a timechart. Here such rows form a group."""
+    if Dialect.SPLUNK not in draft.dialects:
+        return
+    for stage in stages:
+        if groups := re.fullmatch(r"(?i)(?:stats|limit) .* by (?!bin\()(.+)", stage):
+            for name in re.findall(r"[^\s,()]+", groups[1]):
+                draft.doubts.append(Doubt(quotes.revealed(f"{search} -{name}=*")))
 
 
 def _has_unclear_precedence(condition: str, draft: Draft) -> bool:

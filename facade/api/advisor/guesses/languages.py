@@ -178,15 +178,29 @@ def _matches_empty(pattern: str) -> bool:
         return False
 
 
-def line_filters(match: Match[str], _draft: Draft) -> str:
+def line_filters(match: Match[str], draft: Draft) -> str:
     terms = []
     for operator, values in re.findall(r'([|!][=~]) ?((?:"[^"]*"(?: or )?)+|[\w.-]+)', match[0]):
         choices = values.split(" or ")
         if "~" in operator:
             choices = [f"msg~{_regex(quotes.content(choice))}" for choice in choices]
+        else:
+            choices = [_only_in_text(choice, draft) for choice in choices]
         term = choices[0] if len(choices) == 1 else f"({' OR '.join(choices)})"
         terms.append(f"-{term}" if operator[0] == "!" else term)
     return f" | ({' '.join(terms)}) "
+
+
+def _only_in_text(phrase: str, draft: Draft) -> str:
+    """A line filter tests only the text. A phrase alone is easier to read, but tests the fields too."""
+    if phrase == '""':
+        return phrase
+    in_text = f"msg=*{phrase}*"
+    only_in_fields = f"{phrase} -{in_text}"
+    if draft.finds(only_in_fields):
+        return in_text
+    draft.doubt_if_found(only_in_fields)  # That search may have run out of time.
+    return phrase
 
 
 def _regex(pattern: str) -> str:
@@ -206,7 +220,7 @@ def grep(match: Match[str], draft: Draft) -> str:
             text = text.replace("\\|", "|")
         term = f"msg~{quotes.regex(text)}"
     else:
-        term = quotes.phrase(text)
+        term = _only_in_text(quotes.phrase(text), draft)
         if "." in text:  # It is usually meant as a dot, but matches any character.
             draft.doubt_if_found(f"msg~{quotes.regex('.'.join(map(re.escape, text.split('.'))))} -{term}")
     return f"-{term}" if "v" in flags else term

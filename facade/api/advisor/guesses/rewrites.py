@@ -64,9 +64,20 @@ _ALWAYS = "."
 DIALECTS = {  # the signs of each one in a whole query
     Dialect.KUSTO: r"\| ?(?:summarize|take|project|extend) |\A\w+ \| where \S+ == ",
     Dialect.LOGQL: r"\{ ?[\w.]+ ?[=!]|\|[=~]",
-    Dialect.SPLUNK: r"\b(?:index|sourcetype|earliest)=|\| ?(?:timechart|eval|dedup|rex|table|search)\b",
+    Dialect.SPLUNK: (
+        r"\b(?:index|sourcetype|earliest)=|\| ?(?:timechart|eval|dedup|rare|rex|table|search)\b"
+        r"|\| ?(?:where|stats) .*\| ?head\b"
+    ),
     Dialect.SQL: r"(?i)\A(?:select|where) | not (?:in ?\(|i?like |between )|<>",
 }
+
+# A query with one of these gets no suggestion, because the rewrites would make a wrong one.
+UNTRANSLATABLE = (
+    # a time range that ends in the past
+    rf"{_WORD_START}latest=(?:now)?[-+@]|\bearliest=.* latest=(?!now{_END})|_time:\S+ offset \d",
+    # These stages become a sort by time, which undoes an earlier order.
+    r"\| ?(?:sort|order|stats|top|rare|timechart)\b.*\| ?(?:tail|last|dedup)\b(?! ?[=~<>!])",
+)
 
 SPACED_OPERATOR = rf"{_FIELD}(?: =?(!=|!~|<=|>=|[=~<>]) | ([!<>]?=(?![=~])|[<>](?=[\d.]+{_END}))|([<>]=?) )(?=\S)"
 
@@ -229,7 +240,7 @@ STAGES = (
         r"\A(?:eval|extend|math) (\w+) ?= ?([^=]+)\Z",
         r"math \2 as \1",
         "math computes a field.",
-        doubtful=r"\b(?!(?:round|floor|abs|len|lower)\()\w+\(|[\"^]",
+        doubtful=r"\b(?!(?:round|floor|abs|len|lower)\()\w+\(|[\"^]|[^\W\d]\w*[ )]*\+[ (]*[^\W\d]",  # + may join texts.
     ),
     Rewrite(
         ('| rex field=path "(?P<x>a)"', '| regexp "(?P<x>a)" from path'),

@@ -54,9 +54,12 @@ def time_range(match: Match[str], draft: Draft) -> str | None:
     duration = re.sub(r'[\s"]', "", quotes.revealed(match["ago"])).lower()
     if durations.typed_ms(duration) is None:
         return None
-    if not (_is_required(match) and draft.is_on_messages) or draft.parameters.get("from", duration) != duration:
+    earlier = draft.parameters.get("from", duration)
+    is_required = _is_required(match)
+    if not (is_required and draft.is_on_messages) or earlier != duration:
         draft.doubt()
-    draft.parameters["from"] = duration
+    narrower, wider = sorted((earlier, duration), key=lambda each: durations.typed_ms(each) or 0)
+    draft.parameters["from"] = narrower if is_required else wider
     return ""
 
 
@@ -81,9 +84,11 @@ def colon(match: Match[str], draft: Draft) -> str | None:
         return _test(typed, value, draft)
     value = re.sub(r"\\([/:-])", r"\1", value)
     # In Lucene and LogsQL, a word also matches a part of a value.
-    may_be_part = name and not builtin and not re.search(r'^\d|\*|^""', value)
-    if may_be_part and draft.finds(f"{name}={value}") is False and draft.finds(f"{name}=*{value}*"):
-        whole_word = quotes.regex(rf"\b{re.escape(quotes.content(value))}\b")  # Those tools find only whole words.
+    may_be_part = name and not re.search(r'^\d|\*|^""', value)
+    whole_word = quotes.regex(rf"\b{re.escape(quotes.content(value))}\b")  # Those tools find only whole words.
+    if may_be_part and builtin in SUBJECTS and not draft.finds(f"{builtin}={value}"):
+        draft.doubt_if_found(f"{builtin}~{whole_word} {builtin}!={value}")
+    if may_be_part and not builtin and draft.finds(f"{name}={value}") is False and draft.finds(f"{name}=*{value}*"):
         draft.doubt_if_found(f"{name}=*{value}* {name}!~{whole_word}")
         return f"{typed}=*{value}*"
     return f"{typed}={value}"

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from facade.api.advisor import lookups, suggestions
-from facade.api.advisor.guesses import names, rewrites
+from facade.api.advisor.guesses import doubts, names, rewrites
 from scripts.launcher.processes import ROOT
 
 RECORDS = [
@@ -52,7 +52,7 @@ service:shop latency>1s ≈ @service=shop latency>1s
 | stats latest(_time) ⇒ | stats last(@time)
 timeout not cron ⇒ timeout NOT cron
 level>=error | where took > 500 ≈ > level>=error | where took_ms>500
-{job="nginx"} != "x" |~ `\d+` | json | status >= 500 ⇒ @service=nginx -"x" msg~"\d+" status>=500
+{job="nginx"} != "x" |~ `\d+` | json | status >= 500 ⇒ @service=nginx -msg=*"x"* msg~"\d+" status>=500
 {service_name=~".+"} | detected_level=~"error|fatal" ⇒ level=(error, fatal)
 sum by (service) (count_over_time({level="error"}[1h])) ⇒ level=error | stats count() as count by @service
 topk(3, sum(rate({app="a"} | json [5m])) by (path)) ⇒ app=a | stats rate() as rate by path | sort rate desc | limit 3
@@ -71,6 +71,7 @@ exit code -9 ⇒ "exit code -9"
 LOOKALIKES = [
     {"_msg": "disk time-out uid=12", "app": "card", "user": "joanna", "path": "/api/pay", "status": 502, "port": 5432},
     {"_msg": "done", "app": "shop", "user": "bob", "source": "stdout", "client_ip": "::1", "id": 7, "took_ms": 9},
+    {"_msg": "sent", "host": "web-1", "user": "bob", "bytes": 503, "queued": 50, "version": "1.0"},
 ]
 MEANINGS = r"""
 user:bo* ⇒ user=bo*
@@ -97,7 +98,25 @@ status <> 200 ≈ status!=200
 select * from shop where id = 7 ≈ id=7
 where user = path ≈ user=path
 index=security disk ≈ disk
-index=main latest=-1h ≈ latest=-1h
+index=main maxspan=1h ≈ maxspan=1h
+{host="web-1"} != "web" ⇒ host=web-1 -msg=*"web"*
+{host="web-1"} |= "web" |= "sent" ⇒ host=web-1 msg=*"web"* "sent"
+sent | grep -v web ⇒ sent -msg=*"web"*
+status:502.0 ≈ status=502.0
+select * from logs where status = 502.0 ≈ status=502.0
+version:1.0 ⇒ version=1.0
+* | eval x=host+user | top x ≈ * | math host+user as x | top x
+* | eval x=id+1 | top x ⇒ * | math id+1 as x | top x
+bytes:50? ⇒ bytes=50*
+queued:50? ≈ queued=50*
+* | rare status ≈ * | stats count() as count by status | sort count | limit 10
+* | dedup status ≈ * | sort @time desc | limit 1 by status
+* | dedup user ⇒ * | sort @time desc | limit 1 by user
+index=* | stats count by status ≈ | stats count by status
+index=* disk | stats count by status ⇒ disk | stats count by status
+* | where status!=200 | head 5 ≈ * | where status!=200 | limit 5
+NOT host:web ≈ NOT host=web
+NOT host:web-1 ⇒ NOT host=web-1
 {path=~".+"} ⇒ path=*
 {path=~"/a|"} ≈ path~"^(/a|)$"
 {app="$app"} ≈ app="$app"
@@ -162,6 +181,19 @@ def test_a_suggestion_runs_only_if_it_keeps_the_meaning(shared_get, case):
     answer = shared_get(LOOKALIKES)("suggestion", q=typed)
     assert meant == answer["suggestion"]
     assert (arrow == "⇒") == ("run_suggestion" in answer)
+    assert (arrow == "≈") == (doubts.WARNING in answer["suggestion_reasons"])
+
+
+@pytest.mark.parametrize(
+    "q", ["disk earliest=-2h latest=-1h", "_time:1h offset 1h disk", "* | stats count by path | tail 2"]
+)
+def test_a_query_that_cannot_be_translated_has_no_suggestion(get, q):
+    assert {} == get("suggestion", q=q)
+
+
+@pytest.mark.parametrize("q", ["_time:5m _time:1h", "_time:1h _time:5m", "earliest=-5m latest=now"])
+def test_the_suggested_range_meets_all_typed_times(get, q):
+    assert {"from": "5m"} == get("suggestion", q=q)["suggested_parameters"]
 
 
 def test_a_doubt_remains_if_its_search_runs_out_of_time(get, monkeypatch):
