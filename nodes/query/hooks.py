@@ -41,7 +41,7 @@ def hook(function: Callable[P, R]) -> Callable[P, R]:
     @functools.wraps(function)
     def call(*args: P.args, **kwargs: P.kwargs) -> R:
         for name, shortcut in shortcuts:
-            if name not in switched_off and ALL not in switched_off:
+            if not switched_off or switched_off.isdisjoint((name, ALL)):
                 result = shortcut(*args, **kwargs)
                 if result is not None:
                     taken[name] += 1

@@ -325,6 +325,7 @@ class PartIndex:
     def preload(self) -> int:
         """Cache the shapes, the small cubes and the short lists of values; returns the memory of the cached index."""
         self._all_shapes()
+        self.has_current_levels()  # For a file of an earlier release, the proof takes longer than a count.
         size = LISTED_SECTION_BYTES * len(self.entry.sections) + self.entry.sections[layout.SHAPES].full_size
         for name, section in self.entry.sections.items():
             is_small_cube = name.startswith(layout.CUBE) and section.full_size <= SMALL_CUBE_BYTES

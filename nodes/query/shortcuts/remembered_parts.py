@@ -11,6 +11,7 @@ it. A page needs the messages themselves, so only the numbers of its matching ro
 import hashlib
 import io
 import pickle
+import time
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -35,6 +36,7 @@ from nodes.storage.index import PartIndex
 MOST_PIECES = 64  # of one part
 MOST_BYTES = 2_000_000  # A larger result takes about as long to merge as to compute.
 MOST_MATCHES = 1_000  # With more matches in a part, a page is soon full anyway.
+LEAST_PRUNING_S = 0.0002  # Skipping a part that quickly is not worth remembering.
 PIECE_BYTES = 300  # memory for a piece, besides its content
 MATCH_BYTES = 40
 
@@ -90,9 +92,11 @@ def _may_match(scan: Scan, part: PartIndex) -> bool | None:
     if isinstance(known, _SkippedPart):
         _restore_doubts(scan.reducer, known.doubts)
         return False
+    began_s = time.perf_counter()
     if known or without_shortcuts(Scan.may_match)(scan, part):
         return True
-    part.remember(question, _SkippedPart(_doubts_of(scan.reducer)), 0)
+    if time.perf_counter() - began_s >= LEAST_PRUNING_S:
+        part.remember(question, _SkippedPart(_doubts_of(scan.reducer)), 0)
     return False
 
 
@@ -104,7 +108,7 @@ def _has_whole_part(scan: Scan, part: PartIndex) -> bool | None:
         return None
     question = _question_of(scan.reducer)
     pieces = _pieces_of(part, question) if question else ()
-    if sum(len(piece.rows) for piece in pieces) < len(part.rows):
+    if not pieces or sum(len(piece.rows) for piece in pieces) < len(part.rows):
         return None
     limits = scan.reducer.limits
     turn = _unpacked_in(limits)
@@ -122,6 +126,9 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
     question = _question_of(scan.reducer)
     part, rows = batch.index, batch.file_rows
     if not (question and part and rows):
+        return None
+    is_whole_count = isinstance(scan.reducer.request, Count) and batch.is_whole_part
+    if is_whole_count and without_shortcuts(Scan.is_summarised)(scan, part):  # The index is as quick as the cache.
         return None
 
     def compute(gap: range) -> list[ScannedBatch]:

@@ -34,6 +34,7 @@ SMALL_INPUTS = {  # With these limits, a log of a few hundred messages is long e
     "nodes.query.shortcuts.block_search.FEW_VALUES": 0,
     "nodes.query.shortcuts.cutting.FEW_TEXTS": 0,
     "nodes.query.shortcuts.prefilter.FEW_BYTES": 0,
+    "nodes.query.shortcuts.remembered_parts.LEAST_PRUNING_S": 0,
     "nodes.query.scan.loop.THREAD_ROWS": 15,
 }
 

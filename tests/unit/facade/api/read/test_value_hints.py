@@ -64,6 +64,7 @@ def test_a_table_names_an_unreadable_value(get_values, q):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 3, 4, 5, 8, 9, 11])
+@pytest.mark.shortcuts
 def test_one_unreadable_value_is_named_in_any_tier_and_readable_ones_need_no_second_search(system, store, get, seed):
     chance, journal = random.Random(seed), system.tables.journal
     spell, bound = [(int, "9000"), (" {} ".format, "0"), ("{}ms".format, "9s")][seed % 3]
