@@ -268,7 +268,7 @@ class Evaluator:
                 values = strings.without_colours(values)
             match term:
                 case tree.Contains(text=text):
-                    results = containing(text, self._comparable(values, text))
+                    results = _containing(text, self._comparable(values, text))
                 case tree.Equals(text=text):
                     results = pc.equal(self._comparable(values, text), pa.scalar(text, pa.string()))
                 case tree.OneOf():
@@ -278,18 +278,13 @@ class Evaluator:
                 case tree.Wildcard() if 2 * term_cost(term) > tree.PATTERN_INSTRUCTIONS:  # RE2 may take seconds
                     results = pa.array(value is not None and term.accepts(value) for value in values.to_pylist())
                 case tree.Wildcard() | tree.WildWord() | tree.Regex():
-                    results = self.test_expression(term, values)
+                    comparable = strings.composed(values) if isinstance(term, tree.Regex) else self._fold(values)
+                    results = pc.match_substring_regex(comparable, term.expression)
                 case tree.HasSkeleton(skeleton=skeleton):
                     results = pc.equal(strings.skeletons(values), skeleton)
                 case tree.ParsingTerm():
                     results = parsing_terms.accepted(term, values)
         return results
-
-    @hook
-    def test_expression(self, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array) -> pa.Array:
-        """Whether each string matches the expression of a term."""
-        comparable = strings.composed(values) if isinstance(term, tree.Regex) else self._fold(values)
-        return pc.match_substring_regex(comparable, term.expression)
 
     def _comparable(self, values: pa.Array, word: str) -> pa.Array:
         return self._fold(values) if needs_folding(word) else values
@@ -370,8 +365,7 @@ def is_verbatim(term: tree.Term) -> TypeGuard[tree.Contains]:
     return isinstance(term, tree.Contains) and not needs_folding(term.text)
 
 
-@hook
-def containing(word: str, values: pa.Array) -> pa.Array:
+def _containing(word: str, values: pa.Array) -> pa.Array:
     """Whether each string contains a word."""
     if len(word) >= LONG_WORD:
         return pc.match_substring(values, word)

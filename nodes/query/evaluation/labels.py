@@ -14,11 +14,9 @@ from common.query.arrow.unwrapping import inner_texts
 from common.query.labels import Label
 from common.query.tree import Builtin, Subject
 from nodes.query.evaluation import sources as services_and_hosts
-from nodes.query.hooks import hook
 from nodes.storage.batch import Batch
 
 
-@hook
 def column(batch: Batch, label: Label) -> pa.Array:
     """The label of each stored message, as plain or dictionary-encoded strings with null for none."""
     if label.origin:

@@ -24,10 +24,11 @@ from common.query.cost import TimeBudget
 from common.query.tree import Builtin
 from nodes.query.evaluation import filters, searching
 from nodes.query.hooks import shortcut_for
-from nodes.query.shortcuts import block_search
 from nodes.query.watches import matching
 from nodes.storage.batch import Batch
 
+SHORTEST_KEYWORD = 3  # A word with fewer characters rules out too little.
+LONGEST_KEYWORD = 24  # Of a longer word, the beginning is enough.
 BRANCHES = 6  # A node of a prefilter divides its terms among this many children.
 REGEX_TERMS = 216  # limit on the terms of one expression, whose automaton must stay small
 FEW_BYTES = 50_000  # in so little text, looking for each word is faster than compiling an expression
@@ -61,7 +62,7 @@ def prefilter_of(searches: frozenset[Search]) -> Prefilter:
         for term, _ in tree.terms(condition_of(search)):
             # The prefilter sees texts without their colours, so it cannot serve a term that looks for colours.
             if tree.ignores_colours(term) and term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
-                term_keywords = block_search.keywords(words.required_by(term))
+                term_keywords = keywords_of(words.required_by(term))
                 if term_keywords:
                     keywords[term] = term_keywords
 
@@ -78,6 +79,19 @@ def prefilter_of(searches: frozenset[Search]) -> Prefilter:
 
     encoded = {term: tuple(word.encode() for word in term_keywords) for term, term_keywords in keywords.items()}
     return Prefilter(encoded, nodes_of(list(keywords), REGEX_TERMS))
+
+
+def keywords_of(required: words.Words | str) -> tuple[str, ...]:
+    """Keywords of which every matching value contains at least one; () if they would be too short to help."""
+    if isinstance(required, str):
+        return (required[:LONGEST_KEYWORD],) if len(required) >= SHORTEST_KEYWORD else ()
+    by_item = list(map(keywords_of, required.items))
+    if required.needs_all:
+        # The keywords of any one item suffice. The best item is that whose shortest keyword is longest.
+        return max(filter(None, by_item), key=lambda item_keywords: min(map(len, item_keywords)), default=())
+    if not all(by_item):  # A value may match through an alternative that has no keyword.
+        return ()
+    return tuple(word for item_keywords in by_item for word in item_keywords)
 
 
 class _Candidates(NamedTuple):

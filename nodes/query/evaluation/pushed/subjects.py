@@ -17,11 +17,9 @@ from nodes.query.evaluation import json_lines, labels
 from nodes.query.evaluation.pushed import pipeline
 from nodes.query.evaluation.pushed.records import PushedRecords, StoredSearch
 from nodes.query.evaluation.staged import StagedBatch, spread
-from nodes.query.hooks import hook
 from nodes.storage.batch import Batch
 
 
-@hook
 def column(
     batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget, search: StoredSearch | None = None
 ) -> pa.Array:

@@ -1,6 +1,7 @@
 """Conditions that skip rows and row groups select what the row evaluator does."""
 
 import random
+import string
 from contextlib import closing
 
 import pytest
@@ -9,7 +10,8 @@ from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.search import Matcher, Search
 from common.query.parser import parse
-from nodes.query.evaluation import searching
+from common.query.text import folded
+from nodes.query.evaluation import filters, searching
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.arrow.file_batch import FileBatch
 from nodes.storage.values import ABOVE_ALL, SegmentLimits
@@ -53,3 +55,11 @@ async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path, 
         await journal.commit([range_of(messages)], None)
         await journal.engine.sealer.seal_all()
         await journal.engine.in_background(check)
+
+
+def test_folding_neither_makes_nor_consumes_the_characters_that_skip_it():
+    made = set(folded("\n".join(map(chr, range(0x80, 0x3000)))))
+    for character in string.printable:
+        if not filters.needs_folding(character):
+            assert character not in made
+            assert all(folded(character + chr(mark))[0] == character for mark in range(0x300, 0x370))

@@ -15,6 +15,7 @@ from common.protocol.messages import REPLY_BYTES
 from common.protocol.position import NOW
 from common.protocol.search import TOO_COSTLY, Search
 from common.query.text import fields_of
+from common.query.words import Words
 from nodes.query.scanner import Scanner
 from nodes.query.shortcuts import prefilter
 from nodes.query.watches import match_tallies, matching
@@ -503,3 +504,19 @@ def test_tallies_span_their_chunks_and_take_room_only_for_each_group():
     assert tally.first_ms == NOW_MS + 1
     assert tally.last_ms == NOW_MS + 5
     assert tallies.size_bytes == match_tallies.ENCODED_BYTES
+
+
+@pytest.mark.parametrize(
+    ("required", "keywords"),
+    [
+        ("ab", ()),
+        ("abc", ("abc",)),
+        ("x" * 30, ("x" * prefilter.LONGEST_KEYWORD,)),
+        (Words(needs_all=True, items=("a", "disk", "timeout", "net")), ("timeout",)),
+        (Words(needs_all=True, items=(Words(needs_all=False, items=("net", "timeout")), "disk")), ("disk",)),
+        (Words(needs_all=False, items=("disk", "net")), ("disk", "net")),
+        (Words(needs_all=False, items=("disk", "a")), ()),
+    ],
+)
+def test_every_match_has_one_of_the_keywords_and_they_are_as_long_as_possible(required, keywords):
+    assert prefilter.keywords_of(required) == keywords

@@ -31,7 +31,6 @@ TEXTS = [
 ]
 LINES = ['{{"msg":"paid \\"{n}\\"","took":{n},"zone":"own"}}', "level=warn msg=slow took={n}", "GET /cart/{n} paid"]
 SMALL_INPUTS = {  # With these limits, a log of a few hundred messages is long enough for each shortcut.
-    "nodes.query.shortcuts.block_search.FEW_VALUES": 0,
     "nodes.query.shortcuts.cutting.FEW_TEXTS": 0,
     "nodes.query.shortcuts.prefilter.FEW_BYTES": 0,
     "nodes.query.shortcuts.remembered_parts.LEAST_PRUNING_S": 0,
