@@ -15,6 +15,7 @@ from nodes.storage.values import IdRange
 RESULT_BYTES = 96_000_000
 RESULT_SHARE = 1 / 4  # It takes at most this share of the limit on all caches, and no other cache evicts it.
 ENTRY_BYTES = 700  # memory for an entry, besides its result
+LARGE_BYTES = 64_000  # Larger results fill only half of the cache, so that a table of ids leaves room for others.
 UNCHECKED_BYTES = 100_000  # The other caches make room after so much, because that is slower than adding an entry.
 # A result that was used so recently is not evicted. Otherwise a question that does not fit would evict the results of
 # all dashboards, and also its own before they are reused.
@@ -50,9 +51,10 @@ class ResultCache(Cache):
     def remember(self, key: ResultKey, result: object, size_bytes: int) -> None:
         """Add or replace a result, unless protected ones fill the cache."""
         size = size_bytes + ENTRY_BYTES
+        limit_bytes = self.reserved_bytes / 2 if size_bytes > LARGE_BYTES else self.reserved_bytes
         now_s = time.monotonic()
         with self._lock:
-            while self.size_bytes + size - self._values.get(key, (None, 0))[1] > self.reserved_bytes:
+            while self.size_bytes + size - self._values.get(key, (None, 0))[1] > limit_bytes:
                 if not self._values:
                     return
                 (_, used_s), _ = next(iter(self._values.values()))

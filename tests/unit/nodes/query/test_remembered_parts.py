@@ -169,3 +169,11 @@ def test_a_slice_is_remembered_without_the_rest_of_its_buffer():
     encoded = remembered_parts._encoded([rows])
     assert len(encoded) < 1_000
     assert pickle.loads(encoded) == [rows]  # noqa: S301
+
+
+def test_large_results_leave_room_for_small_ones():
+    cache = ResultCache(CacheBudget(1_000_000 / RESULT_SHARE))
+    keys = [ResultKey(str(number), "", "", b"") for number in range(10)]
+    for key, size_bytes in zip(keys, [240_000] * 4 + [60_000] * 6, strict=True):
+        cache.remember(key, "result", size_bytes)
+    assert [key.file for key in keys if not cache.recall(key)] == ["2", "3"]
