@@ -254,6 +254,15 @@ class FileReader(Reader):
         cache = self._segments.columns if len(rows) <= RARE_ROWS else self._segments.decoded
         return cache.get((self.segment.name, tuple(rows)), load)
 
+    def rare_texts(self, rows: Sequence[int], read: Callable[[], pa.Array]) -> pa.Array:
+        """The texts of up to RARE_ROWS rows, from the cache or else from `read`."""
+
+        def load() -> tuple[pa.Array, int]:
+            texts = read()
+            return texts, texts.get_total_buffer_size() + 2 * OBJECT_BYTES
+
+        return self._segments.columns.get((self.segment.name, "texts", *rows), load)
+
     def records_in(self, rows: Sequence[int]) -> pa.RecordBatch:
         """At least one row as RECORDS. The result is not cached, so a long read does not evict its own row groups."""
         ordered = sorted(rows)

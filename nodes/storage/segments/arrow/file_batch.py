@@ -21,7 +21,7 @@ from nodes.storage.batch import Batch, rows_by_code
 from nodes.storage.index import PartIndex
 from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.fields import FieldArrays
-from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.file_reader import RARE_ROWS, FileReader
 from nodes.storage.segments.parquet import columns
 from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.values import Stored
@@ -98,8 +98,10 @@ class FileBatch(Batch):
 
     def texts_where(self, mask: pa.Array) -> pa.Array:
         """Reads only the row groups that have such texts."""
-        chunks = self.text_chunks(mask, keep=False)
-        return pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
+        if not 0 < mask.true_count <= RARE_ROWS:
+            return self._read_texts(mask)
+        rows = self._in_file(pc.indices_nonzero(mask).to_pylist())
+        return self.reader.rare_texts(rows, lambda: self._read_texts(mask))
 
     def text_chunks(self, mask: pa.Array, *, keep: bool) -> Iterator[tuple[pa.Array, pa.Array | None]]:
         """Decodes one row group at a time, so that its texts are still in the processor's cache when they are used."""
@@ -244,6 +246,10 @@ class FileBatch(Batch):
     def _column(self, name: str) -> pa.Array:
         self._arrays[name] = widened(self._stored_column(name))
         return self._arrays[name]
+
+    def _read_texts(self, mask: pa.Array) -> pa.Array:
+        chunks = self.text_chunks(mask, keep=False)
+        return pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
 
     def _column_where(self, name: str, mask: pa.Array) -> pa.Array:
         reader = self.reader
