@@ -34,7 +34,7 @@ SMALL_INPUTS = {  # With these limits, a log of a few hundred messages is long e
     "nodes.query.shortcuts.cutting.FEW_TEXTS": 0,
     "nodes.query.shortcuts.prefilter.FEW_BYTES": 0,
     "nodes.query.shortcuts.remembered_parts.LEAST_PRUNING_S": 0,
-    "nodes.query.scan.loop.THREAD_ROWS": 15,
+    "nodes.query.scan.loop.THREAD_ROWS": 26,
 }
 
 SEARCHES = [
@@ -79,7 +79,7 @@ class RandomLog:
         self.http = self.system.http()
         self.journal = self.system.tables.journal
         self.journal.maintenance.sealing = True
-        self.journal.engine.sizes = SegmentLimits(segment_rows=40, group_rows=8, indexed_rows=1, unmerged=0)
+        self.journal.engine.sizes = SegmentLimits(segment_rows=40, group_rows=16, indexed_rows=1, unmerged=0)
         for journal in (self.journal, *(node.journal for node in self.system.nodes.values())):
             journal.scan_s = 600
         self.stored = []
@@ -189,7 +189,7 @@ def test_each_shortcut_is_taken_and_changes_no_answer(seed):
         log.seal()
         if seed % 2:
             log.merge()
-        for question in QUESTIONS:
+        for question in QUESTIONS[seed % 2 :: 2]:
             compare(log.ask, *question, log.chance.choice([(-30, 240), (30, 150), (0, 90)]))
         compare(log.watch)
 

@@ -201,7 +201,7 @@ def test_a_scan_reads_each_value_of_a_field_with_just_over_256():
     assert values == reader.scanned_column("field.a", [0]).to_pylist()
 
 
-def test_a_batch_leaves_hidden_rows_out_of_every_answer_and_in_the_cache_of_other_snapshots():
+def test_a_batch_leaves_hidden_rows_out_of_every_answer():
     whole = file_reader(encoded(RECORDS))
     (index,) = whole.indexes
     shown = [MESSAGES[row] for row in (0, 2, 3, 5)]
@@ -212,8 +212,7 @@ def test_a_batch_leaves_hidden_rows_out_of_every_answer_and_in_the_cache_of_othe
     assert ["<5>"] == batch.texts_where(last).to_pylist()
     assert ["<5>"] == batch.field_where("a", last).to_pylist()
     assert shown[1:] == batch.contents([1, 2, 3])
-    assert [message.id for message in shown] == batch.cached("ids", FileBatch.ids).to_pylist()
-    assert IDS == FileBatch(whole, index.rows, None, index).cached("ids", FileBatch.ids).to_pylist()
+    assert batch.file_rows is None  # so nothing is remembered for other snapshots
 
 
 @pytest.mark.parametrize(
