@@ -59,16 +59,17 @@ class BatchSteps(NamedTuple):
 
     Attributes:
         starts, messages: the start of each step, and its number of matches.
-        groups: the messages by value: a dict for each step, or one partial for all steps.
-        group_bounds: the first row of each step in that partial.
+        groups: for each step, the messages by value.
+        partial, partial_starts: replaces `groups` by one table for all steps, with the first row of each.
         rows: see `aggregates.rows_of`; for the matches that have the field of the statistics.
         row_ends: where each step ends in those.
     """
 
     starts: Sequence[int] = ()
     messages: Sequence[int] = ()
-    groups: Sequence[dict[str, int]] | pa.Table = ()
-    group_bounds: Sequence[int] = ()
+    groups: Sequence[dict[str, int]] = ()
+    partial: pa.Table | None = None
+    partial_starts: Sequence[int] = ()
     rows: pa.RecordBatch | None = None
     row_ends: Sequence[int] = ()
 
@@ -217,7 +218,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         if len(starts) > 1:
             partial = partial.sort_by("step")
             bounds = pc.search_sorted(partial["step"].combine_chunks(), pa.array(starts, pa.int64())).to_pylist()
-        return BatchSteps(starts, messages, partial.select(["group", "messages"]), bounds)
+        return BatchSteps(starts, messages, partial=partial.select(["group", "messages"]), partial_starts=bounds)
 
     @hook
     def encoded_starts(self, batch: Batch, mask: pa.Array) -> pa.RunEndEncodedArray:
@@ -225,8 +226,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         return self.steps.encoded_starts(batch.times_where(mask))
 
     def _by_step(self, steps: BatchSteps) -> Iterator[tuple[int, _StepSlice]]:
-        is_partial = isinstance(steps.groups, pa.Table)
-        groups = self._sliced(steps.groups, steps.group_bounds) if is_partial else iter(steps.groups)
+        groups = iter(steps.groups) if steps.partial is None else self._sliced(steps.partial, steps.partial_starts)
         rows = (steps.rows[start:end] for start, end in itertools.pairwise([0, *steps.row_ends]) if steps.rows)
         for begin_ms, messages in zip(steps.starts, steps.messages, strict=True):
             yield begin_ms, _StepSlice(messages, next(groups, {}), next(rows, None))

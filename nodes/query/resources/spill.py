@@ -56,7 +56,7 @@ class Workspace:
                 stored = self._store(content)
         except OSError as error:
             raise _no_room(error.strerror or str(error)) from error
-        return decoded(stored)
+        return pa.ipc.open_stream(stored).read_all()
 
     def _store(self, content: pa.Buffer) -> pa.Buffer:
         if shutil.disk_usage(self._folder or tempfile.gettempdir()).free < FREE_BYTES + content.size:
@@ -90,16 +90,12 @@ class _MappedFile:
         return pa.py_buffer(self._mapping).slice(start, data.size)
 
 
-def encoded(table: pa.Table) -> pa.Buffer:
+def encoded(table: pa.Table | pa.RecordBatch) -> pa.Buffer:
+    """Some rows in Arrow's stream format. Of a slice, it has only the slice."""
     sink = pa.BufferOutputStream()
     with pa.ipc.new_stream(sink, table.schema) as writer:
-        writer.write_table(table)
+        writer.write(table)
     return sink.getvalue()
-
-
-def decoded(content: pa.Buffer | bytes) -> pa.Table:
-    """A table that shares the memory of its `encoded` form."""
-    return pa.ipc.open_stream(content).read_all()
 
 
 def release_memory() -> None:

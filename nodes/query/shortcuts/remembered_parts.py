@@ -9,10 +9,9 @@ it. A page needs the messages themselves, so only the numbers of its matching ro
 """
 
 import hashlib
-import io
-import pickle
 import time
 from dataclasses import dataclass, field
+from types import GenericAlias
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -27,8 +26,8 @@ from nodes.query.hooks import once_per_object, shortcut_for, without_shortcuts
 from nodes.query.reducers.base import Reducer
 from nodes.query.reducers.pages import PageReducer
 from nodes.query.reducers.table.reducer import TableReducer
-from nodes.query.resources import spill
 from nodes.query.resources.limits import ScanLimits
+from nodes.query.resources.packing import PackedResult, packed
 from nodes.query.scan.loop import Scan, ScannedBatch
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
@@ -37,10 +36,8 @@ MOST_PIECES = 64  # of one part
 MOST_BYTES = 2_000_000  # A larger result takes about as long to merge as to compute.
 MOST_MATCHES = 1_000  # With more matches in a part, a page is soon full anyway.
 LEAST_PRUNING_S = 0.0002  # Skipping a part that quickly is not worth remembering.
-PIECE_BYTES = 300  # memory for a piece, besides its content
+PIECE_BYTES = 500  # memory for a piece, besides its content
 MATCH_BYTES = 40
-
-_CODEC = pa.Codec("lz4_raw")
 
 
 class _Doubts(NamedTuple):
@@ -51,11 +48,10 @@ class _Doubts(NamedTuple):
 
 
 class _Piece(NamedTuple):
-    """The result of `Scan.prepare` for some rows. As compressed bytes, it has a known size, and nothing changes it."""
+    """The result of `Scan.prepare` for some rows."""
 
     rows: range
-    content: bytes
-    full_bytes: int
+    result: PackedResult
     doubts: _Doubts
 
 
@@ -116,7 +112,7 @@ def _has_whole_part(scan: Scan, part: PartIndex) -> bool | None:
         if turn.size_bytes > limits.memory.merged_bytes:
             return None
         turn.first_ids.add(part.entry.first_id)
-        turn.size_bytes += sum(piece.full_bytes for piece in pieces)
+        turn.size_bytes += sum(piece.result.full_bytes for piece in pieces)
     return True
 
 
@@ -134,16 +130,16 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
     def compute(gap: range) -> list[ScannedBatch]:
         if not gap:
             return []
-        computed = without_shortcuts(Scan.prepare)(scan, batch.of_rows(gap), limits)
+        [computed] = without_shortcuts(Scan.prepare)(scan, batch.of_rows(gap), limits)
         _add_piece(part, question, gap, computed, _doubts_of(scan.reducer))
-        return computed
+        return [computed]
 
     prepared = []
     start = rows.start
     for piece in _pieces_of(part, question):
         if start <= piece.rows.start and piece.rows.stop <= rows.stop:
             prepared += compute(range(start, piece.rows.start))
-            prepared += pickle.loads(_CODEC.decompress(piece.content, piece.full_bytes))  # noqa: S301 (our own memory)
+            prepared.append(ScannedBatch(*piece.result.unpacked()))
             _restore_doubts(scan.reducer, piece.doubts)
             start = piece.rows.stop
     return prepared + compute(range(start, rows.stop))
@@ -201,30 +197,21 @@ def _pieces_of(part: PartIndex, question: bytes) -> tuple[_Piece, ...]:
     return known.pieces if isinstance(known, _Pieces) else ()
 
 
-def _add_piece(part: PartIndex, question: bytes, rows: range, prepared: list[ScannedBatch], doubts: _Doubts) -> None:
+def _add_piece(part: PartIndex, question: bytes, rows: range, scanned: ScannedBatch, doubts: _Doubts) -> None:
     """Remember a result, unless it overlaps an earlier one, as the moving edge of a range does."""
     if any(piece.rows.start < rows.stop and rows.start < piece.rows.stop for piece in _pieces_of(part, question)):
         return
-    encoded = _encoded(prepared)
-    if len(encoded) > MOST_BYTES:
+    result = packed(scanned, GenericAlias(tuple, (type(scanned.result), list[pa.Array])), MOST_BYTES)
+    if not result:
         return
-    new = _Piece(rows, _CODEC.compress(encoded, asbytes=True), len(encoded), doubts)
+    new = _Piece(rows, result, doubts)
     earlier = _pieces_of(part, question)  # Another thread may have added one meanwhile.
     if len(earlier) == MOST_PIECES:  # Narrow ranges have fragmented the part. A wider one can then start over.
         earlier = ()
     before = (piece for piece in earlier if piece.rows.stop <= rows.start)
     after = (piece for piece in earlier if piece.rows.start >= rows.stop)
     pieces = (*before, new, *after)
-    part.remember(question, _Pieces(pieces), sum(PIECE_BYTES + len(piece.content) for piece in pieces))
-
-
-def _encoded(prepared: list[ScannedBatch]) -> bytes:
-    """Pickle a result. Tables get Arrow's own format, because the pickle of a slice would have its whole buffer."""
-    file = io.BytesIO()
-    pickler = pickle.Pickler(file, pickle.HIGHEST_PROTOCOL)
-    pickler.dispatch_table = {pa.Table: lambda table: (spill.decoded, (spill.encoded(table).to_pybytes(),))}
-    pickler.dump(prepared)
-    return file.getvalue()
+    part.remember(question, _Pieces(pieces), sum(PIECE_BYTES + len(piece.result.content) for piece in pieces))
 
 
 def _doubts_of(reducer: Reducer[Any]) -> _Doubts:

@@ -1,6 +1,5 @@
 """Asking again reads only what is new, and what is remembered is bounded and keeps no erased value."""
 
-import pickle
 from functools import partial
 from types import SimpleNamespace
 
@@ -8,10 +7,13 @@ import pyarrow as pa
 import pytest
 
 from common.protocol.messages import Classify, Count, Read
+from common.query.caveats import Caveats, UnreadableValue
+from common.query.tree import Unreadable
 from nodes.query.evaluation import searching
+from nodes.query.reducers.table.reducer import ReducedBatch
+from nodes.query.resources import packing
 from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.query.scan.loop import Scan
-from nodes.query.shortcuts import remembered_parts
 from nodes.storage.segments import results
 from nodes.storage.segments.cache import CacheBudget
 from nodes.storage.segments.results import ENTRY_BYTES, PROTECTED_S, RESULT_SHARE, ResultCache, ResultKey
@@ -92,19 +94,19 @@ async def test_another_time_step_or_topic_gets_its_own_answer():
 
 async def test_an_erased_value_leaves_the_cache_at_once_and_does_not_return(monkeypatch):
     uncompressed = SimpleNamespace(compress=lambda data, **_: data, decompress=lambda data, _: data)
-    monkeypatch.setattr(remembered_parts, "_CODEC", uncompressed)
+    monkeypatch.setattr(packing, "_CODEC", uncompressed)
     node = await node_with(FILES[:2])
     entries = node.journal.engine.segments.results._values
     await node.table(BY_USER)
     await node.table("user=user00 | stats sum(n)")
-    assert b"user00" in pickle.dumps(entries)
+    assert "user00" in repr(entries)
 
     await node.remove(await node.journal.plan_erasure(FILES[0][0].id))
-    assert b"user10" in pickle.dumps(entries)
+    assert "user10" in repr(entries)
     await node.scan(Count(step_ms=1_000, by=("user",), of="n", after=FILES[0][1].id))  # Its dictionary has all users.
 
     assert len(list((await node.table(BY_USER)).rows())) == 7
-    assert b"user00" not in pickle.dumps(entries)
+    assert "user00" not in repr(entries)
 
 
 def test_a_read_that_began_before_an_erasure_leaves_no_result_for_that_part():
@@ -164,11 +166,12 @@ async def test_a_window_takes_no_more_remembered_parts_than_fit_into_memory_and_
     assert await node.journal.long_read(partial(summarised, percentiles, DEFAULT_MEMORY)) == 0
 
 
-def test_a_slice_is_remembered_without_the_rest_of_its_buffer():
-    rows = pa.table({"n": pa.arange(0, 100_000)})[5:7]
-    encoded = remembered_parts._encoded([rows])
-    assert len(encoded) < 1_000
-    assert pickle.loads(encoded) == [rows]  # noqa: S301
+def test_a_packed_result_keeps_its_caveats_and_only_the_rows_of_a_slice():
+    caveats = Caveats(approximate={"n"}, unreadable=UnreadableValue(Unreadable("took", "number"), "slow"))
+    caveats.skip("n", 2, "many")
+    result = ReducedBatch(2, caveats, {"main": pa.table({"n": pa.arange(0, 100_000)})[5:7]})
+    assert packing.packed(result, ReducedBatch, most_bytes=1_000).unpacked() == result
+    assert packing.packed(result, ReducedBatch, most_bytes=100) is None
 
 
 def test_large_results_leave_room_for_small_ones():

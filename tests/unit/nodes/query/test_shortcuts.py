@@ -36,6 +36,13 @@ SMALL_INPUTS = {  # With these limits, a log of a few hundred messages is long e
     "nodes.query.shortcuts.remembered_parts.LEAST_PRUNING_S": 0,
     "nodes.query.scan.loop.THREAD_ROWS": 26,
 }
+TIME_LIMITS = [  # No answer may depend on the speed of the machine.
+    *(
+        f"advisor.{name}"
+        for name in ("lookups.CHECK_S", "lookups.PROBE_S", "omissions.SEARCH_S", "unreadable.SEARCH_S")
+    ),
+    *(f"read.patterns.{name}" for name in ("RANGE_S", "EXAMPLES_S")),
+]
 
 SEARCHES = [
     "disk -slow",
@@ -159,6 +166,8 @@ def random_log(seed):
     with contextlib.closing(log.system.scheduler), contextlib.ExitStack() as patches, switched_off():
         for target, value in SMALL_INPUTS.items():
             patches.enter_context(patch(target, value))
+        for name in TIME_LIMITS:
+            patches.enter_context(patch(f"facade.api.{name}", 600))
         yield log
 
 
