@@ -9,7 +9,6 @@ from playwright.sync_api import expect
 from tests.support.page import CHROMIUM, assert_accessible_and_fits, post, post_at, search, texts, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
-NOW = datetime.now(UTC).replace(microsecond=0)
 LOCKED, NO_PRICE = "sqlite3.OperationalError: database is locked", "KeyError: 'price'"
 
 
@@ -20,7 +19,13 @@ def raised(cause, function, service="shop"):
 
 
 @pytest.fixture(scope="module")
-def log(module_host):
+def now():
+    """It is taken when these tests begin, which may be long after their import."""
+    return datetime.now(UTC).replace(microsecond=0)
+
+
+@pytest.fixture(scope="module")
+def log(module_host, now):
     """Two errors that began days ago, and three of the last hour. Two of those differ only in their frame.
 
     A request without a level has failed some hours ago.
@@ -35,17 +40,17 @@ def log(module_host):
         (raised("TimeoutError: no cache", "list") | {"level": "info"}, [2]),
         ({"msg": "request", "took_ms": 7, "method": "POST", "path": "/cart/7", "status": 500}, [200, 190]),
     ]
-    post_at(module_host, *((NOW - timedelta(minutes=age), record) for record, ages in minutes_ago for age in ages))
+    post_at(module_host, *((now - timedelta(minutes=age), record) for record, ages in minutes_ago for age in ages))
     return module_host
 
 
-def ages(kind):
+def ages(kind, now):
     """How many minutes ago a kind first and last occurred."""
     times = (datetime.fromisoformat(time.get_attribute("datetime")) for time in kind.locator("time").all())
-    return [(NOW - time) / timedelta(minutes=1) for time in times]
+    return [(now - time) / timedelta(minutes=1) for time in times]
 
 
-def test_what_is_broken_and_since_when(strict_page, log):
+def test_what_is_broken_and_since_when(strict_page, log, now):
     page = strict_page
     page.goto(url(log, range="1h"))
     page.get_by_role("button", name="Errors", exact=True).click()
@@ -56,7 +61,7 @@ def test_what_is_broken_and_since_when(strict_page, log):
     expect(kinds.locator(".level")).to_have_text(["NEW", "NEW", "NEW", "", ""])
     expect(kinds.nth(3).locator(".place")).to_have_text("shop, worker views.py:stock")
     expect(kinds.nth(4).locator(".place")).to_have_text("nginx")
-    assert [[20, 15], [5, 5], [10, 10], [4_000, 3], [3_000, 1]] == [ages(kind) for kind in kinds.all()]
+    assert [[20, 15], [5, 5], [10, 10], [4_000, 3], [3_000, 1]] == [ages(kind, now) for kind in kinds.all()]
     assert 2 == kinds.first.locator("path").get_attribute("d").count("M")
     page.set_viewport_size({"width": 360, "height": 740})
     assert_accessible_and_fits(page)
