@@ -232,7 +232,6 @@ async def test_an_update_copies_new_and_overwritten_segments_and_deletes_merged_
     assert {0} == {file.stat().st_mode & 0o077 for file in (folder, *folder.rglob("*"))}
 
 
-@pytest.mark.slow
 async def test_a_backup_is_not_replaced_by_another_cluster_or_by_damaged_messages(paths):
     path, folder = paths
     with opened(path) as journal:
@@ -252,7 +251,6 @@ async def test_a_backup_is_not_replaced_by_another_cluster_or_by_damaged_message
     assert [] == list(folder.glob("*.draft"))
 
 
-@pytest.mark.slow
 async def test_a_restored_journal_gets_a_new_name_and_keeps_only_an_in_sync_set_of_its_own(paths):
     path, folder = paths
     backed_up, latest = (InSyncSet(term, (Member("b:1", ORIGIN, 1, listed=True),)) for term in (1, 2))
@@ -321,7 +319,6 @@ def test_a_journal_that_was_found_damaged_is_neither_backed_up_nor_opened(paths)
         pass
 
 
-@pytest.mark.slow
 async def test_many_new_segments_are_copied_and_the_database_is_flushed_before_it_is_put_in_place(paths, monkeypatch):
     monkeypatch.setattr(snapshots, "LATE_SEGMENTS", 0)
     path, folder = paths
@@ -399,7 +396,6 @@ async def test_a_snapshot_links_its_segments_into_a_private_folder_if_the_databa
     assert 0o700 == linked.parent.stat().st_mode & 0o777
 
 
-@pytest.mark.slow
 async def test_a_backup_is_one_file_that_is_restored_into_a_new_private_folder_unless_it_is_damaged(paths):
     path, folder = paths
     with opened(path) as journal:

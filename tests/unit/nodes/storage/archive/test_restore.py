@@ -45,7 +45,6 @@ async def test_a_restore_needs_a_manifest_and_leaves_only_a_private_folder_witho
     assert 0o700 == path.parent.stat().st_mode & 0o777
 
 
-@pytest.mark.slow
 async def test_a_restore_shows_only_the_later_copy_of_a_message_and_only_the_original_of_a_twin(memory_node, tmp_path):
     """B and E got keys after their upload, each in an upload of its own. C turned out to repeat A."""
     original = C._replace(id=A.id)
@@ -88,3 +87,11 @@ async def test_a_restore_applies_a_cutoff_only_to_its_topic(bucket, tmp_path):
     manifest.commit(bucket, ArchiveManifest(cluster="test", head=head, removals=[record_of(0, 11, 3, C.id, "debug")]))
 
     assert [A.id, C.id] == [message.id for message in await everything(await restored_journal(tmp_path))]
+
+
+async def test_a_restore_keeps_spooled_messages_that_are_ahead_of_the_version_vector(bucket, tmp_path):
+    data = spool.encode({11: list(sent(11, A).records), spool.AHEAD: list(sent(12, B).records)})
+    bucket.create(name := spool.new_name(1, data), data)
+    manifest.commit(bucket, ArchiveManifest(cluster="test", head=Head(1, "token", {11: 1}, spool=name)))
+
+    assert [A, B] == await everything(await restored_journal(tmp_path))

@@ -1,0 +1,1 @@
+"""Tests of nodes.storage.recovery on journals with a handful of fixed messages."""

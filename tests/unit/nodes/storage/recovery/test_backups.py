@@ -1,0 +1,171 @@
+"""What a backup keeps and a restore brings back, with later erasures, lost files and a bucket that has moved on."""
+
+import asyncio
+import shutil
+
+import pytest
+
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.db.files import segments_of
+from nodes.storage.recovery import contents, kept_erasures, wiping
+from nodes.storage.recovery.backups import drafts, restoring, saving, updating
+from nodes.storage.recovery.backups.with_bucket import ArchiveError
+from nodes.storage.write.retention import record_of
+from tests.unit.nodes.storage.archive.nodes import objects
+from tests.unit.nodes.storage.recovery.journals import A, B, C, D, erasure, on_disk, written
+from tests.unit.nodes.storage.recovery.test_bucket_repair import archived
+from tests.unit.nodes.storage.segments.journals import everything, files
+from tests.unit.nodes.storage.tiers import holding, sent
+
+
+async def restore(source, path, **options):
+    return await asyncio.to_thread(restoring.restore, source, path, restoring.RestoreOptions("test", **options))
+
+
+async def save(path, folder, url="", **options):
+    return await asyncio.to_thread(saving.save, path, folder, url, **options)
+
+
+async def served(path, url=""):
+    with drafts.opened(path, segments_of(path), Bucket(url) if url else None) as journal:
+        return await everything(journal)
+
+
+async def test_a_replacing_restore_applies_later_erasures_and_sets_the_journal_aside(tmp_path):
+    backup = await on_disk(tmp_path / "backup", sent(11, A, B))
+    path = await on_disk(tmp_path / "data", sent(11, A, B, C, D), sent(12, erasure(A), erasure(C)))
+    outcome = await restore(backup, path, replace=True)
+
+    assert [B] == await served(path)
+    assert {"": 1} == outcome.erased
+    assert 1 == outcome.manifest.messages
+    assert outcome.knows_erasures
+    assert 2 == contents.manifest_of(outcome.aside / path.name).messages
+
+
+async def test_a_plain_restore_names_the_erasures_that_it_undoes_and_they_stay_undone(tmp_path):
+    backup = await on_disk(tmp_path / "backup", sent(11, A, B))
+    path = await on_disk(tmp_path / "data", sent(12, erasure(A)))
+    wiping.keep_erasures(path)
+    wiping.remove(path)
+    assert {"": 1} == (await restore(backup, path)).erased
+
+    shutil.copy(path, backup)
+    (path.parent / kept_erasures.FOLDER / "damaged.jsonl.gz").touch()
+    outcome = await restore(backup, path, replace=True)
+    assert 2 == outcome.manifest.messages
+    assert not outcome.erased
+    assert not outcome.knows_erasures
+
+
+async def test_a_partial_backup_keeps_the_whole_one_and_is_restored_only_on_request(tmp_path):
+    whole = await on_disk(tmp_path / "backup", sent(11, A))
+    path = await on_disk(tmp_path / "data", sent(11, A), files=[sent(12, B, C)])
+    files(path)[0].unlink()
+    (gap,) = (await save(path, whole.parent)).gaps
+    partial = whole.with_name(contents.PARTIAL)
+    assert ("", 2, B.id, C.id) == gap[1:]
+    assert {11: 1} == contents.manifest_of(whole).vector
+    assert contents.label_of(partial).is_partial
+
+    target = tmp_path / "new.sqlite"
+    with pytest.raises(restoring.IncompleteError):
+        await restore(partial, target)
+    assert not target.exists()
+    assert [2] == [gap.messages for gap in (await restore(partial, target, partial=True)).gaps]
+
+
+@pytest.mark.parametrize("tier", ["rows", "blocks", pytest.param("files", marks=pytest.mark.slow)])
+async def test_an_update_may_lack_only_messages_that_were_erased_or_have_expired(tmp_path, tier):
+    """The first journal has the same version vector and count as the backup, but D in place of C."""
+    backup = written(await holding(tier, sent(11, A, B, C)), tmp_path / "backup")
+    with pytest.raises(updating.OccupiedError, match="messages that this journal lacks"):
+        await save(await on_disk(tmp_path / "lossy", sent(11, A, B, D)), backup.parent)
+
+    path = await on_disk(tmp_path / "data", sent(11, A, B, C), sent(12, record_of(0, 11, 1, A.id), erasure(B)))
+    assert 1 == (await save(path, backup.parent)).manifest.messages
+    assert [] == files(backup)
+
+
+@pytest.mark.parametrize("name", [contents.DATABASE, contents.PARTIAL])
+async def test_an_earlier_state_of_the_log_replaces_no_backup(tmp_path, name):
+    backup = await on_disk(tmp_path / "backup", sent(11, A, erasure(B)))
+    backup.rename(backup.with_name(name))
+    with pytest.raises(updating.OccupiedError, match="records that this journal lacks"):
+        await save(await on_disk(tmp_path / "data", sent(11, A)), backup.parent)
+
+
+async def test_a_restore_joins_a_backup_with_the_messages_and_erasures_of_a_newer_bucket(tmp_path):
+    backup = await on_disk(tmp_path / "backup", sent(11, A, B, C))
+    host = await archived(tmp_path, sent(11, A, B), sent(12, D, erasure(A)))
+    outcome = await restore(backup, host.path, archive_url=host.url)
+
+    assert [B, C, D] == await served(host.path, host.url)
+    assert outcome.archive_until_ms is not None
+
+
+async def test_a_restore_follows_a_bucket_that_has_rewritten_the_objects_of_the_backup(tmp_path):
+    host = await archived(tmp_path, sent(11, A, B), sent(12, erasure(A)))
+    backup = written(host.journal, tmp_path / "backup")
+    earlier = objects(tmp_path)
+    await host.settle()
+    assert set(earlier).isdisjoint(objects(tmp_path))
+    await restore(backup, host.path, archive_url=host.url)
+
+    assert [B] == await served(host.path, host.url)
+
+
+async def test_only_a_full_backup_is_restored_without_its_objects(tmp_path):
+    host = await archived(tmp_path, sent(11, A, B))
+    path = written(host.journal, tmp_path / "data")
+    await save(path, tmp_path / "full", host.url, full=True)
+    with pytest.raises(ArchiveError, match="url is not set"):
+        await restore(path, host.path)
+    objects(tmp_path)[0].unlink()
+    for source in (path, host.url):
+        with pytest.raises(restoring.IncompleteError, match="missing"):
+            await restore(source, host.path, archive_url=host.url)
+    shutil.rmtree(tmp_path / "bucket")
+    with pytest.raises(restoring.IncompleteError, match="emptied"):
+        await restore(path, host.path, archive_url=host.url)
+    await restore(tmp_path / "full" / contents.DATABASE, host.path)
+
+    assert [A, B] == await served(host.path)
+
+
+async def test_a_backup_keeps_the_copy_of_a_lost_object_until_it_sees_the_object_again(tmp_path):
+    host = await archived(tmp_path, sent(11, A, B), local_bytes=10**9)
+    path = written(host.journal, tmp_path / "data")
+    backup = tmp_path / "backup" / contents.DATABASE
+    (file,) = objects(tmp_path)
+    away = file.rename(tmp_path / "away")
+    assert (await save(path, backup.parent, host.url)).gaps
+    assert "url is not set" in (await save(path, backup.parent)).archive_problem
+    await restore(backup, host.path, archive_url=host.url, partial=True)
+    assert {f"history/{file.name}"} == contents.segment_names(host.path)
+
+    away.rename(file)
+    assert not (await save(path, backup.parent, host.url)).archive_problem
+    assert not contents.segment_names(backup)
+
+
+async def test_a_journal_counts_as_empty_only_if_none_of_its_files_can_have_a_record(tmp_path):
+    assert not contents.may_have_messages(tmp_path / contents.DATABASE)
+    assert not contents.may_have_messages(await on_disk(tmp_path))
+    path = await on_disk(tmp_path, sent(11, A))
+    assert contents.may_have_messages(path)
+    path.write_bytes(b"not a database")
+    assert contents.may_have_messages(path)
+    path = await on_disk(tmp_path / "sealed", files=[sent(11, A)])
+    path.unlink()
+    assert contents.may_have_messages(path)
+
+
+async def test_an_unchecked_restore_copies_all_files_and_keeps_the_erasures_of_the_present_journal(tmp_path):
+    backup = await on_disk(tmp_path / "backup", files=[sent(11, A)])
+    path = await on_disk(tmp_path / "data", sent(12, erasure(A)))
+    restoring.restore_unchecked(backup, path)
+
+    assert backup.read_bytes() == path.read_bytes()
+    assert contents.segment_names(backup) == contents.segment_names(path)
+    assert [A.id] == [record.id for record in kept_erasures.read(path.parent)]
