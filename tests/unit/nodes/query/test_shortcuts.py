@@ -71,6 +71,8 @@ QUESTIONS = [
     ("/v1/table", {"q": '| extract "from <ip> port" | stats count() by ip'}),
     ("/v1/table", {"q": "service=* | sort -n | limit 4 | fields n, msg"}),
     ("/v1/table", {"q": "| fields n, service | sort n | limit 3"}),
+    ("/v1/table", {"q": "| sort n, -@time | limit 2 | fields n, @time"}),  # The newest rows win a tie.
+    ("/v1/table", {"q": "n>=3 | sort n, -@time | limit 2 | fields n, @time"}),
     ("/loki/api/v1/query_range", {"query": 'sum by (app, zone) (count_over_time({app=~".+"}[30m]))'}),
     ("/loki/api/v1/query_range", {"query": 'sum by (service_name) (bytes_over_time({app=~".+"}[30m]))'}),
     ("/loki/api/v1/query_range", {"query": '{app="web"} |= "paid" != "/3" | json | took!=2'}),
