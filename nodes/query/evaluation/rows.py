@@ -187,6 +187,7 @@ class BatchRows(Rows):
     def _evaluated(
         self, formula: Formula, column: str, readings: list[tuple[pa.Array, pa.Array]], *, as_number: bool
     ) -> pa.Array:
+        """Overridden only as a hook."""
         return super()._evaluated(formula, column, readings, as_number=as_number)
 
     def _are_texts(self, cells: pa.Array) -> bool:

@@ -107,7 +107,7 @@ class Scan:
                 if self.cursor is not None:
                     self.is_done = True  # The next reply covers this window.
                 elif not self._has_overflowed:
-                    self._has_overflowed = True
+                    self._has_overflowed = True  # The next attempt has no long window of summarised parts.
                 else:
                     # The first window does not fit into a reply. A higher cost makes the windows narrower.
                     limits.budget.check()
