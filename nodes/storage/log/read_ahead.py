@@ -49,7 +49,7 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
         remaining = list(itertools.dropwhile(lambda part: miss.group not in part, parts))
         if not remaining:
             return []
-        if remaining != parts:  # The scan is beyond the first part, so it will probably need the others, too.
+        if remaining[0] in _later_parts(course, reader):  # Then the scan will probably need the others, too.
             fetches = [_part_fetch(log, first, names, part) for part in remaining[:MOST_SEGMENTS]]
             return fetches + _fetches_of_other_runs(log, course, first, names)
         # The scan may end in the first part. In a set it needs the first part of each run, which is planned below.
@@ -93,7 +93,7 @@ def _fetches_of_other_runs(log: Log, course: Course, run: Segment, names: _Colum
     fetches = list[Fetch]()
     for other in log.other_remote_runs(run):
         with contextlib.suppress(NotFetchedError, StoreError):  # the scan gets the same error when it reaches that run
-            later_parts = _parts(course, log.file_reader(other))[1:]
+            later_parts = _later_parts(course, log.file_reader(other))
             fetches += [_part_fetch(log, other, names, part) for part in later_parts]
     return fetches[:MOST_SEGMENTS]
 
@@ -117,6 +117,17 @@ def _require(course: Course, names: _Columns, reader: FileReader) -> None:
     bounds = enumerate(zip(reader.footer.first_ids, reader.footer.last_ids, strict=True))
     groups = [group for group, (first_id, last_id) in bounds if last_id > course.after and first_id < course.before]
     reader.require(None, groups[-1:] if course.newest_first else groups[:1])
+
+
+def _later_parts(course: Course, reader: FileReader) -> list[range]:
+    """`_parts` after the scan's first part of a file. That one may need no rows, because its result is known."""
+    parts = _parts(course, reader)
+    for index in reader.indexes[::-1] if course.newest_first else reader.indexes:
+        if course.is_summarised(reader, index):
+            return parts
+        if course.needs_rows(reader, index):
+            break
+    return parts[1:]
 
 
 def _parts(course: Course, reader: FileReader) -> list[range]:

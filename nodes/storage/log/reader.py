@@ -51,6 +51,7 @@ class Course(NamedTuple):
         is_scan: it takes the whole range, not one page.
         reads_texts: it reads most columns.
         needs_rows: False for a part about which its index says enough.
+        is_summarised: True for such a part if the scan has a result for it, and does not skip it.
     """
 
     after: str
@@ -59,6 +60,7 @@ class Course(NamedTuple):
     is_scan: bool = False
     reads_texts: bool = True
     needs_rows: "Callable[[Reader, PartIndex], bool]" = lambda _reader, _part: True
+    is_summarised: "Callable[[Reader, PartIndex], bool]" = lambda _reader, _part: False
 
 
 class Log:

@@ -87,8 +87,17 @@ def windows(
     shortcuts = shortcuts or PartTests()
     shortcuts = shortcuts._replace(may_match=cache(shortcuts.may_match), is_summarised=cache(shortcuts.is_summarised))
     needs_rows = partial(_needs_rows, shortcuts, (after, before))
+    is_summarised = partial(_is_summarised, shortcuts, (after, before))
     # When the scan misses a segment that is in the bucket, `read_ahead` plans the further downloads from this.
-    log.course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts, needs_rows=needs_rows)
+    log.course = Course(
+        after,
+        before,
+        newest_first,
+        is_scan=True,
+        reads_texts=reads_texts,
+        needs_rows=needs_rows,
+        is_summarised=is_summarised,
+    )
 
     # The worst-case `cost` limits the first window, and the bytes of SQLite rows in every window.
     worst_case_groups = MOST_GROUPS / cost
@@ -157,7 +166,8 @@ class _Listing:
 
 
 def _is_summarised(shortcuts: PartTests, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
-    return part.is_between(*bounds) and reader.shows_all(part.rows) and shortcuts.is_summarised(part)
+    is_whole = part.is_between(*bounds) and reader.shows_all(part.rows)
+    return is_whole and shortcuts.may_match(part) and shortcuts.is_summarised(part)
 
 
 def _needs_rows(shortcuts: PartTests, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
