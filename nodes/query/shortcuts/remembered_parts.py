@@ -39,6 +39,8 @@ LEAST_PRUNING_S = 0.0002  # Skipping a part that quickly is not worth rememberin
 PIECE_BYTES = 500  # memory for a piece, besides its content
 MATCH_BYTES = 40
 
+_SKIPPED = "skipped"  # stands for a part that has no match, and that has passed the checks for advice
+
 
 class _Doubts(NamedTuple):
     """Which checks for advice (`reducers.checks`) had failed when a part was read."""
@@ -68,10 +70,6 @@ class _MatchingRows(NamedTuple):
     matches: list[int]
 
 
-class _SkippedPart(NamedTuple):
-    doubts: _Doubts
-
-
 @dataclass
 class _UnpackedParts:
     """The parts that one turn of a scan takes whole from the cache, and the size of their results."""
@@ -85,14 +83,14 @@ def _may_match(scan: Scan, part: PartIndex) -> bool | None:
     if not (question := _question_of(scan.reducer)):
         return None
     known = part.recall(question)
-    if isinstance(known, _SkippedPart):
-        _restore_doubts(scan.reducer, known.doubts)
+    if known is _SKIPPED:
         return False
     began_s = time.perf_counter()
     if known or without_shortcuts(Scan.may_match)(scan, part):
         return True
-    if time.perf_counter() - began_s >= LEAST_PRUNING_S:
-        part.remember(question, _SkippedPart(_doubts_of(scan.reducer)), 0)
+    is_checked = False not in (scan.reducer.readability.holds, scan.reducer.omissions.holds)
+    if is_checked and time.perf_counter() - began_s >= LEAST_PRUNING_S:
+        part.remember(question, _SKIPPED, 0)
     return False
 
 
