@@ -82,6 +82,12 @@ def test_a_label_may_have_the_values_of_its_sources_and_its_default(batch, label
     assert pruning.may_pass(tree.OneOf(label.subject, (value,)), batch.index) == may_pass
 
 
+async def test_a_bound_that_is_rounded_to_the_compared_number_proves_nothing():
+    batch = await indexed_batch([message(n=-(2**53) - 1), message(n=2**53 + 1)])
+    for query in (f"n>{2**53}", f"n<-{2**53}"):
+        assert pruning.may_match(condition_of(search_of(query)), batch.index), query
+
+
 async def test_a_list_of_values_that_is_not_complete_proves_nothing(monkeypatch):
     monkeypatch.setattr(building, "SENT_VALUES", 1)
     batch = await indexed_batch([message(service=name, n=n) for name, n in (("cart", 1), ("cart", 1), ("shop", "x"))])

@@ -16,7 +16,7 @@ from facade.api import query
 from facade.api.advisor import answers, lookups, omissions, screening, unreadable
 from facade.api.advisor.findings import FieldUse, hint_of
 from facade.api.advisor.missing import field as missing_field
-from facade.api.advisor.missing import field_of_plan
+from facade.api.advisor.missing import field_of_groups, field_of_plan
 from facade.api.read import table
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 from tests.unit.facade.api.read.scripted import ScriptedNode
@@ -207,6 +207,12 @@ def test_only_stored_fields_that_the_matches_do_not_prove_are_looked_up(facade, 
     hint = hint_of(answers.for_names(services, asked(q), bool, has_matches=has_matches))
 
     assert f"field {name}." in hint if name else services.client.requests == []
+
+
+def test_a_rule_may_group_by_an_extracted_field_that_no_message_stores(facade):
+    search = asked('| extract "user <who> "').search
+
+    assert "field host." in hint_of(field_of_groups(facade(NOTHING), search, ["who", "host"], bool))
 
 
 def test_a_missing_field_is_named_without_a_search_of_the_texts(facade):

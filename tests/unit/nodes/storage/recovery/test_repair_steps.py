@@ -1,11 +1,15 @@
 """Which messages each step of a repair keeps, gives up and reports. The drafts are in memory."""
 
+from pathlib import Path
+from unittest.mock import Mock
+
 import pytest
 
 from common import ids
 from common.cluster.ids import ClusterId
 from common.protocol.identity import Certainty
 from nodes.storage.db import tables
+from nodes.storage.db.erasure_pages import ErasureIndex, Tombstone
 from nodes.storage.recovery import kept_erasures, wiping
 from nodes.storage.recovery.repair import Loss, RepairReport, segments, sources
 from nodes.storage.recovery.repair.database import DatabaseRebuild
@@ -242,6 +246,31 @@ async def test_a_catalog_with_any_damaged_table_is_not_trusted(tmp_path, table):
     assert [] == Salvage(path).catalog()
     damage_table(path, table)
     assert Salvage(path).catalog() is None
+
+
+async def test_salvage_knows_that_erasures_are_missing_if_one_of_their_pages_is_damaged(tmp_path):
+    journal = await holding("rows")
+    for sequence, message in enumerate((A, B), 1):
+        ErasureIndex().add(journal.tables.connection, 1, [(sequence, Tombstone(message.id))])
+    path = written(journal, tmp_path)
+    _, is_complete = Salvage(path).erasures()
+    assert is_complete
+
+    execute(path, "UPDATE erasure_pages SET ids = zeroblob(length(ids)) WHERE number = 1")
+    erased, is_complete = Salvage(path).erasures()
+
+    assert [B.id] == [tombstone.id for _, _, tombstone in erased]
+    assert not is_complete
+
+
+def test_a_segment_without_read_permission_is_not_taken_for_missing(tmp_path, monkeypatch):
+    path = tmp_path / "journal.sqlite"
+    assert b"" == sources.content_of(path, "a.parquet")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", Mock(side_effect=PermissionError))  # A file's mode does not stop root.
+        with pytest.raises(PermissionError):
+            sources.content_of(path, "a.parquet")
 
 
 async def test_salvage_reads_blocks_and_knows_when_the_counts_are_unreliable(tmp_path):
