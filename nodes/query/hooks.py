@@ -53,7 +53,7 @@ def hook(function: Callable[P, R]) -> Callable[P, R]:
 
 
 def shortcut_for(hooked: Callable[..., object]) -> Callable[[Callable[P, R]], Callable[P, R]]:
-    """Register a function for a hook, under the name of its module. Of several, the first result counts."""
+    """Register a function for a hook, under the name of its module. The first result is used."""
 
     def register(function: Callable[P, R]) -> Callable[P, R]:
         _shortcuts[hooked].append((function.__module__.rpartition(".")[2], function))

@@ -32,7 +32,7 @@ def _length_of_lines(rows: BatchRows, formula: Formula, *_: object, **__: object
 
 
 def sizes_of(batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget) -> pa.Array | None:
-    """The size of each wanted value of a label, if that has the lines as they were pushed; otherwise None."""
+    """The size of each wanted line in bytes; None unless the label stands for the unchanged, pushed line."""
     if not label.reading or decode_reading(label.reading) != PushReading(Asked.LINE):
         return None
     stored = batch.as_stored()
@@ -47,7 +47,7 @@ def sizes_of(batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget) -
 
 
 def line_bytes(records: PushedRecords) -> pa.Array:
-    """The size of each of the `lines`, as the sum of its parts. No line is joined."""
+    """The size of each pushed line, as the sum of its parts. No line is joined."""
     distinct = records.layouts.distinct
     fixed_bytes = [0] * len(distinct)
     uses = defaultdict[HoleSource, list[int]](lambda: [0] * len(distinct))  # how often each layout has a source

@@ -96,7 +96,7 @@ def _may_match(scan: Scan, part: PartIndex) -> bool | None:
 
 @shortcut_for(Scan.is_summarised)
 def _has_whole_part(scan: Scan, part: PartIndex) -> bool | None:
-    """A window may have hundreds of such parts, and unpacks them all. So the memory limits those of a turn."""
+    """True if a whole part is cached. A window unpacks all such parts at once, so their total size is limited."""
     request = scan.reducer.request
     if isinstance(request, Count) and request.of:  # The numbers of so long a window would only fit a reply as a sketch.
         return None

@@ -120,7 +120,7 @@ def _require(course: Course, names: _Columns, reader: FileReader) -> None:
 
 
 def _later_parts(course: Course, reader: FileReader) -> list[range]:
-    """`_parts` after the scan's first part of a file. That one may need no rows, because its result is known."""
+    """The needed parts of a file, except the part at which the scan begins. It may begin at a summarised part."""
     parts = _parts(course, reader)
     for index in reader.indexes[::-1] if course.newest_first else reader.indexes:
         if course.is_summarised(reader, index):

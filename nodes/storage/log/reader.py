@@ -51,7 +51,7 @@ class Course(NamedTuple):
         is_scan: it takes the whole range, not one page.
         reads_texts: it reads most columns.
         needs_rows: False for a part about which its index says enough.
-        is_summarised: True for such a part if the scan has a result for it, and does not skip it.
+        is_summarised: True for a part whose result comes from its index or from the cache of results.
     """
 
     after: str

@@ -16,9 +16,9 @@ RESULT_BYTES = 96_000_000
 RESULT_SHARE = 1 / 4  # It takes at most this share of the limit on all caches, and no other cache evicts it.
 ENTRY_BYTES = 700  # memory for an entry, besides its result
 LARGE_BYTES = 64_000  # Larger results fill only half of the cache, so that a table of ids leaves room for others.
-UNCHECKED_BYTES = 100_000  # The other caches make room after so much, because that is slower than adding an entry.
-# A result that was used so recently is not evicted. Otherwise a question that does not fit would evict the results of
-# all dashboards, and also its own before they are reused.
+UNCHECKED_BYTES = 100_000  # The shared budget is enforced only after this many new bytes, because that is slow.
+# A result that was used within this time is not evicted. Otherwise a question that does not fit would evict the
+# results of all dashboards, and also its own before they are reused.
 PROTECTED_S = 120
 
 
