@@ -229,7 +229,7 @@ class Aggregation:
             if isinstance(groups, ValueLists) and groups.may_sketch and groups.rows:
                 if is_large and not groups.is_sketched:
                     groups.to_sketch()
-                if groups.is_sketched:
+                if groups.is_approximate:
                     self.approximate.update(output.aggregate.name for output in self._users_of(name))
             if is_large and groups.size() > grouping.GROUPS:
                 what = "groups" if name == MAIN else f"different values for {self._users_of(name)[0].aggregate.name}"

@@ -238,6 +238,20 @@ def test_percentiles_that_need_too_much_memory_are_sketched(reason, monkeypatch)
     assert aggregation.approximate == {"p"}
 
 
+@pytest.mark.parametrize("order", [1, -1])
+def test_only_the_group_that_outgrows_a_merge_becomes_a_sketch(order, monkeypatch):
+    monkeypatch.setattr(shards, "SHARDS", 1)
+    monkeypatch.setattr("common.query.sketch.EXACT_POINTS", 10)
+    lists = value_lists.ValueLists(["host"], Workspace(DEFAULT_MEMORY._replace(merged_bytes=100)), may_sketch=True)
+    for start in range(10_000, 10_040, 8)[::order]:
+        numbers = pa.array(range(start, start + 8), pa.float64())
+        lists.add(value_lists.partial_of({"host": pa.array(["quiet"] + ["busy"] * 7)}, numbers))
+
+    values = {row["host"]: row["values"] for row in lists.merged().to_pylist()}
+    assert values == {"busy": [10_039], "quiet": [*range(10_000, 10_040, 8)]}
+    assert lists.is_approximate
+
+
 def test_the_limits_of_a_query_are_shares_of_the_memory_for_all():
     assert QueryMemory.of(320) == QueryMemory(small_bytes=10, resident_bytes=80, merged_bytes=40, answer_bytes=120)
 
