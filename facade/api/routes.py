@@ -31,6 +31,7 @@ from facade.api.page import PAGES
 from facade.api.query import EXTRAS, LIMIT
 from facade.api.read import handlers as read
 from facade.api.read import table
+from facade.api.read.changes import ChangeList, list_changes
 from facade.api.read.compare import Comparison, Reference, compare_messages
 from facade.api.read.counts import PERCENTILES, SORT
 from facade.api.read.feed import WAIT_S
@@ -390,6 +391,17 @@ ROUTES: Mapping[str, Route] = {
                 "top": (_Top, "Maximum findings, by default 10"),
                 **_SELECTION,
             },
+        ),
+    ),
+    "/v1/changes": Route(
+        get=Operation(
+            list_changes,
+            Scope.READ,
+            "listChanges",
+            "What has changed in a range of time, by default the last hour",
+            {200: {JSON: ChangeList}},
+            (400, 414, 503),
+            query={"tz": (str, "The zone for the same hours of earlier days, such as Europe/Berlin"), **_SELECTION},
         ),
     ),
     "/v1/sources": Route(

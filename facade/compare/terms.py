@@ -1,6 +1,5 @@
 """Spells groups as queries, and recognises the fields that a comparison treats specially. Pure."""
 
-import json
 import re
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -10,6 +9,7 @@ from common.protocol.samples import SAMPLED_CHARACTERS
 from common.query import masking, parser
 from common.query.dimensions import PATTERN, RECORD_KIND, skeleton_field
 from common.query.kinds import keys
+from common.query.syntax.quoting import quoted
 from common.query.tree import Condition
 from facade.compare.model import Group, Trait
 
@@ -110,10 +110,3 @@ def _term(value: Trait) -> str:
     if len(text) > TERM_CHARACTERS:
         return f"{name}={quoted(text[:TERM_CHARACTERS])}*"
     return f"{name}={text if _BARE_VALUE.fullmatch(text) else quoted(text)}"
-
-
-def quoted(text: str) -> str:
-    """A phrase in which all unprintable characters are escaped, so that it can be copied from a terminal."""
-    escapes = {"\b": r"\u0008", "\f": r"\u000c"}  # queries lack these two of JSON
-    pieces = (escapes.get(piece) or json.dumps(piece, ensure_ascii=not piece.isprintable())[1:-1] for piece in text)
-    return f'"{"".join(pieces)}"'

@@ -275,7 +275,7 @@ class PatternSearch:
 
         step_ms, steps = _steps(wanted, list(tallies.values()))
         examples = self._examples([totals[template].last_id for template in chosen], EXAMPLES_S)
-        search = _as_one_query(wanted.given)
+        search = as_one_query(wanted.given)
         listed = []
         for template, example in self._paced(zip(chosen, examples, strict=True)):
             total = totals[template]
@@ -461,14 +461,14 @@ class PatternSearch:
         return term
 
     def _query(self, term: str, search: str | None) -> str:
-        """A result of `_as_one_query`, narrowed by a term."""
+        """A result of `as_one_query`, narrowed by a term."""
         if search is not None and len(search) + len(term) <= QUERY_CHARACTERS:
             return search + term
         self._notes.append("The search is too long to be part of each query; give it as a second q.")
         return term
 
 
-def _as_one_query(given: query.Parameters) -> str | None:
+def as_one_query(given: query.Parameters) -> str | None:
     """The search that some parameters describe, as a query that a term may follow; None if there is no such query."""
     # Every piece ends with the separator that lets the next one follow.
     conditions: list[str] = []

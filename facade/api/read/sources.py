@@ -23,6 +23,7 @@ from common.protocol.search import Search, staged_of
 from common.protocol.tables import Tabulate, encoded_plan
 from common.query import parser
 from common.query.plan import combined
+from common.query.syntax.quoting import quoted
 from common.telemetry.metrics import Timing
 from facade.api import query, responses
 from facade.api.advisor import answers, suggestions
@@ -33,7 +34,7 @@ from facade.api.services import Services
 from facade.client.scans import DividedScan
 from facade.client.tables import tabulate
 from facade.compare.model import Trait
-from facade.compare.terms import Terms, quoted
+from facade.compare.terms import Terms
 from facade.ingest.turns import Turns
 from facade.sources.remedies import (
     Remedy,

@@ -1,0 +1,169 @@
+"""Finds the kinds that became `slower`.
+
+Two small tables name the suspects, each with a limit that its durations usually keep. The lines above that limit are
+then a series, which must rise like any other. So a nightly slow hour is no news either.
+"""
+
+import heapq
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import replace
+from statistics import median_low
+from typing import NamedTuple
+
+from common.changes.periods import Period, Timeline
+from common.changes.reading import MOST_GROUPS, Asking, CountsByGroup, LogReader
+from common.changes.rises import rise_of
+from common.changes.series import Deviation, LineSeries, Severity, Slowdown, added
+from common.changes.statistics import FEWEST_PARTS
+from common.changes.terms import query_of
+from common.protocol.messages import Surveyed
+from common.query import quantities
+from common.query.dimensions import RECORD_KIND
+from common.query.kinds import keys
+from common.query.syntax.quoting import quoted
+from common.regex import lazy_regex
+
+MOST_FIELDS = 5
+MOST_SUSPECTS = 6  # for each field
+STEP_FACTOR = 5  # A percentile needs more lines than a count, so its steps are longer.
+FEWEST_LINES = 3  # in a step with a percentile
+LEAST_FACTOR = 2  # The limit is this multiple of the usual peak.
+NOTICEABLE_S = 0.1
+
+_DIMENSIONS = f"@service, {RECORD_KIND}"
+# These are matched against the words of a field's name, such as "response time ms".
+_DURATION_NAME = lazy_regex(
+    r"(?:\b(?:took|elapsed|duration|dur|latency|runtime|(?:request|response|resp|total|exec\w*|query) ?time|time taken)"
+    r"(?: (?:[mun]?s|\w*seconds|secs?|millis|micros|nanos))?|^(?:(?:time |total |response )?ms|rt|seconds))$"
+)
+_UNITS_S = {
+    r"\b(?:ns|nano\w+)$|^event duration$": 1e-9,
+    r"\b(?:us|micro\w+)$": 1e-6,
+    r"\b(?:ms|milli\w+)$": 1e-3,
+    r"\b(?:s|secs?|seconds)$|^rt$|^(?:request|upstream response) time$": 1.0,  # The last ones are nginx's.
+}
+
+
+class _Measure(NamedTuple):
+    """Where lines have their duration.
+
+    Attributes:
+        field: as a query spells it.
+        unit_s: the seconds in one of its units, if that is known.
+        has_unit: its values are texts such as `25ms`.
+        stage: extracts it from the text, if it is no stored field.
+    """
+
+    field: str
+    unit_s: float | None = 1.0
+    has_unit: bool = True
+    stage: str = ""
+
+    def above(self, limit: float) -> str:
+        number = f"{limit:.9f}".rstrip("0").removesuffix(".")
+        return f"{self.field}>{number}{'s' if self.has_unit else ''}"
+
+
+_IN_TEXT = _Measure(
+    "duration", stage='| regexp "[ =(](?P<duration>[0-9][0-9.]* ?(?:[mµu]?s|sec|seconds))(?:$|[ ,.)])" | '
+)
+
+
+class _Spread(NamedTuple):
+    """The durations of a kind in some steps: their usual median, the highest 90th percentile, and the longest."""
+
+    median: float
+    high: float | None
+    worst: float
+
+
+def slowdowns(reader: LogReader, timeline: Timeline) -> Asking[list[Deviation]]:
+    fields = list(_measures((yield from reader.fields(timeline.range))))[:MOST_FIELDS]
+    findings: dict[tuple[str | None, str | None], Deviation] = {}
+    for measure in (*fields, _IN_TEXT):
+        suspects = yield from _suspects(reader, timeline, measure)
+        suspects = {group: slowdown for group, slowdown in suspects.items() if group not in findings}
+        for finding in (yield from _confirmed(reader, timeline, measure, suspects)):
+            findings[finding.series.service, finding.series.key] = finding
+    return list(findings.values())
+
+
+def _measures(survey: Surveyed) -> Iterator[_Measure]:
+    for name, summary in sorted(survey.fields, key=lambda field: -field[1].messages):
+        words = re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", " ", name).lower()
+        if not _DURATION_NAME.search(words):
+            continue
+        field = name if re.fullmatch(r"[\w.]+", name) else quoted(name)
+        texts = [value for value, _ in summary.values if quantities.number(value) is None]
+        if any(map(quantities.seconds, texts)):
+            yield _Measure(field)
+        if not texts or len(texts) < len(summary.values):
+            unit_s = next((unit_s for ending, unit_s in _UNITS_S.items() if re.search(ending, words)), None)
+            yield _Measure(field, unit_s, has_unit=False)
+
+
+_Suspects = dict[tuple[str | None, str], Slowdown]  # by service and key
+
+
+def _suspects(reader: LogReader, timeline: Timeline, measure: _Measure) -> Asking[_Suspects]:
+    now = yield from _spreads(reader, timeline.range, measure, 1)
+    if not now:
+        return {}
+    before = yield from _spreads(reader, timeline.before, measure, FEWEST_PARTS)
+    suspects = {}
+    excess = {}
+    for group in reader.paced(group for group in now if group in before):
+        parts = before[group]
+        usual = median_low(part.median for part in parts)
+        usual_worst = median_low(part.worst for part in parts)
+        usual_high = median_low(part.high or part.worst for part in parts)
+        least = NOTICEABLE_S / measure.unit_s if measure.unit_s else 10 * usual
+        _, high, worst = now[group][0]
+        # Either many requests are slower, or a few have hung.
+        for peak, usual_peak in ((high or 0, usual_high), (worst / LEAST_FACTOR, usual_worst)):
+            limit = float(f"{max(LEAST_FACTOR * usual_peak, least):.2g}")
+            if 0 < limit < peak:
+                suspects[group] = Slowdown(limit, worst, usual, measure.unit_s)
+                excess[group] = peak / limit
+                break
+    return {group: suspects[group] for group in heapq.nlargest(MOST_SUSPECTS, excess, key=excess.__getitem__)}
+
+
+def _spreads(
+    reader: LogReader, period: Period, measure: _Measure, parts: int
+) -> Asking[dict[tuple[str | None, str], list[_Spread]]]:
+    """The durations of each service and key in equal parts of a period."""
+    value = f"seconds({measure.field})" if measure.has_unit else measure.field
+    table = (
+        f"| stats count() as n, min(@time) as oldest, p50({value}) as middle, p90({value}) as high,"
+        f" max({value}) as worst by {_DIMENSIONS}, @time | where worst=*"
+        f" | math floor((oldest - {period.start_ms}) * {parts} / {period.length_ms}) as part"
+        f" | stats p50(middle), max(high) if (n>={FEWEST_LINES}), max(worst), sum(n) as lines by {_DIMENSIONS}, part"
+        f" | sort lines desc | limit {MOST_GROUPS}"
+    )
+    in_long_steps = replace(period, step_ms=STEP_FACTOR * period.step_ms)
+    spreads = defaultdict(list)
+    for service, key, _, *spread, _ in (
+        yield from reader.rows(in_long_steps, f"{measure.stage}{measure.field}=*", table)
+    ):
+        spreads[service, keys.listed(key or "")].append(_Spread(*spread))
+    return spreads
+
+
+def _confirmed(
+    reader: LogReader, timeline: Timeline, measure: _Measure, suspects: _Suspects
+) -> Asking[list[Deviation]]:
+    findings = []
+    for (service, key), slowdown in suspects.items():
+        series = LineSeries(service, {}, key, Severity.TROUBLE, condition=measure.stage + measure.above(slowdown.limit))
+        counts: CountsByGroup = {}
+        for period in (timeline.range, timeline.before, *timeline.days.values()):
+            yield from reader.count(counts, period, "@service", query_of(series))
+            series.steps = added(counts.values())
+            if not rise_of(series, timeline):
+                break  # Further history could only make it more usual.
+        if rise := rise_of(series, timeline):
+            findings.append(replace(rise, type="slower", slowdown=slowdown))
+    return findings

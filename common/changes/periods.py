@@ -1,0 +1,112 @@
+"""The range of a question, and the earlier periods that tell what is usual."""
+
+from dataclasses import dataclass
+from datetime import datetime, timedelta, tzinfo
+from functools import cached_property
+from typing import NamedTuple
+
+SECOND_MS = 1_000
+MINUTE_MS = 60 * SECOND_MS
+HOUR_MS = 60 * MINUTE_MS
+DAY_MS = 24 * HOUR_MS
+
+MOST_STEPS = 60  # of the range
+EARLIER_STEP_MS = 15 * MINUTE_MS  # Earlier days are counted in steps of at least this length.
+EARLIER_DAYS = (1, 7, 2, 14, 8, 3, 4, 5, 6, 21)  # The most useful ones come first, in case time runs out.
+LEAST_HISTORY_SHARE = 0.15  # At least this share of a young log serves as the time before the range.
+SHIPPING_MS = 30 * SECOND_MS  # Newer lines may still be on their way, so their absence means nothing.
+
+_STEPS_MS = (
+    *(seconds * SECOND_MS for seconds in (5, 10, 15, 30)),
+    *(minutes * MINUTE_MS for minutes in (1, 2, 5, 10, 15, 30)),
+    *(hours * HOUR_MS for hours in (1, 3, 6, 12)),
+)
+
+
+@dataclass(frozen=True, eq=False)
+class Period:
+    """A span of time in steps. Steps begin at multiples of their length, so the first and the last may be shorter.
+
+    Attributes:
+        shift_ms: for the same hours of an earlier day, how long before the range they were.
+    """
+
+    start_ms: int
+    end_ms: int
+    step_ms: int
+    shift_ms: int = 0
+
+    @property
+    def length_ms(self) -> int:
+        return self.end_ms - self.start_ms
+
+    @cached_property
+    def edges_ms(self) -> list[int]:
+        """The start of each step, and the end of the last one."""
+        second_ms = _rounded_down(self.start_ms, self.step_ms) + self.step_ms
+        return [self.start_ms, *range(second_ms, self.end_ms, self.step_ms), self.end_ms]
+
+    def step_at(self, time_ms: int) -> int:
+        return time_ms // self.step_ms - self.start_ms // self.step_ms
+
+
+class Timeline(NamedTuple):
+    """All periods of one question.
+
+    Attributes:
+        range: the period whose changes are wanted.
+        before: the time just before it, in steps of the same length.
+        days: the same hours of earlier days, by the number of days back. Each has a margin at both ends.
+        rest: if the log has no such day, all that it has before `before`.
+        margin_ms: by how much a daily event may be early or late.
+        settled_ms: up to this time, the lines of the range have probably arrived.
+    """
+
+    range: Period
+    before: Period
+    days: dict[int, Period]
+    rest: Period | None
+    margin_ms: int
+    settled_ms: int
+
+    @property
+    def history(self) -> list[Period]:
+        return [self.before, self.rest] if self.rest else [self.before, *self.days.values()]
+
+    def since(self, first_ms: int) -> "Timeline":
+        """The same without the days before the first line of a service, which tell nothing about it."""
+        return self._replace(days={back: day for back, day in self.days.items() if first_ms < day.end_ms})
+
+
+def timeline_of(since_ms: int, until_ms: int, *, oldest_ms: int, now_ms: int, zone: tzinfo) -> Timeline:
+    """The periods for a range, in a log that began at `oldest_ms`, at least a second before the range ends."""
+    since_ms = max(since_ms, oldest_ms + int(LEAST_HISTORY_SHARE * (until_ms - oldest_ms)))
+    length_ms = until_ms - since_ms
+    whole_days_ms = DAY_MS * (1 + length_ms // (MOST_STEPS * DAY_MS))
+    step_ms = next((step for step in _STEPS_MS if length_ms // step <= MOST_STEPS), whole_days_ms)
+    before_ms = max(length_ms, 30 * MINUTE_MS, min(6 * length_ms, 2 * HOUR_MS))
+    before = Period(max(oldest_ms, _rounded_down(since_ms - before_ms, step_ms)), since_ms, step_ms)
+
+    # The long margin also covers a job that ignores daylight saving time.
+    margin_ms = (90 if length_ms >= 6 * HOUR_MS else 30) * MINUTE_MS
+    earlier_step_ms = max(step_ms, EARLIER_STEP_MS)
+    since = datetime.fromtimestamp(since_ms / SECOND_MS, zone)
+    days = {}
+    for back in EARLIER_DAYS:
+        shift_ms = since_ms - round((since - timedelta(days=back)).timestamp() * SECOND_MS)
+        overlaps_range = length_ms > shift_ms + 2 * HOUR_MS  # A day has 23 to 25 hours.
+        if since_ms - shift_ms >= oldest_ms and not overlaps_range:
+            # Whole steps keep the bounds equal while the range moves on, so nodes answer from their caches.
+            start_ms = _rounded_down(since_ms - shift_ms - margin_ms, earlier_step_ms)
+            end_ms = _rounded_down(until_ms - shift_ms + margin_ms - 1, earlier_step_ms) + earlier_step_ms
+            days[back] = Period(max(start_ms, 0), min(end_ms, since_ms), earlier_step_ms, shift_ms)
+
+    rest = None
+    if not days and oldest_ms < before.start_ms:
+        rest = Period(max(oldest_ms, before.start_ms - DAY_MS), before.start_ms, earlier_step_ms)
+    settled_ms = min(until_ms, now_ms - SHIPPING_MS)
+    return Timeline(Period(since_ms, until_ms, step_ms), before, days, rest, margin_ms, settled_ms)
+
+
+def _rounded_down(time_ms: int, step_ms: int) -> int:
+    return time_ms - time_ms % step_ms

@@ -1,0 +1,84 @@
+"""Finds the `rare` lines shortly before the other findings."""
+
+import math
+from collections.abc import Iterable, Iterator, Sequence
+
+from common.changes.falls import pause_ms_of
+from common.changes.periods import MINUTE_MS, SECOND_MS, Timeline
+from common.changes.series import Deviation, LineSeries
+from common.query.kinds import keys
+from common.regex import lazy_regex
+
+LEAD_MS = 5 * MINUTE_MS  # how long before a finding such a line may be
+SKEW_MS = 2 * SECOND_MS  # It may also be this much later: a program logs what it has done, and some round their times.
+SHORTEST_LEAD_MS = 5 * SECOND_MS  # Being closer than this says no more.
+MOST_STEPS = 4  # A rare kind has lines in at most so many steps of the range.
+MOST_BY_CHANCE = 0.1  # the chance that a known kind comes as close to a finding
+UNSEEN_STEPS = 0.3  # An unseen kind counts as if it had occurred this often.
+ACTION_WEIGHT = 2.0
+IMPORTANCE_WEIGHT = 1.5
+
+_ACTION = lazy_regex(
+    r"\b(?:deploy|releas|roll|migrat|upgrad|install|re(?:load|start|config|nam|vok|mov)|config|chang|alter|drop|grant"
+    r"|delet|truncat|lock|flush|disabl|enabl|paus|stop|shut|kill|terminat|signal|sig[a-z]{3,4}\b|rotat|ch(?:mod|own)"
+    r"|permission|password|flag|set\b|updat|sudo|command)"
+)
+
+
+def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timeline: Timeline) -> Iterator[Deviation]:
+    """For each rare kind, its step that stands out most. `kinds` must lack those that are listed already."""
+    history_ms = sum(period.length_ms for period in timeline.history)
+    for series in kinds:
+        if len(series.within(timeline.range).lines) > MOST_STEPS or pause_ms_of(series, timeline.before):
+            continue
+        candidates = []
+        for period in (timeline.before, timeline.range):
+            for first_ms, last_ms, lines in zip(*series.within(period), strict=True):
+                followers = [row for row in findings if -SKEW_MS - row.doubt_ms <= row.began_ms - first_ms <= LEAD_MS]
+                if not followers or _is_routine(series, first_ms, timeline):
+                    continue
+                earlier = _occurrences_before(series, first_ms, lines)
+                for finding in followers:
+                    lead_ms = max(finding.began_ms - first_ms, SHORTEST_LEAD_MS)
+                    if earlier * lead_ms / history_ms > MOST_BY_CHANCE:
+                        continue
+                    strength = -math.log((earlier + UNSEEN_STEPS) * lead_ms / history_ms)
+                    strength += ACTION_WEIGHT * _is_action(series) + IMPORTANCE_WEIGHT * finding.is_important
+                    rare = Deviation(
+                        "rare",
+                        series,
+                        first_ms,
+                        last_ms + 1,
+                        lines,
+                        0,
+                        began_ms=first_ms,
+                        example_ms=first_ms,
+                        strength=strength,
+                    )
+                    candidates.append(rare)
+        if candidates:
+            yield max(candidates, key=lambda rare: rare.strength)
+
+
+def _is_routine(series: LineSeries, time_ms: int, timeline: Timeline) -> bool:
+    """True if several earlier days had such a line at about the same time."""
+    days = timeline.days.values()
+    return (
+        sum(
+            any(abs(first + day.shift_ms - time_ms) <= LEAD_MS for first in series.within(day).firsts_ms)
+            for day in days
+        )
+        > 1
+    )
+
+
+def _occurrences_before(series: LineSeries, time_ms: int, lines_at_once: int) -> float:
+    steps = (step for active in series.steps.values() for step in zip(active.firsts_ms, active.lines, strict=True))
+    return sum(max(1, lines / lines_at_once) for first_ms, lines in steps if first_ms < time_ms)
+
+
+def _is_action(series: LineSeries) -> bool:
+    """True if a kind sounds as if somebody has changed something."""
+    if request := keys.request_of(series.key or ""):
+        return request.method in ("POST", "PUT", "PATCH", "DELETE") and request.status.startswith(("2", "3"))
+    return bool(_ACTION.search(series.key or ""))

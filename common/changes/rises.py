@@ -1,0 +1,179 @@
+"""Finds the kinds that are `new`, or that `rose`."""
+
+import bisect
+import math
+from collections.abc import Iterator, Sequence
+from statistics import median_high, median_low
+
+from common.changes.kinds import ServiceSeries
+from common.changes.periods import SECOND_MS, Period, Timeline
+from common.changes.series import Deviation, LineSeries, Severity
+from common.changes.statistics import best_span, parts_of, surprise, window_sums
+from common.query.kinds import keys
+from common.query.reducers.templates import Paced
+
+# A rise exceeds the usual peak by this factor, and twice that peak by this `surprise`.
+LEAST_FACTOR = {Severity.HARMLESS: 4, Severity.TROUBLE: 3, Severity.ERROR: 3}
+LEAST_SURPRISE = {Severity.HARMLESS: 15, Severity.TROUBLE: 9, Severity.ERROR: 8}
+LEAST_PEAK = 0.15  # stands for a usual peak of no lines
+# An unseen kind is new if chance would bring at most so many like it into a range.
+MOST_BY_CHANCE = {Severity.HARMLESS: 0.0001, Severity.TROUBLE: 0.001, Severity.ERROR: 0.01}
+FEWEST_NEW_LINES = {Severity.HARMLESS: 4, Severity.TROUBLE: 2, Severity.ERROR: 1}
+SELDOM_STEPS = 3  # A kind with lines in no more steps could as well have been unseen.
+# If a service has seldom kinds in so many steps, and for this share of its lines, much of it is still unseen.
+UNEXPLORED_STEPS = 5
+UNEXPLORED_SHARE = 0.001
+FEW_PATHS = 3  # With more failing paths, the row is about their status.
+
+
+def of_service(service: ServiceSeries, timeline: Timeline, paced: Paced) -> Iterator[Deviation]:
+    seldom = _seldom_moments(service, timeline)
+
+    def judged(series: LineSeries) -> Deviation | None:
+        if timeline.range not in series.steps:
+            return None
+        return _new(series, timeline, seldom[series.severity]) if len(series.steps) == 1 else rise_of(series, timeline)
+
+    rises = []
+    for series in paced(service.kinds):
+        if rise := judged(series):
+            rises.append(rise)
+        else:
+            worrying = (
+                kind for kind in series.variants if kind.severity is Severity.ERROR or kind.severity > series.severity
+            )
+            rises += filter(None, (judged(kind) for kind in worrying if len(kind.steps) == 1))
+    yield from rises
+
+    # Failures may be spread over so many kinds that none stands out.
+    for series in service.failures:
+        if total := rise_of(series, timeline):
+            parts = [rise for rise in rises if rise.overlaps(total) and _is_part(rise.series, series)]
+            is_explained = 2 * sum(part.lines for part in parts) >= total.lines
+            if not is_explained or (series.key and len(parts) > FEW_PATHS):
+                yield total
+
+
+def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
+    """Compare the peaks of the range with the usual ones, in windows of 1, 2, 4 and more steps."""
+    wanted = timeline.range
+    if wanted not in series.steps:
+        return None
+    counts = series.counts(wanted)
+    parts = parts_of(series.counts(timeline.before), len(counts))
+    best = (0.0, 0.0)  # the surprise of the clearest peak, and its lines in a step
+    for width in {min(2**power, len(counts)) for power in range(len(counts).bit_length() + 1)}:
+        peak = int(max(window_sums(counts, width)))
+        usual = LEAST_PEAK
+        for usual_peak in _usual_peaks(series, timeline, parts, width):
+            usual = max(usual, usual_peak)
+            if (
+                peak < LEAST_FACTOR[series.severity] * usual
+                or surprise(peak, 2 * usual) < LEAST_SURPRISE[series.severity]
+            ):
+                break
+        else:
+            best = max(best, (surprise(peak, 2 * usual), peak / width))
+    strength, high = best
+    if not strength:
+        return None
+
+    # A step belongs to the rise if it is likelier at the high rate than at the low one.
+    usual_in_step = _usual_in_step(series, timeline, parts)
+    low = min(max(usual_in_step, high / 10_000), high / 2)
+    between = (high - low) / math.log(high / low)
+    span = best_span(count - between for count in counts)
+    start = span.start
+    while start and counts[start - 1] > low and surprise(counts[start - 1], low) > 3:  # noqa: PLR2004 (a chance of 5 %)
+        start -= 1  # It began more weakly.
+
+    start_ms, end_ms = wanted.edges_ms[start], wanted.edges_ms[span.stop]
+    active = series.within(wanted)
+    first = bisect.bisect_left(active.firsts_ms, start_ms)
+    began_ms, last_ms = active.firsts_ms[first], active.lasts_ms[first]
+    if low >= 1:  # The first lines of that step are the usual ones.
+        began_ms = int(last_ms - (last_ms - began_ms) * min(1, (counts[start] - low) / (high - low)))
+    return Deviation(
+        "rose" if len(series.steps) > 1 else "new",
+        series,
+        start_ms,
+        end_ms,
+        lines=sum(counts[start : span.stop]),
+        usual=usual_in_step * (end_ms - start_ms) / wanted.step_ms,
+        began_ms=began_ms,
+        doubt_ms=last_ms - began_ms if usual_in_step else 0,
+        example_ms=last_ms,
+        strength=strength,
+    )
+
+
+def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]], width: int) -> Iterator[float]:
+    """What each sort of history explains in a window; the cheapest first. One earlier incident excuses no failure."""
+    is_harmless = series.severity is Severity.HARMLESS
+    peaks = [max(window_sums(part, width)) for part in parts]
+    yield max(peaks) if is_harmless else median_low(peaks)
+    yield width * len(series.within(timeline.before).lines) / sum(map(len, parts))  # Most parts may have no line.
+
+    width_ms = width * timeline.range.step_ms
+    if timeline.rest and is_harmless:
+        yield _peak(series, timeline.rest, width_ms)
+    days = {back: _peak(series, period, width_ms) for back, period in timeline.days.items()}
+    if days:
+        highest = sorted(days.values())[-2:]
+        yield highest[0] if series.severity is Severity.ERROR else highest[-1]
+    if weeks := [peak for back, peak in days.items() if back % 7 == 0]:
+        yield median_low(weeks)
+
+
+def _peak(series: LineSeries, period: Period, width_ms: int) -> float:
+    counts = series.counts(period)
+    width = math.ceil(width_ms / period.step_ms)
+    # Whole steps are longer than the window. A burst may lie within it, but the steady lines are spread evenly.
+    return max(window_sums(counts, width)) - median_low(counts) * (width - width_ms / period.step_ms)
+
+
+def _usual_in_step(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]]) -> float:
+    days = [series.total(day) * timeline.range.step_ms / day.length_ms for day in timeline.days.values()]
+    return max(median_low(sum(part) / len(part) for part in parts), median_high(days or [0]))
+
+
+def _new(series: LineSeries, timeline: Timeline, seldom_moments: int) -> Deviation | None:
+    """The finding for an unseen kind, unless its service often has such kinds."""
+    wanted = timeline.range
+    active = series.within(wanted)
+    lines = series.total(wanted)
+    first_ms, end_ms = active.firsts_ms[0], active.lasts_ms[-1] + 1
+    # This is the chance that lines at random times all lie in the range, and as close together as these.
+    all_ms = wanted.length_ms + sum(period.length_ms for period in timeline.history)
+    closeness = min(max(end_ms - first_ms, SECOND_MS) / all_ms, 1)
+    chance = wanted.length_ms / all_ms * lines * closeness ** (lines - 1)
+    if lines < FEWEST_NEW_LINES[series.severity] or seldom_moments * chance > MOST_BY_CHANCE[series.severity]:
+        return None
+    strength = surprise(lines, 2 * LEAST_PEAK)
+    return Deviation(
+        "new", series, first_ms, end_ms, lines, 0, began_ms=first_ms, example_ms=first_ms, strength=strength
+    )
+
+
+def _seldom_moments(service: ServiceSeries, timeline: Timeline) -> dict[Severity, int]:
+    """How often the history had a seldom kind of each severity. Lines of one second count once, as for a restart."""
+    seconds = {severity: set[int]() for severity in Severity}
+    for series in service.kinds:
+        if sum(len(active.lines) for active in series.steps.values()) <= SELDOM_STEPS:
+            for period in timeline.history:
+                seconds[series.severity].update(first // SECOND_MS for first in series.within(period).firsts_ms)
+    of_all = len(set().union(*seconds.values()))
+    if of_all >= max(UNEXPLORED_STEPS, UNEXPLORED_SHARE * service.total.total(*timeline.history)):
+        return dict.fromkeys(Severity, of_all)
+    return {
+        Severity.HARMLESS: 1 + of_all,
+        Severity.TROUBLE: len(seconds[Severity.TROUBLE] | seconds[Severity.ERROR]),
+        Severity.ERROR: max(0, len(seconds[Severity.ERROR]) - SELDOM_STEPS),  # One earlier incident is no habit.
+    }
+
+
+def _is_part(kind: LineSeries, failures: LineSeries) -> bool:
+    if failures.key is None:
+        return kind.severity is Severity.ERROR
+    request = keys.request_of(kind.key or "")
+    return request is not None and failures.key.endswith(request.status)

@@ -1,0 +1,144 @@
+"""The steps from a question to its answer."""
+
+from collections.abc import Callable, Iterator
+from datetime import UTC, tzinfo
+from typing import NamedTuple
+
+from msgspec.structs import asdict
+
+from common import ids
+from common.changes import durations, falls, hosts, jobs, kinds, rare, report, rises, rows
+from common.changes.kinds import ServiceSeries
+from common.changes.periods import SECOND_MS, Timeline, timeline_of
+from common.changes.reading import MOST_GROUPS, Asking, CountsByGroup, LogReader
+from common.changes.report import ChangeReport, ChangeRow
+from common.changes.series import Deviation, Severity
+from common.changes.terms import query_of
+from common.protocol.search import NO_SEARCH, Search
+from common.query.reducers.templates import Paced
+from common.wording import counted
+
+
+class ChangeQuestion(NamedTuple):
+    """Which changes are wanted.
+
+    Attributes:
+        zone: its clocks define the same hours of earlier days.
+        query_prefix: `search` as a query that further terms may follow. It begins the query of each row.
+    """
+
+    since_ms: int
+    until_ms: int
+    now_ms: int
+    search: Search = NO_SEARCH
+    zone: tzinfo = UTC
+    query_prefix: str = ""
+
+
+def find_changes(
+    question: ChangeQuestion, paced: Paced = iter, is_late: Callable[[], bool] = lambda: False
+) -> Asking[ChangeReport]:
+    """Yield requests to the log, and return the answer; see `Asking`.
+
+    Args:
+        question: the caller applies any limit on topics to each request.
+        paced: wraps each long loop, so that other work can run.
+        is_late: once it is true, no further earlier day is counted.
+    """
+    reader = LogReader(question.search, paced)
+    until_ms = min(question.until_ms, question.now_ms)
+    oldest_ms = yield from reader.oldest_ms()
+    if oldest_ms is None or until_ms < oldest_ms + SECOND_MS or until_ms <= question.since_ms:
+        since, until = map(ids.text_of_ms, (question.since_ms, question.until_ms))
+        note = "There is nothing to compare: the range is in the future, or ends before the log begins."
+        return ChangeReport(changes=[], left_out=0, since=since, until=until, messages=0, earlier_days=0, notes=[note])
+    planned = timeline_of(question.since_ms, until_ms, oldest_ms=oldest_ms, now_ms=question.now_ms, zone=question.zone)
+
+    counts: CountsByGroup = {}
+    for period in filter(None, (planned.range, planned.before, planned.rest)):
+        yield from reader.count(counts, period, kinds.DIMENSIONS)
+    timeline = planned._replace(days={})
+    for back, period in planned.days.items():
+        if not is_late():
+            yield from reader.count(counts, period, kinds.DIMENSIONS)
+            timeline.days[back] = period
+    services = list(kinds.by_service(counts, timeline.range, paced))
+    del counts
+
+    findings: list[Deviation] = []
+    for service in services:
+        its_timeline = timeline.since(service.total.first_ms())
+        findings += rises.of_service(service, its_timeline, paced)
+        findings += filter(None, _falls(service, its_timeline, reader))
+    findings += yield from hosts.falls_of_hosts(reader, timeline)
+    findings += yield from durations.slowdowns(reader, timeline)
+
+    step_ms = timeline.range.step_ms
+    symptoms = rows.fairly_ordered(rows.joined(findings, step_ms, paced))
+    reported = {finding.series for finding in findings}
+    unreported = (series for service in services for series in service.kinds if series not in reported)
+    rare_lines = rare.rare_lines(paced(unreported), symptoms[: rows.MOST_ROWS - rows.MOST_RARE_ROWS], timeline)
+    chosen, left_out = rows.chosen(symptoms, rows.joined(rare_lines, step_ms, paced))
+
+    listed = []
+    for row in chosen:
+        listed.append((yield from _listed(row, reader, question.query_prefix)))  # noqa: PERF401 (it yields)
+    limits = list(_limits(reader, len(planned.days) - len(timeline.days)))
+    return ChangeReport(
+        changes=listed,
+        left_out=left_out,
+        since=ids.text_of_ms(timeline.range.start_ms),
+        until=ids.text_of_ms(until_ms),
+        messages=sum(service.total.total(timeline.range) for service in services),
+        earlier_days=len(timeline.days),
+        approximate=bool(limits),
+        notes=[*_lack_of_history(question, planned), *limits],
+    )
+
+
+def _falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -> Iterator[Deviation | None]:
+    yield falls.fall_of(service.total, timeline)
+    if timeline.range in reader.truncated:  # A missing kind may just not have been counted.
+        return
+    for series in reader.paced(service.kinds):
+        if series.severity is Severity.ERROR:  # Fewer errors need no attention.
+            continue
+        # A job may report "0 failed", so its wording does not matter.
+        fall = falls.fall_of(series, timeline) if series.severity is Severity.HARMLESS else None
+        if finding := fall or jobs.missed_run_of(series, timeline):
+            yield finding
+        else:
+            yield from (jobs.missed_run_of(variant, timeline) for variant in series.variants)
+
+
+def _listed(row: Deviation, reader: LogReader, query_prefix: str) -> Asking[ChangeRow]:
+    example = yield from reader.message_at(row.example_ms, query_of(row.series))
+    also = []
+    for other in row.others[: report.LISTED_OTHERS]:
+        line = None
+        if other.type == "rare":  # Its title is the line itself.
+            line = yield from reader.message_at(other.example_ms, query_of(other.series))
+        also.append(report.finding_of(other, line, query_prefix))
+    return ChangeRow(
+        **asdict(report.finding_of(row, example, query_prefix)),
+        example=report.example_of(example) if example else None,
+        also=also,
+        more_also=len(row.others) - len(also),
+    )
+
+
+def _lack_of_history(question: ChangeQuestion, timeline: Timeline) -> Iterator[str]:
+    if timeline.range.start_ms > question.since_ms:
+        start = ids.text_of_ms(timeline.range.start_ms)
+        yield f"There is little history: the lines until {start} count as usual, and only later changes are listed."
+    elif not timeline.days:
+        yield "There is little history: only the time before was compared, so daily events may be listed too."
+    elif all(back % 7 for back in timeline.days):
+        yield "There is less than a week of history, so weekends and weekly jobs may be listed too."
+
+
+def _limits(reader: LogReader, skipped_days: int) -> Iterator[str]:
+    if skipped_days:
+        yield f"There was no time for {counted(skipped_days, 'earlier day')}; ask again, or narrow the query."
+    if reader.truncated:
+        yield f"There are over {MOST_GROUPS:,} kinds or hosts, so the rarest were not counted; narrow the query."

@@ -1,0 +1,43 @@
+"""Arithmetic on the counts of consecutive steps."""
+
+import itertools
+import math
+import operator
+from collections.abc import Iterable, Sequence
+
+FEWEST_PARTS = 4
+
+
+def surprise(lines: int, expected: float) -> float:
+    """Independent lines deviate this far from a positive expectation with a chance of at most exp(-surprise)."""
+    return expected - lines + (lines * math.log(lines / expected) if lines else 0)
+
+
+def window_sums(counts: Sequence[int], width: int) -> Sequence[float]:
+    """The sum of each run of `width` steps. Fewer steps give one sum, scaled up."""
+    if width > len(counts):
+        return [sum(counts) * width / len(counts)]
+    running = [0, *itertools.accumulate(counts)]
+    return list(map(operator.sub, running[width:], running))
+
+
+def parts_of(counts: Sequence[int], longest: int) -> list[Sequence[int]]:
+    """Divide the time before a range into equal parts. A median of them ignores an earlier incident."""
+    parts = min(len(counts), max(FEWEST_PARTS, len(counts) // longest))
+    return [counts[len(counts) * part // parts : len(counts) * (part + 1) // parts] for part in range(parts)]
+
+
+def best_span(gains: Iterable[float]) -> range:
+    """The consecutive steps with the highest sum; empty if no gain is positive."""
+    best = range(0)
+    best_sum = running_sum = 0.0
+    start = 0
+    for step, gain in enumerate(gains):
+        running_sum += gain
+        if running_sum <= 0:
+            running_sum = 0.0
+            start = step + 1
+        elif running_sum > best_sum:
+            best_sum = running_sum
+            best = range(start, step + 1)
+    return best

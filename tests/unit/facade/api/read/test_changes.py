@@ -1,0 +1,183 @@
+"""`/v1/changes` tells the story of a range, and is silent about what is usual."""
+
+import itertools
+
+import pytest
+
+from common.changes import reading
+from facade.api.read import changes as route
+from tests.support.changes import DAY, HOUR, MINUTE, lines, moment, ndjson, requests, scattered
+
+BEFORE, END = -20 * MINUTE, 10 * MINUTE  # The usual range is from 0 to END.
+WIKI = lines("wiki", "page served", range(BEFORE, END, 20))
+NAMES = ["".join(letters) for letters in itertools.product("klm", "ou", "rstvw")]
+
+
+def store(http, *groups):
+    response = http.simulate_post(
+        "/v1/ingest", body=ndjson(itertools.chain(*groups)), content_type="application/x-ndjson"
+    )
+    assert response.status_code == 200, response.text
+
+
+def answer(http, since=0, until=END, **params):
+    response = http.simulate_get("/v1/changes", params={"from": moment(since), "to": moment(until), **params})
+    assert response.status_code == 200, response.text
+    return response.json
+
+
+def story(http, *span, **params):
+    return [f"{row['finding']} {row['service']}: {row['title']}" for row in answer(http, *span, **params)["changes"]]
+
+
+def daily(seconds, days):
+    return [second - back * DAY for back in days for second in seconds]
+
+
+def test_an_incident_is_told_in_order_with_numbers_examples_and_queries(http):
+    store(
+        http,
+        WIKI,
+        requests("git", "GET /raw/prices.csv 200", range(BEFORE, 60, 10)),
+        requests("git", "DELETE /collaborators/bot 204", [55]),
+        requests("git", "GET /raw/prices.csv 404", range(65, END, 10)),
+        requests("proxy", "GET /raw/prices.csv 404", range(65, END, 10)),
+        lines("shop", "basket shown", [*range(BEFORE, 130, 2), *range(130, END, 20)]),
+        lines("wiki", "theme changed", [500]),
+    )
+    told = answer(http)
+
+    assert [(row["began"][11:19], row["finding"], row["service"], row["title"]) for row in told["changes"]] == [
+        ("12:00:55", "rare", "git", "DELETE /collaborators/bot 204"),
+        ("12:01:05", "new", "git", "GET /raw/prices.csv 404"),
+        ("12:02:11", "fell", "shop", "all lines"),
+    ]
+    assert [row["summary"] for row in told["changes"]] == ["once", "54 times", "3.1 a minute, usually 30"]
+    assert [row["important"] for row in told["changes"]] == [False, True, True]
+    assert {(other["finding"], other["service"]) for other in told["changes"][1]["also"]} == {
+        ("new", "proxy"),
+        ("stopped", "git"),
+    }
+    assert told["changes"][2]["example"]["time"] == moment(128)
+    assert "little history" in told["notes"][0]
+    for row in told["changes"]:
+        found = http.simulate_get("/v1/messages", params={"q": row["query"], "from": row["from"], "to": row["to"]})
+        assert len(found.json["messages"]) == row["messages"]
+    assert story(http, q="service=wiki") == []
+    assert answer(http, q="basket")["changes"][0]["query"].startswith("basket ")
+
+
+def slow_after(text, usual, slow):
+    return lines("api", times=range(BEFORE, 300, 10), **text | usual) + lines(
+        "api", times=range(300, END, 10), **text | slow
+    )
+
+
+PAID = {"text": "paid"}
+STORIES = {
+    "a single new error": (lines("wiki", "disk 3 is full", [90], level="error"), ["new wiki: disk 3 is full"]),
+    "a single harmless line": (lines("wiki", "theme changed", [90]), []),
+    "errors fifteenfold": (
+        lines("wiki", "page served", scattered(BEFORE, END, 30) + scattered(200, 400, 50), level="error"),
+        ["rose wiki: page served"],
+    ),
+    "the same incident again": (
+        lines("wiki", "no backend", [*range(-500, -470), *range(100, 130)], level="error"),
+        ["rose wiki: no backend"],
+    ),
+    "fewer errors": (lines("wiki", "no backend", range(BEFORE, 0, 20), level="error"), []),
+    "a burst every five minutes": (lines("wiki", "retry", [*range(BEFORE, END, 300)] * 20, level="error"), []),
+    "a heartbeat ends": (lines("wiki", "synced", range(BEFORE, 300, 60)), ["stopped wiki: synced"]),
+    "a random pause": (lines("wiki", "synced", scattered(BEFORE, 300, 25)), []),
+    "new users": (
+        [line for n, name in enumerate(NAMES) for line in lines("wiki", f"login {name}", [BEFORE + 60 * n] * 5)],
+        [],
+    ),
+    "a scanner": ([line for name in NAMES for line in requests("wiki", f"GET /{name} 404", range(90, 95))], []),
+    "an outage on all paths": (
+        [line for n, name in enumerate(NAMES) for line in requests("wiki", f"GET /{name} 502", [90 + n])],
+        ["new wiki: requests with status 502"],
+    ),
+    "one host is silent": (
+        lines("api", "paid", range(BEFORE, END, 10), host="a") + lines("api", "paid", range(BEFORE, 200, 10), host="b"),
+        ["stopped api: all lines on b"],
+    ),
+    "a pod is replaced": (
+        lines("api", "paid", range(200, END, 10), host="a") + lines("api", "paid", range(BEFORE, 200, 10), host="b"),
+        [],
+    ),
+    "slower by a number": (slow_after(PAID, {"took_ms": 20}, {"took_ms": 900}), ["slower api: paid"]),
+    "slower by a text": (slow_after(PAID, {"latency": "20ms"}, {"latency": "1.5s"}), ["slower api: paid"]),
+    "slower in the line": (
+        slow_after({}, {"text": "paid in 20 ms"}, {"text": "paid in 900 ms"}),
+        ["slower api: paid in <*> ms"],
+    ),
+    "slower, but still quick": (slow_after(PAID, {"took_ms": 2}, {"took_ms": 30}), []),
+}
+
+
+@pytest.mark.parametrize("name", STORIES)
+def test_against_the_time_before(http, name):
+    records, expected = STORIES[name]
+    store(http, WIKI, records)
+    assert story(http) == expected
+
+
+WORKDAYS = [3, 4, 5, 6, 7, 14]  # before a Monday
+EVERY_DAY = [*range(1, 9), 14]
+
+
+def test_against_earlier_days_and_weeks(http):
+    store(
+        http,
+        lines("old", "installed", [-15 * DAY]),
+        lines("nightly", "done", daily([60], EVERY_DAY)),
+        lines("on-workdays", "done", daily([120], WORKDAYS)),
+        lines("weekly", "done", daily([180], [7, 14])),
+        lines("not-on-mondays", "done", daily([60], [1, 2, 3, 4, 5, 6, 8])),
+        lines("stopped-earlier", "done", daily([60], EVERY_DAY[1:])),
+        lines("late", "done", [*daily([60], EVERY_DAY), 400]),
+        lines("noisy", "skipped", daily(range(20), [0, *EVERY_DAY]), level="error"),
+        lines("noisy-weekly", "skipped", daily(range(20), [0, 7, 14]), level="error"),
+        lines("closes-at-noon", "sold", daily(range(-HOUR, 0, 60), [0, 1, 7])),
+    )
+    assert story(http) == ["stopped nightly: done", "stopped on-workdays: done", "stopped weekly: done"]
+
+
+def test_the_same_hours_follow_the_clocks_of_a_zone(http):
+    after_change = -64 * DAY  # Berlin's clocks went forward that morning.
+    times = daily([after_change + HOUR + 60], range(1, 5))
+    store(http, lines("old", "installed", [after_change - 4.5 * DAY]), lines("backup", "done", times))
+    assert story(http, after_change, after_change + END, tz="Europe/Berlin") == ["stopped backup: done"]
+    assert story(http, after_change, after_change + END) == []
+
+
+def test_fifteen_rows_are_listed_and_one_service_hides_no_other(http):
+    noisy = [lines("api", "bad" + " thing" * n, [10 * n] * 3, level="error") for n in range(20)]
+    store(http, WIKI, *noisy, lines("wiki", "disk full", [500], level="error"))
+    told = answer(http)
+    assert (len(told["changes"]), told["left_out"]) == (15, 6)
+    assert told["changes"][-1]["title"] == "disk full"
+
+
+def test_a_young_log_is_compared_with_its_own_beginning(http):
+    assert answer(http)["notes"]
+    store(http, WIKI, lines("wiki", "disk full", [500], level="error"))
+    told = answer(http, -DAY)
+    assert [row["title"] for row in told["changes"]] == ["disk full"]
+    assert moment(BEFORE) < told["from"] < moment(0)
+    assert "little history" in told["notes"][0]
+
+
+@pytest.mark.parametrize(("module", "limit", "value"), [(route, "HISTORY_S", -1), (reading, "MOST_GROUPS", 1)])
+def test_an_answer_says_when_a_limit_has_cut_it(http, monkeypatch, module, limit, value):
+    store(http, WIKI, lines("old", "installed", [-DAY, 1]))
+    monkeypatch.setattr(module, limit, value)
+    told = answer(http)
+    assert told["approximate"]
+    assert "narrow the query" in told["notes"][-1]
+
+
+@pytest.mark.parametrize("query", ["from=1h&to=2h", "tz=Mars", "top=3", "q=(a", "from=soon"])
+def test_a_wrong_request_is_refused(http, query):
+    assert http.simulate_get("/v1/changes", query_string=query).status_code == 400
