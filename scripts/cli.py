@@ -35,6 +35,7 @@ from scripts.client.client import TRUNCATED
 from scripts.client.errors import HttpsRequiredError
 from scripts.client.printing import FORMATS, Format
 from scripts.commands.alerts import alerts
+from scripts.commands.changes import changes
 from scripts.commands.collect import collect
 from scripts.commands.compare import compare
 from scripts.commands.count import count, fields
@@ -72,7 +73,7 @@ SHELLS = ("bash", "zsh", "fish")
 TASKS = {
     "Store messages": ("send", "collect", "sources", "formats"),
     "Read messages": ("read", "search", "tail", "get"),
-    "Analyse messages": ("errors", "count", "query", "fields", "patterns", "compare", "alerts", "mcp"),
+    "Analyse messages": ("changes", "errors", "count", "query", "fields", "patterns", "compare", "alerts", "mcp"),
     "Run and watch a cluster": ("serve", "status", "top", "config", "cluster"),
     "Control access": ("tokens", "keys"),
     "Back up, move and erase messages": ("backup", "restore", "repair", "export", "import", "erase"),
@@ -99,6 +100,7 @@ CLIENT_COMMANDS = (
     count,
     table,
     fields,
+    changes,
     errors,
     patterns,
     compare,

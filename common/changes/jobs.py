@@ -7,6 +7,7 @@ from common.changes.series import Deviation, LineSeries
 
 QUIET_MS = 10 * MINUTE_MS  # A line after so long a pause starts a *run*.
 GRACE_MS = 2 * MINUTE_MS  # Even a punctual job may be this late.
+LEAST_SPREAD_MS = 20_000  # Being more punctual than this proves no more.
 MOST_BY_CHANCE = 0.003  # the chance that random lines are as punctual
 OTHER_WORKDAYS = 4
 
@@ -36,7 +37,7 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
             and abs(len(starts_ms) - len(candidates_ms)) <= len(starts_ms) // 4
         }
         earliest_ms, latest_ms = min(times_ms.values()), max(times_ms.values())
-        spread_ms = max(latest_ms - earliest_ms, MINUTE_MS)
+        spread_ms = max(latest_ms - earliest_ms, LEAST_SPREAD_MS)
         chance = (2 * spread_ms / interval_ms) ** (len(times_ms) - 1)
         overdue_ms = latest_ms + max(spread_ms, GRACE_MS)
         is_in_range = timeline.range.start_ms <= overdue_ms < timeline.range.end_ms

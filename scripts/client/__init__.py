@@ -13,6 +13,7 @@
 import sys
 
 from . import connection, search, summaries
+from .changes import Change, Changes
 from .client import Client
 from .comparisons import Comparison, Finding
 from .errors import Error, HintWarning, RefusedError, TruncatedWarning, UnavailableError
@@ -26,6 +27,8 @@ from .tables import Table
 
 __all__ = [
     "Bin",
+    "Change",
+    "Changes",
     "Client",
     "Comparison",
     "Counts",

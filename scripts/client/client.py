@@ -15,6 +15,7 @@ from urllib.parse import quote
 
 from . import alerts, erasures, tokens
 from .alerts import Duration
+from .changes import CHANGES_TIMEOUT_S, Changes
 from .comparisons import COMPARISON_TIMEOUT_S, FINDINGS, Comparison
 from .connection import BACKOFF, EVENTS, LINES, Connection, split_urls
 from .errors import BrokenStreamError, HintWarning, TruncatedWarning, UnavailableError
@@ -487,6 +488,10 @@ class Client:
             asked["new_since"] = time_parameters(new_since, "")["from"]
         return Patterns.of(self.find_patterns(asked | time_parameters(since, until)))
 
+    def changes(self, query: str = "", *, since: Time = "", until: Time = "", tz: str = "") -> Changes:
+        """What has changed, by default in the last hour. `tz` is the zone for the same hours of earlier days."""
+        return Changes.of(self.find_changes({"q": query, "tz": tz} | time_parameters(since, until)))
+
     def sources(self, query: str = "", *, since: Time = "", until: Time = "", top: int = SOURCES) -> Sources:
         """Each service with its files or containers, how their lines are read, and what would read them better."""
         return Sources.of(self.find_sources({"q": query, "top": str(top)} | time_parameters(since, until)))
@@ -517,6 +522,10 @@ class Client:
     def find_patterns(self, query: Parameters) -> dict[str, Any]:
         """As `patterns`, with the parameters and the JSON of `GET /v1/patterns`."""
         return self._connection.answer("GET", self._path("patterns", query), timeout_s=PATTERNS_TIMEOUT_S)[0]
+
+    def find_changes(self, query: Parameters) -> dict[str, Any]:
+        """As `changes`, with the parameters and the JSON of `GET /v1/changes`."""
+        return self._connection.answer("GET", self._path("changes", query), timeout_s=CHANGES_TIMEOUT_S)[0]
 
     def find_sources(self, query: Parameters) -> dict[str, Any]:
         """As `sources`, with the parameters and the JSON of `GET /v1/sources`."""

@@ -52,7 +52,7 @@ class Tools:
 
     def all(self) -> list[Callable[..., str]]:
         analyses: list[Callable[..., str]] = [self.fields, self.table, self.patterns, self.compare, self.sources]
-        return [self.search, self.context, *analyses, self.alerts]
+        return [self.search, self.context, *analyses, self.alerts, self.changes]
 
     def description(self, tool: Callable[..., str]) -> str:
         """What an agent reads about a tool."""
@@ -265,6 +265,35 @@ class Tools:
             left_out=["Not all messages or fields were examined; see `notes`."] if response["approximate"] else [],
         ).render()
 
+    def changes(
+        self,
+        *,
+        query: Query = "",
+        since: Annotated[str, Field(description="A little before the trouble: `2h` or a time. Empty: an hour.")] = "",
+        until: Until = "",
+        topic: Topic = "",
+        tz: Annotated[str, Field(description="The users' time zone, such as `Europe/Berlin`; UTC if empty.")] = "",
+    ) -> str:
+        """List what has changed in all services, in the order in which it began. Start an incident here, with no query.
+
+        Lines are `new`, `rose`, `fell`, `stopped` or `slower` than before and on earlier days. A `rare` line shortly
+        before them may be a trigger, or chance. Pass a row's `query` to `search`. No rows: nothing has changed.
+        """
+        selection = _selection(query, since, until, topic)
+        response = self._client.find_changes(selection | _given(tz=tz))
+        rows, omitted = response.pop("changes"), response.pop("left_out")
+        left_out = [f"Less important rows that are not listed: {omitted}."] if omitted else []
+        if response["approximate"]:
+            left_out.append("Not all messages were examined; see `notes`.")
+        return ToolResult(
+            name="changes",
+            items=[_change(row) for row in rows],
+            details=response,
+            link=self._link({"from": response["from"]} | selection | {"view": "changes"}),
+            advice="Narrow the query or the time range.",
+            left_out=left_out,
+        ).render()
+
     def sources(
         self, *, query: Query = "", since: Since = "", until: Until = "", topic: Topic = "", limit: Limit = 30
     ) -> str:
@@ -361,6 +390,12 @@ def _unsearched(search: Search, limit: int) -> list[str]:
 
 def _message(message: Json) -> Json:
     return _only(message, "id", "time", "topic", "msg", "fields")
+
+
+def _change(row: Json) -> Json:
+    also = [f"{other['finding']} in {other['service']}: {other['title']}" for other in row["also"]]
+    brief = _only(row, "began", "finding", "service", "title", "summary", "query", "example")
+    return brief | _given(also=also, more_also=row["more_also"])
 
 
 def _pattern(pattern: Json) -> Json:

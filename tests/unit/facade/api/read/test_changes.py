@@ -75,19 +75,19 @@ def slow_after(text, usual, slow):
 
 PAID = {"text": "paid"}
 STORIES = {
-    "a single new error": (lines("wiki", "disk 3 is full", [90], level="error"), ["new wiki: disk 3 is full"]),
+    "a single new error": (lines("wiki", "disk 3 is full", [90], level="error"), ["new: disk 3 is full"]),
     "a single harmless line": (lines("wiki", "theme changed", [90]), []),
     "errors fifteenfold": (
         lines("wiki", "page served", scattered(BEFORE, END, 30) + scattered(200, 400, 50), level="error"),
-        ["rose wiki: page served"],
+        ["rose: page served"],
     ),
     "the same incident again": (
         lines("wiki", "no backend", [*range(-500, -470), *range(100, 130)], level="error"),
-        ["rose wiki: no backend"],
+        ["rose: no backend"],
     ),
     "fewer errors": (lines("wiki", "no backend", range(BEFORE, 0, 20), level="error"), []),
     "a burst every five minutes": (lines("wiki", "retry", [*range(BEFORE, END, 300)] * 20, level="error"), []),
-    "a heartbeat ends": (lines("wiki", "synced", range(BEFORE, 300, 60)), ["stopped wiki: synced"]),
+    "a heartbeat ends": (lines("wiki", "synced", range(BEFORE, 300, 60)), ["stopped: synced"]),
     "a random pause": (lines("wiki", "synced", scattered(BEFORE, 300, 25)), []),
     "new users": (
         [line for n, name in enumerate(NAMES) for line in lines("wiki", f"login {name}", [BEFORE + 60 * n] * 5)],
@@ -96,31 +96,35 @@ STORIES = {
     "a scanner": ([line for name in NAMES for line in requests("wiki", f"GET /{name} 404", range(90, 95))], []),
     "an outage on all paths": (
         [line for n, name in enumerate(NAMES) for line in requests("wiki", f"GET /{name} 502", [90 + n])],
-        ["new wiki: requests with status 502"],
+        ["new: requests with status 502"],
     ),
     "one host is silent": (
         lines("api", "paid", range(BEFORE, END, 10), host="a") + lines("api", "paid", range(BEFORE, 200, 10), host="b"),
-        ["stopped api: all lines on b"],
+        ["stopped: all lines on b"],
     ),
     "a pod is replaced": (
         lines("api", "paid", range(200, END, 10), host="a") + lines("api", "paid", range(BEFORE, 200, 10), host="b"),
         [],
     ),
-    "slower by a number": (slow_after(PAID, {"took_ms": 20}, {"took_ms": 900}), ["slower api: paid"]),
-    "slower by a text": (slow_after(PAID, {"latency": "20ms"}, {"latency": "1.5s"}), ["slower api: paid"]),
+    "slower by a number": (slow_after(PAID, {"took_ms": 20}, {"took_ms": 900}), ["slower: paid"]),
+    "slower by a text": (slow_after(PAID, {"latency": "20ms"}, {"latency": "1.5s"}), ["slower: paid"]),
     "slower in the line": (
         slow_after({}, {"text": "paid in 20 ms"}, {"text": "paid in 900 ms"}),
-        ["slower api: paid in <*> ms"],
+        ["slower: paid in <*> ms"],
     ),
     "slower, but still quick": (slow_after(PAID, {"took_ms": 2}, {"took_ms": 30}), []),
 }
 
 
-@pytest.mark.parametrize("name", STORIES)
-def test_against_the_time_before(http, name):
-    records, expected = STORIES[name]
-    store(http, WIKI, records)
-    assert story(http) == expected
+@pytest.mark.parametrize("is_news", [True, False])
+def test_against_the_time_before(http, is_news):
+    """Each story plays in a service of its own."""
+    stories = {name: told for name, told in STORIES.items() if bool(told[1]) == is_news}
+    store(http, (line | {"service": name} for name, (records, _) in stories.items() for line in WIKI + records))
+    found = {name: [] for name in stories}
+    for row in answer(http)["changes"]:
+        found[row["service"]].append(f"{row['finding']}: {row['title']}")
+    assert found == {name: expected for name, (_, expected) in stories.items()}
 
 
 WORKDAYS = [3, 4, 5, 6, 7, 14]  # before a Monday

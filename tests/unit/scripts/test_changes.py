@@ -1,0 +1,45 @@
+"""The changes by the command, the client and the MCP tool, on a facade with nodes in memory."""
+
+import json
+
+import pytest
+
+from scripts.client import Client
+from scripts.mcp_server.tools import Tools
+from tests.support.changes import lines, moment, ndjson
+from tests.support.commands import threefold
+from tests.support.facade import MemorySystem
+from tests.support.servers import serving_http
+
+RANGE = {"since": moment(0), "until": moment(120)}
+FLAGS = ("--since", RANGE["since"], "--until", RANGE["until"])
+
+
+@pytest.fixture(scope="module")
+def url():
+    """The shop stalls, so the share of the steady wiki grows."""
+    records = lines("wiki", "page served", range(-300, 120, 10))
+    records += lines('sh"op\t[red]', "basket shown", [*range(-300, 0), *range(0, 120, 10)])
+    system = MemorySystem()
+    system.http().simulate_post("/v1/ingest", body=ndjson(records), content_type="application/x-ndjson")
+    with serving_http(system.http().app, scheduler=system.scheduler) as server:
+        yield f"http://{server.address}"
+
+
+def test_the_command_names_the_stalled_service_and_no_bystander(url):
+    _, row = (line.split("\t") for line in threefold("--url", url, "changes", *FLAGS).stdout.splitlines())
+    assert row[1:6] == ["fell", 'sh"op [red]', "all lines", "6 a minute, usually 60", "basket shown"]
+    assert threefold("--url", url, "changes", "wiki", *FLAGS).stdout == "nothing has changed\n"
+
+
+def test_compare_without_a_query_points_to_it(url):
+    assert "threefold changes" in threefold("--url", url, "compare", *FLAGS).stderr
+
+
+def test_the_client_and_the_tool_agree(url):
+    with Client(url) as client:
+        (change,) = client.changes(**RANGE).changes
+        assert len(list(client.read(change.query, since=change.since, until=change.until))) == change.messages == 12
+        result = json.loads(Tools(client).changes(**RANGE))
+    assert result["data"]["changes"][0]["query"] == change.query
+    assert "view=changes" in result["link"]
