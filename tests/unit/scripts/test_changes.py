@@ -3,6 +3,7 @@
 import json
 
 import pytest
+import urllib3
 
 from scripts.client import Client
 from scripts.mcp_server.tools import Tools
@@ -21,9 +22,12 @@ def url():
     records = lines("wiki", "page served", range(-300, 120, 10))
     records += lines('sh"op\t[red]', "basket shown", [*range(-300, 0), *range(0, 120, 10)])
     system = MemorySystem()
-    system.http().simulate_post("/v1/ingest", body=ndjson(records), content_type="application/x-ndjson")
     with serving_http(system.http().app, scheduler=system.scheduler) as server:
-        yield f"http://{server.address}"
+        address = f"http://{server.address}"
+        urllib3.request(
+            "POST", f"{address}/v1/ingest", body=ndjson(records), headers={"Content-Type": "application/x-ndjson"}
+        )
+        yield address
 
 
 def test_the_command_names_the_stalled_service_and_no_bystander(url):
