@@ -21,7 +21,7 @@ from common.query.text import composed
 from common.topics import shown_name
 from nodes.storage.index import PartIndex
 from nodes.storage.segments.arrow import levels
-from nodes.storage.segments.arrow.fields import FieldArrays, escape, offsets, split
+from nodes.storage.segments.arrow.fields import FieldArrays, escape, interleaved, narrowed, offsets, split
 from nodes.storage.segments.index.cubes import lack_fraction
 
 __all__ = [
@@ -29,14 +29,25 @@ __all__ = [
     "FieldArrays",  # fields in long form: equally long arrays `rows`, `names`, `values` and `is_text`
     "MessageBatch",
     "RecordChunk",
+    "Run",
     "ScanWindow",
     "columns_named",
     "escape",
+    "interleaved",
     "lack_fraction",
+    "narrowed",
     "offsets",
     "rows_by_code",
     "spellings_of",
 ]
+
+
+class Run(NamedTuple):
+    """A file of a large segment: the id that all its files share, its own name, and its rows, with hidden ones."""
+
+    set_id: str
+    name: str
+    length: int
 
 
 class Batch(ABC):
@@ -88,6 +99,19 @@ class Batch(ABC):
     def of_rows(self, _rows: range, /) -> "Batch":
         """Other rows of the same part. Only a batch with `file_rows` has them."""
         raise NotImplementedError
+
+    @property
+    def run(self) -> Run | None:
+        """The file that has these messages, if it is a run on the disk."""
+        return None
+
+    def has_dictionary(self, _name: str, /) -> bool:
+        """True if a field is stored with a dictionary, because its values repeat."""
+        return False
+
+    def encoded_fields(self, _names: Sequence[str], /) -> dict[str, pa.ChunkedArray]:
+        """Those of some fields that must be decoded from dictionaries, in one read. Each chunk has its own."""
+        return {}
 
     def as_stored(self) -> "Batch":
         """The same messages without what the stages of a query have changed."""

@@ -16,6 +16,7 @@ and values are passed in folded form. `segments/index/layout` documents the attr
 """
 
 import functools
+import hashlib
 import zlib
 from collections.abc import Callable, Collection, Hashable, Iterable
 from typing import Any, NamedTuple, TypeVar, cast
@@ -303,13 +304,13 @@ class PartIndex:
 
         return self._source.segments.decoded.get((self._source.name, (key, self.rows.start)), load)
 
-    def recall(self, question: bytes) -> Any:
+    def recall(self, question: bytes, *others: "PartIndex") -> Any:
         """What `remember` has kept for a question; None if it has nothing."""
-        return self._source.segments.results.recall(self._key_of(question))
+        return self._source.segments.results.recall(self._key_of(question, others))
 
-    def remember(self, question: bytes, result: object, size_bytes: int) -> None:
-        """Keep a result for later scans, if there is room. An erasure in this part discards it."""
-        self._source.segments.results.remember(self._key_of(question), result, size_bytes)
+    def remember(self, question: bytes, result: object, size_bytes: int, *others: "PartIndex") -> None:
+        """Keep the result for this part and some `others`, if there is room. An erasure in any of them discards it."""
+        self._source.segments.results.remember(self._key_of(question, others), result, size_bytes)
 
     # For the rest of storage
 
@@ -336,8 +337,13 @@ class PartIndex:
 
     # Internals
 
-    def _key_of(self, question: bytes) -> ResultKey:
-        return ResultKey(self._source.name, self.entry.first_id, self.entry.last_id, question)
+    def _key_of(self, question: bytes, others: Iterable["PartIndex"]) -> ResultKey:
+        first_id, last_id = self.entry.first_id, self.entry.last_id
+        for other in others:
+            first_id, last_id = min(first_id, other.entry.first_id), max(last_id, other.entry.last_id)
+            parts = f"{self.rows.start} {other._source.name} {other.rows.start}"
+            question = hashlib.sha256(question + parts.encode()).digest()
+        return ResultKey(self._source.name, first_id, last_id, question)
 
     def _has_filters(self, column: str) -> bool:
         """False if the filters of ids, numbers and addresses may lack what colours divide or surround."""

@@ -9,12 +9,12 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.formats.lines.matching import CompiledFormat
-from common.query import masking, tree
+from common.query import functions, masking, tree
 from common.query.arrow import columns
 from common.query.caveats import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
 from common.query.cost import TimeBudget
 from common.query.dimensions import PATTERN, is_field
-from common.query.expressions import Formula
+from common.query.expressions import Formula, Value
 from common.query.functions.base import CellFunction
 from common.query.labels import label_of
 from common.query.readability import lenient, unreadable_tests
@@ -75,6 +75,17 @@ class BatchRows(Rows):
         evaluator = self._evaluator_with_index if is_stored else self._evaluator
         return self._selected(evaluator.evaluate(condition, self.batch.mask))
 
+    def encoded_numbers(self, value: Value) -> pa.Array | None:
+        """Read a number or a quantity as a dictionary array; None if it has no useful dictionary, or needs a caveat."""
+        function = functions.scalars()[value.function or "number"]
+        texts = self.read(value.source) if function.reads_as else None
+        if not isinstance(texts, pa.DictionaryArray) or not 0 < len(texts.dictionary) <= len(texts):
+            return None
+        numbers = self.compute(function, texts.dictionary)
+        if numbers.null_count or columns.has_huge(numbers):
+            return None
+        return pa.DictionaryArray.from_arrays(texts.indices, numbers, safe=False)
+
     def positions(self, indices: pa.Array) -> pa.Array:
         """For some rows, texts of POSITION_CHARACTERS that ascend with the rows of the whole input."""
         return self.batch.ids().take(pc.indices_nonzero(self.batch.mask).take(indices))
@@ -116,6 +127,10 @@ class BatchRows(Rows):
     def constant(self, cell: str | float) -> pa.Array:
         cells = pa.repeat(cell, len(self))
         return cells if isinstance(cell, str) else columns.finite(cells)
+
+    @hook
+    def evaluate(self, formula: Formula, column: str, *, as_number: bool = False) -> pa.Array:
+        return super().evaluate(formula, column, as_number=as_number)
 
     @hook
     def compute_from_text(self, function: CellFunction) -> pa.Array:
@@ -182,13 +197,6 @@ class BatchRows(Rows):
             unmatched = pc.or_(batch.unmatched, self._mask_of(cells.is_null()))
             self.caveats.unmatched += unmatched.true_count - batch.unmatched.true_count
             batch.unmatched = unmatched
-
-    @hook
-    def _evaluated(
-        self, formula: Formula, column: str, readings: list[tuple[pa.Array, pa.Array]], *, as_number: bool
-    ) -> pa.Array:
-        """Overridden only as a hook."""
-        return super()._evaluated(formula, column, readings, as_number=as_number)
 
     def _are_texts(self, cells: pa.Array) -> bool:
         return bool(cells.type != pa.float64())

@@ -16,6 +16,7 @@ from common.query.functions.sum import Sum
 from common.query.reducers.distributions import Distribution
 from common.query.reducers.histograms import Histogram
 from common.query.reducers.summaries import REST, Summary, Tally
+from nodes.storage.batch import narrowed
 
 WAITING_NUMBERS = 100_000  # that are collected before the equal ones of each group are counted as points
 WAITING_POINTS = 40_000  # that are collected before they are merged
@@ -80,7 +81,7 @@ def rows_of(texts: pa.Array, groups: pa.Array | None) -> pa.RecordBatch:
     rows = {"number": numbers_of(compact(texts.dictionary_encode()))}
     if groups is not None:
         rows["group"] = groups.dictionary_encode()
-    return pa.record_batch(rows)
+    return pa.record_batch({name: narrowed(column) for name, column in rows.items()})
 
 
 class NumberTable:
@@ -149,8 +150,7 @@ class NumberTable:
                 _add_state(summary.numbers[state["group"]], state)
                 _add_state(everything, state)
 
-            # For the total below, all points form one group.
-            points = points.set_column(0, "group", pa.nulls(len(points), _GROUPS))
+            points = _as_one_group(points)  # for the total below
             self._sketched |= sketched
         else:
             _add_state(everything, {part: getattr(pc, _MERGES[part])(states[part]).as_py() for part in _parts(states)})
@@ -241,6 +241,16 @@ def _with_rest(table: pa.Table, listed: Collection[str]) -> pa.Table:
     indices = pc.index_in(names.dictionary, known).take(names.indices).fill_null(len(listed))
     groups = pa.DictionaryArray.from_arrays(indices, known, safe=False)
     return table.set_column(table.column_names.index("group"), "group", groups)
+
+
+def _as_one_group(points: pa.Table) -> pa.Table:
+    """Some ascending points without their groups. Equal ones are neighbours, so merging them needs no hashing."""
+    numbers, weights = points["point"], points["weight"]
+    if len(points) > FEW_POINTS:
+        equal = pc.run_end_encode(numbers.combine_chunks())
+        reached = pc.cumulative_sum(weights.combine_chunks()).take(pc.subtract(equal.run_ends, 1))
+        numbers, weights = equal.values, pc.coalesce(pc.pairwise_diff(reached), reached)
+    return pa.table([pa.nulls(len(numbers), _GROUPS), numbers, weights], names=_POINTS)
 
 
 def _reduced(points: pa.Table, sketched: set[str | None]) -> pa.Table:

@@ -205,7 +205,9 @@ def _as_numbers(state: pa.Array) -> pa.Array:
 def _codes(columns: Sequence[pa.Array]) -> pa.Array:
     """For each row of some dictionary arrays, a number whose digits are its indices. The highest digit means null."""
     if len(columns) == 1:
-        return columns[0].indices
+        indices = columns[0].indices
+        # Arrow counts bytes without hashing them.
+        return indices.cast(pa.uint8(), safe=False) if len(columns[0].dictionary) <= 2**8 else indices
     # Codes of 32 bits are counted and divided faster.
     kind = pa.int32() if math.prod(len(column.dictionary) + 1 for column in columns) < 2**31 else pa.int64()
     codes = None

@@ -148,6 +148,11 @@ class Scan:
         return not stages_of(self.reducer.request.search) and self.reducer.is_summarised(part)
 
     @hook
+    def units_of_work(self, batches: list[Batch]) -> list[Batch]:
+        """The batches of a window as `prepare` gets them."""
+        return batches
+
+    @hook
     def prepare(self, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]:
         """All the work of a ParallelReducer on a batch, in any thread. The result may come in several pieces."""
         unmatched: list[pa.Array] = []
@@ -248,7 +253,7 @@ class Scan:
         # Calling a task either waits for a thread, or does the work itself.
         tasks = deque[Callable[[], list[ScannedBatch]]]()
         threaded_rows = 0
-        for batch in window.batches:
+        for batch in self.units_of_work(list(window.batches)):
             batch.caches_texts = not pool  # No message is decoded afterwards, but a costly scan cuts row groups.
             task = partial(self.prepare, batch, reducer.limits.fork() if pool else reducer.limits)
             if pool and self._is_worth_a_thread(batch):

@@ -17,6 +17,7 @@ from common.query.functions.base import CellFunction
 from common.query.stages.extract import FirstMatch
 from nodes.query.evaluation.rows import BatchRows
 from nodes.query.hooks import shortcut_for
+from nodes.storage.batch import interleaved
 
 FEW_TEXTS = 256  # RE2 is faster for fewer texts, because it needs only one call.
 SAMPLE_SHARE = 8  # One in so many texts tells whether they repeat.
@@ -118,7 +119,6 @@ def _cut(texts: pa.Array, cuts: list[_Cut]) -> pa.Array:
 
 def _between(texts: pa.Array, starts: pa.Array, stops: pa.Array) -> pa.Array:
     """A slice of each text, given its positions in the buffer of all. Arrow's kernel has the same bounds for all."""
-    # Two positions become one little-endian number. Read as offsets, these mark each slice and the gap after it.
-    pairs = pc.add(pc.multiply(stops, pa.scalar(2**32, pa.int64())), starts)
-    with_gaps = pa.Array.from_buffers(pa.string(), 2 * len(texts) - 1, [None, pairs.buffers()[1], texts.buffers()[2]])
+    _, offsets = interleaved(starts, stops).buffers()  # These mark each slice and the gap after it.
+    with_gaps = pa.Array.from_buffers(pa.string(), 2 * len(texts) - 1, [None, offsets, texts.buffers()[2]])
     return with_gaps.take(pa.arange(0, len(with_gaps), 2))

@@ -23,7 +23,7 @@ from nodes.storage.batch import Batch
 MOST_SOURCES = 256  # Each costs a pass over all records, so with more it is faster to restore the lines.
 
 
-@shortcut_for(BatchRows._evaluated)
+@shortcut_for(BatchRows.evaluate)
 def _length_of_lines(rows: BatchRows, formula: Formula, *_: object, **__: object) -> pa.Array | None:
     if not (isinstance(formula, Value) and formula.function == "length" and (label := label_of(formula.source))):
         return None

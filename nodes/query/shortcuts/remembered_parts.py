@@ -10,6 +10,7 @@ it. A page needs the messages themselves, so only the numbers of its matching ro
 
 import hashlib
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from types import GenericAlias
 from typing import Any, NamedTuple
@@ -29,6 +30,7 @@ from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.resources.packing import PackedResult, packed
 from nodes.query.scan.loop import Scan, ScannedBatch
+from nodes.query.shortcuts.joined_parts import prepare_together
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 
@@ -143,6 +145,22 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
     return prepared + compute(range(start, rows.stop))
 
 
+@shortcut_for(prepare_together)
+def _prepare_together(scan: Scan, batches: Sequence[Batch], limits: ScanLimits) -> ScannedBatch | None:
+    """Joined parts have one result, which serves only the same parts."""
+    if not (question := _question_of(scan.reducer)):
+        return None
+    first, *others = (batch.index for batch in batches if batch.index)
+    if known := first.recall(question, *others):
+        result, doubts = known
+        _restore_doubts(scan.reducer, doubts)
+        return ScannedBatch(*result.unpacked())
+    scanned = without_shortcuts(prepare_together)(scan, batches, limits)
+    if result := _packed(scanned, MOST_BYTES * len(batches)):
+        first.remember(question, (result, _doubts_of(scan.reducer)), PIECE_BYTES + len(result.content), *others)
+    return scanned
+
+
 @shortcut_for(PageReducer.matching_rows)
 def _matching_rows(reducer: PageReducer, batch: Batch) -> pa.Array | None:
     question = _question_of(reducer)
@@ -199,7 +217,7 @@ def _add_piece(part: PartIndex, question: bytes, rows: range, scanned: ScannedBa
     """Remember a result, unless it overlaps an earlier one, as the moving edge of a range does."""
     if any(piece.rows.start < rows.stop and rows.start < piece.rows.stop for piece in _pieces_of(part, question)):
         return
-    result = packed(scanned, GenericAlias(tuple, (type(scanned.result), list[pa.Array])), MOST_BYTES)
+    result = _packed(scanned, MOST_BYTES)
     if not result:
         return
     new = _Piece(rows, result, doubts)
@@ -210,6 +228,10 @@ def _add_piece(part: PartIndex, question: bytes, rows: range, scanned: ScannedBa
     after = (piece for piece in earlier if piece.rows.start >= rows.stop)
     pieces = (*before, new, *after)
     part.remember(question, _Pieces(pieces), sum(PIECE_BYTES + len(piece.result.content) for piece in pieces))
+
+
+def _packed(scanned: ScannedBatch, most_bytes: int) -> PackedResult | None:
+    return packed(scanned, GenericAlias(tuple, (type(scanned.result), list[pa.Array])), most_bytes)
 
 
 def _doubts_of(reducer: Reducer[Any]) -> _Doubts:

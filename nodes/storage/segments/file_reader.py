@@ -12,11 +12,12 @@ import bisect
 import contextlib
 import heapq
 import itertools
+import sys
 import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property, lru_cache, partial
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import msgspec
 import pyarrow as pa
@@ -26,6 +27,7 @@ import pyarrow.parquet as pq
 from common import ids
 from common.errors import DamagedError, StoreError
 from nodes.storage.index import PartIndex
+from nodes.storage.segments.arrow.fields import narrowed
 from nodes.storage.segments.catalog import Segment, Span, is_intact
 from nodes.storage.segments.index.parts import parts_of
 from nodes.storage.segments.parquet import chunks, columns, field_columns, footers, images
@@ -62,7 +64,6 @@ TAIL_SHARES = (FOOTER_SHARE, INDEX_SHARE, 1 / 2, 1)
 TAIL_BYTES = 32_768  # Such a request fetches at least this much.
 
 _KEY_COLUMNS = ("key", "term", "arrived_ms")  # have their defaults in a record without a key
-_INDEX_TYPES = pa.uint8(), pa.uint16(), pa.uint32()
 _FOOTER = msgspec.json.Decoder(Footer)
 
 
@@ -254,14 +255,19 @@ class FileReader(Reader):
         cache = self._segments.columns if len(rows) <= RARE_ROWS else self._segments.decoded
         return cache.get((self.segment.name, tuple(rows)), load)
 
-    def rare_texts(self, rows: Sequence[int], read: Callable[[], pa.Array]) -> pa.Array:
-        """The texts of up to RARE_ROWS rows, from the cache or else from `read`."""
-
-        def load() -> tuple[pa.Array, int]:
-            texts = read()
-            return texts, texts.get_total_buffer_size() + 2 * OBJECT_BYTES
-
-        return self._segments.columns.get((self.segment.name, "texts", *rows), load)
+    def rare_texts(self, rows: Sequence[int]) -> pa.Array:
+        """The texts of up to RARE_ROWS ascending rows. Each is cached, because a page decodes its matches next."""
+        texts = {row: self._rare_text(row) for row in rows}
+        if missing := [row for row, text in texts.items() if text is None]:
+            by_group = dict(self._by_group(missing))
+            self.require(["msg"], list(by_group))  # in one round trip to the bucket
+            for group, within in by_group.items():
+                for row, text in zip(within, self._read_rows(group, within, ["msg"])[0].to_pylist(), strict=True):
+                    row_in_file = self.footer.starts[group] + row
+                    texts[row_in_file] = text
+                    size = sys.getsizeof(text) + OBJECT_BYTES
+                    self._segments.columns.put((self.segment.name, "text of", row_in_file), text, size)
+        return pa.array(texts.values(), pa.string())
 
     def records_in(self, rows: Sequence[int]) -> pa.RecordBatch:
         """At least one row as RECORDS. The result is not cached, so a long read does not evict its own row groups."""
@@ -288,7 +294,7 @@ class FileReader(Reader):
     def identities(self, rows: range) -> pa.RecordBatch:
         """The columns `row`, `id`, `origin`, `sequence`, `key` and `arrival` of the visible rows among `rows`."""
         groups = self.groups_of(rows)
-        table = self._read(groups, ["id", "origin", "sequence", "key", "arrival"]).combine_chunks()
+        table = self.table(groups, ["id", "origin", "sequence", "key", "arrival"]).combine_chunks()
         part = table.to_batches()[0].slice(rows.start - self.footer.starts[groups[0]], len(rows))
         return part.append_column("row", pa.arange(rows.start, rows.stop)).filter(self.mask()[rows.start : rows.stop])
 
@@ -303,25 +309,33 @@ class FileReader(Reader):
                 rows = self._read_group(group, {}, ["time", "level"])
                 yield rows.filter(self.mask()[start:stop]) if self.segment.mask else rows
 
+    def table(self, groups: Sequence[int], names: Sequence[str]) -> pa.Table:
+        """Some columns of some row groups, with hidden rows."""
+        tables = list(self._tables(groups, names))
+        return tables[0] if len(tables) == 1 else pa.concat_tables(tables)
+
     def column(self, name: str, groups: Sequence[int] | None = None) -> pa.Array:
         """A column of some row groups, by default of all, with hidden rows."""
         groups = range(len(self.footer.first_ids)) if groups is None else groups
-        arrays = self._read(groups, [name]).column(0)
-        return arrays.chunk(0) if arrays.num_chunks == 1 else arrays.combine_chunks()
+        arrays = self.table(groups, [name]).column(0)
+        if arrays.num_chunks == 1:
+            return arrays.chunk(0)
+        return arrays.unify_dictionaries().combine_chunks()  # Alone, the second step takes twice as long with nulls.
 
     def scanned_column(self, name: str, groups: Sequence[int]) -> pa.Array:
         """Like `column`. A dictionary-encoded one is cached, with the narrowest type of indices."""
         if name not in self.footer.dictionaries:
             return self.column(name, groups)
+        fresh = None
 
         def load() -> tuple[pa.Array, int]:
-            array = self.column(name, groups)
-            values = pa.concat_arrays([array.dictionary])  # without spare capacity
-            narrowest = next(kind for kind in _INDEX_TYPES if len(values) <= 2**kind.bit_width)
-            array = pa.DictionaryArray.from_arrays(array.indices.cast(narrowest, safe=False), values, safe=False)
+            nonlocal fresh
+            fresh = self.column(name, groups)
+            array = narrowed(fresh)
             return array, array.get_total_buffer_size() + 2 * OBJECT_BYTES
 
-        return self._segments.columns.get((self.segment.name, name, *groups), load)
+        cached = self._segments.columns.get((self.segment.name, name, *groups), load)
+        return cached if fresh is None else fresh  # Most callers would only widen the indices again.
 
     def texts(self, groups: Sequence[int], *, may_cache: bool = True) -> Iterator[pa.Array]:
         """The texts of each row group, decoded on demand. A few are cached, because a page decodes its matches next."""
@@ -523,9 +537,9 @@ class FileReader(Reader):
         """
         names = self.footer.fields
         if not (self._is_cached(group) or self._is_cached(("was read", group))):
-            rows = self._read_group(group, {"id": self._ids(group)})
+            rows = self._read_group(group, self._cached_cells(group, within), within=within)
             self._segments.decoded.put((self.segment.name, ("was read", group)), value=True, size=OBJECT_BYTES)
-            yield field_columns.decode(rows.take(pa.array(within, pa.int64())), names)
+            yield field_columns.decode(rows, names)
             return
 
         stretches = itertools.groupby(within, lambda row: row - row % STRETCH_ROWS)
@@ -559,7 +573,7 @@ class FileReader(Reader):
         """For each part with visible rows, its first row, and the origins and sequences of its ids below a bound."""
 
         def read(part: range) -> pa.RecordBatch:
-            return self._read(part, ["origin", "sequence"]).combine_chunks().to_batches()[0]
+            return self.table(part, ["origin", "sequence"]).combine_chunks().to_batches()[0]
 
         stop = self._first_row_from(bound)
         parts = [part for part in self.parts if self.rows_of(part).start < stop and self._shows_any(part)]
@@ -575,14 +589,31 @@ class FileReader(Reader):
     def _whole_group(self, group: int) -> pa.RecordBatch:
         return self._cached(group, lambda: self._read_group(group, {"id": self._ids(group)}))
 
-    def _read_group(self, group: int, known: dict[str, pa.Array], further: Sequence[str] = ()) -> pa.RecordBatch:
-        """Read one row group, with the columns that `field_columns.decode` needs and some `further` ones.
+    def _rare_text(self, row: int) -> str | None:
+        return cast("str | None", self._segments.columns.peek((self.segment.name, "text of", row)))
+
+    def _cached_cells(self, group: int, within: Sequence[int]) -> dict[str, pa.Array]:
+        """The ids and the texts of some rows of a row group, as far as finding these rows has left them in a cache."""
+        known = {}
+        for name in ("id", "msg"):
+            if (column := self._segments.decoded.peek((self.segment.name, (name, group)))) is not None:
+                known[name] = column.take(pa.array(within, pa.int64()))
+        if len(within) <= RARE_ROWS:
+            texts = [self._rare_text(self.footer.starts[group] + row) for row in within]
+            if None not in texts:
+                known["msg"] = pa.array(texts, pa.string())
+        return known
+
+    def _read_group(
+        self, group: int, known: dict[str, pa.Array], further: Sequence[str] = (), within: Sequence[int] = ()
+    ) -> pa.RecordBatch:
+        """Read a row group or some rows `within` it, with the columns for `field_columns.decode` and `further` ones.
 
         `known` has the columns that the caller already has, and is added to. Even an empty column takes time to read,
         so those that the footer shows to be empty are made here instead.
         """
-        length = self.footer.starts[group + 1] - self.footer.starts[group]
-        if self._is_cached(("msg", group)):
+        length = len(within) or self.footer.starts[group + 1] - self.footer.starts[group]
+        if not within and self._is_cached(("msg", group)):
             known["msg"] = next(self.texts([group]))
         for name in OPTIONAL_COLUMNS:
             has_only_defaults = name not in self._metadata.leaves or (name in _KEY_COLUMNS and not self.segment.keyed)
@@ -592,8 +623,22 @@ class FileReader(Reader):
             known["overflow"] = pa.nulls(length, columns.OVERFLOW_TYPE)
         fields = [FIELD + name for name in self.footer.fields]
         names = [*further, *UNCHANGED, *fields, "layout", "verbatim", "overflow"]
-        (rest,) = self._read([group], [name for name in names if name not in known]).combine_chunks().to_batches()
+        names = [name for name in names if name not in known]
+        table = self._read_rows(group, within, names) if within else self.table([group], names)
+        (rest,) = table.combine_chunks().to_batches()
         return pa.record_batch([*known.values(), *rest.columns], [*known, *rest.column_names])
+
+    def _read_rows(self, group: int, within: Sequence[int], names: Sequence[str]) -> pa.Table:
+        """Some columns of some ascending rows of a row group. Decoding stops after the last of these rows."""
+        part = self.part_of(group)
+        length = within[-1] + 1
+        with self._verified([group], names) as image:
+            parquet = self._open(image, part, names)
+            unread = parquet.iter_batches(length, [group - part.start], self._leaves(names), use_threads=False)
+            batches = [next(unread)]
+            while sum(map(len, batches)) < length:  # Arrow does not promise full batches.
+                batches.append(next(unread))
+        return pa.Table.from_batches(batches).take(pa.array(within, pa.int64()))
 
     def _is_cached(self, key: object) -> bool:
         return self._segments.decoded.peek((self.segment.name, key)) is not None
@@ -605,26 +650,29 @@ class FileReader(Reader):
 
         return self._segments.decoded.get((self.segment.name, key), load)
 
-    def _read(self, groups: Sequence[int], names: Sequence[str]) -> pa.Table:
-        tables = list(self._tables(groups, names))
-        return tables[0] if len(tables) == 1 else pa.concat_tables(tables)
-
     def _tables(self, groups: Sequence[int], names: Sequence[str], *, by_group: bool = False) -> Iterator[pa.Table]:
         """Some columns of some row groups, in a table for each part or for each row group."""
-        _, footer, leaves = self._metadata
-        encoded = [leaves[name][0] for name in names if name in footer.dictionaries]
-        numbers = [number for name in names for number in leaves[name]]
+        numbers = self._leaves(names)
         with self._verified(groups, names) as image:
-            file = pa.BufferReader(pa.py_buffer(image))
             for part, its_groups in itertools.groupby(groups, self.part_of):
-                parquet = pq.ParquetReader()
-                indices = [group - part.start for group in its_groups]  # A part's metadata count row groups from 0.
-                parquet.open(file, metadata=self._parquet(part), read_dictionary=encoded)
+                parquet = self._open(image, part, names)
+                indices = [group - part.start for group in its_groups]
                 if by_group:
                     for index in indices:
                         yield parquet.read_row_groups([index], column_indices=numbers, use_threads=False)
                 else:
                     yield parquet.read_row_groups(indices, column_indices=numbers, use_threads=False)
+
+    def _open(self, image: memoryview, part: range, names: Sequence[str]) -> pq.ParquetReader:
+        """A reader for some columns of a part. It counts the row groups of that part from 0."""
+        encoded = self._leaves(name for name in names if name in self.footer.dictionaries)
+        parquet = pq.ParquetReader()
+        parquet.open(pa.BufferReader(pa.py_buffer(image)), metadata=self._parquet(part), read_dictionary=encoded)
+        return parquet
+
+    def _leaves(self, names: Iterable[str]) -> list[int]:
+        """The numbers of the physical columns of some columns."""
+        return [leaf for name in names for leaf in self._metadata.leaves[name]]
 
     @contextlib.contextmanager
     def _verified(self, groups: Sequence[int], names: Sequence[str]) -> Iterator[memoryview]:
@@ -684,7 +732,7 @@ class FileReader(Reader):
 
     def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> dict[ByteRange, int]:
         """Map the byte range of each requested column chunk to its number among the chunks of the file."""
-        leaves = [leaf for name in names for leaf in self._metadata.leaves[name]]
+        leaves = self._leaves(names)
         numbers: dict[ByteRange, int] = {}
         for part, its_groups in itertools.groupby(groups, self.part_of):
             parquet = self._parquet(part)

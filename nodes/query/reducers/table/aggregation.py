@@ -7,6 +7,7 @@ results of the sides become states of the main grouping.
 """
 
 import functools
+import math
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
@@ -30,6 +31,7 @@ from nodes.query.resources import threads
 from nodes.query.resources.spill import Workspace, release_memory, release_spilled_pages
 
 MAIN = "main"
+NULLS_PER_GROUP = 200  # Leaving out so many nulls pays for one more row in a partial.
 
 Partials = dict[str, pa.Table]  # by the name of their grouping
 
@@ -114,6 +116,7 @@ class Aggregation:
         partials = Partials()
         states = State()
         picked = State()  # the values among which an aggregate picks by position
+        sparse = list[pa.Table]()  # further rows of the main partial
         masks: dict[Condition, pa.Array | None] = {EVERYTHING: None}
         for output in self._outputs:
             condition = output.aggregate.condition
@@ -125,7 +128,14 @@ class Aggregation:
                 partials[output.side] = self._side_partial(keys, values, output.side)
             if output.side or not isinstance(output.function, StateAggregate):
                 continue
-            state = output.named(output.function.add(values))
+            if _is_worth_grouping_apart(output, keys, values):
+                its_keys, numbers = _where_present(keys, values)
+                state = output.named(output.function.add(columns.plain(numbers)))
+                sparse.append(partial_of(its_keys, state, self._groupings[MAIN].merges))
+                continue
+            state = output.named(
+                output.function.add(columns.plain(values) if output.function.reads_numbers else values)
+            )
             if output.function.picks_row:
                 # `first` and `last` group the numbers of the rows instead of their values, which are looked up below.
                 picked |= state
@@ -137,6 +147,8 @@ class Aggregation:
             indices = main[part].combine_chunks()
             texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
             main = main.set_column(main.column_names.index(part), part, texts)
+        if sparse:
+            main = pa.concat_tables([main, *sparse], promote_options="default").combine_chunks()
         return partials | {MAIN: main}
 
     def counted_partials(self, keys: Sequence[pa.Array], counts: Callable[[Condition], pa.Array]) -> Partials:
@@ -198,7 +210,7 @@ class Aggregation:
             else:
                 cells = rows.read(dimension.value.source)
             if dimension in self._timed:
-                cells = self._starts_of(cells.cast(pa.int64()), rows).cast(pa.float64())
+                cells = self._starts_of(cells.cast(pa.int64()), rows).cast(pa.float64()).dictionary_encode()
             keys.append(cells)
         no_key = pa.nulls(len(rows), pa.dictionary(pa.int8(), pa.int8()))
         return dict(zip(self.keys, keys or [no_key], strict=True))
@@ -211,10 +223,7 @@ class Aggregation:
         return starts
 
     def _side_partial(self, keys: State, values: pa.Array, side: str) -> pa.Table:
-        if values.null_count:
-            rows = pc.indices_nonzero(values.is_valid())
-            keys = {name: key.take(rows) for name, key in keys.items()}
-            values = without_nulls(values, rows)
+        keys, values = _where_present(keys, values)
         if isinstance(self._groupings[side], ValueLists):
             return value_lists.partial_of(keys, values)
         return partial_of(keys | {"value": values}, {}, {})
@@ -321,9 +330,27 @@ def _values_of(output: _Output, rows: BatchRows, wanted: pa.Array | None) -> pa.
         return columns.true_or_null(len(rows), wanted)
     if not (value.function or output.function.reads_numbers):
         return columns.only(rows.read(value.source), wanted)
+    if output.function.reads_numbers and (numbers := rows.encoded_numbers(value)) is not None:
+        return columns.only(numbers, wanted)
     with rows.reporting_only(wanted):
         cells = rows.evaluate(value, output.aggregate.name, as_number=output.function.reads_numbers)
     return columns.only(cells, wanted)
+
+
+def _where_present(keys: State, values: pa.Array) -> tuple[State, pa.Array]:
+    """The keys and the values of the rows that have a value."""
+    if not values.null_count:
+        return keys, values
+    rows = pc.indices_nonzero(values.is_valid())
+    return {name: key.take(rows) for name, key in keys.items()}, without_nulls(values, rows)
+
+
+def _is_worth_grouping_apart(output: _Output, keys: State, values: pa.Array) -> bool:
+    """True for numbers that most rows lack, in few groups. Arrow is several times slower on numbers between nulls."""
+    if output.function.picks_row or not output.function.reads_numbers:
+        return False
+    most_groups = math.prod(len(getattr(key, "dictionary", key)) + 1 for key in keys.values())
+    return bool(max(len(values) / 2, NULLS_PER_GROUP * most_groups) < values.null_count < len(values))
 
 
 def _result_of(output: _Output, groups: pa.Table, finishing: Finishing) -> pa.Array:

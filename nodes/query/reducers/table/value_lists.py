@@ -19,6 +19,7 @@ from nodes.query.resources.spill import Workspace
 
 NUMBER_BYTES = 16  # the size of a number with its weight
 PIECE_SHARE = 1 / 16  # A merge unpacks about this share of `QueryMemory.merged_bytes` at once.
+SLOTS_PER_CODE = 8  # Integers are sorted without comparisons if their range is at most this multiple of their number.
 
 
 class ValueLists(Grouping):
@@ -80,30 +81,26 @@ class ValueLists(Grouping):
 
         groups, examples = _numbered(rows.select(self.keys).columns)
         values = rows["values"].flatten()
+        weights = rows["weights"].flatten()
         group_of_value = groups.take(pc.list_parent_indices(rows["values"]))
-        points = pa.table({"group": group_of_value, "value": values, "weight": rows["weights"].flatten()})
         is_huge = pc.is_in(groups.take(examples), groups.filter(rows["is_huge"]))
         if self.is_sketched or is_huge.true_count:
             is_merged = pc.or_(is_huge, self.is_sketched).take(group_of_value)
-            points = points.append_column("bucket", pc.if_else(is_merged, sketch.buckets_of(values), values))
+            buckets = pc.if_else(is_merged, sketch.buckets_of(values), values)
+            points = pa.table({"group": group_of_value, "bucket": buckets, "value": values, "weight": weights})
             points = grouped(points, ["group", "bucket"], {"value": "max", "weight": "sum"})
-        else:
-            points = grouped(points, ["group", "value"], {"weight": "sum"})
-        lists = _as_lists({key: rows[key].take(examples) for key in self.keys}, points, is_huge)
+            group_of_value, values, weights = (points[name].combine_chunks() for name in ("group", "value", "weight"))
+        keys = {key: rows[key].take(examples) for key in self.keys}
+        lists = pa.table(keys | _as_lists(len(examples), group_of_value, values, weights) | {"is_huge": is_huge})
         return pa.concat_tables([pa.Table.from_batches([finished]), lists]) if len(finished) else lists
 
 
 def partial_of(keys: Mapping[str, pa.Array], values: pa.Array) -> pa.Table:
     """The partial of some rows. There must be at least one row, and no value may be null."""
     groups, examples = _numbered(keys.values())
-    encoded = columns.plain(values).dictionary_encode()
-    # A group and a value become one integer, which Arrow counts fastest.
-    base = pa.scalar(len(encoded.dictionary), pa.int64())
-    codes, weights = pc.add(pc.multiply(groups, base), encoded.indices).value_counts().flatten()
-    values = encoded.dictionary.take(pc.remainder(codes, base))
-    points = pa.table({"group": pc.divide(codes, base), "value": values, "weight": weights})
     group_keys = {name: columns.plain(key.take(examples)) for name, key in keys.items()}
-    return _as_lists(group_keys, points, is_huge=pa.repeat(value=False, size=len(examples)))
+    is_huge = columns.constant(len(examples), value=False)
+    return pa.table(group_keys | _as_lists(len(examples), groups, values) | {"is_huge": is_huge})
 
 
 def _numbered(keys: Iterable[pa.Array]) -> tuple[pa.Array, pa.Array]:
@@ -112,18 +109,49 @@ def _numbered(keys: Iterable[pa.Array]) -> tuple[pa.Array, pa.Array]:
     for key in keys:
         encoded = key.dictionary_encode()
         size = len(encoded.dictionary)
-        codes = encoded.indices.cast(pa.int64()).fill_null(size)
+        codes = encoded.indices
+        if codes.null_count:
+            codes = codes.cast(pa.int32()).fill_null(size)
         if groups is not None:
             codes = pc.add(pc.multiply(groups, pa.scalar(size + 1, pa.int64())), codes)
-        groups = codes.dictionary_encode().indices
-    return groups, pc.inverse_permutation(groups, max_index=pc.max(groups).as_py())
+        numbered = codes.dictionary_encode()
+        groups = numbered.indices
+    return groups, pc.inverse_permutation(groups, max_index=len(numbered.dictionary) - 1)
 
 
-def _as_lists(keys: Mapping[str, pa.Array], points: pa.Table, is_huge: pa.Array) -> pa.Table:
-    """A partial, given a row for each `group` and `value` with its `weight`. A group is an index into the keys."""
-    points = points.combine_chunks()
-    sortable, order = columns.sortable(points, [SortKey("group"), SortKey("value")])
-    (rows,) = points.take(pc.sort_indices(sortable.combine_chunks(), order)).to_batches()
-    offsets = pa.concat_arrays([pa.array([0], pa.int32()), pc.run_end_encode(rows["group"]).run_ends])
-    values, weights = (pa.ListArray.from_arrays(offsets, rows[name]) for name in ("value", "weight"))
-    return pa.table({**keys, "values": values, "weights": weights, "is_huge": is_huge})
+def _as_lists(count: int, groups: pa.Array, values: pa.Array, weights: pa.Array | None = None) -> dict[str, pa.Array]:
+    """The columns `values` and `weights` of `count` groups, given the group of each value. The default weight is 1."""
+    # A group and the rank of a value become one integer, which Arrow counts and sorts fastest.
+    distinct, ranks = _ranked(values)
+    base = len(distinct)
+    code_count = count * base
+    kind = pa.int32() if code_count < 2**31 else pa.int64()
+    codes = pc.add(pc.multiply(groups, pa.scalar(base, kind)), ranks)
+    if weights is None:
+        codes, weights = codes.value_counts().flatten()
+    else:
+        totals = grouped(pa.table({"code": codes, "weight": weights}), ["code"], {"weight": "sum"})
+        codes, weights = (column.combine_chunks() for column in totals.columns)
+
+    if code_count <= SLOTS_PER_CODE * len(codes):  # Each code has a slot of its own, so no two are compared.
+        order = pc.inverse_permutation(codes, max_index=code_count - 1).drop_null()
+    else:
+        order = pc.array_sort_indices(codes)
+    codes = codes.take(order)
+    offsets = pc.search_sorted(codes, pa.arange(0, code_count + 1, base).cast(kind)).cast(pa.int32())
+    return {
+        "values": pa.ListArray.from_arrays(offsets, distinct.take(pc.remainder(codes, pa.scalar(base, kind)))),
+        "weights": pa.ListArray.from_arrays(offsets, weights.take(order)),
+    }
+
+
+def _ranked(values: pa.Array) -> tuple[pa.Array, pa.Array]:
+    """The different values in the order of cells, and the index of each value among them."""
+    encoded = columns.compact(values.dictionary_encode())
+    cells = encoded.dictionary
+    if cells.type == pa.string():
+        order = pc.sort_indices(*columns.sortable(pa.table({"text": cells}), [SortKey("text")]))
+    else:
+        order = pc.array_sort_indices(cells)
+    ascending = cells.take(order).dictionary_encode()  # A dictionary may have duplicates, as from "1" and "1.0".
+    return ascending.dictionary, pc.scatter(ascending.indices, order.view(pa.int64())).take(encoded.indices)

@@ -23,6 +23,7 @@ _CHARACTER = r'[^"\\\x00-\x1f]'
 _ESCAPE = r'\\(["\\bfnrt]|u00(0[0-7bef]|1[0-9a-f]))'  # only those that `canonical` writes
 _MEMBER = rf'^{_CHARACTER}*":("({_CHARACTER}|{_ESCAPE})*"|-?[0-9][0-9.e+-]*|true|false)$'  # without its first quote
 
+_INDEX_TYPES = pa.uint8(), pa.uint16(), pa.uint32()
 _FIRST_OFFSET = pa.array([0], pa.int32())
 
 # The punctuation of `join`, which explains the states. `_AROUND_NAMES` is indexed by 2 * state + is_text, and `_ENDS`
@@ -140,7 +141,7 @@ def join(members: FieldArrays, count: int) -> pa.Array:
     head_indices = pc.add(head_starts.take(head_kinds), members.names.indices)
 
     # One `take` lays all pieces end to end. With fewer offsets, the same bytes are one text for each message.
-    _, piece_offsets, data = pieces.take(_interleaved(head_indices, members.values.indices)).buffers()
+    _, piece_offsets, data = pieces.take(interleaved(head_indices, members.values.indices)).buffers()
     piece_offsets = pa.Array.from_buffers(pa.int32(), 2 * len(is_text) + 1, [None, piece_offsets])
     field_offsets = offsets(members.rows, count)
     text_offsets = piece_offsets.take(pc.add(field_offsets, field_offsets))
@@ -158,7 +159,14 @@ def offsets(rows: pa.Array, count: int) -> pa.Array:
     return pc.fill_null_forward(pa.concat_arrays([_FIRST_OFFSET, ends]))  # an empty list ends where the last one did
 
 
-def _interleaved(even: pa.Array, odd: pa.Array) -> pa.Array:
+def narrowed(column: pa.Array) -> pa.Array:
+    """A dictionary array with the narrowest type of indices, for a cache."""
+    values = pa.concat_arrays([column.dictionary])  # without spare capacity
+    narrowest = next(kind for kind in _INDEX_TYPES if len(values) <= 2**kind.bit_width)
+    return pa.DictionaryArray.from_arrays(column.indices.cast(narrowest, safe=False), values, safe=False)
+
+
+def interleaved(even: pa.Array, odd: pa.Array) -> pa.Array:
     """Alternate the elements of two arrays of indices. Each pair is computed as one little-endian 64-bit number."""
     pairs = pc.add(even, pc.multiply(odd, pa.scalar(2**32, pa.int64())))
     return pa.Array.from_buffers(pa.int32(), 2 * len(pairs), [None, pairs.buffers()[1]])

@@ -17,7 +17,7 @@ from common.query.arrow.columns import widened
 from common.query.level_fields import is_read
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
-from nodes.storage.batch import Batch, rows_by_code
+from nodes.storage.batch import Batch, Run, rows_by_code
 from nodes.storage.index import PartIndex
 from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.fields import FieldArrays
@@ -63,6 +63,22 @@ class FileBatch(Batch):
             return values[0]
         return None
 
+    @property
+    def run(self) -> Run | None:
+        segment = self.reader.segment
+        return Run(segment.run_set, segment.name, segment.length) if segment.run_set and self.reader.is_local else None
+
+    def has_dictionary(self, name: str, /) -> bool:
+        return name in self.columns and FIELD + name in self.reader.footer.dictionaries
+
+    def encoded_fields(self, names: Sequence[str], /) -> dict[str, pa.ChunkedArray]:
+        names = [name for name in names if self.has_dictionary(name) and self.constant(name) is None]
+        if not names:
+            return {}
+        groups = self.groups
+        table = self.reader.table(groups, [FIELD + name for name in names])
+        return {name: self._visible(table[FIELD + name], self.reader.footer.starts[groups[0]]) for name in names}
+
     def of_rows(self, rows: range, /) -> "FileBatch":
         if rows == self._rows:
             return self
@@ -98,10 +114,11 @@ class FileBatch(Batch):
 
     def texts_where(self, mask: pa.Array) -> pa.Array:
         """Reads only the row groups that have such texts."""
-        if not 0 < mask.true_count <= RARE_ROWS:
-            return self._read_texts(mask)
-        rows = self._in_file(pc.indices_nonzero(mask).to_pylist())
-        return self.reader.rare_texts(rows, lambda: self._read_texts(mask))
+        has_decoded_texts = "msg" in self._arrays or self._texts
+        if 0 < mask.true_count <= RARE_ROWS and not has_decoded_texts and self._has_whole_groups():
+            return self.reader.rare_texts(self._in_file(pc.indices_nonzero(mask).to_pylist()))
+        chunks = self.text_chunks(mask, keep=False)
+        return pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
 
     def text_chunks(self, mask: pa.Array, *, keep: bool) -> Iterator[tuple[pa.Array, pa.Array | None]]:
         """Decodes one row group at a time, so that its texts are still in the processor's cache when they are used."""
@@ -247,9 +264,9 @@ class FileBatch(Batch):
         self._arrays[name] = widened(self._stored_column(name))
         return self._arrays[name]
 
-    def _read_texts(self, mask: pa.Array) -> pa.Array:
-        chunks = self.text_chunks(mask, keep=False)
-        return pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
+    def _has_whole_groups(self) -> bool:
+        """False if another batch may have the rest of a row group, so that its texts should stay in the cache."""
+        return self.reader.rows_of(self.groups) == self._rows
 
     def _column_where(self, name: str, mask: pa.Array) -> pa.Array:
         reader = self.reader

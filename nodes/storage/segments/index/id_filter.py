@@ -9,6 +9,7 @@ A word that is as long as the longest value can begin only where a value does. S
 with all its 4 grams, and a column of such ids needs fewer bits for each.
 """
 
+import functools
 import re
 import zlib
 from collections.abc import Iterable
@@ -123,12 +124,22 @@ def keys_of_value(value: str) -> list[Alternatives]:
 
 def may_have(bits: bytes, required: Iterable[Alternatives]) -> bool:
     """False if a filter lacks some of what is required."""
+    return all(bits and _has_any(bits, alternatives) for alternatives in required)
 
-    def has(key: int) -> bool:
-        for multiplier in _MULTIPLIERS:
-            bit = (key * multiplier >> 32 & 0xFFFFFFFF) * 8 * len(bits) >> 32
+
+def _has_any(bits: bytes, alternatives: Alternatives) -> bool:
+    length = 8 * len(bits)
+    for keys in alternatives:
+        for hashed in _hashes(keys):
+            bit = hashed * length >> 32
             if not bits[bit >> 3] >> (bit & 7) & 1:
-                return False
-        return True
+                break
+        else:  # All bits are set.
+            return True
+    return False
 
-    return all(bits and any(all(map(has, keys)) for keys in alternatives) for alternatives in required)
+
+@functools.lru_cache(maxsize=2_048)
+def _hashes(keys: Keys) -> list[int]:
+    """The hashes of some keys, of 32 bits each. A search looks up the same ones in the filter of each part."""
+    return [key * multiplier >> 32 & 0xFFFFFFFF for key in keys for multiplier in _MULTIPLIERS]

@@ -107,6 +107,8 @@ def decode(rows: pa.RecordBatch, names: Sequence[str]) -> pa.RecordBatch:
 
 def as_json(rows: pa.RecordBatch, names: Sequence[str]) -> pa.Array:
     """The fields of each row as the JSON text that was stored."""
+    if len(rows) == 1 and not rows["overflow"][0].as_py():
+        return pa.array([_json_of_one(rows, names)], pa.string())
     layouts = rows["layout"].dictionary_encode()
     used_layouts = layouts.indices.unique()
     if len(used_layouts) > FEW_LAYOUTS or not len(rows) or len(rows["overflow"].flatten()):
@@ -225,6 +227,18 @@ def _renumbered(layout: pa.Array, old_names: Sequence[str], names: Sequence[str]
     _, offsets, data = layout.buffers()
     translated = pa.py_buffer(data.to_pybytes().translate(table))
     return pa.Array.from_buffers(pa.binary(), len(layout), [None, offsets, translated], offset=layout.offset)
+
+
+def _json_of_one(row: pa.RecordBatch, names: Sequence[str]) -> str:
+    """The JSON of a single row without overflow. Arrow's calls for each column would take ten times as long."""
+    if row["verbatim"][0].is_valid:
+        return str(row["verbatim"][0].as_py())
+    members = []
+    for code in row["layout"][0].as_py():
+        number, is_text = divmod(code, 2)
+        value = row[FIELD + names[number]][0].as_py()
+        members.append(f"{canonical(names[number])}:{canonical(value) if is_text else value}")
+    return "{" + ",".join(members) + "}" if members else ""
 
 
 def _joined_by_layout(rows: pa.RecordBatch, names: Sequence[str], layouts: pa.Array, used: pa.Array) -> pa.Array:

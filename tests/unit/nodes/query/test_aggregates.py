@@ -27,6 +27,7 @@ def test_statistics_equal_those_of_a_sorted_list(monkeypatch, waiting, exact_poi
     """With large, small and absent groups, values that are no numbers, and slices of longer columns."""
     monkeypatch.setattr(aggregates, "WAITING_NUMBERS", waiting)
     monkeypatch.setattr(aggregates, "WAITING_POINTS", waiting)
+    monkeypatch.setattr(aggregates, "FEW_POINTS", waiting)
     monkeypatch.setattr(sketch, "EXACT_POINTS", exact_points)
     rng, table, expected, summary = random.Random(1), aggregates.NumberTable(), defaultdict(list), Summary()
     skipped = 0

@@ -69,6 +69,39 @@ def test_each_group_lists_its_values_in_order_with_their_weights(workspace, valu
     assert not expected
 
 
+@pytest.mark.parametrize("groups", [2, 30])
+def test_the_lists_are_in_order_whether_or_not_the_groups_share_their_values(groups):
+    numbers = random.Random(1).sample(range(60), 60)
+    partial = value_lists.partial_of({"key": pa.array(n % groups for n in numbers)}, pa.array(numbers, pa.float64()))
+
+    lists = {row["key"]: row["values"] for row in partial.to_pylist()}
+    assert lists == {key: list(range(key, 60, groups)) for key in range(groups)}
+
+
+@pytest.mark.parametrize("odd", ["1.0", "-0", "2s", "slow", "1e999", "9007199254740993"])
+def test_a_dictionary_changes_no_statistic_and_no_caveat(odd, monkeypatch):
+    aggregates = "count(), p50(x), avg(x), stddev(x), max(seconds(x)), sum(x) if (host=a), sum(y), last(x)"
+    monkeypatch.setattr("nodes.query.reducers.table.aggregation.NULLS_PER_GROUP", 1)
+    (stats,) = parse_table(f"| stats {aggregates} by host").plan.stages
+    cells = {"host": [*"aabb", None, *"accccc"], "x": ["1", odd, "0", "1", "1", *[None] * 6], "y": ["7"] * 11}
+
+    def answer(kind):
+        aggregation = Aggregation(stats, Schema(), Timeframe(None, None, 0, None), Workspace(), None)
+        rows = TableRows({name: pa.array(texts, kind) for name, texts in cells.items()}, TimeBudget(math.inf))
+        aggregation.add(aggregation.partials(rows))
+        return aggregation.finish().sort_by("host").to_pylist(), rows.caveats
+
+    assert answer(pa.dictionary(pa.int32(), pa.string())) == answer(pa.string())
+
+
+def test_equal_values_of_a_dictionary_are_listed_once():
+    values = pa.DictionaryArray.from_arrays([0, 1, 2, 2], [5.0, 1.0, 5.0, 3.0])
+    (row,) = value_lists.partial_of({"key": pa.array([0] * 4)}, values).to_pylist()
+
+    assert row["values"] == [1, 5]
+    assert row["weights"] == [1, 3]
+
+
 def test_the_merges_of_many_groups_read_at_most_twice_the_rows_that_were_added(monkeypatch):
     for name, value in {"GROUPS": 60, "SHARDED_GROUPS": 5, "WAITING_ROWS": 9}.items():
         monkeypatch.setattr(grouping, name, value)

@@ -109,6 +109,25 @@ async def test_an_erased_value_leaves_the_cache_at_once_and_does_not_return(monk
     assert "user00" not in repr(entries)
 
 
+async def test_joined_runs_are_remembered_together_until_a_message_in_any_of_them_is_erased(searched):
+    messages = [message("a", ms=NOW_MS + n, service="ab"[n % 2], n=n // 8) for n in range(32)]
+    node = Node(indexed_rows=0, segment_rows=16, unmerged=0)
+    await node.add_sealed(messages)
+    await node.journal.engine.compactor.compact()
+    entries = node.journal.engine.segments.results._values
+    query = "| stats sum(n) by service"
+    await node.table(query)
+    searched.clear()
+
+    assert list((await node.table(query)).rows()) == [["a", 24], ["b", 24]]
+    assert not searched
+    assert len(entries) == 1
+
+    await node.remove(await node.journal.plan_erasure(messages[-1].id))  # It is beyond the ids of the first run.
+    assert not entries
+    assert list((await node.table(query)).rows()) == [["a", 24], ["b", 21]]
+
+
 def test_a_read_that_began_before_an_erasure_leaves_no_result_for_that_part():
     cache = ResultCache(CacheBudget())
     keys = [ResultKey("file", name, name, b"") for name in "abc"]

@@ -67,6 +67,8 @@ QUESTIONS = [
     ("/v1/patterns", {"q": "-full"}),
     ("/v1/table", {"q": "| stats count(), count() if (level=error) by service", "step": "1h"}),
     ("/v1/table", {"q": "| stats p50(took), first(n), distinct(n) by service"}),
+    ("/v1/table", {"q": "| stats count(), p50(took), sum(n) by service"}),
+    ("/v1/table", {"q": "n>2 | stats avg(n), max(absent) by @level, @service"}),
     ("/v1/table", {"q": "| stats count() by @error(kind), @error(message), @record(kind)"}),
     ("/v1/table", {"q": '| extract "from <ip> port" | stats count() by ip'}),
     ("/v1/table", {"q": "service=* | sort -n | limit 4 | fields n, msg"}),

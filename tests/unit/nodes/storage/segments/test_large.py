@@ -113,8 +113,10 @@ async def test_short_reads_decode_one_part(path, monkeypatch):
     """By id, by time and by sequence."""
     with sealing(path, LARGE) as journal:
         await fill(journal)
-    groups, read = set(), FileReader._read
-    monkeypatch.setattr(FileReader, "_read", lambda self, some, names: groups.update(some) or read(self, some, names))
+    groups, read = set(), FileReader._verified
+    monkeypatch.setattr(
+        FileReader, "_verified", lambda self, some, names: groups.update(some) or read(self, some, names)
+    )
     with sealing(path, LARGE) as journal:
         assert [ALL[45]] == bare(await journal.get([ALL[45].id]))
         assert ALL[42:45] == bare((await journal.read(ALL[41].id, 3)).entries)
