@@ -26,6 +26,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.formats.colours import ESCAPE, without_colours
+from common.query.arrow.columns import constant
 from common.query.level_fields import LEVELS, names_read, stated_by
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.query.text import folded
@@ -398,14 +399,10 @@ class PartIndex:
 
     def _shapes_containing(self, word: bytes) -> pa.Array:
         """Whether each shape in the dictionary of `text_shapes` contains a word."""
-
-        def search() -> pa.Array:
-            distinct = self.distinct_shapes()
-            if word in self._all_shapes()[TEXT_COLUMN]:
-                return pc.match_substring(distinct, word)
-            return pa.repeat(pa.scalar(value=False), len(distinct))
-
-        return self.derived(b"containing " + word, search)
+        distinct = self.distinct_shapes()
+        if word not in self._all_shapes()[TEXT_COLUMN]:
+            return constant(len(distinct), value=False)
+        return self.derived(b"containing " + word, lambda: pc.match_substring(distinct, word))
 
     def _ids(self, column: str) -> bytes | None:
         """The filter of the ids in a column; None if they are unknown."""

@@ -57,6 +57,7 @@ def correction(
         return None
     columns = (name for key in ("by", "group", "of") for name in str(parameters.get(key, "")).split(","))
     names = typed.names | {LEVEL_NAME if name == LEVEL else name for name in columns if name}
+    names -= {"service"}  # That one only selects the lines, so no format need be compiled for it.
     is_for_all_services = not (typed.services or lacks_field)
     if not names or (is_for_all_services and not (has_named_services and _level_tests(typed))):
         return None
