@@ -349,7 +349,8 @@ def _is_worth_grouping_apart(output: _Output, keys: State, values: pa.Array) -> 
     """True for numbers that most rows lack, in few groups. Arrow is several times slower on numbers between nulls."""
     if output.function.picks_row or not output.function.reads_numbers:
         return False
-    most_groups = math.prod(len(getattr(key, "dictionary", key)) + 1 for key in keys.values())
+    sizes = [len(key.dictionary if isinstance(key, pa.DictionaryArray) else key) + 1 for key in keys.values()]
+    most_groups = math.prod(sizes)
     return bool(max(len(values) / 2, NULLS_PER_GROUP * most_groups) < values.null_count < len(values))
 
 

@@ -19,6 +19,7 @@ from nodes.query.resources.spill import Workspace
 
 NUMBER_BYTES = 16  # the size of a number with its weight
 PIECE_SHARE = 1 / 16  # A merge unpacks about this share of `QueryMemory.merged_bytes` at once.
+SAMPLE_VALUES = 16_384  # So many values tell whether most of them differ.
 SLOTS_PER_CODE = 8  # Integers are sorted without comparisons if their range is at most this multiple of their number.
 
 
@@ -121,12 +122,27 @@ def _numbered(keys: Iterable[pa.Array]) -> tuple[pa.Array, pa.Array]:
 
 def _as_lists(count: int, groups: pa.Array, values: pa.Array, weights: pa.Array | None = None) -> dict[str, pa.Array]:
     """The columns `values` and `weights` of `count` groups, given the group of each value. The default weight is 1."""
+    sample = values[:SAMPLE_VALUES]
+    if values.type == pa.float64() and 2 * len(sample.unique()) > len(sample):  # Ranking them would save nothing.
+        weights = pa.repeat(1, len(values)) if weights is None else weights
+        points = pa.table({"group": groups, "value": values, "weight": weights})
+        (rows,) = grouped(points, ["group", "value"], {"weight": "sum"}).combine_chunks().to_batches()
+        groups, values, weights = rows.sort_by([("group", "ascending"), ("value", "ascending")]).columns
+    else:
+        groups, values, weights = _points_by_rank(count, groups, values, weights)
+    offsets = pc.search_sorted(groups, pa.arange(0, count + 1).cast(groups.type)).cast(pa.int32())
+    return {"values": pa.ListArray.from_arrays(offsets, values), "weights": pa.ListArray.from_arrays(offsets, weights)}
+
+
+def _points_by_rank(
+    count: int, groups: pa.Array, values: pa.Array, weights: pa.Array | None
+) -> tuple[pa.Array, pa.Array, pa.Array]:
+    """The group, the value and the total weight of each different pair of the first two, in ascending order."""
     # A group and the rank of a value become one integer, which Arrow counts and sorts fastest.
     distinct, ranks = _ranked(values)
-    base = len(distinct)
-    code_count = count * base
-    kind = pa.int32() if code_count < 2**31 else pa.int64()
-    codes = pc.add(pc.multiply(groups, pa.scalar(base, kind)), ranks)
+    code_count = count * len(distinct)
+    base = pa.scalar(len(distinct), pa.int32() if code_count < 2**31 else pa.int64())
+    codes = pc.add(pc.multiply(groups, base), ranks)
     if weights is None:
         codes, weights = codes.value_counts().flatten()
     else:
@@ -138,11 +154,7 @@ def _as_lists(count: int, groups: pa.Array, values: pa.Array, weights: pa.Array 
     else:
         order = pc.array_sort_indices(codes)
     codes = codes.take(order)
-    offsets = pc.search_sorted(codes, pa.arange(0, code_count + 1, base).cast(kind)).cast(pa.int32())
-    return {
-        "values": pa.ListArray.from_arrays(offsets, distinct.take(pc.remainder(codes, pa.scalar(base, kind)))),
-        "weights": pa.ListArray.from_arrays(offsets, weights.take(order)),
-    }
+    return pc.divide(codes, base), distinct.take(pc.remainder(codes, base)), weights.take(order)
 
 
 def _ranked(values: pa.Array) -> tuple[pa.Array, pa.Array]:

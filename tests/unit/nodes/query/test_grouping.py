@@ -69,9 +69,9 @@ def test_each_group_lists_its_values_in_order_with_their_weights(workspace, valu
     assert not expected
 
 
-@pytest.mark.parametrize("groups", [2, 30])
-def test_the_lists_are_in_order_whether_or_not_the_groups_share_their_values(groups):
-    numbers = random.Random(1).sample(range(60), 60)
+@pytest.mark.parametrize(("groups", "repeats"), [(2, 1), (2, 2), (30, 2)])
+def test_the_lists_are_in_order_whether_or_not_the_groups_share_their_values(groups, repeats):
+    numbers = random.Random(1).sample(range(60), 60) * repeats
     partial = value_lists.partial_of({"key": pa.array(n % groups for n in numbers)}, pa.array(numbers, pa.float64()))
 
     lists = {row["key"]: row["values"] for row in partial.to_pylist()}
