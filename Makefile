@@ -68,18 +68,15 @@ test-rest: $(TESTABLE)
 suite-quick: $(addprefix quick-part-,$(shell seq $(QUICK_PROCESSES)))
 
 # pytest takes 20 s to rewrite all assertions so that they show their values. So only failed tests run that way, a second
-# time, and the part fails whatever their result is then. CI rewrites at once, because its long suite needs that anyway.
+# time, and the part fails whatever their result is then.
+# On CI the first run prints the local variables, because a failure may not repeat.
 QUICK_PART = $(PYTEST) --suite quick --part $*/$(QUICK_PROCESSES) --costs 0 -o console_output_style=classic \
 	-o cache_dir=.pytest_cache/part-$* -p no:logging $(ONLY_OWN_FOLDERS) $(FOLDERS)
 # By default pytest ends by deleting the temporary folders of earlier runs, which takes minutes after the long suite.
 ONLY_OWN_FOLDERS := -o tmp_path_retention_policy=failed -o tmp_path_retention_count=100
 quick-part-%: $(CHECKABLE)
-ifdef CI
-	@$(QUICK_PART)
-else
-	@$(QUICK_PART) --cache-clear --assert=plain --tb=short || \
+	@$(QUICK_PART) --cache-clear --assert=plain --tb=short $(if $(CI),--showlocals) || \
 		{ test $$? = 1 && $(QUICK_PART) --last-failed --last-failed-no-failures none; false; }
-endif
 
 suite-rest: $(TESTABLE)
 	$(PYTEST) --suite rest --numprocesses $(PROCESSES) --costs 30
