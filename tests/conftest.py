@@ -26,6 +26,7 @@ from tests.support.selection.costs import Costs
 from tests.support.selection.groups import GroupScheduling, NetworkLock, engines_of, sort_key
 from tests.support.selection.requirements import MissingRequirements
 from tests.support.selection.rows import JoinedRows
+from tests.support.sqlite_speed import disable_memory_statistics
 
 # Tests whose processes count for `make coverage`. Measuring is slow, and the others show nothing new.
 MEASURED = (
@@ -42,6 +43,9 @@ MEASURED = (
 )
 
 gc.set_threshold(50_000, 20, 100)  # Python's defaults take a tenth of the simulator's time
+
+if not Coverage.current():  # It may have its database open.
+    disable_memory_statistics()
 
 # By default structlog highlights each traceback with its variables, which takes about a second.
 structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
@@ -95,6 +99,7 @@ def pytest_collection_modifyitems(config, items):
     """Leave out tests of another suite and those that this machine cannot run, and put the longest groups first."""
     if suite := config.getoption("suite"):
         mark_unsampled_as_slow(items)
+        suites.check_none_is_lost(items, config.rootpath)
         items[:] = [item for item in items if suites.suite_of(item) == suite]
     items[:] = missing.select(items)
     if hasattr(config, "workeroutput"):

@@ -1,7 +1,10 @@
 """The suites: `make test` runs `quick`, and `make test-all` adds `rest` beside `simulated`, and then `alone`."""
 
+import re
 import zlib
 from typing import NamedTuple
+
+import pytest
 
 NAMES = ("quick", "rest", "simulated", "alone")
 SIMULATED = "tests/simulation/"
@@ -12,6 +15,7 @@ QUICK = (
     WALK,
 )
 QUICK_NEEDS = {"node", "openssl"}  # Many machines have these programs, and they start at once.
+LONG_MARKS = re.compile(r"mark\.(slow|needs|sampled)|quick_only")  # A unit test leaves the quick suite only by these.
 
 
 class Part(NamedTuple):
@@ -40,7 +44,16 @@ def may_have_tests(suite, file, root):
     path = file.relative_to(root).as_posix()
     if suite == "quick":
         return path.startswith(QUICK)
-    return suite == _long_suite(path)
+    if suite != _long_suite(path):
+        return False
+    return not path.startswith("tests/unit/") or bool(LONG_MARKS.search(file.read_text()))
+
+
+def check_none_is_lost(items, root):
+    """Fail if a test belongs to a suite that would not import its file, as with a mark from another module."""
+    places = {(suite_of(item), item.path) for item in items}
+    if lost := [f"{file} ({suite})" for suite, file in sorted(places) if not may_have_tests(suite, file, root)]:
+        raise pytest.UsageError(f"name the mark in the file itself, or its suite skips the file: {', '.join(lost)}")
 
 
 def suite_of(item):
