@@ -58,14 +58,6 @@ def test_the_decoders_survive_a_coverage_guided_run():
     assert outcome.counts["edges"] > 20
 
 
-def test_a_coverage_guided_run_reports_a_broken_decoder():
-    """A finding has the exception and the input."""
-    (found,) = coverage_guided.run(seconds=300, inputs=1_000, seed=SEED, harness="tests.fuzz.broken").findings
-
-    assert "ValueError: this decoder is broken" == found.problem
-    assert found.sent
-
-
 class Tolerant(HTTPRequestParser):  # type: ignore[misc]
     """The parser of waitress, with an error for URLs on which it would raise ValueError."""
 

@@ -34,7 +34,7 @@ def main(seconds, seed):
     sys.exit(bool(outcome.findings))
 
 
-def run(*, seconds, seed, inputs=-1, harness=HARNESS):
+def run(*, seconds, seed, inputs=-1):
     """Run atheris on a corpus of valid frames, until `seconds` are over or it has tried `inputs` (-1: no limit)."""
     outcome = Outcome("coverage-guided", 0)
     with tempfile.TemporaryDirectory() as folder:
@@ -46,16 +46,16 @@ def run(*, seconds, seed, inputs=-1, harness=HARNESS):
             *(f"-max_total_time={seconds}", f"-seed={seed}", f"-max_len={LONGEST_BYTES}", f"-timeout={UNIT_S}"),
             *(f"-runs={inputs}", f"-artifact_prefix={folder}/found-", "-print_final_stats=1", str(initial)),
         )
-        ended = _atheris(harness, flags, seconds)
+        ended = _atheris(flags, seconds)
         _read(ended, sorted(Path(folder).glob("found-*")), outcome)
     return outcome.done()
 
 
-def _atheris(harness, flags, seconds):
+def _atheris(flags, seconds):
     """Run atheris without coverage measurement, because both instrument the same bytecode."""
     environ = {name: value for name, value in os.environ.items() if not name.startswith("COVERAGE_")}
     return subprocess.run(
-        [sys.executable, "-m", harness, *flags],
+        [sys.executable, "-m", HARNESS, *flags],
         cwd=ROOT,
         env=environ,
         capture_output=True,

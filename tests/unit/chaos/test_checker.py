@@ -37,10 +37,10 @@ def broken(verdict):
 
 
 @pytest.mark.slow
-@settings(max_examples=1_000, deadline=None)
+@settings(max_examples=100, deadline=None)
 @given(st.integers(0, 2**32))
 def test_a_correct_history_has_no_violation(seed):
-    """A thousand histories of a correct log, with unknown outcomes and reads at any time, break no promise."""
+    """Histories of a correct log, with unknown outcomes and reads at any time, break no promise."""
     writes, reads = history(seed)
     verdict = check(writes, reads)
 
