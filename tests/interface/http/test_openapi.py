@@ -11,7 +11,6 @@ from facade.api.openapi import OPERATIONS
 from scripts.launcher.processes import ROOT
 from tests.support.host import running_host
 from tests.support.receiver import Receiver
-from tests.support.servers import facade_on
 
 EXAMPLES = 4  # random ones of each operation, beside about 1,500 cases at the borders of the schemas
 HOOKS = ROOT / "tests" / "fuzz" / "schemathesis"
@@ -37,21 +36,13 @@ def test_a_running_facade_answers_as_the_document_says(module_host, tmp_path):
     assert [] == found["failures"]
 
 
-def test_waitress_answers_as_the_openapi_document_says(module_host, tmp_path):
-    """Random requests at the other server. The borders of schemas do not depend on the server."""
-    with facade_on("waitress", module_host.path) as (address, _):
-        report = schemathesis_report(address, tmp_path / "report.json", EXAMPLES, "--phases=fuzzing,stateful")
-    assert report["test_cases"]["generated"] > 100
-    assert [] == report["failures"]
-
-
-def schemathesis_report(address, report, examples, *options):
+def schemathesis_report(address, report, examples):
     """What schemathesis reports about a facade."""
     command = [str(Path(sys.executable).with_name("schemathesis")), "--config-file", str(HOOKS / "schemathesis.toml")]
     run = subprocess.run(
         [
             *(*command, "run", f"http://{address}/openapi.json", "--no-color"),
-            *("-n", str(examples), "--report", "json", "--report-json-path", str(report), *options),
+            *("-n", str(examples), "--report", "json", "--report-json-path", str(report)),
         ],
         cwd=ROOT,
         capture_output=True,

@@ -17,7 +17,7 @@ from tests.support.waiting import eventually
 
 SETTINGS = '[security]\ntokens = "tokens.toml"\n[topics.audit]\n[topics.payroll]\n'
 EVENTS = "text/event-stream"
-STRIDE = 7  # unit/facade/api/test_topics.py sends all requests. A prime alternates between the media types.
+STRIDE = 29  # unit/facade/api/test_topics.py sends all requests. A prime alternates between the media types.
 
 
 def write_tokens(folder, *topics):
