@@ -282,11 +282,11 @@ async def test_a_paused_uploader_cannot_list_an_object_that_was_swept(node, tmp_
 
 @pytest.mark.slow
 @pytest.mark.parametrize("cut", ["request", "transaction"])
-async def test_an_uploader_may_die_at_any_step(node, tmp_path, cut):
+async def test_an_uploader_may_die_at_any_step(memory_node, tmp_path, cut):
     """Of uploading, adopting, rewriting and sweeping: nothing is lost or doubled, and no orphan stays."""
     entries, sizes = ENTRIES[:8], TINY._replace(segment_rows=6)  # two segments, and two steps to replace the first
     for steps in itertools.count():
-        first, second = await filled(node, entries, sizes=sizes)
+        first, second = await filled(memory_node, entries, sizes=sizes)
         in_transaction, left = first.journal.engine.in_transaction, itertools.count(steps, -1)
 
         async def failing(work, in_transaction=in_transaction, left=left):
@@ -326,10 +326,10 @@ async def test_an_uploader_may_die_at_any_step(node, tmp_path, cut):
 
 
 @pytest.mark.slow
-async def test_archiving_resumes_after_a_kill_at_any_transaction_of_dropping_an_object(node, tmp_path):
+async def test_archiving_resumes_after_a_kill_at_any_transaction_of_dropping_an_object(memory_node, tmp_path):
     """Retention has emptied the object."""
     for steps in range(4):
-        first, second = await archived(node)
+        first, second = await archived(memory_node)
         await expire(first.journal, IDS[24])
         in_transaction, left = first.journal.engine.in_transaction, itertools.count(steps, -1)
 
