@@ -167,14 +167,14 @@ def test_page(stack, browser):
     page = browser.new_page()
     failures = errors_of(page)
     page.goto(url(stack.host, q="way=none"))
-    for way in WAYS:
-        search(page, errors(way))
-        expect(page.locator(".total b")).to_have_text(str(len(ERRORS)))
-        expect(texts(page).filter(has_text="http: panic serving")).to_have_count(1)
-        assert_are_the_errors(message["msg"] for message in commands.objects(downloaded(page, "NDJSON")))
+    way = "kubelet"  # It has the most fields. The page asks what `test_http` asks for every way.
+    search(page, errors(way))
+    expect(page.locator(".total b")).to_have_text(str(len(ERRORS)))
+    expect(texts(page).filter(has_text="http: panic serving")).to_have_count(1)
+    assert_are_the_errors(message["msg"] for message in commands.objects(downloaded(page, "NDJSON")))
 
-        search(page, f"{errors(way)} {TABLE}")
-        expect(page.locator(".grid td")).to_have_text([str(cell) for row in ROWS for cell in row])
+    search(page, f"{errors(way)} {TABLE}")
+    expect(page.locator(".grid td")).to_have_text([str(cell) for row in ROWS for cell in row])
     assert [] == failures
 
 

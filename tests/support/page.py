@@ -10,7 +10,6 @@ from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import expect, sync_playwright
 
 CHROMIUM = "chromium-headless-shell"  # that of Debian; a tab costs half the CPU time of one in the full browser
-WIDTHS = (390, 1_000, 1_280)  # in pixels, one for each layout
 OPTIONS = ["--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-dev-shm-usage"]
 
 expect.set_options(timeout=60_000)  # on a busy machine, a fenced node may be kept out for 16 s before it joins
@@ -86,14 +85,23 @@ def violations(page, *, only=None):
     )
 
 
+def assert_fits(page):
+    """Check that a view is not larger than the window."""
+    size = "({width: document.documentElement.scrollWidth, height: document.documentElement.scrollHeight})"
+    assert page.viewport_size == page.evaluate(size)
+
+
 def assert_accessible_and_fits(page):
     """Check a view in both colour schemes. It may not be larger than the window."""
-    size = "({width: document.documentElement.scrollWidth, height: document.documentElement.scrollHeight})"
     assert [] == violations(page)
-    assert page.viewport_size == page.evaluate(size)
+    assert_fits(page)
     page.emulate_media(color_scheme="dark")
     assert [] == violations(page, only=["color-contrast", "link-in-text-block"])
     page.emulate_media(color_scheme="light")
+
+
+# The check for each layout, by its width in pixels. A phone has all the style rules of the middle one.
+LAYOUT_CHECKS = {390: assert_accessible_and_fits, 1_000: assert_fits, 1_280: assert_accessible_and_fits}
 
 
 def search(page, query):

@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.support.clusters import another_facade
-from tests.support.page import CHROMIUM, WIDTHS, assert_accessible_and_fits, url, violations
+from tests.support.page import CHROMIUM, LAYOUT_CHECKS, url, violations
 
 SAFE = re.compile(r"^\s*safe")  # the number of warnings may follow, which depends on the machine
 
@@ -15,10 +15,10 @@ pytestmark = pytest.mark.needs(CHROMIUM)
 
 def test_the_view_of_a_safe_cluster_is_accessible_and_fits(strict_page, embedded_cluster):
     strict_page.goto(url(embedded_cluster, "/cluster"))
-    for width in WIDTHS:
+    for width, check in LAYOUT_CHECKS.items():
         strict_page.set_viewport_size({"width": width, "height": 800})
         expect(strict_page.locator(".banner.good")).to_contain_text("3/3 nodes ready, 3/3 in sync")
-        assert_accessible_and_fits(strict_page)
+        check(strict_page)
 
 
 def test_the_page_warns_of_a_facade_that_is_open_to_everybody(strict_page, embedded_cluster, tmp_path):

@@ -16,8 +16,7 @@ from facade.api.openapi import OPERATIONS
 from tests.support.host import running_host
 from tests.support.page import (
     CHROMIUM,
-    WIDTHS,
-    assert_accessible_and_fits,
+    LAYOUT_CHECKS,
     downloaded,
     get,
     line_of,
@@ -378,9 +377,10 @@ def test_everything_can_be_done_by_keyboard(strict_page, host):
     expect(strict_page.get_by_role("searchbox")).not_to_be_focused()
 
 
-@pytest.mark.parametrize("width", WIDTHS)
+@pytest.mark.parametrize("width", LAYOUT_CHECKS)
 def test_every_view_is_accessible_and_fits(page, host, width):
     """With levels, an open line, a range, keys, an id, and an error."""
+    check = LAYOUT_CHECKS[width]
     levels = ("error", "warn", "info", "debug")
     ids = post(host, *({"msg": "accessible", "fields": {"level": level}} for level in levels))
     page.set_viewport_size({"width": width, "height": 800})
@@ -390,16 +390,16 @@ def test_every_view_is_accessible_and_fits(page, host, width):
     expect(page.locator(".open")).to_be_visible()
     expect(page.locator("figure.bars")).to_be_visible()
     expect(page.get_by_label("From", exact=True)).to_be_focused()
-    assert_accessible_and_fits(page)
+    check(page)
     page.keyboard.press("Escape")
     page.get_by_role("button", name="Cancel").click()
     page.keyboard.press("?")
     expect(page.get_by_role("dialog", name="Keyboard shortcuts")).to_be_visible()
-    assert_accessible_and_fits(page)
+    check(page)
     for view, shown in (({"id": ids[0]}, ".details"), ({"q": "(a"}, ".wrong")):
         page.goto(url(host, **view))
         expect(page.locator(shown)).to_be_visible()
-        assert_accessible_and_fits(page)
+        check(page)
 
 
 def test_the_page_goes_on_after_its_facade_was_away(page, host):

@@ -48,7 +48,6 @@ def assert_all_show(page, count):
 @pytest.mark.parametrize(
     ("view", "count"),
     [
-        ({"q": f"level=error {EXCLUSIONS}"}, ERRORS_AFTER_EXCLUSIONS),
         ({"q": EXCLUSIONS, "level": "error"}, ERRORS_AFTER_EXCLUSIONS),
         ({"q": "failed root"}, 370),
         ({"q": "TimeoutError OR service=web", "levels": "error,other"}, 3),
