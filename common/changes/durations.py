@@ -12,25 +12,26 @@ from dataclasses import replace
 from statistics import median_low
 from typing import NamedTuple
 
-from common.changes.periods import Period, Timeline
+from common.changes.periods import SECOND_MS, Period, Timeline
 from common.changes.reading import MOST_GROUPS, Asking, CountsByGroup, LogReader
-from common.changes.rises import rise_of
+from common.changes.rises import all_lines_of, rise_of
 from common.changes.series import Deviation, LineSeries, Severity, Slowdown, added
 from common.changes.statistics import FEWEST_PARTS
 from common.changes.terms import query_of
-from common.protocol.messages import Surveyed
 from common.query import quantities
 from common.query.dimensions import RECORD_KIND
 from common.query.kinds import keys
+from common.query.reducers.summaries import Summary, most_common
 from common.query.syntax.quoting import quoted
 from common.regex import lazy_regex
 
-MOST_FIELDS = 5
+MOST_FIELDS = 10
 MOST_SUSPECTS = 6  # for each field
 STEP_FACTOR = 5  # A percentile needs more lines than a count, so its steps are longer.
 FEWEST_LINES = 3  # in a step with a percentile
 LEAST_FACTOR = 2  # The limit is this multiple of the usual peak.
 NOTICEABLE_S = 0.1
+HUNG_FACTOR = 10  # If a line exceeds the limit this far, two lines above it are a finding.
 
 _DIMENSIONS = f"@service, {RECORD_KIND}"
 # These are matched against the words of a field's name, such as "response time ms".
@@ -69,6 +70,10 @@ class _Measure(NamedTuple):
 _IN_TEXT = _Measure(
     "duration", stage='| regexp "[ =(](?P<duration>[0-9][0-9.]* ?(?:[mµu]?s|sec|seconds))(?:$|[ ,.)])" | '
 )
+# Many add nginx's `$request_time` after the browser, where no format gives it a name.
+_AFTER_BROWSER = _Measure(
+    "duration", has_unit=False, stage=r'agent=* | regexp "\" (?P<duration>[0-9]+[.][0-9]{3})(?:$| )" | '
+)
 
 
 class _Spread(NamedTuple):
@@ -80,9 +85,10 @@ class _Spread(NamedTuple):
 
 
 def slowdowns(reader: LogReader, timeline: Timeline) -> Asking[list[Deviation]]:
-    fields = list(_measures((yield from reader.fields(timeline.range))))[:MOST_FIELDS]
+    summaries = yield from reader.fields(timeline.range, lambda name: bool(_DURATION_NAME.search(_words_of(name))))
+    fields = list(_measures(summaries))[:MOST_FIELDS]
     findings: dict[tuple[str | None, str | None], Deviation] = {}
-    for measure in (*fields, _IN_TEXT):
+    for measure in (*fields, _AFTER_BROWSER, _IN_TEXT):
         suspects = yield from _suspects(reader, timeline, measure)
         suspects = {group: slowdown for group, slowdown in suspects.items() if group not in findings}
         for finding in (yield from _confirmed(reader, timeline, measure, suspects)):
@@ -90,17 +96,19 @@ def slowdowns(reader: LogReader, timeline: Timeline) -> Asking[list[Deviation]]:
     return list(findings.values())
 
 
-def _measures(survey: Surveyed) -> Iterator[_Measure]:
-    for name, summary in sorted(survey.fields, key=lambda field: -field[1].messages):
-        words = re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", " ", name).lower()
-        if not _DURATION_NAME.search(words):
-            continue
+def _words_of(name: str) -> str:
+    return re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", " ", name).lower()
+
+
+def _measures(fields: dict[str, Summary]) -> Iterator[_Measure]:
+    """The most frequent first. A field with both numbers and texts gives two measures."""
+    for name, summary in most_common(fields).items():
         field = name if re.fullmatch(r"[\w.]+", name) else quoted(name)
-        texts = [value for value, _ in summary.values if quantities.number(value) is None]
+        texts = [value for value in summary.values.counts if quantities.number(value) is None]
         if any(map(quantities.seconds, texts)):
             yield _Measure(field)
-        if not texts or len(texts) < len(summary.values):
-            unit_s = next((unit_s for ending, unit_s in _UNITS_S.items() if re.search(ending, words)), None)
+        if not texts or len(texts) < len(summary.values.counts):
+            unit_s = next((unit_s for ending, unit_s in _UNITS_S.items() if re.search(ending, _words_of(name))), None)
             yield _Measure(field, unit_s, has_unit=False)
 
 
@@ -162,8 +170,22 @@ def _confirmed(
         for period in (timeline.range, timeline.before, *timeline.days.values()):
             yield from reader.count(counts, period, "@service", query_of(series))
             series.steps = added(counts.values())
-            if not rise_of(series, timeline):
+            if not _finding(series, slowdown, timeline):
                 break  # Further history could only make it more usual.
-        if rise := rise_of(series, timeline):
-            findings.append(replace(rise, type="slower", slowdown=slowdown))
+        if finding := _finding(series, slowdown, timeline):
+            findings.append(finding)
     return findings
+
+
+def _finding(slow: LineSeries, slowdown: Slowdown, timeline: Timeline) -> Deviation | None:
+    rise = rise_of(slow, timeline)
+    have_hung = slowdown.worst >= HUNG_FACTOR * slowdown.limit and slow.total(timeline.range) > 1
+    if not rise and have_hung and not slow.total(*timeline.history):
+        rise = all_lines_of(slow, timeline.range)
+    if not rise:
+        return None
+    # A request is logged when it ends, so one that hung began much earlier.
+    worst_ms = int(slowdown.worst * (slowdown.unit_s or 0) * SECOND_MS)
+    began_ms = min(rise.began_ms, max(slow.last_ms_before(rise.end_ms) - worst_ms, timeline.range.start_ms))
+    doubt_ms = rise.doubt_ms + rise.began_ms - began_ms
+    return replace(rise, type="slower", slowdown=slowdown, began_ms=began_ms, doubt_ms=doubt_ms)

@@ -11,7 +11,8 @@ from common.changes.series import Deviation, LineSeries
 from common.changes.statistics import best_span, parts_of, surprise, window_sums
 
 LEAST_FACTOR = 2.5  # A fall is below the usual low by this factor.
-LEAST_SURPRISE = 12
+LEAST_SURPRISE = 13
+CHANCE_FACTOR = 1.5  # Chance puts a low this far below the typical number. Only bursts make it deeper.
 LOW_SHARE = 0.45  # A step with less than this share of its usual lines may belong to a fall.
 # A *heartbeat* has at least so many pauses, of which this share differ from their median by at most the jitter.
 FEWEST_PAUSES = 5
@@ -43,8 +44,9 @@ def fall_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
         gains = (
             LOW_SHARE * usual * length - count for usual, length, count in zip(expected, lengths, counts, strict=False)
         )
-        if (span := best_span(gains)) and (fall := _confirmed(series, timeline, counts, span, parts)):
-            fall.usual = max(fall.usual, sum(expected[step] * lengths[step] for step in span))
+        span = best_span(gains)
+        typical = sum(expected[step] * lengths[step] for step in span)
+        if span and (fall := _confirmed(series, timeline, span, typical, parts)):
             _date(fall, wanted, counts, span)
             falls.append(fall)
     return max(falls, key=lambda fall: fall.strength, default=None)
@@ -74,19 +76,20 @@ def _expectations(series: LineSeries, timeline: Timeline, parts: Sequence[Sequen
 
 
 def _confirmed(
-    series: LineSeries, timeline: Timeline, counts: Sequence[int], span: range, parts: Sequence[Sequence[int]]
+    series: LineSeries, timeline: Timeline, span: range, typical: float, parts: Sequence[Sequence[int]]
 ) -> Deviation | None:
-    """The fall in some steps, unless the history has such lows too."""
+    """The fall in some steps that have a `typical` number of lines, unless the history has such lows too."""
     wanted = timeline.range
     start_ms, end_ms = wanted.edges_ms[span.start], wanted.edges_ms[span.stop]
-    lines = sum(counts[span.start : span.stop])
+    lines = sum(series.counts(wanted)[span.start : span.stop])
     covered = (end_ms - start_ms) / (len(span) * wanted.step_ms)
     low_before = covered * median_low(min(window_sums(part, len(span))) for part in parts)
     pause_ms = None if lines else pause_ms_of(series, timeline.before)
     has_missed_beats = pause_ms is not None and end_ms - start_ms >= MISSED_BEATS * pause_ms
 
     def is_below(low: float) -> bool:
-        return LEAST_FACTOR * lines < low and (has_missed_beats or surprise(lines, low) >= LEAST_SURPRISE)
+        expected = max(low, min(typical, CHANCE_FACTOR * low))
+        return LEAST_FACTOR * lines < low and (has_missed_beats or surprise(lines, expected) >= LEAST_SURPRISE)
 
     # The long steps of earlier days hide a pause that is shorter than two of them.
     is_short = any(end_ms - start_ms < 2 * day.step_ms for day in timeline.days.values())
@@ -103,7 +106,7 @@ def _confirmed(
         start_ms,
         end_ms,
         lines,
-        usual=low,
+        usual=max(low, typical),
         began_ms=start_ms,
         example_ms=series.last_ms_before(start_ms),
         strength=surprise(lines, low),

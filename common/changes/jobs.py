@@ -51,7 +51,6 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
                 usual=series.total(*timeline.days.values()) / all_runs,
                 began_ms=median_low(times_ms.values()),
                 example_ms=series.last_ms_before(earliest_ms),
-                strength=len(times_ms),
                 is_missed_run=True,
             )
     return None

@@ -1,6 +1,7 @@
 """Finds the `rare` lines shortly before the other findings."""
 
 import math
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from common.changes.falls import pause_ms_of
@@ -15,49 +16,51 @@ SHORTEST_LEAD_MS = 5 * SECOND_MS  # Being closer than this says no more.
 MOST_STEPS = 4  # A rare kind has lines in at most so many steps of the range.
 MOST_BY_CHANCE = 0.1  # the chance that a known kind comes as close to a finding
 UNSEEN_STEPS = 0.3  # An unseen kind counts as if it had occurred this often.
+# The strength of a line is -log of that chance. It gains if it sounds like an action, and if its finding is important.
 ACTION_WEIGHT = 2.0
 IMPORTANCE_WEIGHT = 1.5
+MOST_WEAKER = 3.0  # A line is dropped if another one before the same finding is stronger by more.
 
 _ACTION = lazy_regex(
+    r"(?<!, 0 )"  # In "2 added, 0 removed", the word only names a number.
     r"\b(?:deploy|releas|roll|migrat|upgrad|install|re(?:load|start|config|nam|vok|mov)|config|chang|alter|drop|grant"
     r"|delet|truncat|lock|flush|disabl|enabl|paus|stop|shut|kill|terminat|signal|sig[a-z]{3,4}\b|rotat|ch(?:mod|own)"
     r"|permission|password|flag|set\b|updat|sudo|command)"
 )
 
 
-def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timeline: Timeline) -> Iterator[Deviation]:
-    """For each rare kind, its step that stands out most. `kinds` must lack those that are listed already."""
+def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timeline: Timeline) -> list[Deviation]:
+    """The rare lines that stand out most before each finding. `kinds` must lack those that are listed already."""
     history_ms = sum(period.length_ms for period in timeline.history)
-    for series in kinds:
-        if len(series.within(timeline.range).lines) > MOST_STEPS or pause_ms_of(series, timeline.before):
+    candidates = defaultdict[Deviation, list[Deviation]](list)  # by the finding that follows them
+    for series, first_ms, last_ms, lines in _steps_of_seldom(kinds, timeline):
+        followers = [row for row in findings if -SKEW_MS - row.doubt_ms <= row.began_ms - first_ms <= LEAD_MS]
+        if not followers or _is_routine(series, first_ms, timeline):
             continue
-        candidates = []
-        for period in (timeline.before, timeline.range):
-            for first_ms, last_ms, lines in zip(*series.within(period), strict=True):
-                followers = [row for row in findings if -SKEW_MS - row.doubt_ms <= row.began_ms - first_ms <= LEAD_MS]
-                if not followers or _is_routine(series, first_ms, timeline):
-                    continue
-                earlier = _occurrences_before(series, first_ms, lines)
-                for finding in followers:
-                    lead_ms = max(finding.began_ms - first_ms, SHORTEST_LEAD_MS)
-                    if earlier * lead_ms / history_ms > MOST_BY_CHANCE:
-                        continue
-                    strength = -math.log((earlier + UNSEEN_STEPS) * lead_ms / history_ms)
-                    strength += ACTION_WEIGHT * _is_action(series) + IMPORTANCE_WEIGHT * finding.is_important
-                    rare = Deviation(
-                        "rare",
-                        series,
-                        first_ms,
-                        last_ms + 1,
-                        lines,
-                        0,
-                        began_ms=first_ms,
-                        example_ms=first_ms,
-                        strength=strength,
-                    )
-                    candidates.append(rare)
-        if candidates:
-            yield max(candidates, key=lambda rare: rare.strength)
+        earlier = _occurrences_before(series, first_ms, lines)
+        for finding in followers:
+            closeness = max(finding.began_ms - first_ms, SHORTEST_LEAD_MS) / history_ms
+            if earlier * closeness <= MOST_BY_CHANCE:
+                strength = -math.log((earlier + UNSEEN_STEPS) * closeness)
+                strength += ACTION_WEIGHT * _is_action(series) + IMPORTANCE_WEIGHT * finding.is_important
+                rare = Deviation("rare", series, first_ms, last_ms + 1, lines, 0, first_ms, first_ms, strength)
+                candidates[finding].append(rare)
+
+    best: dict[LineSeries, Deviation] = {}
+    for rivals in candidates.values():
+        least = max(rare.strength for rare in rivals) - MOST_WEAKER
+        for rare in rivals:
+            if rare.strength >= max(least, best.get(rare.series, rare).strength):
+                best[rare.series] = rare
+    return list(best.values())
+
+
+def _steps_of_seldom(kinds: Iterable[LineSeries], timeline: Timeline) -> Iterator[tuple[LineSeries, int, int, int]]:
+    """Each active step of the kinds that have few in the range. A trigger may also lie just before the range."""
+    for series in kinds:
+        if len(series.within(timeline.range).lines) <= MOST_STEPS and not pause_ms_of(series, timeline.before):
+            for period in (timeline.before, timeline.range):
+                yield from ((series, *step) for step in zip(*series.within(period), strict=True))
 
 
 def _is_routine(series: LineSeries, time_ms: int, timeline: Timeline) -> bool:

@@ -1,6 +1,7 @@
 """The requests to the log. They are yielded, so that a facade and a messages node can each send them in their way."""
 
-from collections.abc import Generator, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Generator, Iterator
 from typing import Any, TypeVar, cast
 
 import msgspec
@@ -17,6 +18,7 @@ from common.query import parser
 from common.query.dimensions import RECORD_KEY, RECORD_KIND
 from common.query.expressions import Dimension, Value
 from common.query.plan import combined
+from common.query.reducers.summaries import Summary
 from common.query.reducers.templates import Paced
 from common.query.stages.stats import Stats
 
@@ -52,10 +54,18 @@ class LogReader:
         after, before = _bounds(time_ms, time_ms + 1)
         return (yield from _first(Read(after=after, before=before, limit=1, search=self._narrowed(query))))
 
-    def fields(self, period: Period) -> Asking[Surveyed]:
-        """The fields of as many of the newest messages as one reply covers."""
+    def fields(self, period: Period, is_wanted: Callable[[str], bool]) -> Asking[dict[str, Summary]]:
+        """The frequent values of some fields, by name."""
         after, before = _bounds(period.start_ms, period.end_ms)
-        return cast("Surveyed", (yield Survey(after=after, before=before, search=self._search)))
+        summaries = defaultdict[str, Summary](Summary)
+        while True:
+            reply: Surveyed = yield Survey(after=after, before=before, search=self._search)
+            for name, summary in reply.fields:
+                if is_wanted(name):
+                    summary.add_to(summaries[name])
+            if reply.next is None:
+                return summaries
+            before = reply.next
 
     def rows(self, period: Period, query: str, table: str) -> Asking[Iterator[list[Any]]]:
         """The rows of a table that begins with `stats`, about the matches of `query`. Kinds come as their keys."""

@@ -24,7 +24,9 @@ LISTED_OTHERS = 10
 
 # The time, the process id and the level at the start of a line or a pattern
 _PREFIX = lazy_regex(
-    r"(?i)^(?:[\[(]?(?:<\*>|\d[\d:.,/#+TZ-]*|utc|log|info|notice|warn(?:ing)?|error|[|-])[\])]?:? +)+(?=.*[a-z])"
+    r"(?i)^(?:\[(?:<\*>|\d)[^\]]*\]:? +"  # [14:52:55 INFO/main]
+    r"|[<\d][^\[]{0,30}\d:\d\d:\d\d\S* +|<<\*>><\*> "  # 17:M 01 Jan 2027 14:52:55, and syslog's header
+    r"|[\[(]?(?:<\*>|\d[\d:.,/#+TZ-]*|utc|log|info|notice|warn(?:ing)?|error|[|:*#-])[\])]?:? +)+(?=.*[a-z])"
 )
 _RATE_UNITS = {"a second": SECOND_MS, "a minute": MINUTE_MS, "an hour": HOUR_MS, "a day": DAY_MS}
 

@@ -80,11 +80,11 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
 
     # A step belongs to the rise if it is likelier at the high rate than at the low one.
     usual_in_step = _usual_in_step(series, timeline, parts)
-    low = min(max(usual_in_step, high / 10_000), high / 2)
+    low = min(max(usual_in_step, high / 100), high / 2)
     between = (high - low) / math.log(high / low)
     span = best_span(count - between for count in counts)
     start = span.start
-    while start and counts[start - 1] > low and surprise(counts[start - 1], low) > 3:  # noqa: PLR2004 (a chance of 5 %)
+    while start and counts[start - 1] > max(low, 1) and surprise(counts[start - 1], low) > 3:  # noqa: PLR2004 (a chance of 5 %)
         start -= 1  # It began more weakly.
 
     start_ms, end_ms = wanted.edges_ms[start], wanted.edges_ms[span.stop]
@@ -101,10 +101,16 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
         lines=sum(counts[start : span.stop]),
         usual=usual_in_step * (end_ms - start_ms) / wanted.step_ms,
         began_ms=began_ms,
-        doubt_ms=last_ms - began_ms if usual_in_step else 0,
+        doubt_ms=wanted.edges_ms[min(span.start + 2, span.stop)] - began_ms,  # A stray line may have preceded it.
         example_ms=last_ms,
-        strength=strength,
     )
+
+
+def all_lines_of(series: LineSeries, period: Period) -> Deviation:
+    """The finding that all lines of a series in a period are new."""
+    active = series.within(period)
+    first_ms, lines = active.firsts_ms[0], sum(active.lines)
+    return Deviation("new", series, first_ms, active.lasts_ms[-1] + 1, lines, 0, began_ms=first_ms, example_ms=first_ms)
 
 
 def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]], width: int) -> Iterator[float]:
@@ -112,7 +118,8 @@ def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequenc
     is_harmless = series.severity is Severity.HARMLESS
     peaks = [max(window_sums(part, width)) for part in parts]
     yield max(peaks) if is_harmless else median_low(peaks)
-    yield width * len(series.within(timeline.before).lines) / sum(map(len, parts))  # Most parts may have no line.
+    # Most parts may have no line by chance, and a short history may just have missed a further one.
+    yield width * (len(series.within(timeline.before).lines) + 1) / sum(map(len, parts))
 
     width_ms = width * timeline.range.step_ms
     if timeline.rest and is_harmless:
@@ -139,20 +146,13 @@ def _usual_in_step(series: LineSeries, timeline: Timeline, parts: Sequence[Seque
 
 def _new(series: LineSeries, timeline: Timeline, seldom_moments: int) -> Deviation | None:
     """The finding for an unseen kind, unless its service often has such kinds."""
-    wanted = timeline.range
-    active = series.within(wanted)
-    lines = series.total(wanted)
-    first_ms, end_ms = active.firsts_ms[0], active.lasts_ms[-1] + 1
+    new = all_lines_of(series, timeline.range)
     # This is the chance that lines at random times all lie in the range, and as close together as these.
-    all_ms = wanted.length_ms + sum(period.length_ms for period in timeline.history)
-    closeness = min(max(end_ms - first_ms, SECOND_MS) / all_ms, 1)
-    chance = wanted.length_ms / all_ms * lines * closeness ** (lines - 1)
-    if lines < FEWEST_NEW_LINES[series.severity] or seldom_moments * chance > MOST_BY_CHANCE[series.severity]:
-        return None
-    strength = surprise(lines, 2 * LEAST_PEAK)
-    return Deviation(
-        "new", series, first_ms, end_ms, lines, 0, began_ms=first_ms, example_ms=first_ms, strength=strength
-    )
+    all_ms = sum(period.length_ms for period in (timeline.range, *timeline.history))
+    closeness = min(max(new.end_ms - new.start_ms, SECOND_MS) / all_ms, 1)
+    chance = timeline.range.length_ms / all_ms * new.lines * closeness ** (new.lines - 1)
+    is_chance = seldom_moments * chance > MOST_BY_CHANCE[series.severity]
+    return None if is_chance or new.lines < FEWEST_NEW_LINES[series.severity] else new
 
 
 def _seldom_moments(service: ServiceSeries, timeline: Timeline) -> dict[Severity, int]:

@@ -13,7 +13,6 @@ MOST_ROWS = 15
 MOST_RARE_ROWS = 5
 COMPARED_ROWS = 200  # A finding can join only so many of the weightiest rows, which keeps the work linear.
 AT_ONCE_MS = 2 * SECOND_MS
-WEAKEST_RARE = 4.5  # A rare line is dropped if another one is stronger by this much.
 
 _request_of = lru_cache(4 * COMPARED_ROWS)(keys.request_of)
 
@@ -45,9 +44,9 @@ def fairly_ordered(rows: Sequence[Deviation]) -> list[Deviation]:
 
 def chosen(rows: Sequence[Deviation], rare_rows: Sequence[Deviation]) -> tuple[list[Deviation], int]:
     """The rows of an answer in the order of time, and the number of those left out. Both lists have the best first."""
-    telling = [row for row in rare_rows if row.strength >= rare_rows[0].strength - WEAKEST_RARE]
-    listed = [*telling[:MOST_RARE_ROWS], *rows][:MOST_ROWS]
-    return sorted(listed, key=lambda row: row.began_ms), len(rows) + len(telling) - len(listed)
+    listed = [*rare_rows[:MOST_RARE_ROWS], *rows][:MOST_ROWS]
+    listed.sort(key=lambda row: row.began_ms)
+    return listed, len(rows) + len(rare_rows) - len(listed)
 
 
 def _weight(finding: Deviation) -> tuple[float, ...]:

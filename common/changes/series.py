@@ -98,7 +98,7 @@ class Deviation:
         start_ms, end_ms: the span in which it has `lines`, where `usual` were expected.
         began_ms, doubt_ms: when it began, and by how much that may have been later.
         example_ms: the time of one of its lines.
-        strength: orders the findings of one type.
+        strength: how much a fall or a rare line stands out.
         is_missed_run: the lines are those of a job that has not run.
         others: the findings that share its row.
     """
@@ -111,7 +111,7 @@ class Deviation:
     usual: float
     began_ms: int
     example_ms: int
-    strength: float
+    strength: float = 0
     doubt_ms: int = 0
     is_missed_run: bool = False
     slowdown: Slowdown | None = None

@@ -112,6 +112,11 @@ STORIES = {
         slow_after({}, {"text": "paid in 20 ms"}, {"text": "paid in 900 ms"}),
         ["slower: paid in <*> ms"],
     ),
+    "two requests hang": (
+        lines("", '"curl" 0.020', range(BEFORE, END, 20), agent="curl")
+        + lines("", '"curl" 51.071', [90, 90], agent="curl"),
+        ['slower: "curl" <*>'],
+    ),
     "slower, but still quick": (slow_after(PAID, {"took_ms": 2}, {"took_ms": 30}), []),
 }
 
