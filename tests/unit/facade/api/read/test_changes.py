@@ -107,7 +107,7 @@ STORIES = {
         [],
     ),
     "slower by a number": (slow_after(PAID, {"took_ms": 20}, {"took_ms": 900}), ["slower: paid"]),
-    "slower by a text": (slow_after(PAID, {"latency": "20ms"}, {"latency": "1.5s"}), ["slower: paid"]),
+    "slower by a text": (slow_after({"text": "sent"}, {"latency": "20ms"}, {"latency": "1.5s"}), ["slower: sent"]),
     "slower in the line": (
         slow_after({}, {"text": "paid in 20 ms"}, {"text": "paid in 900 ms"}),
         ["slower: paid in <*> ms"],
