@@ -1,6 +1,9 @@
 """The stored form of an alert rule: `delay`, `for` and `new` are in an envelope around the tree of its search.
 
 An evaluator that does not know the envelope cannot ignore these options. It shows the tag in the error of the rule.
+
+The time and the zone of a digest are stored as two values that one field must both have. Release 0.6.0 keeps such a
+search, and finds no match for it. An unknown envelope would make its list of all rules fail.
 """
 
 from collections.abc import Iterable, Iterator
@@ -13,6 +16,7 @@ from common.client.objects import ObjectKind
 from common.protocol.alert_rules import Rule, RuleEntry
 
 _TAG = "delay, for and new need a release after 0.4.0"  # stored rules have this text
+_DIGEST_FIELD = "a digest needs a release after 0.6.0"  # and this one
 _NO_TREE = "null"
 
 
@@ -34,12 +38,16 @@ class StoredRules(ObjectKind[RuleEntry]):
     def encode(self, entry: RuleEntry) -> str:
         if entry.rule and _needs_envelope(entry.rule):
             entry = replace(entry, rule=_wrapped(entry.rule))
+        elif entry.rule and entry.rule.changes_at:
+            entry = replace(entry, rule=_wrapped_digest(entry.rule))
         return super().encode(entry)
 
     def decode(self, texts: Iterable[str]) -> Iterator[tuple[RuleEntry, str]]:
         for entry, text in super().decode(texts):
             if entry.rule and entry.rule.search.tree.startswith(f'["{_TAG}"'):
                 yield replace(entry, rule=_unwrapped(entry.rule)), text
+            elif entry.rule and _DIGEST_FIELD in dict(entry.rule.search.fields):
+                yield replace(entry, rule=_unwrapped_digest(entry.rule)), text
             else:
                 yield entry, text
 
@@ -59,3 +67,13 @@ def _unwrapped(rule: Rule) -> Rule:
     tree = bytes(envelope.tree).decode()
     search = rule.search._replace(tree="" if tree == _NO_TREE else tree)
     return replace(rule, search=search, delay_ms=envelope.delay_ms, for_ms=envelope.for_ms, new_ms=envelope.new_ms)
+
+
+def _wrapped_digest(rule: Rule) -> Rule:
+    fields = (_DIGEST_FIELD, rule.changes_at), (_DIGEST_FIELD, rule.tz), *rule.search.fields
+    return replace(rule, search=rule.search._replace(fields=fields), changes_at="", tz="")
+
+
+def _unwrapped_digest(rule: Rule) -> Rule:
+    (_, changes_at), (_, tz), *fields = rule.search.fields
+    return replace(rule, search=rule.search._replace(fields=tuple(fields)), changes_at=changes_at, tz=tz)

@@ -15,6 +15,7 @@ LATE_MS = 86_400_000  # a late record recounts its window if that has ended at m
 WATCH_LOOKBACK_MS = 35 * 86_400_000  # limit on how far a new absence rule reads back; enough for monthly jobs
 WATCH_GRACE_MS = 300_000  # a new absence rule reads this much more, and waits up to this long before it fires
 OVERDUE_LOOKBACK_MS = 7 * 86_400_000  # how far beyond its duration the last match of a stopped sender is looked for
+PAGERS = ("alertmanager", "pagerduty")  # the kinds of destinations that take no digest
 
 RuleName = Annotated[str, Meta(pattern=rf"^{RULE_NAME}\Z")]
 Group = tuple[str | None, ...]  # a value for each dimension of `Rule.by`; None where a message has none
@@ -29,11 +30,12 @@ class RuleKind(enum.StrEnum):
     ABSENT = "absent"  # when nothing has matched for some time
     COMPUTED = "computed"  # for each row that a table query gives for a window
     NEW = "new"  # once for each kind of message that has not occurred for some time
+    CHANGES = "changes"  # once a day, if something important has changed; its notification is a *digest*
 
     @property
     def has_state(self) -> bool:
         """True if a group fires until a later notification ends it. The other kinds report events."""
-        return self not in (RuleKind.ANY, RuleKind.NEW)
+        return self not in (RuleKind.ANY, RuleKind.NEW, RuleKind.CHANGES)
 
 
 class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -53,6 +55,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         new_ms: a kind of message is new if it has not occurred for this time.
         per_frame: the kind of an exception has its frame, and not the text around it.
         per_kind: its kinds are those of `@record(kind)`.
+        changes_at, tz: the time of day at which its digest is due, such as "08:00", and the zone of that time.
         delay_ms: how late records may arrive, for windows and absences; 0 if the evaluator is to learn that.
         for_ms: how long windows must fire before the rule does, and how long none must fire before it resolves.
         remind_ms: the time after which a group that still fires is reported again; 0 for never.
@@ -80,9 +83,13 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     new_ms: int = 0
     per_frame: bool = False
     per_kind: bool = False
+    changes_at: str = ""
+    tz: str = ""
 
     @property
     def kind(self) -> RuleKind:
+        if self.changes_at:
+            return RuleKind.CHANGES
         if self.new_ms:
             return RuleKind.NEW
         if self.window_ms:
@@ -103,7 +110,12 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def watched(self) -> tuple[object, ...]:
         """What decides which records it reads, and how it counts them."""
         windows = self.above, self.window_ms, self.step_ms, self.plan
-        return self.search, self.topics, self.by, self.kind, windows, self.new_ms, self.per_frame, self.per_kind
+        kinds = self.new_ms, self.per_frame, self.per_kind
+        return self.search, self.topics, self.by, self.kind, windows, kinds, self.changes_at, self.tz
+
+
+def pager_refusal(destination: str) -> str:
+    return f"{destination} is a pager, which takes no digest; notify a chat, an e-mail address or a webhook"
 
 
 def watched_since_ms(rule: Rule, start_ms: int) -> int:

@@ -14,6 +14,7 @@ from common.topics import Topics
 PATTERN, TEMPLATE, CAUSE = "pattern", "template", "cause"
 FRAME, ERROR_KIND = "frame", "error_kind"  # `@error(frame)` and `@error(kind)`; with `per_frame` or `per_kind`
 RECORD_KIND = "record_kind"  # `@record(kind)`, perhaps with `<*>`; only with `per_kind`
+DIGEST_NOTES = "digest_notes"  # the name of the value that every digest has; see `common.changes.digests`
 FLOOD_KINDS = 5  # more new kinds at once are one summary, at every destination
 LINES = 5  # limit on the messages that a notification shows
 RESTORE_MARKER = "restored"  # a file in the data folder, from a restore until its notices are queued
@@ -54,7 +55,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
         topics: those that the rule read when it gathered the matches; it may have other ones by now.
         group: the values of its dimensions; empty without any, and for the groups beyond the limit.
         count: the number of matches that it reports; for a threshold those of the window, and at its end those of the
-            whole burst.
+            whole burst. For a digest, it is the number of changes, listed or not.
         ids: of up to LINES of them.
         from_ms, to_ms: the range of the records' times that it is about, the end exclusive.
         sources: ids of messages that have the values of its group.
@@ -84,8 +85,14 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
     new_kinds: int = 0
 
     @property
+    def is_digest(self) -> bool:
+        return self.kind is RuleKind.ANY and any(name == DIGEST_NOTES for name, _ in self.values)
+
+    @property
     def shown_kind(self) -> RuleKind:
         """The condition of its rule, as receivers are told."""
+        if self.is_digest:
+            return RuleKind.CHANGES
         return RuleKind.NEW if self.new_kinds else self.kind
 
     def without_texts(self, erased: Container[str]) -> "Notification":

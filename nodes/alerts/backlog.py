@@ -62,6 +62,8 @@ class QueuedDelivery(Struct, eq=False):
     @property
     def summary_key(self) -> tuple[object, ...]:
         """Only deliveries with the same key share a summary."""
+        if self.delivery.notification.is_digest:
+            return (self.delivery.notification.id,)
         return self.max_batch, self.delivery.by, self.delivery.delivered_to, self.is_new_kind
 
     def doubt_refusal(self) -> None:
@@ -189,7 +191,8 @@ class RuleBacklog:
             return needless
 
         is_long = len(queued) >= GATHER_CHANGES if delivery.is_state else len(self.waiting) >= GATHER_MATCHES
-        if not (is_muted or is_long):
+        # Merging keeps only the rows of the later digest, so a mute alone does not justify it.
+        if not is_long and (not is_muted or delivery.notification.is_digest):
             return []
 
         candidates = queued
@@ -243,4 +246,5 @@ def _needless(last: QueuedDelivery, new: StoredDelivery, *, is_muted: bool) -> l
 
 def _merge_key(delivery: StoredDelivery) -> tuple[object, ...]:
     notification = delivery.notification
-    return delivery.origin, delivery.is_sign_off, notification.kind, notification.occasion, notification.topics
+    kind = RuleKind.CHANGES if notification.is_digest else notification.kind
+    return delivery.origin, delivery.is_sign_off, kind, notification.occasion, notification.topics

@@ -11,6 +11,8 @@ from common.client.log import LogClient
 from common.config import NotifySettings
 from common.errors import DeliveryError, FailureScope, UnavailableError
 from common.protocol.alert_rules import Rule
+from common.protocol.alerts import FindErased, FoundErased
+from common.topics import Topics, is_within
 from nodes.alerts.deliveries import StoredDelivery
 from nodes.alerts.destinations import DeliveryLimits, Destinations, NotificationContent, missing_destination
 from nodes.alerts.store import AlertStore
@@ -76,6 +78,8 @@ class Courier:
         """Send deliveries of one rule in one request. Returns the destination's warning; raises DeliveryError."""
         with self._attempt(destination := deliveries[0].destination):
             contents = [*map(self._content, deliveries)]
+            if contents[0].notification.is_digest:  # It is never part of a summary.
+                return await self._destinations.send(destination, await self._checked_digest(contents[0]))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LINES_TIMEOUT_S):
                     for index, content in enumerate(contents[:NOTIFICATIONS_WITH_LINES]):
@@ -105,10 +109,29 @@ class Courier:
             waited_ms=self._now_ms() - delivery.notification.made_ms if delivery.state == "pending" else 0,
         )
 
-    async def _with_lines(self, content: NotificationContent) -> NotificationContent:
-        # The destinations are those of the current rule, so they get lines only from its topics.
+    def _topics(self, content: NotificationContent) -> Topics:
+        """The destinations are those of the current rule, so they get texts only from its topics."""
         entry = self._store.rules.get(content.notification.rule)
-        topics = (entry.rule if entry and entry.rule else content.rule).topics
+        return (entry.rule if entry and entry.rule else content.rule).topics
+
+    async def _checked_digest(self, content: NotificationContent) -> NotificationContent:
+        """A digest without the rows that may have been erased. A new evaluator sends before it looks for erasures."""
+        digest = content.notification
+        withheld = tuple(source for _, source in digest.text_sources)
+        if is_within(digest.topics, self._topics(content)):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(LINES_TIMEOUT_S):
+                    withheld = await self._erased(withheld)
+        return content._replace(notification=digest.without_texts(withheld))
+
+    async def _erased(self, message_ids: tuple[str, ...]) -> tuple[str, ...]:
+        while True:
+            with contextlib.suppress(UnavailableError):
+                return (await self._client.ask(FindErased(ids=message_ids), FoundErased)).ids
+            await asyncio.sleep(LINES_RETRY_S)
+
+    async def _with_lines(self, content: NotificationContent) -> NotificationContent:
+        topics = self._topics(content)
         while True:
             with contextlib.suppress(UnavailableError):
                 return content._replace(lines=await self._client.messages(content.notification.ids, topics))

@@ -18,7 +18,7 @@ from common.client.log import loop_time
 from common.errors import DeliveryError, FailureScope
 from common.notifier import Notifier
 from common.pacing import TokenBucket
-from common.protocol.alert_rules import RuleKind
+from common.protocol.alert_rules import RuleKind, pager_refusal
 from common.protocol.messages import REASON_CHARACTERS
 from common.protocol.notifications import Notification, Occasion
 from nodes.alerts.backlog import QueuedDelivery, RuleBacklog, until_first_end
@@ -252,6 +252,11 @@ class DeliveryQueue:
         if not due:
             return []
         first = due[0]
+        if self._limits.is_pager and first.delivery.notification.is_digest:
+            # The destination has become a pager. Failing attempts would pause it, and so delay the pages of others.
+            first.delivery.error = pager_refusal(self._destination)
+            self._give_up(first.delivery)
+            return []
         batch = [first]
         flood, most = self._limits.flood, self._limits.batch
         if first.is_new_kind:

@@ -15,7 +15,7 @@ from common import process
 from common.backoff import Backoff
 from common.client.log import LogClient, loop_time
 from common.errors import UnavailableError
-from common.protocol.alert_rules import Rule
+from common.protocol.alert_rules import Rule, pager_refusal
 from common.protocol.alerts import RuleReport
 from common.protocol.messages import REASON_CHARACTERS
 from common.protocol.notifications import Notification, Occasion
@@ -190,12 +190,14 @@ class Outbox:
                     await self._commit()
 
     def _config_error(self, rule: Rule) -> str:
-        """The error to show if the configuration is invalid or lacks a destination of the rule; else ""."""
+        """The error to show if the configuration is invalid or a destination of the rule is unusable; else ""."""
         if error := self._destinations.config_error:
             return error
         for name in rule.notify:
             if name not in self._destinations.names:
                 return missing_destination(name)
+            if rule.changes_at and self._destinations.limits(name).is_pager:
+                return pager_refusal(name)
         return ""
 
     def _warning(self, rule: Rule, deliveries: Sequence[StoredDelivery]) -> str:

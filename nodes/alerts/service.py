@@ -13,7 +13,7 @@ from common.client.discovery import Discovery
 from common.client.log import LogClient, RetryPolicy, loop_time
 from common.client.session import Session
 from common.errors import CostlyQueryError, UnavailableError
-from common.protocol.alert_rules import TOPIC
+from common.protocol.alert_rules import TOPIC, pager_refusal
 from common.protocol.alerts import AlertReport, Delivery, SentTest
 from common.protocol.messages import REASON_CHARACTERS, Code, Failure, Tail, Tailed, failure
 from common.protocol.notifications import Notification, Occasion
@@ -136,6 +136,8 @@ class AlertService:
         async def attempt(destination: str) -> Delivery:
             if destination not in self._destinations.names:
                 return Delivery(destination=destination, state="failed", error=missing_destination(destination))
+            if rule.changes_at and self._destinations.limits(destination).is_pager:
+                return Delivery(destination=destination, state="failed", error=pager_refusal(destination))
             try:
                 warning = await self._destinations.send(destination, NotificationContent(notification, rule, ()))
             except DeliveryError as error:

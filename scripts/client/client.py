@@ -659,7 +659,7 @@ class Client:
     def put_alert(
         self,
         name: str,
-        query: str,
+        query: str | None = None,
         *,
         notify: str | Sequence[str],
         by: str | Sequence[str] | None = None,
@@ -670,6 +670,8 @@ class Client:
         new: Duration | None = None,
         per_kind: bool | None = None,
         per_frame: bool | None = None,
+        changes: str | None = None,
+        tz: str | None = None,
         every: Duration | None = None,
         for_: Duration | None = None,
         delay: Duration | None = None,
@@ -694,6 +696,8 @@ class Client:
             new: fire once for each kind of message that has not occurred for this time.
             per_kind: with `new`, a message is known by its `@record(kind)`, as in the list of errors.
             per_frame: instead of `per_kind`: an exception is known by its `@error(kind)`, and all else by its text.
+            changes: send a digest of the important changes each day at this time, such as `08:00`. It needs no query.
+            tz: with `changes`, the zone of that time, such as `Europe/Berlin`; by default UTC.
             every: a window ends this often; by default, windows do not overlap.
             for_: with a window, fire only when the condition has lasted this long, and resolve as long after its end.
             delay: with a window or `absent`, how late records may arrive.
@@ -710,14 +714,14 @@ class Client:
             ValueError: the name is not valid.
         """
         rule = {"query": query, "notify": notify, "by": by, "cooldown": cooldown, "topic": topic}
-        condition = {"above": above, "window": window, "absent": absent, "new": new}
+        condition = {"above": above, "window": window, "absent": absent, "new": new, "changes": changes, "tz": tz}
         condition |= {"per_kind": per_kind or None, "per_frame": per_frame or None}  # Earlier servers refuse them.
         timing = {"every": every, "for": for_, "delay": delay}
         on_call = {"remind": remind, "severity": severity, "labels": labels, "runbook": runbook}
         parameters = self._topics | ({"dry_run": "true"} if dry_run else {})
         return alerts.request(self._connection, "PUT", name, parameters, {**rule, **condition, **timing, **on_call})
 
-    def preview_alert(self, name: str, query: str, **rule: object) -> dict[str, Any]:
+    def preview_alert(self, name: str, query: str | None = None, **rule: object) -> dict[str, Any]:
         """When a rule of `put_alert` would have fired in the last day: `firings`, `notifications` and more."""
         if "for_" in rule:
             rule["for"] = rule.pop("for_")

@@ -17,6 +17,7 @@ from common.process import printable
 from common.query.dimensions import VALUE_CHARACTERS
 from scripts.api import ApiError
 from scripts.client import Client, Error, RefusedError
+from scripts.commands.count import local_zone
 from scripts.commands.search import QueryCommand, notify
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
@@ -25,6 +26,7 @@ from scripts.shared.groups import CommandGroup
 MEMBERS = [  # of a rule in a file
     *("query", "notify", "by", "cooldown", "above", "window", "absent", "topic"),
     *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new", "per_kind", "per_frame"),
+    *("changes", "tz"),
 ]
 PREVIEW_LINES = 10
 CHECK_S = 3.0  # after this time, `list` checks no further rule for stopped groups
@@ -34,6 +36,7 @@ _CONDITIONS = {
     "absent": "if absent for {absent}",
     "computed": "for each row in {window}",
     "new": "for each kind of message not seen for {new}",
+    "changes": "daily at {changes} {tz} if something important has changed",
 }
 _GROUP_HELP = "The value of each dimension of the rule, such as host=web-1; FIELD alone for messages without it."
 _COLUMNS = ("name", "state", "query", "fires", "notify", "last fired", "problems")
@@ -60,7 +63,7 @@ def alerts() -> None:
 
 @alerts.command(cls=QueryCommand)
 @click.argument("name")
-@click.argument("query")
+@click.argument("query", required=False)
 @click.option("--notify", metavar="NAME", multiple=True, help="A destination in the configuration; may be repeated.")
 @click.option("--by", metavar="FIELD", multiple=True, help="Fire for each value of this field; may be repeated.")
 @click.option("--cooldown", metavar="DURATION", help="Gather matches for this time after a notification, such as 5m.")
@@ -71,6 +74,8 @@ def alerts() -> None:
 @click.option("--new", metavar="DURATION", help="Fire once for each kind of message unseen for this time, such as 30d.")
 @click.option("--per-kind", is_flag=True, default=None, help="With --new: use the kinds that `threefold errors` lists.")
 @click.option("--per-frame", is_flag=True, default=None, help="With --new: like --per-kind, but only for exceptions.")
+@click.option("--changes", metavar="TIME", help="Send a digest of the day's changes at this time, such as 08:00.")
+@click.option("--tz", metavar="ZONE", help="With --changes: a zone such as Europe/Berlin; by default the local one.")
 @click.option("--for", "for_", metavar="DURATION", help="With --window: fire and resolve only after this, such as 5m.")
 @click.option("--delay", metavar="DURATION", help="With --window or --absent: how late records may arrive, such as 5m.")
 @click.option("--remind", metavar="DURATION", help="Report a group again this often while it fires, such as 4h.")
@@ -80,12 +85,16 @@ def alerts() -> None:
 @read_topics_option
 @form_option
 @click.pass_obj
-def add(terminal: Terminal, /, name: str, query: str, **rule: Any) -> None:
+def add(terminal: Terminal, /, name: str, query: str | None, **rule: Any) -> None:
     """Make or replace a rule, and show when it would have fired in the last day.
 
     If the QUERY has stats, each row that it gives for a --window is a firing group. With --absent, it also names the
-    groups that it watches, and those that have already stopped.
+    groups that it watches, and those that have already stopped. Only --changes needs no QUERY.
     """
+    if rule["changes"] is not None:
+        rule["tz"] = rule["tz"] or local_zone()
+    elif query is None:
+        raise click.MissingParameter(param_hint="'QUERY'", param_type="argument")
     client = terminal.client()
     alert, preview = client.put_alert(name, query, **rule), None
     if terminal.form == "table":
@@ -96,6 +105,8 @@ def add(terminal: Terminal, /, name: str, query: str, **rule: Any) -> None:
         notify("warning", f"the rule is stored, but there is no preview: {error}")
     if terminal.form != "table":
         output.record(alert | {"preview": preview}, terminal.form)
+    elif preview and alert.get("changes"):
+        _print_digest(preview)
     elif preview:
         click.echo(_preview_text(preview))
         _print_firings(preview.get("firings", [])[-PREVIEW_LINES:], preview["notifications"])
@@ -311,7 +322,7 @@ def _plan(client: Client, rules: dict[str, dict[str, Any]], file: Path) -> dict[
         try:
             if unknown := sorted(rule.keys() - set(MEMBERS)):
                 mistakes.append(f"[alerts.{name}] has no key {unknown[0]!r}; {suggestion(unknown[0], MEMBERS)}")
-            elif "query" not in rule:
+            elif "query" not in rule and "changes" not in rule:
                 mistakes.append(f'[alerts.{name}] needs a query, such as query = "level>=error"')
             else:
                 alert = client.put_alert(name, **_arguments(rule), dry_run=True)
@@ -335,7 +346,7 @@ def _arguments(rule: dict[str, Any]) -> dict[str, Any]:
 def _condition(alert: dict[str, Any]) -> str:
     details = alert | {"by": ",".join(alert["by"]), "topic": ",".join(alert["topic"] or ())}
     used = filter(details.get, ("every", "for", "delay", "by", "cooldown", "topic", "remind", "severity"))
-    kind = next(filter(alert.get, ("computed", "new")), alert["kind"])
+    kind = next(filter(alert.get, ("computed", "new", "changes")), alert["kind"])
     condition = _CONDITIONS[kind].format(**alert)
     if alert.get("per_kind"):
         condition += ", per kind"
@@ -354,6 +365,16 @@ def _preview_text(preview: dict[str, Any]) -> str:
         f"{span} it would have fired {'about ' * preview['approximate']}{fired:,} time{'s' * (fired != 1)}, "
         f"with {matches:,} match{'es' * (matches != 1)}"
     )
+
+
+def _print_digest(preview: dict[str, Any]) -> None:
+    if not preview["notifications"]:
+        click.echo("nothing important has changed in the last day, so it would have sent nothing")
+        return
+    click.echo("for the last day it would have sent:")
+    for firing in preview["firings"]:
+        cells = [firing["values"][name] or "-" for name in ("finding", "service", "title", "summary")]
+        click.echo(_one_line(f"  {firing['from']}  {'  '.join(cells)}"))
 
 
 def _print_firings(latest: list[dict[str, Any]], total: int) -> None:

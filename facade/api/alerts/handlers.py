@@ -27,7 +27,7 @@ from facade.api import json_body, query, topics
 from facade.api.advisor import rules as advisor
 from facade.api.advisor import suggestions
 from facade.api.advisor.findings import Correction, Findings, hint_of
-from facade.api.alerts import entries, preview, validation, views
+from facade.api.alerts import digest, entries, preview, validation, views
 from facade.api.alerts.schema import (
     Alert,
     AlertDestination,
@@ -181,6 +181,8 @@ def retire(services: Services, request: falcon.Request, response: falcon.Respons
     """Stop watching one group until it has a new match."""
     body = json_body.decode(request, RetireRequest, '{"group": {"host": "web-1"}}')
     entry, rule, stored = _find(services, request, name)
+    if rule.kind is RuleKind.CHANGES:
+        raise RequestError("a digest has no groups; leave a service out with its query, such as -@service=backup")
     if not rule.kind.has_state:
         raise RequestError(
             "a rule for any match or new kinds watches no groups between matches; mute the group, or change the query"
@@ -209,7 +211,11 @@ def show_preview(services: Services, request: falcon.Request, response: falcon.R
     rule = _rule(services, request, name)
     if rule.notify:
         validation.check_destinations(rule.notify, services.destinations)
-    answer = preview.preview(services.client, rule, request.context.timing, request.context.must_end)
+    if rule.kind is RuleKind.CHANGES:
+        client = services.within(rule.topics).client
+        answer = digest.preview(client, rule, request.context.timing, request.context.must_end)
+    else:
+        answer = preview.preview(services.client, rule, request.context.timing, request.context.must_end)
     if rule.kind is RuleKind.ABSENT:
         answer = replace(answer, senders=_survey(services, request, rule))
 
@@ -272,8 +278,9 @@ def _rule(services: Services, request: falcon.Request, name: str) -> Rule:
     rule_topics = services.client.topics
     if body.topic is not None:
         rule_topics = topics.named_in_body(services, request, validation.names(body.topic) or [""])
-    with suggestions.correcting(services.within(rule_topics), {"q": body.query}, request.context.must_end):
+    with suggestions.correcting(services.within(rule_topics), {"q": body.query or ""}, request.context.must_end):
         rule = validation.rule(name, body, rule_topics, has_topics=services.has_topics, formats=services.formats)
+    validation.check_pagers(rule, services.destinations)
     if len(msgspec.json.encode(rule)) > RULE_BYTES:
         raise RequestError(f"the rule takes over {RULE_BYTES:,} bytes, which is the limit; shorten the query")
     return rule

@@ -25,9 +25,18 @@ Values = Annotated[dict[str, Cell], Meta(description="The computed columns of th
 
 
 class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename={"lasting": "for"}):
-    """A rule. Without `window`, `absent` and `new`, it fires for every match."""
+    """A rule. Without `window`, `absent`, `new` and `changes`, it fires for every match."""
 
-    query: Annotated[str, Meta(description="A search, or a table query with `stats`", examples=["level>=error"])]
+    query: (
+        Annotated[
+            str,
+            Meta(
+                description="A search, or a table query with `stats`; only a digest needs none",
+                examples=["level>=error"],
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
     notify: Annotated[str | list[str], Meta(description="Names of configured destinations; a rule needs one")] = ""
     by: Annotated[str | list[str] | None, Meta(description="Each group of these dimensions fires by itself")] = None
     cooldown: Annotated[Duration | None, Meta(description="The least time between notifications of a group")] = None
@@ -45,6 +54,8 @@ class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     new: Annotated[Duration | None, Meta(description="Fire for each kind of message not seen for this time")] = None
     per_frame: Annotated[bool | None, Meta(description="With `new`: an exception from another function is new")] = None
     per_kind: Annotated[bool | None, Meta(description="With `new`: the kinds are those of `@record(kind)`")] = None
+    changes: Annotated[str | None, Meta(description="Send a daily digest of changes at this time, as in 08:00")] = None
+    tz: Annotated[str | None, Meta(description="With `changes`: the zone of that time; by default UTC")] = None
 
 
 class MuteRequest(Struct, frozen=True, forbid_unknown_fields=True, rename={"duration": "for"}):
@@ -128,7 +139,7 @@ class AlertNotification(Struct, frozen=True, kw_only=True, rename={"since": "fro
     occasion: Annotated[Occasion, Meta(description="Why it was sent")]
     group: GroupValues
     values: Values
-    count: Annotated[int, Meta(description="The number of matches that it reports")]
+    count: Annotated[int, Meta(description="The number of matches that it reports; for a digest, of changes")]
     ids: Annotated[list[str], Meta(description="The ids of up to five of them")]
     since: Annotated[str, Meta(description="The start of the time range that it is about")]
     until: Annotated[str, Meta(description="The end of that range")]
@@ -139,7 +150,7 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     """A rule and its state."""
 
     name: Annotated[str, Meta(description="The name of the rule")]
-    kind: Annotated[Literal["any", "above", "absent"], Meta(description="Its condition; see also `computed` and `new`")]
+    kind: Annotated[Literal["any", "above", "absent"], Meta(description="See also `computed`, `new` and `changes`")]
     computed: Annotated[bool, Meta(description="True if its query has stats; it then fires for any row")]
     query: Annotated[str, Meta(description="Its search or table query")]
     notify: Annotated[list[str], Meta(description="The names of its destinations")]
@@ -159,6 +170,8 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     new: Annotated[str | None, Meta(description="It fires for any kind of message not seen for this time")]
     per_frame: Annotated[bool, Meta(description="With `new`: an exception from another function is new")]
     per_kind: Annotated[bool, Meta(description="With `new`: the kinds are those of `@record(kind)`")]
+    changes: Annotated[str, Meta(description="For a digest: the time of day at which it is due")] | UnsetType = UNSET
+    tz: Annotated[str, Meta(description="For a digest: the zone of that time")] | UnsetType = UNSET
     state: Annotated[
         Literal["ok", "firing", "muted", "unknown"], Meta(description="`unknown` unless a node has evaluated it")
     ]

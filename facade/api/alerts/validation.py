@@ -9,7 +9,7 @@ import msgspec
 from common import durations
 from common.errors import CostlyQueryError, RequestError
 from common.formats.lines.catalog import FormatCatalog
-from common.protocol.alert_rules import LATE_MS, RULE_NAME, Group, Rule, Severity
+from common.protocol.alert_rules import LATE_MS, PAGERS, RULE_NAME, Group, Rule, Severity, pager_refusal
 from common.protocol.content import MESSAGE_BYTES
 from common.protocol.search import NAME_CHARACTERS, TOO_LONG, TREE_CHARACTERS, Search, search_cost, staged_of
 from common.query import dimensions
@@ -42,8 +42,15 @@ def rule(
     name: str, body: AlertRequest, topics: Topics, *, has_topics: bool, formats: FormatCatalog | None = None
 ) -> Rule:
     """The rule that a body describes, which reads `topics`. Its destinations are left to `check_destinations`."""
+    if body.query is msgspec.UNSET and body.changes is None:
+        raise RequestError('a rule needs a query, such as "level>=error"; only a digest of changes does without')
+    text = body.query or ""
     needs_table = body.window is not None and body.above is None  # then the parser explains a mistyped stats
-    is_computed = is_stored_table(body.query, is_expected=needs_table, has_topics=has_topics)
+    is_computed = is_stored_table(text, is_expected=needs_table, has_topics=has_topics)
+    if body.changes is not None:
+        _check_digest(body, is_computed=is_computed)
+    elif body.tz is not None:
+        raise RequestError("tz is the zone of a digest, so it needs changes, such as changes 08:00")
     if body.new is not None:
         _check_new(body, is_computed=is_computed)
     elif body.per_frame or body.per_kind:
@@ -52,7 +59,7 @@ def rule(
     _check_condition(body, is_computed=is_computed)
     _check_options(body)
     if is_computed:
-        question = table.parse({"q": body.query}, has_topics=has_topics, formats=formats)
+        question = table.parse({"q": text}, has_topics=has_topics, formats=formats)
         if question.table.plan.step_ms != 1:
             raise RequestError("a rule computes one table for each window; instead of bin(5m), give it the window 5m")
         by = _table_dimensions(question.table.plan, names(body.by))
@@ -61,13 +68,13 @@ def rule(
     else:
         by = _dimensions(names(body.by))
         plan = ""
-        search = query.search({"q": body.query}, has_topics=has_topics, formats=formats)
+        search = query.search({"q": text}, has_topics=has_topics, formats=formats)
     if search_cost(search) > MOST_COST:
         raise CostlyQueryError("the query is too costly for a rule, which tests every new message")
     window_ms = duration_ms(body.window, "window", 1_000, LATE_MS)
     return Rule(
         name=rule_name(name),
-        query=body.query,
+        query=text,
         search=_stored_search(search, by, is_computed=is_computed),
         notify=names(body.notify),
         topics=None if topics is None else tuple(sorted(topics)),
@@ -87,6 +94,8 @@ def rule(
         new_ms=duration_ms(body.new, "new", 1_000),
         per_frame=bool(body.per_frame),
         per_kind=bool(body.per_kind),
+        changes_at="" if body.changes is None else _time_of_day(body.changes),
+        tz="" if body.changes is None else query.time_zone({"tz": body.tz or "UTC"}),
     )
 
 
@@ -127,6 +136,13 @@ def check_destinations(notify: Collection[str], configured: Collection[str]) -> 
             raise RequestError(f"there is no destination {name!r}; {known}")
         # It is not quoted, because errors are logged, and the URL of a webhook is a secret.
         raise RequestError(f"notify takes names from [notify] in the configuration, never a URL or an address; {known}")
+
+
+def check_pagers(rule: Rule, kinds: Mapping[str, str]) -> None:
+    """Refuse a digest for a pager. `kinds` has the kind of each configured destination."""
+    for name in rule.notify:
+        if rule.changes_at and kinds.get(name) in PAGERS:
+            raise RequestError(pager_refusal(name))
 
 
 def names(given: str | list[str] | None) -> tuple[str, ...]:
@@ -209,6 +225,26 @@ def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
         raise RequestError(f"new already tells the kinds of messages apart; leave @pattern out of by, {example}")
     if len(names(body.by)) >= dimensions.DIMENSIONS:  # the kind is the last dimension
         raise RequestError(f"with new, by takes up to {dimensions.DIMENSIONS - 1} names, {example}")
+
+
+def _check_digest(body: AlertRequest, *, is_computed: bool) -> None:
+    """Refuse what does not go with `changes`."""
+    if is_computed:
+        raise RequestError("changes compares messages, so it takes a search without stats, such as env=prod, or none")
+    conditions = {"above": body.above, "window": body.window, "absent": body.absent, "new": body.new}
+    timing = {"every": body.every, "for": body.lasting, "delay": body.delay, "remind": body.remind}
+    for member, value in {**conditions, **timing, "cooldown": body.cooldown, "by": body.by or None}.items():
+        if value is not None:
+            raise RequestError(f"changes sends one digest a day about all services; write it without {member}")
+
+
+def _time_of_day(given: str) -> str:
+    """A time as HH:MM. It may have seconds, as a time in TOML always does."""
+    match = re.fullmatch("([01]?[0-9]|2[0-3])(:[0-5][0-9])(?::00|(:[0-5][0-9]))?", given)
+    if not match:
+        raise RequestError(f"changes must be a time of day from 00:00 to 23:59, such as 08:00, not {given[:40]!r}")
+    hours, minutes, seconds = match.groups("")
+    return f"{hours.zfill(2)}{minutes}{seconds}"
 
 
 def _every_ms(given: str | float | None, window_ms: int) -> int:

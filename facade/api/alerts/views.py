@@ -8,6 +8,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import durations, ids
+from common.changes.digests import rows_of
 from common.client.objects import KEEP_MS
 from common.protocol.alert_rules import Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.protocol.alerts import AlertReport, Delivery, Notified, RuleCaveats, RuleReport
@@ -81,6 +82,8 @@ def alert(
         new=_duration(rule.new_ms),
         per_frame=rule.per_frame,
         per_kind=rule.per_kind,
+        changes=rule.changes_at or UNSET,
+        tz=rule.tz or UNSET,
         state=shown_state,
         muted_until=_time(entry.muted_until_ms) if is_muted else None,
         muted_groups=muted_groups,
@@ -163,12 +166,15 @@ def _for_limited_token(state: RuleReport) -> RuleReport:
 
 def _notification(notified: Notified) -> AlertNotification:
     notification = notified.notification
+    values = dict(notification.values)
+    if notification.is_digest:
+        values = {str(number): f"{row.finding}: {row.title}" for number, row in enumerate(rows_of(notification), 1)}
     return AlertNotification(
         id=notification.id,
         time=ids.text_of_ms(notification.made_ms),
         occasion=notification.occasion,
         group=group_values(notified.by, notification.group),
-        values=dict(notification.values),
+        values=values,
         count=notification.count,
         ids=list(notification.ids),
         since=ids.text_of_ms(notification.from_ms or notification.made_ms),

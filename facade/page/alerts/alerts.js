@@ -22,7 +22,7 @@ function SearchLink({ rule, entry, children }) {
 
 const mayBeAbsent = (name) => name[0] !== "@" || [...SOURCES, ...KIND_PARTS].includes(name);
 
-function searchOf({ topic, computed, window }, { text, outline }, { group = {}, from, to } = {}) {
+function searchOf({ topic, computed, window, changes }, { text, outline }, { group = {}, from, to } = {}) {
   const terms = Object.entries(computed ? {} : group) // a table has a row for each group
     .filter(([name, value]) => name !== "@pattern" && (value !== null || mayBeAbsent(name)))
     .map(([name, value]) => {
@@ -31,8 +31,10 @@ function searchOf({ topic, computed, window }, { text, outline }, { group = {}, 
       return `-${SOURCES.includes(name) ? name : nameTerm(name)}=*`;
     });
   const q = terms.length ? withTerms(outline.places.query, terms) : text;
-  const range = computed && !from ? window : "";
-  return `./?${new URLSearchParams(Object.entries({ q, topic, range, from, to }).filter(([, value]) => value?.length))}`;
+  const length = changes ? "1d" : computed && window;
+  const range = from ? "" : length;
+  const view = changes && "changes";
+  return `./?${new URLSearchParams(Object.entries({ q, topic, range, from, to, view }).filter(([, value]) => value?.length))}`;
 }
 
 function conditionOf(rule) {
@@ -44,7 +46,7 @@ function conditionOf(rule) {
     computed: `Each row for a window of ${window}`,
   };
   const parts = [
-    conditions[computed ? "computed" : kind],
+    rule.changes ? `A digest of changes at ${rule.changes} ${rule.tz}` : conditions[computed ? "computed" : kind],
     rule.per_kind && "per kind",
     rule.per_frame && "per frame",
     every && `every ${every}`,
@@ -83,10 +85,11 @@ function History({ rule }) {
   if (!answer) return html`<p>${error ? visible(error.message) : "Loading …"}</p>`;
   if (!answer.history?.length)
     return html`<p>${answer.state === "unknown" ? "Unknown while no node evaluates it." : "No notification yet."}</p>`;
+  const [singular, plural] = rule.changes ? ["change", "changes"] : ["match", "matches"];
   return html`<ol class="events">${answer.history.map(
     (entry) => html`<li key=${entry.id}>
     <time datetime=${entry.time}>${moment(entry.time, true)}</time> <span class="kind">${entry.occasion}</span>${" "}
-    ${entry.count > 0 && html`<${SearchLink} rule=${rule} entry=${entry}>${number(entry.count)} ${entry.count === 1 ? "match" : "matches"}<//>`}
+    ${entry.count > 0 && html`<${SearchLink} rule=${rule} entry=${entry}>${number(entry.count)} ${entry.count === 1 ? singular : plural}<//>`}
     <${Pairs} pairs=${{ ...entry.group, ...entry.values }} />
     <${Deliveries} deliveries=${entry.deliveries} />
   </li>`,

@@ -9,7 +9,16 @@ const DAY_MS = 86400000;
 const PREVIEW_MS = 400; // after the last change of the form
 const OUTLINE_MS = 150; // after the last change of the query
 const SEVERITIES = ["critical", "error", "warning", "info"];
-const DEFAULTS = { kind: "any", above: "100", window: "5m", absent: "1h", new: "30d" };
+const LOCAL_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
+const DEFAULTS = {
+  kind: "any",
+  above: "100",
+  window: "5m",
+  absent: "1h",
+  new: "30d",
+  changes: "08:00",
+  tz: LOCAL_ZONE,
+};
 // The inputs of each condition: those that are always shown, and those under "More options".
 const KINDS = {
   any: { text: "any message matches", main: ["cooldown", "by"], more: [] },
@@ -20,6 +29,7 @@ const KINDS = {
     more: ["every", "delay", "remind"],
   },
   absent: { text: "no message matches", main: ["absent", "by", "cooldown"], more: ["delay", "remind"] },
+  changes: { text: "a day has important changes", main: ["changes", "tz"], more: [] },
   computed: { text: "the table has a row", main: ["window", "every", "for", "cooldown"], more: ["delay", "remind"] },
 };
 const SENDERS = {
@@ -32,6 +42,8 @@ const INPUTS = {
   window: ["In a window of", { placeholder: "5m", required: true }],
   absent: ["For", { placeholder: "26h", required: true }],
   new: ["Not seen for", { placeholder: "30d", required: true }],
+  changes: ["Send the digest at", { placeholder: "08:00", required: true, pattern: ".*\\S.*" }],
+  tz: ["Time zone", { placeholder: "UTC" }],
   for: ["Lasting at least", { placeholder: "fire at once" }],
   delay: ["Allow a delay of", { placeholder: "learned from the log" }],
   by: ["Separately by", { placeholder: "optional, such as host" }],
@@ -114,7 +126,7 @@ export function RuleForm({ initial, destinations, onSaved }) {
   </form>`;
 }
 
-const kindsOf = (isComputed) => (isComputed ? ["computed"] : ["any", "new", "above", "absent"]);
+const kindsOf = (isComputed) => (isComputed ? ["computed"] : ["any", "new", "above", "absent", "changes"]);
 const kindAmong = (kinds, { kind }) => (kinds.includes(kind) ? kind : kinds[0]);
 
 /** The option that says what a new kind is, or "text" for none. A stored rule keeps its own. */
@@ -130,6 +142,7 @@ function valuesOf(rule) {
   return {
     ...Object.fromEntries(names.map((name) => [name, String(rule[name] ?? DEFAULTS[name] ?? "")])),
     ...(rule.new && { kind: "new" }), // the server lists it as "any"
+    ...(rule.changes && { kind: "changes" }), // this one too
     grouping: groupingOf(rule),
     labels: labels.join("\n"),
   };

@@ -18,9 +18,10 @@ from nodes.alerts.conditions import spans
 from nodes.alerts.conditions.absence import Absence
 from nodes.alerts.conditions.any_match import AnyMatch
 from nodes.alerts.conditions.base import Condition
+from nodes.alerts.conditions.daily_digest import DailyDigest
 from nodes.alerts.conditions.new_kinds import NewKinds
 from nodes.alerts.conditions.notifier import closing_notifications
-from nodes.alerts.conditions.state import ConditionState, GroupState, digest, sources
+from nodes.alerts.conditions.state import ConditionState, GroupState, condition_id, sources
 from nodes.alerts.conditions.threshold import Threshold
 from nodes.alerts.conditions.windows import Windows
 
@@ -32,14 +33,8 @@ _CLASSES: dict[RuleKind, type[Condition]] = {
     RuleKind.ABOVE: Threshold,
     RuleKind.ABSENT: Absence,
     RuleKind.COMPUTED: Windows,
+    RuleKind.CHANGES: DailyDigest,
 }
-
-
-def condition_id(entry: RuleEntry, rule: Rule) -> str:
-    """A digest of all that a state depends on. An any-match rule keeps its state when its query changes."""
-    # The revision gives new ids to a rule that is changed back. Otherwise its notifications count as repeats.
-    searched = None if rule.kind is RuleKind.ANY else (rule.search, rule.above, rule.window_ms, entry.revision)
-    return digest(entry.origin, rule.kind, rule.by, rule.topics, searched)
 
 
 def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> Condition:
@@ -55,6 +50,7 @@ def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: 
             windows = replace(state.windows, stale=[], front=None, filling=[])
         had_earlier_rule = bool(state.condition)
         unfilled = spans.without(windows.stale, (state.checked_ms, ids.HIGHEST_MS))  # late windows that still wait
+        is_digest = rule.kind is RuleKind.CHANGES
         state = ConditionState(
             kind=rule.kind,
             by=rule.by,
@@ -67,6 +63,8 @@ def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: 
             has_dropped=had_earlier_rule,
             retirements=state.retirements,
             release=state.release,
+            checked_ms=state.checked_ms if is_digest else 0,
+            digested_ms=state.digested_ms if is_digest else 0,
         )
     return _CLASSES[rule.kind](entry, rule, state, start_ms)
 

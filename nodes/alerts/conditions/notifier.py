@@ -187,6 +187,8 @@ def _merged_unreported(
 
 
 def _without_values(notification: Notification) -> Notification:
+    if notification.is_digest:  # Its values belong to no group.
+        return notification
     return replace(notification, group=(), sources=(), values=())
 
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec import Struct
 
-from common.protocol.alert_rules import Group, RuleKind
+from common.protocol.alert_rules import Group, Rule, RuleEntry, RuleKind
 from common.protocol.notifications import LINES, Notification, TextSources, Values
 from common.topics import Topics
 from nodes.alerts.conditions.spans import Span
@@ -174,6 +174,7 @@ class ConditionState(Struct, omit_defaults=True):
         retirements: the times of those that were applied, by version. None is later than the evaluator's clock.
         closing: notifications that are not queued yet: the last ones of dropped groups, and those of new kinds.
         kinds: only for a rule that reports new kinds.
+        digested_ms: the time from which the next digest reports.
         release: the version whose spelling the values of the groups have; see `spellings.py`.
     """
 
@@ -192,6 +193,7 @@ class ConditionState(Struct, omit_defaults=True):
     closing: list[Notification] = []
     kinds: StoredKinds | None = None
     release: str = ""
+    digested_ms: int = 0
 
     def __post_init__(self) -> None:
         # Convert a state of release 0.3.0. It has no `has_unreported`, and its `count` of an absence is the number of
@@ -216,6 +218,13 @@ class ConditionState(Struct, omit_defaults=True):
         if self.kind is not RuleKind.ANY or self.kinds:
             return False
         return not self.closing and not any(group.has_unreported for group in self.groups)
+
+
+def condition_id(entry: RuleEntry, rule: Rule) -> str:
+    """A digest of all that a state depends on. An any-match rule keeps its state when its query changes."""
+    # The revision gives new ids to a rule that is changed back. Otherwise its notifications count as repeats.
+    searched = None if rule.kind is RuleKind.ANY else (rule.search, rule.above, rule.window_ms, entry.revision)
+    return digest(entry.origin, rule.kind, rule.by, rule.topics, searched)
 
 
 def sources(holders: Iterable[GroupState | Notification]) -> Iterator[tuple[Group, str]]:

@@ -2,17 +2,21 @@
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from common import ids
+from common.changes.reading import LogRequest
+from common.changes.report import ChangeReport
+from common.changes.search import ChangeQuestion, find_changes
 from common.client.log import LogClient, loop_time
 from common.client.table_pages import TablePages
 from common.errors import CostlyQueryError, TableLimitError
 from common.protocol.alert_rules import Group, Rule, RuleKind
 from common.protocol.content import Message
-from common.protocol.messages import Page, Read
+from common.protocol.messages import Page, Read, Surveyed
 from common.protocol.notifications import LINES
 from common.protocol.search import NAME_CHARACTERS, Search, stages_of, upgraded_search
 from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
@@ -29,13 +33,16 @@ from common.query.stages.format import ApplyFormat
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
 from common.query.tree import Builtin
+from common.topics import Topics
 from nodes.alerts.conditions import screening
+from nodes.alerts.conditions.slicing import SlicedWork
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS
 from nodes.alerts.conditions.tracing import Row, TracedPlan
 from nodes.alerts.destinations.links import group_query
 
 CONCURRENT_TABLES = 2  # so that one slow table does not hold up all rules
+HISTORY_S = 900.0  # After this time, a digest counts no further earlier day.
 
 
 class WindowTable(NamedTuple):
@@ -59,6 +66,7 @@ class Tables:
         self._running = asyncio.Semaphore(CONCURRENT_TABLES)
         self._resting = asyncio.Lock()
         self._learning = asyncio.Lock()
+        self._digesting = asyncio.Lock()
         self._worked_s = 0.0  # since the last rest
         self._had_rows: set[str] = set()  # the rules whose last table had rows
 
@@ -126,6 +134,32 @@ class Tables:
                 Plan((*forms_plan(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind).stages, Limit(limit))),
             )
         return [*map(FormRow.of, answer.rows())]
+
+    async def changes(self, question: ChangeQuestion, topics: Topics) -> ChangeReport:
+        """What has changed in some topics."""
+        async with self._digesting:  # Many digests may be due at once, and each holds the counts of many days.
+            work = SlicedWork()
+            late_s = loop_time() + HISTORY_S
+            asking = find_changes(question, work.paced, lambda: loop_time() > late_s)
+
+            def resume(reply: object) -> LogRequest | ChangeReport:
+                try:
+                    return asking.send(reply)
+                except StopIteration as end:
+                    report: ChangeReport = end.value
+                    return report
+
+            reply: object = None
+            while True:
+                step = await work.run(partial(resume, reply))
+                if isinstance(step, ChangeReport):
+                    return step
+                if isinstance(step, Tabulate):
+                    async with self._learning:  # Together with `forms`, it leaves a place for the urgent tables.
+                        reply = await self._ask(replace(step, topics=topics))
+                else:
+                    expected = Page if isinstance(step, Read) else Surveyed
+                    reply = await self._client.ask(replace(step, topics=topics), expected)
 
     async def first_message(self, rule: Rule, message_ids: Sequence[str]) -> Message | None:
         """The first of some messages that has not been removed."""

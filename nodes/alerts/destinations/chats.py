@@ -2,12 +2,13 @@
 
 import base64
 import html
+from collections.abc import Iterable
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import msgspec
 
 from nodes.alerts.destinations.content import Envelope, Post, combined
-from nodes.alerts.destinations.links import named_links, search_link
+from nodes.alerts.destinations.links import named_links, row_links, search_link
 from nodes.alerts.destinations.rendering import Layout, headline, plain, title, without_mentions
 
 PLAIN = Layout()
@@ -16,20 +17,20 @@ DISCORD = Layout(escapes={"`": "\N{MODIFIER LETTER GRAVE ACCENT}"})  # nothing c
 
 SLACK_HEADER_BYTES, SLACK_BLOCK_BYTES = 150, 3_000
 DISCORD_CONTENT_CHARACTERS = 2_000
+DISCORD_EMBED_BYTES, DISCORD_EMBEDS_BYTES = 4_096, 6_000  # the limits on one embed, and on all together
+SEPARATOR = " \N{MIDDLE DOT} "  # between links
 NTFY_PRIORITIES = {"critical": "urgent", "error": "high", None: "high", "warning": "default", "info": "low"}
 
 
 def slack(envelope: Envelope) -> Post:
     """Blocks for an incoming webhook. Slack interprets nothing in `plain_text`."""
-    sections = [""]
-    for line in without_mentions(SLACK.body(envelope.contents)).splitlines(keepends=True):
-        if len((sections[-1] + line).encode()) > SLACK_BLOCK_BYTES:
-            sections.append("")
-        sections[-1] += line
+    sections = _packed(without_mentions(SLACK.body(envelope.contents)).splitlines(keepends=True), "", SLACK_BLOCK_BYTES)
     heading = title(envelope.contents)
     texts = [("header", plain(heading, SLACK_HEADER_BYTES, SLACK.escapes)), *(("section", text) for text in sections)]
-    links = named_links(envelope.page_url, envelope.contents)
-    anchors = [f"<{html.escape(url)}|{caption}>" for caption, url in links.items()]
+    links = named_links(envelope.page_url, envelope.contents) | row_links(envelope.page_url, envelope.contents)
+    anchors = _packed(
+        (f"<{html.escape(url)}|{caption}>" for caption, url in links.items()), SEPARATOR, SLACK_BLOCK_BYTES
+    )
     body = {
         "text": html.escape(headline(envelope.contents), quote=False),  # for push notifications
         "mrkdwn": False,
@@ -52,12 +53,16 @@ def teams(envelope: Envelope) -> Post:
 
     lines = filter(None, PLAIN.body(envelope.contents).splitlines())
     links = named_links(envelope.page_url, envelope.contents)
+    blocks = [block(title(envelope.contents), weight="Bolder", size="Medium"), *map(block, lines)]
+    if rows := row_links(envelope.page_url, envelope.contents):  # They are too many for a button each.
+        anchors = SEPARATOR.join(f"[{caption}]({url})" for caption, url in rows.items())
+        blocks.append({"type": "TextBlock", "text": anchors, "wrap": True})
     card = {
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
         "type": "AdaptiveCard",
         "version": "1.2",
         "msteams": {"width": "Full"},
-        "body": [block(title(envelope.contents), weight="Bolder", size="Medium"), *map(block, lines)],
+        "body": blocks,
         "actions": [{"type": "Action.OpenUrl", "title": caption, "url": url} for caption, url in links.items()],
     }
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
@@ -66,11 +71,11 @@ def teams(envelope: Envelope) -> Post:
 
 def telegram(envelope: Envelope) -> Post:
     """A bot's `sendMessage`. Telegram finds mentions and commands even in plain text, but not in code."""
-    links = named_links(envelope.page_url, envelope.contents)
+    links = named_links(envelope.page_url, envelope.contents) | row_links(envelope.page_url, envelope.contents)
     lines = [
         f"<code>{html.escape(title(envelope.contents), quote=False)}</code>",
         f"<pre>{html.escape(PLAIN.body(envelope.contents), quote=False)}</pre>",
-        *(f'<a href="{html.escape(url)}">{caption}</a>' for caption, url in links.items()),
+        SEPARATOR.join(f'<a href="{html.escape(url)}">{caption}</a>' for caption, url in links.items()),
     ]
     body = {
         "chat_id": envelope.chat_id,
@@ -83,12 +88,16 @@ def telegram(envelope: Envelope) -> Post:
 
 def discord(envelope: Envelope) -> Post:
     """Code blocks for a webhook. The links are apart, because all embeds together may have only 6,000 characters."""
-    links = named_links(envelope.page_url, envelope.contents)
-    search, *runbook = (f"[{caption}](<{url}>)" for caption, url in links.items())
+    links = named_links(envelope.page_url, envelope.contents) | row_links(envelope.page_url, envelope.contents)
+    anchors = {caption: f"[{caption}](<{url}>)" for caption, url in links.items()}
+    runbook = anchors.pop("Runbook", "")
+    text = f"```\n{DISCORD.body(envelope.contents)}\n```"
+    room_bytes = min(DISCORD_EMBEDS_BYTES - len(text.encode()), DISCORD_EMBED_BYTES)
+    fitting_anchors = _packed(anchors.values(), SEPARATOR, room_bytes)[0]
     heading = f"`{plain(headline(envelope.contents), DISCORD_CONTENT_CHARACTERS, DISCORD.escapes)}`"
     body = {
-        "content": " ".join([heading, *runbook])[:DISCORD_CONTENT_CHARACTERS],
-        "embeds": [{"description": f"```\n{DISCORD.body(envelope.contents)}\n```"}, {"description": search}],
+        "content": f"{heading} {runbook}".rstrip()[:DISCORD_CONTENT_CHARACTERS],
+        "embeds": [{"description": text}, {"description": fitting_anchors}],
         "allowed_mentions": {"parse": ()},
     }
     parts = urlsplit(envelope.url)
@@ -105,6 +114,19 @@ def ntfy(envelope: Envelope) -> Post:
         "Click": search_link(envelope.page_url, whole),
         "Priority": NTFY_PRIORITIES[whole.rule.severity] if whole.notification.occasion.is_firing else "default",
     }
-    if runbook := named_links(envelope.page_url, envelope.contents).get("Runbook"):
-        headers["Actions"] = msgspec.json.encode([{"action": "view", "label": "Runbook", "url": runbook}]).decode()
+    _clicked, *others = named_links(envelope.page_url, envelope.contents).items()
+    if others:
+        actions = [{"action": "view", "label": caption, "url": url} for caption, url in others]
+        headers["Actions"] = msgspec.json.encode(actions).decode()
     return Post(envelope.url, PLAIN.body(envelope.contents).encode(), headers)
+
+
+def _packed(pieces: Iterable[str], separator: str, limit_bytes: int) -> list[str]:
+    """Join pieces into as few texts as the limit on each allows."""
+    texts: list[str] = []
+    for piece in pieces:
+        if texts and len(f"{texts[-1]}{separator}{piece}".encode()) <= limit_bytes:
+            texts[-1] += separator + piece
+        else:
+            texts.append(piece)
+    return texts

@@ -1,4 +1,4 @@
-"""The link from a notification to its search in the web page, whose parameters are in `log/view.js`. Pure."""
+"""The links from a notification to the web page, whose parameters are in `log/view.js`. Pure."""
 
 import functools
 import re
@@ -6,9 +6,10 @@ from collections.abc import Mapping
 from urllib.parse import quote, urlencode
 
 from common import ids
+from common.changes.digests import DigestRow, rows_of
 from common.errors import QueryError
 from common.protocol.alert_rules import MOST_RULES, RuleKind
-from common.protocol.notifications import ERROR_KIND, RECORD_KIND, TEMPLATE, Occasion
+from common.protocol.notifications import ERROR_KIND, RECORD_KIND, TEMPLATE, Notification, Occasion
 from common.query import dimensions, sources
 from common.query.outline import outline
 from common.query.parser import is_pipeline, parse, parse_table
@@ -18,22 +19,23 @@ from nodes.alerts.destinations import new_kinds
 from nodes.alerts.destinations.content import Contents, NotificationContent, combined
 
 LINK_CHARACTERS = 2_000  # fits into a block of Slack, a header, and any browser
+ROW_LINK_CHARACTERS = 500  # A digest has up to 15 of these.
+BEFORE_MS = 600_000  # The changes around the start of an alert begin this long before it ...
+AFTER_MS = 300_000  # ... and end this long after its first window or its silence.
 
 
 def search_link(page_url: str, content: NotificationContent) -> str:
     """The URL of the search with the topics, group and time range of a notification.
 
-    One that would be too long leaves out the group, or else shows the first message among all others.
+    One that would be too long leaves out the group, or else shows the first message among all others. For a
+    digest, it is the view Changes.
     """
     notification = content.notification
     rule = content.rule
-    times = {}
-    # The range of an absence is empty. Without it, the page shows the last match.
-    if notification.to_ms and (notification.kind != RuleKind.ABSENT or notification.occasion == Occasion.RESOLVED):
-        times = {"from": ids.text_of_ms(notification.from_ms), "to": ids.text_of_ms(notification.to_ms)}
-    if notification.new_kinds:  # whoever opens it later also wants the messages that have followed
-        times.pop("to", None)
+    times = _times(notification)
     view = {"topic": ",".join(map(shown_name, rule.topics or ())), **times}
+    if notification.shown_kind is RuleKind.CHANGES:
+        view["view"] = "changes"
     if notification.new_kinds > 1:
         view |= {"view": "patterns", "new": "1"}
 
@@ -56,8 +58,7 @@ def search_link(page_url: str, content: NotificationContent) -> str:
     if template:  # without its pattern, only the id leads to the new kind
         of_rule |= first_message
     for parameters in (of_group, of_rule, first_message | view, first_message | times):
-        query = urlencode({name: value for name, value in parameters.items() if value}, quote_via=quote)
-        link = f"{page_url}?{query}".removesuffix("?")
+        link = _link(page_url, parameters)
         if len(link) <= LINK_CHARACTERS:
             break
     return link
@@ -66,14 +67,41 @@ def search_link(page_url: str, content: NotificationContent) -> str:
 def named_links(page_url: str, contents: Contents) -> dict[str, str]:
     """The links of a message by their captions, with no character that could end a link in any markup."""
     whole = combined(contents)
-    links = {"Open the search": search_link(page_url, whole), "Runbook": whole.rule.runbook}
-    return {caption: quote(url, safe="%/:?#[]@&=+,;!$*") for caption, url in links.items() if url}
+    if whole.notification.shown_kind is RuleKind.CHANGES:
+        links = {"Open the changes": search_link(page_url, whole)}
+    else:
+        links = {"Open the search": search_link(page_url, whole), "What changed": _changes_link(page_url, whole)}
+    links["Runbook"] = whole.rule.runbook
+    return {caption: _inert(url) for caption, url in links.items() if url}
+
+
+def row_links(page_url: str, contents: Contents) -> dict[str, str]:
+    """Like `named_links`, for the rows of a digest. Other notifications have none."""
+    rows = enumerate(rows_of(contents[0].notification), 1)
+    return {f"Change {number}": row_link(page_url, contents[0], row) for number, row in rows}
+
+
+def row_link(page_url: str, digest: NotificationContent, row: DigestRow) -> str:
+    """The URL of the messages of a row; if that would be too long, of its example."""
+    parameters = {
+        "q": _typed(narrowed_query(digest.rule.query, row.query)),
+        "topic": ",".join(map(shown_name, digest.rule.topics or ())),
+        "from": min(row.since, ids.time_text(row.id)),  # The example of a fall is the last line before it.
+        "to": row.until,
+    }
+    link = _link(page_url, parameters)
+    return _inert(link if len(link) <= ROW_LINK_CHARACTERS else _link(page_url, {"id": row.id}))
 
 
 def group_query(query: str, group: Mapping[str, str | None]) -> str:
     """A rule's query, narrowed to a group if the query language can say that."""
-    query = query.strip()
     terms = " ".join(filter(None, (_term(name, value) for name, value in group.items())))
+    return narrowed_query(query, terms)
+
+
+def narrowed_query(query: str, terms: str) -> str:
+    """A rule's query with further terms, if the query language can say that."""
+    query = query.strip()
     if not (terms and query):
         return terms or query
     try:
@@ -85,6 +113,36 @@ def group_query(query: str, group: Mapping[str, str | None]) -> str:
     except QueryError:  # such as for too many terms
         return query
     return narrowed
+
+
+def _times(notification: Notification) -> dict[str, str]:
+    """The parameters for the time range of a search."""
+    times = {}
+    # The range of an absence is empty. Without it, the page shows the last match.
+    if notification.to_ms and (notification.kind != RuleKind.ABSENT or notification.occasion == Occasion.RESOLVED):
+        times = {"from": ids.text_of_ms(notification.from_ms), "to": ids.text_of_ms(notification.to_ms)}
+    if notification.new_kinds:  # whoever opens it later also wants the messages that have followed
+        times.pop("to", None)
+    return times
+
+
+def _changes_link(page_url: str, content: NotificationContent) -> str:
+    """The changes around the start of a firing; else "". It has no query or topic, as the cause may lie elsewhere."""
+    notification = content.notification
+    if notification.occasion is not Occasion.FIRING or not notification.to_ms:
+        return ""
+    from_ms = max(notification.from_ms - BEFORE_MS, 0)
+    to_ms = notification.from_ms + (content.rule.window_ms or content.rule.absent_ms) + AFTER_MS
+    return _link(page_url, {"view": "changes", "from": ids.text_of_ms(from_ms), "to": ids.text_of_ms(to_ms)})
+
+
+def _link(page_url: str, parameters: Mapping[str, str]) -> str:
+    query = urlencode({name: value for name, value in parameters.items() if value}, quote_via=quote)
+    return f"{page_url}?{query}".removesuffix("?")
+
+
+def _inert(url: str) -> str:
+    return quote(url, safe="%/:?#[]@&=+,;!$*")
 
 
 @functools.lru_cache(MOST_RULES)

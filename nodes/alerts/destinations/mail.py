@@ -16,7 +16,7 @@ from common.errors import DeliveryError, FailureScope
 from nodes.alerts.destinations.access import DestinationAccess
 from nodes.alerts.destinations.attempts import DeliveryAttempt
 from nodes.alerts.destinations.content import Contents, combined
-from nodes.alerts.destinations.links import named_links
+from nodes.alerts.destinations.links import named_links, row_links
 from nodes.alerts.destinations.rendering import Layout, headline
 
 REPLY_LINES = 1_000  # limit on what a server says in one session; smtplib limits only the length of each line
@@ -89,7 +89,8 @@ def _submit(
 
 def _message(destination: NotifySettings, contents: Contents, page_url: str) -> EmailMessage:
     sender, content = destination.sender, combined(contents)
-    links = "".join(f"{caption}: {url}\n" for caption, url in named_links(page_url, contents).items())
+    urls = named_links(page_url, contents) | row_links(page_url, contents)
+    links = "".join(f"{caption}: {url}\n" for caption, url in urls.items())
     message = EmailMessage(SMTP)
     message.set_content(f"{LAYOUT.body(contents)}\n\n{links}", cte="quoted-printable")
     message.policy = SMTP.clone(max_line_length=998)  # a Message-ID that had to be folded would be encoded

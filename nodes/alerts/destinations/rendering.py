@@ -8,17 +8,20 @@ import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
 from typing import NamedTuple
 
 import msgspec
 
-from common import ids
+from common import ids, times
+from common.changes import digests
 from common.protocol.alert_rules import RuleKind
 from common.protocol.content import Message
 from common.protocol.notifications import CAUSE, LINES, PATTERN, Notification, Occasion
 from common.query import sources
 from common.query.spellings import as_sent
 from common.topics import shown_name
+from common.wording import counted
 from nodes.alerts.destinations import new_kinds
 from nodes.alerts.destinations.content import Contents, NotificationContent, combined
 from nodes.alerts.destinations.error_line import error_line, without_trace
@@ -68,6 +71,8 @@ class Layout(NamedTuple):
         whole = combined(contents)
         if whole.notification.new_kinds:
             return self._new_kinds(contents)
+        if whole.notification.is_digest:
+            return self._digest(whole)
         values = plain(_pairs(whole.notification.values), FACT_BYTES, self.escapes)
         entries = "\n".join(self._entries(contents)) if len(contents) > 1 else ""
         facts = self._facts(whole)
@@ -79,6 +84,28 @@ class Layout(NamedTuple):
         """How many of the first contents one summary can name."""
         room = self.limit - SAMPLES_BYTES - len(self._facts(contents[0]).encode())
         return count_within(room, (len(entry.encode()) + 1 for entry in self._entries(contents)))
+
+    def _digest(self, content: NotificationContent) -> str:
+        """The numbered rows, the notes and the facts. Each row gets an equal share of the room."""
+        notification = content.notification
+        zone_name = content.rule.tz or "UTC"  # The rule may have got another condition since.
+        zone = times.zone_of(zone_name)
+        notes = "\n".join(plain(note, FACT_BYTES, self.escapes) for note in digests.notes_of(notification))
+        facts = f"Zone: {zone_name}\n{self._facts(content)}"
+        room_bytes = self.limit - len(f"{notes}{facts}".encode()) - NAME_BYTES  # These stay free for "and 5 more".
+
+        rows = digests.rows_of(notification)
+        lines = []
+        for number, row in enumerate(rows, 1):
+            share = min(room_bytes // len(rows) - len("\n"), LINE_BYTES)
+            began = datetime.fromisoformat(row.began).astimezone(zone)
+            start = f"{number}. {began:%a %H:%M} {row.finding}: "
+            end = f" ({plain(row.summary, share // 2, self.escapes)})"
+            subject = f"[{plain(row.service, NAME_BYTES)}] {row.title}" if row.service else row.title
+            lines.append(start + plain(subject, share - len(f"{start}{end}".encode()), self.escapes) + end)
+        if unlisted := notification.count - len(rows):
+            lines.append(f"and {unlisted:,} more" if rows else "Open the changes to see them.")
+        return "\n\n".join(filter(None, ("\n".join(lines), notes, facts)))
 
     def _new_kinds(self, contents: Contents) -> str:
         """The body for new kinds of messages: the details of a single kind, or a list of as many kinds as fit."""
@@ -301,6 +328,8 @@ def _measure(content: NotificationContent) -> str:
         return ""
     if notification.new_kinds:
         return new_kinds.event(notification)
+    if notification.is_digest:
+        return counted(notification.count, "change")
     if notification.values or not notification.count:
         return _pairs(notification.values)
     return f"{notification.count:,} match{'' if notification.count == 1 else 'es'}"

@@ -3,17 +3,19 @@
 import msgspec
 
 from common import ids
+from common.changes import digests
 from common.protocol.content import Message
 from common.protocol.notifications import LINES, TEMPLATE
 from common.query.spellings import as_sent
 from common.topics import shown_name
 from nodes.alerts.destinations import rendering
 from nodes.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined
-from nodes.alerts.destinations.links import search_link
+from nodes.alerts.destinations.links import narrowed_query, row_link, search_link
 
 LINE_BYTES = 4_000  # The limit on the text of a line in JSON, and on its fields.
 SUMMARY_BYTES = 50_000  # The limit on the list of notifications. The whole body stays below 128 KiB.
 KINDS_BYTES = 80_000  # The limit on that list in a summary of new kinds, which has only one line.
+CHANGES_BYTES = 60_000  # The limit on the rows of a digest, each of which repeats the query of the rule.
 
 
 def post(envelope: Envelope) -> Post:
@@ -37,6 +39,12 @@ def post(envelope: Envelope) -> Post:
         body["new_kinds"] = whole.notification.new_kinds
     if whole.notification.new_kinds > 1:
         body |= {"notifications": _kind_entries(envelope.contents), "lines": [*map(_line, whole.lines[:1])]}
+    if whole.notification.is_digest:
+        body |= {
+            "values": {},
+            "changes": _changes(envelope.page_url, whole),
+            "notes": digests.notes_of(whole.notification),
+        }
     return Post(envelope.url, msgspec.json.encode(body))
 
 
@@ -68,6 +76,15 @@ def _kind_entries(contents: Contents) -> list[dict[str, object]]:
         if content.notification.values
     ]
     return entries[: rendering.count_within(KINDS_BYTES, (len(msgspec.json.encode(entry)) for entry in entries))]
+
+
+def _changes(page_url: str, digest: NotificationContent) -> list[dict[str, object]]:
+    entries = [
+        msgspec.to_builtins(row)
+        | {"query": narrowed_query(digest.rule.query, row.query), "link": row_link(page_url, digest, row)}
+        for row in digests.rows_of(digest.notification)
+    ]
+    return entries[: rendering.count_within(CHANGES_BYTES, (len(msgspec.json.encode(entry)) for entry in entries))]
 
 
 def _line(line: Message) -> dict[str, object]:

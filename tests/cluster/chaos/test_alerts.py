@@ -1,5 +1,6 @@
 """A short form of `python -m tests.chaos.alerts`, on loopback."""
 
+import time
 from contextlib import closing
 
 import pytest
@@ -22,7 +23,7 @@ def site(tmp_path_factory):
 def test_every_match_is_reported_through_kills_an_outage_and_a_restore(site, tmp_path):
     """Undelivered notifications survive the death of two hosts. A restored backup has the rules, which go on.
 
-    Among them is a threshold, whose old window a late record completes.
+    Among them is a threshold, whose old window a late record completes, and a digest whose evaluator is killed.
     """
 
     def operate(*arguments):
@@ -35,7 +36,24 @@ def test_every_match_is_reported_through_kills_an_outage_and_a_restore(site, tmp
     site.call("PUT", "/v1/alerts/burst", threshold)
     trial = Trial(site, fault_s=2)
     trial.phase("no fault", 2)
+    jammed = {"msg": "printer jammed", "level": "error", "time": ids.text_of_ms(ids.now_ms() - 3_600_000)}
+    site.call("POST", DATED, [jammed | {"key": f"jam-{number}"} for number in range(20)])
+
+    def schedule_digest():
+        """False if the request was so slow that the rule may have begun after its time."""
+        due_s = int(time.time()) + 3
+        at = time.strftime("%H:%M:%S", time.gmtime(due_s))
+        site.call("PUT", "/v1/alerts/digest", {"query": "printer", "changes": at, "notify": ["ops"]})
+        is_in_time = time.time() < due_s
+        if not is_in_time:
+            site.call("DELETE", "/v1/alerts/digest")
+        return is_in_time
+
+    eventually(schedule_digest)
     trial.phase("faults", 6, trial.outage(0, [trial.kill_pair]))
+    digests = [digest for _, digest in eventually(lambda: site.received("digest"))]
+    assert 1 == len({digest["id"] for digest in digests})
+    assert ["printer jammed"] == [row["title"] for row in digests[0]["changes"]]
 
     wait_until_in_sync(*site.facades.values())
     operate("backup", str(tmp_path / "backup"), *site.data(1))
@@ -44,7 +62,7 @@ def test_every_match_is_reported_through_kills_an_outage_and_a_restore(site, tmp
         operate("cluster", "wipe", "--yes", *site.data(number))
     operate("restore", str(tmp_path / "backup"), *site.data(1))
     site.start(*NUMBERS)
-    assert {"burst", "lots", "probe", *CONDITIONS} == {
+    assert {"burst", "digest", "lots", "probe", *CONDITIONS} == {
         rule["name"] for rule in site.call("GET", "/v1/alerts")["alerts"]
     }
     trial.phase("restored", 2, [trial.probe])

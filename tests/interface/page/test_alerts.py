@@ -203,6 +203,13 @@ def test_new_kinds_of_errors_are_offered_beside_alert_me(page, alerting):
     rule.get_by_label("Tell messages apart").select_option("per_kind")
     rule.get_by_role("button", name="Save changes").click()
     expect(rule).to_contain_text("not seen for 9d, per kind")
+
+    client.put_alert("new-errors", notify="ops", changes="07:00", tz="Asia/Tokyo")
+    page.reload()
+    rule.get_by_role("button", name="Edit").click()
+    rule.get_by_label("Send the digest at").fill("07:30")
+    rule.get_by_role("button", name="Save changes").click()
+    expect(rule).to_contain_text("A digest of changes at 07:30 Asia/Tokyo")
     client.remove_alert("new-errors")
 
 

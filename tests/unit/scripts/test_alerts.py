@@ -459,3 +459,15 @@ def test_a_rule_switches_from_frames_to_kinds(run, client, tmp_path):
     file = tmp_path / "rules.toml"
     file.write_text(f'[alerts.a]\n{RULE}new = "1d"\nper_kind = true')
     assert "unchanged a\n" == run("apply", file)[1]
+
+
+def test_only_a_digest_needs_no_query_and_it_has_the_local_zone(run, client, tmp_path, monkeypatch):
+    monkeypatch.setattr("scripts.commands.alerts.local_zone", lambda: "Asia/Tokyo")
+    assert 2 == run("add", "a", "--notify", "ops")[0]
+    assert "it would have sent" in run("add", "a", "--notify", "ops", "--changes", "08:00")[1]
+    assert "daily at 08:00 Asia/Tokyo" in run("list")[1]
+    assert "" == client.alert("a")["query"]
+
+    file = tmp_path / "rules.toml"
+    file.write_text('[alerts.a]\nnotify = "ops"\nchanges = 08:00:00\ntz = "Asia/Tokyo"')
+    assert "unchanged a\n" == run("apply", file)[1]

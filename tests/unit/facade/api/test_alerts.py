@@ -976,3 +976,38 @@ def test_the_list_checks_a_rule_that_another_facade_has_stored(api):
 
     assert "warning" not in other.simulate_get("/v1/alerts", headers={"Prefer": "return=minimal"}).json["alerts"][0]
     assert "level=error" == other.simulate_get("/v1/alerts").json["alerts"][0]["suggestion"]
+
+
+def test_a_digest_needs_no_query_and_its_preview_stays_within_its_topics(api):
+    for hours, topic in enumerate(("audit", "payroll"), 1):
+        times_ms = range(ids.now_ms() - hours * HOUR_MS, ids.now_ms())[:20]
+        api.system.store([Message(ids.first_id(times_ms[0] - 20 * HOUR_MS), "started", topic=topic)])
+        api.system.store(
+            [Message(ids.first_id(ms), f"{topic} failed", '{"level":"error"}', topic=topic) for ms in times_ms]
+        )
+    body = {"changes": "8:00", "notify": "ops"}
+
+    made = api("PUT", "/digest", body, "auditor").json
+    assert made.items() >= {"changes": "08:00", "tz": "UTC", "query": "", "topic": ["audit"]}.items()
+    assert "08:00" == api("POST", "/digest/mute", {"for": "1h"}).json["changes"]
+    for user, topic in (("auditor", None), ("root", "audit")):
+        shown = api("POST", "/digest/preview", body | {"topic": topic}, user).json
+        assert ["audit failed"] == [firing["values"]["title"] for firing in shown["firings"]]
+
+
+def test_an_invalid_digest_is_refused(api, monkeypatch):
+    monkeypatch.setitem(DESTINATIONS, "oncall", "pagerduty")
+    mistakes = {
+        "is a pager": {"notify": "ops,oncall"},
+        "time of day": {"changes": "24:00"},
+        "time zone": {"tz": "Mars/Olympus"},
+        "without by": {"by": "host"},
+        "without new": {"new": "1d"},
+        "without stats": {"query": "| stats count()"},
+        "needs a query": {"changes": None},
+        "needs changes": {"changes": None, "query": "x", "tz": "UTC"},
+    }
+    for reason, members in mistakes.items():
+        response = api("PUT", "/digest", {"changes": "08:00", "notify": "ops"} | members)
+        assert 400 == response.status_code
+        assert reason in response.text

@@ -200,7 +200,7 @@ def test_log_text_stays_text_and_fits(receiver, text):
     assert all(len(part["text"].encode()) <= 3_000 and is_printable(part["text"]) for part in (*sections, link))
     assert {"plain_text"} == {part["type"] for part in sections}
     assert not re.search("[<>]|@here|@all|&(?!amp;|lt;|gt;)", "".join(part["text"] for part in sections))
-    assert re.fullmatch(r"<http://127.0.0.1:5000/[^<>| ]*\|Open the search>", link["text"])
+    assert re.fullmatch(r"(<http://127.0.0.1:5000/[^<>| ]*\|(Open the search> . |What changed>)){2}", link["text"])
 
     assert len(ntfy.body) < 4_096
     assert is_printable(ntfy.body.decode())
@@ -223,7 +223,7 @@ def test_log_text_cannot_leave_its_block_in_a_chat(receiver, text):
     assert all(run["type"] == "TextRun" and "{{" not in run["text"] for run in runs)
     assert len(teams.body) < 28_000
 
-    assert ["code", "/code", "pre", "/pre", "a", "/a"] == re.findall("<([^ >]*)", telegram.json["text"])
+    assert ["code", "/code", "pre", "/pre", "a", "/a", "a", "/a"] == re.findall("<([^ >]*)", telegram.json["text"])
     assert len(html.unescape(re.sub("<.*?>", "", telegram.json["text"])).encode("utf-16-le")) <= 2 * 4_096
     assert f"/hook/bot{PRIVATE}/sendMessage" == telegram.path
     assert -100 == telegram.json["chat_id"]

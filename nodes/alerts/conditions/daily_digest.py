@@ -1,0 +1,132 @@
+"""The condition that reports the important changes of each day."""
+
+from collections.abc import Sequence
+from datetime import datetime, time, timedelta
+
+from msgspec.structs import replace
+
+from common import ids, times
+from common.changes import digests
+from common.changes.periods import DAY_MS, HOUR_MS, MINUTE_MS
+from common.changes.report import ChangeReport
+from common.changes.search import ChangeQuestion
+from common.protocol.alert_rules import Rule, RuleEntry, RuleKind
+from common.protocol.alerts import MatchTally, Watch
+from common.protocol.notifications import Notification, Occasion
+from nodes.alerts.conditions.base import RETRY_MS, Condition
+from nodes.alerts.conditions.notifier import ID_CHARACTERS
+from nodes.alerts.conditions.state import ConditionState, condition_id, digest
+from nodes.alerts.conditions.tables import Tables
+
+ARRIVAL_MS = 10_000  # A digest waits this long for the last lines of its day.
+LONGEST_MS = 7 * DAY_MS + HOUR_MS  # A longer range could not be compared with the week before.
+PAUSES_MS = (10_000, MINUTE_MS, 10 * MINUTE_MS, HOUR_MS)  # between the attempts for one due time
+
+
+class DailyDigest(Condition):
+    """At each due time after `state.checked_ms`, it asks what has changed since `state.digested_ms`.
+
+    Both advance only when the log has answered. So the next digest covers the days of an outage or a failure.
+    """
+
+    def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
+        super().__init__(entry, rule, state, start_ms)
+        self.state.kind = RuleKind.ANY  # Release 0.6.0 cannot decode another one.
+        self.state.is_edited = False  # It has no groups to ask about.
+        if entry.revision:  # An edit makes no earlier time due.
+            self.state.checked_ms = max(self.state.checked_ms, ids.time_ms(entry.revision))
+        if not self.state.digested_ms:
+            self.state.digested_ms = last_due_ms(rule, self.state.checked_ms)
+        self._read_ms = 0
+        self._due_ms = 0
+        self._ready_ms = 0
+        self._failures = 0
+        self._retry_ms = 0
+
+    def amend(self, entry: RuleEntry, rule: Rule) -> None:
+        super().amend(entry, rule)
+        self._failures = self._retry_ms = 0  # An edit or a mute clears the error, so a new attempt must restore it.
+
+    def watch(self, position: str) -> Watch:
+        return Watch(position=position, search=self.rule.search, topics=self.rule.topics, needs_ids=False)
+
+    def observe(self, tallies: Sequence[MatchTally]) -> None:
+        """Matches only show that the query works."""
+
+    def advance(self, read_ms: int, serving_ms: int, /, *, is_last: bool) -> None:
+        due_ms = last_due_ms(self.rule, read_ms)
+        if self.state.checked_ms > read_ms + DAY_MS:  # A clock was far ahead.
+            self.state.checked_ms = due_ms
+            self.state.digested_ms = min(self.state.digested_ms, due_ms)
+            self.must_store = True
+        if due_ms != self._due_ms:
+            self._failures = self._retry_ms = 0
+        self._read_ms = read_ms
+        self._due_ms = due_ms
+        if is_last:
+            self._ready_ms = due_ms
+        elif serving_ms > due_ms:  # Until shippers have sent what they buffered, their services seem to have stopped.
+            self._ready_ms = serving_ms + RETRY_MS
+        else:
+            self._ready_ms = due_ms + ARRIVAL_MS
+
+    @property
+    def needs_query(self) -> bool:
+        is_owed = self._due_ms > self.state.checked_ms and self._failures <= len(PAUSES_MS)
+        return is_owed and self._read_ms >= max(self._ready_ms, self._retry_ms)
+
+    async def query(self, tables: Tables) -> None:
+        until_ms = self._due_ms
+        is_last_attempt = self._failures == len(PAUSES_MS)
+        # The last attempt takes a single day, so that a day which cannot be computed does not spoil the following ones.
+        earliest_ms = last_due_ms(self.rule, until_ms - 1) if is_last_attempt else until_ms - LONGEST_MS
+        since_ms = max(self.state.digested_ms, earliest_ms)
+        question = ChangeQuestion(since_ms, until_ms, self._read_ms, self.rule.search, times.zone_of(self.rule.tz))
+        try:
+            report = await tables.changes(question, self.rule.topics)
+        except Exception:
+            if not is_last_attempt:
+                self._retry_ms = self._read_ms + PAUSES_MS[self._failures]
+            self._failures += 1
+            raise
+
+        has_gap = since_ms > self.state.digested_ms
+        if has_gap:
+            start, end = map(ids.text_of_ms, (self.state.digested_ms, since_ms))
+            report.notes.insert(0, f"No digest covers {start} to {end}, because the rule could not be evaluated.")
+        if has_gap or digests.is_worth_sending(report):
+            self.state.closing.append(self._notification(report, since_ms, until_ms))
+        self.state.checked_ms = self.state.digested_ms = until_ms
+        self.must_store = True
+
+    def stored(self) -> ConditionState:
+        """Release 0.6.0 keeps `checked_ms` only in a state that it takes for its own."""
+        return replace(self.whole_state(), condition=condition_id(self.entry, replace(self.rule, changes_at="")))
+
+    def _notification(self, report: ChangeReport, since_ms: int, until_ms: int) -> Notification:
+        notification = Notification(
+            id=digest(self.entry.origin, since_ms, until_ms, characters=ID_CHARACTERS),
+            rule=self.rule.name,
+            kind=RuleKind.ANY,
+            occasion=Occasion.FIRING,
+            made_ms=self._read_ms,
+            topics=self.rule.topics,
+            count=len(report.changes) + report.left_out,
+            from_ms=since_ms,
+            to_ms=until_ms,
+        )
+        return digests.with_rows(notification, digests.chosen_rows(report), report.notes)
+
+
+def last_due_ms(rule: Rule, now_ms: int) -> int:
+    """The latest due time up to now.
+
+    A time that the clocks skip is due as much later as they jump. One that they repeat is due the first time.
+    """
+    zone = times.zone_of(rule.tz)
+    day = datetime.fromtimestamp(now_ms // 1_000, zone).date()
+    while True:
+        due_ms = 1_000 * round(datetime.combine(day, time.fromisoformat(rule.changes_at), zone).timestamp())
+        if due_ms <= now_ms:
+            return due_ms
+        day -= timedelta(days=1)

@@ -1,0 +1,43 @@
+"""Runs long synchronous work on the event loop in short slices.
+
+It uses a greenlet, because a thread cannot be cancelled, and msgspec crashes if two threads first use a type at once.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeVar, cast
+
+from greenlet import getcurrent, greenlet
+
+SLICE_S = 0.005
+
+T = TypeVar("T")
+
+
+class SlicedWork:
+    """One computation, whose long loops go through `paced`."""
+
+    def __init__(self) -> None:
+        self._event_loop = getcurrent()
+        self._ends_s = 0.0
+
+    async def run(self, work: Callable[[], T]) -> T:
+        """Return the result of `work`, or raise its error. Other tasks run between its slices."""
+        worker = greenlet(work)
+        try:
+            while True:
+                self._ends_s = time.perf_counter() + SLICE_S
+                result = worker.switch()
+                if worker.dead:
+                    return cast("T", result)
+                await asyncio.sleep(0)
+        finally:
+            if not worker.dead:  # The task was cancelled.
+                worker.throw()
+
+    def paced(self, items: Iterable[T]) -> Iterator[T]:
+        for item in items:
+            if time.perf_counter() > self._ends_s:
+                self._event_loop.switch()
+            yield item
