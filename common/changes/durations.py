@@ -12,7 +12,7 @@ from dataclasses import replace
 from statistics import median_low
 from typing import NamedTuple
 
-from common.changes.periods import SECOND_MS, Period, Timeline
+from common.changes.periods import SECOND_MS, SteppedPeriod, Timeline
 from common.changes.reading import MOST_GROUPS, Asking, CountsByGroup, LogReader
 from common.changes.rises import all_lines_of, rise_of
 from common.changes.series import Deviation, LineSeries, Severity, Slowdown, added
@@ -27,8 +27,8 @@ from common.regex import lazy_regex
 
 MOST_FIELDS = 10
 MOST_SUSPECTS = 6  # for each field
-STEP_FACTOR = 5  # A percentile needs more lines than a count, so its steps are longer.
-FEWEST_LINES = 3  # in a step with a percentile
+STEP_FACTOR = 5  # A mean needs more lines than a count, so its steps are longer.
+FEWEST_LINES = 3  # in a step whose mean can be a peak
 LEAST_FACTOR = 2  # The limit is this multiple of the usual peak.
 NOTICEABLE_S = 0.1
 HUNG_FACTOR = 10  # If a line exceeds the limit this far, two lines above it are a finding.
@@ -67,9 +67,9 @@ class _Measure(NamedTuple):
         return f"{self.field}>{number}{'s' if self.has_unit else ''}"
 
 
-_IN_TEXT = _Measure(
-    "duration", stage='| regexp "[ =(](?P<duration>[0-9][0-9.]* ?(?:[mµu]?s|sec|seconds))(?:$|[ ,.)])" | '
-)
+_AMOUNT = "[0-9][0-9.]* ?(?:[mµu]?s|sec|seconds)"
+# The search before the stage is much faster than its captures.
+_IN_TEXT = _Measure("duration", stage=rf'msg~"{_AMOUNT}\b" | regexp "[ =(](?P<duration>{_AMOUNT})(?:$|[ ,.)])" | ')
 # Many add nginx's `$request_time` after the browser, where no format gives it a name.
 _AFTER_BROWSER = _Measure(
     "duration", has_unit=False, stage=r'agent=* | regexp "\" (?P<duration>[0-9]+[.][0-9]{3})(?:$| )" | '
@@ -77,7 +77,7 @@ _AFTER_BROWSER = _Measure(
 
 
 class _Spread(NamedTuple):
-    """The durations of a kind in some steps: their usual median, the highest 90th percentile, and the longest."""
+    """The durations of a kind in some steps: the median and the highest of the steps' means, and the longest."""
 
     median: float
     high: float | None
@@ -131,24 +131,30 @@ def _suspects(reader: LogReader, timeline: Timeline, measure: _Measure) -> Askin
         _, high, worst = now[group][0]
         # Either many requests are slower, or a few have hung.
         for peak, usual_peak in ((high or 0, usual_high), (worst / LEAST_FACTOR, usual_worst)):
-            limit = float(f"{max(LEAST_FACTOR * usual_peak, least):.2g}")
+            limit = _rounded(max(LEAST_FACTOR * usual_peak, least))
             if 0 < limit < peak:
+                if worst >= HUNG_FACTOR * LEAST_FACTOR * usual_worst:  # Usual outliers would outnumber the hung ones.
+                    limit = max(limit, _rounded(LEAST_FACTOR * usual_worst))
                 suspects[group] = Slowdown(limit, worst, usual, measure.unit_s)
                 excess[group] = peak / limit
                 break
     return {group: suspects[group] for group in heapq.nlargest(MOST_SUSPECTS, excess, key=excess.__getitem__)}
 
 
+def _rounded(limit: float) -> float:
+    return float(f"{limit:.2g}")
+
+
 def _spreads(
-    reader: LogReader, period: Period, measure: _Measure, parts: int
+    reader: LogReader, period: SteppedPeriod, measure: _Measure, parts: int
 ) -> Asking[dict[tuple[str | None, str], list[_Spread]]]:
     """The durations of each service and key in equal parts of a period."""
     value = f"seconds({measure.field})" if measure.has_unit else measure.field
     table = (
-        f"| stats count() as n, min(@time) as oldest, p50({value}) as middle, p90({value}) as high,"
+        f"| stats count() as n, min(@time) as oldest, mean({value}) as average,"
         f" max({value}) as worst by {_DIMENSIONS}, @time | where worst=*"
         f" | math floor((oldest - {period.start_ms}) * {parts} / {period.length_ms}) as part"
-        f" | stats p50(middle), max(high) if (n>={FEWEST_LINES}), max(worst), sum(n) as lines by {_DIMENSIONS}, part"
+        f" | stats p50(average), max(average) if (n>={FEWEST_LINES}), max(worst), sum(n) as lines by {_DIMENSIONS}, part"
         f" | sort lines desc | limit {MOST_GROUPS}"
     )
     in_long_steps = replace(period, step_ms=STEP_FACTOR * period.step_ms)

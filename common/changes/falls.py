@@ -6,7 +6,7 @@ import operator
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import fmean, median_low
 
-from common.changes.periods import SECOND_MS, Period, Timeline
+from common.changes.periods import SECOND_MS, SteppedPeriod, Timeline
 from common.changes.series import Deviation, LineSeries
 from common.changes.statistics import best_span, parts_of, surprise, window_sums
 
@@ -52,15 +52,19 @@ def fall_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     return max(falls, key=lambda fall: fall.strength, default=None)
 
 
-def pause_ms_of(series: LineSeries, period: Period) -> int | None:
+def pause_ms_of(series: LineSeries, period: SteppedPeriod) -> int | None:
     """The time between the lines of a heartbeat; None for any other series."""
-    active = series.within(period)
-    pauses: list[int] = list(map(operator.sub, active.firsts_ms[1:], active.lasts_ms))
+    pauses = _pauses_ms(series, period)
     if len(pauses) < FEWEST_PAUSES:
         return None
     usual = median_low(pauses)
     regular = sum(abs(pause - usual) <= JITTER * usual for pause in pauses)
     return usual if usual >= SHORTEST_PAUSE_MS and regular >= max(FEWEST_PAUSES, REGULAR_SHARE * len(pauses)) else None
+
+
+def _pauses_ms(series: LineSeries, period: SteppedPeriod) -> list[int]:
+    active = series.within(period)
+    return list(map(operator.sub, active.firsts_ms[1:], active.lasts_ms))
 
 
 def _expectations(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]]) -> Iterator[list[float]]:
@@ -81,6 +85,8 @@ def _confirmed(
     """The fall in some steps that have a `typical` number of lines, unless the history has such lows too."""
     wanted = timeline.range
     start_ms, end_ms = wanted.edges_ms[span.start], wanted.edges_ms[span.stop]
+    if sum(2 * pause >= end_ms - start_ms for pause in _pauses_ms(series, timeline.before)) >= FEWEST_PAUSES:
+        return None  # It often pauses half as long.
     lines = sum(series.counts(wanted)[span.start : span.stop])
     covered = (end_ms - start_ms) / (len(span) * wanted.step_ms)
     low_before = covered * median_low(min(window_sums(part, len(span))) for part in parts)
@@ -113,7 +119,7 @@ def _confirmed(
     )
 
 
-def _low(series: LineSeries, day: Period, start_ms: int, end_ms: int, margin_ms: int) -> float:
+def _low(series: LineSeries, day: SteppedPeriod, start_ms: int, end_ms: int, margin_ms: int) -> float:
     """The fewest steady lines that an earlier day had in the same span, or a little earlier or later."""
     counts = series.counts(day)
     rates = []
@@ -133,7 +139,7 @@ def _usual_low(lows: Mapping[int, float], low_before: float) -> float:
     return min(lows[witness], max(low_before, lows.get(14, 0), median_low(others or [0])))
 
 
-def _date(fall: Deviation, wanted: Period, counts: Sequence[int], span: range) -> None:
+def _date(fall: Deviation, wanted: SteppedPeriod, counts: Sequence[int], span: range) -> None:
     """Estimate the beginning within the two steps around the start of the span."""
     usual_rate = fall.usual / (fall.end_ms - fall.start_ms)
     later = counts[span.start + 1 : span.stop - 1]

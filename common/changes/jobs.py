@@ -2,7 +2,7 @@
 
 from statistics import median_low
 
-from common.changes.periods import MINUTE_MS, Period, Timeline
+from common.changes.periods import MINUTE_MS, SteppedPeriod, Timeline
 from common.changes.series import Deviation, LineSeries
 
 QUIET_MS = 10 * MINUTE_MS  # A line after so long a pause starts a *run*.
@@ -56,7 +56,7 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     return None
 
 
-def _starts_ms(series: LineSeries, day: Period) -> list[int]:
+def _starts_ms(series: LineSeries, day: SteppedPeriod) -> list[int]:
     """When the runs of an earlier day would start in the range."""
     active = series.within(day)
     pauses = zip([day.start_ms, *active.lasts_ms], active.firsts_ms, strict=False)

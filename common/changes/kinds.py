@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from statistics import median_low
 from typing import NamedTuple
 
-from common.changes.periods import Period
+from common.changes.periods import SteppedPeriod
 from common.changes.reading import CountsByGroup
 from common.changes.series import LineSeries, Severity, StepsByPeriod, added
 from common.query.dimensions import RECORD_KIND
@@ -34,7 +34,7 @@ class ServiceSeries(NamedTuple):
     failures: list[LineSeries]
 
 
-def by_service(counts: CountsByGroup, wanted: Period, paced: Paced) -> Iterator[ServiceSeries]:
+def by_service(counts: CountsByGroup, wanted: SteppedPeriod, paced: Paced) -> Iterator[ServiceSeries]:
     """The series of each service, given the counts by DIMENSIONS."""
     services = defaultdict[str | None, dict[str, _ByLevel]](dict)
     for (service, key, level), steps in paced(counts.items()):
@@ -65,7 +65,9 @@ def _severity_of(level: str | None) -> Severity:
     return Severity.ERROR if level in LEVELS[LEVELS.index(WARN) :] else Severity.HARMLESS
 
 
-def _of_requests(service: str | None, requests: Mapping[Request, LineSeries], wanted: Period) -> Iterator[LineSeries]:
+def _of_requests(
+    service: str | None, requests: Mapping[Request, LineSeries], wanted: SteppedPeriod
+) -> Iterator[LineSeries]:
     working_paths = {request.path for request in requests if not _is_turned_away(request)}
     unknown = {
         request: series.total(wanted) for request, series in requests.items() if request.path not in working_paths

@@ -24,7 +24,7 @@ _STEPS_MS = (
 
 
 @dataclass(frozen=True, eq=False)
-class Period:
+class SteppedPeriod:
     """A span of time in steps. Steps begin at multiples of their length, so the first and the last may be shorter.
 
     Attributes:
@@ -62,15 +62,15 @@ class Timeline(NamedTuple):
         settled_ms: up to this time, the lines of the range have probably arrived.
     """
 
-    range: Period
-    before: Period
-    days: dict[int, Period]
-    rest: Period | None
+    range: SteppedPeriod
+    before: SteppedPeriod
+    days: dict[int, SteppedPeriod]
+    rest: SteppedPeriod | None
     margin_ms: int
     settled_ms: int
 
     @property
-    def history(self) -> list[Period]:
+    def history(self) -> list[SteppedPeriod]:
         return [self.before, self.rest] if self.rest else [self.before, *self.days.values()]
 
     def since(self, first_ms: int) -> "Timeline":
@@ -85,7 +85,7 @@ def timeline_of(since_ms: int, until_ms: int, *, oldest_ms: int, now_ms: int, zo
     whole_days_ms = DAY_MS * (1 + length_ms // (MOST_STEPS * DAY_MS))
     step_ms = next((step for step in _STEPS_MS if length_ms // step <= MOST_STEPS), whole_days_ms)
     before_ms = max(length_ms, 30 * MINUTE_MS, min(6 * length_ms, 2 * HOUR_MS))
-    before = Period(max(oldest_ms, _rounded_down(since_ms - before_ms, step_ms)), since_ms, step_ms)
+    before = SteppedPeriod(max(oldest_ms, _rounded_down(since_ms - before_ms, step_ms)), since_ms, step_ms)
 
     # The long margin also covers a job that ignores daylight saving time.
     margin_ms = (90 if length_ms >= 6 * HOUR_MS else 30) * MINUTE_MS
@@ -99,13 +99,13 @@ def timeline_of(since_ms: int, until_ms: int, *, oldest_ms: int, now_ms: int, zo
             # Whole steps keep the bounds equal while the range moves on, so nodes answer from their caches.
             start_ms = _rounded_down(since_ms - shift_ms - margin_ms, earlier_step_ms)
             end_ms = _rounded_down(until_ms - shift_ms + margin_ms - 1, earlier_step_ms) + earlier_step_ms
-            days[back] = Period(max(start_ms, 0), min(end_ms, since_ms), earlier_step_ms, shift_ms)
+            days[back] = SteppedPeriod(max(start_ms, 0), min(end_ms, since_ms), earlier_step_ms, shift_ms)
 
     rest = None
     if not days and oldest_ms < before.start_ms:
-        rest = Period(max(oldest_ms, before.start_ms - DAY_MS), before.start_ms, earlier_step_ms)
+        rest = SteppedPeriod(max(oldest_ms, before.start_ms - DAY_MS), before.start_ms, earlier_step_ms)
     settled_ms = min(until_ms, now_ms - SHIPPING_MS)
-    return Timeline(Period(since_ms, until_ms, step_ms), before, days, rest, margin_ms, settled_ms)
+    return Timeline(SteppedPeriod(since_ms, until_ms, step_ms), before, days, rest, margin_ms, settled_ms)
 
 
 def _rounded_down(time_ms: int, step_ms: int) -> int:

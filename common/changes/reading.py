@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common import ids
-from common.changes.periods import Period
+from common.changes.periods import SteppedPeriod
 from common.changes.series import ActiveSteps, StepsByPeriod
 from common.protocol.content import Message
 from common.protocol.messages import Page, Read, Survey, Surveyed
@@ -42,7 +42,7 @@ class LogReader:
 
     def __init__(self, search: Search, paced: Paced) -> None:
         self.paced = paced
-        self.truncated = set[Period]()
+        self.truncated = set[SteppedPeriod]()
         self._search = search
 
     def oldest_ms(self) -> Asking[int | None]:
@@ -54,7 +54,7 @@ class LogReader:
         after, before = _bounds(time_ms, time_ms + 1)
         return (yield from _first(Read(after=after, before=before, limit=1, search=self._narrowed(query))))
 
-    def fields(self, period: Period, is_wanted: Callable[[str], bool]) -> Asking[dict[str, Summary]]:
+    def fields(self, period: SteppedPeriod, is_wanted: Callable[[str], bool]) -> Asking[dict[str, Summary]]:
         """The frequent values of some fields, by name."""
         after, before = _bounds(period.start_ms, period.end_ms)
         summaries = defaultdict[str, Summary](Summary)
@@ -67,7 +67,7 @@ class LogReader:
                 return summaries
             before = reply.next
 
-    def rows(self, period: Period, query: str, table: str) -> Asking[Iterator[list[Any]]]:
+    def rows(self, period: SteppedPeriod, query: str, table: str) -> Asking[Iterator[list[Any]]]:
         """The rows of a table that begins with `stats`, about the matches of `query`. Kinds come as their keys."""
         plan = parser.parse_table(table, step_ms=period.step_ms).plan
         stats = cast("Stats", plan.stages[0])
@@ -79,7 +79,7 @@ class LogReader:
         )
         return iter(self.paced(answer.rows()))
 
-    def count(self, counts: CountsByGroup, period: Period, by: str, query: str = "") -> Asking[None]:
+    def count(self, counts: CountsByGroup, period: SteppedPeriod, by: str, query: str = "") -> Asking[None]:
         """Add the steps of a period to `counts`, for each group of some dimensions."""
         # The second `stats` leaves one row for each group. `values` sorts, so its three lists are in the same order.
         step = f"floor(oldest / {period.step_ms}) - {period.start_ms // period.step_ms}"

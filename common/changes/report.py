@@ -34,8 +34,8 @@ _RATE_UNITS = {"a second": SECOND_MS, "a minute": MINUTE_MS, "an hour": HOUR_MS,
 class ChangeExample(Struct, frozen=True):
     """One of the first lines of a change. For a fall, it is the last line before it."""
 
-    id: str
-    time: str
+    id: Annotated[str, Meta(description="The id of the message")]
+    time: Annotated[str, Meta(description="Its time")]
     msg: Annotated[str, Meta(description="Its text, up to 2,000 characters")]
 
 
@@ -43,15 +43,15 @@ class ChangeFinding(Struct, frozen=True, kw_only=True):
     """Something that is not as usual."""
 
     began: Annotated[str, Meta(description="When it began; an estimate, unless the lines are new or rare")]
-    finding: ChangeType
+    finding: Annotated[ChangeType, Meta(description="How it differs")]
     service: Annotated[str | None, Meta(description="The `@service` of its lines")]
     host: Annotated[str | None, Meta(description="Their `@host`, if it concerns only one")]
     title: Annotated[str, Meta(description="Which lines these are, for people")]
     summary: Annotated[str, Meta(description="Its numbers, for people")]
     messages: Annotated[int, Meta(description="Number of its lines between `from` and `to`")]
     usual: Annotated[float, Meta(description="The usual number in such a span")]
-    since: str = field(name="from")
-    until: str = field(name="to")
+    since: Annotated[str, Meta(description="The start of the span that its numbers cover")] = field(name="from")
+    until: Annotated[str, Meta(description="The exclusive end")] = field(name="to")
     important: Annotated[bool, Meta(description="It is a failure, a warning, a fall or a slowdown")]
     query: Annotated[str, Meta(description="Selects its lines, at any time")]
 
@@ -70,7 +70,7 @@ class ChangeReport(Struct, frozen=True, kw_only=True):
     changes: Annotated[list[ChangeRow], Meta(description="At most 15, in the order in which they began")]
     left_out: Annotated[int, Meta(description="Number of less important rows")]
     since: Annotated[str, Meta(description="Later than asked, if the log is too young")] = field(name="from")
-    until: str = field(name="to")
+    until: Annotated[str, Meta(description="The exclusive end")] = field(name="to")
     messages: Annotated[int, Meta(description="Number of matching messages in the range")]
     earlier_days: Annotated[int, Meta(description="Number of earlier days whose same hours were compared")]
     approximate: Annotated[bool, Meta(description="A limit has left out some history or some kinds")] = False

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from statistics import median_high, median_low
 
 from common.changes.kinds import ServiceSeries
-from common.changes.periods import SECOND_MS, Period, Timeline
+from common.changes.periods import SECOND_MS, SteppedPeriod, Timeline
 from common.changes.series import Deviation, LineSeries, Severity
 from common.changes.statistics import best_span, parts_of, surprise, window_sums
 from common.query.kinds import keys
@@ -106,7 +106,7 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     )
 
 
-def all_lines_of(series: LineSeries, period: Period) -> Deviation:
+def all_lines_of(series: LineSeries, period: SteppedPeriod) -> Deviation:
     """The finding that all lines of a series in a period are new."""
     active = series.within(period)
     first_ms, lines = active.firsts_ms[0], sum(active.lines)
@@ -132,7 +132,7 @@ def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequenc
         yield median_low(weeks)
 
 
-def _peak(series: LineSeries, period: Period, width_ms: int) -> float:
+def _peak(series: LineSeries, period: SteppedPeriod, width_ms: int) -> float:
     counts = series.counts(period)
     width = math.ceil(width_ms / period.step_ms)
     # Whole steps are longer than the window. A burst may lie within it, but the steady lines are spread evenly.

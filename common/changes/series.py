@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
-from common.changes.periods import Period
+from common.changes.periods import SteppedPeriod
 
 ChangeType = Literal["new", "rose", "fell", "stopped", "slower", "rare"]
 
@@ -35,7 +35,7 @@ class ActiveSteps(NamedTuple):
 
 _NO_STEPS = ActiveSteps()
 
-StepsByPeriod = dict[Period, ActiveSteps]
+StepsByPeriod = dict[SteppedPeriod, ActiveSteps]
 
 
 @dataclass(slots=True, eq=False)
@@ -58,13 +58,13 @@ class LineSeries:
     condition: str = ""
     variants: Sequence["LineSeries"] = ()
 
-    def within(self, period: Period) -> ActiveSteps:
+    def within(self, period: SteppedPeriod) -> ActiveSteps:
         return self.steps.get(period, _NO_STEPS)
 
-    def total(self, *periods: Period) -> int:
+    def total(self, *periods: SteppedPeriod) -> int:
         return sum(sum(self.within(period).lines) for period in periods)
 
-    def counts(self, period: Period) -> list[int]:
+    def counts(self, period: SteppedPeriod) -> list[int]:
         """The number of lines in each step."""
         counts = [0] * (len(period.edges_ms) - 1)
         active = self.within(period)
@@ -132,7 +132,7 @@ class Deviation:
 
 def added(members: Iterable[StepsByPeriod]) -> StepsByPeriod:
     """The steps of several series together."""
-    by_period = defaultdict[Period, list[ActiveSteps]](list)
+    by_period = defaultdict[SteppedPeriod, list[ActiveSteps]](list)
     for member in members:
         for period, active in member.items():
             by_period[period].append(active)
