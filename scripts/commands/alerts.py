@@ -382,7 +382,9 @@ def _print_firings(latest: list[dict[str, Any]], total: int) -> None:
         click.echo(f"the last {len(latest)}:")
     for firing in latest:
         span = f"{firing['from']} to {firing['to'] or 'now'}" if firing["to"] != firing["from"] else firing["from"]
-        click.echo(f"  {span}  {_pairs_text(firing['group'] | firing['values'])}".rstrip())
+        line = f"  {span}  {_pairs_text(firing['group'] | firing['values'])}".rstrip()
+        worse = {name: value for name, value in firing.get("worst", {}).items() if value != firing["values"][name]}
+        click.echo(f"{line}  (worst: {_pairs_text(worse)})" if worse else line)
 
 
 def _sender_lines(senders: dict[str, Any], *, has_groups: bool) -> list[str]:

@@ -1,13 +1,22 @@
 """When one group of a rule would have fired, given its matches or its rows. No I/O."""
 
+from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
 from common.episodes import episodes, has_lasted
 from common.protocol.alert_rules import Rule
+from common.protocol.tables import decoded_plan
+from common.query import tree
 from common.query.schema import Cell
+from common.query.stages.base import RowStage
+from common.query.stages.rename import Rename
+from common.query.stages.stats import Stats
+from common.query.stages.where import Where
+
+Extreme = Callable[[list[float]], float]  # min or max
 
 
 class StepMatches(NamedTuple):
@@ -19,11 +28,12 @@ class StepMatches(NamedTuple):
 
 
 class Firing(NamedTuple):
-    """The time for which a group fires, and its values at the start."""
+    """The time for which a group fires, its values at the start, and those of all its firing windows."""
 
     from_ms: int
     to_ms: int
     values: dict[str, Cell]
+    windows: Sequence[dict[str, Cell]] = ()
 
 
 class _Burst(NamedTuple):
@@ -68,7 +78,9 @@ def of_threshold(rule: Rule, steps: Sequence[StepMatches]) -> Iterator[Firing]:
             windows.append(_Burst(begin_ms, end_ms, {"count": count}))
     if rule.every_ms or rule.for_ms:
         return _of_episodes(rule, windows, wait_ms=0)
-    return (Firing(window.from_ms, _resolved_ms(rule, window.to_ms), window.values) for window in windows)
+    return (
+        Firing(window.from_ms, _resolved_ms(rule, window.to_ms), window.values, [window.values]) for window in windows
+    )
 
 
 def of_rows(rule: Rule, rows: Mapping[int, dict[str, Cell]]) -> Iterator[Firing]:
@@ -80,25 +92,64 @@ def of_rows(rule: Rule, rows: Mapping[int, dict[str, Cell]]) -> Iterator[Firing]
 def after_cooldown(firings: Iterable[Firing], cooldown_ms: int) -> Iterator[Firing]:
     """The firings as they are reported: the first one in a cooldown waits for its end, and includes the others."""
     sent_ms = -cooldown_ms
+    reported = []
+    windows: list[dict[str, Cell]] = []  # those of the last reported firing
     for firing in firings:
         if firing.from_ms > sent_ms:
             sent_ms = max(firing.from_ms, sent_ms + cooldown_ms)
-            yield Firing(sent_ms, max(firing.to_ms, sent_ms), firing.values)
+            windows = []
+            reported.append(Firing(sent_ms, max(firing.to_ms, sent_ms), firing.values, windows))
+        windows.extend(firing.windows)
+    return iter(reported)
+
+
+def extremes_of(rule: Rule) -> dict[str, Extreme]:
+    """For each column that a rule compares with a threshold, the function that picks its worst value.
+
+    A column with both an upper and a lower bound has no worst value.
+    """
+    if not rule.plan:
+        return {"count": max}
+    bounds: set[tuple[str, bool]] = set()  # a column, and whether it fires above its threshold
+    for stage in decoded_plan(rule.plan).stages:
+        match stage:
+            case Stats():
+                bounds.clear()
+            case Where():
+                for term, is_positive in tree.terms(stage.condition):
+                    if isinstance(term, tree.Compare | tree.CompareQuantity) and isinstance(term.subject, str):
+                        bounds.add((term.subject, term.relation.startswith(">") == is_positive))
+            case Rename(old=old, new=new):
+                bounds = {(new if name == old else name, is_above) for name, is_above in bounds if name != new}
+            case RowStage():
+                bounds = {(name, is_above) for name, is_above in bounds if name not in stage.writes()}
+    return {name: max if is_above else min for name, is_above in bounds if (name, not is_above) not in bounds}
+
+
+def worst_values(firing: Firing, extremes: Mapping[str, Extreme]) -> dict[str, float]:
+    """The worst number in each column of `extremes`. They may come from different windows."""
+    worst = {}
+    for name in firing.values:
+        numbers = [cell for window in firing.windows if isinstance(cell := window[name], int | float)]
+        if numbers and name in extremes:
+            worst[name] = extremes[name](numbers)
+    return worst
 
 
 def _of_episodes(rule: Rule, bursts: Sequence[_Burst], *, wait_ms: int) -> Iterator[Firing]:
     """One firing for each episode that lasts. Bursts are in order. A window fires `wait_ms` after its step begins."""
     step_ms = rule.step_ms
     for_ms = rule.for_ms
-    unread = iter(bursts)  # Each episode continues the search where the previous one has stopped.
+    starts_ms = [burst.from_ms for burst in bursts]
     for from_ms, to_ms in episodes(((burst.from_ms, burst.to_ms) for burst in bursts), for_ms):
         if not has_lasted((from_ms, to_ms), step_ms, for_ms):
             continue
+        episode = bursts[bisect_left(starts_ms, from_ms) : bisect_left(starts_ms, to_ms)]
         # The episode fires in the first step with which it has lasted, and shows the values of that step's burst.
-        burst = next(burst for burst in unread if has_lasted((from_ms, burst.to_ms), step_ms, for_ms))
+        burst = next(burst for burst in episode if has_lasted((from_ms, burst.to_ms), step_ms, for_ms))
         steps = range(burst.from_ms, burst.to_ms, step_ms)
         begin_ms = next(step for step in steps if has_lasted((from_ms, step + step_ms), step_ms, for_ms))
-        yield Firing(begin_ms + wait_ms, _resolved_ms(rule, to_ms), burst.values)
+        yield Firing(begin_ms + wait_ms, _resolved_ms(rule, to_ms), burst.values, [part.values for part in episode])
 
 
 def _resolved_ms(rule: Rule, to_ms: int) -> int:

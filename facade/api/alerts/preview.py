@@ -67,14 +67,16 @@ def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], b
         fired += [(group, firing) for firing in notified if firing.from_ms < to_ms and firing.to_ms >= replay.from_ms]
 
     latest = heapq.nlargest(LISTED_FIRINGS, client.scheduler.paced(fired), key=_start_ms)
+    extremes = firings.extremes_of(rule)
     listed = [
         AlertFiring(
             since=ids.text_of_ms(firing.from_ms),
             until=ids.text_of_ms(firing.to_ms) if firing.to_ms < to_ms else None,  # None: it is still firing.
             group=group_values(rule.by, group),
             values=firing.values,
+            worst=firings.worst_values(firing, extremes),
         )
-        for group, firing in reversed(latest)
+        for group, firing in client.scheduler.paced(reversed(latest))
     ]
 
     # The replay knows matches only by step, so firings that depend on the time of each match are estimates.

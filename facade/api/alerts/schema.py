@@ -230,6 +230,7 @@ class AlertFiring(Struct, frozen=True, kw_only=True, rename={"since": "from", "u
     until: Annotated[str | None, Meta(description="When that would have ended; null if it would still fire")]
     group: GroupValues
     values: Values
+    worst: Annotated[dict[str, float], Meta(description="The worst value of each column that has a threshold")]
 
 
 class AlertPreview(Struct, frozen=True, rename={"since": "from", "until": "to", "is_approximate": "approximate"}):

@@ -36,7 +36,7 @@ def test_a_group_is_not_absent_before_its_first_match_but_a_whole_rule_is():
 
 def test_a_threshold_must_be_exceeded_and_resolves_after_a_quiet_window_and_the_delay():
     fired = firings.of_threshold(rule(above=2, window_ms=10, delay_ms=3), [at(1, 2), at(25, 3)])
-    assert [Firing(20, 43, {"count": 3})] == [*fired]
+    assert [Firing(20, 43, {"count": 3}, [{"count": 3}])] == [*fired]
 
 
 def test_a_sliding_window_adds_its_steps_and_forgets_earlier_ones():
@@ -48,12 +48,13 @@ def test_a_sliding_window_adds_its_steps_and_forgets_earlier_ones():
 def test_a_rule_with_for_fires_when_it_has_lasted_with_the_values_of_that_window():
     lasting = rule(above=0, window_ms=10, for_ms=20)
     assert [] == starts(firings.of_threshold(lasting, [at(0), at(10)]))
-    assert [Firing(20, 70, {"count": 7})] == [*firings.of_threshold(lasting, [at(0), at(10), at(20, 7), at(30)])]
+    [firing] = firings.of_threshold(lasting, [at(0), at(10), at(20, 7), at(30)])
+    assert Firing(20, 70, {"count": 7}) == firing._replace(windows=())
 
 
 def test_a_computed_rule_fires_after_its_window_and_the_delay():
     fired = firings.of_rows(rule(window_ms=10, delay_ms=3), {30: {"p99": 2}, 20: {"p99": 1}})
-    assert [Firing(23, 43, {"p99": 1})] == [*fired]
+    assert [Firing(23, 43, {"p99": 1}, [{"p99": 1}, {"p99": 2}])] == [*fired]
 
 
 def test_the_firings_within_a_cooldown_are_reported_once_at_its_end():

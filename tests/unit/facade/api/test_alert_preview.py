@@ -122,6 +122,22 @@ def test_a_match_before_the_preview_counts_in_its_first_window_but_not_among_its
     assert [[*firing.values.values()] for firing in answer.firings] == [[2]]
 
 
+@pytest.mark.parametrize(
+    ("members", "worst"),
+    [
+        ({"above": 0, "every": "30s"}, [{"count": 4}, {"count": 1}]),
+        ({"above": 0, "cooldown": "5m"}, [{"count": 2}, {"count": 4}]),
+        ({"query": "| stats count() as n | where n>0 | rename n as m"}, [{"m": 4}, {"m": 1}]),
+        ({"query": "| stats min(free) as f, count() as n | where NOT f>=9 n>0 n<9"}, [{"f": 6}, {"f": 4}]),
+    ],
+)
+def test_each_firing_has_the_worst_values_of_its_own_windows(system, members, worst):
+    ages = [8, 8, 7, 6, 6, 6, 6, 4]
+    system.store([match(age * MINUTE - at, free=age) for at, age in enumerate(ages)])
+
+    assert [firing.worst for firing in previewed(system, window="1m", **members).firings] == worst
+
+
 def test_a_window_that_is_no_multiple_of_its_step_has_only_its_own_matches(system):
     system.store([match(5 * MINUTE - 10 * SECOND), match(5 * MINUTE - 40 * SECOND), match(4 * MINUTE)])
 

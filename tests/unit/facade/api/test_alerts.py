@@ -369,7 +369,7 @@ def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fire
 
     def firings(**rule):
         answer = api("POST", "/a/preview", {"query": "x", "by": "host", **rule}).json
-        return [tuple(firing.values()) for firing in answer["firings"]]
+        return [(firing["from"], firing["to"], firing["group"], firing["values"]) for firing in answer["firings"]]
 
     burst = ids.text_of_ms(edge_ms), ids.text_of_ms(edge_ms + 5 * MINUTE_MS), {"host": "a"}, {"count": 114}
     assert [] == firings(above=100, window="5m")
