@@ -106,7 +106,7 @@ def take(browser, cluster, span):
             page.screenshot(path=PICTURES / f"page-{name}.png", animations="disabled")
 
     with opened("log") as page:
-        page.locator("aside .top").first.wait_for()
+        page.locator(".lane", has_text="5xx").wait_for()
     with opened("phone", size=PHONE, q="level>=info") as page:
         page.locator(".total b").wait_for()
     with opened("errors", view="errors") as page:
@@ -124,7 +124,11 @@ def take(browser, cluster, span):
         page.get_by_role("button", name="Find everywhere: request_id").click()
         page.locator(".what", has_text="received").wait_for()
         page.locator("aside[aria-busy=false] .top").first.wait_for()
-    with opened("compare", scheme="dark") as page:
+    with opened("changes") as page:
+        drag(page, OUTAGE[0] - 0.1, OUTAGE[1] + 0.1)
+        page.get_by_role("button", name="What changed?").click()
+        page.locator(".change").first.wait_for()
+    with opened("compare", scheme="dark", q="@service=api") as page:
         drag(page, *OUTAGE)
         page.get_by_role("button", name="What is different here?").click()
         page.locator(".finding").first.wait_for()

@@ -1,7 +1,7 @@
 // The form that creates or changes an alert rule.
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html } from "./elements.js";
-import { moment, number, visible } from "./format.js";
+import { amount, moment, number, visible } from "./format.js";
 import { loadOutline, useOutline } from "./outline.js";
 import { change, Seen } from "./rules.js";
 
@@ -171,11 +171,16 @@ async function save(name, rule, isNew) {
   await change("PUT", name, rule);
 }
 
+function firingText({ from, worst = {} }) {
+  const values = Object.entries(worst).map(([name, value]) => `${visible(name)}=${amount(value)}`);
+  return values.length ? `${moment(from, true)} (worst: ${values.join(" ")})` : moment(from, true);
+}
+
 function previewText({ notifications, matches, approximate, from, to, firings }) {
   const span = Date.parse(to) - Date.parse(from) >= DAY_MS ? "In the last day" : `Since ${moment(from, false)}`;
   const times = `${approximate ? "about " : ""}${number(notifications)} ${notifications === 1 ? "time" : "times"}`;
   const matched = `${number(matches)} ${matches === 1 ? "message" : "messages"} matched`;
-  const latest = [...new Set(firings.map((firing) => moment(firing.from, true)))].slice(-3);
+  const latest = [...new Set(firings.map(firingText))].slice(-3);
   const when = latest.length ? ` Most recently: ${latest.join("; ")}.` : "";
   return `${span} it would have fired ${times}; ${matched}.${when}`;
 }

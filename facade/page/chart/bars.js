@@ -3,7 +3,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { timeTicks, valueAxis } from "./axes.js";
 import { sum } from "./change.js";
 import { html } from "./elements.js";
-import { between, moment } from "./format.js";
+import { between, moment, number } from "./format.js";
 import { withUnit } from "./quantities.js";
 import { Value } from "./text.js";
 
@@ -11,6 +11,9 @@ const LEAST = 0.04; // of the height, for a bar that has a message: a single err
 const THINNEST = 0.012; // of the height, for a part of a bar: about a pixel
 const GAP = 0.15; // of the width of a bar
 const RHYTHM = 5; // pauses between the points of a line, from which their median counts as usual
+const LANE_LEAST = 0.1; // of the height of a lane, for a step that has a message
+const LANE_MESSAGES = 5; // A lane reaches at least this number, so that a single error does not fill it.
+const MARK_PX = 36; // Changes that are closer than this share a mark.
 const TIP_SERIES = 16; // the highest ones
 
 /** One path for each series; a bar is 1 wide, and the plot is 1 high. */
@@ -54,21 +57,69 @@ function lined(times, series, unit) {
   return { paths, axis };
 }
 
-function Tip({ series, unit, time, length, place, isLines }) {
+/** Low bars for one series, on a scale of their own. */
+function Lane({ times, series: { name, kind, points } }) {
+  const counts = times.map((time) => points.get(time) ?? 0);
+  const highest = Math.max(...counts);
+  const bars = counts.map((count, at) => {
+    const height = Math.max(count / Math.max(highest, LANE_MESSAGES), LANE_LEAST);
+    return count ? `M${at + GAP / 2} 1h${1 - GAP}v-${height.toFixed(3)}h${GAP - 1}z` : "";
+  });
+  return html`<div class="lane" role="img" aria-label="${name}: up to ${number(highest)} in a step">
+    <span>${name}</span>
+    <svg viewBox=${`0 0 ${times.length} 1`} preserveAspectRatio="none"><path class=${kind} d=${bars.join("")} /></svg>
+  </div>`;
+}
+
+/** Marks where the rows of Changes began, with their numbers. The plot is `width` pixels wide. */
+export function Marks({ changes, begin, end, width }) {
+  const marks = [];
+  changes.forEach(({ began, important }, at) => {
+    const place = (Date.parse(began) - begin) / (end - begin);
+    if (place < 0 || place > 1) return;
+    if (!marks.length || (place - marks.at(-1).place) * width >= MARK_PX) marks.push({ place, first: at + 1 });
+    const mark = marks.at(-1);
+    mark.last = at + 1;
+    mark.important ||= important;
+  });
+  return marks.map(
+    ({ place, first, last, important }) =>
+      html`<div class="marker ${important ? "important" : ""}" style=${{ left: `${100 * place}%` }} aria-hidden="true">
+        <span class="mark" style=${{ translate: `${place > 0.95 ? -100 : -50}%` }}>${first}${last > first && `–${last}`}</span>
+      </div>`,
+  );
+}
+
+function Tip({ series, changes, unit, time, length, place, isLines }) {
   const shown = series.filter(({ points }) => (isLines ? points.has(time) : points.get(time)));
   shown.sort((a, b) => b.points.get(time) - a.points.get(time));
+  const begun = changes.filter(({ began }) => Date.parse(began) >= time && Date.parse(began) < time + length);
   return html`<div class="tip" role="status" style=${{ left: `${100 * place}%`, transform: `translateX(${-100 * place}%)` }}>
     ${between({ from: time, to: time + length })}${shown.length ? " " : ": none"}
     ${shown.slice(0, TIP_SERIES).map(({ name, kind, points }) => html`<div class=${kind}><b>${withUnit(points.get(time), unit)}</b> <${Value} value=${name} /></div>`)}
     ${shown.length > TIP_SERIES && `and ${shown.length - TIP_SERIES} more`}
+    ${begun.map(({ finding, service, title }) => html`<p><b>${finding}</b> <${Value} value=${service ? `${service}: ${title}` : title} /></p>`)}
   </div>`;
 }
 
 /**
  * `times` are the begins of the steps of a `scale`, and `pointed` is the name of a series to highlight. `subject` is for
- * screen readers. `onRange`, if there is one, is called with `from` and `to` of the range that was chosen.
+ * screen readers. `onRange`, if there is one, is called with `from` and `to` of the range that was chosen. `lanes`
+ * are series to draw below the others, and `changes` are the rows of a report.
  */
-export function Plot({ subject, times, scale: { step, length }, series, unit, pointed, isLines, isBusy, onRange }) {
+export function Plot({
+  subject,
+  times,
+  scale: { step, length },
+  series,
+  lanes = [],
+  changes = [],
+  unit,
+  pointed,
+  isLines,
+  isBusy,
+  onRange,
+}) {
   const place = useRef(null);
   const [pointer, setPointer] = useState(null); // bars at which it is, and at which it was pressed
   const [plotWidth, setPlotWidth] = useState(0);
@@ -112,23 +163,28 @@ export function Plot({ subject, times, scale: { step, length }, series, unit, po
   ];
   const ticks = timeTicks(begin, end, plotWidth);
   const hasPointed = series.some(({ name }) => name === pointed);
-  const classOf = ({ name, kind, change, shift }) =>
-    [kind, (change || shift) && "changed", hasPointed && name !== pointed && "faded"].filter(Boolean).join(" ");
+  const classOf = ({ name, kind, change }) =>
+    [kind, change && "changed", hasPointed && name !== pointed && "faded"].filter(Boolean).join(" ");
+  const statuses = lanes.filter(({ name }) => name !== "errors"); // The tip has the errors among the levels.
   const label = `${subject}; the chart is from ${moment(begin)} to ${moment(end)}, and reaches ${withUnit(axis.highest, unit)}${isLines ? "" : ` per ${step}`}`;
   return html`<figure class="bars" aria-busy=${isBusy} aria-label=${label}>
     <div class="plot" ref=${place} tabindex="0" role="group" aria-label="Steps: arrow keys move${onRange ? ", Shift extends, Enter zooms in" : ""}" onKeyDown=${type} onBlur=${() => setPointer(null)}
       onPointerDown=${press} onPointerUp=${release} onPointerCancel=${() => setPointer(null)}
       onPointerMove=${(event) => setPointer({ ...pointer, at: barAt(event) })} onPointerLeave=${() => pointer?.from === undefined && setPointer(null)}>
-      <svg class=${isLines ? "lined" : ""} viewBox=${`0 0 ${times.length} 1`} preserveAspectRatio="none" aria-hidden="true">
-        ${axis.ticks.map((tick) => html`<line x2=${times.length} y1=${1 - tick.place} y2=${1 - tick.place} />`)}
-        ${ticks.map((tick) => html`<line x1=${tick.place * times.length} x2=${tick.place * times.length} y2="1" />`)}
-        ${chosen && html`<rect class="chosen" x=${chosen[0]} width=${chosen[1] - chosen[0] + 1} height="1" />`}
-        ${series.map((line, at) => html`<path class=${classOf(line)} d=${paths[at]} />`)}
-      </svg>
-      <div class="value-ticks" aria-hidden="true">
-        ${axis.ticks.map((tick) => html`<span style=${{ bottom: `${100 * tick.place}%` }}>${tick.text}</span>`)}
+      <div class="scaled">
+        <svg class=${isLines ? "lined" : ""} viewBox=${`0 0 ${times.length} 1`} preserveAspectRatio="none" aria-hidden="true">
+          ${axis.ticks.map((tick) => html`<line x2=${times.length} y1=${1 - tick.place} y2=${1 - tick.place} />`)}
+          ${ticks.map((tick) => html`<line x1=${tick.place * times.length} x2=${tick.place * times.length} y2="1" />`)}
+          ${chosen && html`<rect class="chosen" x=${chosen[0]} width=${chosen[1] - chosen[0] + 1} height="1" />`}
+          ${series.map((line, at) => html`<path class=${classOf(line)} d=${paths[at]} />`)}
+        </svg>
+        <div class="value-ticks" aria-hidden="true">
+          ${axis.ticks.map((tick) => html`<span style=${{ bottom: `${100 * tick.place}%` }}>${tick.text}</span>`)}
+        </div>
       </div>
-      ${pointer?.at < times.length && html`<${Tip} series=${series} unit=${unit} time=${times[pointer.at]} length=${length} place=${(pointer.at + 0.5) / times.length} isLines=${isLines} />`}
+      ${lanes.map((lane) => html`<${Lane} key=${lane.name} times=${times} series=${lane} />`)}
+      <${Marks} changes=${changes} begin=${begin} end=${end} width=${plotWidth} />
+      ${pointer?.at < times.length && html`<${Tip} series=${[...series, ...statuses]} changes=${changes} unit=${unit} time=${times[pointer.at]} length=${length} place=${(pointer.at + 0.5) / times.length} isLines=${isLines} />`}
     </div>
     <div class="ticks" aria-hidden="true">
       ${ticks.map((tick) => html`<span style=${{ left: `${100 * tick.place}%` }}>${tick.text}</span>`)}

@@ -6,7 +6,7 @@ import { Graph } from "./graph.js";
 import { KIND_GROUPS, isDimension, SOURCES } from "./search.js";
 import { iso } from "./span.js";
 import { measureOf, measuresOf } from "./timeline.js";
-import { STATISTICS } from "./view.js";
+import { hasQuery, LIST, STATISTICS, showsChanges } from "./view.js";
 
 /** A menu of pairs of a value and a label; it also has a value that only the URL knows. */
 function Menu({ label, value, options, onChoose }) {
@@ -84,10 +84,13 @@ function StepMenu({ counts: { view, scale }, go }) {
 
 /**
  * `fields` are those of the field list, and `table` is the result of `useTable`. `onTerm` adds a term to the query, or
- * excludes it. `children` go beside the menus.
+ * excludes it. `changes` are marked, and `children` go beside the menus.
  */
-export function Chart({ counts, table, fields, hasTopics, display, go, onTerm, children }) {
-  const offersComparison = counts.view.from && !counts.view.range && !display.compare;
+export function Chart({ counts, table, fields, changes, hasTopics, display, go, onTerm, children }) {
+  const { view } = counts;
+  const isZoomed = view.from && !view.range;
+  const offersChanges = isZoomed && !showsChanges(view, display);
+  const offersComparison = isZoomed && hasQuery(view) && !display.compare;
   return html`<section class="chart" aria-label="Over time">
     <div class="above">
       <div class="menus">
@@ -99,10 +102,11 @@ export function Chart({ counts, table, fields, hasTopics, display, go, onTerm, c
         <${StepMenu} counts=${counts} go=${go} />
       </div>
       ${counts.view.from && counts.view.to && html`<button type="button" class="zoom" onClick=${() => go(zoomedOut(counts.view))}>Zoom out</button>`}
-      ${offersComparison && html`<button type="button" class="offer" onClick=${() => go({ compare: true })}>What is different here?</button>`}
+      ${offersChanges && html`<button type="button" class="offer" onClick=${() => go({ ...LIST, changes: true })}>What changed?</button>`}
+      ${offersComparison && html`<button type="button" class="second-offer" onClick=${() => go({ compare: true })}>What is different here?</button>`}
       <${Omitted} counts=${counts} display=${display} go=${go} />
       ${children}
     </div>
-    <${Graph} counts=${counts} table=${table} display=${display} go=${go} onRange=${go} onTerm=${onTerm} />
+    <${Graph} counts=${counts} table=${table} fields=${fields} changes=${changes} display=${display} go=${go} onRange=${go} onTerm=${onTerm} />
   </section>`;
 }

@@ -1,8 +1,9 @@
 // A plot with the legend of its series, for the chart above the messages and for tiles.
 import { useState } from "preact/hooks";
 import { Plot } from "./bars.js";
-import { changeText, SERIES, shiftText } from "./change.js";
+import { changeText, SERIES } from "./change.js";
 import { html } from "./elements.js";
+import { useFailures } from "./failures.js";
 import { number, visible } from "./format.js";
 import { LEVELS } from "./levels.js";
 import { withUnit } from "./quantities.js";
@@ -30,10 +31,9 @@ function useSeries(counts, table, display) {
   return loaded.stale && !isRefreshing ? {} : loaded;
 }
 
-function Key({ series: { name, kind, total, term, change, shift }, unit, onTerm, onPoint }) {
-  const remark = change ? changeText(change) : shift && shiftText(shift);
+function Key({ series: { name, kind, total, term, change }, unit, onTerm, onPoint }) {
   const content = html`<${Value} value=${name} /> <b>${total !== null && withUnit(total, unit)}</b>
-    ${remark && html` <em>${remark}</em>`}`;
+    ${change && html` <em>${changeText(change)}</em>`}`;
   return html`<li class=${kind} onPointerEnter=${() => onPoint(name)} onPointerLeave=${() => onPoint(null)}
     onfocusin=${() => onPoint(name)} onfocusout=${() => onPoint(null)}>${
       term && onTerm
@@ -53,8 +53,8 @@ function Coverage({ answer: { drawn, available, groups, hasMore }, allSeries, go
   </p>`;
 }
 
-/** `table` is the result of `useTable`. `go` changes the display; `onTerm` is optional. */
-export function Graph({ counts, table, display, go, onRange, onTerm }) {
+/** `table` is the result of `useTable`. `go` changes the display. `fields`, `changes` and `onTerm` are optional. */
+export function Graph({ counts, table, fields = [], changes, display, go, onRange, onTerm }) {
   const [pointed, setPointed] = useState(null); // the name of the series that is highlighted
   const split = useSeries(counts, table, display);
   const answer = split?.answer;
@@ -62,6 +62,7 @@ export function Graph({ counts, table, display, go, onRange, onTerm }) {
   const series = split
     ? (answer?.series ?? [])
     : LEVELS.map((name) => ({ name, kind: name, points: new Map(bars.map((bar) => [bar.time, bar[name]])) }));
+  const failures = useFailures(counts, split || table ? [] : bars, fields);
   function narrow({ from, to }) {
     const { view } = counts; // the outer bars may be partial
     onRange({ from: from < view.from ? view.from : from, to: view.to && to > view.to ? view.to : to });
@@ -74,7 +75,7 @@ export function Graph({ counts, table, display, go, onRange, onTerm }) {
       problem || !bars.length
         ? html`<div class="bars"><div class="plot">${problem && html`<p class="wrong" role="alert">${problem}</p>`}</div><div class="ticks"></div></div>`
         : html`<${Plot} subject="${number(counts.total())} messages" scale=${counts.scale} times=${bars.map(({ time }) => time)} series=${series} unit=${answer?.unit} pointed=${pointed}
-            isLines=${Boolean(answer?.measure)} isBusy=${!counts.done || Boolean(split && !answer)} onRange=${narrow} />`
+            lanes=${failures.lanes} changes=${changes} isLines=${Boolean(answer?.measure)} isBusy=${!counts.done || Boolean(split && !answer)} onRange=${narrow} />`
     }
     ${
       split &&
@@ -87,6 +88,7 @@ export function Graph({ counts, table, display, go, onRange, onTerm }) {
       ${answer?.approximate && html`<li>Approximate: there are too many values to count each.</li>`}
     </ul>`
     }
+    ${failures.error && html`<p class="coverage">Failed requests are not counted: ${visible(failures.error)}</p>`}
     ${answer?.groups > 0 && html`<${Coverage} answer=${answer} allSeries=${display.allSeries} go=${go} />`}
   </div>`;
 }

@@ -6,12 +6,15 @@ import { TIME } from "./timestamps.js";
 const LINE_CHARACTERS = 500;
 const REACH = 6; // tokens beside a value that its stage may include
 const WORD = String.raw`[\p{L}\d_]`;
+// A UUID, or a hash with both digits and letters.
+const ID = String.raw`[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}|(?=[a-f]*\d)(?!\d+[bd]?\b)[\da-f]{7,}`;
 const TOKEN = new RegExp(
   [
     String.raw`(?<colour>\x1b\[[\d;]*m)`,
+    `(?<id>${ID})(?!${WORD})`,
     String.raw`(?<time>${TIME}|\d+(?:[-/]\w+[-/]\d+|(?::\d\d)+(?:[.,]\d+)?))`,
     `(?<quantity>(?:${AMOUNT} ?(?:${SIZE_UNIT}|${TIME_UNIT})){1,4}(?!${WORD}|=))`,
-    String.raw`(?<number>-?\d+(?:,\d+)*(?:\.\d+)?(?![-.,]?\d|[a-z]+\d))`,
+    String.raw`(?<number>(?!-(?:${ID}))-?\d+(?:,\d+)*(?:\.\d+)?(?![-.,]?\d|[a-z]+\d))`,
     `(?<word>${WORD}+(?:[-.@/]${WORD}+)*)`,
   ].join("|"),
   "giu",
@@ -54,10 +57,16 @@ function tokensOf(line) {
   return matches.map(({ 0: text, index, groups }, at) => ({
     text,
     index,
-    kind: isLevelWord(text) ? "level" : Object.keys(groups).find((name) => groups[name]),
+    kind: kindOf(text, groups),
     before: gapBefore(at),
     after: gapBefore(at + 1),
   }));
+}
+
+function kindOf(text, groups) {
+  if (isLevelWord(text)) return "level";
+  if (groups.id) return "word"; // Its digits measure nothing.
+  return Object.keys(groups).find((name) => groups[name]);
 }
 
 /** The shortest expression that finds a token from a label, or else from the end of the line. It is valid in RE2 too. */

@@ -83,7 +83,7 @@ export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries
     .sort(highestFirst)
     .slice(0, STEP_GROUPS)
     .map((name) => lineIn(frequent, name));
-  const chosen = allSeries ? candidates : notable(candidates, { areCounts: !of });
+  const chosen = allSeries ? candidates : notable(candidates);
   const names = chosen.map(({ name }) => name);
   const terms = names.map((value) => groupTerm(by, value));
   const hasMore = whole.some((part) => part.more_values);
@@ -96,7 +96,6 @@ export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries
       : frequent;
   const series = names.map((name, at) => ({
     ...lineIn(steps, name),
-    shift: chosen[at].shift,
     term: terms[at],
     kind: by === "@level" ? name : kindAt(at),
   }));

@@ -2,6 +2,7 @@
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { Counts } from "./counts.js";
 import { html, useRedraw } from "./elements.js";
+import { useFields } from "./fields.js";
 import { visible } from "./format.js";
 import { Graph, Unmatched } from "./graph.js";
 import { useTable } from "./rows.js";
@@ -10,12 +11,9 @@ import { measureOf } from "./timeline.js";
 
 const ROWS = 5;
 
-/** `view` has its outline, and a new one must be the same search at a later time. `onRange` gets a range that was dragged over. */
-export function Tile({ view, display: saved, onRange }) {
+/** The counts of a view. A new `view` must be the same search at a later time. */
+function useCounts(view) {
   const redraw = useRedraw();
-  const [changes, setChanges] = useState({});
-  const display = { ...saved, ...changes };
-  const go = (more) => setChanges({ ...changes, ...more });
   const counts = useMemo(() => new Counts(view, redraw), []);
   useLayoutEffect(() => {
     counts.start();
@@ -24,6 +22,22 @@ export function Tile({ view, display: saved, onRange }) {
   useLayoutEffect(() => {
     counts.advance(view);
   }, [view]);
+  return counts;
+}
+
+/** The chart of a view with its failed requests, on which `changes` are marked. */
+export function MarkedChart({ view, display, changes, onRange }) {
+  const counts = useCounts(view);
+  const { answer } = useFields(counts);
+  return html`<${Graph} counts=${counts} fields=${answer?.fields} changes=${changes} display=${display} onRange=${onRange} />`;
+}
+
+/** `view` has its outline. `onRange` gets a range that was dragged over. */
+export function Tile({ view, display: saved, onRange }) {
+  const [changes, setChanges] = useState({});
+  const display = { ...saved, ...changes };
+  const go = (more) => setChanges({ ...changes, ...more });
+  const counts = useCounts(view);
   const table = useTable(counts);
   return html`<div class="tile-result">
     ${table && html`<${TableView} counts=${counts} table=${table} display=${display} go=${go} limit=${ROWS} />`}

@@ -2,7 +2,6 @@
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { isLocked } from "./access.js";
 import { Chart } from "./chart.js";
-import { Comparison } from "./compare.js";
 import { Context } from "./context.js";
 import { Correction, useCorrection } from "./correction.js";
 import { Counts } from "./counts.js";
@@ -18,9 +17,9 @@ import { Help, useKeys } from "./keys.js";
 import { Legend } from "./levels.js";
 import { List } from "./list.js";
 import { outlined, useOutline } from "./outline.js";
-import { Patterns } from "./patterns.js";
 import { SourcesPointer } from "./pointer.js";
 import { Range } from "./range.js";
+import { useReport } from "./report.js";
 import { caveatsOf, useTable } from "./rows.js";
 import { SavedButton } from "./saved.js";
 import { withTerm } from "./search.js";
@@ -31,7 +30,7 @@ import { Account, SignIn } from "./signin.js";
 import { ServerErrors } from "./statuses.js";
 import { TableView } from "./table.js";
 import { TopicSelector, useTopics } from "./topics.js";
-import { LIST, showsList, useView } from "./view.js";
+import { LIST, showsChanges, showsList, useView } from "./view.js";
 
 const NARROW = matchMedia("(max-width: 50rem)"); // as in style.css: the field list covers the messages
 const TICK_MS = 1000; // how often a live chart moves its end to the present
@@ -62,11 +61,12 @@ function Total({ counts }) {
   return html`<p class="total"><b>${number(total)}</b> ${total === 1 ? "message" : "messages"}</p>`;
 }
 
-/** Chooses between the messages or their table, the errors, the patterns and the comparison, with its option. */
+/** Chooses between the messages or their table and the other views, with the option of the chosen one. */
 function Switch({ view, isTable, display, go }) {
-  const { errors, patterns, compare, onlyNew } = display;
+  const { changes, errors, patterns, compare, onlyNew } = display;
   return html`<div class="switch" role="group" aria-label="View">
       <button type="button" aria-pressed=${showsList(display)} onClick=${() => go(LIST)}>${isTable ? "Table" : "List"}</button>
+      <button type="button" aria-pressed=${changes} onClick=${() => go({ ...LIST, changes: true })}>Changes</button>
       <button type="button" aria-pressed=${errors} onClick=${() => go({ ...LIST, errors: true })}>Errors</button>
       <button type="button" aria-pressed=${patterns} onClick=${() => go({ ...LIST, patterns: true })}>Patterns</button>
       <button type="button" aria-pressed=${compare} onClick=${() => go({ compare: true })}>Compare</button>
@@ -74,7 +74,9 @@ function Switch({ view, isTable, display, go }) {
     ${
       patterns
         ? html`<label class="option"><input type="checkbox" checked=${onlyNew} onChange=${() => go({ onlyNew: !onlyNew })} /> New in this range</label>`
-        : !(view.id || errors || compare || isTable) &&
+        : showsList(display) &&
+          !view.id &&
+          !isTable &&
           html`<label class="option"><input type="checkbox" checked=${view.oldestFirst} onChange=${() => go({ oldestFirst: !view.oldestFirst })} /> Oldest first</label>`
     }`;
 }
@@ -83,14 +85,29 @@ function Failure({ message, isRetried }) {
   return html`<section class="empty"><p class="wrong" role="alert">${message}</p>${isRetried && html`<p>This page keeps trying.</p>`}</section>`;
 }
 
-/** The Errors view, which is loaded when it is first opened. */
-function Errors(properties) {
-  const [{ Errors: View, hasFailed }, setModule] = useState({});
-  useLayoutEffect(() => {
-    import("./errors.js").then(setModule, () => setModule({ hasFailed: true }));
-  }, []);
-  if (hasFailed) return html`<${Failure} message="The view cannot be loaded. Reload the page." />`;
-  return View && html`<${View} ...${properties} />`;
+/** The component `name` of a module that is loaded when it is first shown. */
+function lazy(name, load) {
+  return function LazyView(properties) {
+    const [{ [name]: View, hasFailed }, setModule] = useState({});
+    useLayoutEffect(() => {
+      load().then(setModule, () => setModule({ hasFailed: true }));
+    }, []);
+    if (hasFailed) return html`<${Failure} message="The view cannot be loaded. Reload the page." />`;
+    return View && html`<${View} ...${properties} />`;
+  };
+}
+
+const Changes = lazy("Changes", () => import("./changes.js"));
+const Comparison = lazy("Comparison", () => import("./compare.js"));
+const Errors = lazy("Errors", () => import("./errors.js"));
+const Patterns = lazy("Patterns", () => import("./patterns.js"));
+
+/** Says why Compare shows the changes, and offers the errors as its search. */
+function NothingToCompare({ counts, go }) {
+  const hasErrors = counts.total("fatal") + counts.total("error") > 0;
+  return html`<p class="notice">Compare needs a search or a level. Without one, this is what has changed.
+    ${hasErrors && html` <button type="button" class="offer" onClick=${() => go({ levels: ["fatal", "error"] })}>Compare error rates</button>`}
+  </p>`;
 }
 
 const startsWithFields = () => !NARROW.matches && !localStorage.getItem(NO_FIELDS_KEY);
@@ -102,6 +119,7 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
   const [context, setContext] = useState(null); // the message whose context is shown
   const summary = useFields(counts);
   const table = useTable(counts);
+  const report = useReport(view, showsChanges(view, display));
   const hasFailed = Boolean(feed.error) && !feed.loaded;
   useLayoutEffect(() => setContext(null), [view]);
   useLayoutEffect(() => {
@@ -130,8 +148,7 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
       levels: [],
       range: "",
       oldestFirst: true,
-      patterns: false,
-      errors: false,
+      ...LIST,
       by: "",
       of: "",
     });
@@ -148,6 +165,10 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
   const serverErrorsHint = feed.serverErrorsHint || table?.answer?.server_errors_hint || "";
   const shownHint = (hint = "") => (hasOffer ? "" : hint.replace(serverErrorsHint, "").trim());
   function pane() {
+    if (showsChanges(view, display))
+      return html`<${Changes} view=${view} report=${report} hint=${shownHint(feed.hint)} onChoose=${showKind}>
+        ${display.compare && html`<${NothingToCompare} counts=${counts} go=${go} />`}
+      <//>`;
     if (display.compare)
       return html`<${Comparison} counts=${counts} against=${display.against} go=${go} onChoose=${showMessages} />`;
     if (display.errors) return html`<${Errors} counts=${counts} hint=${shownHint(feed.hint)} onChoose=${showKind} />`;
@@ -164,7 +185,7 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
   );
   if (hasFailed) return html`<${Failure} message=${feed.error} isRetried=${!feed.refused} />`;
   return html`
-    <${Chart} counts=${counts} table=${table} hasTopics=${topics.length > 0} fields=${summary.answer?.fields ?? []} display=${display} go=${go} onTerm=${onTerm}>
+    <${Chart} counts=${counts} table=${table} hasTopics=${topics.length > 0} fields=${summary.answer?.fields ?? []} changes=${report.answer?.changes} display=${display} go=${go} onTerm=${onTerm}>
       <${Downloads} counts=${counts} />
     <//>
     <div class="tools">

@@ -12,8 +12,8 @@ import { Text, Value, linesOf, summaryOf } from "./text.js";
 import { DEFAULT_TOPIC } from "./topics.js";
 
 const LINE_FIELDS = 12; // more do not fit into a closed line
-const TEXT_CHARACTERS = 40; // The leading fields of a closed line leave room for this much of its text.
-const MORE_CHARACTERS = 12; // A root cause gets room for all of it, and this much for "+17 lines".
+const WRAPPED_CHARACTERS = 10000; // A wrapped line shows this much of its text, so that scrolling stays fast.
+const REPEAT_CHARACTERS = 3; // A shorter value may occur in the text by chance.
 const NAME_CHARACTERS = 16; // A key field with a longer name shows only the part after its last dot.
 const CHARACTER_PX = 20; // of the window, for each character of a closed line's text that is certainly in sight
 const EXCESS_DECIMALS = /(\.0*[1-9]\d\d)\d{3,}/; // A duration such as 0.10531876358002037 needs only three of them.
@@ -111,38 +111,39 @@ export function fieldsAndMembersOf(message) {
   return [...fieldsOf(message), ...members.map((member) => ({ ...member, isMember: true }))];
 }
 
-/** True if a value stands as a word of its own in the part of a closed line's text that is always in sight. */
-function isInSight(value, text) {
-  const begin = text.indexOf(value);
-  const end = begin + value.length;
-  if (begin < 0 || end > TEXT_CHARACTERS) return false;
-  return !/[\w./]/.test(text.charAt(begin - 1) + text.charAt(end));
+/** True if a text has a field as a pair, or its value as a word of its own. */
+function isInText({ name, value }, text) {
+  const wanted = value.length < REPEAT_CHARACTERS ? `${name}=${value}` : value;
+  for (let at = text.indexOf(wanted); at >= 0; at = text.indexOf(wanted, at + 1)) {
+    const continues = /^(?:[\w/-]|\.\w)/.test(text.slice(at + wanted.length));
+    if (!continues && !/[\w./-]/.test(text.charAt(at - 1))) return true;
+  }
+  return false;
 }
 
 /**
- * The fields of a closed line, without those that the line already shows. The text gives way to the `leading` ones:
- * the columns (which only a phone shows here), the key fields and the matches. The `trailing` ones fill the rest.
+ * The fields of a closed line, without those that the line already shows. The `leading` ones get the room after the
+ * text: the columns (which only a phone shows here), the key fields and the matches. The `trailing` ones fill the rest.
  */
-function arrangedFields(message, { members, text, ranks, columns }) {
+function arrangedFields(message, { members, text, ranks, columns, extracted }) {
   function isShown(field) {
     if (isRepeat(field, message) || field.value === message.service) return true;
-    if (field.isMember) return members.length > 0;
-    return !field.matches && includes(members, field);
+    if (field.isMember && members.length) return true;
+    if (field.matches?.length || extracted.includes(field.name)) return false; // The user has asked for these.
+    return members.length ? includes(members, field) : isInText(field, text);
   }
   const all = fieldsAndMembersOf(message).map((field) => {
     const rank = ranks.get(field.name);
-    const repeatsText = (rank === RANK.path || rank === RANK.error) && isInSight(field.value, text);
     const repeatsCause =
       rank === RANK.error && message.error && (field.value.includes("\n") || message.error.line.includes(field.value));
-    return { ...field, rank: repeatsText || repeatsCause ? RANK.constant : rank };
+    return { ...field, rank: repeatsCause ? RANK.constant : rank };
   });
   const inColumns = columns.flatMap((name) => all.filter((field) => field.name === name && !field.isMember));
   const others = all.filter((field) => !inColumns.includes(field) && !isShown(field)).sort((a, b) => a.rank - b.rank);
   const keys = others.filter(({ rank }) => isKeyRank(rank));
   const matching = others.filter(({ rank, matches }) => !isKeyRank(rank) && matches?.length);
   const leading = [...inColumns.map((field) => ({ ...field, isColumn: true })), ...keys, ...matching];
-  const isNews = (pair) => !PLUMBING.test(pair) && !` ${text} `.includes(` ${pair} `);
-  const trailing = others.filter((field) => !leading.includes(field) && isNews(`${field.name}=${field.value}`));
+  const trailing = others.filter((field) => !leading.includes(field) && !PLUMBING.test(`${field.name}=${field.value}`));
   return { leading: leading.slice(0, LINE_FIELDS + columns.length), trailing: trailing.slice(0, LINE_FIELDS) };
 }
 
@@ -170,19 +171,13 @@ function Pair({ field, onTerm }) {
 }
 
 /** The topic and the fields of a closed line, directly after its text. */
-function Values({ message, members, lines, ranks, columns, onTerm }) {
+function Values({ message, members, lines, ranks, columns, extracted, onTerm }) {
   const text = lines[0].parts.map((part) => part.text).join("");
-  const { leading, trailing } = arrangedFields(message, { members, text, ranks, columns });
+  const { leading, trailing } = arrangedFields(message, { members, text, ranks, columns, extracted });
   const pairs = (fields) => fields.map((field) => html`<${Pair} key=${field.name} field=${field} onTerm=${onTerm} />`);
   const hasTopic = (message.topic ?? DEFAULT_TOPIC) !== DEFAULT_TOPIC;
-  const room = { "--text-width": `${Math.min(text.length, TEXT_CHARACTERS)}ch` };
-  if (message.error)
-    Object.assign(room, {
-      "--text-width": `${message.error.summary.length + MORE_CHARACTERS}ch`,
-      "--text-share": "60%",
-    });
   return html`
-    ${leading.length > 0 && html`<span class="values leading" style=${room}>${pairs(leading)}</span>`}
+    ${leading.length > 0 && html`<span class="values leading">${pairs(leading)}</span>`}
     <span class="values trailing">
       ${hasTopic && html`<span class="value" onClick=${(event) => onTerm(`@topic=${message.topic}`, event.shiftKey)}><i>@topic=</i><${Value} value=${message.topic} /></span>`}
       ${pairs(trailing)}
@@ -204,36 +199,38 @@ function shownText({ msg, text, matches = {} }, open) {
 }
 
 /** The `lines` that a row shows, how many `more` it has, and the `members` if its text is JSON. */
-function contentOf(message, open, ranks) {
+function contentOf(message, { open, wraps, ranks }) {
   const [text, matches] = shownText(message, open);
   const members = membersOf(text, message, matches);
   if (members.length) {
     const fields = fieldsOf(message); // the details show these in full
     const rankOf = ({ name }) => ranks.get(name) ?? RANK.varying;
     const ranked = members.toSorted((a, b) => b.matches.length - a.matches.length || rankOf(a) - rankOf(b));
-    const shown = open ? ranked : ranked.slice(0, LINE_FIELDS);
+    const shown = open || wraps ? ranked : ranked.slice(0, LINE_FIELDS);
     const line = lineOfMembers(shown, (member) => open && !includes(fields, member));
     return { members: shown, lines: [open ? line : withCause(line, message)] };
   }
   const lines = linesOf(text, matches);
   if (open) return { members, lines };
   lines[0] = withoutRepeats(lines[0], message);
-  const [line] = summaryOf(lines, innerWidth / CHARACTER_PX);
+  const [line] = wraps
+    ? summaryOf(lines, WRAPPED_CHARACTERS / 2, WRAPPED_CHARACTERS)
+    : summaryOf(lines, innerWidth / CHARACTER_PX);
   return { members, lines: [withCause(line, message)], more: lines.length - 1 };
 }
 
 /**
  * `current` is the line that the keyboard is on, and `target` the one whose neighbours are shown. `ranking` is the
- * FieldRanking of the list. For `actions`, see List.
+ * FieldRanking of the list, and `extracted` names the fields that its query makes. For `actions`, see List.
  */
 export class Line extends Component {
   shouldComponentUpdate(next) {
-    return ["message", "open", "current", "target", "columns"].some((name) => next[name] !== this.props[name]);
+    return ["message", "open", "wraps", "current", "target", "columns"].some((name) => next[name] !== this.props[name]);
   }
 
-  render({ message, open, current, target, columns, ranking, onToggle, actions }) {
+  render({ message, open, wraps, current, target, columns, extracted = [], ranking, onToggle, actions }) {
     const ranks = ranking.ranksOf(message);
-    const { lines, members, more = 0 } = contentOf(message, open, ranks);
+    const { lines, members, more = 0 } = contentOf(message, { open, wraps, ranks });
     const click = (event) => !event.target.closest(".value") && getSelection().isCollapsed && onToggle(message.id);
     return html`<li class="row ${message.level ?? NO_LEVEL} ${open ? "open" : ""} ${target ? "target" : ""}" aria-current=${current ? "true" : undefined}>
       <div class="line" onClick=${click}>
@@ -248,7 +245,7 @@ export class Line extends Component {
           ${more > 0 && html`<span class="more">+${number(more)} ${more === 1 ? "line" : "lines"}</span>`}
           ${message.matches?.incomplete && html`<span class="more" title="Finding the matches of this query took too long">not fully highlighted</span>`}
         </div>
-        ${!open && html`<${Values} message=${message} members=${members} lines=${lines} ranks=${ranks} columns=${columns} onTerm=${actions.onTerm} />`}
+        ${!open && html`<${Values} message=${message} members=${members} lines=${lines} ranks=${ranks} columns=${columns} extracted=${extracted} onTerm=${actions.onTerm} />`}
       </div>
       ${open && html`<${Details} message=${message} showsStored=${message.text !== undefined || members.length > 0} columns=${columns} actions=${actions} />`}
     </li>`;

@@ -1,8 +1,9 @@
-// The list of messages. Only the rows that can be seen are in the document; all closed ones are equally high.
+// The list of messages. Only the rows that can be seen are in the document.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { html } from "./elements.js";
 import { dayOf, moment, timeOf, visible } from "./format.js";
 import { useKeys } from "./keys.js";
+import { Heights } from "./layout.js";
 import { Line, fieldsAndMembersOf, fieldsOf } from "./line.js";
 import { FieldRanking } from "./ranking.js";
 
@@ -13,23 +14,7 @@ const COLUMN_CHARACTERS = 36; // longer values are cut off
 const SERVICE_CHARACTERS = 22; // longer names are cut off
 const FIRST_ROWS = 100; // decide the order of the fields and the width of the services
 const NO_COLUMNS = [];
-
-/** Where rows are, in pixels. `open` is the place of the open row, -1 if there is none; `extra` what it is higher. */
-class Layout {
-  constructor(height, size, open, extra) {
-    Object.assign(this, { height, size, open, extra });
-  }
-
-  top(row) {
-    return row * this.height + (this.open >= 0 && row > this.open ? this.extra : 0);
-  }
-
-  rowAt(top) {
-    const below = this.top(this.open + 1);
-    if (this.open < 0 || top < this.top(this.open)) return Math.floor(top / this.height);
-    return top < below ? this.open : Math.floor((top - this.extra) / this.height);
-  }
-}
+const WRAP_KEY = "threefold-wrap"; // in the local storage
 
 /** The widths of the columns as CSS variables. They fit the values seen so far, and only grow, so scrolling is calm. */
 function useWidths(columns, rows) {
@@ -103,18 +88,21 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
   const [seen, setSeen] = useState({ top: 0, height: 800, row: 26 });
   const [open, setOpen] = useState("");
   const [current, setCurrent] = useState("");
-  const extra = useRef(0); // pixels by which the open row is higher than others
+  const [wraps, setWraps] = useState(() => Boolean(localStorage.getItem(WRAP_KEY)));
   const anchor = useRef(null); // the first row that is seen, which stays where it is when others come above it
   const focus = useRef(false); // the current line gets the focus when it is drawn
-  const [, draw] = useState({});
   const { pages } = feed;
-  const layout = new Layout(seen.row, pages.size, open ? pages.indexOf(open) : -1, extra.current);
+  const heights = useMemo(() => new Heights(), [pages, wraps, seen.row]);
+  const layout = heights.layout(pages, seen.row, open);
   const first = Math.min(layout.rowAt(seen.top), Math.max(pages.size - 1, 0));
   const begin = Math.max(first - BEYOND, 0);
   const end = Math.min(layout.rowAt(seen.top + seen.height) + BEYOND, pages.size);
   const rows = pages.between(begin, end);
   const widths = useWidths(columns, rows);
   const { ranking, serviceWidths } = useRowFormat(pages);
+
+  const extracted = feed.view.outline?.fields;
+  const scrolled = box.current?.scrollTop; // A list that becomes shorter may lose this position.
 
   const measure = () => {
     const row = parseFloat(getComputedStyle(box.current).getPropertyValue("--row"));
@@ -127,13 +115,6 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
     return () => resized.disconnect();
   }, []);
   useLayoutEffect(() => {
-    const opened = box.current.querySelector(".row.open");
-    const remembered = layout.open < 0 ? 0 : extra.current; // an open row that is out of view keeps its height
-    const higher = opened ? opened.offsetHeight - seen.row : remembered;
-    if (higher !== extra.current) {
-      extra.current = higher;
-      draw({});
-    }
     const line = focus.current && box.current.querySelector(`[data-id="${current}"]`);
     if (line) {
       focus.current = false;
@@ -141,10 +122,22 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
     }
   });
   useLayoutEffect(() => {
+    const list = box.current;
+    const isResized = heights.measure(rows, list.querySelector("ol").children, seen.row, open);
+    const drawn = isResized ? heights.layout(pages, seen.row, open) : layout;
     const at = anchor.current?.pages === pages ? pages.indexOf(anchor.current.id) : -1;
-    if (at >= 0 && (feed.held || !feed.live)) box.current.scrollTop += (at - anchor.current.at) * seen.row;
-    const row = pages.between(first, first + 2).find((message) => message?.time);
-    anchor.current = row ? { pages, id: row.id, at: pages.indexOf(row.id) } : null;
+    let shift = 0;
+    if (at >= 0 && (feed.held || !feed.live)) {
+      shift = layout.top(at) - anchor.current.top;
+      // Rows that turn out higher must not push the anchor away, unless the user has jumped elsewhere.
+      const staysNear = shift !== 0 || (at < end && scrolled > 0);
+      if (staysNear) shift += drawn.top(at) - layout.top(at);
+    }
+    if (shift) list.scrollTop = scrolled + shift;
+    const place = drawn.rowAt(list.scrollTop);
+    const row = pages.between(place, place + 2).find((message) => message?.time);
+    anchor.current = row ? { pages, id: row.id, top: drawn.top(pages.indexOf(row.id)) } : null;
+    if (isResized || shift) measure();
   });
   useLayoutEffect(() => feed.hold(isCovered || Boolean(open) || seen.top > READING * seen.row)); // at once: the next key depends on it
   useEffect(() => {
@@ -155,13 +148,15 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
     // a new list begins at its top, or with the linked message open
     if (!feed.loaded) return;
     setOpen("");
-    extra.current = 0;
+    anchor.current = null;
     box.current.scrollTop = 0;
     if (!feed.view.id) return;
     const { id } = feed.view;
     if (onContext) setOpen(id); // but not in a context, where the neighbours need the room
     setCurrent(id);
-    box.current.scrollTop = Math.max(pages.indexOf(id) * seen.row - box.current.clientHeight / 3, 0);
+    anchor.current = { pages, id, top: heights.layout(pages, seen.row, open).top(pages.indexOf(id)) };
+    box.current.scrollTop = Math.max(anchor.current.top - box.current.clientHeight / 3, 0);
+    measure();
   }, [feed, feed.loaded]);
   top.current = () => {
     if (!box.current) return; // the patterns have taken the place of the list
@@ -189,6 +184,10 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
   function toggle(id) {
     setCurrent(id);
     setOpen(open === id ? "" : id);
+  }
+  function toggleWrap() {
+    localStorage.setItem(WRAP_KEY, wraps ? "" : "1");
+    setWraps(!wraps);
   }
   const inList = ({ target }) => box.current.contains(target);
   const onLine = ({ target }) => target.matches(".what") && toggle(target.dataset.id);
@@ -218,7 +217,8 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
   return html`<div class="listed" style=${{ ...widths, ...serviceWidths }}>
     ${hint && html`<p class="notice hint" role="status">${hint}</p>`}
     <${Headings} columns=${columns} onColumn=${onColumn} />
-    <div class="list ${feed.loaded ? "" : "stale"}" ref=${box} onScroll=${measure} aria-busy=${feed.loading}>
+    <label class="option wrap"><input type="checkbox" checked=${wraps} onChange=${toggleWrap} /> Wrap</label>
+    <div class="list ${wraps ? "wrapped" : ""} ${feed.loaded ? "" : "stale"}" ref=${box} onScroll=${measure} aria-busy=${feed.loading}>
       <p class="day">${day ? day.day || dayOf(day.time) : " "}</p>
       ${
         feed.view.id &&
@@ -231,7 +231,7 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
           if (!row) return html`<li key=${begin + at} class="row">…</li>`;
           if (row.day) return html`<li key=${row.id} class="row heading">${row.day}</li>`;
           return html`<${Line} key=${row.id} message=${row} open=${row.id === open} current=${row.id === tabbed} target=${row.id === feed.view.id}
-            onToggle=${toggle} columns=${columns} ranking=${ranking} actions=${actions} />`;
+            wraps=${wraps} extracted=${extracted} onToggle=${toggle} columns=${columns} ranking=${ranking} actions=${actions} />`;
         })}
       </ol>
       <div class="end" role="status">

@@ -18,7 +18,9 @@ const LEVEL_WORDS = {
 };
 const GAP = String.raw`(?::\s*|\s+(?:[-|]\s+)?|\||(?=\[))`;
 // What may stand before them: a thread in brackets, a logger before a dash, the client in an access log, a syslog tag.
-const HEADER = `(?<=^${anyOf(/(?:\[[^\]]*\] *)*/, /\S+ [-|] /, /\S+ - \S+ /, /\S+ \S+\]: /)})`;
+const LEADS = [/(?:\[[^\]]*\] *)*/, /\S+ [-|] /, /\S+ - \S+ /, /\S+ \S+\]: /];
+const CODES = /(?:(?![A-Za-z]+:? )\S+ +){1,5}/; // or a few tokens that are no words, such as 1:M, main.go:12 or id=7
+const HEADER = `(?<=^${anyOf(...LEADS, CODES)})`;
 
 /** For each level, and "" for none: matches a time or that level in the header of a line. */
 const REPEATED = Object.fromEntries(
@@ -29,9 +31,14 @@ const REPEATED = Object.fromEntries(
       upper,
       String.raw`${anyCase}(?=[:\t])`, // "error reading the file" is a sentence
       String.raw`\[ *(?:${TIME}(?: ${upper})?|${anyCase}) *\]`,
+      String.raw`\[${TIME}: ${upper}/[\w-]+\]`, // Celery
+      String.raw`[A-Z], \[${TIME} #\d+\] +${upper} --(?: :)?`, // Ruby
       `${TIME_NAME}="?${TIME}"?`,
-      `${LEVEL_NAME}=${anyCase}`,
+      `${LEVEL_NAME}="?${anyCase}"?`,
     ];
+    if (level)
+      forms.push(String.raw`\[(?:${level[0].toUpperCase()}|${level[0].toUpperCase()}${level.slice(1)}(?:ing)?)\]`);
+    if (level === "info") forms.push("LOG(?=:)"); // PostgreSQL
     return [level, new RegExp(String.raw`${HEADER}(?:${forms.join("|")})${GAP}(?=\S)`)];
   }),
 );

@@ -79,7 +79,7 @@ export function linesOf(text, matches = []) {
 }
 
 /** The line that best stands for all, shortened so that its first match lies within `width` characters. */
-export function summaryOf(lines, width) {
+export function summaryOf(lines, width, characters = SUMMARY_CHARACTERS) {
   const first = lines.find(({ parts, overwritten }) => !overwritten && parts.some(({ text }) => text.trim()));
   const usual = first && !first.parts[0].text.startsWith(TRACE) ? first : lines.at(-1);
   let { parts } = [usual, ...lines].find((line) => line.parts.some(({ isMatch }) => isMatch)) ?? usual;
@@ -90,7 +90,7 @@ export function summaryOf(lines, width) {
   const lead = parts.slice(0, match).flatMap(({ text }) => [...text]);
   if (lead.length > Math.max(width, LEAD_CHARACTERS))
     parts = [{ text: `…${lead.slice(-LEAD_CHARACTERS).join("")}` }, ...parts.slice(match)];
-  let room = SUMMARY_CHARACTERS;
+  let room = characters;
   const shortened = parts.map((part) => {
     const text = part.text.slice(0, room);
     room -= text.length;

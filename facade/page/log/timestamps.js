@@ -13,7 +13,7 @@ const DATE = anyOf(
 );
 const ZONE = anyOf(/Z/, / ?[+-]\d\d:?\d\d/, / (?:UTC|GMT|[CEW]ES?T|[ECMP][SD]T)\b/, / \d{4}(?=\])/);
 const UNDATED = /(?=.{8}(?:[.,\]]| +\[| +[A-Z]{3}))/.source; // not a MAC address, nor "00:05:00 elapsed"
-export const TIME = String.raw`(?:${DATE}[T :]|${UNDATED})\d\d:\d\d:\d\d(?:[.,]\d+)?${ZONE}?`;
+export const TIME = String.raw`(?:${DATE}(?:[T :]| - )|${UNDATED})\d\d:\d\d:\d\d(?:[.,]\d+)?${ZONE}?`;
 
 /** True if a match of TIME, or a Unix time in any unit, is that `time`. Without an offset, it may be UTC or local. */
 export function isSameTime(text, time) {

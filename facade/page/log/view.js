@@ -4,19 +4,24 @@ import { durationMs } from "./durations.js";
 import { LEVELS } from "./levels.js";
 
 export const STATISTICS = ["p50", "p90", "p95", "p99", "mean", "max", "sum"];
-export const LIST = { compare: false, patterns: false, errors: false }; // the display without another view
+export const LIST = { compare: false, changes: false, patterns: false, errors: false }; // the display without another view
 const USUAL_STATISTIC = "p95";
 const CHOICES = {
   levels: LEVELS,
   level: LEVELS,
   stat: STATISTICS,
   order: ["asc", "desc"],
-  view: ["list", "table", "errors", "patterns", "compare"],
+  view: ["list", "table", "changes", "errors", "patterns", "compare"],
 };
 const INCLUDED = { error: "fatal", debug: "trace" }; // by `level`, the parameter in links of earlier releases
 
 /** True if a display shows the messages or their table. */
 export const showsList = (display) => !Object.keys(LIST).some((name) => display[name]);
+
+/** True if a view selects some of the messages, so that they can be compared with the others. */
+export const hasQuery = ({ search, levels }) => Boolean(search.trim()) || levels.length > 0;
+
+export const showsChanges = (view, display) => display.changes || (display.compare && !hasQuery(view));
 
 function isTime(text) {
   return /\b\d{4}\b/.test(text) && !Number.isNaN(Date.parse(text)); // Chromium takes "now-1" for a day in 2001
@@ -48,7 +53,7 @@ const levelsIn = (text) => text.toLowerCase().split(/[ ,]+/);
  * duration, or from and to in RFC 3339; id: of a linked message; oldestFirst; chartsAll: the chart includes messages
  * before a long gap; step: of the chart, "" for automatic; error: why the URL is invalid.
  *
- * The display presents them. errors, patterns: instead of the list; onlyNew: of the patterns; by: what splits the
+ * The display presents them. changes, errors, patterns: instead of the list; onlyNew: of the patterns; by: what splits the
  * chart; of, stat: the numeric field that is charted, and its statistic; columns; expanded: in the field list, null
  * until the user has chosen; compare: instead of the list, `against` what; allSeries: in the chart; measure: the charted
  * column of a table; sort: its order, or null.
@@ -74,6 +79,7 @@ export function read(query = location.search) {
     step: text("step"),
   };
   const display = {
+    changes: text("view") === "changes",
     errors: text("view") === "errors",
     patterns: text("view") === "patterns",
     compare: text("view") === "compare",

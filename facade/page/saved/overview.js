@@ -1,15 +1,17 @@
-// The overview: a chart or a number for each pinned search, all with one time range.
+// The overview: a chart or a number for each pinned search, and what has changed, all with one time range.
 import { useEffect, useMemo, useState } from "preact/hooks";
+import { Changes } from "./changes.js";
 import { html, Navigation, useTitle } from "./elements.js";
 import { Firing } from "./firing.js";
 import { clock, visible } from "./format.js";
-import { outlined, useStoredOutline } from "./outline.js";
+import { outlined, plainOutline, useStoredOutline } from "./outline.js";
 import { Range } from "./range.js";
+import { useReport } from "./report.js";
 import { Query } from "./saved.js";
 import { parametersOf, useSearches } from "./searches.js";
 import { Account } from "./signin.js";
 import { State, useCluster } from "./state.js";
-import { Tile } from "./tile.js";
+import { MarkedChart, Tile } from "./tile.js";
 import { read, useView } from "./view.js";
 
 const FIRST_RANGE = "1d";
@@ -43,11 +45,31 @@ function Tiles({ time, now, onRange }) {
   if (!searches) return html`<p>Loading …</p>`;
   const pinned = searches.filter((search) => search.pinned);
   if (!pinned.length)
-    return html`<p>Nothing is pinned yet. <a href="./">Search the messages</a>, choose Saved, and pin the search.</p>`;
+    return html`<p class="unpinned">Nothing is pinned yet. <a href="./">Search the messages</a>, choose Saved, and pin the search.</p>`;
   return pinned.map(
     (search) =>
       html`<${Pinned} key=${JSON.stringify(search)} search=${search} time=${time} now=${now} onRange=${onRange} />`,
   );
+}
+
+const queryString = (parameters) => `?${new URLSearchParams(Object.entries(parameters).filter(([, value]) => value))}`;
+
+function ChangedLately({ time: { range, from, to }, now, onRange }) {
+  const address = queryString({ ...(range ? { range } : { from, to }), view: "changes" });
+  const { view, display } = useMemo(() => read(address), [now]);
+  const charted = useMemo(() => outlined(view, plainOutline("")), [view]);
+  const [firstView] = useState(view); // The report refreshes at its own, slower pace.
+  const report = useReport(firstView);
+  const open = ({ search, ...span }) => location.assign(`./${queryString({ q: search, ...span })}`);
+  return html`<section class="changed-lately" aria-label="What has changed">
+    <h2><a href=${`./${address}`}>Changes</a></h2>
+    <${MarkedChart} view=${charted} display=${display} changes=${report.answer?.changes} onRange=${onRange} />
+    <${Changes} view=${view} report=${report} onChoose=${open} />
+  </section>`;
+}
+
+function Sections(properties) {
+  return html`<${Tiles} ...${properties} /><${ChangedLately} ...${properties} />`;
 }
 
 function ClusterState() {
@@ -87,6 +109,6 @@ export function Overview() {
         <${Range} view=${time} onRange=${choose} />
         <button type="button" onClick=${() => choose({ range, from, to })}>Refresh</button>
       </div>
-      ${time.error ? html`<p class="wrong" role="alert">${time.error}</p>` : html`<${Tiles} key=${time} time=${time} now=${now} onRange=${choose} />`}
+      ${time.error ? html`<p class="wrong" role="alert">${time.error}</p>` : html`<${Sections} key=${time} time=${time} now=${now} onRange=${choose} />`}
     </main>`;
 }

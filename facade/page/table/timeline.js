@@ -64,8 +64,7 @@ export async function loadTimeline(get, counts, table, display) {
     if (value !== null) groups.get(JSON.stringify(values))?.points.set(scale.beginOf(Date.parse(time)), value);
   }
   const all = highest.map((group) => ({ ...group, change: changeOf(group.points) }));
-  const areCounts = whenQuiet === 0 && all.every(({ points }) => [...points.values()].every(Number.isInteger));
-  const chosen = display.allSeries ? all : notable(all, { areCounts });
+  const chosen = display.allSeries ? all : notable(all);
   const series = chosen.map((line, at) => ({ ...line, kind: kindAt(at) }));
   return {
     series,

@@ -62,14 +62,12 @@ def test_which_endpoint_became_slow_and_since_when(browser, log, now):
 
 
 def test_a_group_that_became_slow_is_charted_among_slower_ones(strict_page, log, now):
-    """It is not one of the eight highest, nor is a task that is new. The groups are not searched for, which is slow."""
+    """It is not one of the eight highest. The groups are not searched for, which is slow."""
     timed = []
     for minute in range(30):
         took = {f"slow{at}": 900 + at for at in range(9)} | {"quick": 2 if minute < 20 else 50}
         time = now - timedelta(minutes=30 - minute)
         timed += [(time, {"msg": "paced", "task": task, "took_ms": ms}) for task, ms in took.items()]
-        if minute in (22, 23):
-            timed += [(time, {"msg": "paced", "task": "burst"})] * 10
     post_at(log, *timed)
     asked = []
     strict_page.on("request", lambda request: asked.append(request.url))
@@ -77,8 +75,6 @@ def test_a_group_that_became_slow_is_charted_among_slower_ones(strict_page, log,
     expect(series(strict_page).filter(has_text="since")).to_contain_text([re.compile("quick 50 ms.*25. higher")])
     expect(strict_page.locator(".value-ticks span")).to_have_text(["0", "500 ms", "1 s"])
     assert not [address for address in asked if "slow8" in address]
-    strict_page.get_by_label("Chart", exact=True).select_option("Messages")
-    expect(series(strict_page).filter(has=strict_page.locator("em"))).to_contain_text([re.compile("burst 20.*higher")])
 
 
 def test_a_split_counts_a_value_also_in_steps_where_it_is_rare(strict_page, log, now):
@@ -144,7 +140,7 @@ def test_one_request_is_followed_through_four_services(strict_page, log):
         expect(billing.nth(2)).to_be_in_viewport(ratio=1)
 
 
-def test_a_crowded_row_shows_its_whole_path(strict_page, log):
+def test_a_crowded_row_shows_its_whole_text_and_wraps_for_the_rest(strict_page, log):
     """A long service, a long text, an unrounded duration and the id that was searched for all compete with it."""
     request_id = "b1f500eed291856a503fdd79eacd5e97"
     fields = {
@@ -160,6 +156,8 @@ def test_a_crowded_row_shows_its_whole_path(strict_page, log):
 
     shown = strict_page.locator(".leading .value")
     expect(shown).to_contain_text(["RequestPath=/v2/basket/2268", "StatusCode=200", "Latency=35.106…"])
+    assert texts(strict_page).evaluate("text => text.scrollWidth === text.clientWidth")
+    strict_page.get_by_label("Wrap").check()
     expect(shown.first.locator("> bdi")).to_be_in_viewport(ratio=0.99)
     expect(shown.nth(2)).to_be_in_viewport(ratio=1)
 

@@ -7,7 +7,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, downloaded, post_at, texts, url
+from tests.support import changes
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, downloaded, post, post_at, texts, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 START = datetime.now(UTC).replace(second=0, microsecond=0) - timedelta(minutes=90)
@@ -152,17 +153,31 @@ def test_a_table_reports_skipped_values_and_mistakes(page, log):
     expect(page.locator(".problem").get_by_role("alert")).to_contain_text("p50(")
 
 
-def test_a_burst_elsewhere_does_not_hide_a_rise_of_errors(strict_page, log):
-    """The burst makes the other bars low. A single error stays visible in them, and twelve look like more."""
-    strict_page.goto(url(log, q="checkout", to=END))
-    path = strict_page.evaluate(
-        """async (counts) => {
-          const { stacked } = await import('./assets/bars.js');
-          return stacked([0, 1, 2], counts.map((points) => ({ points: new Map(points.entries()) }))).paths[0];
-        }""",
-        [[1, 12, 0], [90, 80, 400]],
+def test_what_changed_in_a_range(strict_page, log):
+    """A few failed requests show beside many lines. Changes, Compare without a query and the overview tell the same."""
+    page = strict_page
+    post(
+        log,
+        *changes.lines("wiki", "page served", range(-1_200, 600, 4)),
+        *changes.lines("db", "<b>disk</b> is full", [95], level="error"),
+        *changes.requests("proxy", "GET /cart 502", range(200, 210)),
+        *changes.lines("shop", "basket shown", range(-1_200, 400, 5)),
+        query="?msg_field=msg&time_field=time",
     )
+    span = {"from_": changes.moment(0), "to": changes.moment(600)}
+    story = ["<b>disk</b> is full", "GET /cart 502", "stopped"]
+    page.goto(url(log, **span))
+    expect(page.get_by_role("img", name="errors: up to 1 ")).to_be_visible()
+    expect(page.get_by_role("img", name="5xx: up to 10 ")).to_be_visible()
+    page.get_by_role("button", name="What changed?").click()
+    expect(page.locator(".change")).to_contain_text(story)
+    expect(page.locator(".plot .mark")).to_have_text(["1", "2", "3"])
+    page.set_viewport_size(PHONE)
+    assert_accessible_and_fits(page)
 
-    one, twelve = map(float, re.findall(r"v([\d.]+)", path))
-    assert one > 0.01
-    assert twelve > 2 * one
+    page.get_by_role("button", name="Compare", exact=True).click()
+    page.locator(".change > button").last.click()
+    expect(texts(page).first).to_have_text("basket shown")
+    page.goto(url(log, "/overview", **span))
+    page.locator(".change > button").first.click()
+    expect(texts(page)).to_have_text(story[:1])

@@ -1,6 +1,7 @@
 // A row shows what tells its message from the others, in a fixed order, and nothing twice.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { Layout } from "./layout.js";
 import { fieldsAndMembersOf, Line } from "./line.js";
 import { RANK_CASES } from "./rankcases.js";
 import { FieldRanking, isOpaqueId, RANK, rankByLook } from "./ranking.js";
@@ -101,13 +102,25 @@ test("a closed row shows its local time, level and service once", () => {
   assert.deepEqual(textsOf(row, ".value"), ["user=ann"]);
 });
 
-test("a path leads unless the start of the text has it as a word", () => {
-  const leading = (msg) => pairsOf(rowOf({ msg, fields: { path: "/pay" } }), ".leading");
+test("a closed row omits a value that its text has as a word, unless the query extracts it", () => {
+  const pairs = (msg, props) => textsOf(rowOf({ msg, fields: { path: "/pay", status: 500, n: 1 } }, props), ".value");
 
-  assert.deepEqual(leading("GET /pay done"), []);
-  assert.deepEqual(leading("GET /payments done"), ["path=/pay"]);
-  assert.deepEqual(leading(`${"x".repeat(35)} /pay`), []);
-  assert.deepEqual(leading(`${"x".repeat(36)} /pay`), ["path=/pay"]);
+  assert.deepEqual(pairs(`${"x".repeat(80)} 5000 "GET /pay?a" 500 1`), ["n=1"]);
+  assert.deepEqual(pairs("GET /payments 1500 n=1"), ["path=/pay", "status=500"]);
+  assert.deepEqual(pairs("GET /pay 500 n=1", { extracted: ["path"] }), ["path=/pay"]);
+});
+
+test("rows of different heights follow each other without gaps", () => {
+  const layout = new Layout(10, new Map().set(1, 20).set(2, 5));
+
+  assert.deepEqual(
+    sequence(0, 4).map((row) => layout.top(row)),
+    [0, 10, 40, 55, 65],
+  );
+  assert.deepEqual(
+    [9, 10, 39, 40, 54, 55, 65].map((top) => layout.rowAt(top)),
+    [0, 1, 1, 2, 2, 3, 4],
+  );
 });
 
 test("a closed row shortens long key names and durations, and shows twelve other fields", () => {

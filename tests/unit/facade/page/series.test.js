@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { timeTicks, valueAxis } from "./axes.js";
-import { Plot } from "./bars.js";
+import { Plot, stacked } from "./bars.js";
 import { changeOf, changeText, notable } from "./change.js";
 import { NOON } from "./clock.js";
 import { hasNumbers, valuesIn } from "./numbers.js";
@@ -22,10 +22,10 @@ const labels = (ticks) => ticks.map(({ text }) => text);
 const names = (series) => series.map(({ name }) => name);
 
 /** The series that are drawn of nine steady ones and a last one with some values. */
-function drawnWith(values, areCounts) {
+function drawnWith(values) {
   const steady = sequence(1, 9).map((name) => ({ name, points: pointsOf(level(100, values.length)) }));
   const points = pointsOf(values);
-  return notable([...steady, { name: "last", points, change: areCounts ? null : changeOf(points) }], { areCounts });
+  return notable([...steady, { name: "last", points, change: changeOf(points) }]);
 }
 
 function seriesOf(display, answer) {
@@ -94,26 +94,9 @@ test("a steady series, a small jump, a spike and a series with a zero have no ch
 });
 
 test("the first eight series are drawn, but one that changed replaces the last of them", () => {
-  assert.deepEqual(names(drawnWith(level(1, 12), false)), sequence(1, 8));
-  assert.deepEqual(names(drawnWith([...level(1, 6), ...level(5, 6)], false)), [...sequence(1, 7), "last"]);
-  assert.deepEqual(names(drawnWith([...level(1, 6), ...level(5, 5)], false)), sequence(1, 8));
-});
-
-test("a count that spikes or stops is drawn, with the period of its shift", () => {
-  const spike = drawnWith([...level(0, 10), 60, ...level(0, 9)], true).at(-1).shift;
-  const stop = drawnWith([...level(20, 10), ...level(0, 10)], true).at(-1).shift;
-
-  assert.equal(spike.from, NOON + 10 * MINUTE);
-  assert.equal(spike.to, NOON + 11 * MINUTE);
-  assert.equal(spike.isUp, true);
-  assert.equal(stop.from, NOON + 10 * MINUTE);
-  assert.equal(stop.isUp, false);
-});
-
-test("a few messages, a partial last step and one outlier of a statistic are no shift", () => {
-  assert.deepEqual(names(drawnWith([...level(0, 10), 8, ...level(0, 9)], true)), sequence(1, 8));
-  assert.deepEqual(names(drawnWith([...level(90, 19), 0], true)), sequence(1, 8));
-  assert.deepEqual(names(drawnWith([...level(1, 10), 60, ...level(1, 9)], false)), sequence(1, 8));
+  assert.deepEqual(names(drawnWith(level(1, 12))), sequence(1, 8));
+  assert.deepEqual(names(drawnWith([...level(1, 6), ...level(5, 6)])), [...sequence(1, 7), "last"]);
+  assert.deepEqual(names(drawnWith([...level(1, 6), ...level(5, 5)])), sequence(1, 8));
 });
 
 test("a split count adds up the parts of its steps, and has a series for the messages without a value", async () => {
@@ -212,11 +195,30 @@ test("the chart of a pattern shows its size, split by the name that repeats", as
   assert.match(chart.search, /^@record\(kind\) = "worker <#> heap <#> <\*>" \| regexp/);
 });
 
-test("a lasting change is drawn before any spikes, however high they are", () => {
-  const spike = pointsOf([...level(1, 10), 90, 90, 90, ...level(1, 10)]);
-  const points = pointsOf([...level(1, 10), ...level(3, 13)]);
-  const series = sequence(1, 9).map((name) => ({ name, points: spike }));
-  series.push({ name: "slow", points, change: changeOf(points) });
+test("the digits of a UUID or a hash are no number", () => {
+  const ids = [
+    "550e8400-e29b-41d4-a716-446655440000",
+    "12345678-1234-4234-9234-123456789abc",
+    "1234567f-0000-4000-8000-00000000000d",
+    "123456ab",
+  ];
+  for (const id of ids) assert.equal(hasNumbers(`job ${id} of [a]-${id} done`), false, id);
+  const numbers = valuesIn(ids.map((id) => `job ${id} wrote 12345678B, 12345678 rows`)).filter(
+    ({ isNumber }) => isNumber,
+  );
 
-  assert.deepEqual(names(notable(series, { areCounts: false })), [...sequence(1, 7), "slow"]);
+  assert.deepEqual(names(numbers), ["wrote", "rows"]);
+});
+
+test("a single error stays visible in a bar beside a burst, and twelve look like more", () => {
+  const series = [
+    [1, 12, 0],
+    [90, 80, 400],
+  ].map((counts) => ({ points: new Map(counts.entries()) }));
+  const [one, twelve] = stacked([0, 1, 2], series)
+    .paths[0].match(/(?<=v)[\d.]+/g)
+    .map(Number);
+
+  assert.ok(one > 0.01);
+  assert.ok(twelve > 2 * one);
 });

@@ -72,12 +72,18 @@ test("a value shows that it is empty, or that it continues", () => {
 test("a header loses the time and the level of its message", () => {
   assert.equal(stripped("2026-12-22 12:00:00,123 ERROR failed"), "failed");
   assert.equal(stripped("[main] [error] failed"), "[main] failed");
+  assert.equal(stripped("2026/12/22 12:00:00 db.go:12:Open() [E] failed"), "db.go:12:Open() failed");
+  assert.equal(stripped("logger=db t=2026-12-22T12:00:00Z level=error failed"), "logger=db failed");
+  assert.equal(stripped("1:M 22 Dec 2026 12:00:00.123 # failed"), "1:M # failed");
+  assert.equal(stripped("[2026-12-22 12:00:00,123: ERROR/MainProcess] failed"), "failed");
+  assert.equal(stripped("E, [2026-12-22T12:00:00.123456 #7] ERROR -- : failed"), "failed");
   assert.equal(stripped('time="2026-12-22T14:00:00+02:00" level=error failed'), "failed");
 });
 
 test("another time or level, a sentence, a match and a lone level stay", () => {
   assert.equal(stripped("2026-12-22 11:00:00 ERROR failed"), "2026-12-22 11:00:00 failed");
   assert.equal(stripped("INFO failed"), "INFO failed");
+  assert.equal(stripped("job-7 state: ERROR again"), "job-7 state: ERROR again");
   assert.equal(stripped("error reading the file"), "error reading the file");
   assert.equal(stripped("ERROR failed", [[0, 5]]), "ERROR failed");
   assert.equal(stripped("ERROR "), "ERROR ");

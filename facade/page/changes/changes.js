@@ -1,0 +1,76 @@
+// The Changes view: what was not as usual in a range, in the order in which it began. Click a row to see its messages.
+import { html } from "./elements.js";
+import { between, clock, dayOf, moment, number, visible } from "./format.js";
+import { Title } from "./patterns.js";
+import { iso } from "./span.js";
+import { Value } from "./text.js";
+
+const FALLS = ["fell", "stopped"];
+const BEFORE_FALL_MS = 3e5; // The messages of a fall begin at least this long before it.
+
+/** `report` is the result of `useReport`. `onChoose` gets the `search`, `from` and `to` of a finding's messages. */
+export function Changes({ view, report: { answer, error, reload }, hint, onChoose, children }) {
+  return html`<div class="changes" aria-busy=${!answer && !error}>
+    ${children}
+    ${hint && html`<p class="notice hint">${visible(hint)}</p>`}
+    ${answer && html`<${Report} view=${view} answer=${answer} onChoose=${(finding) => onChoose(messagesOf(finding, answer))} />`}
+    ${error && html`<p class="end wrong" role="alert">${visible(error.message)} <button type="button" onClick=${reload}>Try again</button></p>`}
+    ${!answer && !error && html`<p class="end" role="status">Looking for changes …</p>`}
+  </div>`;
+}
+
+/** The search and the range for a finding. What is missing shows only beside the time before. */
+function messagesOf({ finding, query: search, from, to, example }, report) {
+  if (finding === "rare" || finding === "new") return { search, from: report.from, to: report.to };
+  if (!FALLS.includes(finding)) return { search, from, to };
+  if (finding === "stopped" && !example) return { search, from: "", to }; // A job may have last run a week ago.
+  const lastSeen = Math.min(Date.parse(from), Date.parse(example?.time ?? from));
+  const length = Date.parse(to) - Date.parse(from);
+  return { search, from: iso(lastSeen - Math.max(length, BEFORE_FALL_MS)), to };
+}
+
+function Report({ view, answer, onChoose }) {
+  const { changes, notes, left_out: leftOut, earlier_days: days } = answer;
+  const timeText = dayOf(answer.from) === dayOf(answer.to) ? clock : (time) => moment(time, true);
+  const earlier = days ? ` and ${days} earlier ${days === 1 ? "day" : "days"}` : "";
+  return html`
+    <p class="compared">
+      ${between(answer)}, compared with the time before${earlier}.
+      ${!view.from && " For more than the last hour, choose a range or drag across the chart."}
+    </p>
+    ${!changes.length && html`<p class="unchanged" role="status">Nothing has changed.</p>`}
+    <ol aria-label="Changes, in the order in which they began">
+      ${changes.map((row, at) => html`<${Row} key=${row.finding + row.query} row=${row} mark=${at + 1} timeText=${timeText} onChoose=${onChoose} />`)}
+    </ol>
+    ${leftOut > 0 && html`<p class="left-out">${number(leftOut)} less important ${leftOut === 1 ? "change is" : "changes are"} left out. Narrow the range or the search to see more.</p>`}
+    ${notes.map((note) => html`<p class=${answer.approximate ? "notice" : "note"}>${visible(note)}</p>`)}`;
+}
+
+/** `mark` is the number that the row has on the chart. */
+function Row({ row, mark, ...shared }) {
+  const others = row.also.length + row.more_also;
+  return html`<li class="change">
+    <${Finding} finding=${row} mark=${mark} ...${shared} />
+    ${
+      others > 0 &&
+      html`<details open=${others <= 2}>
+        <summary>Also: ${number(others)} related ${others === 1 ? "change" : "changes"}</summary>
+        ${row.also.map((finding) => html`<${Finding} finding=${finding} ...${shared} />`)}
+        ${row.more_also > 0 && html`<p>and ${number(row.more_also)} more</p>`}
+      </details>`
+    }
+  </li>`;
+}
+
+function Finding({ finding, mark, timeText, onChoose }) {
+  const { began, finding: type, service, title, summary, important, example } = finding;
+  return html`<button type="button" class=${important ? "important" : ""} title="Show these messages" onClick=${() => onChoose(finding)}>
+    <span class=${mark && "mark"}>${mark}</span>
+    <time datetime=${began}>${timeText(began)}</time>
+    <b>${type}</b>
+    <span class="services">${service !== null && html`<${Value} value=${service} />`}</span>
+    <${Title} title=${title} />
+    <span class="figures">${summary}</span>
+    ${example && example.msg !== title && html`<span class="example">${FALLS.includes(type) ? "Last before" : "Example"}: <${Value} value=${example.msg} /></span>`}
+  </button>`;
+}

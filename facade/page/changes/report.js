@@ -1,0 +1,45 @@
+// Requests what has changed in a view, and keeps the report up to date.
+import { useEffect, useState } from "preact/hooks";
+import { isFinal, jsonOf, serverNow } from "./access.js";
+import { durationMs } from "./durations.js";
+import { zone } from "./format.js";
+import { isSearchable } from "./outline.js";
+import { urlOf } from "./search.js";
+import { iso } from "./span.js";
+
+const REFRESH_MS = 60000; // A report also reads earlier days, so it does not follow each new message.
+const REST = 50; // The pause is at least this many times as long as the request took.
+
+/** Call `onResult` with the `answer` or the `error`, and again while the range has not ended, until `signal` aborts. */
+export async function watchReport(view, signal, onResult, isVisible = () => !document.hidden) {
+  const pause = (duration) => new Promise((resume) => setTimeout(resume, duration));
+  while (!signal.aborted) {
+    const began = performance.now();
+    const hasEnded = view.to && Date.parse(view.to) < serverNow() - REFRESH_MS; // The last lines may arrive late.
+    const from = view.range ? iso(serverNow() - durationMs(view.range)) : view.from;
+    const result = await jsonOf(urlOf("changes", view, { from, tz: zone() }), { signal }).then(
+      (answer) => ({ answer }),
+      (error) => ({ error }),
+    );
+    if (signal.aborted) return;
+    onResult(result);
+    if (result.error ? isFinal(result.error) : hasEnded) return;
+
+    await pause(Math.max(REFRESH_MS, REST * (performance.now() - began)));
+    while (!isVisible() && !signal.aborted) await pause(1000);
+  }
+}
+
+/** The `answer` or `error` for a view, and `reload`. An answer stays when it is no longer wanted, for the chart's marks. */
+export function useReport(view, isWanted = true) {
+  const [last, setLast] = useState({});
+  const [round, setRound] = useState(0);
+  useEffect(() => {
+    if (!isWanted || !isSearchable(view)) return undefined;
+    const stopped = new AbortController();
+    watchReport(view, stopped.signal, (result) => setLast({ result, view, round }));
+    return () => stopped.abort();
+  }, [view, isWanted, round]);
+  const isCurrent = last.view === view && last.round === round;
+  return { ...(isCurrent && last.result), reload: () => setRound(round + 1) };
+}
