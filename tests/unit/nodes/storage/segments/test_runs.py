@@ -107,7 +107,7 @@ async def test_thousands_of_sources_give_one_file(path):
 async def test_a_page_of_one_id_decodes_the_ids_of_one_run(path, monkeypatch):
     with sealing(path, SIZES) as journal:
         await compacted(journal, UNEVEN)
-    decoded, read = set(), FileReader._tables
+    decoded, read = set(), FileReader._verified
 
     def noting(reader, groups, names, **options):
         if "id" in names:
@@ -119,7 +119,7 @@ async def test_a_page_of_one_id_decodes_the_ids_of_one_run(path, monkeypatch):
         page, _ = await journal.read(after, 1, before=before)
         return bare(page)
 
-    monkeypatch.setattr(FileReader, "_tables", noting)
+    monkeypatch.setattr(FileReader, "_verified", noting)
     wanted = UNEVEN[60]
     with sealing(path, SIZES) as journal:
         assert [wanted] == await page_of(wanted.id)
@@ -132,13 +132,13 @@ async def test_a_search_for_one_source_decodes_only_its_run(path, monkeypatch):
     """However it names the source."""
     with sealing(path, SIZES) as journal:
         await compacted(journal, UNEVEN)
-    decoded, read = set(), FileReader._tables
+    decoded, read = set(), FileReader._verified
 
     def noting(reader, *arguments, **options):
         decoded.add(reader.segment.name)
         return read(reader, *arguments, **options)
 
-    monkeypatch.setattr(FileReader, "_tables", noting)
+    monkeypatch.setattr(FileReader, "_verified", noting)
     by_label = tree.Equals(Label("service_name").subject, "checkout")
     for condition in (*map(parse, ["service=checkout", "@service=checkout", "pod=checkout-7f9c"]), by_label):
         decoded.clear()
