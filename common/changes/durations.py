@@ -4,7 +4,7 @@ Two small tables name the suspects, each with a limit that its durations usually
 then a series, which must rise like any other. So a nightly slow hour is no news either.
 """
 
-import heapq
+import itertools
 import re
 from collections import defaultdict
 from collections.abc import Iterator
@@ -13,7 +13,7 @@ from statistics import median_low
 from typing import NamedTuple
 
 from common.changes.periods import SECOND_MS, SteppedPeriod, Timeline
-from common.changes.reading import MOST_GROUPS, Asking, CountsByGroup, LogReader
+from common.changes.reading import MOST_GROUPS, CountsByGroup, LogReader, RequestGenerator
 from common.changes.rises import all_lines_of, rise_of
 from common.changes.series import Deviation, LineSeries, Severity, Slowdown, added
 from common.changes.statistics import FEWEST_PARTS
@@ -26,8 +26,9 @@ from common.query.syntax.quoting import quoted
 from common.regex import lazy_regex
 
 MOST_FIELDS = 10
-MOST_SUSPECTS = 6  # for each field
-STEP_FACTOR = 5  # A mean needs more lines than a count, so its steps are longer.
+MOST_SUSPECTS = 10  # for each field
+SUSPECTS_IN_SERVICE = 5
+STEPS_IN_MEAN = 5  # A mean needs more lines than a count, so its steps are longer.
 FEWEST_LINES = 3  # in a step whose mean can be a peak
 LEAST_FACTOR = 2  # The limit is this multiple of the usual peak.
 NOTICEABLE_S = 0.1
@@ -84,7 +85,7 @@ class _Spread(NamedTuple):
     worst: float
 
 
-def slowdowns(reader: LogReader, timeline: Timeline) -> Asking[list[Deviation]]:
+def slowdowns(reader: LogReader, timeline: Timeline) -> RequestGenerator[list[Deviation]]:
     summaries = yield from reader.fields(timeline.range, lambda name: bool(_DURATION_NAME.search(_words_of(name))))
     fields = list(_measures(summaries))[:MOST_FIELDS]
     findings: dict[tuple[str | None, str | None], Deviation] = {}
@@ -115,7 +116,7 @@ def _measures(fields: dict[str, Summary]) -> Iterator[_Measure]:
 _Suspects = dict[tuple[str | None, str], Slowdown]  # by service and key
 
 
-def _suspects(reader: LogReader, timeline: Timeline, measure: _Measure) -> Asking[_Suspects]:
+def _suspects(reader: LogReader, timeline: Timeline, measure: _Measure) -> RequestGenerator[_Suspects]:
     now = yield from _spreads(reader, timeline.range, measure, 1)
     if not now:
         return {}
@@ -133,12 +134,16 @@ def _suspects(reader: LogReader, timeline: Timeline, measure: _Measure) -> Askin
         for peak, usual_peak in ((high or 0, usual_high), (worst / LEAST_FACTOR, usual_worst)):
             limit = _rounded(max(LEAST_FACTOR * usual_peak, least))
             if 0 < limit < peak:
-                if worst >= HUNG_FACTOR * LEAST_FACTOR * usual_worst:  # Usual outliers would outnumber the hung ones.
+                if worst >= HUNG_FACTOR * LEAST_FACTOR * usual_worst:  # Usual outliers would hide the hung ones.
                     limit = max(limit, _rounded(LEAST_FACTOR * usual_worst))
                 suspects[group] = Slowdown(limit, worst, usual, measure.unit_s)
                 excess[group] = peak / limit
                 break
-    return {group: suspects[group] for group in heapq.nlargest(MOST_SUSPECTS, excess, key=excess.__getitem__)}
+    chosen: _Suspects = {}
+    for service, key in sorted(excess, key=excess.__getitem__, reverse=True):
+        if len(chosen) < MOST_SUSPECTS and sum(other == service for other, _ in chosen) < SUSPECTS_IN_SERVICE:
+            chosen[service, key] = suspects[service, key]
+    return chosen
 
 
 def _rounded(limit: float) -> float:
@@ -147,17 +152,17 @@ def _rounded(limit: float) -> float:
 
 def _spreads(
     reader: LogReader, period: SteppedPeriod, measure: _Measure, parts: int
-) -> Asking[dict[tuple[str | None, str], list[_Spread]]]:
+) -> RequestGenerator[dict[tuple[str | None, str], list[_Spread]]]:
     """The durations of each service and key in equal parts of a period."""
     value = f"seconds({measure.field})" if measure.has_unit else measure.field
     table = (
         f"| stats count() as n, min(@time) as oldest, mean({value}) as average,"
         f" max({value}) as worst by {_DIMENSIONS}, @time | where worst=*"
         f" | math floor((oldest - {period.start_ms}) * {parts} / {period.length_ms}) as part"
-        f" | stats p50(average), max(average) if (n>={FEWEST_LINES}), max(worst), sum(n) as lines by {_DIMENSIONS}, part"
-        f" | sort lines desc | limit {MOST_GROUPS}"
+        f" | stats p50(average), max(average) if (n>={FEWEST_LINES}), max(worst), sum(n) as lines"
+        f" by {_DIMENSIONS}, part | sort lines desc | limit {MOST_GROUPS}"
     )
-    in_long_steps = replace(period, step_ms=STEP_FACTOR * period.step_ms)
+    in_long_steps = replace(period, step_ms=STEPS_IN_MEAN * period.step_ms)
     spreads = defaultdict(list)
     for service, key, _, *spread, _ in (
         yield from reader.rows(in_long_steps, f"{measure.stage}{measure.field}=*", table)
@@ -168,12 +173,13 @@ def _spreads(
 
 def _confirmed(
     reader: LogReader, timeline: Timeline, measure: _Measure, suspects: _Suspects
-) -> Asking[list[Deviation]]:
+) -> RequestGenerator[list[Deviation]]:
     findings = []
     for (service, key), slowdown in suspects.items():
         series = LineSeries(service, {}, key, Severity.TROUBLE, condition=measure.stage + measure.above(slowdown.limit))
         counts: CountsByGroup = {}
-        for period in (timeline.range, timeline.before, *timeline.days.values()):
+        days = (day for _, day in reader.affordable(timeline.days))
+        for period in itertools.chain((timeline.range, timeline.before), days):
             yield from reader.count(counts, period, "@service", query_of(series))
             series.steps = added(counts.values())
             if not _finding(series, slowdown, timeline):
@@ -193,5 +199,5 @@ def _finding(slow: LineSeries, slowdown: Slowdown, timeline: Timeline) -> Deviat
     # A request is logged when it ends, so one that hung began much earlier.
     worst_ms = int(slowdown.worst * (slowdown.unit_s or 0) * SECOND_MS)
     began_ms = min(rise.began_ms, max(slow.last_ms_before(rise.end_ms) - worst_ms, timeline.range.start_ms))
-    doubt_ms = rise.doubt_ms + rise.began_ms - began_ms
-    return replace(rise, type="slower", slowdown=slowdown, began_ms=began_ms, doubt_ms=doubt_ms)
+    uncertainty_ms = rise.uncertainty_ms + rise.began_ms - began_ms
+    return replace(rise, type="slower", slowdown=slowdown, began_ms=began_ms, uncertainty_ms=uncertainty_ms)

@@ -28,11 +28,8 @@ def fall_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
         return None
     wanted = timeline.range
     counts = series.counts(wanted)
-    lengths = [
-        (end - start) / wanted.step_ms
-        for start, end in itertools.pairwise(wanted.edges_ms)
-        if end <= timeline.settled_ms
-    ]
+    settled_edges_ms = [*(edge for edge in wanted.edges_ms if edge < timeline.settled_ms), timeline.settled_ms]
+    lengths = [(end - start) / wanted.step_ms for start, end in itertools.pairwise(settled_edges_ms)]
     earlier = series.counts(timeline.before)
     if not timeline.days and (firsts_ms := series.within(timeline.before).firsts_ms) and series.key is None:
         # A service that began recently is judged by its own time, if that is not just a burst.
@@ -47,7 +44,7 @@ def fall_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
         span = best_span(gains)
         typical = sum(expected[step] * lengths[step] for step in span)
         if span and (fall := _confirmed(series, timeline, span, typical, parts)):
-            _date(fall, wanted, counts, span)
+            _refine_bounds(fall, wanted, counts, span)
             falls.append(fall)
     return max(falls, key=lambda fall: fall.strength, default=None)
 
@@ -84,7 +81,7 @@ def _confirmed(
 ) -> Deviation | None:
     """The fall in some steps that have a `typical` number of lines, unless the history has such lows too."""
     wanted = timeline.range
-    start_ms, end_ms = wanted.edges_ms[span.start], wanted.edges_ms[span.stop]
+    start_ms, end_ms = wanted.edges_ms[span.start], min(wanted.edges_ms[span.stop], timeline.settled_ms)
     if sum(2 * pause >= end_ms - start_ms for pause in _pauses_ms(series, timeline.before)) >= FEWEST_PAUSES:
         return None  # It often pauses half as long.
     lines = sum(series.counts(wanted)[span.start : span.stop])
@@ -106,13 +103,14 @@ def _confirmed(
     low = _usual_low(lows, low_before)
     if is_old_news or not is_below(low):
         return None
+    counted_until_ms = wanted.edges_ms[span.stop]
     return Deviation(
         "fell" if lines else "stopped",
         series,
         start_ms,
-        end_ms,
+        counted_until_ms,
         lines,
-        usual=max(low, typical),
+        usual=max(low, typical) * (counted_until_ms - start_ms) / (end_ms - start_ms),
         began_ms=start_ms,
         example_ms=series.last_ms_before(start_ms),
         strength=surprise(lines, low),
@@ -131,16 +129,16 @@ def _low(series: LineSeries, day: SteppedPeriod, start_ms: int, end_ms: int, mar
 
 
 def _usual_low(lows: Mapping[int, float], low_before: float) -> float:
-    """The same weekday knows best, or else yesterday. That day may have been unusual, so it needs a second witness."""
-    witness = next((back for back in (7, 1) if back in lows), None)
-    if witness is None:
+    """The same weekday knows best, or else yesterday. That day may have been unusual, so another period must agree."""
+    baseline = next((back for back in (7, 1) if back in lows), None)
+    if baseline is None:
         return low_before
-    others = [low for back, low in lows.items() if back != witness]
-    return min(lows[witness], max(low_before, lows.get(14, 0), median_low(others or [0])))
+    others = [low for back, low in lows.items() if back != baseline]
+    return min(lows[baseline], max(low_before, lows.get(14, 0), median_low(others or [0])))
 
 
-def _date(fall: Deviation, wanted: SteppedPeriod, counts: Sequence[int], span: range) -> None:
-    """Estimate the beginning within the two steps around the start of the span."""
+def _refine_bounds(fall: Deviation, wanted: SteppedPeriod, counts: Sequence[int], span: range) -> None:
+    """Tell a stop from a fall, and estimate the beginning within the two steps around the start of the span."""
     usual_rate = fall.usual / (fall.end_ms - fall.start_ms)
     later = counts[span.start + 1 : span.stop - 1]
     if fall.lines and later and not any(later):  # Only the steps at its ends have lines.
@@ -153,10 +151,10 @@ def _date(fall: Deviation, wanted: SteppedPeriod, counts: Sequence[int], span: r
 
     if not fall.lines:  # It began when the next line was due.
         fall.began_ms = max(wanted.start_ms, fall.example_ms + int(1 / usual_rate))
-        fall.doubt_ms = max(int(3 / usual_rate), min(wanted.step_ms, 10 * SECOND_MS))
+        fall.uncertainty_ms = max(int(3 / usual_rate), min(wanted.step_ms, 10 * SECOND_MS))
     elif span.start:
         low_rate = fall.lines / (fall.end_ms - fall.start_ms)
         from_ms, to_ms = wanted.edges_ms[span.start - 1], wanted.edges_ms[span.start + 1]
         surplus = counts[span.start - 1] + counts[span.start] - low_rate * (to_ms - from_ms)
         fall.began_ms = min(from_ms + max(0, int(surplus / (usual_rate - low_rate))), to_ms)
-        fall.doubt_ms = to_ms - fall.began_ms
+        fall.uncertainty_ms = to_ms - fall.began_ms

@@ -14,8 +14,8 @@ OTHER_WORKDAYS = 4
 
 def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     """The first run that became overdue in the range. `timeline` has only the days on which the service existed."""
-    witness = timeline.days.get(7) or timeline.days.get(1)
-    candidates_ms = _starts_ms(series, witness) if witness else []
+    baseline = timeline.days.get(7) or timeline.days.get(1)
+    candidates_ms = _starts_ms(series, baseline) if baseline else []
     if not candidates_ms:
         return None
     runs = {back: _starts_ms(series, day) for back, day in timeline.days.items()}
@@ -68,7 +68,7 @@ def _is_due(ran: set[int], known: set[int]) -> bool:
     yesterday, last_week = 1, 7
     if last_week not in known:
         return ran == known
-    if yesterday + last_week in ran and yesterday not in ran:  # It has stopped earlier.
+    if yesterday + last_week in ran and yesterday in known - ran:  # It has stopped earlier.
         return False
     is_weekly = {back for back in known if back % last_week == 0} <= ran and 2 * last_week in ran
-    return is_weekly or len(ran.intersection(range(last_week))) >= OTHER_WORKDAYS
+    return is_weekly or ran == known or len(ran.intersection(range(last_week))) >= OTHER_WORKDAYS

@@ -57,7 +57,7 @@ class Timeline(NamedTuple):
         range: the period whose changes are wanted.
         before: the time just before it, in steps of the same length.
         days: the same hours of earlier days, by the number of days back. Each has a margin at both ends.
-        rest: if the log has no such day, all that it has before `before`.
+        older: if the log has no such day, all that it has before `before`.
         margin_ms: by how much a daily event may be early or late.
         settled_ms: up to this time, the lines of the range have probably arrived.
     """
@@ -65,13 +65,13 @@ class Timeline(NamedTuple):
     range: SteppedPeriod
     before: SteppedPeriod
     days: dict[int, SteppedPeriod]
-    rest: SteppedPeriod | None
+    older: SteppedPeriod | None
     margin_ms: int
     settled_ms: int
 
     @property
     def history(self) -> list[SteppedPeriod]:
-        return [self.before, self.rest] if self.rest else [self.before, *self.days.values()]
+        return [self.before, self.older] if self.older else [self.before, *self.days.values()]
 
     def since(self, first_ms: int) -> "Timeline":
         """The same without the days before the first line of a service, which tell nothing about it."""
@@ -101,11 +101,11 @@ def timeline_of(since_ms: int, until_ms: int, *, oldest_ms: int, now_ms: int, zo
             end_ms = _rounded_down(until_ms - shift_ms + margin_ms - 1, earlier_step_ms) + earlier_step_ms
             days[back] = SteppedPeriod(max(start_ms, 0), min(end_ms, since_ms), earlier_step_ms, shift_ms)
 
-    rest = None
+    older = None
     if not days and oldest_ms < before.start_ms:
-        rest = SteppedPeriod(max(oldest_ms, before.start_ms - DAY_MS), before.start_ms, earlier_step_ms)
+        older = SteppedPeriod(max(oldest_ms, before.start_ms - DAY_MS), before.start_ms, earlier_step_ms)
     settled_ms = min(until_ms, now_ms - SHIPPING_MS)
-    return Timeline(SteppedPeriod(since_ms, until_ms, step_ms), before, days, rest, margin_ms, settled_ms)
+    return Timeline(SteppedPeriod(since_ms, until_ms, step_ms), before, days, older, margin_ms, settled_ms)
 
 
 def _rounded_down(time_ms: int, step_ms: int) -> int:

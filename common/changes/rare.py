@@ -13,7 +13,7 @@ from common.regex import lazy_regex
 LEAD_MS = 5 * MINUTE_MS  # how long before a finding such a line may be
 SKEW_MS = 2 * SECOND_MS  # It may also be this much later: a program logs what it has done, and some round their times.
 SHORTEST_LEAD_MS = 5 * SECOND_MS  # Being closer than this says no more.
-MOST_STEPS = 4  # A rare kind has lines in at most so many steps of the range.
+MOST_RARE_STEPS = 4  # A rare kind has lines in at most so many steps of the range.
 MOST_BY_CHANCE = 0.1  # the chance that a known kind comes as close to a finding
 UNSEEN_STEPS = 0.3  # An unseen kind counts as if it had occurred this often.
 # The strength of a line is -log of that chance. It gains if it sounds like an action, and if its finding is important.
@@ -33,8 +33,8 @@ def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timel
     """The rare lines that stand out most before each finding. `kinds` must lack those that are listed already."""
     history_ms = sum(period.length_ms for period in timeline.history)
     candidates = defaultdict[Deviation, list[Deviation]](list)  # by the finding that follows them
-    for series, first_ms, last_ms, lines in _steps_of_seldom(kinds, timeline):
-        followers = [row for row in findings if -SKEW_MS - row.doubt_ms <= row.began_ms - first_ms <= LEAD_MS]
+    for series, first_ms, last_ms, lines in _steps_of_infrequent(kinds, timeline):
+        followers = [row for row in findings if -SKEW_MS - row.uncertainty_ms <= row.began_ms - first_ms <= LEAD_MS]
         if not followers or _is_routine(series, first_ms, timeline):
             continue
         earlier = _occurrences_before(series, first_ms, lines)
@@ -55,10 +55,10 @@ def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timel
     return list(best.values())
 
 
-def _steps_of_seldom(kinds: Iterable[LineSeries], timeline: Timeline) -> Iterator[tuple[LineSeries, int, int, int]]:
+def _steps_of_infrequent(kinds: Iterable[LineSeries], timeline: Timeline) -> Iterator[tuple[LineSeries, int, int, int]]:
     """Each active step of the kinds that have few in the range. A trigger may also lie just before the range."""
     for series in kinds:
-        if len(series.within(timeline.range).lines) <= MOST_STEPS and not pause_ms_of(series, timeline.before):
+        if len(series.within(timeline.range).lines) <= MOST_RARE_STEPS and not pause_ms_of(series, timeline.before):
             for period in (timeline.before, timeline.range):
                 yield from ((series, *step) for step in zip(*series.within(period), strict=True))
 

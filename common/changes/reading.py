@@ -1,14 +1,14 @@
 """The requests to the log. They are yielded, so that a facade and a messages node can each send them in their way."""
 
 from collections import defaultdict
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Mapping
 from typing import Any, TypeVar, cast
 
 import msgspec
 from msgspec.structs import replace
 
 from common import ids
-from common.changes.periods import SteppedPeriod
+from common.changes.periods import SteppedPeriod, Timeline
 from common.changes.series import ActiveSteps, StepsByPeriod
 from common.protocol.content import Message
 from common.protocol.messages import Page, Read, Survey, Surveyed
@@ -26,11 +26,12 @@ ResultT = TypeVar("ResultT")
 
 LogRequest = Tabulate | Read | Survey
 # The caller sends back the whole `Answer` for a Tabulate, one `Page` for a Read, and one `Surveyed` for a Survey.
-Asking = Generator[LogRequest, Any, ResultT]
+RequestGenerator = Generator[LogRequest, Any, ResultT]
 CountsByGroup = dict[tuple[Any, ...], StepsByPeriod]
 
 MOST_GROUPS = 20_000  # in one period
-_STEP_FACTOR = 10**12  # A step and its count travel as one number: step * _STEP_FACTOR + count.
+MOST_ACTIVE_STEPS = 1_500_000  # of all groups and periods; each takes 24 bytes
+_PACKING_BASE = 10**12  # A step and its count travel as one number: step * _PACKING_BASE + count.
 
 
 class LogReader:
@@ -38,23 +39,35 @@ class LogReader:
 
     Attributes:
         truncated: the periods that had over MOST_GROUPS groups.
+        skipped: the earlier days for which time or memory ran out.
     """
 
-    def __init__(self, search: Search, paced: Paced) -> None:
+    def __init__(self, search: Search, paced: Paced, is_late: Callable[[], bool]) -> None:
         self.paced = paced
         self.truncated = set[SteppedPeriod]()
+        self.skipped = set[SteppedPeriod]()
         self._search = search
+        self._is_late = is_late
+        self._active_steps = 0
 
-    def oldest_ms(self) -> Asking[int | None]:
+    def affordable(self, days: Mapping[int, SteppedPeriod]) -> Iterator[tuple[int, SteppedPeriod]]:
+        """Yield earlier days to count, as long as there is time and memory."""
+        for back, day in days.items():
+            if self._is_late() or self._active_steps > MOST_ACTIVE_STEPS:
+                self.skipped.add(day)
+            else:
+                yield back, day
+
+    def oldest_ms(self) -> RequestGenerator[int | None]:
         """The time of the oldest message, whether it matches or not."""
         message = yield from _first(Read(after="", limit=1, search=NO_SEARCH))
         return ids.time_ms(message.id) if message else None
 
-    def message_at(self, time_ms: int, query: str) -> Asking[Message | None]:
+    def message_at(self, time_ms: int, query: str) -> RequestGenerator[Message | None]:
         after, before = _bounds(time_ms, time_ms + 1)
         return (yield from _first(Read(after=after, before=before, limit=1, search=self._narrowed(query))))
 
-    def fields(self, period: SteppedPeriod, is_wanted: Callable[[str], bool]) -> Asking[dict[str, Summary]]:
+    def fields(self, period: SteppedPeriod, is_wanted: Callable[[str], bool]) -> RequestGenerator[dict[str, Summary]]:
         """The frequent values of some fields, by name."""
         after, before = _bounds(period.start_ms, period.end_ms)
         summaries = defaultdict[str, Summary](Summary)
@@ -67,7 +80,7 @@ class LogReader:
                 return summaries
             before = reply.next
 
-    def rows(self, period: SteppedPeriod, query: str, table: str) -> Asking[Iterator[list[Any]]]:
+    def rows(self, period: SteppedPeriod, query: str, table: str) -> RequestGenerator[Iterator[list[Any]]]:
         """The rows of a table that begins with `stats`, about the matches of `query`. Kinds come as their keys."""
         plan = parser.parse_table(table, step_ms=period.step_ms).plan
         stats = cast("Stats", plan.stages[0])
@@ -79,23 +92,32 @@ class LogReader:
         )
         return iter(self.paced(answer.rows()))
 
-    def count(self, counts: CountsByGroup, period: SteppedPeriod, by: str, query: str = "") -> Asking[None]:
+    def count(self, counts: CountsByGroup, period: SteppedPeriod, by: str, query: str = "") -> RequestGenerator[None]:
         """Add the steps of a period to `counts`, for each group of some dimensions."""
         # The second `stats` leaves one row for each group. `values` sorts, so its three lists are in the same order.
         step = f"floor(oldest / {period.step_ms}) - {period.start_ms // period.step_ms}"
         table = (
             f"| stats count() as n, min(@time) as oldest, max(@time) as newest by {by}, @time"
-            f" | math ({step}) * {_STEP_FACTOR} + n as packed"
+            f" | math ({step}) * {_PACKING_BASE} + n as packed"
             f" | stats values(oldest), values(newest), values(packed), sum(n) as lines by {by}"
             f" | sort lines desc | limit {MOST_GROUPS}"
         )
         rows = yield from self.rows(period, query, table)
         for number, (*group, firsts, lasts, packed, _) in enumerate(rows, 1):
-            lines = (cell % _STEP_FACTOR for cell in msgspec.json.decode(packed))
+            lines = (cell % _PACKING_BASE for cell in msgspec.json.decode(packed))
             active = ActiveSteps.of(msgspec.json.decode(firsts), msgspec.json.decode(lasts), lines)
             counts.setdefault(tuple(group), {})[period] = active
+            self._active_steps += len(active.lines)
             if number == MOST_GROUPS:
                 self.truncated.add(period)
+
+    def count_days(self, counts: CountsByGroup, timeline: Timeline, by: str) -> RequestGenerator[Timeline]:
+        """`count` the earlier days, and return the timeline without the skipped ones."""
+        days = {}
+        for back, day in self.affordable(timeline.days):
+            yield from self.count(counts, day, by)
+            days[back] = day
+        return timeline._replace(days=days)
 
     def _narrowed(self, query: str) -> Search:
         if not query:
@@ -103,7 +125,7 @@ class LogReader:
         return Search.of(combined([staged_of(self._search), parser.parse(query)]))
 
 
-def _first(request: Read) -> Asking[Message | None]:
+def _first(request: Read) -> RequestGenerator[Message | None]:
     while True:
         page: Page = yield request
         if page.entries or page.next is None:

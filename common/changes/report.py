@@ -24,9 +24,10 @@ LISTED_OTHERS = 10
 
 # The time, the process id and the level at the start of a line or a pattern
 _PREFIX = lazy_regex(
-    r"(?i)^(?:\[(?:<\*>|\d)[^\]]*\]:? +"  # [14:52:55 INFO/main]
-    r"|[<\d][^\[]{0,30}\d:\d\d:\d\d\S* +|<<\*>><\*> "  # 17:M 01 Jan 2027 14:52:55, and syslog's header
-    r"|[\[(]?(?:<\*>|\d[\d:.,/#+TZ-]*|utc|log|info|notice|warn(?:ing)?|error|[|:*#-])[\])]?:? +)+(?=.*[a-z])"
+    r"^(?:\[(?:<\*>|\d)[^\]]*+\]:? ++"  # [14:52:55 INFO/main]
+    r"|[<\d][^\[]{0,30}?\d:\d\d:\d\d\S*+ ++|<<\*>><\*> "  # 17:M 01 Jan 2027 14:52:55, and syslog's header
+    r"|(?:<\*>:? )?(?:\[?(?:UTC|LOG|INFO|NOTICE|WARN(?:ING)?|ERROR)\]?:?|[|:*#-]) ++"
+    r"|(?:<\*> )?\[(?:info|notice|warn|error)\] (?:\d++#\d++: |<\*>:? )?){1,8}+"  # as nginx writes it
 )
 _RATE_UNITS = {"a second": SECOND_MS, "a minute": MINUTE_MS, "an hour": HOUR_MS, "a day": DAY_MS}
 
@@ -106,7 +107,7 @@ def _title(finding: Deviation, example: Message | None) -> str:
     if request := keys.request_of(series.key):
         return f"requests with status {request.status}" if request.method == ANY else request.kind
     if not example:
-        return _PREFIX.sub("", keys.shown(series.key))
+        return _without_prefix(keys.shown(series.key))
 
     fields = fields_of(example.fields)
     if keys.category_of(series.key) == "exception" and (cause := causes.root_cause(example.msg, fields)):
@@ -116,7 +117,11 @@ def _title(finding: Deviation, example: Message | None) -> str:
         text += f": {error}"
     # The values of a single line matter, such as the version of a deployment.
     is_single = finding.type == "rare" or (finding.type == "new" and finding.lines == 1)
-    return _PREFIX.sub("", " ".join(text.split()) if is_single else keys.shown(series.key, text))
+    return _without_prefix(" ".join(text.split()) if is_single else keys.shown(series.key, text))
+
+
+def _without_prefix(text: str) -> str:
+    return _PREFIX.sub("", text) or text
 
 
 def _summary(finding: Deviation) -> str:
@@ -126,7 +131,7 @@ def _summary(finding: Deviation) -> str:
         limit, worst, usual = (_duration(value, slowdown.unit_s) for value in slowdown[:3])
         return f"{times} over {limit}, up to {worst}, usually {usual}"
     if finding.is_missed_run:
-        return f"due then, last seen {_duration(finding.began_ms - finding.example_ms, 0.001)} earlier"
+        return f"did not run; last run {_duration(finding.began_ms - finding.example_ms, 0.001)} earlier"
     if finding.type in ("new", "rare"):
         return times
     if finding.type == "rose" and finding.usual < 1:

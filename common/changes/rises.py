@@ -19,20 +19,22 @@ LEAST_PEAK = 0.15  # stands for a usual peak of no lines
 # An unseen kind is new if chance would bring at most so many like it into a range.
 MOST_BY_CHANCE = {Severity.HARMLESS: 0.0001, Severity.TROUBLE: 0.001, Severity.ERROR: 0.01}
 FEWEST_NEW_LINES = {Severity.HARMLESS: 4, Severity.TROUBLE: 2, Severity.ERROR: 1}
-SELDOM_STEPS = 3  # A kind with lines in no more steps could as well have been unseen.
-# If a service has seldom kinds in so many steps, and for this share of its lines, much of it is still unseen.
+INFREQUENT_STEPS = 3  # A kind with lines in no more steps could as well have been unseen.
+# If a service has infrequent kinds in so many steps, and for this share of its lines, much of it is still unseen.
 UNEXPLORED_STEPS = 5
 UNEXPLORED_SHARE = 0.001
 FEW_PATHS = 3  # With more failing paths, the row is about their status.
 
 
 def of_service(service: ServiceSeries, timeline: Timeline, paced: Paced) -> Iterator[Deviation]:
-    seldom = _seldom_moments(service, timeline)
+    infrequent = _infrequent_moments(service, timeline)
 
     def judged(series: LineSeries) -> Deviation | None:
         if timeline.range not in series.steps:
             return None
-        return _new(series, timeline, seldom[series.severity]) if len(series.steps) == 1 else rise_of(series, timeline)
+        return (
+            _new(series, timeline, infrequent[series.severity]) if len(series.steps) == 1 else rise_of(series, timeline)
+        )
 
     rises = []
     for series in paced(service.kinds):
@@ -43,6 +45,9 @@ def of_service(service: ServiceSeries, timeline: Timeline, paced: Paced) -> Iter
                 kind for kind in series.variants if kind.severity is Severity.ERROR or kind.severity > series.severity
             )
             rises += filter(None, (judged(kind) for kind in worrying if len(kind.steps) == 1))
+    harmless = [rise for rise in rises if not rise.is_important]
+    if len(harmless) > 1 and not service.total.total(*timeline.history):  # The service itself is new.
+        rises = [all_lines_of(service.total, timeline.range), *(rise for rise in rises if rise.is_important)]
     yield from rises
 
     # Failures may be spread over so many kinds that none stands out.
@@ -101,7 +106,7 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
         lines=sum(counts[start : span.stop]),
         usual=usual_in_step * (end_ms - start_ms) / wanted.step_ms,
         began_ms=began_ms,
-        doubt_ms=wanted.edges_ms[min(span.start + 2, span.stop)] - began_ms,  # A stray line may have preceded it.
+        uncertainty_ms=wanted.edges_ms[min(span.start + 2, span.stop)] - began_ms,  # A stray line may have preceded it.
         example_ms=last_ms,
     )
 
@@ -122,8 +127,8 @@ def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequenc
     yield width * (len(series.within(timeline.before).lines) + 1) / sum(map(len, parts))
 
     width_ms = width * timeline.range.step_ms
-    if timeline.rest and is_harmless:
-        yield _peak(series, timeline.rest, width_ms)
+    if timeline.older and is_harmless:
+        yield _peak(series, timeline.older, width_ms)
     days = {back: _peak(series, period, width_ms) for back, period in timeline.days.items()}
     if days:
         highest = sorted(days.values())[-2:]
@@ -144,22 +149,22 @@ def _usual_in_step(series: LineSeries, timeline: Timeline, parts: Sequence[Seque
     return max(median_low(sum(part) / len(part) for part in parts), median_high(days or [0]))
 
 
-def _new(series: LineSeries, timeline: Timeline, seldom_moments: int) -> Deviation | None:
+def _new(series: LineSeries, timeline: Timeline, infrequent_moments: int) -> Deviation | None:
     """The finding for an unseen kind, unless its service often has such kinds."""
     new = all_lines_of(series, timeline.range)
     # This is the chance that lines at random times all lie in the range, and as close together as these.
     all_ms = sum(period.length_ms for period in (timeline.range, *timeline.history))
     closeness = min(max(new.end_ms - new.start_ms, SECOND_MS) / all_ms, 1)
     chance = timeline.range.length_ms / all_ms * new.lines * closeness ** (new.lines - 1)
-    is_chance = seldom_moments * chance > MOST_BY_CHANCE[series.severity]
+    is_chance = infrequent_moments * chance > MOST_BY_CHANCE[series.severity]
     return None if is_chance or new.lines < FEWEST_NEW_LINES[series.severity] else new
 
 
-def _seldom_moments(service: ServiceSeries, timeline: Timeline) -> dict[Severity, int]:
-    """How often the history had a seldom kind of each severity. Lines of one second count once, as for a restart."""
+def _infrequent_moments(service: ServiceSeries, timeline: Timeline) -> dict[Severity, int]:
+    """How often the history had an infrequent kind of each severity. The lines of one second count once."""
     seconds = {severity: set[int]() for severity in Severity}
     for series in service.kinds:
-        if sum(len(active.lines) for active in series.steps.values()) <= SELDOM_STEPS:
+        if sum(len(active.lines) for active in series.steps.values()) <= INFREQUENT_STEPS:
             for period in timeline.history:
                 seconds[series.severity].update(first // SECOND_MS for first in series.within(period).firsts_ms)
     of_all = len(set().union(*seconds.values()))
@@ -168,7 +173,7 @@ def _seldom_moments(service: ServiceSeries, timeline: Timeline) -> dict[Severity
     return {
         Severity.HARMLESS: 1 + of_all,
         Severity.TROUBLE: len(seconds[Severity.TROUBLE] | seconds[Severity.ERROR]),
-        Severity.ERROR: max(0, len(seconds[Severity.ERROR]) - SELDOM_STEPS),  # One earlier incident is no habit.
+        Severity.ERROR: max(0, len(seconds[Severity.ERROR]) - INFREQUENT_STEPS),  # One earlier incident is no habit.
     }
 
 

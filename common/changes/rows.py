@@ -26,7 +26,7 @@ def joined(findings: Iterable[Deviation], step_ms: int, paced: Paced) -> list[De
             rows.append(finding)
             continue
         row.others.append(finding)
-        if not finding.is_fall:  # The last line of a seldom kind may be long before its service has stopped.
+        if not finding.is_fall:  # The last line of an infrequent kind may be long before its service has stopped.
             row.began_ms = min(row.began_ms, finding.began_ms)
     return rows
 
@@ -66,7 +66,7 @@ def _says_the_same(row: Deviation, finding: Deviation, step_ms: int) -> bool:
     if apart_ms > step_ms and not row.overlaps(finding):
         return False
     if finding.is_fall:
-        return _explains_fall(row, finding)
+        return _explains_fall(row, finding, step_ms)
     if row.is_fall or (row.type == "slower") != (finding.type == "slower"):
         return False
     if finding.type == "slower":
@@ -88,13 +88,16 @@ def _is_same_rise(row: Deviation, finding: Deviation, step_ms: int) -> bool:
     return is_same_service and is_alike and (is_one_event or is_chatter)
 
 
-def _explains_fall(row: Deviation, fall: Deviation) -> bool:
+def _explains_fall(row: Deviation, fall: Deviation, step_ms: int) -> bool:
     request, its_request = _request_of(row.series.key or ""), _request_of(fall.series.key or "")
     if row.is_fall:
         is_same_host = row.series.host is not None and row.series.host == fall.series.host
         is_logged_twice = request is not None and request == its_request
         is_covered = row.series.host is None and row.series.service == fall.series.service
-        return is_same_host or is_logged_twice or is_covered
+        lead_ms = row.began_ms - fall.began_ms
+        # Whatever stops during the silence of its whole service says nothing new.
+        is_together = (lead_ms if row.series.key is None else abs(lead_ms)) <= 2 * step_ms + fall.uncertainty_ms
+        return is_together and (is_same_host or is_logged_twice or is_covered)
     # Requests that fail now no longer succeed.
     if not (request and its_request and row.is_important):
         return False

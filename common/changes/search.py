@@ -9,8 +9,8 @@ from msgspec.structs import asdict
 from common import ids
 from common.changes import durations, falls, hosts, jobs, kinds, rare, report, rises, rows
 from common.changes.kinds import ServiceSeries
-from common.changes.periods import SECOND_MS, Timeline, timeline_of
-from common.changes.reading import MOST_GROUPS, Asking, CountsByGroup, LogReader
+from common.changes.periods import DAY_MS, SECOND_MS, Timeline, timeline_of
+from common.changes.reading import MOST_GROUPS, CountsByGroup, LogReader, RequestGenerator
 from common.changes.report import ChangeReport, ChangeRow
 from common.changes.series import Deviation, Severity
 from common.changes.terms import query_of
@@ -37,15 +37,15 @@ class ChangeQuestion(NamedTuple):
 
 def find_changes(
     question: ChangeQuestion, paced: Paced = iter, is_late: Callable[[], bool] = lambda: False
-) -> Asking[ChangeReport]:
-    """Yield requests to the log, and return the answer; see `Asking`.
+) -> RequestGenerator[ChangeReport]:
+    """Yield requests to the log, and return the answer; see `RequestGenerator`.
 
     Args:
         question: the caller applies any limit on topics to each request.
         paced: wraps each long loop, so that other work can run.
         is_late: once it is true, no further earlier day is counted.
     """
-    reader = LogReader(question.search, paced)
+    reader = LogReader(question.search, paced, is_late)
     until_ms = min(question.until_ms, question.now_ms)
     oldest_ms = yield from reader.oldest_ms()
     if oldest_ms is None or until_ms < oldest_ms + SECOND_MS or until_ms <= question.since_ms:
@@ -55,13 +55,9 @@ def find_changes(
     planned = timeline_of(question.since_ms, until_ms, oldest_ms=oldest_ms, now_ms=question.now_ms, zone=question.zone)
 
     counts: CountsByGroup = {}
-    for period in filter(None, (planned.range, planned.before, planned.rest)):
+    for period in filter(None, (planned.range, planned.before, planned.older)):
         yield from reader.count(counts, period, kinds.DIMENSIONS)
-    timeline = planned._replace(days={})
-    for back, period in planned.days.items():
-        if not is_late():
-            yield from reader.count(counts, period, kinds.DIMENSIONS)
-            timeline.days[back] = period
+    timeline = yield from reader.count_days(counts, planned, kinds.DIMENSIONS)
     services = list(kinds.by_service(counts, timeline.range, paced))
     del counts
 
@@ -83,23 +79,25 @@ def find_changes(
     listed = []
     for row in chosen:
         listed.append((yield from _listed(row, reader, question.query_prefix)))  # noqa: PERF401 (it yields)
-    limits = list(_limits(reader, len(planned.days) - len(timeline.days)))
+    limits = list(_limits(reader))
+    # A stray old line does not make a long history. With a search, however, days without a match are history.
+    first_ms = 0 if question.search else min((service.total.first_ms() for service in services), default=0)
     return ChangeReport(
         changes=listed,
         left_out=left_out,
         since=ids.text_of_ms(timeline.range.start_ms),
         until=ids.text_of_ms(until_ms),
         messages=sum(service.total.total(timeline.range) for service in services),
-        earlier_days=len(timeline.days),
+        earlier_days=len(timeline.since(first_ms).days),
         approximate=bool(limits),
-        notes=[*_lack_of_history(question, planned), *limits],
+        notes=[*_lack_of_history(question, planned.since(first_ms)), *limits],
     )
 
 
 def _falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -> Iterator[Deviation | None]:
-    yield falls.fall_of(service.total, timeline)
-    if timeline.range in reader.truncated:  # A missing kind may just not have been counted.
+    if timeline.range in reader.truncated:  # Missing lines may just not have been counted.
         return
+    yield falls.fall_of(service.total, timeline)
     for series in reader.paced(service.kinds):
         if series.severity is Severity.ERROR:  # Fewer errors need no attention.
             continue
@@ -111,7 +109,7 @@ def _falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -> Ite
             yield from (jobs.missed_run_of(variant, timeline) for variant in series.variants)
 
 
-def _listed(row: Deviation, reader: LogReader, query_prefix: str) -> Asking[ChangeRow]:
+def _listed(row: Deviation, reader: LogReader, query_prefix: str) -> RequestGenerator[ChangeRow]:
     example = yield from reader.message_at(row.example_ms, query_of(row.series))
     also = []
     for other in row.others[: report.LISTED_OTHERS]:
@@ -131,14 +129,17 @@ def _lack_of_history(question: ChangeQuestion, timeline: Timeline) -> Iterator[s
     if timeline.range.start_ms > question.since_ms:
         start = ids.text_of_ms(timeline.range.start_ms)
         yield f"There is little history: the lines until {start} count as usual, and only later changes are listed."
+    elif timeline.range.length_ms > 7 * DAY_MS:
+        return  # The time before has every weekday.
     elif not timeline.days:
         yield "There is little history: only the time before was compared, so daily events may be listed too."
     elif all(back % 7 for back in timeline.days):
         yield "There is less than a week of history, so weekends and weekly jobs may be listed too."
 
 
-def _limits(reader: LogReader, skipped_days: int) -> Iterator[str]:
-    if skipped_days:
-        yield f"There was no time for {counted(skipped_days, 'earlier day')}; ask again, or narrow the query."
+def _limits(reader: LogReader) -> Iterator[str]:
+    if reader.skipped:
+        days = counted(len(reader.skipped), "earlier day")
+        yield f"Time or memory ran out for {days}; ask again, or narrow the query."
     if reader.truncated:
-        yield f"There are over {MOST_GROUPS:,} kinds or hosts, so the rarest were not counted; narrow the query."
+        yield f"With over {MOST_GROUPS:,} kinds or hosts, falls may be missing, and old kinds new; narrow the query."

@@ -96,7 +96,7 @@ class Deviation:
 
     Attributes:
         start_ms, end_ms: the span in which it has `lines`, where `usual` were expected.
-        began_ms, doubt_ms: when it began, and by how much that may have been later.
+        began_ms, uncertainty_ms: when it began, and by how much that may have been later.
         example_ms: the time of one of its lines.
         strength: how much a fall or a rare line stands out.
         is_missed_run: the lines are those of a job that has not run.
@@ -112,7 +112,7 @@ class Deviation:
     began_ms: int
     example_ms: int
     strength: float = 0
-    doubt_ms: int = 0
+    uncertainty_ms: int = 0
     is_missed_run: bool = False
     slowdown: Slowdown | None = None
     others: list["Deviation"] = field(default_factory=list)

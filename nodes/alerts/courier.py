@@ -119,9 +119,11 @@ class Courier:
         digest = content.notification
         withheld = tuple(source for _, source in digest.text_sources)
         if is_within(digest.topics, self._topics(content)):
-            with contextlib.suppress(TimeoutError):
+            try:
                 async with asyncio.timeout(LINES_TIMEOUT_S):
                     withheld = await self._erased(withheld)
+            except TimeoutError as error:  # A digest is not urgent, and is of no use without its rows.
+                raise DeliveryError("the digest waits until the log can be read", scope=FailureScope.MESSAGE) from error
         return content._replace(notification=digest.without_texts(withheld))
 
     async def _erased(self, message_ids: tuple[str, ...]) -> tuple[str, ...]:

@@ -49,10 +49,10 @@ def changes(terminal: Terminal, /, search: Parameters, tz: str | None, *, querie
         corrections.run_instead(answer.suggestion, answer.hint)
     if terminal.form != "table":
         output.listing(document, "changes", terminal.form)
+    elif not (answer.changes or answer.messages):
+        notify("note", "no message matches in this range")
     elif not answer.changes:
-        click.echo(
-            "nothing has changed" if answer.messages else "nothing has changed: the range has no matching message"
-        )
+        click.echo("no change was found in what was examined" if answer.approximate else "nothing has changed")
     elif not sys.stdout.isatty():
         output.rows(COLUMNS, [[*_cells(change), _example(change), change.query] for change in answer.changes])
     elif queries:

@@ -51,7 +51,7 @@ def list_changes(services: Services, request: falcon.Request, response: falcon.R
     until_ms = query.ms_of(given["to"], "to", now_ns) if "to" in given else now_ms
     since_ms = query.ms_of(given["from"], "from", now_ns) if "from" in given else max(1, until_ms - HOUR_MS)
     if since_ms >= until_ms:
-        raise RequestError("from must be earlier than to, which is now by default; an example is from=2h&to=1h")
+        raise RequestError("`from` must be earlier than `to` (default: now), as in from=2h&to=1h")
     tz = query.time_zone(given)
 
     selection = {name: value for name, value in request.params.items() if name != "tz"}

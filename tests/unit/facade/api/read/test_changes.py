@@ -1,12 +1,15 @@
 """`/v1/changes` tells the story of a range, and is silent about what is usual."""
 
 import itertools
+import time
+from types import SimpleNamespace
+from unittest.mock import ANY
 
 import pytest
 
 from common.changes import reading
 from facade.api.read import changes as route
-from tests.support.changes import DAY, HOUR, MINUTE, lines, moment, ndjson, requests, scattered
+from tests.support.changes import DAY, HOUR, MINUTE, START, lines, moment, ndjson, requests, scattered
 
 BEFORE, END = -20 * MINUTE, 10 * MINUTE  # The usual range is from 0 to END.
 WIKI = lines("wiki", "page served", range(BEFORE, END, 20))
@@ -76,6 +79,8 @@ def slow_after(text, usual, slow):
 PAID = {"text": "paid"}
 STORIES = {
     "a single new error": (lines("wiki", "disk 3 is full", [90], level="error"), ["new: disk 3 is full"]),
+    "a line of times": (lines("", "12:00:00 " * 99 + "7", [90], level="error"), [ANY]),
+    "a line that begins with a value": (lines("", "10.0.0.5 is gone", [90], level="error"), ["new: 10.0.0.5 is gone"]),
     "a single harmless line": (lines("wiki", "theme changed", [90]), []),
     "errors fifteenfold": (
         lines("wiki", "page served", scattered(BEFORE, END, 30) + scattered(200, 400, 50), level="error"),
@@ -99,7 +104,9 @@ STORIES = {
         ["new: requests with status 502"],
     ),
     "one host is silent": (
-        lines("api", "paid", range(BEFORE, END, 10), host="a") + lines("api", "paid", range(BEFORE, 200, 10), host="b"),
+        lines("api", "paid", range(BEFORE, END, 10), host="a")
+        + lines("api", "paid", range(BEFORE, 200, 10), host="b")
+        + lines("api", "paid", [500], host="c"),
         ["stopped: all lines on b"],
     ),
     "a pod is replaced": (
@@ -151,6 +158,20 @@ def test_against_earlier_days_and_weeks(http):
         lines("closes-at-noon", "sold", daily(range(-HOUR, 0, 60), [0, 1, 7])),
     )
     assert story(http) == ["stopped nightly: done", "stopped on-workdays: done", "stopped weekly: done"]
+
+
+def test_a_range_of_several_days_has_a_missed_run(http):
+    store(http, lines("backup", "done", daily([0], range(1, 13))))
+    assert story(http, HOUR - 3 * DAY, HOUR) == ["stopped backup: done"]
+
+
+def test_a_silence_counts_up_to_half_a_minute_ago(http, monkeypatch):
+    monkeypatch.setattr(
+        route, "time", SimpleNamespace(monotonic=time.monotonic, time_ns=lambda: int(START.timestamp()) * 10**9)
+    )
+    store(http, lines("shop", "sold", range(-7 * HOUR, -5 * MINUTE, 60)), lines("late", "sent", range(-200, -25)))
+    assert "stopped shop: all lines" in story(http, -3 * HOUR, 0)
+    assert story(http, -MINUTE, 0, q="sent") == []
 
 
 def test_the_same_hours_follow_the_clocks_of_a_zone(http):
