@@ -110,7 +110,7 @@ class Batch(ABC):
         return False
 
     def encoded_fields(self, _names: Sequence[str], /) -> dict[str, pa.ChunkedArray]:
-        """Those of some fields that must be decoded from dictionaries, in one read. Each chunk has its own."""
+        """Read the dictionary-encoded, non-constant fields among some names. Each chunk has its own dictionary."""
         return {}
 
     def as_stored(self) -> "Batch":
