@@ -122,7 +122,7 @@ class InspectAlerts(WireMessage, frozen=True, kw_only=True):
     """Asks a messages node for the state of the rules; only a `name` gets its history. Answered by AlertReport.
 
     Attributes:
-        extended, options: ignored. Facades of 0.5.0 send them.
+        extended, options: ignored. They are part of the documented frame.
     """
 
     ADDED = ("extended", "options")

@@ -221,8 +221,6 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
         force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])
     if kind in _GROUPING:
         grouped_by = _dimensions_in(message)
-        if "@error(" in grouped_by:
-            force_setattr(framed, "errors", True)
         if "@record(" in grouped_by or _KINDS_OF_RULES.search(grouped_by):
             force_setattr(framed, "kinds", True)
     for name, default in ADDED_DEFAULTS.get(kind, {}).items():

@@ -36,7 +36,7 @@ from common.topics import Topic, Topics
 
 OLDEST_WIRE = 4  # the lowest version of the protocol whose clients are answered; it stands in each frame
 WIRE = 7  # the version that the processes of a cluster speak with each other, since 0.3.0
-OLDEST_PEER = "0.5.0"  # the previous release; processes of older ones are refused
+OLDEST_PEER = "0.6.0"  # the previous release; processes of older ones are refused
 UPGRADE_ADVICE = (
     f"upgrade through {OLDEST_PEER}, or stop all processes of the cluster and start them all with the new release"
 )
@@ -343,8 +343,9 @@ class Count(BaseScan, frozen=True, kw_only=True):
         sort: the statistic of `of` that chooses the `top` values; "" for their frequency.
         bins: the reply has histograms of `of` for this many bins; 0 for none.
         final: lets a node leave out the points that the sender will not need. It changes no result.
-        errors: it groups by `@error(…)`. The codec sets this, so that a node without that dimension refuses it.
-        kinds: the same for `@record(kind)`, and for the dimensions of rules for new kinds.
+        errors: ignored. Processes of 0.6.0 send it.
+        kinds: it groups by `@record(kind)`, or by a dimension of rules for new kinds. The codec sets this, so that a
+            node of 0.6.0 refuses the request.
     """
 
     ADDED = (

@@ -65,7 +65,7 @@ class _Extractions(Expression, frozen=True, tag="stagedquery"):
 
 
 class _LogqlQuery(StagedQuery, frozen=True, tag="logql"):
-    """The encoding of `Search.of_logql`."""
+    """The encoding in which facades of 0.6.0 send LogQL. Nothing stores it."""
 
 
 _decode_tree = msgspec.json.Decoder(Condition | StagedQuery | _LogqlQuery | _Extractions).decode
@@ -87,12 +87,6 @@ class Search(NamedTuple):
     @classmethod
     def of(cls, query: Condition | StagedQuery) -> "Search":
         return cls(tree=msgspec.json.encode(_as_extractions(query) or query).decode())
-
-    @classmethod
-    def of_logql(cls, query: Condition | StagedQuery) -> "Search":
-        """A search that nodes of 0.5.0 refuse. They would take a label with an origin for a missing field."""
-        staged = query if isinstance(query, StagedQuery) else StagedQuery(query, ())
-        return cls(tree=msgspec.json.encode(_LogqlQuery(staged.condition, staged.stages)).decode())
 
     def __bool__(self) -> bool:
         """False if there is no condition."""

@@ -16,7 +16,7 @@ class TakeSnapshot(WireMessage, frozen=True, kw_only=True):
     """Asks a logging node to keep a consistent copy of its journal while it is read. Answered by SnapshotTaken.
 
     Attributes:
-        packed_erasures: ignored. Nodes of 0.5.0 send it.
+        packed_erasures: ignored. It is part of the documented frame.
     """
 
     ADDED = ("packed_erasures",)

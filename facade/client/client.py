@@ -182,7 +182,7 @@ class Client:
         return self.ask(LOGGING, Read(after=after, limit=limit), Page, timing=timing)
 
     def intact_page(self, after: str) -> Page:
-        """Like `page`, without the damaged segments, which `Page.skipped` names. Nodes up to 0.5.0 refuse it."""
+        """Like `page`, without the damaged segments, which `Page.skipped` names."""
         return self.ask(LOGGING, Read(after=after, limit=PAGE_MESSAGES, skips_damage=True), Page)
 
     def since(

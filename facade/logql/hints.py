@@ -135,7 +135,7 @@ class HintFinder:
 
     def _sample(self, condition: Condition, *, is_likely: bool) -> list[DecodedMessage]:
         """The first records that meet a condition. If there are likely none, a count shows that from the indexes."""
-        search = Search.of_logql(condition)
+        search = Search.of(condition)
         if len(search.tree) > TREE_CHARACTERS:
             return []
         if not is_likely:

@@ -88,7 +88,7 @@ def _kinds(source: LogSource) -> list[tuple[Condition, Sequence[str]]]:
 
 
 def _search(*conditions: Condition | StagedQuery) -> Search:
-    return Search.of_logql(combined(conditions))
+    return Search.of(combined(conditions))
 
 
 def _distinct(

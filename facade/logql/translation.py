@@ -133,7 +133,7 @@ class Translation:
         for stage_of_search, condition in zip(self._stages, later, strict=True):
             stages += stage_of_search, Where(condition)
         self.query = combined([StagedQuery(first, tuple(stages))])
-        self.search = Search.of_logql(self.query)
+        self.search = Search.of(self.query)
         if len(self.search.tree) > TREE_CHARACTERS:
             raise RequestError('the filters are too long together; one like host=~"web-.*" can replace a long list')
 

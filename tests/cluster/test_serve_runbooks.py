@@ -105,7 +105,7 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     assert 1 == forgotten.returncode
     assert f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr
 
-    (sealing,) = blocks("docs/operate/upgrade.md", "## Turn on sealing", "toml")
+    (sealing,) = blocks("docs/reference/older-releases.md", "## Turn on sealing", "toml")
     configure(hosts, sealing.removeprefix("[storage]\n"))
     for number in everyone:
         assert 0 == hosts.running[number].stop()

@@ -126,12 +126,12 @@ def test_the_index_links_to_every_page():
     assert ["README.md"] == [page for page in pages if f"({page})" not in index]
 
 
-def test_only_the_upgrade_page_names_earlier_releases():
-    releases = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[1:]
+def test_only_one_page_names_releases_before_the_previous_one():
+    releases = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[2:]
     named = re.compile(rf"(?<![\d.])(?:{'|'.join(map(re.escape, releases))})(?!\.?\d)")
     pages = [README, *(ROOT / "docs").rglob("*.md")]
 
-    assert ["upgrade.md"] == [page.name for page in pages if named.search(page.read_text())]
+    assert ["older-releases.md"] == [page.name for page in pages if named.search(page.read_text())]
 
 
 def test_the_changelog_starts_with_this_version():

@@ -30,7 +30,7 @@ _OF_SYSLOG = ("program", "syslog.facility")  # Beside one of these, the field `h
 class Origin(enum.StrEnum):
     """How a label ranks what is known about the origin of a record against the record's own field."""
 
-    IGNORED = ""  # Facades of 0.5.0 know only this.
+    IGNORED = ""  # The label is the record's own field.
     FALLBACK = "fallback"
     PREFERRED = "preferred"  # As in Loki, the line's own value is then NAME_extracted.
     HIDING = "hiding"  # The label is absent where PREFERRED would replace the own field.

@@ -122,10 +122,10 @@ async def test_an_indexed_segment_knows_the_origin_and_the_line_of_a_collected_r
     await journal.engine.sealer.seal_all()
 
     for pattern, count in {'"id": 4703': 1, "late.:true": 30, "2345": 3, "rare": 3, "shop": 0}.items():
-        search = Search.of_logql(tree.Regex(tree.Builtin.JSON_LINE, pattern))
+        search = Search.of(tree.Regex(tree.Builtin.JSON_LINE, pattern))
         assert len((await search_page(journal, "", 100, search=search)).entries) == count, pattern
     for kind, value in {"rebuilt": '{"msg":"paid","is_late":true}', "error": "JSONParserErr"}.items():
-        search = Search.of_logql(tree.OneOf(Label("none", or_text=kind).subject, (value,)))
+        search = Search.of(tree.OneOf(Label("none", or_text=kind).subject, (value,)))
         assert len((await search_page(journal, "", 100, search=search)).entries) == 29, kind
     hosts = {"node": 90} if origin is Origin.PREFERRED else {"node": 60, "vhost": 30}
     for name, counts in {"service_name": {"shop": 90}, "host": hosts}.items():

@@ -98,8 +98,6 @@ def test_nodes_of_this_release_and_of_the_previous_one_refuse_to_group_errors_fo
     def frame(dimension):
         return codec.encode(Count(step_ms=1_000, group=(dimension,)))
 
-    assert "errors" in msgpack.unpackb(frame("@error(type)"))
-    assert "errors" not in msgpack.unpackb(frame("host"))
     for dimension in ("\0form", KIND, KIND_PER_FRAME):
         earlier = msgpack.unpackb(frame(dimension))
         assert earlier.pop("kinds")
