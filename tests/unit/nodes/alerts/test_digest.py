@@ -182,6 +182,20 @@ async def test_a_successor_sends_a_waiting_digest_without_what_was_erased():
 
 
 @in_virtual_time
+async def test_a_digest_waits_with_its_rows_until_erasures_can_be_checked(monkeypatch):
+    async with AlertWorld() as world:
+        world.define("r", "", changes="09:00")
+        fail(world.logs["c"], "disk full", START_MS - HOUR_MS)
+        with monkeypatch.context() as patch:
+            patch.setattr("nodes.alerts.courier.Courier._erased", lambda *_: sleep(60))
+            await jump(world, 2)
+            await sleep(6)
+        assert received(world) == []
+        await sleep(15)
+        assert received(world) == [["disk full"]]
+
+
+@in_virtual_time
 async def test_a_waiting_digest_shows_nothing_of_topics_that_its_rule_has_lost():
     async with AlertWorld() as world:
         world.define("r", "", changes="09:00", notify="gone")
