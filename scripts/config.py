@@ -109,7 +109,7 @@ def init(path: Path) -> None:
 @main.command()
 def keys() -> None:
     """List all available settings with their defaults and descriptions."""
-    for table, kind in config.ALL_TABLES.items():
+    for table, kind in config.all_tables().items():
         click.echo(f"[{table}]")
         for key in msgspec.structs.fields(kind):
             (meta,) = (

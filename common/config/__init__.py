@@ -23,7 +23,6 @@ from common.config.loading import (
     without_overrides,
 )
 from common.config.schema import (
-    ALL_TABLES,
     HIDDEN,
     AlertSettings,
     Archive,
@@ -31,20 +30,20 @@ from common.config.schema import (
     Facade,
     Hazelcast,
     Limits,
-    NotifySettings,
     ServiceIps,
     Storage,
+    all_tables,
     by_heading,
     certificate_copy,
     is_secret,
     metrics_of,
 )
 from common.config.validation import check, expanded, with_service_ips
+from common.destinations.settings import NotifySettings
 from common.topics import TopicSettings
 
 __all__ = [
     "ADDRESS",
-    "ALL_TABLES",
     "CHECKOUT",
     "CONFIG_FILE",
     "HIDDEN",
@@ -60,6 +59,7 @@ __all__ = [
     "ServiceIps",
     "Storage",
     "TopicSettings",
+    "all_tables",
     "as_toml",
     "by_heading",
     "certificate_copy",

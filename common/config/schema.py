@@ -7,9 +7,11 @@ from typing import Annotated, Any, Literal, TypeVar
 from msgspec import Meta, Struct, field
 from msgspec.structs import fields
 
+from common.destinations.settings import NotifySettings
 from common.formats.lines.description import FormatDescription
 from common.hostport import Address, Addresses, HostNames, Origins, local_url, split
 from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES
+from common.setting_types import Location, Secret, SecretFile
 from common.topics import (
     MOST_TOPICS,
     DeclaredTopic,
@@ -29,17 +31,6 @@ MAP_SHARE = 0.4
 
 S = TypeVar("S", bound=Struct)
 Seconds = Annotated[float, Meta(gt=0, le=600)]
-Location = Annotated[str, Meta(extra={"path": True})]  # `~` is the home folder
-Secret = Annotated[str, Meta(extra={"hidden": True})]  # no error and no command shows its value
-SecretFile = Annotated[str, Meta(extra={"path": True, "hidden": True})]  # errors hide it: it may be the secret itself
-Mailbox = Annotated[
-    str,
-    Meta(
-        pattern=r"^([A-Za-z0-9._%+=-]{1,64}@[A-Za-z0-9.-]{1,180})?\Z",
-        title="an e-mail address",
-        examples=["ops@example.org"],
-    ),
-]
 LabelName = Annotated[
     str, Meta(pattern=r"^[A-Za-z_][A-Za-z0-9_]{0,127}\Z", title="the name of a label", examples=["k8s_pod_name"])
 ]
@@ -222,34 +213,6 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = False
     detect_formats: Annotated[
         bool, Meta(description="true: read lines as well as this release can, in every topic; later ones read more")
-    ] = False
-
-
-class NotifySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A [destination](../use/destinations.md) of alerts. Its files are relative to the folder of config.toml."""
-
-    kind: Annotated[
-        Literal["webhook", "slack", "ntfy", "alertmanager", "email", "teams", "telegram", "discord", "pagerduty"],
-        Meta(description="the service that is notified"),
-    ]
-    url: Annotated[Secret, Meta(description="its address; for email `smtp://HOST:PORT` or `smtps://HOST:PORT`")] = ""
-    url_file: Annotated[SecretFile, Meta(description="file with the URL, instead of `url`")] = ""
-    url_env: Annotated[str, Meta(description="environment variable with the URL, instead of `url`")] = ""
-    token_file: Annotated[
-        SecretFile, Meta(description="file with a bearer token, a Telegram bot's token or a PagerDuty integration key")
-    ] = ""
-    token_env: Annotated[str, Meta(description="environment variable with that token")] = ""
-    user: Annotated[str, Meta(description="name for HTTP basic authentication or the SMTP login")] = ""
-    password_file: Annotated[SecretFile, Meta(description="file with the password of `user`")] = ""
-    password_env: Annotated[str, Meta(description="environment variable with that password")] = ""
-    ca_file: Annotated[Location, Meta(description="PEM certificates to trust instead of those of the system")] = ""
-    timeout_s: Annotated[float, Meta(gt=0, le=60, description="seconds for the whole of one attempt")] = 10.0
-    sender: Annotated[Mailbox, Meta(description="email: the address of the sender")] = field(name="from", default="")
-    to: Annotated[tuple[Mailbox, ...], Meta(max_length=50, description="email: the addresses of the recipients")] = ()
-    chat_id: Annotated[int | str, Meta(description="telegram: the number of the chat, or `@channel`")] = ""
-    starttls: Annotated[bool, Meta(description="email: false lets `smtp://` send without encryption")] = True
-    summaries: Annotated[
-        bool, Meta(description="webhook: true sends a flood as summaries, instead of one request for each group")
     ] = False
 
 
@@ -491,7 +454,20 @@ NAMED_TABLES: dict[str, type[Struct]] = {
 }
 SECRET_KEYS = ("url", "heartbeat_url", "secret_sha256", "admin_token")  # of the tables in `is_secret`
 TABLES = {table.encode_name: table.type for table in fields(Config) if table.name not in NAMED_TABLES}
-ALL_TABLES = TABLES | {f"{table}.NAME": kind for table, kind in NAMED_TABLES.items()}  # as the manual lists them
+
+
+def named_type(table: str) -> type[Struct]:
+    """The type with all keys of one of the NAMED_TABLES."""
+    if table == "notify":
+        from common.destinations.catalog import settings_type  # noqa: PLC0415 (the kinds import the query parser)
+
+        return settings_type()
+    return NAMED_TABLES[table]
+
+
+def all_tables() -> dict[str, type[Struct]]:
+    """The type of each table, by its heading in the manual."""
+    return TABLES | {f"{table}.NAME": named_type(table) for table in NAMED_TABLES}
 
 
 def by_heading(tables: Mapping[str, Any]) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import tomli
 from msgspec import Struct, inspect
-from msgspec.structs import FieldInfo, fields
+from msgspec.structs import FieldInfo, fields, replace
 
 from common.config.schema import (
     HIDDEN,
@@ -22,9 +22,10 @@ from common.config.schema import (
     Config,
     Facade,
     Hazelcast,
-    NotifySettings,
+    named_type,
 )
-from common.config.urls import DEFAULT_URLS, WEB, schemes_of, why_no_url
+from common.destinations.settings import NotifySettings
+from common.destinations.urls import WEB, why_no_url
 from common.errors import ConfigError, suggestion
 from common.hostport import HIGHEST_PORT, split
 from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
@@ -48,7 +49,9 @@ def check(tables: Mapping[str, object]) -> Config:
             checked[table] = _checked_table(table, keys, TABLES[table])
         else:
             raise ConfigError(f"unknown table {table!r}; {suggestion(table, [*TABLES, *NAMED_TABLES])}")
-    config = msgspec.convert(checked, Config)
+    # `Config` knows only the keys that all kinds of destinations share.
+    notify = {name: msgspec.convert(keys, named_type("notify")) for name, keys in checked.pop("notify", {}).items()}
+    config = replace(msgspec.convert(checked, Config), notify=notify)
     _refuse_inconsistent(config)
     for name, destination in config.notify.items():
         _refuse_wrong_destination(f"notify.{name}", destination)
@@ -93,7 +96,7 @@ def _checked_names(table: str, named: object) -> dict[str, object]:
     for name in named:
         if not re.fullmatch(TOPIC_NAME, name):
             raise ConfigError(f"[{table}.{name[:SHOWN_CHARACTERS]}]: a name has {NAME_RULE}, such as audit-2")
-    return {name: _checked_table(f"{table}.{name}", keys, NAMED_TABLES[table]) for name, keys in named.items()}
+    return {name: _checked_table(f"{table}.{name}", keys, named_type(table)) for name, keys in named.items()}
 
 
 def checked_value(name: str, value: object, key: FieldInfo) -> object:
@@ -249,48 +252,35 @@ def _secret_key(table: str, keys: Mapping[str, Any], secret: str) -> str:
 
 def _refuse_wrong_destination(table: str, destination: NotifySettings) -> None:
     """Raise ConfigError if a [notify.NAME] table lacks a key that its kind needs, or has one that it does not use."""
+    from common.destinations import catalog  # noqa: PLC0415 (the kinds import the query parser)
+
     keys = msgspec.to_builtins(destination)
     kind = destination.kind
+    service = catalog.services()[kind]
     # Each is the name of the key that provides the secret, such as "token_file"; "" if there is none.
     url_key = _secret_key(table, keys, "url")
     token_key = _secret_key(table, keys, "token")
     password_key = _secret_key(table, keys, "password")
 
-    # The kinds in DEFAULT_URLS are public services. They need no URL, but a token.
-    if not url_key and kind not in DEFAULT_URLS:
+    if not url_key and not service.default_url:
         raise ConfigError(f"[{table}] needs url, url_file or url_env")
-    if destination.url and (reason := why_no_url(destination.url, schemes_of(kind))):
+    if destination.url and (reason := why_no_url(destination.url, service.schemes)):
         raise ConfigError(f"[{table}] url {reason}")
-    if unused := _unused_keys(destination, token_key, password_key):
+    unused = catalog.foreign_keys(destination)
+    if token_key and service.auth == "none":
+        unused.append(token_key)
+    if password_key and not service.has_login:
+        unused.append(password_key)
+    if unused:
         raise ConfigError(f"[{table}] has {unused[0]}, which the kind {kind} does not use: remove it")
     if bool(destination.user) != bool(password_key):
         raise ConfigError(f"[{table}] needs both user and password_file or password_env, or none of them")
     if token_key and password_key:
         raise ConfigError(f"[{table}] has both {token_key} and {password_key}: remove one of them")
-    if kind in DEFAULT_URLS and not token_key:
+    if service.auth == "in_request" and not token_key:
         raise ConfigError(f'[{table}] needs token_file or token_env, such as token_file = "secrets/{kind}-token"')
-    if kind == "telegram" and not destination.chat_id:
-        raise ConfigError(f"[{table}] needs chat_id, such as chat_id = -1001234567890")
-    if kind == "email" and not (destination.sender and destination.to and all(destination.to)):
-        raise ConfigError(f'[{table}] needs from and to, such as from = "logs@example.org", to = ["ops@example.org"]')
-
-
-def _unused_keys(destination: NotifySettings, token_key: str, password_key: str) -> list[str]:
-    """The keys that a destination sets, although its kind does not use them."""
-    kind = destination.kind
-    unused = []
-    if kind != "email":
-        is_set = {"from": bool(destination.sender), "to": bool(destination.to), "starttls": not destination.starttls}
-        unused += [key for key in is_set if is_set[key]]
-    if token_key and kind in ("email", "slack", "discord"):
-        unused.append(token_key)
-    if password_key and kind in ("slack", "teams", "discord", *DEFAULT_URLS):
-        unused.append(password_key)
-    if destination.chat_id and kind != "telegram":
-        unused.append("chat_id")
-    if destination.summaries and kind != "webhook":
-        unused.append("summaries")
-    return unused
+    if problem := destination.own(service.keys).problem():
+        raise ConfigError(f"[{table}] {problem}")
 
 
 def _refuse_wrong_alerts(alerts: AlertSettings) -> None:

@@ -15,7 +15,6 @@ LATE_MS = 86_400_000  # a late record recounts its window if that has ended at m
 WATCH_LOOKBACK_MS = 35 * 86_400_000  # limit on how far a new absence rule reads back; enough for monthly jobs
 WATCH_GRACE_MS = 300_000  # a new absence rule reads this much more, and waits up to this long before it fires
 OVERDUE_LOOKBACK_MS = 7 * 86_400_000  # how far beyond its duration the last match of a stopped sender is looked for
-PAGERS = ("alertmanager", "pagerduty")  # the kinds of destinations that take no digest
 
 RuleName = Annotated[str, Meta(pattern=rf"^{RULE_NAME}\Z")]
 Group = tuple[str | None, ...]  # a value for each dimension of `Rule.by`; None where a message has none

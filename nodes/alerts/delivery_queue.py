@@ -15,6 +15,8 @@ import structlog
 from msgspec.structs import replace
 
 from common.client.log import loop_time
+from common.destinations import new_kinds
+from common.destinations.pagers import LIFETIME_MS
 from common.errors import DeliveryError, FailureScope
 from common.notifier import Notifier
 from common.pacing import TokenBucket
@@ -24,8 +26,6 @@ from common.protocol.notifications import Notification, Occasion
 from nodes.alerts.backlog import QueuedDelivery, RuleBacklog, until_first_end
 from nodes.alerts.courier import Courier
 from nodes.alerts.deliveries import StoredDelivery, Subject
-from nodes.alerts.destinations import new_kinds
-from nodes.alerts.destinations.pagers import LIFETIME_MS
 from nodes.alerts.erased_groups import RuleGroup
 from nodes.alerts.ledger import Ledger
 from nodes.alerts.paging import Dispatch, event_of, expiry_of, fires_again, present_state, with_erased_values

@@ -11,10 +11,10 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from common.destinations.content import alert_key
 from common.protocol.alert_rules import Group, Rule
 from common.protocol.notifications import LabelSet, Notification
 from nodes.alerts.deliveries import DeliveryKey, Receipt, StoredDelivery, Subject
-from nodes.alerts.destinations.content import alert_key
 from nodes.alerts.erased_groups import RuleGroup
 
 HISTORY = 10  # finished notifications that are kept for each rule

@@ -6,12 +6,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from common.destinations.content import digest
 from common.errors import UnavailableError
 from common.protocol.alert_rules import Rule
 from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH
 from nodes.alerts.deliveries import StoredDelivery
-from nodes.alerts.destinations.content import digest
 from nodes.alerts.outbox import WRITE_BACKOFF
 from nodes.alerts.store import AlertStore
 

@@ -85,8 +85,8 @@ def write_config(
         lines.append(IGNORED_EDIT)
 
     defaults = msgspec.to_builtins(config.Config())
-    destination = msgspec.to_builtins(config.NotifySettings(kind="webhook")) | {"kind": ""}  # a kind is required
-    defaults |= {f"notify.{name}": destination for name in settings.notify}
+    for name, destination in settings.notify.items():
+        defaults[f"notify.{name}"] = msgspec.to_builtins(type(destination)(kind=""))  # a kind is required
     for heading, keys in config.by_heading(msgspec.to_builtins(settings)).items():
         # A table such as [topics.web] has no default. Its empty lists count as unset.
         unset = defaults.get(heading) or {key: () if value == () else "" for key, value in keys.items()}

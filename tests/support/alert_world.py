@@ -14,6 +14,7 @@ from common.client.alert_rules import RuleTable
 from common.client.discovery import Discovery
 from common.client.object_kinds import RULES
 from common.client.objects import next_version
+from common.destinations.catalog import services
 from common.errors import DeliveryError, TimedOutError
 from common.protocol.alert_rules import TOPIC, GroupMute, Retirement, Rule, RuleEntry
 from common.protocol.content import Message
@@ -28,7 +29,6 @@ from common.protocol.search import Search
 from common.query.parser import parse
 from facade.api.alerts import entries, validation
 from facade.api.alerts.schema import AlertRequest
-from nodes.alerts.destinations.services import SERVICES
 from nodes.alerts.service import AlertService
 from nodes.messages import MessagesNode
 from tests.support.alert_log import ModelLog, completed
@@ -63,7 +63,7 @@ class Receivers:
     def __init__(self):
         self.down, self.attempts, self.received = {}, defaultdict(list), defaultdict(list)
         self.heartbeats = 0
-        self.pace, self.delay_s, self.refusal = SERVICES["webhook"].limits, 0.01, lambda _notification: None
+        self.pace, self.delay_s, self.refusal = services()["webhook"].limits, 0.01, lambda _notification: None
 
     def settings(self, _name):
         return None

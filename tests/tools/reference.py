@@ -83,8 +83,8 @@ def _entries(entries):
 
 
 def _tables():
-    schemas = msgspec.json.schema(config.Config)["$defs"]
-    for table, kind in config.ALL_TABLES.items():
+    for table, kind in config.all_tables().items():
+        schemas = msgspec.json.schema(kind)["$defs"]
         yield f"\n## `[{table}]`\n\n{(kind.__doc__ or '').strip()}\n\n"
         for key in msgspec.structs.fields(kind):
             schema = schemas[kind.__name__]["properties"][key.encode_name]

@@ -42,7 +42,7 @@ def present():
         "Commands": dict(_programs()),
         "Configuration": {
             f"[{table}]": [key.encode_name for key in msgspec.structs.fields(kind)]
-            for table, kind in config.ALL_TABLES.items()
+            for table, kind in config.all_tables().items()
         }
         | {"environment": variables},
         "Metrics": {"metrics": [text for text in constants if re.fullmatch("threefold_[a-z_]+", text)]},

@@ -7,9 +7,10 @@ from typing import cast, get_args
 import msgspec
 
 from common import durations
+from common.destinations import catalog
 from common.errors import CostlyQueryError, RequestError
 from common.formats.lines.catalog import FormatCatalog
-from common.protocol.alert_rules import LATE_MS, PAGERS, RULE_NAME, Group, Rule, Severity, pager_refusal
+from common.protocol.alert_rules import LATE_MS, RULE_NAME, Group, Rule, Severity, pager_refusal
 from common.protocol.content import MESSAGE_BYTES
 from common.protocol.search import NAME_CHARACTERS, TOO_LONG, TREE_CHARACTERS, Search, search_cost, staged_of
 from common.query import dimensions
@@ -141,7 +142,7 @@ def check_destinations(notify: Collection[str], configured: Collection[str]) -> 
 def check_pagers(rule: Rule, kinds: Mapping[str, str]) -> None:
     """Refuse a digest for a pager. `kinds` has the kind of each configured destination."""
     for name in rule.notify:
-        if rule.changes_at and kinds.get(name) in PAGERS:
+        if rule.changes_at and name in kinds and catalog.services()[kinds[name]].limits.is_pager:
             raise RequestError(pager_refusal(name))
 
 

@@ -13,6 +13,7 @@ from common.changes.report import ChangeReport
 from common.changes.search import ChangeQuestion, find_changes
 from common.client.log import LogClient, loop_time
 from common.client.table_pages import TablePages
+from common.destinations.links import group_query
 from common.errors import CostlyQueryError, TableLimitError
 from common.protocol.alert_rules import Group, Rule, RuleKind
 from common.protocol.content import Message
@@ -39,7 +40,6 @@ from nodes.alerts.conditions.slicing import SlicedWork
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS
 from nodes.alerts.conditions.tracing import Row, TracedPlan
-from nodes.alerts.destinations.links import group_query
 
 CONCURRENT_TABLES = 2  # so that one slow table does not hold up all rules
 HISTORY_S = 900.0  # After this time, a digest counts no further earlier day.

@@ -1,7 +1,6 @@
 """Delivers notifications to the destinations in `[notify]`, one attempt at a time. The caller paces and retries.
 
-To add a service that speaks HTTP, write the function that makes its request, list it in `services.py`, and name its
-kind in `common.config`.
+`common.destinations` has their kinds.
 """
 
 import os
@@ -13,12 +12,13 @@ from pathlib import Path
 from common import hostport, ids
 from common.config import Config, NotifySettings
 from common.config.live import LiveConfig
+from common.destinations.attempts import DeliveryAttempt, DeliveryLane
+from common.destinations.catalog import limits_of, services
+from common.destinations.content import Contents, Envelope, NotificationContent, Post, combined
+from common.destinations.service import DeliveryLimits, Service
 from common.errors import DeliveryError, FailureScope
-from nodes.alerts.destinations import mail, web
-from nodes.alerts.destinations.access import Secrets
-from nodes.alerts.destinations.attempts import DeliveryAttempt, DeliveryLane
-from nodes.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined
-from nodes.alerts.destinations.services import SERVICES, DeliveryLimits, Service, limits_of
+from nodes.alerts.destinations import web
+from nodes.alerts.destinations.secrets import Secrets
 
 __all__ = [
     "DeliveryError",
@@ -127,14 +127,15 @@ class Destinations:
         return problems
 
     def _service(self, name: str) -> Service:
-        return SERVICES[self._config.current.notify.get(name, _DEFAULTS).kind]
+        return services()[self._config.current.notify.get(name, _DEFAULTS).kind]
 
     def _deliver(self, name: str, destination: NotifySettings, contents: Contents, attempt: DeliveryAttempt) -> str:
-        service, access = SERVICES[destination.kind], self._secrets.of(name, destination)
-        if not service.post:
-            return mail.send(attempt, destination, access, contents, self._page_url)
+        service, access = services()[destination.kind], self._secrets.of(name, destination)
+        if service.send:
+            return service.send(attempt, destination, access, contents, self._page_url)
+        assert service.post  # noqa: S101 (a kind has one of the two)
         headers = {"Content-Type": "application/json", "Idempotency-Key": combined(contents).key}
-        if access.token and service.has_bearer:
+        if access.token and service.auth == "bearer":
             headers["Authorization"] = f"Bearer {access.token}"
         elif access.password:
             headers["Authorization"] = f"Basic {access.basic}"
@@ -150,7 +151,7 @@ class Destinations:
             return response
 
         now_ms = self._now_ms() + self._ahead_ms[name]
-        envelope = Envelope(contents, access.url, access.token, destination.chat_id, self._page_url, now_ms)
+        envelope = Envelope(contents, access.url, access.token, destination, self._page_url, now_ms)
         date_ms = request(service.post(envelope)).date_ms
         if service.has_clock and date_ms and abs(date_ms - now_ms) > CLOCK_ERROR_MS:
             # By its clock, the alerts may have expired already, or their ends may lie in the future.

@@ -2,9 +2,9 @@
 
 import asyncio
 
+from common.destinations.catalog import services
+from common.destinations.content import Envelope
 from common.errors import DeliveryError
-from nodes.alerts.destinations.content import Envelope
-from nodes.alerts.destinations.services import SERVICES
 from tests.support.alert_pagers import Alertmanager, PagerDuty, Webhook
 from tests.support.alert_world import Receivers, now_ms
 
@@ -27,14 +27,14 @@ class PagerReceivers(Receivers):
         self.requests = []
 
     def limits(self, name):
-        return SERVICES[name].limits
+        return services()[name].limits
 
     def fitting(self, name, contents):
-        return SERVICES[name].fitting(contents[: self.limits(name).batch])
+        return services()[name].fitting(contents[: self.limits(name).batch])
 
     async def send(self, name, *contents):
         # The real sender learns the clock of the destination from its responses, so the time here is the true one.
-        post = SERVICES[name].post(Envelope(contents, "http://pager/", "token", 0, "http://logs/", now_ms()))
+        post = services()[name].post(Envelope(contents, "http://pager/", "token", None, "http://logs/", now_ms()))
         self.attempts[name].append(now_ms())
         await asyncio.sleep(self.delay_s)
         if name in self.down:

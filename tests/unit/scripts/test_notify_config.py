@@ -1,14 +1,18 @@
 """Tests of `[notify.NAME]` and `[alerts]`: their errors, and what commands show and write of them."""
 
+import functools
 import os
+import sys
 
 import pytest
 import tomli
 from click.testing import CliRunner
 
+import common.destinations.kinds
 from common import config
 from common.cluster.settings import differences, shared_settings
 from common.config.live import DestinationKinds, LiveConfig
+from common.destinations import catalog
 from common.errors import ConfigError, FatalError
 from nodes.alerts.destinations import Destinations
 from scripts import config as command
@@ -64,6 +68,50 @@ def test_a_wrong_table_is_explained_without_its_secret(tmp_path, text, reason):
 
     assert reason in str(caught.value)
     assert PRIVATE not in str(caught.value)
+
+
+NEW_KIND = """
+from common.destinations.content import Post
+from common.destinations.service import DeliveryLimits, OwnKeys, Service
+
+class Keys(OwnKeys):
+    room: int = 0
+
+    def problem(self):
+        return "" if self.room else "needs room"
+
+SERVICE = Service(lambda envelope: Post(envelope.url, b""), len, DeliveryLimits(burst=7), keys=Keys)
+"""
+
+
+@pytest.fixture
+def pigeon(tmp_path, monkeypatch):
+    """A valid table of a kind that only one new file defines."""
+    (tmp_path / "pigeon.py").write_text(NEW_KIND)
+    package = common.destinations.kinds
+    monkeypatch.setattr(package, "__path__", [*package.__path__, str(tmp_path)])
+    for cached in (catalog.services, catalog.settings_type):
+        monkeypatch.setattr(catalog, cached.__name__, functools.cache(cached.__wrapped__))
+    yield {"kind": "pigeon", "url": URL, "room": 5}
+    sys.modules.pop(f"{package.__name__}.pigeon", None)
+
+
+def test_a_new_kind_is_one_file_and_refuses_the_keys_that_it_does_not_declare(pigeon, tmp_path):
+    settings = config.check({"notify": {"ops": pigeon}})
+
+    assert 7 == Destinations(settings, tmp_path).limits("ops").burst
+    assert {"notify": {"ops": pigeon}} == config.tables_in(host_files.write_config(tmp_path, settings))
+    for keys, reason in [
+        ({"token_env": "T"}, "token_env, which the kind pigeon does not use"),
+        ({"user": "u", "password_env": "P"}, "password_env, which the kind pigeon does not use"),
+        ({"chat_id": 7}, "chat_id, which the kind pigeon does not use"),
+        ({"kind": "slack"}, "room, which the kind slack does not use"),
+        ({"rom": 5}, "did you mean 'room'"),
+        ({"room": "attic"}, "must be a whole number"),
+        ({"room": 0}, "needs room"),
+    ]:
+        with pytest.raises(ConfigError, match=reason):
+            config.check({"notify": {"ops": pigeon | keys}})
 
 
 def test_commands_show_no_url_and_check_the_secrets(tmp_path):

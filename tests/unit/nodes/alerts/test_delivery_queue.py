@@ -7,20 +7,20 @@ import pytest
 from msgspec.structs import replace
 
 from common.client.log import loop_time
+from common.destinations.catalog import services
 from common.errors import DeliveryError, FailureScope
 from common.protocol.alert_rules import RuleKind
 from common.protocol.notifications import LabelSet, Occasion
 from nodes.alerts import delivery_queue
 from nodes.alerts.delivery_queue import COMMIT_S, DeliveryQueue
 from nodes.alerts.destinations import DeliveryLimits
-from nodes.alerts.destinations.services import SERVICES
 from nodes.alerts.ledger import Ledger
 from tests.support.notifications import NOW_MS, content_of
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.test_ledger import delivery
 
 SINGLE, SUMMARIES = DeliveryLimits(batch=1), DeliveryLimits(flood=2)
-PAGERDUTY, ALERTMANAGER = SERVICES["pagerduty"].limits, SERVICES["alertmanager"].limits
+PAGERDUTY, ALERTMANAGER = services()["pagerduty"].limits, services()["alertmanager"].limits
 RULE = content_of(severity="info").rule
 MOMENT_S = 0.1
 

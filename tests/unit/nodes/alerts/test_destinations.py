@@ -18,16 +18,16 @@ import pytest
 from msgspec.structs import replace
 
 from common import config
+from common.destinations.attempts import THREADS
+from common.destinations.error_line import error_line
+from common.destinations.links import group_query, search_link
+from common.destinations.rendering import Layout, count_within, headline, plain
 from common.protocol.alert_rules import RuleKind
 from common.protocol.content import Message
 from common.protocol.notifications import Occasion
 from common.query.parser import parse
 from nodes.alerts.destinations import DeliveryError, Destinations, FailureScope
-from nodes.alerts.destinations.access import Secrets
-from nodes.alerts.destinations.attempts import THREADS
-from nodes.alerts.destinations.error_line import error_line
-from nodes.alerts.destinations.links import group_query, search_link
-from nodes.alerts.destinations.rendering import Layout, count_within, headline, plain
+from nodes.alerts.destinations.secrets import Secrets
 from tests.support import certificates
 from tests.support.mail_server import MailServer
 from tests.support.notifications import (

@@ -14,17 +14,17 @@ from common import ids
 from common.changes.digests import DigestRow, notes_of, rows_of, with_rows
 from common.changes.periods import DAY_MS, HOUR_MS
 from common.client.object_kinds import RULES
+from common.destinations.catalog import services, settings_type
+from common.destinations.content import Envelope
+from common.destinations.links import named_links
 from common.errors import TableLimitError
-from common.protocol.alert_rules import PAGERS, RuleEntry, RuleKind
+from common.protocol.alert_rules import RuleEntry, RuleKind
 from common.protocol.content import Message
 from common.protocol.notifications import Occasion
 from common.protocol.search import Matcher
 from common.protocol.tables import Tabulated
 from nodes.alerts.conditions import slicing
 from nodes.alerts.conditions.daily_digest import last_due_ms
-from nodes.alerts.destinations.content import Envelope
-from nodes.alerts.destinations.links import named_links
-from nodes.alerts.destinations.services import SERVICES
 from tests.support.alert_world import START_MS, AlertWorld, new_id
 from tests.support.notifications import content_of
 from tests.support.virtual_time import in_virtual_time
@@ -208,11 +208,10 @@ async def test_a_waiting_digest_shows_nothing_of_topics_that_its_rule_has_lost()
 
 @in_virtual_time
 async def test_a_destination_that_has_become_a_pager_gets_nothing():
-    assert {*PAGERS} == {kind for kind, service in SERVICES.items() if service.limits.is_pager}
     async with AlertWorld() as world:
         world.define("r", "", changes="09:00")
         fail(world.logs["c"], "disk full", START_MS - HOUR_MS)
-        world.receivers.pace = SERVICES["pagerduty"].limits
+        world.receivers.pace = services()["pagerduty"].limits
         await sleep(2)
         assert "pager" in world.report("r").error
 
@@ -260,7 +259,9 @@ def digest_of(text, rows=1, row_query="@service=shop", **rule):
 
 
 def post_of(kind, content):
-    return SERVICES[kind].post(Envelope([content], "http://127.0.0.1/hook", "", 1, PAGE, START_MS))
+    return services()[kind].post(
+        Envelope([content], "http://127.0.0.1/hook", "", settings_type()(kind=kind), PAGE, START_MS)
+    )
 
 
 def parameters(url):

@@ -6,6 +6,7 @@ from asyncio import sleep
 import pytest
 
 from common.client.log import LogClient, loop_time
+from common.destinations.catalog import services
 from common.errors import UnavailableError
 from common.protocol.alerts import FindErased, Match
 from common.protocol.messages import Code, Failure
@@ -13,7 +14,6 @@ from common.protocol.tables import Tabulate, Tabulated
 from nodes.alerts.active_rule import CHANGE_ATTEMPTS
 from nodes.alerts.conditions.tables import Tables
 from nodes.alerts.courier import DEFECT
-from nodes.alerts.destinations.services import SERVICES
 from nodes.alerts.evaluator import RuleEvaluator
 from nodes.alerts.service import POLICY
 from tests.support.alert_log import BROKEN
@@ -524,7 +524,7 @@ async def test_a_dead_host_fires_until_all_its_lines_are_erased(age_ms, table_s)
 @in_virtual_time
 async def test_people_hear_of_each_burst_once_and_a_webhook_of_each_window(kind, remind, expected):
     async with AlertWorld() as world:
-        world.receivers.pace = SERVICES[kind].limits
+        world.receivers.pace = services()[kind].limits
         world.define("r", "boom", above=2, window="5s", remind=remind)
         await sleep(11)
         for _burst in range(2):

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from common.client.log import loop_time
 from common.config import NotifySettings
+from common.destinations.catalog import limits_of, services, settings_type
 from common.errors import DeliveryError, FailureScope
 from common.protocol.alerts import RuleReport
 from common.protocol.content import Message
 from common.protocol.notifications import Notification, Occasion
 from nodes.alerts import backlog, delivery_queue
-from nodes.alerts.destinations.services import SERVICES, limits_of
 from nodes.alerts.outbox import RECONCILE_S, STOP_S
 from tests.support.alert_world import new_id
 from tests.support.outbox import heard, mute, notify, report, term, world_with_rule
@@ -29,7 +29,7 @@ ABSENT = {"absent_ms": 60_000}
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "delay_s", "hosts"),
-    [(NotifySettings(kind="slack"), 0.1, 3_000), (NotifySettings(kind="webhook", summaries=True), 0.5, 500)],
+    [(NotifySettings(kind="slack"), 0.1, 3_000), (settings_type()(kind="webhook", summaries=True), 0.5, 500)],
 )
 @in_virtual_time
 async def test_a_flood_arrives_whole_in_few_requests(settings, delay_s, hosts):
@@ -80,7 +80,7 @@ async def test_a_mute_stops_a_flood_of_single_requests_at_once():
 @in_virtual_time
 async def test_one_refused_notification_does_not_hold_back_its_summary(scope, refused):
     world = world_with_rule()
-    world.receivers.pace = SERVICES["slack"].limits
+    world.receivers.pace = services()["slack"].limits
     world.receivers.refusal = lambda made: made.group == (refused,) and DeliveryError("bad text", 0, scope)
     async with term(world) as outbox:
         notify(world, outbox, range(100))
@@ -188,7 +188,7 @@ async def test_a_new_destination_learns_what_fires_and_that_the_rule_is_removed(
 @in_virtual_time
 async def test_alertmanager_keeps_hearing_what_fires_after_a_takeover_and_during_a_mute():
     world = world_with_rule(**ABSENT)
-    world.receivers.pace = SERVICES["alertmanager"].limits
+    world.receivers.pace = services()["alertmanager"].limits
     async with term(world) as outbox:
         notify(world, outbox, "ab")
         notify(world, outbox, "b", "resolved")
@@ -293,8 +293,8 @@ async def test_a_changed_destination_does_not_inherit_the_pause_of_the_old_one()
 async def test_a_destination_that_refuses_everything_gets_one_growing_pause(kind, status, attempts):
     """However many groups wait. They arrive at once when it is repaired."""
     world = world_with_rule()
-    world.receivers.pace = SERVICES[kind].limits
-    error = DeliveryError("no", scope=SERVICES[kind].scope_of(status, ""), status=status)
+    world.receivers.pace = services()[kind].limits
+    error = DeliveryError("no", scope=services()[kind].scope_of(status, ""), status=status)
     world.receivers.refusal = lambda _: error
     async with term(world) as outbox:
         notify(world, outbox, range(30))
@@ -366,8 +366,8 @@ def refuse_bad(world, scope):
 @in_virtual_time
 async def test_a_run_of_refusals_pauses_new_notifications_too(kind, status):
     world = world_with_rule()
-    world.receivers.pace = SERVICES[kind].limits
-    refuse_bad(world, SERVICES[kind].scope_of(status, ""))
+    world.receivers.pace = services()[kind].limits
+    refuse_bad(world, services()[kind].scope_of(status, ""))
     async with term(world) as outbox:
         for second in range(0, 66, 2):
             if second == 36:
@@ -428,7 +428,7 @@ async def test_a_trickle_of_refused_messages_delays_no_good_one():
 @in_virtual_time
 async def test_open_alerts_are_sent_again_during_a_run_of_refusals():
     world = world_with_rule(**ABSENT)
-    world.receivers.pace = SERVICES["alertmanager"].limits
+    world.receivers.pace = services()["alertmanager"].limits
     refuse_bad(world, FailureScope.MESSAGE)
     async with term(world) as outbox:
         notify(world, outbox, "a")
@@ -652,7 +652,7 @@ async def test_a_notification_waits_two_seconds_for_its_commit_and_is_stored_whe
 @in_virtual_time
 async def test_a_summary_has_only_groups_of_the_same_dimensions():
     world = world_with_rule()
-    world.receivers.pace = SERVICES["slack"].limits
+    world.receivers.pace = services()["slack"].limits
     entry = world.rules()["r"]
     async with term(world) as outbox:
         notify(world, outbox, "abc")
@@ -704,7 +704,7 @@ async def test_a_rule_shows_an_invalid_configuration_before_a_missing_destinatio
 @in_virtual_time
 async def test_a_rule_warns_while_its_open_alerts_cannot_be_sent_again():
     world = world_with_rule(**ABSENT)
-    world.receivers.pace = SERVICES["alertmanager"].limits._replace(resend_s=2)
+    world.receivers.pace = services()["alertmanager"].limits._replace(resend_s=2)
     async with term(world) as outbox:
         notify(world, outbox, "a")
         await sleep(1.5)
@@ -720,7 +720,7 @@ async def test_a_rule_warns_while_its_open_alerts_cannot_be_sent_again():
 @in_virtual_time
 async def test_an_alert_is_not_sent_again_to_a_destination_that_its_rule_no_longer_names():
     world = world_with_rule(**ABSENT)
-    world.receivers.pace = SERVICES["alertmanager"].limits._replace(resend_s=3)
+    world.receivers.pace = services()["alertmanager"].limits._replace(resend_s=3)
     async with term(world) as outbox:
         notify(world, outbox, "a")
         await sleep(1.5)

@@ -6,14 +6,14 @@ from datetime import datetime
 import pytest
 from msgspec.structs import replace
 
+from common.destinations.content import Envelope, combined
+from common.destinations.kinds import alertmanager, pagerduty
 from common.protocol.notifications import LabelSet, Occasion
-from nodes.alerts.destinations.content import Envelope, combined
-from nodes.alerts.destinations.pagers import alertmanager, pagerduty, pagerduty_fitting
 from tests.support.notifications import NOW_MS, content_of, silent_hosts
 
 
 def post(service, *contents, url="http://pager.example"):
-    return service(Envelope(contents, url, "token", "", "http://logs.example", NOW_MS))
+    return service.post(Envelope(contents, url, "token", None, "http://logs.example", NOW_MS))
 
 
 def body(service, *contents):
@@ -81,8 +81,8 @@ def test_a_past_burst_is_an_incident_apart_from_the_alert_of_its_group():
 
 
 def test_only_matches_share_an_event_of_pagerduty():
-    assert 2 == pagerduty_fitting([content_of(), content_of(), *silent_hosts(1), content_of()])
-    assert 1 == pagerduty_fitting(silent_hosts(2))
+    assert 2 == pagerduty.fitting([content_of(), content_of(), *silent_hosts(1), content_of()])
+    assert 1 == pagerduty.fitting(silent_hosts(2))
 
 
 def test_a_summary_fires_if_any_part_does_and_covers_all_of_them():
@@ -112,7 +112,7 @@ def test_a_test_of_a_rule_with_states_opens_no_alert_of_a_group():
 
 
 def test_the_end_of_an_event_shares_no_request_of_pagerduty():
-    assert 1 == pagerduty_fitting([content_of(), content_of(occasion=Occasion.RESOLVED), content_of()])
+    assert 1 == pagerduty.fitting([content_of(), content_of(occasion=Occasion.RESOLVED), content_of()])
 
 
 def test_a_part_without_a_range_does_not_stretch_that_of_its_summary():

@@ -6,10 +6,10 @@ from asyncio import sleep
 import pytest
 
 from common import ids
+from common.destinations.catalog import services
+from common.destinations.content import Envelope
 from common.errors import DeliveryError, FailureScope
 from nodes.alerts import delivery_queue
-from nodes.alerts.destinations.content import Envelope
-from nodes.alerts.destinations.services import SERVICES
 from tests.support.alert_world import AlertWorld, now_ms
 from tests.support.outbox import mute, notify, report, term, world_with_rule
 from tests.support.virtual_time import in_virtual_time
@@ -32,7 +32,7 @@ KEYS = {
 
 def world_with_pager(kind, **members):
     world = world_with_rule(**BURSTS, **members)
-    world.receivers.pace = SERVICES[kind].limits
+    world.receivers.pace = services()[kind].limits
     return world
 
 
@@ -40,7 +40,7 @@ def requests(world, kind):
     """What the pager was asked to do: to "open" or "end" the alert of the group, or an "event" or "other" one."""
     actions = []
     for content in world.receivers.received["ops"]:
-        body = json.loads(SERVICES[kind].post(Envelope([content], "http://p/", "", 0, "http://l/", now_ms())).body)
+        body = json.loads(services()[kind].post(Envelope([content], "http://p/", "", None, "http://l/", now_ms())).body)
         if kind == "pagerduty":
             key, is_end = body["dedup_key"], body["event_action"] == "resolve"
             is_event = "threefold_id" in body["payload"]["custom_details"]["labels"]
@@ -129,8 +129,8 @@ async def test_pagerduty_resolves_the_event_for_a_past_burst_when_it_has_had_tim
         assert len(world.receivers.received["ops"]) == 1
         await sleep(5)
 
-    envelopes = (Envelope([sent], "", "", 0, "http://l/", 0) for sent in world.receivers.received["ops"])
-    trigger, resolve = (json.loads(SERVICES["pagerduty"].post(envelope).body) for envelope in envelopes)
+    envelopes = (Envelope([sent], "", "", None, "http://l/", 0) for sent in world.receivers.received["ops"])
+    trigger, resolve = (json.loads(services()["pagerduty"].post(envelope).body) for envelope in envelopes)
     assert trigger["event_action"] == "trigger"
     assert resolve["event_action"] == "resolve"
     assert trigger["dedup_key"] == resolve["dedup_key"]
@@ -255,7 +255,9 @@ async def test_alertmanager_gets_a_firing_that_has_waited_with_a_start_that_page
         first = world.receivers.received["ops"][0]
 
     def start(content):
-        (alert,) = json.loads(SERVICES["alertmanager"].post(Envelope([content], "", "", 0, "http://l/", now_ms())).body)
+        (alert,) = json.loads(
+            services()["alertmanager"].post(Envelope([content], "", "", None, "http://l/", now_ms())).body
+        )
         return alert["startsAt"]
 
     assert start(first) < ids.text_of_ms(now_ms() - 30_000)
@@ -296,7 +298,7 @@ async def test_an_erased_group_ends_at_an_alertmanager_that_its_rule_has_just_dr
 @in_virtual_time
 async def test_a_successor_ends_an_alert_that_its_predecessor_has_opened_but_could_not_store(kind):
     async with AlertWorld() as world:
-        world.receivers.pace, world.is_full = SERVICES[kind].limits, True
+        world.receivers.pace, world.is_full = services()[kind].limits, True
         world.define("r", "boom", by="host", above=1, window="4s")
         world.post_from("acme", "boom", count=2)
         await sleep(4)

@@ -7,14 +7,15 @@ import ssl
 
 import pytest
 
-from common.config import NotifySettings
+from common.destinations.access import DestinationAccess
+from common.destinations.catalog import settings_type
+from common.destinations.kinds import email as mail
 from common.errors import DeliveryError, FailureScope
-from nodes.alerts.destinations import mail, web
-from nodes.alerts.destinations.access import DestinationAccess
+from nodes.alerts.destinations import web
 from tests.support.notifications import MAIL, content_of, destinations_of
 
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-SETTINGS = NotifySettings(kind="email", sender=MAIL["from"], to=tuple(MAIL["to"]))
+SETTINGS = settings_type()(kind="email", sender=MAIL["from"], to=tuple(MAIL["to"]))
 GREETED = "220 ready", "250-test", "250 AUTH PLAIN"
 ACCEPTED = *GREETED, "250 sender", "250 first", "250 second", "354 go on", "250 stored"
 

@@ -3,9 +3,10 @@
 import pytest
 
 from common.config import AlertSettings, NotifySettings
-from common.config.urls import DEFAULT_URLS
+from common.destinations.access import DestinationAccess
+from common.destinations.catalog import settings_type
 from common.errors import DeliveryError
-from nodes.alerts.destinations.access import DestinationAccess, Secrets
+from nodes.alerts.destinations.secrets import Secrets
 from tests.support.notifications import PRIVATE
 
 
@@ -33,13 +34,16 @@ def test_a_reason_loses_the_password_and_the_basic_credentials():
     [("smtp://mail", True, True), ("smtp://mail", False, False), ("smtps://mail", False, True)],
 )
 def test_mail_is_plain_only_for_smtp_without_starttls(url, starttls, is_encrypted, tmp_path):
-    access = Secrets(tmp_path, {}).of("ops", NotifySettings(kind="email", url=url, starttls=starttls))
+    access = Secrets(tmp_path, {}).of("ops", settings_type()(kind="email", url=url, starttls=starttls))
 
     assert is_encrypted == (access.tls is not None)
 
 
 def test_a_service_without_a_url_gets_its_public_one(tmp_path):
-    assert DEFAULT_URLS["pagerduty"] == Secrets(tmp_path, {}).of("ops", NotifySettings(kind="pagerduty")).url
+    assert (
+        "https://events.pagerduty.com/v2/enqueue"
+        == Secrets(tmp_path, {}).of("ops", NotifySettings(kind="pagerduty")).url
+    )
 
 
 def test_only_mail_needs_a_password_of_ascii_characters(tmp_path):
@@ -47,7 +51,7 @@ def test_only_mail_needs_a_password_of_ascii_characters(tmp_path):
 
     assert "gehéim" == secrets.of("ops", NotifySettings(kind="webhook", url="http://hook", **login)).password
     with pytest.raises(DeliveryError, match="ASCII"):
-        secrets.of("ops", NotifySettings(kind="email", url="smtp://mail", starttls=False, **login))
+        secrets.of("ops", settings_type()(kind="email", url="smtp://mail", starttls=False, **login))
 
 
 def test_only_the_files_that_a_destination_names_count_as_its_change(tmp_path):

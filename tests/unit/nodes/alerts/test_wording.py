@@ -7,14 +7,16 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
+from common.destinations import new_kinds
+from common.destinations.catalog import settings_type
+from common.destinations.content import Envelope, combined
+from common.destinations.error_line import error_line
+from common.destinations.kinds import alertmanager, discord, pagerduty, slack, teams, webhook
+from common.destinations.links import group_query, search_link
+from common.destinations.rendering import FIELDS_BYTES, LINE_BYTES, SAMPLES_BYTES, Layout, headline, plain, title
 from common.protocol.alert_rules import RuleKind
 from common.protocol.content import Message
 from common.protocol.notifications import FLOOD_KINDS, Occasion
-from nodes.alerts.destinations import chats, new_kinds, pagers, webhook
-from nodes.alerts.destinations.content import Envelope, combined
-from nodes.alerts.destinations.error_line import error_line
-from nodes.alerts.destinations.links import group_query, search_link
-from nodes.alerts.destinations.rendering import FIELDS_BYTES, LINE_BYTES, SAMPLES_BYTES, Layout, headline, plain, title
 from tests.support.notifications import NOW_MS, content_of, silent_hosts
 
 PAGE = "https://logs.example.org/"
@@ -47,7 +49,7 @@ def parameters(content):
 
 
 def envelope(*contents, url="https://hooks.example.org/hook"):
-    return Envelope(contents, url, "token", 7, PAGE, NOW_MS)
+    return Envelope(contents, url, "token", settings_type()(kind="telegram", chat_id=7), PAGE, NOW_MS)
 
 
 def posted(service, *contents):
@@ -272,56 +274,56 @@ def test_pagerduty_gets_a_key_for_each_match_and_the_same_one_again_for_its_expi
     expiry = content_of(occasion=Occasion.RESOLVED)._replace(alert_key=match.notification.id)
 
     for content in (match, expiry):
-        assert f"threefold/payments/{match.notification.id}" == posted(pagers.pagerduty, content)["dedup_key"]
+        assert f"threefold/payments/{match.notification.id}" == posted(pagerduty.post, content)["dedup_key"]
 
 
 @pytest.mark.parametrize(
     ("members", "waited_ms", "back_ms"),
     [
-        ({}, pagers.PROMPT_MS, 0),
-        ({}, pagers.PROMPT_MS + 1, pagers.GROUP_WAIT_MS),
+        ({}, alertmanager.PROMPT_MS, 0),
+        ({}, alertmanager.PROMPT_MS + 1, alertmanager.GROUP_WAIT_MS),
         ({}, 90_000, 90_000),
         ({"is_over": True}, 90_000, 0),
         ({"kind": RuleKind.ANY}, 90_000, 0),
-        ({"occasion": Occasion.RESOLVED}, 90_000, pagers.SKEW_MS),
+        ({"occasion": Occasion.RESOLVED}, 90_000, alertmanager.SKEW_MS),
     ],
     ids=str,
 )
 def test_alertmanager_gets_an_earlier_start_only_for_an_open_firing_that_has_waited(members, waited_ms, back_ms):
-    (alert,) = posted(pagers.alertmanager, changed(*silent_hosts(1), **members)._replace(waited_ms=waited_ms))
+    (alert,) = posted(alertmanager.post, changed(*silent_hosts(1), **members)._replace(waited_ms=waited_ms))
 
     assert ids.text_of_ms(NOW_MS - back_ms) == alert["startsAt"]
 
 
 def test_alertmanager_gets_no_severity_group_or_runbook_that_the_rule_lacks():
-    (alert,) = posted(pagers.alertmanager, content_of(absent_ms=1))
+    (alert,) = posted(alertmanager.post, content_of(absent_ms=1))
 
     assert {"alertname", "threefold_kind"} == set(alert["labels"])
     assert "runbook_url" not in alert["annotations"]
 
 
 def test_the_labels_of_a_rule_prevail_over_the_values_of_a_group():
-    (alert,) = posted(pagers.alertmanager, content_of(group=("forged",), by=("team",), labels=(("team", "db"),)))
+    (alert,) = posted(alertmanager.post, content_of(group=("forged",), by=("team",), labels=(("team", "db"),)))
 
     assert "db" == alert["labels"]["team"]
 
 
 def test_slack_gets_the_lines_of_the_body_and_a_preview_with_its_quotes():
     content = content_of('cannot open "a"', "second", query="open")
-    body = posted(chats.slack, content)
+    body = posted(slack.post, content)
 
     assert Layout().body([content]) == body["blocks"][1]["text"]["text"]
     assert 'cannot open "a"' in body["text"]
 
 
 def test_teams_gets_a_title_that_stands_out():
-    (heading,) = posted(chats.teams, content_of())["attachments"][0]["content"]["body"][0]["inlines"]
+    (heading,) = posted(teams.post, content_of())["attachments"][0]["content"]["body"][0]["inlines"]
 
     assert "Bolder" == heading["weight"]
     assert "Medium" == heading["size"]
 
 
 def test_discord_is_asked_to_confirm_a_message_and_keeps_the_other_parameters_of_its_url():
-    post = chats.discord(envelope(content_of(), url="https://discord.example/hook?thread_id=1&wait=false"))
+    post = discord.post(envelope(content_of(), url="https://discord.example/hook?thread_id=1&wait=false"))
 
     assert "https://discord.example/hook?thread_id=1&wait=true" == post.url

@@ -2,10 +2,10 @@
 
 import pytest
 
+from common.destinations.links import group_query
 from common.protocol.search import upgraded_search
 from common.query import numbers, tree
 from facade.api import query
-from nodes.alerts.destinations.links import group_query
 
 SHIPPED = [
     {"resource.service.name": "shop", "resource.host.name": "web-1", "host": "shop.example"},

@@ -5,13 +5,6 @@ from collections.abc import Sequence
 from urllib.parse import urlsplit
 
 WEB = ("https", "http")
-# The kinds that have one address for all customers, and need a token.
-DEFAULT_URLS = {"telegram": "https://api.telegram.org", "pagerduty": "https://events.pagerduty.com/v2/enqueue"}
-
-
-def schemes_of(kind: str) -> Sequence[str]:
-    """The schemes that the URL of a kind of destination may have."""
-    return ("smtp", "smtps") if kind == "email" else WEB
 
 
 def why_no_url(url: str, schemes: Sequence[str]) -> str:

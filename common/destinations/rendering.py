@@ -15,6 +15,9 @@ import msgspec
 
 from common import ids, times
 from common.changes import digests
+from common.destinations import new_kinds
+from common.destinations.content import Contents, NotificationContent, combined
+from common.destinations.error_line import error_line, without_trace
 from common.protocol.alert_rules import RuleKind
 from common.protocol.content import Message
 from common.protocol.notifications import CAUSE, LINES, PATTERN, Notification, Occasion
@@ -22,9 +25,6 @@ from common.query import sources
 from common.query.spellings import as_sent
 from common.topics import shown_name
 from common.wording import counted
-from nodes.alerts.destinations import new_kinds
-from nodes.alerts.destinations.content import Contents, NotificationContent, combined
-from nodes.alerts.destinations.error_line import error_line, without_trace
 
 # In bytes of UTF-8
 TITLE_BYTES = 250
@@ -36,6 +36,8 @@ FACT_BYTES = 300  # The limit on the query, on the labels, and on the computed v
 VALUE_BYTES = 120  # The limit on a group value.
 NAME_BYTES = 60  # The limit on a dimension, on the list of topics, and on the value of a field.
 SAMPLES_BYTES = 1_000  # what a summary leaves for its lines and their ids, at least
+
+SEPARATOR = " \N{MIDDLE DOT} "  # between links
 
 _MAIN_FIELDS = {"level", "status", "error", *itertools.chain(*sources.FIELDS.values())}
 _INDENTED_LINE = re.compile(rb"\\n(?:  |\\t)")  # in the JSON of a field with a stack trace
@@ -213,6 +215,17 @@ def headline(contents: Contents) -> str:
 def count_within(room: int, sizes: Iterable[int]) -> int:
     """How many of the first sizes fit into some room together; at least 1."""
     return max(1, sum(1 for _ in itertools.takewhile(lambda total: total <= room, itertools.accumulate(sizes))))
+
+
+def packed(pieces: Iterable[str], separator: str, limit_bytes: int) -> list[str]:
+    """Join pieces into as few texts as the limit on each allows."""
+    texts: list[str] = []
+    for piece in pieces:
+        if texts and len(f"{texts[-1]}{separator}{piece}".encode()) <= limit_bytes:
+            texts[-1] += separator + piece
+        else:
+            texts.append(piece)
+    return texts
 
 
 def plain(text: str, limit: int, escapes: Mapping[str, str] | None = None) -> str:

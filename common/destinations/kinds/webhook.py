@@ -1,21 +1,36 @@
 """Our own JSON. It is for programs, so texts are truncated but otherwise unchanged. Pure."""
 
+from typing import Annotated
+
 import msgspec
+from msgspec import Meta
 
 from common import ids
 from common.changes import digests
+from common.destinations import rendering
+from common.destinations.content import Contents, Envelope, NotificationContent, Post, combined
+from common.destinations.links import narrowed_query, row_link, search_link
+from common.destinations.service import DeliveryLimits, OwnKeys, Service
 from common.protocol.content import Message
 from common.protocol.notifications import LINES, TEMPLATE
 from common.query.spellings import as_sent
 from common.topics import shown_name
-from nodes.alerts.destinations import rendering
-from nodes.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined
-from nodes.alerts.destinations.links import narrowed_query, row_link, search_link
 
 LINE_BYTES = 4_000  # The limit on the text of a line in JSON, and on its fields.
 SUMMARY_BYTES = 50_000  # The limit on the list of notifications. The whole body stays below 128 KiB.
 KINDS_BYTES = 80_000  # The limit on that list in a summary of new kinds, which has only one line.
 CHANGES_BYTES = 60_000  # The limit on the rows of a digest, each of which repeats the query of the rule.
+
+
+class WebhookKeys(OwnKeys, frozen=True):
+    """Whether the receiver understands summaries."""
+
+    summaries: Annotated[
+        bool, Meta(description="webhook: true sends a flood as summaries, instead of one request for each group")
+    ] = False
+
+    def limits(self, usual: DeliveryLimits) -> DeliveryLimits:
+        return DeliveryLimits() if self.summaries else usual
 
 
 def post(envelope: Envelope) -> Post:
@@ -101,3 +116,14 @@ def _line(line: Message) -> dict[str, object]:
         "fields": msgspec.Raw(fields) if fields_fit else {},
         "truncated": text != line.msg or not fields_fit,
     }
+
+
+# A program may read only `group` from each request, so a summary would hide groups from it.
+SERVICE = Service(
+    post,
+    fitting,
+    DeliveryLimits(batch=1),
+    keys=WebhookKeys,
+    auth="bearer",
+    has_login=True,
+)

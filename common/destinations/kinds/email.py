@@ -9,15 +9,19 @@ import ssl
 from email.message import EmailMessage
 from email.policy import SMTP
 from email.utils import formatdate
+from typing import Annotated
 from urllib.parse import urlsplit
 
-from common.config import NotifySettings
+from msgspec import Meta, field
+
+from common.destinations.access import DestinationAccess
+from common.destinations.attempts import DeliveryAttempt
+from common.destinations.content import Contents, combined
+from common.destinations.links import named_links, row_links
+from common.destinations.rendering import Layout, headline
+from common.destinations.service import UNTIL_REPAIRED, DeliveryLimits, OwnKeys, Service
+from common.destinations.settings import NotifySettings
 from common.errors import DeliveryError, FailureScope
-from nodes.alerts.destinations.access import DestinationAccess
-from nodes.alerts.destinations.attempts import DeliveryAttempt
-from nodes.alerts.destinations.content import Contents, combined
-from nodes.alerts.destinations.links import named_links, row_links
-from nodes.alerts.destinations.rendering import Layout, headline
 
 REPLY_LINES = 1_000  # limit on what a server says in one session; smtplib limits only the length of each line
 LAYOUT = Layout(90_000)  # Gmail clips a message at 102 KB
@@ -27,6 +31,30 @@ _LABEL = "[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?"
 _FULL_NAME = re.compile(rf"(?:{_LABEL}\.)+(?!\d|(?i:localdomain)\d?\Z){_LABEL}")
 
 Refusals = dict[str, tuple[int, bytes]]  # the code and the text of the reply, by recipient
+Mailbox = Annotated[
+    str,
+    Meta(
+        pattern=r"^([A-Za-z0-9._%+=-]{1,64}@[A-Za-z0-9.-]{1,180})?\Z",
+        title="an e-mail address",
+        examples=["ops@example.org"],
+    ),
+]
+
+
+class EmailKeys(OwnKeys, frozen=True):
+    """The sender, the recipients and the encryption."""
+
+    sender: Annotated[Mailbox, Meta(description="email: the address of the sender")] = field(name="from", default="")
+    to: Annotated[tuple[Mailbox, ...], Meta(max_length=50, description="email: the addresses of the recipients")] = ()
+    starttls: Annotated[bool, Meta(description="email: false lets `smtp://` send without encryption")] = True
+
+    def problem(self) -> str:
+        if self.sender and self.to and all(self.to):
+            return ""
+        return 'needs from and to, such as from = "logs@example.org", to = ["ops@example.org"]'
+
+    def is_unencrypted(self, scheme: str) -> bool:
+        return scheme == "smtp" and not self.starttls
 
 
 def send(
@@ -37,11 +65,12 @@ def send(
     Raises:
         DeliveryError: nobody has got it, or a recipient was deferred.
     """
+    keys = destination.own(EmailKeys)
     # A recipient is left out only if earlier attempts have brought it every one of the contents.
     delivered_to = set.intersection(*(set(content.delivered_to) for content in contents))
-    recipients = [address for address in destination.to if address not in delivered_to]
+    recipients = [address for address in keys.to if address not in delivered_to]
     try:
-        refused = _submit(attempt, destination.sender, recipients, access, _message(destination, contents, page_url))
+        refused = _submit(attempt, keys.sender, recipients, access, _message(keys, contents, page_url))
     except smtplib.SMTPRecipientsRefused as error:  # all recipients of this attempt; else `sendmail` returns them
         if not delivered_to:
             raise DeliveryError(access.redacted(_refusal(error.recipients))) from None
@@ -87,15 +116,15 @@ def _submit(
     return refused
 
 
-def _message(destination: NotifySettings, contents: Contents, page_url: str) -> EmailMessage:
-    sender, content = destination.sender, combined(contents)
+def _message(keys: EmailKeys, contents: Contents, page_url: str) -> EmailMessage:
+    sender, content = keys.sender, combined(contents)
     urls = named_links(page_url, contents) | row_links(page_url, contents)
     links = "".join(f"{caption}: {url}\n" for caption, url in urls.items())
     message = EmailMessage(SMTP)
     message.set_content(f"{LAYOUT.body(contents)}\n\n{links}", cte="quoted-printable")
     message.policy = SMTP.clone(max_line_length=998)  # a Message-ID that had to be folded would be encoded
     message["From"] = sender
-    message["To"] = ", ".join(destination.to)
+    message["To"] = ", ".join(keys.to)
     message["Subject"] = f"[Threefold] {headline(contents)}"
     message["Date"] = formatdate(content.notification.made_ms / 1_000, usegmt=True)
     message["Message-ID"] = f"<{content.key}@{sender.partition('@')[2]}>"
@@ -165,3 +194,15 @@ def _refusal(recipients: Refusals) -> str:
     address, (code, reply) = next(iter(recipients.items()))
     others = f" and {len(recipients) - 1} more" if len(recipients) > 1 else ""
     return f"the mail server refused the recipient {address}{others} with code {code}: {reply.decode(errors='replace')}"
+
+
+# Exchange Online accepts 30 a minute. Servers lock an account after repeated wrong passwords.
+SERVICE = Service(
+    None,
+    LAYOUT.fitting,
+    DeliveryLimits(burst=10, interval_s=3.0, pauses={WRONG_LOGIN: UNTIL_REPAIRED}, is_for_people=True),
+    keys=EmailKeys,
+    has_login=True,
+    schemes=("smtp", "smtps"),
+    send=send,
+)

@@ -1,50 +1,18 @@
-"""Reads the secrets of destinations, and keeps them out of errors."""
+"""Reads the secrets of destinations from files and variables."""
 
-import base64
 import contextlib
 import functools
 import re
 import ssl
 from collections.abc import Mapping
 from pathlib import Path
-from typing import NamedTuple
-from urllib.parse import quote, unquote, urlsplit
 
 from common.config import AlertSettings, NotifySettings
-from common.config.urls import DEFAULT_URLS, WEB, schemes_of, why_no_url
+from common.destinations.access import DestinationAccess
+from common.destinations.catalog import services
+from common.destinations.urls import WEB, why_no_url
 from common.errors import DeliveryError
 from common.files import read_text
-from nodes.alerts.destinations.rendering import plain
-
-REASON_BYTES = 300
-SECRET_CHARACTERS = 6  # a shorter part of a URL, such as "api", is no secret by itself
-
-
-class DestinationAccess(NamedTuple):
-    """The secrets of a destination, and the certificates that it trusts; `tls` is None without encryption."""
-
-    url: str
-    tls: ssl.SSLContext | None
-    token: str = ""
-    user: str = ""
-    password: str = ""
-
-    @property
-    def basic(self) -> str:
-        """The credentials for HTTP basic authentication."""
-        return _base64(f"{self.user}:{self.password}")
-
-    def redacted(self, reason: str) -> str:
-        """What a server has said, as one short line without the secrets in any form in which it got them."""
-        url = urlsplit(self.url)
-        parts = [url.path, url.query, *re.split("[/&=]", f"{url.path}/{url.query}")]
-        secrets = [self.url, self.token, *(part for part in parts if len(part) >= SECRET_CHARACTERS)]
-        if self.password:
-            secrets += [self.password, self.basic, _base64(self.password), _base64(f"\0{self.user}\0{self.password}")]
-        forms = {form for text in secrets for form in (text, unquote(text), quote(text, safe="", errors="replace"))}
-        for secret in sorted(forms - {""}, key=len, reverse=True):
-            reason = reason.replace(secret, "***")
-        return plain(" ".join(reason.split()), REASON_BYTES)
 
 
 class Secrets:
@@ -56,14 +24,15 @@ class Secrets:
 
     def of(self, name: str, destination: NotifySettings) -> DestinationAccess:
         table = f"notify.{name}"
-        url = destination.url or self._secret(table, destination, "url") or DEFAULT_URLS[destination.kind]
-        if reason := why_no_url(url, schemes_of(destination.kind)):
+        service = services()[destination.kind]
+        url = destination.url or self._secret(table, destination, "url") or service.default_url
+        if reason := why_no_url(url, service.schemes):
             raise DeliveryError(f"the URL of [{table}] {reason}")
         token = self._secret(table, destination, "token")
         if not re.fullmatch("[!-~]*", token):
             raise DeliveryError(f"the token of [{table}] must be one word of ASCII characters")
         scheme = url.partition(":")[0].lower()
-        is_plain = scheme == "http" or (scheme == "smtp" and not destination.starttls)
+        is_plain = destination.own(service.keys).is_unencrypted(scheme)
         tls = None if is_plain else self._tls(table, destination.ca_file)
         password = self._secret(table, destination, "password")
         if scheme.startswith("smtp") and not (destination.user + password).isascii():  # a limit of smtplib
@@ -117,7 +86,3 @@ class Secrets:
 def _system_tls() -> ssl.SSLContext:
     """Trusts the certificates of the system, which take long to load."""
     return ssl.create_default_context()
-
-
-def _base64(text: str) -> str:
-    return base64.b64encode(text.encode(errors="surrogateescape")).decode()

@@ -8,6 +8,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
+from common.destinations.settings import NotifySettings
 from common.protocol.alert_rules import Group, Rule
 from common.protocol.content import Message
 from common.protocol.notifications import LINES, LabelSet, Notification, Occasion
@@ -65,7 +66,7 @@ class Envelope(NamedTuple):
     contents: Contents
     url: str
     token: str
-    chat_id: int | str
+    settings: NotifySettings
     page_url: str
     now_ms: int
 

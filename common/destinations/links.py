@@ -7,6 +7,8 @@ from urllib.parse import quote, urlencode
 
 from common import ids
 from common.changes.digests import DigestRow, rows_of
+from common.destinations import new_kinds
+from common.destinations.content import Contents, NotificationContent, combined
 from common.errors import QueryError
 from common.protocol.alert_rules import MOST_RULES, RuleKind
 from common.protocol.notifications import ERROR_KIND, RECORD_KIND, TEMPLATE, Notification, Occasion
@@ -15,8 +17,6 @@ from common.query.outline import outline
 from common.query.parser import is_pipeline, parse, parse_table
 from common.query.plan import StagedQuery
 from common.topics import shown_name
-from nodes.alerts.destinations import new_kinds
-from nodes.alerts.destinations.content import Contents, NotificationContent, combined
 
 LINK_CHARACTERS = 2_000  # fits into a block of Slack, a header, and any browser
 ROW_LINK_CHARACTERS = 500  # A digest has up to 15 of these.
