@@ -43,8 +43,10 @@ serviceAccount:
   name: "" # by default the namespace's account, or with `create` one that is named after the release
   annotations: {}
 
-# Overrides keys of the hosts' securityContext. runAsUser, runAsGroup and fsGroup are 10001; null removes a key.
+# Overrides keys of the hosts' securityContext. runAsUser, runAsGroup and fsGroup are 10001.
+# null removes a key, but some versions of Helm, such as 4.1.1, ignore it.
 podSecurityContext: {}
+platformAssignsIds: false # true leaves out those three ids, as OpenShift requires
 
 tls:
   existingSecret: "" # of the type kubernetes.io/tls; enables HTTPS

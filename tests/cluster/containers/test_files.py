@@ -70,6 +70,14 @@ def test_the_platform_may_provide_the_accounts_and_the_user():
     assert "runAsUser" not in host["securityContext"]
 
 
+def test_the_recipe_for_openshift_sets_no_ids():
+    """It needs no null, which Helm 4.1.1 removes before the chart sees it."""
+    context = rendered({"platformAssignsIds": True})["StatefulSet"]["spec"]["template"]["spec"]["securityContext"]
+
+    assert not {"runAsUser", "runAsGroup", "fsGroup"} & context.keys()
+    assert context["runAsNonRoot"]
+
+
 def test_the_install_of_the_manual_runs_the_image_of_this_version():
     """With a tag that stays the same, an upgrade would keep the old image."""
     manual = (EXAMPLES.parent / "operate/kubernetes.md").read_text()

@@ -41,6 +41,9 @@
 {{- $context := dict "runAsNonRoot" true "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001 }}
 {{- $_ := set $context "fsGroupChangePolicy" "OnRootMismatch" }}
 {{- $_ = set $context "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- if .Values.platformAssignsIds }}
+{{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" }}
+{{- end }}
 {{- range $key, $value := .Values.podSecurityContext }}
 {{- if kindIs "invalid" $value }}
 {{- $_ = unset $context $key }}
