@@ -53,7 +53,10 @@ class DeclaredTopic(TopicSettings, frozen=True, kw_only=True):
     """A [topic](../use/topics.md): a part of the log with its own settings. `[storage]` configures `default`."""
 
     drop: Annotated[DropQueries, Meta(description="queries whose matching records are not stored")] = ()
-    mask_fields: Annotated[MaskFields, Meta(description="like `mask_keys`, but masks more in doubt")] = ()
+    mask_fields: Annotated[
+        MaskFields,
+        Meta(description="like `mask_keys`, but also after a path or a logger's name, as in `/oauth/token: 502`"),
+    ] = ()
     mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions whose matches are masked")] = ()
     mask_keys: Annotated[MaskFields, Meta(description="keys whose values are masked before they are stored")] = ()
     drop_whole_entries: Annotated[

@@ -106,9 +106,9 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     tls_cert: Annotated[
         Location, Meta(description="PEM certificate, then its chain: turns on HTTPS; relative to config.toml's folder")
     ] = ""
-    tls_key: Annotated[Location, Meta(description="PEM key of `tls_cert`, without a passphrase; relative likewise")] = (
-        ""
-    )
+    tls_key: Annotated[
+        Location, Meta(description="PEM key of `tls_cert`, without a passphrase; relative to config.toml's folder")
+    ] = ""
     threads: Annotated[
         int, Meta(ge=1, le=1_000, description="requests handled at once; open `streams` do not count")
     ] = 128
@@ -129,7 +129,8 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         ),
     ] = 32
     hosts: Annotated[
-        HostNames, Meta(description="more names of this server, `*`: any; without tokens, browsers get 421 for others")
+        HostNames,
+        Meta(description="names that browsers may use without tokens, such as `logs.example`, or `*`; else 421"),
     ] = ()
     cors_origins: Annotated[Origins, Meta(description="other sites whose pages may use this server in a browser")] = ()
     loki_labels: Annotated[
@@ -137,11 +138,12 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(
             min_length=1,
             max_length=16,
-            description="the fields that Loki's API shows as labels of records from other routes",
+            description="fields that Grafana shows as labels, for records that were not pushed to Loki's API",
         ),
     ] = LOKI_LABELS
     loki_prefer_collector: Annotated[
-        bool, Meta(description="in Loki's API, the collector's labels win over a line's fields, and JSON stays JSON")
+        bool,
+        Meta(description="true: in LogQL, the collector's `host` wins over a line's, and JSON lines are shown whole"),
     ] = False
     attempt_timeout_s: Annotated[
         Seconds, Meta(description="seconds after which a silent node is left for the next one; longer for a batch")
@@ -180,7 +182,10 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(description="GB of `default`, archive included, above which its oldest messages are deleted; 0: off"),
     ] = 0.0
     drop: Annotated[DropQueries, Meta(description="queries whose matches in `default` are not stored")] = ()
-    mask_fields: Annotated[MaskFields, Meta(description="like `mask_keys`, but masks more in doubt")] = ()
+    mask_fields: Annotated[
+        MaskFields,
+        Meta(description="like `mask_keys`, but also after a path or a logger's name, as in `/oauth/token: 502`"),
+    ] = ()
     mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions to mask in `default`")] = ()
     seal: Annotated[
         bool | Literal["auto"],
@@ -198,7 +203,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(ge=0, le=525_600, description="age in minutes at which a message leaves the map; 0: never"),
     ] = 0.0
     hot_messages: Annotated[
-        int, Meta(ge=1_000, description="accepted for older files and ignored: the whole map is refilled")
+        int, Meta(ge=1_000, description="has no effect; it is accepted so that older configurations stay valid")
     ] = 50_000
     min_in_sync: Annotated[
         int, Meta(ge=1, le=100, description="logging nodes that must be in sync; with fewer, writes get 503")
@@ -207,12 +212,15 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Seconds, Meta(description="seconds that a starting node waits for the other members of its last in-sync set")
     ] = 10.0
     mask_keys: Annotated[MaskFields, Meta(description="keys whose values are masked in `default`")] = ()
-    masks_for_all_topics: Annotated[bool, Meta(description="true: these masks apply in every topic")] = False
+    masks_for_all_topics: Annotated[
+        bool, Meta(description="true: the masks of `[storage]` apply in every topic, not only in `default`")
+    ] = False
     drop_whole_entries: Annotated[
         bool, Meta(description="true: a drop in `default` also takes the lines that were joined to a matching line")
     ] = False
     detect_formats: Annotated[
-        bool, Meta(description="true: read lines as well as this release can, in every topic; later ones read more")
+        bool,
+        Meta(description="true: recognise more programs' logs, also by names such as `postgresql.log`, in all topics"),
     ] = False
 
 
@@ -283,7 +291,9 @@ class Logs(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     texts: Annotated[bool, Meta(description="true: nodes log the start of each text, where no erasure reaches it")] = (
         False
     )
-    writes: Annotated[bool, Meta(description="true: `threefold serve` logs each write, as other clusters do")] = False
+    writes: Annotated[
+        bool, Meta(description="true: `threefold serve` logs each write, as `threefold cluster up` always does")
+    ] = False
 
 
 class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -305,13 +315,21 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = 8_192
     header_bytes: Annotated[int, Meta(ge=1_024, le=65_536, description="all headers of a request")] = 16_384
     receive_s: Annotated[Seconds, Meta(description="seconds to receive the head of a request; then 408")] = 5.0
-    body_bytes_per_s: Annotated[int, Meta(ge=1, le=1_048_576, description="slowest rate of a body; then 408")] = 1_024
+    body_bytes_per_s: Annotated[
+        int,
+        Meta(
+            ge=1, le=1_048_576, description="bytes a second that an upload must reach on average; a slower one gets 408"
+        ),
+    ] = 1_024
     stalled_s: Annotated[
         Seconds, Meta(description="seconds in which a client reads nothing of its answer, before it is disconnected")
     ] = 15.0
     queued: Annotated[int, Meta(ge=1, le=10_000, description="requests that wait; one more gets 503 at once")] = 256
     connections: Annotated[
-        int, Meta(ge=8, le=100_000, description="open connections; a few more for health and status only")
+        int,
+        Meta(
+            ge=8, le=100_000, description="open connections; beyond that, only health checks and the status are served"
+        ),
     ] = 2_048
     client_rate: Annotated[
         str,

@@ -58,7 +58,7 @@ def hosts(site):  # noqa: F811 (a fixture)
     """Hosts with the programs that the tutorial uses. The first one has a journal and a log file."""
     for name in PROGRAMS:
         Path(site.environ["PYTHONPATH"], name).symlink_to(shutil.which(name))
-    write_journal(site.home(1) / "machine/system.journal", b"unit failed")
+    write_journal(site.home(1) / "machine/system.journal", b"unit failed", behind_s=3_600)
     (site.home(1) / "machine/boot.log").write_text("machine started\n")
     return site
 
@@ -88,9 +88,10 @@ def test_the_tutorial_leads_from_one_host_to_three_of_which_two_may_die(hosts, r
     reader.repeat("threefold read", until="unit failed")
     reader.run(write_lines)
 
-    search, table = steps("## 3. Find an error")
+    search, table, changes = steps("## 3. Find an error")
     assert 1 == len(reader.repeat(search, until="card declined").splitlines())
     assert ["customer\torders\tfailed", "ada\t1\t0", "bob\t2\t1"] == reader.run(table).splitlines()
+    assert re.search(r"\bnew\b.*card declined", reader.run(changes))
 
     assert '"pinned":true' in reader.run(*steps("## 4. Save the search"))
 

@@ -1,6 +1,5 @@
 """`python -m tests.tools.reference` (`make docs`): writes the documents that are generated from the code."""
 
-import re
 import textwrap
 
 import msgspec
@@ -14,7 +13,7 @@ CONFIGURATION = ROOT / "docs/reference/config-keys.md"
 
 LANGUAGE = ROOT / "docs/reference/language.md"
 
-FORMATS = ROOT / "docs/use/formats.md"
+FORMATS = ROOT / "docs/reference/built-in-formats.md"
 
 COLUMNS = 120  # of a line of a document
 
@@ -34,6 +33,20 @@ Below, words in capitals and `x` stand for what you fill in, and `…` means tha
 [Queries](queries.md#extract-and-regexp) has their rules.
 
 `make docs` generates this page from the code; do not edit it.
+"""
+_FORMATS_HEAD = """# Built-in formats
+
+Each format applies where you [name it](../use/formats.md#built-in-formats). `threefold formats haproxy` shows one with
+examples of its fields. In this list:
+
+- *By itself*: it recognises its lines in any source, by text that no other program writes.
+- *Detected as*: with [`detect_formats`](line-formats.md#detection), it reads a service, file or image with such a name.
+- *Needs `base`*: to change it, your table needs that key, as in `base = "celery"`.
+
+`make docs` generates this page from the code; do not edit it.
+
+## Formats
+
 """
 # For these keys, `threefold serve` does not use the default of the schema.
 _CHOSEN_BY_SERVE = {
@@ -60,16 +73,14 @@ def language():
 
 
 def formats():
-    """The document, in which only the list of the built-in formats is generated."""
-    listed = "".join(_format(name, description) for name, description in builtins(detects=True).items())
-    section = r"(?s)(?<=<!-- generated: formats -->\n).*?(?=<!-- end -->)"
-    return re.sub(section, lambda _: f"\n{listed}\n", FORMATS.read_text())
+    """The document: each built-in format, and where it applies."""
+    return _FORMATS_HEAD + "".join(_format(name, description) for name, description in builtins(detects=True).items())
 
 
 def _format(name, description):
     facts = []
     if description.mark or description.members:
-        facts.append("by itself with the setting" if is_new_mark(name) else "by itself")
+        facts.append("by itself with `detect_formats`" if is_new_mark(name) else "by itself")
     if description.names:
         facts.append("detected as " + ", ".join(f"`{glob}`" for glob in description.names))
     if description.needs_detection:

@@ -153,7 +153,7 @@ def test_the_stages_and_functions_are_those_of_the_code():
 
 
 def test_the_built_in_formats_are_those_of_the_code():
-    """The list in docs/use/formats.md is what `make docs` writes."""
+    """docs/reference/built-in-formats.md is what `make docs` writes."""
     assert reference.formats() == reference.FORMATS.read_text()
 
 

@@ -30,7 +30,7 @@ EXEMPTIONS = [
     Exemption("README", "threefold serve", 2, HOSTS),
     Exemption("failover", ALL, 15, WALK),
     Exemption("install", "threefold serve", 1, HOSTS),
-    Exemption("tutorial", ": (sh|toml): (?!pipx)", 20, "tests/cluster/test_tutorial.py"),
+    Exemption("tutorial", ": (sh|toml): (?!pipx)", 21, "tests/cluster/test_tutorial.py"),
     Exemption("backup", "^(Back up the log|Verify)", 2, SERVE),
     Exemption("change-hosts", "^(Add a|Remove a|Replace a dead) host", 7, HOSTS),
     Exemption("change-hosts", "^Replace a disk", 3, SERVE),
