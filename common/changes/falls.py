@@ -30,10 +30,7 @@ def fall_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     counts = series.counts(wanted)
     settled_edges_ms = [*(edge for edge in wanted.edges_ms if edge < timeline.settled_ms), timeline.settled_ms]
     lengths = [(end - start) / wanted.step_ms for start, end in itertools.pairwise(settled_edges_ms)]
-    earlier = series.counts(timeline.before)
-    if not timeline.days and (firsts_ms := series.within(timeline.before).firsts_ms) and series.key is None:
-        # A service that began recently is judged by its own time, if that is not just a burst.
-        earlier = earlier[min(timeline.before.step_at(firsts_ms[0]), max(0, len(earlier) - len(counts) // 2)) :]
+    earlier = series.counts_before(timeline)
     parts = parts_of(earlier[:-1] or earlier, len(counts))  # The last step may be short.
 
     falls = []
@@ -141,15 +138,17 @@ def _refine_bounds(fall: Deviation, wanted: SteppedPeriod, counts: Sequence[int]
     """Tell a stop from a fall, and estimate the beginning within the two steps around the start of the span."""
     usual_rate = fall.usual / (fall.end_ms - fall.start_ms)
     later = counts[span.start + 1 : span.stop - 1]
-    if fall.lines and later and not any(later):  # Only the steps at its ends have lines.
+    if not fall.lines or (later and not any(later)):  # At most the steps at its ends have lines.
+        silent_ms = wanted.edges_ms[span.start + bool(counts[span.start])]
         fall.type = "stopped"
         fall.lines = 0
-        fall.start_ms = wanted.edges_ms[span.start + bool(counts[span.start])]
-        fall.end_ms = wanted.edges_ms[span.stop - bool(counts[span.stop - 1])]
+        fall.example_ms = fall.series.last_ms_before(silent_ms)
+        fall.start_ms = max(wanted.start_ms, fall.example_ms + 1)
+        fall.end_ms = next(
+            (first for first in fall.series.within(wanted).firsts_ms if first > silent_ms), wanted.end_ms
+        )
         fall.usual = usual_rate * (fall.end_ms - fall.start_ms)
-        fall.example_ms = fall.series.last_ms_before(fall.start_ms)
-
-    if not fall.lines:  # It began when the next line was due.
+        # It began when the next line was due.
         fall.began_ms = max(wanted.start_ms, fall.example_ms + int(1 / usual_rate))
         fall.uncertainty_ms = max(int(3 / usual_rate), min(wanted.step_ms, 10 * SECOND_MS))
     elif span.start:

@@ -33,6 +33,10 @@ class ServiceSeries(NamedTuple):
     kinds: list[LineSeries]
     failures: list[LineSeries]
 
+    @property
+    def errors(self) -> LineSeries:
+        return self.failures[0]
+
 
 def by_service(counts: CountsByGroup, wanted: SteppedPeriod, paced: Paced) -> Iterator[ServiceSeries]:
     """The series of each service, given the counts by DIMENSIONS."""

@@ -60,6 +60,7 @@ class Timeline(NamedTuple):
         older: if the log has no such day, all that it has before `before`.
         margin_ms: by how much a daily event may be early or late.
         settled_ms: up to this time, the lines of the range have probably arrived.
+        born_ms: the time of the first known line of the service that is judged.
     """
 
     range: SteppedPeriod
@@ -68,6 +69,7 @@ class Timeline(NamedTuple):
     older: SteppedPeriod | None
     margin_ms: int
     settled_ms: int
+    born_ms: int = 0
 
     @property
     def history(self) -> list[SteppedPeriod]:
@@ -75,7 +77,9 @@ class Timeline(NamedTuple):
 
     def since(self, first_ms: int) -> "Timeline":
         """The same without the days before the first line of a service, which tell nothing about it."""
-        return self._replace(days={back: day for back, day in self.days.items() if first_ms < day.end_ms})
+        return self._replace(
+            born_ms=first_ms, days={back: day for back, day in self.days.items() if first_ms < day.end_ms}
+        )
 
 
 def timeline_of(since_ms: int, until_ms: int, *, oldest_ms: int, now_ms: int, zone: tzinfo) -> Timeline:

@@ -25,7 +25,7 @@ _ACTION = lazy_regex(
     r"(?<!, 0 )"  # In "2 added, 0 removed", the word only names a number.
     r"\b(?:deploy|releas|roll|migrat|upgrad|install|re(?:load|start|config|nam|vok|mov)|config|chang|alter|drop|grant"
     r"|delet|truncat|lock|flush|disabl|enabl|paus|stop|shut|kill|terminat|signal|sig[a-z]{3,4}\b|rotat|ch(?:mod|own)"
-    r"|permission|password|flag|set\b|updat|sudo|command)"
+    r"|maintenance|drain|permission|password|flag|set\b|updat|sudo|command)"
 )
 
 
@@ -48,7 +48,9 @@ def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timel
 
     best: dict[LineSeries, Deviation] = {}
     for rivals in candidates.values():
-        least = max(rare.strength for rare in rivals) - MOST_WEAKER
+        strongest = max(rivals, key=lambda rare: rare.strength)
+        least = strongest.strength - MOST_WEAKER
+        strongest.strength += MOST_WEAKER  # The first choice of one finding beats the second choice of another.
         for rare in rivals:
             if rare.strength >= max(least, best.get(rare.series, rare).strength):
                 best[rare.series] = rare

@@ -1,6 +1,5 @@
 """The requests to the log. They are yielded, so that a facade and a messages node can each send them in their way."""
 
-from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator, Mapping
 from typing import Any, TypeVar, cast
 
@@ -11,21 +10,20 @@ from common import ids
 from common.changes.periods import SteppedPeriod, Timeline
 from common.changes.series import ActiveSteps, StepsByPeriod
 from common.protocol.content import Message
-from common.protocol.messages import Page, Read, Survey, Surveyed
-from common.protocol.search import NO_SEARCH, Search, staged_of
+from common.protocol.messages import Page, Read
+from common.protocol.search import Search, staged_of
 from common.protocol.tables import Answer, Tabulate, encoded_plan
 from common.query import parser
 from common.query.dimensions import RECORD_KEY, RECORD_KIND
 from common.query.expressions import Dimension, Value
 from common.query.plan import combined
-from common.query.reducers.summaries import Summary
 from common.query.reducers.templates import Paced
 from common.query.stages.stats import Stats
 
 ResultT = TypeVar("ResultT")
 
-LogRequest = Tabulate | Read | Survey
-# The caller sends back the whole `Answer` for a Tabulate, one `Page` for a Read, and one `Surveyed` for a Survey.
+LogRequest = Tabulate | Read
+# The caller sends back the whole `Answer` for a Tabulate, and one `Page` for a Read.
 RequestGenerator = Generator[LogRequest, Any, ResultT]
 CountsByGroup = dict[tuple[Any, ...], StepsByPeriod]
 
@@ -60,25 +58,16 @@ class LogReader:
 
     def oldest_ms(self) -> RequestGenerator[int | None]:
         """The time of the oldest message, whether it matches or not."""
-        message = yield from _first(Read(after="", limit=1, search=NO_SEARCH))
-        return ids.time_ms(message.id) if message else None
+        messages = yield from _read(Read(after="", limit=1))
+        return ids.time_ms(messages[0].id) if messages else None
+
+    def messages(self, start_ms: int, end_ms: int, query: str, limit: int) -> RequestGenerator[list[Message]]:
+        after, before = _bounds(start_ms, end_ms)
+        return (yield from _read(Read(after=after, before=before, limit=limit, search=self._narrowed(query))))
 
     def message_at(self, time_ms: int, query: str) -> RequestGenerator[Message | None]:
-        after, before = _bounds(time_ms, time_ms + 1)
-        return (yield from _first(Read(after=after, before=before, limit=1, search=self._narrowed(query))))
-
-    def fields(self, period: SteppedPeriod, is_wanted: Callable[[str], bool]) -> RequestGenerator[dict[str, Summary]]:
-        """The frequent values of some fields, by name."""
-        after, before = _bounds(period.start_ms, period.end_ms)
-        summaries = defaultdict[str, Summary](Summary)
-        while True:
-            reply: Surveyed = yield Survey(after=after, before=before, search=self._search)
-            for name, summary in reply.fields:
-                if is_wanted(name):
-                    summary.add_to(summaries[name])
-            if reply.next is None:
-                return summaries
-            before = reply.next
+        messages = yield from self.messages(time_ms, time_ms + 1, query, 1)
+        return messages[0] if messages else None
 
     def rows(self, period: SteppedPeriod, query: str, table: str) -> RequestGenerator[Iterator[list[Any]]]:
         """The rows of a table that begins with `stats`, about the matches of `query`. Kinds come as their keys."""
@@ -125,12 +114,14 @@ class LogReader:
         return Search.of(combined([staged_of(self._search), parser.parse(query)]))
 
 
-def _first(request: Read) -> RequestGenerator[Message | None]:
+def _read(request: Read) -> RequestGenerator[list[Message]]:
+    messages: list[Message] = []
     while True:
         page: Page = yield request
-        if page.entries or page.next is None:
-            return next(iter(page.entries), None)
-        request = replace(request, after=page.next)
+        messages += page.entries
+        if len(page.entries) >= request.limit or page.next is None:
+            return messages
+        request = replace(request, after=page.next, limit=request.limit - len(page.entries))
 
 
 def _bounds(start_ms: int, end_ms: int) -> tuple[str, str]:

@@ -79,12 +79,13 @@ class ChangeReport(Struct, frozen=True, kw_only=True):
 
 
 def finding_of(finding: Deviation, example: Message | None, query_prefix: str) -> ChangeFinding:
+    title = _title(finding, example)
     return ChangeFinding(
         began=ids.text_of_ms(finding.began_ms),
         finding=finding.type,
         service=finding.series.service,
         host=finding.series.host,
-        title=_title(finding, example)[:TITLE_CHARACTERS],
+        title=title if len(title) <= TITLE_CHARACTERS else f"{title[: TITLE_CHARACTERS - 1]}…",
         summary=_summary(finding),
         messages=finding.lines,
         usual=round(finding.usual, 2),

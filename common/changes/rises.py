@@ -15,11 +15,12 @@ from common.query.reducers.templates import Paced
 # A rise exceeds the usual peak by this factor, and twice that peak by this `surprise`.
 LEAST_FACTOR = {Severity.HARMLESS: 4, Severity.TROUBLE: 3, Severity.ERROR: 3}
 LEAST_SURPRISE = {Severity.HARMLESS: 15, Severity.TROUBLE: 9, Severity.ERROR: 8}
+SCATTERED_LINES = 3  # Up to so many lines in a step are no burst.
 LEAST_PEAK = 0.15  # stands for a usual peak of no lines
 # An unseen kind is new if chance would bring at most so many like it into a range.
 MOST_BY_CHANCE = {Severity.HARMLESS: 0.0001, Severity.TROUBLE: 0.001, Severity.ERROR: 0.01}
 FEWEST_NEW_LINES = {Severity.HARMLESS: 4, Severity.TROUBLE: 2, Severity.ERROR: 1}
-INFREQUENT_STEPS = 3  # A kind with lines in no more steps could as well have been unseen.
+INFREQUENT_STEPS = 3  # A kind with lines in no more earlier steps could as well have been unseen.
 # If a service has infrequent kinds in so many steps, and for this share of its lines, much of it is still unseen.
 UNEXPLORED_STEPS = 5
 UNEXPLORED_SHARE = 0.001
@@ -65,7 +66,7 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     if wanted not in series.steps:
         return None
     counts = series.counts(wanted)
-    parts = parts_of(series.counts(timeline.before), len(counts))
+    parts = parts_of(series.counts_before(timeline), len(counts))
     best = (0.0, 0.0)  # the surprise of the clearest peak, and its lines in a step
     for width in {min(2**power, len(counts)) for power in range(len(counts).bit_length() + 1)}:
         peak = int(max(window_sums(counts, width)))
@@ -124,7 +125,11 @@ def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequenc
     peaks = [max(window_sums(part, width)) for part in parts]
     yield max(peaks) if is_harmless else median_low(peaks)
     # Most parts may have no line by chance, and a short history may just have missed a further one.
-    yield width * (len(series.within(timeline.before).lines) + 1) / sum(map(len, parts))
+    yield (
+        width
+        * (sum(min(lines, SCATTERED_LINES) for lines in series.within(timeline.before).lines) + 1)
+        / sum(map(len, parts))
+    )
 
     width_ms = width * timeline.range.step_ms
     if timeline.older and is_harmless:
@@ -163,8 +168,9 @@ def _new(series: LineSeries, timeline: Timeline, infrequent_moments: int) -> Dev
 def _infrequent_moments(service: ServiceSeries, timeline: Timeline) -> dict[Severity, int]:
     """How often the history had an infrequent kind of each severity. The lines of one second count once."""
     seconds = {severity: set[int]() for severity in Severity}
-    for series in service.kinds:
-        if sum(len(active.lines) for active in series.steps.values()) <= INFREQUENT_STEPS:
+    variants = (kind for series in service.kinds for kind in series.variants if kind.severity is Severity.ERROR)
+    for series in (*service.kinds, *variants):
+        if sum(len(series.within(period).lines) for period in timeline.history) <= INFREQUENT_STEPS:
             for period in timeline.history:
                 seconds[series.severity].update(first // SECOND_MS for first in series.within(period).firsts_ms)
     of_all = len(set().union(*seconds.values()))

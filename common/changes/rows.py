@@ -12,6 +12,7 @@ from common.query.reducers.templates import Paced
 MOST_ROWS = 15
 MOST_RARE_ROWS = 5
 COMPARED_ROWS = 200  # A finding can join only so many of the weightiest rows, which keeps the work linear.
+OUTAGE_SERVICES = 5
 AT_ONCE_MS = 2 * SECOND_MS
 
 _request_of = lru_cache(4 * COMPARED_ROWS)(keys.request_of)
@@ -26,9 +27,23 @@ def joined(findings: Iterable[Deviation], step_ms: int, paced: Paced) -> list[De
             rows.append(finding)
             continue
         row.others.append(finding)
-        if not finding.is_fall:  # The last line of an infrequent kind may be long before its service has stopped.
-            row.began_ms = min(row.began_ms, finding.began_ms)
-    return rows
+    return _with_outages_joined(rows, step_ms)
+
+
+def _with_outages_joined(rows: list[Deviation], step_ms: int) -> list[Deviation]:
+    """Many services that stop at once are one row, as after a shutdown."""
+    stops = [row for row in rows if row.type == "stopped" and row.series.key is None][:COMPARED_ROWS]
+    absorbed = set[Deviation]()
+    for row in stops:
+        others = [
+            stop
+            for stop in stops
+            if stop is not row and stop not in absorbed and abs(stop.began_ms - row.began_ms) <= step_ms
+        ]
+        if row not in absorbed and 1 + len(others) >= OUTAGE_SERVICES:
+            row.others[:0] = others
+            absorbed.update(others)
+    return [row for row in rows if row not in absorbed]
 
 
 def fairly_ordered(rows: Sequence[Deviation]) -> list[Deviation]:
@@ -53,6 +68,8 @@ def _weight(finding: Deviation) -> tuple[float, ...]:
     series = finding.series
     if finding.type == "rare":
         return (finding.strength, -finding.began_ms)
+    if finding.slowdown:
+        return (series.severity, True, finding.slowdown.worst / finding.slowdown.limit)
     if finding.is_fall:
         return (Severity.TROUBLE if series.key is None else Severity.TROUBLE / 2, series.host is None, finding.usual)
     return (series.severity, True, finding.lines - finding.usual, -finding.began_ms)
@@ -67,7 +84,8 @@ def _says_the_same(row: Deviation, finding: Deviation, step_ms: int) -> bool:
         return False
     if finding.is_fall:
         return _explains_fall(row, finding, step_ms)
-    if row.is_fall or (row.type == "slower") != (finding.type == "slower"):
+    began_earlier = finding.began_ms < row.began_ms - 2 * step_ms
+    if began_earlier or row.is_fall or (row.type == "slower") != (finding.type == "slower"):
         return False
     if finding.type == "slower":
         return is_same_service or any(other.series.key == finding.series.key for other in (row, *row.others))

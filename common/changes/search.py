@@ -1,7 +1,8 @@
 """The steps from a question to its answer."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, tzinfo
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import asdict
@@ -9,7 +10,7 @@ from msgspec.structs import asdict
 from common import ids
 from common.changes import durations, falls, hosts, jobs, kinds, rare, report, rises, rows
 from common.changes.kinds import ServiceSeries
-from common.changes.periods import DAY_MS, SECOND_MS, Timeline, timeline_of
+from common.changes.periods import DAY_MS, MINUTE_MS, SECOND_MS, Timeline, timeline_of
 from common.changes.reading import MOST_GROUPS, CountsByGroup, LogReader, RequestGenerator
 from common.changes.report import ChangeReport, ChangeRow
 from common.changes.series import Deviation, Severity
@@ -17,6 +18,10 @@ from common.changes.terms import query_of
 from common.protocol.search import NO_SEARCH, Search
 from common.query.reducers.templates import Paced
 from common.wording import counted
+
+# A log is young if services that began recently have so many lines, and this many times those of the others.
+YOUNG_LOG_LINES = 200
+YOUNG_LOG_FACTOR = 3
 
 
 class ChangeQuestion(NamedTuple):
@@ -50,16 +55,14 @@ def find_changes(
     oldest_ms = yield from reader.oldest_ms()
     if oldest_ms is None or until_ms < oldest_ms + SECOND_MS or until_ms <= question.since_ms:
         since, until = map(ids.text_of_ms, (question.since_ms, question.until_ms))
-        note = "There is nothing to compare: the range is in the future, or ends before the log begins."
+        note = "There is nothing to compare: the log has no lines that old, or the range is in the future."
         return ChangeReport(changes=[], left_out=0, since=since, until=until, messages=0, earlier_days=0, notes=[note])
-    planned = timeline_of(question.since_ms, until_ms, oldest_ms=oldest_ms, now_ms=question.now_ms, zone=question.zone)
-
-    counts: CountsByGroup = {}
-    for period in filter(None, (planned.range, planned.before, planned.older)):
-        yield from reader.count(counts, period, kinds.DIMENSIONS)
-    timeline = yield from reader.count_days(counts, planned, kinds.DIMENSIONS)
-    services = list(kinds.by_service(counts, timeline.range, paced))
-    del counts
+    plan = partial(timeline_of, question.since_ms, until_ms, now_ms=question.now_ms, zone=question.zone)
+    planned = plan(oldest_ms=oldest_ms)
+    timeline, services = yield from _count_kinds(reader, planned)
+    if not question.search and (real_start_ms := _start_after_strays(services, timeline)):
+        planned = plan(oldest_ms=real_start_ms)
+        timeline, services = yield from _count_kinds(reader, planned)
 
     findings: list[Deviation] = []
     for service in services:
@@ -67,7 +70,7 @@ def find_changes(
         findings += rises.of_service(service, its_timeline, paced)
         findings += filter(None, _falls(service, its_timeline, reader))
     findings += yield from hosts.falls_of_hosts(reader, timeline)
-    findings += yield from durations.slowdowns(reader, timeline)
+    findings += yield from durations.slowdowns(reader, [service.total for service in services], timeline)
 
     step_ms = timeline.range.step_ms
     symptoms = rows.fairly_ordered(rows.joined(findings, step_ms, paced))
@@ -92,6 +95,35 @@ def find_changes(
         approximate=bool(limits),
         notes=[*_lack_of_history(question, planned.since(first_ms)), *limits],
     )
+
+
+def _count_kinds(reader: LogReader, planned: Timeline) -> RequestGenerator[tuple[Timeline, list[ServiceSeries]]]:
+    """The periods that could be counted, and the series of each service."""
+    counts: CountsByGroup = {}
+    for period in filter(None, (planned.range, planned.before, planned.older)):
+        yield from reader.count(counts, period, kinds.DIMENSIONS)
+    timeline = yield from reader.count_days(counts, planned, kinds.DIMENSIONS)
+    return timeline, list(kinds.by_service(counts, timeline.range, reader.paced))
+
+
+def _start_after_strays(services: Sequence[ServiceSeries], timeline: Timeline) -> int | None:
+    """When a young log really began, if only a few services have older lines, such as those of a package manager."""
+    # A service that begins with errors is an incident, and no beginning.
+    totals = [
+        service.total
+        for service in services
+        if 2 * service.errors.total(timeline.range) <= service.total.total(timeline.range)
+    ]
+    old = [total for total in totals if total.first_ms() < timeline.before.edges_ms[1]]
+    young = [total for total in totals if total not in old]
+    old_lines, young_lines = (
+        sum(total.total(timeline.before, timeline.range) for total in part) for part in (old, young)
+    )
+    is_any_steady = any(2 * len(total.within(timeline.before).lines) >= len(timeline.before.edges_ms) for total in old)
+    if is_any_steady or young_lines < max(YOUNG_LOG_LINES, YOUNG_LOG_FACTOR * old_lines):
+        return None
+    start_ms = max(young, key=lambda total: total.total(timeline.range)).first_ms()
+    return start_ms if start_ms + MINUTE_MS < timeline.range.end_ms else None
 
 
 def _falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -> Iterator[Deviation | None]:

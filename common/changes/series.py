@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
-from common.changes.periods import SteppedPeriod
+from common.changes.periods import SteppedPeriod, Timeline
 
 ChangeType = Literal["new", "rose", "fell", "stopped", "slower", "rare"]
 
@@ -71,6 +71,11 @@ class LineSeries:
         for first_ms, lines in zip(active.firsts_ms, active.lines, strict=True):
             counts[period.step_at(first_ms)] = lines
         return counts
+
+    def counts_before(self, timeline: Timeline) -> list[int]:
+        """The counts before the range since the service began, but for at least half the length of the range."""
+        start_ms = min(timeline.born_ms, timeline.before.end_ms - 1 - timeline.range.length_ms // 2)
+        return self.counts(timeline.before)[max(0, timeline.before.step_at(start_ms)) :]
 
     def first_ms(self) -> int:
         """The time of the oldest line in any period."""

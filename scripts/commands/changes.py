@@ -53,7 +53,7 @@ def changes(terminal: Terminal, /, search: Parameters, tz: str | None, *, querie
         notify("note", "no message matches in this range")
     elif not answer.changes:
         click.echo("no change was found in what was examined" if answer.approximate else "nothing has changed")
-    elif not sys.stdout.isatty():
+    elif not (queries or sys.stdout.isatty()):
         output.rows(COLUMNS, [[*_cells(change), _example(change), change.query] for change in answer.changes])
     elif queries:
         _print_details(answer.changes)

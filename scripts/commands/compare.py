@@ -60,7 +60,7 @@ def compare(
             uses_both = comparison.against == "both"
             advice = "; if the trouble began before the range, add --against others" if uses_both else ""
             notify("note", f"nothing stands out beyond chance{advice}")
-        if not any(search.values()):
+        if comparison.findings and not any(search.values()):
             notify("note", "these are shares, which also grow when others fall silent; try `threefold changes`")
     notify_about_query(comparison.hint, 0, comparison.suggestion)
     for note in comparison.notes:

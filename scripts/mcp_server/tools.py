@@ -277,7 +277,7 @@ class Tools:
         """List what has changed in all services, in the order in which it began. Start an incident here, with no query.
 
         Lines are `new`, `rose`, `fell`, `stopped` or `slower` than before and on earlier days. A `rare` line shortly
-        before them may be a trigger, or chance. Pass a row's `query` to `search`. No rows: nothing has changed.
+        before them may be a trigger, or chance. Pass a row's `query` to `search`. `messages` counts the matches.
         """
         selection = _selection(query, since, until, topic)
         response = self._client.find_changes(selection | _given(tz=tz))

@@ -25,6 +25,7 @@ def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], b
             since=row.began,
             until=row.began,
             group={},
+            worst={},
             values={"finding": row.finding, "service": row.service, "title": row.title, "summary": row.summary},
         )
         for row in digests.chosen_rows(report)

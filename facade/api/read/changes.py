@@ -15,7 +15,7 @@ from common.changes.report import ChangeReport
 from common.changes.search import ChangeQuestion, find_changes
 from common.client.discovery import LOGGING
 from common.errors import RequestError
-from common.protocol.messages import Page, Read, Surveyed
+from common.protocol.messages import Page
 from common.protocol.tables import Tabulate
 from common.telemetry.metrics import Timing
 from facade.api import query
@@ -80,8 +80,7 @@ def changes_of(client: Client, question: ChangeQuestion, timing: Timing, must_en
             if isinstance(request, Tabulate):
                 reply = held.enter_context(tabulate(client, request, timing, must_end))
             else:
-                expected = Page if isinstance(request, Read) else Surveyed
-                reply = client.ask(LOGGING, request, expected, timing=timing, must_end=must_end)
+                reply = client.ask(LOGGING, request, Page, timing=timing, must_end=must_end)
             try:
                 request = asking.send(reply)
             except StopIteration as end:

@@ -17,7 +17,7 @@ from common.destinations.links import group_query
 from common.errors import CostlyQueryError, TableLimitError
 from common.protocol.alert_rules import Group, Rule, RuleKind
 from common.protocol.content import Message
-from common.protocol.messages import Page, Read, Surveyed
+from common.protocol.messages import Page, Read
 from common.protocol.notifications import LINES
 from common.protocol.search import NAME_CHARACTERS, Search, stages_of, upgraded_search
 from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
@@ -158,8 +158,7 @@ class Tables:
                     async with self._learning:  # Together with `forms`, it leaves a place for the urgent tables.
                         reply = await self._ask(replace(step, topics=topics))
                 else:
-                    expected = Page if isinstance(step, Read) else Surveyed
-                    reply = await self._client.ask(replace(step, topics=topics), expected)
+                    reply = await self._client.ask(replace(step, topics=topics), Page)
 
     async def first_message(self, rule: Rule, message_ids: Sequence[str]) -> Message | None:
         """The first of some messages that has not been removed."""

@@ -98,6 +98,14 @@ STORIES = {
         [line for n, name in enumerate(NAMES) for line in lines("wiki", f"login {name}", [BEFORE + 60 * n] * 5)],
         [],
     ),
+    "many infrequent errors": (
+        [
+            line
+            for n in range(30)
+            for line in lines("", "bad" + " thing" * n, scattered(BEFORE, END, 2, n), level="error")
+        ],
+        [],
+    ),
     "a scanner": ([line for name in NAMES for line in requests("wiki", f"GET /{name} 404", range(90, 95))], []),
     "an outage on all paths": (
         [line for n, name in enumerate(NAMES) for line in requests("wiki", f"GET /{name} 502", [90 + n])],
@@ -172,6 +180,18 @@ def test_a_silence_counts_up_to_half_a_minute_ago(http, monkeypatch):
     store(http, lines("shop", "sold", range(-7 * HOUR, -5 * MINUTE, 60)), lines("late", "sent", range(-200, -25)))
     assert "stopped shop: all lines" in story(http, -3 * HOUR, 0)
     assert story(http, -MINUTE, 0, q="sent") == []
+
+
+def test_a_stray_old_line_does_not_make_a_young_log_new(http):
+    store(http, lines("dpkg", "installed", [-9 * HOUR]), lines("shop", "sold", [*range(100, 400), *range(429, END)]))
+    (row,) = answer(http)["changes"]
+    assert (row["finding"], row["summary"]) == ("stopped", "none for 30 s, usually 1 a second")
+
+
+def test_a_shutdown_is_one_row(http):
+    store(http, *(lines(name, "alive", range(-END, 300, 30)) for name in NAMES[:5]))
+    (row,) = answer(http)["changes"]
+    assert {row["service"], *(other["service"] for other in row["also"])} == set(NAMES[:5])
 
 
 def test_the_same_hours_follow_the_clocks_of_a_zone(http):
