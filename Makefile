@@ -11,7 +11,7 @@ INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
-.PHONY: static javascript simulate audit sbom torture soak fuzz measure bench image docs manifests screenshots lock clean
+.PHONY: static javascript simulate audit sbom torture soak fuzz measure bench image systemd docs manifests screenshots lock clean
 
 install: $(INSTALLED)
 
@@ -153,6 +153,12 @@ image: $(CHECKABLE)
 	.ci/kubernetes
 	$(BIN)/python -m tests.tools.image --java $(JAVA) build/image
 	BUILT_IMAGE=build/image $(PYTEST) tests/cluster/containers
+
+# Tests `threefold setup` under a real systemd, in containers of a Debian with nginx and PostgreSQL.
+# Needs root, debootstrap and systemd-nspawn (the package systemd-container). The Debian stays in build/systemd.
+systemd: $(TESTABLE)
+	$(BIN)/python -m tests.systemd.debian build
+	$(PYTEST) --exitfirst tests/systemd/scenarios.py
 
 # Pins what pyproject.toml asks for, with hashes and without addresses.
 LOCK := $(BIN)/uv pip compile --quiet --generate-hashes --no-header --no-emit-index-url --no-annotate --python-version 3.11

@@ -74,7 +74,7 @@ TASKS = {
     "Store messages": ("send", "collect", "sources", "formats"),
     "Read messages": ("read", "search", "tail", "get"),
     "Analyse messages": ("changes", "errors", "count", "query", "fields", "patterns", "compare", "alerts", "mcp"),
-    "Run and watch a cluster": ("serve", "status", "top", "config", "cluster"),
+    "Run and watch a cluster": ("setup", "serve", "status", "top", "config", "cluster"),
     "Control access": ("tokens", "keys"),
     "Back up, move and erase messages": ("backup", "restore", "repair", "export", "import", "erase"),
     "Try it out": ("demo", "bench"),
@@ -254,6 +254,7 @@ def _with_connection_options(command: click.Command) -> click.Command:
         LazyCommand("repair", "scripts.repair", "Repair damaged files at a stopped node."),
         LazyCommand("restore", "scripts.restore", "Restore a backup at a stopped node."),
         LazyCommand("serve", "scripts.serve", "Run this host of a cluster in the foreground."),
+        LazyCommand("setup", "scripts.setup", "Set up this machine: services, sources, alerts and backup."),
         LazyCommand("tokens", "scripts.tokens", "Add, list and remove the tokens of clients."),
     ],
 )

@@ -28,6 +28,7 @@ COMMANDS = {
     "read": LightCommand("Print the messages that match a query.", light.add_read_options, light.read),
     "search": LightCommand("The same as `read`.", light.add_read_options, light.read),
     "collect": LightCommand(HELP, light.add_collect_options, light.collect),
+    "setup": LightCommand("Run a collector as a service of systemd.", light.add_setup_options, light.set_up),
 }
 
 

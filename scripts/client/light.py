@@ -8,13 +8,14 @@ import argparse
 import contextlib
 import os
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, datetime, time, timedelta
 from typing import Any
 
-from . import rows
+from . import rows, setup
 from .client import Client, connection_of
 from .collector.options import OPTIONS
+from .collector.options import Option as CommandOption
 from .collector.plan import plan_of
 from .durations import typed_ns
 from .errors import Error, RefusedError
@@ -187,9 +188,17 @@ def _corrected_command(options: argparse.Namespace, suggestion: Suggestion) -> s
 
 
 def add_collect_options(parser: argparse.ArgumentParser) -> None:
+    _add_patterns_and_options(parser, OPTIONS)
+
+
+def add_setup_options(parser: argparse.ArgumentParser) -> None:
+    _add_patterns_and_options(parser, setup.OPTIONS)
+
+
+def _add_patterns_and_options(parser: argparse.ArgumentParser, options: Sequence[CommandOption]) -> None:
     add = parser.add_argument
     add("patterns", nargs="*", default=[], metavar="PATTERNS", help="Quote them, such as '/var/log/nginx/*.log'.")
-    for option in OPTIONS:
+    for option in options:
         if option.is_repeated:
             add(option.name, metavar=option.metavar, help=option.help, action="append", default=[])
         elif option.metavar:
@@ -207,6 +216,23 @@ def collect(options: argparse.Namespace) -> int:
 
     with _client(options) as client:
         return run.collect(connection_of(client), plan)
+
+
+def set_up(options: argparse.Namespace) -> int:
+    """Set up the collector's service."""
+    if options.url or options.token:
+        raise UsageError(setup.NO_CONNECTION_OPTIONS)
+    if not options.collector:
+        raise UsageError("the light client sets up only a collector, as in --collector https://logs.example:5000")
+    from .setup import collecting, machine  # noqa: PLC0415 (the other commands must start quickly)
+
+    modes = {"no_start": options.no_start, "dry_run": options.dry_run, "yes": options.yes}
+    try:
+        collecting.set_up_alone(machine.Machine(), options.collector, options.ca_file, options.patterns, **modes)
+    except machine.SetupError as error:
+        sys.stderr.write(f"threefold: {error}\n")  # It has several lines, which the caller would escape.
+        return 1
+    return 0
 
 
 @contextlib.contextmanager

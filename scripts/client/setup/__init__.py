@@ -1,0 +1,17 @@
+"""`threefold setup`: the parts that the light client needs, too. `scripts.setup` adds the host.
+
+The command first looks at the machine and makes a plan, which changes nothing. A plan leaves out what already exists,
+so a second run keeps people's edits, and continues after a failure.
+"""
+
+from ..collector.options import Option
+
+OPTIONS = (
+    Option("--collector", "URL", "Set up only a collector, which sends to this server. Asks for its token."),
+    Option("--no-start", "", "Write the files, but start nothing, so that you can edit them first."),
+    Option("--dry-run", "", "Print the plan and every file, and change nothing."),
+    Option("--yes", "", "Do not ask for confirmation."),
+)
+NO_CONNECTION_OPTIONS = (
+    "setup takes no --url or --token: name the server with --collector URL, which asks for the token"
+)

@@ -1,0 +1,195 @@
+"""Sets up the collector: beside a host, or alone on a further machine."""
+
+import json
+import os
+import re
+import shutil
+import socket
+from collections.abc import Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+from ..client import Client
+from ..errors import Error
+from .discovery import SourceTable, find_sources, name_of
+from .installation import TEMPORARY, plan_program
+from .machine import SETTINGS, UNITS, Machine, SetupError
+from .plan import HIDDEN, Plan, ask_secret, say, template
+
+UNIT = "threefold-collect.service"
+SOURCES = f"{SETTINGS}/sources.toml"
+ENVIRONMENT = f"{SETTINGS}/collect.env"
+CERTIFICATES = f"{SETTINGS}/server-ca.pem"
+STATE = "/var/lib/threefold-collect"
+HISTORY_DAYS = 30  # how far back a new collector reads, and the default retention
+SERVICE = "threefold-setup"  # of the test lines
+WATCH_S = 6  # A collector with a wrong setting ends within this time.
+RETRY_S = 5.0
+NOT_STARTED = f"Nothing was started. Edit the files in {SETTINGS}, and run the command again without --no-start."
+
+
+def set_up_alone(
+    machine: Machine,
+    url: str,
+    ca_file: str | None,
+    patterns: Sequence[str],
+    *,
+    no_start: bool,
+    dry_run: bool,
+    yes: bool,
+) -> None:
+    """`threefold setup --collector URL`. Raises SetupError."""
+    if not re.fullmatch(r"https?://[^@\n]+", url):
+        raise SetupError("--collector needs the URL of a server, without a password, such as https://logs.example:5000")
+    plan = Plan(machine, is_dry_run=dry_run)
+    program = plan_program(plan)
+    if machine.has(ENVIRONMENT):
+        variables = read_variables(machine)
+        if variables.get("FACADE_URL", "").rstrip("/") != url.rstrip("/"):
+            plan.refuse(f"{ENVIRONMENT} does not name {url}: edit it, and run `systemctl restart {UNIT}`")
+        plan.note(f"{ENVIRONMENT} is kept as it is, with its token")
+        token = variables.get("FACADE_TOKEN", "")
+        plan.add(f"send a test line to {url}", partial(_send_test_line, url, token, variables.get("FACADE_CA_FILE")))
+    else:
+        ca_file = ca_file or os.environ.get("FACADE_CA_FILE")
+        plan.add(
+            f"ask for a token, send a test line to {url}, and write {ENVIRONMENT}",
+            partial(_connect, machine, url, ca_file),
+            environment_text(url, HIDDEN, CERTIFICATES if ca_file else ""),
+        )
+    plan_files(plan, program, patterns, since=f"{HISTORY_DAYS}d", is_log_new=False)
+    if not no_start:
+        plan.add(f"start {UNIT}, and check that it keeps running", partial(_start_and_watch, machine))
+    plan.carry_out(is_confirmed=yes)
+    if dry_run:
+        return
+    done = f"{url} has stored a test line, and the collector runs. Search there for @host={socket.gethostname()}"
+    say(f"\n{NOT_STARTED if no_start else done}")
+
+
+def plan_files(plan: Plan, program: str, patterns: Sequence[str], *, since: str, is_log_new: bool) -> None:
+    """Add the sources and the unit. `since` is where a collector without positions starts; empty means everything."""
+    machine = plan.machine
+    patterns = [str(Path(pattern).expanduser().absolute()) for pattern in patterns]
+    for pattern in patterns:
+        if pattern.startswith(TEMPORARY):
+            plan.refuse(f"a service cannot see the temporary folder of {pattern}: write that log to /var/log instead")
+    sources = [*find_sources(plan), *({"patterns": [pattern]} for pattern in patterns)]
+
+    if (command := machine.command_of(UNIT)) is not None:
+        plan.note(f"{UNIT} is kept as it is, with its sources and positions")
+        if SOURCES in command:
+            _note_missing(plan, sources, SOURCES, machine.read(SOURCES))
+        else:
+            _note_missing(plan, sources, f"the ExecStart of {UNIT}", command)
+        return
+
+    _refuse_other_collector(plan)
+    # A new log lacks the lines that a trial has collected, so it must not get the trial's positions.
+    has_positions = machine.has(STATE) or (not is_log_new and _plan_adoption(plan))
+    if has_positions:
+        since = ""
+    if machine.has(SOURCES):
+        _note_missing(plan, sources, SOURCES, machine.read(SOURCES))
+    if since == "now":
+        plan.note(f"the log may have this machine's old lines already; `since` in {SOURCES} decides which are read")
+    listing = "".join(f"\n       {name_of(source)}" for source in sources)
+    start = {"": "", "now": ", from now on,"}.get(since, f", starting {since} ago,")
+    plan.add_file(SOURCES, _sources_text(sources, since), f"collect{start}{listing}")
+    # The comment above the example's ExecStart is about its flags, so it is replaced, too.
+    command = f"ExecStart={program} collect --state {STATE} --sources {SOURCES}"
+    plan.add_file(f"{UNITS}/{UNIT}", re.sub(r"#.*\nExecStart=.*", command, template(UNIT)), "the collector")
+
+
+def environment_text(url: str, token: str, ca_file: str) -> str:
+    variables = {"FACADE_URL": url, "FACADE_TOKEN": token, "FACADE_CA_FILE": ca_file}
+    return "".join(f"{name}={value}\n" for name, value in variables.items() if value)
+
+
+def read_variables(machine: Machine) -> Mapping[str, str]:
+    return {name: value.strip("\"' ") for name, value in re.findall(r"(?m)^(\w+)=(.*)", machine.read(ENVIRONMENT))}
+
+
+def show_warnings(machine: Machine) -> None:
+    """Print the latest warnings of the running collector, such as of a file that it cannot read."""
+    invocation = machine.run("systemctl", "show", "--property=InvocationID", "--value", UNIT)
+    lines = machine.run("journalctl", f"_SYSTEMD_INVOCATION_ID={invocation}", "--since=-5min", "--output=cat")
+    for line in lines.splitlines():
+        if line.startswith(("warning", "error")):
+            say(f"  {line}")
+
+
+def _sources_text(sources: Sequence[SourceTable], since: str) -> str:
+    lines = [f"# See docs/use/collect.md. After a change: systemctl restart {UNIT}", 'heartbeat = "1m"']
+    if since:
+        lines.append(f'since = "{since}"  # applies only when a source is read for the first time')
+    for source in sources:
+        lines += ["", "[[source]]"]
+        lines += [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in source.items()]
+    return "\n".join(lines) + "\n"
+
+
+def _note_missing(plan: Plan, sources: Sequence[SourceTable], place: str, text: str) -> None:
+    """Name the sources that an existing configuration does not mention. They may have been removed on purpose."""
+    missing = []
+    for source in sources:
+        [word] = source.get("patterns") or ["journal" if "journal" in source else "docker"]
+        if word not in text:
+            missing.append(name_of(source))
+    if missing:
+        plan.note(f"to collect these too, add them to {place}, and restart the collector: {', '.join(missing)}")
+
+
+def _refuse_other_collector(plan: Plan) -> None:
+    for process in plan.machine.glob("/proc/[0-9]*"):
+        if re.search(r"(threefold|scripts\.cli)\0(.*\0)?collect\0", plan.machine.read(f"{process}/cmdline")):
+            plan.refuse(
+                f"a collector already runs as process {Path(process).name}, and two would store each line twice: "
+                f"stop it. If it has a --state and sends to the same log, move that folder to {STATE}"
+            )
+
+
+def _plan_adoption(plan: Plan) -> bool:
+    """Continue from the positions of a collector that was run by hand. False if there are none."""
+    machine = plan.machine
+    homes = ("/root", os.path.expanduser(f"~{os.environ.get('SUDO_USER', 'root')}"))  # noqa: PTH111 (never raises)
+    files = [file for home in homes for file in machine.glob(f"{home}/.local/state/threefold-collect/state.sqlite")]
+    if not files:
+        return False
+    folder = str(Path(max(files, key=lambda file: machine.path(file).stat().st_mtime)).parent)
+
+    def copy() -> None:
+        partial_copy = machine.path(f"{STATE}.partial")
+        shutil.copytree(machine.path(folder), partial_copy, symlinks=True, dirs_exist_ok=True)
+        partial_copy.rename(machine.path(STATE))
+
+    plan.add(f"copy {folder} to {STATE}: the service continues where that collector has stopped", copy)
+    return True
+
+
+def _connect(machine: Machine, url: str, ca_file: str | None) -> None:
+    """Save the connection only if it works, so that the next run asks again after a wrong token."""
+    token = os.environ.get("FACADE_TOKEN") or ask_secret("A token with the scope write (empty if none is needed)")
+    _send_test_line(url, token, ca_file)
+    if ca_file:
+        machine.write(CERTIFICATES, Path(ca_file).read_text())
+    machine.write(ENVIRONMENT, environment_text(url, token, CERTIFICATES if ca_file else ""), 0o600)
+
+
+def _send_test_line(url: str, token: str, ca_file: str | None) -> None:
+    try:
+        with Client(url, token, ca_file=ca_file, retry_s=RETRY_S, proxy_loopback=False) as client:
+            client.send("a test line of threefold setup", service=SERVICE, host=socket.gethostname())
+    except Error as error:
+        raise SetupError(
+            f"{error}\nThe server must accept other machines (docs/operate/https.md). "
+            "To make a token, run `threefold tokens add NAME --scope write --cluster` there."
+        ) from error
+
+
+def _start_and_watch(machine: Machine) -> None:
+    machine.start(UNIT)
+    for _ in range(WATCH_S):
+        machine.sleep(1)
+        machine.check_running(UNIT)
+    show_warnings(machine)

@@ -1,0 +1,116 @@
+"""Finds the logs of a machine, and leaves out the files that repeat the journal."""
+
+import glob
+import json
+import re
+from fnmatch import fnmatchcase
+from pathlib import PurePath
+from typing import Any
+
+from ..collector.options import DOCKER_FOLDER
+from .machine import Machine
+from .plan import Plan
+
+SourceTable = dict[str, Any]  # a [[source]] of `threefold collect --sources`
+
+LOGS = "/var/log"
+FOLDERS = (LOGS, f"{LOGS}/*", f"{LOGS}/*/*", "/var/lib/pgsql/data/log", "/var/lib/pgsql/*/data/log")
+NAMES = ("*.log", "*_log", "mainlog")  # The last two are those of Apache on Red Hat, and of Exim.
+SYSLOG_CONFIGS = ("/etc/rsyslog.conf", "/etc/rsyslog.d/*.conf", "/etc/syslog-ng/**/*.conf")
+# These repeat the journal even if no configuration names them, as after the removal of rsyslog.
+JOURNAL_COPIES = ("auth", "boot", "cloud-init-output", "cron", "daemon", "kern", "mail", "ufw", "user")
+# The output of installers, binary files, and the logs of pods, which need `kubernetes = true`.
+IGNORED = (
+    "apt/*",
+    "anaconda/*",
+    "installer/*",
+    "alternatives.log",
+    "bootstrap.log",
+    "fontconfig.log",
+    "journal/*",
+    "containers/*",
+)
+
+
+def find_sources(plan: Plan) -> list[SourceTable]:
+    """The journal, Docker and the log files. The plan gets a note about what is left out."""
+    if not plan.machine.has(f"{LOGS}/journal"):
+        plan.note(f"the journal is only in memory, so a reboot loses its last lines; to keep them, make {LOGS}/journal")
+    return [{"journal": True}, *_docker(plan), *_files(plan)]
+
+
+def name_of(source: SourceTable) -> str:
+    if "patterns" in source:
+        return ", ".join(source["patterns"])
+    return "the journal" if "journal" in source else "Docker"
+
+
+def _docker(plan: Plan) -> list[SourceTable]:
+    try:
+        settings = dict(json.loads(plan.machine.read("/etc/docker/daemon.json")))
+    except (ValueError, TypeError):
+        settings = {}
+    folder = settings.get("data-root") or DOCKER_FOLDER
+    if not plan.machine.has(folder):
+        return []
+    driver = settings.get("log-driver", "json-file")
+    if driver in ("journald", "syslog"):
+        plan.note(f"Docker's logging driver is {driver}, so its lines come through the journal")
+    elif driver != "json-file":
+        plan.note(f"the collector cannot read Docker's logging driver {driver}; choose json-file or journald")
+    # A container can have json-file despite the default. It has only one driver, so no line is taken twice.
+    if driver != "json-file" and not plan.machine.glob(f"{folder}/containers/*/*-json.log"):
+        return []
+    return [{"docker": True} if folder == DOCKER_FOLDER else {"docker_dir": folder}]
+
+
+def _files(plan: Plan) -> list[SourceTable]:
+    machine = plan.machine
+    copies = _journal_copies(machine)
+    patterns = set[str]()
+    left_out: dict[str, list[str]] = {}  # files by reason
+    for name in NAMES:
+        for file in (file for folder in FOLDERS for file in machine.glob(f"{folder}/{name}")):
+            if any(fnmatchcase(file, f"{LOGS}/{ignored}") for ignored in IGNORED):
+                continue
+            is_copy = any(PurePath(file).match(copy) for copy in copies)
+            folder = str(PurePath(file).parent)
+            if reason := "the journal has the same lines" if is_copy else _why_unreadable(machine, file):
+                left_out.setdefault(reason, []).append(file)
+            elif folder == LOGS:  # A pattern here would match the files of a syslog daemon that is installed later.
+                patterns.add(glob.escape(file))
+            else:
+                patterns.add(f"{glob.escape(folder)}/{name}")
+    for reason, files in left_out.items():
+        plan.note(f"left out, because {reason}: {', '.join(files)}")
+
+    sources: list[SourceTable] = []
+    for pattern in sorted(patterns):
+        excluded = [glob.escape(file) for files in left_out.values() for file in files if PurePath(file).match(pattern)]
+        sources.append({"patterns": [pattern], "exclude": excluded} if excluded else {"patterns": [pattern]})
+    return sources
+
+
+def _journal_copies(machine: Machine) -> list[str]:
+    """Patterns of the files whose lines are in the journal, too. A syslog daemon gets its lines from there."""
+    copies = [f"{LOGS}/{name}.log" for name in JOURNAL_COPIES]
+    for file in (file for pattern in SYSLOG_CONFIGS for file in machine.glob(pattern)):
+        # Remove the comments, and the statements that name a file which the daemon reads.
+        text = re.sub(r"#.*|\$InputFileName.*|\binput\s*\([^)]*\)|\bsource\s+\w+\s*\{[^}]*\}", "", machine.read(file))
+        for path in re.findall(rf"""{LOGS}/[^\s"';)]+""", text):
+            copies.append(re.sub(r"%[^%]*%|\$\{?\w+\}?", "*", path))  # noqa: PERF401 (a variable, such as %HOSTNAME%)
+    audit = f"{LOGS}/audit/audit.log"
+    if machine.has(audit) and machine.run("journalctl", "--quiet", "--boot", "--lines=1", "_TRANSPORT=audit"):
+        copies.append(audit)
+    return copies
+
+
+def _why_unreadable(machine: Machine, file: str) -> str:
+    """The collector may read whatever root may."""
+    try:
+        if not machine.path(file).is_file():
+            return "only regular files can be collected"
+        machine.path(file).open("rb").close()
+    except OSError as error:
+        return f"reading fails ({error.strerror})"
+    return ""

@@ -1,0 +1,451 @@
+"""`threefold setup`: makes this machine a host under systemd. See `scripts.client.setup` for how it works."""
+
+import re
+import secrets
+import shlex
+import shutil
+import socket
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from common import config, hostport, process
+from common.cluster.roster import FIRST_PORT, OFFSETS
+from common.protocol.alert_rules import PAGERS
+from scripts.client import Client
+from scripts.client.collector import heartbeat
+from scripts.client.errors import Error, RefusedError, UnavailableError
+from scripts.client.setup import NO_CONNECTION_OPTIONS, OPTIONS, collecting
+from scripts.client.setup.installation import PROGRAM, TEMPORARY, plan_program, why_unusable
+from scripts.client.setup.machine import SETTINGS, UNITS, Machine, SetupError
+from scripts.client.setup.plan import HIDDEN, Plan, ask_secret, say, template
+from scripts.launcher.ports import is_free
+from scripts.shared.trust import pinned_context
+
+UNIT = "threefold.service"
+BACKUP_UNIT = "threefold-backup.service"
+BACKUP_TIMER = "threefold-backup.timer"
+BACKUP_CRON_JOB = "/etc/cron.daily/threefold-backup"  # The manual of release 0.6.0 had people write it.
+ACCOUNT = "/usr/lib/sysusers.d/threefold.conf"
+DATA = "/var/lib/threefold"
+CONFIG = f"{SETTINGS}/config.toml"
+SECRETS = f"{SETTINGS}/secrets"
+NOTIFY_URL = f"{SECRETS}/ops-url"
+ADMIN_TOKEN = f"{SETTINGS}/admin-token"
+ADDED_RULES = f"{SETTINGS}/added-rules"  # their names, so that a rule which somebody has removed does not return
+
+RETENTION_GB = 20
+WAIT_S = 180  # for the host and the first line; a first start with the map downloads a jar
+URL_KINDS = ("slack", "discord", "teams", "ntfy", "alertmanager", "webhook")  # the destinations that need only a URL
+REQUESTS = "status>=100 status<600"
+RULES = {  # the arguments of `threefold alerts add`
+    "new-errors": "'level>=error' --new 30d --per-kind --by @service",
+    "failed-requests": (
+        f"'{REQUESTS} | stats count() as requests, count() if (status>=500) as failed by @service"
+        " | math failed / requests as rate | where rate>0.05 failed>=5' --window 5m --every 1m"
+    ),
+    "collectors": "'@service=threefold-heartbeat behind_s<300' --absent 3m --by @host",
+    "log-backup": "@service=threefold-backup --absent 26h",
+    "digest": "--changes 08:00",
+}
+
+
+@click.command(
+    params=[
+        click.Option([name], metavar=value or None, is_flag=not value, help=text) for name, value, text, _ in OPTIONS
+    ]
+)
+@click.argument("patterns", nargs=-1)
+@click.option("--notify", type=click.Choice(URL_KINDS), help="Send alerts to such a destination. Asks for its URL.")
+@click.option("--backup", type=click.Path(file_okay=False, resolve_path=True), help="Back up daily into this folder.")
+@click.option(
+    "--retention-days",
+    type=click.IntRange(0, 36_500),
+    metavar="N",
+    help=f"Delete older messages; 0: never. Default for a new log: {collecting.HISTORY_DAYS}.",
+)
+@click.option(
+    "--retention-gb",
+    type=click.IntRange(0),
+    metavar="N",
+    help=f"Limit on the log; 0: none. Default for a new log: {RETENTION_GB}, or half of the free space if less.",
+)
+@click.option(
+    "--port", type=click.IntRange(1024, hostport.HIGHEST_PORT - max(OFFSETS)), help=f"HTTP port. Default: {FIRST_PORT}."
+)
+@click.option("--ca-file", metavar="PATH", help="With --collector: certificates (PEM) to check the server against.")
+def main(
+    *,
+    patterns: Sequence[str],
+    collector: str | None,
+    ca_file: str | None,
+    no_start: bool,
+    dry_run: bool,
+    yes: bool,
+    **host_options: Any,
+) -> None:
+    """Run a host and a collector on this machine, as services of systemd. Needs root.
+
+    It finds the journal, Docker and the files in /var/log; PATTERNS name further files. It shows its plan, and asks.
+    A second run adds what is missing, and keeps what you have edited.
+
+    \b
+    sudo threefold setup --notify slack --backup /backups '/srv/shop/log/*.log'
+    sudo threefold setup --collector https://logs.example:5000
+    """  # noqa: D301 (click keeps the lines after a backspace character)
+    root = click.get_current_context().find_root()
+    if ParameterSource.COMMANDLINE in map(root.get_parameter_source, ("urls", "token")):
+        raise click.UsageError(NO_CONNECTION_OPTIONS)
+    ca_file = ca_file or root.params.get("ca_file")
+    if collector is None and ca_file:
+        raise click.UsageError("--ca-file needs --collector URL")
+    for name, value in host_options.items():
+        if collector is not None and value is not None:
+            raise click.UsageError(f"--{name.replace('_', '-')} applies to a host, not to --collector")
+
+    try:
+        if collector is not None:
+            collecting.set_up_alone(
+                Machine(), collector, ca_file, patterns, no_start=no_start, dry_run=dry_run, yes=yes
+            )
+            return
+        plan = Plan(Machine(), is_dry_run=dry_run)
+        host = HostSetup(plan, host_options.pop("port"))
+        host.plan_files(patterns, **host_options)
+        if not no_start:
+            host.plan_start()
+        plan.carry_out(is_confirmed=yes)
+    except Error as error:
+        raise click.ClickException(str(error)) from error
+    if not dry_run:
+        say(f"\n{collecting.NOT_STARTED if no_start else host.summary()}")
+
+
+class HostSetup:
+    """Adds the steps for a host to a plan. An existing unit, configuration or log wins over the defaults."""
+
+    def __init__(self, plan: Plan, port: int | None) -> None:
+        self._plan = plan
+        self._machine = machine = plan.machine
+        self._program = plan_program(plan)
+
+        command = machine.command_of(UNIT)
+        self._has_unit = command is not None
+        flags = dict(re.findall(r"""--(data|secrets|config|host|port)[ =]+["']?([^\s"']+)""", command or ""))
+        is_usual = flags.get("secrets") == SECRETS and flags.get("config", CONFIG) == CONFIG and "data" in flags
+        if self._has_unit and not is_usual:
+            plan.refuse(
+                f"{UNIT} exists, but does not run with --data, --secrets {SECRETS} and {CONFIG}. "
+                "To add only a collector to it, use --collector URL"
+            )
+        self._data = flags.get("data", DATA)
+        self._served = f"{self._data}/serve.toml"  # the settings of the host's last start
+        self._has_log = any(not file.endswith("/lost+found") for file in machine.glob(f"{self._data}/*"))
+        self._has_config = machine.has(CONFIG)
+        self._has_backup_timer = machine.has(f"{UNITS}/{BACKUP_TIMER}")
+        self._destinations: dict[str, str] = {}  # kinds by name
+        if machine.read(CONFIG):
+            self._destinations = {name: table.kind for name, table in self._load(CONFIG).notify.items()}
+
+        self._host = "127.0.0.1"
+        self._port = port or FIRST_PORT
+        if machine.read(self._served):  # A data folder is tied to its address.
+            self._host, self._port = hostport.split(self._load(self._served).serve.host)
+        elif self._has_unit:
+            self._port = int(flags["port"]) if flags.get("port", "").isdecimal() else FIRST_PORT
+        if port and port != self._port:
+            plan.refuse(f"this host already has the port {self._port}; for another, set [facade] address in {CONFIG}")
+
+    def plan_files(
+        self,
+        patterns: Sequence[str],
+        *,
+        notify: str | None,
+        backup: str | None,
+        retention_days: int | None,
+        retention_gb: int | None,
+    ) -> None:
+        plan, machine = self._plan, self._machine
+        plan.add_file(ACCOUNT, template("threefold.sysusers"), "the account threefold")
+        plan.add("make the account, unless it exists", partial(machine.run, "systemd-sysusers", ACCOUNT))
+        self._plan_config(retention_days, retention_gb)
+        if not machine.has(ADMIN_TOKEN) or not machine.has(SECRETS):
+            plan.add(f"make an admin token, and write {ADMIN_TOKEN}", self._make_admin_token, HIDDEN)
+        if notify:
+            self._plan_destination(notify)
+        self._plan_unit()
+        days = collecting.HISTORY_DAYS if retention_days is None else retention_days
+        since = f"{days}d" if days else ""
+        if self._has_log:
+            since = "now"
+        collecting.plan_files(plan, self._program, patterns, since=since, is_log_new=not self._has_log)
+        self._plan_backup(backup)
+
+    def plan_start(self) -> None:
+        plan = self._plan
+        plan.add(f"start {UNIT}", self._start_host)
+        if not self._machine.has(collecting.ENVIRONMENT):
+            text = collecting.environment_text(f"http://{self._host}:{self._port}", HIDDEN, "")
+            plan.add(f"make a write-only token, and write {collecting.ENVIRONMENT}", self._connect_collector, text)
+        plan.add(f"start {collecting.UNIT}, and wait for a line from it", self._start_collector)
+        self._plan_rules()
+        if self._has_backup_timer:  # after the rules, so that the backup has them
+            plan.add(f"start {BACKUP_TIMER}, and take a backup now", self._back_up)
+        if self._destinations:
+            plan.add("send a test notification", self._test_notification)
+
+    def summary(self) -> str:
+        facade = self._load(self._served).facade
+        host, port = hostport.split(facade.address)
+        lines = [
+            "Threefold runs, and collects this machine's logs.",
+            f"  address:  {facade.local_url}",
+            f"  token:    {self._token()}",
+            f"For commands:  export FACADE_URL={facade.local_url} FACADE_TOKEN=$(sudo cat {ADMIN_TOKEN})",
+        ]
+        if host == "127.0.0.1":
+            lines.append(f"To open the page from another machine:  ssh -L {port}:{host}:{port} {socket.gethostname()}")
+        return "\n".join(lines)
+
+    # The parts of the plan. They change nothing.
+
+    def _plan_config(self, days: int | None, gigabytes: int | None) -> None:
+        plan = self._plan
+        if self._has_config:
+            plan.note(f"{CONFIG} is kept as it is")
+            storage = self._load(CONFIG).storage
+            if days not in (None, storage.retention_days) or gigabytes not in (None, storage.retention_gb):
+                plan.refuse(f"{CONFIG} has another retention: change it there, and run `systemctl restart {UNIT}`")
+            if not storage.retention_days and not storage.retention_gb:
+                plan.note(f"{CONFIG} sets no retention, so the log grows until the disk is full")
+            return
+        if self._has_log or self._has_unit:
+            plan.note(f"{self._data} belongs to an existing host, so it gets only the retention that you ask for")
+        else:
+            disk = self._machine.path(DATA if self._machine.has(DATA) else "/var")
+            half_of_free_gb = max(1, shutil.disk_usage(disk).free // 2 // 10**9)
+            days = collecting.HISTORY_DAYS if days is None else days
+            gigabytes = min(RETENTION_GB, half_of_free_gb) if gigabytes is None else gigabytes
+        text = (
+            f"# See docs/operate/configuration.md. After a change: systemctl restart {UNIT}\n"
+            "[storage]\n"
+            "# The oldest messages are deleted beyond either limit. 0 means no limit.\n"
+            f"retention_days = {days or 0}\n"
+            f"retention_gb = {gigabytes or 0}\n"
+            "detect_formats = true\n"
+        )
+        limits = " or ".join(f"{limit} {unit}" for limit, unit in ((days, "days"), (gigabytes, "GB")) if limit)
+        plan.add_file(
+            CONFIG, text, f"detect formats, and delete {f'messages beyond {limits}' if limits else 'nothing'}"
+        )
+        if self._has_unit:
+            plan.add(f"restart {UNIT} if it runs", partial(self._machine.run, "systemctl", "try-restart", UNIT))
+
+    def _plan_destination(self, kind: str) -> None:
+        if "ops" not in self._destinations:
+            self._destinations["ops"] = kind
+            table = f'\n[notify.ops]\nkind = "{kind}"\nurl_file = "{NOTIFY_URL}"\n'
+            description = f"ask for the {kind} URL, write {NOTIFY_URL}, and add [notify.ops] to {CONFIG}"
+            self._plan.add(description, partial(self._add_destination, kind, table), table)
+        elif self._destinations["ops"] == kind:
+            self._plan.note(f"[notify.ops] in {CONFIG} is kept as it is, with its URL")
+        else:
+            self._plan.refuse(f"[notify.ops] in {CONFIG} is of another kind: change it there, and leave out --notify")
+
+    def _plan_unit(self) -> None:
+        if self._has_unit:
+            self._plan.note(f"{UNIT} is kept as it is")
+            return
+        taken = [self._port + offset for offset in OFFSETS if not is_free(f"{self._host}:{self._port + offset}")]
+        if taken:
+            self._plan.refuse(
+                f"port {taken[0]} is in use, and `ss -ltnp` shows by what. Stop that program, such as a trial of "
+                f"`threefold serve`, or choose other ports, as with --port {self._port + 1000}"
+            )
+        if not self._has_log and self._machine.has(collecting.STATE):
+            self._plan.note(f"the collector keeps its positions in {collecting.STATE}, so old lines are not read again")
+        command = f"{self._program} serve"
+        if self._host != "127.0.0.1":
+            command += f" --host {self._host}"
+        if self._port != FIRST_PORT:
+            command += f" --port {self._port}"
+        text = template(UNIT, {f"{PROGRAM} serve": command})
+        self._plan.add_file(f"{UNITS}/{UNIT}", text, f"the host, on port {self._port}, with its log in {DATA}")
+
+    def _plan_backup(self, folder: str | None) -> None:
+        plan, machine = self._plan, self._machine
+        if machine.has(BACKUP_CRON_JOB):
+            plan.note(f"{BACKUP_CRON_JOB} is kept, and no second backup is set up")
+            return
+        if not folder:
+            if not self._has_backup_timer:
+                plan.note("there is no backup; to add one, run setup with --backup FOLDER")
+            return
+        target = str(Path(folder, "threefold"))
+        unit = f"{UNITS}/{BACKUP_UNIT}"
+        if reason := why_unusable(machine, folder, TEMPORARY):
+            plan.refuse(f"the account threefold cannot back up into {folder}: {reason}")
+        if f"{target}/".startswith((f"{self._data}/", "/etc/", "/usr/", "/boot/")):
+            plan.refuse(f"--backup needs a folder outside {self._data}, /etc, /usr and /boot, such as /backups")
+        if machine.has(unit) and target not in machine.read(unit).split():
+            plan.refuse(f"{unit} backs up into another folder: edit or delete it")
+        if not machine.has(target):
+            command = ("install", "--directory", "--owner=threefold", "--mode=700", target)
+            plan.add(f"make {target}", partial(machine.run, *command))
+        paths = {PROGRAM: self._program, DATA: self._data, "/backups/threefold": target}
+        plan.add_file(unit, template(BACKUP_UNIT, paths), "a verified backup of the log, and a copy of the settings")
+        plan.add_file(f"{UNITS}/{BACKUP_TIMER}", template(BACKUP_TIMER), "run it daily")
+        self._has_backup_timer = True
+
+    def _plan_rules(self) -> None:
+        if not self._destinations:
+            self._plan.note("there are no alerts; to add them, run setup with --notify KIND")
+            return
+        skipped = self._machine.read(ADDED_RULES).split()
+        if not self._has_backup_timer and not self._machine.has(BACKUP_CRON_JOB):
+            skipped.append("log-backup")
+        destinations = ["ops"] if "ops" in self._destinations else list(self._destinations)
+        for rule, arguments in RULES.items():
+            names = [name for name in destinations if rule != "digest" or self._destinations[name] not in PAGERS]
+            if names and rule not in skipped:
+                command = ["alerts", "add", rule, *shlex.split(arguments), *(f"--notify={name}" for name in names)]
+                description = f"add the rule {rule}, unless it exists: it notifies {', '.join(names)}"
+                self._plan.add(description, partial(self._add_rule, rule, command), f"threefold {shlex.join(command)}")
+
+    # The actions.
+
+    def _make_admin_token(self) -> None:
+        if self._machine.has(f"{SECRETS}/tokens.toml"):
+            token = self._add_token("admin", "admin")
+        else:
+            token = self._machine.run(self._program, "keys", "init", SECRETS)
+            self._hand_over_secrets()
+        self._machine.write(ADMIN_TOKEN, f"{token}\n", 0o600)
+
+    def _add_destination(self, kind: str, table: str) -> None:
+        url = ask_secret(f"The {kind} URL (not shown)")
+        if not re.fullmatch(r"https?://\S+", url):
+            raise SetupError("--notify needs a URL such as https://chat.example/hook, typed in or as a line on stdin")
+        self._machine.write(NOTIFY_URL, f"{url}\n", 0o600)
+        self._hand_over_secrets()
+        self._machine.append(CONFIG, table)
+
+    def _start_host(self) -> None:
+        def is_ready() -> bool:
+            if not self._machine.has(self._served):
+                return False
+            with self._client() as client:
+                return bool(client.position())
+
+        self._hand_over_secrets()
+        self._machine.start(UNIT)
+        try:
+            self._wait(UNIT, is_ready, "the host does not answer")
+        except RefusedError as error:
+            raise SetupError(f"{error}\nIf the token in {ADMIN_TOKEN} was revoked, delete that file.") from error
+
+    def _connect_collector(self) -> None:
+        facade = self._load(self._served).facade
+        token = self._add_token("collector", "write")
+        text = collecting.environment_text(facade.local_url, token, facade.tls_cert)
+        self._machine.write(collecting.ENVIRONMENT, text, 0o600)
+
+    def _start_collector(self) -> None:
+        machine = self._machine
+        # Any line counts, because the test line comes after all the history of the journal.
+        query = f'collector.host="{socket.gethostname()}" -@service=threefold-collect'
+        if "\njournal = true" in machine.read(collecting.SOURCES):  # Otherwise all sources may be quiet.
+            query += f" -@service={heartbeat.NAME}"
+        with self._client() as client:
+            position = client.position()
+
+            def has_arrived() -> bool:
+                nonlocal position
+                machine.run("systemd-cat", f"--identifier={collecting.SERVICE}", "echo", "a test line")
+                page = client.page_since(position, {"q": [query]})
+                position = page["next"]
+                return bool(page["messages"])
+
+            machine.start(collecting.UNIT)
+            self._wait(collecting.UNIT, has_arrived, f"no line has arrived; check {collecting.ENVIRONMENT}")
+        say("  a line has arrived")
+        collecting.show_warnings(machine)
+
+    def _add_rule(self, name: str, command: Sequence[str]) -> None:
+        if name == "failed-requests" and not self._has_requests():  # The status would always warn of that rule.
+            say("  left out, because no HTTP requests are logged; when some are, run setup again")
+            return
+        if name not in self._rule_names():
+            self._threefold(*command)
+        self._machine.append(ADDED_RULES, f"{name}\n")
+
+    def _back_up(self) -> None:
+        self._machine.start(BACKUP_TIMER)
+        try:
+            self._machine.run("systemctl", "start", BACKUP_UNIT)
+        except SetupError as error:
+            raise SetupError(f"the backup has failed. {self._machine.journal_of(BACKUP_UNIT)}") from error
+
+    def _test_notification(self) -> None:
+        existing = self._rule_names()
+        rule = next((name for name in RULES if name in existing), None)
+        if rule is None:
+            say(f"  not sent, because the rules were removed; to add them again, delete {ADDED_RULES}")
+            return
+        try:
+            say(f"  {self._threefold('alerts', 'test', rule)}")
+        except SetupError as error:
+            place = NOTIFY_URL if self._machine.has(NOTIFY_URL) else CONFIG
+            raise SetupError(f"{error}\nAll else is set up. Check the destination in {place}.") from error
+
+    def _add_token(self, purpose: str, scope: str) -> str:
+        name = f"{purpose}-{secrets.token_hex(3)}"  # The plain name may be taken, or revoked.
+        token = self._machine.run(self._program, "tokens", "add", name, "--scope", scope, "--secrets", SECRETS)
+        self._machine.sleep(2)  # A running host reads the file once a second.
+        return token
+
+    def _hand_over_secrets(self) -> None:
+        self._machine.run("chown", "--recursive", "threefold:", SECRETS)
+
+    def _wait(self, unit: str, is_done: Callable[[], bool], failure: str) -> None:
+        for _ in range(WAIT_S):
+            self._machine.sleep(1)
+            self._machine.check_running(unit)
+            with suppress(UnavailableError):
+                if is_done():
+                    return
+        raise SetupError(f"after {WAIT_S} s, {failure}. {self._machine.journal_of(unit)}")
+
+    def _has_requests(self) -> bool:
+        if self._machine.glob("/var/log/*/*access*log"):  # It may still be empty.
+            return True
+        with self._client() as client:
+            return bool(list(client.read(REQUESTS, since="1d", limit=1)))
+
+    def _rule_names(self) -> list[str]:
+        with self._client() as client:
+            return [rule["name"] for rule in client.alerts()]
+
+    def _threefold(self, *arguments: str) -> str:
+        variables = {"FACADE_TOKEN": self._token(), config.CONFIG_FILE: CONFIG}
+        return self._machine.run(self._program, *arguments, "--data", self._data, variables=variables)
+
+    def _client(self) -> Client:
+        settings = self._load(self._served)
+        trusted = pinned_context(settings, self._machine.path(self._data))
+        return Client(settings.facade.local_url, self._token(), ca_file=trusted, retry_s=1, proxy_loopback=False)
+
+    def _token(self) -> str:
+        return self._machine.read(ADMIN_TOKEN).strip()
+
+    def _load(self, name: str) -> config.Config:
+        return config.load(self._machine.path(name), {})
+
+
+if __name__ == "__main__":
+    process.entry("setup", main)(**process.HELP)

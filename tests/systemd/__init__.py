@@ -1,0 +1,1 @@
+"""`make systemd`: tests of `threefold setup` under a real systemd."""

@@ -1,0 +1,175 @@
+"""`python -m tests.systemd.debian build|boot|run|reboot|stop`: a Debian with nginx and PostgreSQL, in systemd-nspawn.
+
+Each container is an overlay on one Debian from debootstrap, and has a network with only loopback. /wheels has the
+project's wheels and their dependencies, where pip finds them.
+"""
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import click
+import psutil
+
+from scripts.launcher.processes import ROOT
+
+FOLDER = ROOT / "build" / "systemd"
+BASE = FOLDER / "debian"
+WHEELS = FOLDER / "wheels"
+PACKAGES = "systemd,systemd-sysv,dbus,sudo,curl,procps,ca-certificates,python3-venv,rsyslog,logrotate,nginx,postgresql"
+ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin", "HOME": "/root", "LANG": "C.UTF-8"}
+WAIT_S = 180
+
+
+class Debian:
+    """A container. Its files last from the first `boot` until `remove`."""
+
+    def __init__(self, name):
+        self.name = name
+        self.folder = FOLDER / "machines" / name
+        self.root = self.folder / "root"
+
+    def boot(self, beside=None):
+        """Start systemd, and wait for all services. With `beside`, share the network of that container."""
+        if not self.root.is_mount():
+            self._create()
+        network = f"--network-namespace-path=/proc/{beside.init().pid}/ns/net" if beside else "--private-network"
+        options = ["--boot", "--register=no", "--keep-unit", "--link-journal=no", "--resolv-conf=off", network]
+        command = ["systemd-nspawn", f"--directory={self.root}", f"--machine={self.name}", *options]
+        command += [f"--bind-ro={WHEELS}:/wheels", "--console=read-only"]
+        # Without a control group for each container, their systemds would manage each other's services.
+        script = 'for group in $GROUPS_TO_JOIN; do mkdir -p $group && echo $$ > $group/cgroup.procs; done; exec "$@"'
+        environ = ENVIRONMENT | {"GROUPS_TO_JOIN": " ".join(self._control_groups())}
+        with (self.folder / "console").open("w") as console:
+            streams = {"stdin": subprocess.DEVNULL, "stdout": console, "stderr": console}
+            subprocess.run(["setsid", "--fork", "sh", "-c", script, "sh", *command], env=environ, check=True, **streams)
+        wait_for(self.init, f"systemd; see {self.folder}/console", 20)
+        wait_for(lambda: self.run("systemctl is-system-running", code=None) in ("running", "degraded"), "the boot")
+
+    def run(self, script, code=0):
+        """The output of a shell script that runs as root. It must exit with `code`, unless that is None."""
+        streams = {"input": "", "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        ended = subprocess.run(self.shell(script), env=ENVIRONMENT, text=True, check=False, **streams)
+        assert code in (None, ended.returncode), ended.stdout
+        return ended.stdout.strip()
+
+    def shell(self, script):
+        init = self.init()
+        assert init, f"the container {self.name} does not run"
+        return ["nsenter", f"--target={init.pid}", "--all", "--root", "--wd", "bash", "-ec", script]
+
+    def init(self):
+        """The process of the container's systemd; None if it does not run."""
+        nspawn = self._nspawn()
+        with suppress(psutil.NoSuchProcess):
+            return nspawn and next((child for child in nspawn.children() if child.name() == "systemd"), None)
+
+    def shut_down(self):
+        if nspawn := self._nspawn():
+            nspawn.send_signal(signal.SIGTERM)  # It asks systemd for an orderly shutdown.
+            wait_for(lambda: not self._nspawn(), "the shutdown")
+
+    def remove(self):
+        self.shut_down()
+        if self.root.is_mount():
+            subprocess.run(["umount", self.root], check=True)
+        shutil.rmtree(self.folder, ignore_errors=True)
+        for group in self._control_groups():
+            for folder, _, _ in os.walk(group, topdown=False):
+                with suppress(OSError):
+                    Path(folder).rmdir()
+
+    def _create(self):
+        for name in ("root", "upper", "work"):
+            (self.folder / name).mkdir(parents=True, exist_ok=True)
+        layers = f"lowerdir={BASE},upperdir={self.folder}/upper,workdir={self.folder}/work"
+        subprocess.run(["mount", "--types=overlay", f"--options={layers}", "overlay", self.root], check=True)
+        (self.root / "etc/hostname").write_text(f"{self.name}\n")
+        (self.root / "etc/hosts").write_text(f"127.0.0.1 localhost {self.name}\n")
+        (self.root / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
+
+    def _nspawn(self):
+        processes = psutil.process_iter(["cmdline"])
+        return next((p for p in processes if f"--directory={self.root}" in (p.info["cmdline"] or ())), None)
+
+    def _control_groups(self):
+        """A group below that of this process, in each hierarchy that systemd uses."""
+        is_hybrid = Path("/sys/fs/cgroup/systemd").exists()
+        mounts = {"name=systemd": "/systemd", "": "/unified"} if is_hybrid else {"": ""}
+        rows = (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines())
+        return [f"/sys/fs/cgroup{mounts[kind]}{path}/threefold-{self.name}" for _, kind, path in rows if kind in mounts]
+
+
+def wait_for(condition, subject, timeout_s=WAIT_S):
+    deadline = time.monotonic() + timeout_s
+    while not condition():
+        assert time.monotonic() < deadline, f"waited {timeout_s} s for {subject}"
+        time.sleep(1)
+
+
+@click.group()
+def main():
+    """Boot containers with a real systemd. Needs root."""
+
+
+@main.command()
+def build():
+    """Make the Debian unless it exists, and the wheels of this checkout."""
+    if not BASE.exists():
+        shutil.rmtree(partial := FOLDER / "partial", ignore_errors=True)
+        partial.mkdir(parents=True)
+        subprocess.run(["debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", partial], check=True)
+        partial.rename(BASE)
+    lock = ROOT / ".ci/requirements-embedded.txt"
+    downloaded = WHEELS / lock.name
+    if not downloaded.exists() or downloaded.read_text() != lock.read_text():
+        options = ["--quiet", "--no-deps", "--python-version=3.11", f"--dest={WHEELS}", f"--requirement={lock}"]
+        subprocess.run([sys.executable, "-m", "pip", "download", *options], check=True)
+        shutil.copy(lock, downloaded)
+    for wheel in WHEELS.glob("threefold*.whl"):
+        wheel.unlink()
+    for project in (ROOT, ROOT / "scripts/client"):
+        subprocess.run(
+            [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", WHEELS], cwd=project, check=True
+        )
+
+
+@main.command()
+@click.argument("name")
+@click.option("--beside", metavar="NAME", help="Share the network of this container.")
+def boot(name, beside):
+    """Boot a fresh copy, in place of an earlier one with this NAME."""
+    Debian(name).remove()
+    Debian(name).boot(beside and Debian(beside))
+
+
+@main.command()
+@click.argument("name")
+@click.argument("script")
+def run(name, script):
+    """Run a shell script in a container, as root."""
+    sys.exit(subprocess.run(Debian(name).shell(script), env=ENVIRONMENT, check=False).returncode)
+
+
+@main.command()
+@click.argument("name")
+def reboot(name):
+    """Shut a container down, and boot it with the same files."""
+    Debian(name).shut_down()
+    Debian(name).boot()
+
+
+@main.command()
+@click.argument("name")
+def stop(name):
+    """Shut a container down, and delete its files."""
+    Debian(name).remove()
+
+
+if __name__ == "__main__":
+    main()
