@@ -48,7 +48,7 @@ def threefold(host, arguments, code=0):
 
 
 def records(host, query):
-    return [json.loads(line) for line in threefold(host, f"read '{query}' --limit 9999 -o ndjson").splitlines()]
+    return [json.loads(line) for line in threefold(host, f"read '{query}' --all -o ndjson").splitlines()]
 
 
 def notifications(host, rule):

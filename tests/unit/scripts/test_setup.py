@@ -1,0 +1,266 @@
+"""`threefold setup` in a folder, with imitations of systemd and the server. `make systemd` tests the real ones."""
+
+import io
+import tomllib
+from unittest.mock import MagicMock
+
+import pytest
+from click.testing import CliRunner
+
+from scripts import setup
+from scripts.client import Client
+from scripts.client.__main__ import main as light_main
+from scripts.client.errors import Error
+from scripts.client.setup import collecting, installation
+from scripts.client.setup.installation import PROGRAM, Installation
+from scripts.client.setup.machine import UNITS, Machine, SetupError
+from scripts.client.setup.plan import template
+
+HOOK = "https://chat.example/SECRET-hook"
+EVERYTHING = "--yes --notify slack --backup /mnt/disk"
+IN_OPT = Installation(PROGRAM, "/usr/bin/python3", "/opt/threefold/lib", is_copyable=True)
+IN_HOME = IN_OPT._replace(program="/home/ann/venv/bin/threefold", packages="/home/ann/venv/lib")
+LOG = {f"{setup.DATA}/serve.toml": '[serve]\nhost = "127.0.0.1:7000"\n'}
+TRIAL = {"/root/.local/state/threefold-collect/state.sqlite": "positions"}
+
+
+class FakeMachine(Machine):
+    """Records the commands, and imitates what the setup needs of them."""
+
+    def __init__(self, root):
+        super().__init__(root)
+        self.commands = []
+        self.rules = []
+        self.dead_unit = None
+        self.installation = IN_OPT
+        self.client = MagicMock(Client)
+        self.client.__enter__.return_value = self.client
+        self.client.__exit__.return_value = False
+        self.client.alerts = lambda: [{"name": name} for name in self.rules]
+        self.add({"/run/systemd/system": "", PROGRAM: "", IN_HOME.program: "", "/var/log/nginx/access.log": ""})
+
+    def add(self, files):
+        for name, text in files.items():
+            self.write(name, text, 0o755)
+        for name in self.glob("/**"):
+            self.path(name).chmod(0o755)
+
+    def files(self):
+        return {name: self.read(name) for name in self.glob("/**/*")}
+
+    def is_root(self):
+        return True
+
+    def sleep(self, seconds):
+        pass
+
+    def run(self, *command, **_):
+        self.commands.append(" ".join(command))
+        match command[1:]:
+            case ("cat", unit):
+                if not self.has(f"{UNITS}/{unit}"):
+                    raise SetupError("no such unit")
+                return self.read(f"{UNITS}/{unit}")
+            case ("show", *_, unit):
+                return "auto-restart" if unit == self.dead_unit else "running"
+            case ("enable", _, setup.UNIT) if not self.has(setup.DATA + "/serve.toml"):
+                self.write(f"{setup.DATA}/serve.toml", '[serve]\nhost = "127.0.0.1:5000"\n')
+            case ("keys" | "tokens", *_):
+                self.write(f"{setup.SECRETS}/tokens.toml", "")
+                return f"SECRET-{len(self.commands)}"
+            case ("alerts", "add", name, *_):
+                self.rules.append(name)
+        return "the last lines" if command[0] == "journalctl" else ""
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    machine = FakeMachine(tmp_path)
+    monkeypatch.delenv("FACADE_TOKEN", raising=False)
+    monkeypatch.setattr("os.fsync", lambda _: None)
+    monkeypatch.setattr("scripts.client.setup.machine.Machine", lambda: machine)
+    monkeypatch.setattr(setup, "Machine", lambda: machine)
+    monkeypatch.setattr(setup, "is_free", lambda address: not address.endswith(":6002"))
+    monkeypatch.setattr(installation, "running_installation", lambda: machine.installation)
+    for module in (setup, collecting):
+        monkeypatch.setattr(module, "Client", lambda *_, **__: machine.client)
+    return machine
+
+
+def run(arguments, code=0, typed=HOOK):
+    result = CliRunner().invoke(setup.main, arguments, input=f"{typed}\n", catch_exceptions=False)
+    assert code == result.exit_code, result.output
+    return result.output
+
+
+def toml(machine, name):
+    return tomllib.loads(machine.read(name))
+
+
+def test_a_new_host_gets_everything_and_its_secrets_stay_private(machine):
+    machine.add({f"{setup.DATA}/lost+found": ""})
+
+    output = run(EVERYTHING)
+
+    assert machine.read(setup.ADMIN_TOKEN) in output
+    assert 30 == toml(machine, setup.CONFIG)["storage"]["retention_days"]
+    assert list(setup.RULES) == machine.rules
+    assert "alerts test" in machine.commands[-1]
+    assert "--verify /mnt/disk/threefold" in machine.read(f"{UNITS}/{setup.BACKUP_UNIT}")
+    assert collecting.SOURCES in machine.command_of(collecting.UNIT)
+    modes = [machine.path(name).stat().st_mode & 0o777 for name, text in machine.files().items() if "SECRET" in text]
+    assert [0o600] * 3 == modes
+    assert "SECRET" not in str(machine.commands) + run(f"{EVERYTHING} --dry-run")
+
+
+def test_a_dry_run_prints_the_files_and_changes_nothing(machine):
+    before = machine.files()
+    output = run(f"{EVERYTHING} --retention-gb 1 --dry-run")
+    assert before == machine.files()
+
+    run(f"{EVERYTHING} --retention-gb 1 --no-start")
+
+    lines = [line for text in machine.files().values() for line in text.splitlines() if "SECRET" not in line]
+    assert [] == [line for line in lines if line not in output]
+    assert "systemctl enable" not in str(machine.commands)
+
+
+def test_a_second_run_keeps_edits_and_names_new_sources(machine):
+    run(EVERYTHING)
+    for name in (setup.CONFIG, collecting.SOURCES, collecting.ENVIRONMENT, *machine.glob(f"{UNITS}/*")):
+        machine.append(name, "# edited\n")
+    machine.rules.remove("digest")
+    machine.add({"/var/log/redis/redis.log": ""})
+    before = machine.files()
+
+    assert "/var/log/redis/*.log" in run(EVERYTHING)
+    assert before == machine.files()
+    assert "digest" not in machine.rules
+
+
+def test_a_failure_names_its_cause_and_a_rerun_continues(machine, monkeypatch):
+    monkeypatch.setattr(setup, "WAIT_S", 2)
+    machine.dead_unit = setup.UNIT
+    assert "the last lines" in run(EVERYTHING, 1)
+    token = machine.read(setup.ADMIN_TOKEN)
+
+    machine.dead_unit = None
+    machine.client.page_since.return_value = page = {"messages": [], "next": ""}
+    assert "no line has arrived" in run(EVERYTHING, 1)
+
+    page["messages"] = [{}]
+    assert token in run(EVERYTHING)
+
+
+@pytest.mark.parametrize(
+    ("files", "days", "since", "positions"),
+    [(LOG, 0, "now", ""), (LOG | TRIAL, 0, None, "positions"), (TRIAL, 30, "30d", "")],
+)
+def test_an_existing_log_loses_and_repeats_no_line(machine, files, days, since, positions):
+    machine.add(files)
+
+    run("--yes")
+
+    storage = toml(machine, setup.CONFIG)["storage"]
+    assert days == storage["retention_days"]
+    assert bool(days) == bool(storage["retention_gb"])
+    assert since == toml(machine, collecting.SOURCES).get("since")
+    assert positions == machine.read(f"{collecting.STATE}/state.sqlite")
+    assert (files != TRIAL) == ("--port 7000" in machine.command_of(setup.UNIT))
+
+
+def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(machine):
+    files = {f"{UNITS}/{unit}": template(unit) for unit in (setup.UNIT, collecting.UNIT)}
+    files[setup.CONFIG] = '[notify.pager]\nkind = "alertmanager"\nurl = "http://pager.example"\n'
+    machine.add(files | LOG | {setup.BACKUP_CRON_JOB: ""})
+    machine.path("/var/log/nginx/access.log").unlink()
+    machine.rules = ["collectors"]
+
+    run("--yes --backup /backups")
+
+    assert ["collectors", "new-errors", "log-backup"] == machine.rules
+    assert files.items() <= machine.files().items()
+    assert not machine.has(collecting.SOURCES)
+    assert not machine.has(f"{UNITS}/{setup.BACKUP_TIMER}")
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        ({"/var/log/auth.log": "", "/var/log/apt/term.log": "", "/var/log/audit/audit.log": ""}, []),
+        ({"/var/log/a.log": "", "/etc/rsyslog.d/a.conf": "local0.* -/var/log/a.log"}, []),
+        ({"/var/log/by/a.log": "", "/etc/rsyslog.conf": '$template T,"/var/log/by/%programname%.log"'}, []),
+        (
+            {
+                "/var/log/a.log": "",
+                "/etc/rsyslog.conf": '# /var/log/a.log\ninput(type="imfile"\nFile="/var/log/a.log")',
+            },
+            [{"patterns": ["/var/log/a.log"]}],
+        ),
+        (
+            {"/var/log/a/own.log": "", "/var/log/a/all.log": "", "/etc/rsyslog.conf": "*.* /var/log/a/all.log"},
+            [{"patterns": ["/var/log/a/*.log"], "exclude": ["/var/log/a/all.log"]}],
+        ),
+        ({"/var/log/folder.log/a": ""}, []),
+        ({"/var/lib/docker/a": ""}, [{"docker": True}]),
+        ({"/var/lib/docker/a": "", "/etc/docker/daemon.json": '{"log-driver": "journald"}'}, []),
+        ({"/srv/d/a": "", "/etc/docker/daemon.json": '{"data-root": "/srv/d"}'}, [{"docker_dir": "/srv/d"}]),
+    ],
+)
+def test_each_line_has_one_source(machine, files, expected):
+    machine.add(files)
+
+    run("--yes --no-start")
+
+    sources = toml(machine, collecting.SOURCES)["source"]
+    assert [{"journal": True}, *expected, {"patterns": ["/var/log/nginx/*.log"]}] == sources
+
+
+@pytest.mark.parametrize(
+    ("arguments", "prepare", "advice"),
+    [
+        ("", None, "--yes"),
+        ("--yes --port 6000", None, "port 6002"),
+        ("--yes --backup /var/lib/threefold/b", None, "outside"),
+        ("--yes", lambda m: m.path("/run/systemd/system").unlink(), "threefold serve"),
+        ("--yes", lambda m: setattr(m, "is_root", lambda: False), "sudo"),
+        ("--yes", lambda m: m.path("/opt/threefold").chmod(0o700), "chmod"),
+        ("--yes", lambda m: setattr(m, "installation", IN_HOME._replace(python="/root/.pyenv/python")), "-m venv"),
+        ("--yes", lambda m: m.add({"/proc/7/cmdline": "python\0/bin/threefold\0collect\0"}), "process 7"),
+        ("--yes", lambda m: m.add({f"{UNITS}/{setup.UNIT}": "ExecStart=threefold serve"}), "--collector"),
+        ("--yes --retention-days 3", lambda m: m.add({setup.CONFIG: "[storage]"}), "another retention"),
+    ],
+)
+def test_a_refusal_comes_before_any_change_and_says_what_to_do(machine, arguments, prepare, advice):
+    if prepare:
+        prepare(machine)
+    before = machine.files()
+
+    assert advice in run(arguments, 1, typed="n").partition("Error:")[2]
+    assert before == machine.files()
+
+
+def test_the_services_run_a_copy_of_a_program_in_a_home_folder(machine):
+    machine.installation = IN_HOME
+    machine.path(PROGRAM).unlink()
+    machine.add({f"{IN_HOME.packages}/{name}": "" for name in ("urllib3", "pipx_shared.pth")})
+
+    run("", typed="y")
+
+    [copy] = [command for command in machine.commands if command.startswith("cp ")]
+    assert "urllib3" in copy
+    assert "pipx_shared" not in copy
+    assert machine.command_of(setup.UNIT).startswith(PROGRAM)
+
+
+def test_the_light_client_saves_only_a_token_that_works(machine, monkeypatch):
+    arguments = ["setup", "--yes", "--collector", "https://logs.example", "/srv/*.log"]
+    monkeypatch.setattr("sys.stdin", io.StringIO("wrong\nright\n"))
+    machine.client.send.side_effect = [Error("unknown token"), "id"]
+
+    assert 1 == light_main(arguments)
+    assert 0 == light_main(arguments)
+
+    assert "right" == collecting.read_variables(machine)["FACADE_TOKEN"]
+    assert [f"{UNITS}/{collecting.UNIT}"] == machine.glob(f"{UNITS}/*")
+    assert {"patterns": ["/srv/*.log"]} in toml(machine, collecting.SOURCES)["source"]
