@@ -16,7 +16,7 @@ from click.core import ParameterSource
 
 from common import config, hostport, process
 from common.cluster.roster import FIRST_PORT, OFFSETS
-from common.protocol.alert_rules import PAGERS
+from common.destinations import catalog
 from scripts.client import Client
 from scripts.client.collector import heartbeat
 from scripts.client.errors import Error, RefusedError, UnavailableError
@@ -311,7 +311,9 @@ class HostSetup:
             skipped.append("log-backup")
         destinations = ["ops"] if "ops" in self._destinations else list(self._destinations)
         for rule, arguments in RULES.items():
-            names = [name for name in destinations if rule != "digest" or self._destinations[name] not in PAGERS]
+            names = destinations
+            if rule == "digest":
+                names = [name for name in names if not catalog.services()[self._destinations[name]].limits.is_pager]
             if names and rule not in skipped:
                 command = ["alerts", "add", rule, *shlex.split(arguments), *(f"--notify={name}" for name in names)]
                 description = f"add the rule {rule}, unless it exists: it notifies {', '.join(names)}"
