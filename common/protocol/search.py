@@ -12,6 +12,7 @@ from common.formats import values
 from common.protocol.content import Content
 from common.query import membership, numbers
 from common.query.cost import cost_of
+from common.query.dimensions import RECORD_KIND
 from common.query.message import DecodedMessage
 from common.query.message_row import is_found
 from common.query.plan import SEARCH_STAGES, StagedQuery
@@ -68,7 +69,14 @@ class _LogqlQuery(StagedQuery, frozen=True, tag="logql"):
     """The encoding in which facades of 0.6.0 send LogQL. Nothing stores it."""
 
 
-_decode_tree = msgspec.json.Decoder(Condition | StagedQuery | _LogqlQuery | _Extractions).decode
+class _KindQuery(StagedQuery, frozen=True, tag="pipeline with kinds"):
+    """The encoding of a search that names RECORD_KIND in a stage, as in `math len(@record(kind))`. Rules store it.
+
+    Nodes of 0.6.0 refuse this tag. They would take the name for a missing field.
+    """
+
+
+_decode_tree = msgspec.json.Decoder(Condition | StagedQuery | _KindQuery | _LogqlQuery | _Extractions).decode
 
 
 class Search(NamedTuple):
@@ -86,6 +94,8 @@ class Search(NamedTuple):
 
     @classmethod
     def of(cls, query: Condition | StagedQuery) -> "Search":
+        if isinstance(query, StagedQuery) and any(RECORD_KIND in stage.reads() for stage in query.stages):
+            query = _KindQuery(query.condition, query.stages)
         return cls(tree=msgspec.json.encode(_as_extractions(query) or query).decode())
 
     def __bool__(self) -> bool:

@@ -23,6 +23,7 @@ from common.protocol.position import NOW
 from common.protocol.search import NO_SEARCH, Search, staged_of, upgraded_search
 from common.telemetry.metrics import Timing
 from common.topics import is_within
+from facade import previous_release
 from facade.api import json_body, query, topics
 from facade.api.advisor import rules as advisor
 from facade.api.advisor import suggestions
@@ -125,6 +126,7 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
     end_of_log = client.since(NOW, 1, NO_SEARCH, each=False, timing=timing).next
     entry = entries.with_rule(old, rule, new_version(old), end_of_log, ids.now_ms())
     if change != "unchanged":
+        previous_release.check_evaluators(client, rule)
         entry = entries.with_author(entry, request.context.client, ids.now_ms())
         if not is_dry_run:
             objects.write(client, RULES, entry, timing)
