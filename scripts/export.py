@@ -213,17 +213,17 @@ class _PagesBesideDamage:
     """Reads pages like a client, but goes on beside damaged segments. The keys of `skipped` describe those."""
 
     def __init__(self, client: Client, *, has_peers: bool) -> None:
-        # A plain read tries all nodes until one has the page whole. For a single node it is only the fallback, in case
-        # that node is of an earlier release.
-        self._ways: list[Callable[[str], Page]] = [client.page, client.intact_page]
-        if not has_peers:
-            self._ways.reverse()
+        self._ways: list[Callable[[str], Page]] = [client.intact_page]
+        if has_peers:  # A plain read tries all nodes until one has the page whole.
+            self._ways.insert(0, client.page)
         self.skipped: dict[str, None] = {}
 
     def page(self, after: str) -> Page:
         try:
             page = self._ways[0](after)
         except (ServiceError, RequestError) as error:
+            if len(self._ways) == 1:
+                raise
             self._ways.reverse()
             try:
                 page = self._ways[0](after)
