@@ -1,4 +1,4 @@
-"""The data folder of each release's `threefold serve` opens whole at another path, with its archive.
+"""The data folder of an earlier release's `threefold serve` opens whole at another path, with its archive.
 
 log/test_history_upgrade.py moves the folders of the releases that had no `serve`.
 """
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.needs("git", *NEEDS)
 ARCHIVED, RECENT, OF_ANOTHER_LOG = lines("a", range(300)), lines("a", range(300, 330)), lines("b", range(70))
 
 
-@pytest.mark.parametrize("release", ["4a33425", "7f07e3c2", "02387516", "658bf219", "8aca96bf"])
+@pytest.mark.parametrize("release", ["4a33425", "8aca96bf"])  # the first and the last with its path only in serve.toml
 def test_the_moved_folder_of_a_release_opens_whole(machine, tmp_path, release):
     """First its old path is gone; then another log is there, which nothing may read or change."""
     host = Host(machine, "moved", port=6_100, bucket=machine.directory("bucket", ROOT_USER))

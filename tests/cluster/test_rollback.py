@@ -48,6 +48,7 @@ RULES = {
     "absent": {"query": "event=paged", "by": "host", "absent": "1d"},
     "lasting": {"query": "client=10.0.0.0/8", "above": 100_000, "window": "1h", "for": "5m", "delay": "1m"},
     "new": {"query": "event=crashed", "new": "30d"},
+    "per-frame": {"query": "@error(type)=KeyError", "new": "30d", "per_frame": True},
     "computed": {"query": "event=paged | stats count() as n by host", "window": "2s"},
 }
 READS = (

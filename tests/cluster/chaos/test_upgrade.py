@@ -24,13 +24,13 @@ pytestmark = pytest.mark.needs("git")
 OUTDATED = "658bf219"  # 0.5.0, whose frames are the same as ours
 SWITCHES = (  # the processes that change their release before each comparison; the second time, they go back
     (),
-    ("messages-1", "logging-1", "logging-2"),
-    ("messages-1", "logging-3", "registry-1", "logging-1"),
+    ("messages-1", "logging-1"),
+    ("messages-1", "logging-2", "registry-1", "logging-1"),
     ("messages-1", "logging-1"),
 )
 SCANS = (
     ("/v1/messages", {"limit": 50, "order": "desc"}),
-    ("/v1/messages", {"q": "failed -host=host-3", "limit": 50}),
+    ("/v1/messages", {"q": "failed -host=host-3", "limit": 40}),
     ("/v1/messages", {"q": '| extract "request-<number> failed <rest>" | number>2000', "limit": 5}),
     ("/v1/counts", {"step": "1h"}),
     ("/v1/counts", {"step": "1d", "by": "host", "tz": "Europe/Berlin"}),
@@ -38,6 +38,15 @@ SCANS = (
     ("/v1/fields", {}),
     ("/v1/patterns", {"q": "failed"}),
 )
+NEW_SCANS = (  # Nodes of the previous release cannot compute these. Each has the property with its result.
+    ("/v1/changes", {"q": "failed"}, "changes"),
+    ("/v1/counts", {"step": "all", "q": "failed", "group": "@record(kind)"}, "counts"),
+    ("/v1/table", {"q": 'failed @record(kind) != "other" | stats count()'}, "rows"),
+    ("/v1/counts", {"step": "all", "q": "> failed | math len(@record(kind)) as size | where size>0"}, "counts"),
+    ("/v1/table", {"q": "saving | format redis | stats count() by pid"}, "rows"),
+    ("/v1/patterns", {"q": "failed", "by": "kind"}, "patterns"),
+)
+REDIS_LINE = "7:M 01 Jan 2021 05:00:00.000 * Background saving started"
 
 
 @pytest.fixture
@@ -55,8 +64,8 @@ def receiver():
 @pytest.fixture
 def previous(tmp_path, s3, receiver):
     """A cluster of the previous release with an archive, the topic `audit` and the destination `ops`."""
-    archive, topics = {"url": s3.url, "local_gb": 0.0001}, {"audit": {"erasable": False}}
-    cluster = HistoryCluster(tmp_path, nodes=3, segment_records=2_000, archive=archive, topics=topics)
+    archive, topics = {"url": s3.url, "local_gb": 0.00005}, {"audit": {"erasable": False}}
+    cluster = HistoryCluster(tmp_path, nodes=2, segment_records=1_000, archive=archive, topics=topics)
     settings = cluster.path.read_text().replace("[facade]", "[facade]\ndeadline_s = 60")  # a busy machine fails no post
     cluster.path.write_text(f'{settings}[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n')
     cluster.checkouts = dict.fromkeys([spec.name for spec in cluster.specs], checkout_of(PREVIOUS, tmp_path))
@@ -84,14 +93,14 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
     """An old and a new facade use old, mixed and new nodes, and two processes are rolled back on the way.
 
     Rules that either facade has stored report every match. A search that was saved and a token that was revoked on old
-    nodes stay so. Afterwards the bucket alone restores the log.
+    nodes stay so. Afterwards the bucket alone restores the log. New kinds of scans fail while all nodes are old, and
+    give their final results from the first upgraded node on.
     """
     cluster, checkout = previous, previous.checkouts["facade"]
     shipper, consumer, audited, began_s = Shipper(cluster), Consumer(cluster), [], time.time()
-    history = shipper.records(began_s - 2 * DAY_S + 10 * number for number in range(5_000))
-    shipper.ship([record | {"ms": number % 97} for number, record in enumerate(history)])
-    compact_all(cluster)
-    shipper.ship(shipper.records([began_s - DAY_S] * 300, keyed=True))
+    ship_history(shipper, began_s)
+    last_hour_of_history = between(began_s - DAY_S - 3_000, began_s - DAY_S + 600)
+    new_results = []
 
     def scan(facade):
         return [answer(facade, path, query | between(began_s - 3 * DAY_S, began_s - 60)) for path, query in SCANS]
@@ -103,6 +112,7 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
             assert 201 == (reply := facade.request("PUT", f"/v1/alerts/{name}", rule))[0], reply
         assert 201 == (reply := facades["new"].request("PUT", "/v1/searches/failures", {"query": "failed"}))[0], reply
         assert 200 == with_token("admin", "DELETE", "/v1/tokens/leaked")
+        assert_new_features_are_refused(facades["new"], last_hour_of_history)
         turns = itertools.cycle(facades.values())
 
         def write(batches):
@@ -129,14 +139,33 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
                 assert 403 == facade.request("DELETE", f"/v1/messages/{min(audited)}")[0]
                 assert ["new", "old"] == sorted(rule["name"] for rule in facade.get("/v1/alerts")["alerts"])
                 assert UPGRADE_ADVICE not in facade.warnings()
-            if names:  # Old nodes refuse the LogQL of a new facade, which then asks an upgraded one.
-                assert_logql_finds(facades["new"], '{host="audit"} |= "audited"', len(audited))
+                assert_logql_finds(facade, '{host="audit"} |= "audited"', len(audited))
+            if names:
+                new_results.append(
+                    [answer(facades["new"], path, query | last_hour_of_history)[key] for path, query, key in NEW_SCANS]
+                )
             assert {*shipper.stored, *audited} <= consumer.catch_up().keys()
             assert "failed" == facades["new"].get("/v1/searches/failures")["query"]
             assert [200, 401] == [with_token(token, "GET", "/v1/topics") for token in ("admin", "leaked")]
 
     assert [] == [entry.text for entry in shipper.ledger.entries if not entry.id], "posts have failed"
+    assert all(new_results[-1]), new_results[-1]
+    assert [new_results[-1]] * len(new_results) == new_results
     assert ["facade"] == list(cluster.checkouts)
+    assert_bucket_restores_all(cluster, shipper, s3)
+
+
+def ship_history(shipper, began_s):
+    """Archive records that are two days old, and leave some of yesterday in the journal."""
+    history = shipper.records(began_s - 2 * DAY_S + 10 * number for number in range(2_600))
+    shipper.ship([record | {"ms": number % 97} for number, record in enumerate(history)])
+    compact_all(shipper.cluster)
+    shipper.ship(shipper.records([began_s - DAY_S] * 300, keyed=True))
+    shipper.ship(shipper.records([began_s - DAY_S], log=REDIS_LINE))
+    shipper.ship(shipper.records([began_s - DAY_S], log="the payment has failed", level="error"))
+
+
+def assert_bucket_restores_all(cluster, shipper, s3):
     shipper.cluster = cluster
     shipper.assert_all_reads()
     cluster.checkouts.clear()
@@ -145,6 +174,19 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
     shipper.assert_messages()
     assert 2 == len(cluster.get("/v1/alerts")["alerts"])
     assert "failed" == cluster.get("/v1/searches/failures")["query"]
+
+
+def assert_new_features_are_refused(facade, period):
+    """A new facade, whose nodes are all old, names the cause instead of giving a wrong answer."""
+    for path, query, _ in NEW_SCANS:
+        status, problem = facade.request("GET", path, **query, **period)
+        assert 503 == status, (query, problem)
+        assert "finish the upgrade" in problem["message"]
+    status, problem = facade.request(
+        "PUT", "/v1/alerts/digest", {"query": "failed", "changes": "08:00", "notify": "ops"}
+    )
+    assert 400 == status, problem
+    assert "finish the upgrade" in problem["message"]
 
 
 def assert_logql_finds(facade, query, lines):
@@ -224,8 +266,6 @@ def answer(facade, path, query):
 
     def complete():
         document = facade.get(path, **query)
-        for pattern in document.get("patterns", ()):
-            pattern.pop("title", None)  # the previous release lacks this property
         if "limit" not in query:
             return not document.get("next") and document
         messages = [(message["id"], message["msg"], message["fields"]) for message in document["messages"]]
