@@ -208,6 +208,8 @@ class HostSetup:
             f"  token:    {self._token()}",
             f"For commands:  export FACADE_URL={facade.local_url} FACADE_TOKEN=$(sudo cat {ADMIN_TOKEN})",
         ]
+        if facade.tls_cert:
+            lines[-1] += f" FACADE_CA_FILE={facade.tls_cert}"
         if host == "127.0.0.1":
             lines.append(f"To open the page from another machine:  ssh -L {port}:{host}:{port} {socket.gethostname()}")
         return "\n".join(lines)
@@ -265,7 +267,7 @@ class HostSetup:
         if taken:
             self._plan.refuse(
                 f"port {taken[0]} is in use, and `ss -ltnp` shows by what. Stop that program, such as a trial of "
-                f"`threefold serve`, or choose other ports, as with --port {self._port + 1000}"
+                f"`threefold serve`, or choose other ports, as with --port {self._port + 100}"
             )
         if not self._has_log and self._machine.has(collecting.STATE):
             self._plan.note(f"the collector keeps its positions in {collecting.STATE}, so old lines are not read again")

@@ -148,7 +148,7 @@ def test_the_light_client_sets_up_a_collector(host, further):
     further.run("logger from-further")
 
     assert "tokens add" in further.run(f"echo wrong | {setup}", code=1)
-    further.run(f"echo {token} | {setup}")
+    assert "no file matches" in further.run(f"echo {token} | {setup} '/mistyped/*.log'")
 
     wait_for(lambda: records(host, '"from-further"'), "the further machine's line")
     assert 1 == len(records(host, '"from-further" @host=test-further'))

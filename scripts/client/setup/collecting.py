@@ -74,14 +74,19 @@ def plan_files(plan: Plan, program: str, patterns: Sequence[str], *, since: str,
     for pattern in patterns:
         if pattern.startswith(TEMPORARY):
             plan.refuse(f"a service cannot see the temporary folder of {pattern}: write that log to /var/log instead")
-    sources = [*find_sources(plan), *({"patterns": [pattern]} for pattern in patterns)]
+    given: list[SourceTable] = [{"patterns": [pattern]} for pattern in patterns]
+    discovered = [source for source in find_sources(plan) if source not in given]
+    sources = [*discovered, *given]
 
     if (command := machine.command_of(UNIT)) is not None:
         plan.note(f"{UNIT} is kept as it is, with its sources and positions")
         if SOURCES in command:
-            _note_missing(plan, sources, SOURCES, machine.read(SOURCES))
+            if _plan_additions(plan, discovered, given):
+                plan.add(f"restart {UNIT} if it runs", partial(machine.run, "systemctl", "try-restart", UNIT))
+        elif _missing(given, command):
+            plan.refuse(f"{UNIT} does not read {SOURCES}: add the patterns to its ExecStart, and leave them out here")
         else:
-            _note_missing(plan, sources, f"the ExecStart of {UNIT}", command)
+            _note_missing(plan, discovered, f"the ExecStart of {UNIT}", command)
         return
 
     _refuse_other_collector(plan)
@@ -90,7 +95,7 @@ def plan_files(plan: Plan, program: str, patterns: Sequence[str], *, since: str,
     if has_positions:
         since = ""
     if machine.has(SOURCES):
-        _note_missing(plan, sources, SOURCES, machine.read(SOURCES))
+        _plan_additions(plan, discovered, given)
     if since == "now":
         plan.note(f"the log may have this machine's old lines already; `since` in {SOURCES} decides which are read")
     listing = "".join(f"\n       {name_of(source)}" for source in sources)
@@ -115,7 +120,7 @@ def show_warnings(machine: Machine) -> None:
     invocation = machine.run("systemctl", "show", "--property=InvocationID", "--value", UNIT)
     lines = machine.run("journalctl", f"_SYSTEMD_INVOCATION_ID={invocation}", "--since=-5min", "--output=cat")
     for line in lines.splitlines():
-        if line.startswith(("warning", "error")):
+        if re.match("threefold collect: (warning|error)", line):
             say(f"  {line}")
 
 
@@ -123,21 +128,41 @@ def _sources_text(sources: Sequence[SourceTable], since: str) -> str:
     lines = [f"# See docs/use/collect.md. After a change: systemctl restart {UNIT}", 'heartbeat = "1m"']
     if since:
         lines.append(f'since = "{since}"  # applies only when a source is read for the first time')
+    return "\n".join(lines) + "\n" + _tables(sources)
+
+
+def _tables(sources: Sequence[SourceTable]) -> str:
+    lines = []
     for source in sources:
         lines += ["", "[[source]]"]
         lines += [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in source.items()]
     return "\n".join(lines) + "\n"
 
 
+def _plan_additions(plan: Plan, discovered: Sequence[SourceTable], given: Sequence[SourceTable]) -> bool:
+    """Append the given sources to an existing file. False if it has them all."""
+    text = plan.machine.read(SOURCES)
+    _note_missing(plan, discovered, SOURCES, text)
+    if new := _missing(given, text):
+        names = ", ".join(map(name_of, new))
+        plan.add(f"add to {SOURCES}: {names}", partial(plan.machine.append, SOURCES, _tables(new)), _tables(new))
+    return bool(new)
+
+
 def _note_missing(plan: Plan, sources: Sequence[SourceTable], place: str, text: str) -> None:
     """Name the sources that an existing configuration does not mention. They may have been removed on purpose."""
+    if names := ", ".join(map(name_of, _missing(sources, text))):
+        plan.note(f"to collect these too, add them to {place}, and restart the collector: {names}")
+
+
+def _missing(sources: Sequence[SourceTable], text: str) -> list[SourceTable]:
+    text = re.sub(r"(?m)^\s*(#|exclude\b).*", "", text)
     missing = []
     for source in sources:
         [word] = source.get("patterns") or ["journal" if "journal" in source else "docker"]
         if word not in text:
-            missing.append(name_of(source))
-    if missing:
-        plan.note(f"to collect these too, add them to {place}, and restart the collector: {', '.join(missing)}")
+            missing.append(source)
+    return missing
 
 
 def _refuse_other_collector(plan: Plan) -> None:

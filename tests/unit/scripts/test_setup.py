@@ -138,6 +138,17 @@ def test_a_second_run_keeps_edits_and_names_new_sources(machine):
     assert "digest" not in machine.rules
 
 
+def test_a_later_run_adds_a_given_pattern_once(machine):
+    run("--yes")
+    before = toml(machine, collecting.SOURCES)["source"]
+
+    run("--yes /srv/*.log")
+    run("--yes /srv/*.log")
+
+    assert [*before, {"patterns": ["/srv/*.log"]}] == toml(machine, collecting.SOURCES)["source"]
+    assert 1 == machine.commands.count(f"systemctl try-restart {collecting.UNIT}")
+
+
 def test_a_failure_names_its_cause_and_a_rerun_continues(machine, monkeypatch):
     monkeypatch.setattr(setup, "WAIT_S", 2)
     machine.dead_unit = setup.UNIT
