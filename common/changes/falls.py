@@ -8,7 +8,7 @@ from statistics import fmean, median_low
 
 from common.changes.periods import SECOND_MS, SteppedPeriod, Timeline
 from common.changes.series import Deviation, LineSeries
-from common.changes.statistics import best_span, parts_of, surprise, window_sums
+from common.changes.statistics import best_span, dispersion, parts_of, surprise, window_sums
 
 LEAST_FACTOR = 2.5  # A fall is below the usual low by this factor.
 LEAST_SURPRISE = 13
@@ -86,10 +86,11 @@ def _confirmed(
     low_before = covered * median_low(min(window_sums(part, len(span))) for part in parts)
     pause_ms = None if lines else pause_ms_of(series, timeline.before)
     has_missed_beats = pause_ms is not None and end_ms - start_ms >= MISSED_BEATS * pause_ms
+    least_surprise = LEAST_SURPRISE * dispersion(series.counts(timeline.before))
 
     def is_below(low: float) -> bool:
         expected = max(low, min(typical, CHANCE_FACTOR * low))
-        return LEAST_FACTOR * lines < low and (has_missed_beats or surprise(lines, expected) >= LEAST_SURPRISE)
+        return LEAST_FACTOR * lines < low and (has_missed_beats or surprise(lines, expected) >= least_surprise)
 
     # The long steps of earlier days hide a pause that is shorter than two of them.
     is_short = any(end_ms - start_ms < 2 * day.step_ms for day in timeline.days.values())

@@ -41,7 +41,9 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
         chance = (2 * spread_ms / interval_ms) ** (len(times_ms) - 1)
         overdue_ms = latest_ms + max(spread_ms, GRACE_MS)
         is_in_range = timeline.range.start_ms <= overdue_ms < timeline.range.end_ms
-        if is_in_range and chance <= MOST_BY_CHANCE and _is_due(set(times_ms), set(runs)):
+        # Among many runs at other times, two or three meet by chance.
+        has_schedule = len(times_ms) > OTHER_WORKDAYS or all(back in times_ms for back in runs if runs[back])
+        if is_in_range and has_schedule and chance <= MOST_BY_CHANCE and _is_due(set(times_ms), set(runs)):
             return Deviation(
                 "stopped",
                 series,

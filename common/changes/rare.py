@@ -11,21 +11,25 @@ from common.query.kinds import keys
 from common.regex import lazy_regex
 
 LEAD_MS = 5 * MINUTE_MS  # how long before a finding such a line may be
-SKEW_MS = 2 * SECOND_MS  # It may also be this much later: a program logs what it has done, and some round their times.
+BEFORE_RANGE_MS = MINUTE_MS  # and how long before the range
+SKEW_MS = 2 * SECOND_MS  # It may be this much after a finding: a program logs what it has done.
 SHORTEST_LEAD_MS = 5 * SECOND_MS  # Being closer than this says no more.
 MOST_RARE_STEPS = 4  # A rare kind has lines in at most so many steps of the range.
 MOST_BY_CHANCE = 0.1  # the chance that a known kind comes as close to a finding
-UNSEEN_STEPS = 0.3  # An unseen kind counts as if it had occurred this often.
-# The strength of a line is -log of that chance. It gains if it sounds like an action, and if its finding is important.
-ACTION_WEIGHT = 2.0
+UNSEEN_STEPS = 0.7  # An unseen kind counts as if it had occurred this often.
+# The strength of a line grows with the logarithms of its rarity and its closeness. It gains if it sounds like an action
+# and if its finding is important, and loses if it came after the estimated beginning.
+CLOSENESS_WEIGHT = 0.4  # Many effects take minutes, such as those of a leak or of a cached password.
+LATENESS_WEIGHT = 1.0
+ACTION_WEIGHT = 1.5
 IMPORTANCE_WEIGHT = 1.5
-MOST_WEAKER = 3.0  # A line is dropped if another one before the same finding is stronger by more.
+MOST_WEAKER = 2.5  # A line is dropped if another one before the same finding is stronger by more.
 
 _ACTION = lazy_regex(
     r"(?<!, 0 )"  # In "2 added, 0 removed", the word only names a number.
     r"\b(?:deploy|releas|roll|migrat|upgrad|install|re(?:load|start|config|nam|vok|mov)|config|chang|alter|drop|grant"
     r"|delet|truncat|lock|flush|disabl|enabl|paus|stop|shut|kill|terminat|signal|sig[a-z]{3,4}\b|rotat|ch(?:mod|own)"
-    r"|maintenance|drain|permission|password|flag|set\b|updat|sudo|command)"
+    r"|maintenance|drain|permission|password|flag|set\b|updat|sudo|command|listening|started|manual|import)"
 )
 
 
@@ -39,9 +43,11 @@ def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timel
             continue
         earlier = _occurrences_before(series, first_ms, lines)
         for finding in followers:
-            closeness = max(finding.began_ms - first_ms, SHORTEST_LEAD_MS) / history_ms
-            if earlier * closeness <= MOST_BY_CHANCE:
-                strength = -math.log((earlier + UNSEEN_STEPS) * closeness)
+            lead_ms = finding.began_ms - first_ms
+            closeness = max(lead_ms, SHORTEST_LEAD_MS) / history_ms
+            if (earlier - 1) * closeness <= MOST_BY_CHANCE:  # A restart repeats the lines of the first start.
+                strength = -math.log(earlier + UNSEEN_STEPS) - CLOSENESS_WEIGHT * math.log(closeness)
+                strength -= LATENESS_WEIGHT * (lead_ms < -SKEW_MS)
                 strength += ACTION_WEIGHT * _is_action(series) + IMPORTANCE_WEIGHT * finding.is_important
                 rare = Deviation("rare", series, first_ms, last_ms + 1, lines, 0, first_ms, first_ms, strength)
                 candidates[finding].append(rare)
@@ -59,10 +65,15 @@ def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timel
 
 def _steps_of_infrequent(kinds: Iterable[LineSeries], timeline: Timeline) -> Iterator[tuple[LineSeries, int, int, int]]:
     """Each active step of the kinds that have few in the range. A trigger may also lie just before the range."""
+    earliest_ms = timeline.range.start_ms - BEFORE_RANGE_MS
     for series in kinds:
+        request = keys.request_of(series.key or "")
+        if request and request.status.startswith(("4", "5")):  # A failed request has changed nothing.
+            continue
         if len(series.within(timeline.range).lines) <= MOST_RARE_STEPS and not pause_ms_of(series, timeline.before):
             for period in (timeline.before, timeline.range):
-                yield from ((series, *step) for step in zip(*series.within(period), strict=True))
+                steps = zip(*series.within(period), strict=True)
+                yield from ((series, first, last, lines) for first, last, lines in steps if first >= earliest_ms)
 
 
 def _is_routine(series: LineSeries, time_ms: int, timeline: Timeline) -> bool:

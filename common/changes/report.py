@@ -25,7 +25,7 @@ LISTED_OTHERS = 10
 # The time, the process id and the level at the start of a line or a pattern
 _PREFIX = lazy_regex(
     r"^(?:\[(?:<\*>|\d)[^\]]*+\]:? ++"  # [14:52:55 INFO/main]
-    r"|[<\d][^\[]{0,30}?\d:\d\d:\d\d\S*+ ++|<<\*>><\*> "  # 17:M 01 Jan 2027 14:52:55, and syslog's header
+    r"|(?:[<\d]|[A-Z][a-z]{2} \d)[^\[]{0,30}?\d:\d\d:\d\d\S*+ ++|<<\*>><\*> "  # the headers of Redis and syslog
     r"|(?:<\*>:? )?(?:\[?(?:UTC|LOG|INFO|NOTICE|WARN(?:ING)?|ERROR)\]?:?|[|:*#-]) ++"
     r"|(?:<\*> )?\[(?:info|notice|warn|error)\] (?:\d++#\d++: |<\*>:? )?){1,8}+"  # as nginx writes it
 )

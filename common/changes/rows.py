@@ -10,7 +10,8 @@ from common.query.kinds import keys
 from common.query.reducers.templates import Paced
 
 MOST_ROWS = 15
-MOST_RARE_ROWS = 5
+RESERVED_RARE_ROWS = 5
+MOST_RARE_ROWS = 8  # if the other findings leave room
 COMPARED_ROWS = 200  # A finding can join only so many of the weightiest rows, which keeps the work linear.
 OUTAGE_SERVICES = 5
 AT_ONCE_MS = 2 * SECOND_MS
@@ -59,7 +60,7 @@ def fairly_ordered(rows: Sequence[Deviation]) -> list[Deviation]:
 
 def chosen(rows: Sequence[Deviation], rare_rows: Sequence[Deviation]) -> tuple[list[Deviation], int]:
     """The rows of an answer in the order of time, and the number of those left out. Both lists have the best first."""
-    listed = [*rare_rows[:MOST_RARE_ROWS], *rows][:MOST_ROWS]
+    listed = [*rare_rows[:RESERVED_RARE_ROWS], *rows, *rare_rows[RESERVED_RARE_ROWS:MOST_RARE_ROWS]][:MOST_ROWS]
     listed.sort(key=lambda row: row.began_ms)
     return listed, len(rows) + len(rare_rows) - len(listed)
 

@@ -76,7 +76,7 @@ def find_changes(
     symptoms = rows.fairly_ordered(rows.joined(findings, step_ms, paced))
     reported = {finding.series for finding in findings}
     unreported = (series for service in services for series in service.kinds if series not in reported)
-    rare_lines = rare.rare_lines(paced(unreported), symptoms[: rows.MOST_ROWS - rows.MOST_RARE_ROWS], timeline)
+    rare_lines = rare.rare_lines(paced(unreported), symptoms[: rows.MOST_ROWS - rows.RESERVED_RARE_ROWS], timeline)
     chosen, left_out = rows.chosen(symptoms, rows.joined(rare_lines, step_ms, paced))
 
     listed = []

@@ -6,6 +6,7 @@ import operator
 from collections.abc import Iterable, Sequence
 
 FEWEST_PARTS = 4
+LARGEST_JUMP = 10  # A larger one between two steps is an event, and says no more about the usual noise.
 
 
 def surprise(lines: int, expected: float) -> float:
@@ -41,3 +42,13 @@ def best_span(gains: Iterable[float]) -> range:
             best_sum = running_sum
             best = range(start, step + 1)
     return best
+
+
+def dispersion(counts: Sequence[int]) -> float:
+    """How many lines tend to come together, as those of one visit do; 1 for independent lines."""
+    jumps = [
+        (count - following) ** 2 / (count + following)
+        for count, following in itertools.pairwise(counts)
+        if count + following
+    ]
+    return max(1, sum(min(jump, LARGEST_JUMP) for jump in jumps) / max(len(jumps), 1))

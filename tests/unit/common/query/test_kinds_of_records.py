@@ -320,3 +320,7 @@ def test_the_place_of_an_error_without_a_type_counts_only_per_frame(per_frame, k
     records = [{"stack": f"main.{function}()\n\t/a.go:1"} for function in ("pay", "ship")]
     assert len({error_kinds.marks_of("failed", fields, per_frame=per_frame) for fields in records}) == kinds
     assert len({keys.key_of("failed", fields) for fields in records}) == 1
+
+
+def test_the_template_of_a_flood_covers_the_root():
+    assert listing.fits(keys.exact("GET / 502"), keys.exact("GET /<*> 502"))

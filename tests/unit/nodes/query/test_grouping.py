@@ -294,3 +294,7 @@ def test_a_query_has_as_many_threads_as_its_memory_allows_but_at_least_one(share
     monkeypatch.setattr(threads, "THREADS", 4)
     threads.fit_into(shares * threads.THREAD_BYTES)
     assert expected == threads.THREADS
+
+
+def test_a_deviation_weighs_merged_states_by_their_counts():
+    assert aggregation_of("| stats stddev(x) as s", [0] * 2_000 + [100] * 2_000).finish().to_pylist() == [{"s": 50}]

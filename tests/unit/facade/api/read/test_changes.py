@@ -160,6 +160,7 @@ def test_against_earlier_days_and_weeks(http):
         lines("weekly", "done", daily([180], [7, 14])),
         lines("not-on-mondays", "done", daily([60], [1, 2, 3, 4, 5, 6, 8])),
         lines("stopped-earlier", "done", daily([60], EVERY_DAY[1:])),
+        lines("visitor", "done", [*daily([180], [7, 14]), 900 - 2 * DAY]),
         lines("late", "done", [*daily([60], EVERY_DAY), 400]),
         lines("noisy", "skipped", daily(range(20), [0, *EVERY_DAY]), level="error"),
         lines("noisy-weekly", "skipped", daily(range(20), [0, 7, 14]), level="error"),
@@ -186,6 +187,12 @@ def test_a_stray_old_line_does_not_make_a_young_log_new(http):
     store(http, lines("dpkg", "installed", [-9 * HOUR]), lines("shop", "sold", [*range(100, 400), *range(429, END)]))
     (row,) = answer(http)["changes"]
     assert (row["finding"], row["summary"]) == ("stopped", "none for 30 s, usually 1 a second")
+
+
+def test_a_restart_minutes_earlier_is_listed_beside_a_closer_line(http):
+    restart = lines("api", "api 2.9 listening", [BEFORE, 30])
+    store(http, WIKI, restart, lines("db", "comment added", [178]), lines("wiki", "no backend", [180], level="error"))
+    assert story(http) == ["rare api: api 2.9 listening", "rare db: comment added", "new wiki: no backend"]
 
 
 def test_a_shutdown_is_one_row(http):

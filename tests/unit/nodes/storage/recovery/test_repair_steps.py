@@ -14,6 +14,7 @@ from nodes.storage.recovery import kept_erasures, wiping
 from nodes.storage.recovery.repair import Loss, RepairReport, segments, sources
 from nodes.storage.recovery.repair.database import DatabaseRebuild
 from nodes.storage.recovery.repair.draft import DraftJournal
+from nodes.storage.recovery.repair.plan import RepairSources, planned
 from nodes.storage.recovery.repair.salvage import Salvage
 from nodes.storage.values import HOUR_MS
 from nodes.storage.write.retention import record_of
@@ -295,3 +296,12 @@ async def test_a_file_that_was_rewritten_after_an_outdated_database_is_not_taken
     journal, _ = await rebuilt(path, backup, is_outdated=True)
 
     assert [B] == await everything(journal)
+
+
+async def test_a_backup_is_used_although_the_log_has_gained_an_origin(tmp_path):
+    backup = await on_disk(tmp_path / "backup", sent(11, A))
+    path = await on_disk(tmp_path / "log", sent(11, A), sent(12, B))
+    damage_row(path, A)
+    async with planned(path, Salvage(path).meta()["cluster"], "", RepairSources([backup])) as plan:
+        assert plan.report.damage
+        assert plan.report.is_whole
