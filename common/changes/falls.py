@@ -6,12 +6,15 @@ import operator
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import fmean, median_low
 
-from common.changes.periods import SECOND_MS, SteppedPeriod, Timeline
+from common.changes.periods import MINUTE_MS, SECOND_MS, SteppedPeriod, Timeline
 from common.changes.series import Deviation, LineSeries
 from common.changes.statistics import best_span, dispersion, parts_of, surprise, window_sums
 
 LEAST_FACTOR = 2.5  # A fall is below the usual low by this factor.
-LEAST_SURPRISE = 13
+LEAST_SURPRISE = 13.0
+# Over hours, the number of visitors varies by itself, and the lines of each visit come together.
+LONG_STEP_MS = 10 * MINUTE_MS
+LONG_SURPRISE = 20
 CHANCE_FACTOR = 1.5  # Chance puts a low this far below the typical number. Only bursts make it deeper.
 LOW_SHARE = 0.45  # A step with less than this share of its usual lines may belong to a fall.
 # A *heartbeat* has at least so many pauses, of which this share differ from their median by at most the jitter.
@@ -86,7 +89,9 @@ def _confirmed(
     low_before = covered * median_low(min(window_sums(part, len(span))) for part in parts)
     pause_ms = None if lines else pause_ms_of(series, timeline.before)
     has_missed_beats = pause_ms is not None and end_ms - start_ms >= MISSED_BEATS * pause_ms
-    least_surprise = LEAST_SURPRISE * dispersion(series.counts(timeline.before))
+    least_surprise = LEAST_SURPRISE
+    if wanted.step_ms >= LONG_STEP_MS:
+        least_surprise = LONG_SURPRISE * dispersion(series.counts(timeline.before))
 
     def is_below(low: float) -> bool:
         expected = max(low, min(typical, CHANCE_FACTOR * low))
