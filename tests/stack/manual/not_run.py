@@ -48,7 +48,6 @@ EXEMPTIONS = [
     Exemption("single-sign-on", ALL, 2, "tests/interface/page/test_single_sign_on.py"),
     Exemption("tokens", "^Require tokens", 2, "tests/stack/manual/setting.py"),
     Exemption("tokens", "^(Add and revoke|Rotate)", 6, "tests/cluster/test_runbooks.py"),
-    Exemption("upgrade", "cluster compact", 1, SERVE),
     # No test runs these as they are written. Try them by hand when they change.
     Exemption("README", "pipx", 2, INDEX),
     Exemption("README", "sh: make", 2, "runs the demo or the tests"),
@@ -69,7 +68,6 @@ EXEMPTIONS = [
     # These are not meant to find the stack's lines.
     Exemption("alerts", "query: staus", 1, "shows a misspelling"),
     Exemption("compare", "query: .*version=", 1, "continues the output that the page shows"),
-    Exemption("upgrade", "query: drop = ", 1, "is a setting"),
 ]
 
 
