@@ -23,13 +23,15 @@ from scripts.client.errors import Error, RefusedError, UnavailableError
 from scripts.client.setup import NO_CONNECTION_OPTIONS, OPTIONS, collecting
 from scripts.client.setup.installation import PROGRAM, TEMPORARY, plan_program, why_unusable
 from scripts.client.setup.machine import SETTINGS, UNITS, Machine, SetupError
-from scripts.client.setup.plan import HIDDEN, Plan, ask_secret, say, template
+from scripts.client.setup.plan import HIDDEN, SetupPlan, ask_secret, say, template
 from scripts.launcher.ports import is_free
 from scripts.shared.trust import pinned_context
 
 UNIT = "threefold.service"
 BACKUP_UNIT = "threefold-backup.service"
 BACKUP_TIMER = "threefold-backup.timer"
+BACKUP_TIMER_STAMP = f"/var/lib/systemd/timers/stamp-{BACKUP_TIMER}"  # systemd makes it at the timer's first start.
+BACKUP_TIMER_LINK = f"{UNITS}/timers.target.wants/{BACKUP_TIMER}"  # exists while the timer is enabled
 BACKUP_CRON_JOB = "/etc/cron.daily/threefold-backup"  # The manual of release 0.6.0 had people write it.
 ACCOUNT = "/usr/lib/sysusers.d/threefold.conf"
 DATA = "/var/lib/threefold"
@@ -114,7 +116,7 @@ def main(
                 Machine(), collector, ca_file, patterns, no_start=no_start, dry_run=dry_run, yes=yes
             )
             return
-        plan = Plan(Machine(), is_dry_run=dry_run)
+        plan = SetupPlan(Machine(), is_dry_run=dry_run)
         host = HostSetup(plan, host_options.pop("port"))
         host.plan_files(patterns, **host_options)
         if not no_start:
@@ -129,7 +131,7 @@ def main(
 class HostSetup:
     """Adds the steps for a host to a plan. An existing unit, configuration or log wins over the defaults."""
 
-    def __init__(self, plan: Plan, port: int | None) -> None:
+    def __init__(self, plan: SetupPlan, port: int | None) -> None:
         self._plan = plan
         self._machine = machine = plan.machine
         self._program = plan_program(plan)
@@ -148,6 +150,9 @@ class HostSetup:
         self._has_log = any(not file.endswith("/lost+found") for file in machine.glob(f"{self._data}/*"))
         self._has_config = machine.has(CONFIG)
         self._has_backup_timer = machine.has(f"{UNITS}/{BACKUP_TIMER}")
+        self._is_backup_disabled = (
+            self._has_backup_timer and machine.has(BACKUP_TIMER_STAMP) and not machine.has(BACKUP_TIMER_LINK)
+        )
         self._destinations: dict[str, str] = {}  # kinds by name
         if machine.read(CONFIG):
             self._destinations = {name: table.kind for name, table in self._load(CONFIG).notify.items()}
@@ -181,9 +186,7 @@ class HostSetup:
         self._plan_unit()
         days = collecting.HISTORY_DAYS if retention_days is None else retention_days
         since = f"{days}d" if days else ""
-        if self._has_log:
-            since = "now"
-        collecting.plan_files(plan, self._program, patterns, since=since, is_log_new=not self._has_log)
+        collecting.plan_files(plan, self._program, patterns, since=since, has_local_log=self._has_log)
         self._plan_backup(backup)
 
     def plan_start(self) -> None:
@@ -194,7 +197,9 @@ class HostSetup:
             plan.add(f"make a write-only token, and write {collecting.ENVIRONMENT}", self._connect_collector, text)
         plan.add(f"start {collecting.UNIT}, and wait for a line from it", self._start_collector)
         self._plan_rules()
-        if self._has_backup_timer:  # after the rules, so that the backup has them
+        if self._is_backup_disabled:
+            plan.note(f"{BACKUP_TIMER} stays disabled; for backups, run `systemctl enable --now {BACKUP_TIMER}`")
+        elif self._has_backup_timer:  # after the rules, so that the backup has them
             plan.add(f"start {BACKUP_TIMER}, and take a backup now", self._back_up)
         if self._destinations:
             plan.add("send a test notification", self._test_notification)
@@ -282,6 +287,9 @@ class HostSetup:
     def _plan_backup(self, folder: str | None) -> None:
         plan, machine = self._plan, self._machine
         if machine.has(BACKUP_CRON_JOB):
+            paths_of_job = re.findall(r"""/[^\s"';]+""", re.sub("#.*", "", machine.read(BACKUP_CRON_JOB)))
+            if folder and Path(folder, "threefold") not in map(Path, paths_of_job):
+                plan.refuse(f"{BACKUP_CRON_JOB} backs up into another folder: edit or delete it")
             plan.note(f"{BACKUP_CRON_JOB} is kept, and no second backup is set up")
             return
         if not folder:
@@ -309,7 +317,7 @@ class HostSetup:
             self._plan.note("there are no alerts; to add them, run setup with --notify KIND")
             return
         skipped = self._machine.read(ADDED_RULES).split()
-        if not self._has_backup_timer and not self._machine.has(BACKUP_CRON_JOB):
+        if (self._is_backup_disabled or not self._has_backup_timer) and not self._machine.has(BACKUP_CRON_JOB):
             skipped.append("log-backup")
         destinations = ["ops"] if "ops" in self._destinations else list(self._destinations)
         for rule, arguments in RULES.items():
@@ -335,7 +343,7 @@ class HostSetup:
         url = ask_secret(f"The {kind} URL (not shown)")
         if not re.fullmatch(r"https?://\S+", url):
             raise SetupError("--notify needs a URL such as https://chat.example/hook, typed in or as a line on stdin")
-        self._machine.write(NOTIFY_URL, f"{url}\n", 0o600)
+        self._machine.create(NOTIFY_URL, f"{url}\n", 0o600)
         self._hand_over_secrets()
         self._machine.append(CONFIG, table)
 
@@ -354,23 +362,39 @@ class HostSetup:
             raise SetupError(f"{error}\nIf the token in {ADMIN_TOKEN} was revoked, delete that file.") from error
 
     def _connect_collector(self) -> None:
+        """Save only a connection that works, because the next run keeps the file."""
         facade = self._load(self._served).facade
+        connections = [(facade.local_url, facade.tls_cert)]
+        public_url = self._load(CONFIG).alerts.public_url
+        if facade.tls_cert and public_url.startswith("https://"):  # A CA's certificate does not name 127.0.0.1.
+            connections = [(public_url, ""), (public_url, facade.tls_cert), *connections]
         token = self._add_token("collector", "write")
-        text = collecting.environment_text(facade.local_url, token, facade.tls_cert)
-        self._machine.write(collecting.ENVIRONMENT, text, 0o600)
+        failures = ""
+        for url, ca_file in connections:
+            try:
+                collecting.send_test_line(url, token, ca_file or None)
+            except SetupError as error:
+                failures += f"{url}: {error.__cause__}\n"
+            else:
+                self._machine.write(collecting.ENVIRONMENT, collecting.environment_text(url, token, ca_file), 0o600)
+                return
+        raise SetupError(
+            f"{failures}With HTTPS, set [alerts] public_url in {CONFIG} to a URL that the certificate names. "
+            "For a private CA, first run `threefold setup --collector URL --ca-file PATH`."
+        )
 
     def _start_collector(self) -> None:
         machine = self._machine
         # Any line counts, because the test line comes after all the history of the journal.
         query = f'collector.host="{socket.gethostname()}" -@service=threefold-collect'
-        if "\njournal = true" in machine.read(collecting.SOURCES):  # Otherwise all sources may be quiet.
+        if "journal" in collecting.configured_inputs(machine):  # Otherwise all sources may be quiet.
             query += f" -@service={heartbeat.NAME}"
         with self._client() as client:
             position = client.position()
 
             def has_arrived() -> bool:
                 nonlocal position
-                machine.run("systemd-cat", f"--identifier={collecting.SERVICE}", "echo", "a test line")
+                machine.run("systemd-cat", f"--identifier={collecting.TEST_LINE_SERVICE}", "echo", "a test line")
                 page = client.page_since(position, {"q": [query]})
                 position = page["next"]
                 return bool(page["messages"])
@@ -396,10 +420,18 @@ class HostSetup:
             raise SetupError(f"the backup has failed. {self._machine.journal_of(BACKUP_UNIT)}") from error
 
     def _test_notification(self) -> None:
-        existing = self._rule_names()
-        rule = next((name for name in RULES if name in existing), None)
+        with self._client() as client:
+            rules = client.alerts()
+        if rules and "ops" in self._destinations:
+            rules = [rule for rule in rules if "ops" in rule["notify"]]
+            if not rules:
+                raise SetupError(
+                    "no rule notifies ops, because the existing rules keep their destinations. Give one `--notify ops`"
+                    f", or remove those of setup with `threefold alerts remove NAME` and delete {ADDED_RULES}."
+                )
+        rule = next((rule["name"] for rule in rules if rule["name"] in RULES), None)
         if rule is None:
-            say(f"  not sent, because the rules were removed; to add them again, delete {ADDED_RULES}")
+            say(f"  not sent, because the rules were changed or removed; to add removed ones, delete {ADDED_RULES}")
             return
         try:
             say(f"  {self._threefold('alerts', 'test', rule)}")

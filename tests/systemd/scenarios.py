@@ -117,21 +117,26 @@ def test_a_rotation_and_a_reboot_lose_and_double_no_line(host):
 def test_the_backup_is_scheduled_and_verified(host):
     before = len(records(host, "@service=threefold-backup"))
 
+    host.run("echo linked > /srv/linked; ln -s /srv/linked /etc/threefold/linked")
     host.run("systemctl is-active threefold-backup.timer; systemctl start threefold-backup")
 
     assert before + 1 == len(records(host, "@service=threefold-backup"))
     host.run("diff --recursive /etc/threefold /backups/threefold-settings")
+    host.run("test ! -L /backups/threefold-settings/linked")
 
 
 def test_a_second_run_keeps_edits(host):
     host.run("sed -i '$a # edited' /etc/threefold/*.toml /etc/systemd/system/threefold*")
     threefold(host, "alerts remove digest")
+    host.run("systemctl disable --now threefold-backup.timer")
     before = host.run(f"{CHECKSUMS}; systemctl show --property=MainPID threefold threefold-collect")
 
     host.run(SETUP)
 
     assert before == host.run(f"{CHECKSUMS}; systemctl show --property=MainPID threefold threefold-collect")
     assert "digest" not in threefold(host, "alerts list")
+    host.run("systemctl is-enabled threefold-backup.timer", code=1)
+    host.run("systemctl enable --now threefold-backup.timer")
 
 
 def test_no_secret_is_logged_or_open_to_other_users(host):

@@ -15,6 +15,12 @@ LANGUAGE = ROOT / "docs/reference/language.md"
 
 FORMATS = ROOT / "docs/reference/built-in-formats.md"
 
+# The source of each copy. Links would break when somebody downloads an example, or copies it with `cp -a`.
+EXAMPLE_UNITS = {
+    ROOT / "docs/examples" / name: ROOT / "scripts/client/setup/units" / name
+    for name in ("threefold.service", "threefold-collect.service", "threefold.sysusers")
+}
+
 COLUMNS = 120  # of a line of a document
 
 _HEAD = """# Configuration keys
@@ -138,3 +144,5 @@ if __name__ == "__main__":
     CONFIGURATION.write_text(configuration())
     LANGUAGE.write_text(language())
     FORMATS.write_text(formats())
+    for example, source in EXAMPLE_UNITS.items():
+        example.write_text(source.read_text())

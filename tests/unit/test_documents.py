@@ -157,6 +157,13 @@ def test_the_built_in_formats_are_those_of_the_code():
     assert reference.formats() == reference.FORMATS.read_text()
 
 
+def test_the_example_units_are_copies_of_those_in_the_wheel():
+    """The units in docs/examples are what `make docs` writes."""
+    for example, source in reference.EXAMPLE_UNITS.items():
+        assert not example.is_symlink()
+        assert source.read_text() == example.read_text()
+
+
 def test_the_field_names_are_those_of_the_code():
     """docs/reference/parsing.md lists the names of the text, time, service and host, each in the order of the code."""
     paragraphs = (ROOT / "docs/reference/parsing.md").read_text().split("\n\n")

@@ -3,18 +3,22 @@
 import json
 import os
 import re
+import shlex
 import shutil
 import socket
+import tomllib
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from ..client import Client
+from ..collector import options
 from ..errors import Error
 from .discovery import SourceTable, find_sources, name_of
 from .installation import TEMPORARY, plan_program
 from .machine import SETTINGS, UNITS, Machine, SetupError
-from .plan import HIDDEN, Plan, ask_secret, say, template
+from .plan import HIDDEN, SetupPlan, ask_secret, say, template
 
 UNIT = "threefold-collect.service"
 SOURCES = f"{SETTINGS}/sources.toml"
@@ -22,7 +26,7 @@ ENVIRONMENT = f"{SETTINGS}/collect.env"
 CERTIFICATES = f"{SETTINGS}/server-ca.pem"
 STATE = "/var/lib/threefold-collect"
 HISTORY_DAYS = 30  # how far back a new collector reads, and the default retention
-SERVICE = "threefold-setup"  # of the test lines
+TEST_LINE_SERVICE = "threefold-setup"
 WATCH_S = 6  # A collector with a wrong setting ends within this time.
 RETRY_S = 5.0
 NOT_STARTED = f"Nothing was started. Edit the files in {SETTINGS}, and run the command again without --no-start."
@@ -41,7 +45,7 @@ def set_up_alone(
     """`threefold setup --collector URL`. Raises SetupError."""
     if not re.fullmatch(r"https?://[^@\n]+", url):
         raise SetupError("--collector needs the URL of a server, without a password, such as https://logs.example:5000")
-    plan = Plan(machine, is_dry_run=dry_run)
+    plan = SetupPlan(machine, is_dry_run=dry_run)
     program = plan_program(plan)
     if machine.has(ENVIRONMENT):
         variables = read_variables(machine)
@@ -49,7 +53,7 @@ def set_up_alone(
             plan.refuse(f"{ENVIRONMENT} does not name {url}: edit it, and run `systemctl restart {UNIT}`")
         plan.note(f"{ENVIRONMENT} is kept as it is, with its token")
         token = variables.get("FACADE_TOKEN", "")
-        plan.add(f"send a test line to {url}", partial(_send_test_line, url, token, variables.get("FACADE_CA_FILE")))
+        plan.add(f"send a test line to {url}", partial(send_test_line, url, token, variables.get("FACADE_CA_FILE")))
     else:
         ca_file = ca_file or os.environ.get("FACADE_CA_FILE")
         plan.add(
@@ -57,7 +61,12 @@ def set_up_alone(
             partial(_connect, machine, url, ca_file),
             environment_text(url, HIDDEN, CERTIFICATES if ca_file else ""),
         )
-    plan_files(plan, program, patterns, since=f"{HISTORY_DAYS}d", is_log_new=False)
+    plan_files(plan, program, patterns, since=f"{HISTORY_DAYS}d", has_local_log=False)
+    if not machine.has(STATE) and (trial := _trial_state(machine)):  # A state does not say which log has its lines.
+        plan.note(
+            f"the lines that an earlier collector has read are sent again; if {url} has them already, "
+            f"first run `sudo cp -a {trial} {STATE}`"
+        )
     if not no_start:
         plan.add(f"start {UNIT}, and check that it keeps running", partial(_start_and_watch, machine))
     plan.carry_out(is_confirmed=yes)
@@ -67,8 +76,8 @@ def set_up_alone(
     say(f"\n{NOT_STARTED if no_start else done}")
 
 
-def plan_files(plan: Plan, program: str, patterns: Sequence[str], *, since: str, is_log_new: bool) -> None:
-    """Add the sources and the unit. `since` is where a collector without positions starts; empty means everything."""
+def plan_files(plan: SetupPlan, program: str, patterns: Sequence[str], *, since: str, has_local_log: bool) -> None:
+    """Add the sources and the unit. `since` is how far back a new source is read; empty means everything."""
     machine = plan.machine
     patterns = [str(Path(pattern).expanduser().absolute()) for pattern in patterns]
     for pattern in patterns:
@@ -83,23 +92,21 @@ def plan_files(plan: Plan, program: str, patterns: Sequence[str], *, since: str,
         if SOURCES in command:
             if _plan_additions(plan, discovered, given):
                 plan.add(f"restart {UNIT} if it runs", partial(machine.run, "systemctl", "try-restart", UNIT))
-        elif _missing(given, command):
+        elif _missing(given, configured_inputs(machine)):
             plan.refuse(f"{UNIT} does not read {SOURCES}: add the patterns to its ExecStart, and leave them out here")
         else:
-            _note_missing(plan, discovered, f"the ExecStart of {UNIT}", command)
+            _note_missing(plan, discovered, f"the ExecStart of {UNIT}", configured_inputs(machine))
         return
 
     _refuse_other_collector(plan)
-    # A new log lacks the lines that a trial has collected, so it must not get the trial's positions.
-    has_positions = machine.has(STATE) or (not is_log_new and _plan_adoption(plan))
-    if has_positions:
-        since = ""
+    if has_local_log and not _plan_positions(plan):
+        since = "now"
     if machine.has(SOURCES):
         _plan_additions(plan, discovered, given)
     if since == "now":
         plan.note(f"the log may have this machine's old lines already; `since` in {SOURCES} decides which are read")
     listing = "".join(f"\n       {name_of(source)}" for source in sources)
-    start = {"": "", "now": ", from now on,"}.get(since, f", starting {since} ago,")
+    start = {"": "", "now": ", from now on,"}.get(since, f", with the history of the last {since},")
     plan.add_file(SOURCES, _sources_text(sources, since), f"collect{start}{listing}")
     # The comment above the example's ExecStart is about its flags, so it is replaced, too.
     command = f"ExecStart={program} collect --state {STATE} --sources {SOURCES}"
@@ -115,13 +122,51 @@ def read_variables(machine: Machine) -> Mapping[str, str]:
     return {name: value.strip("\"' ") for name, value in re.findall(r"(?m)^(\w+)=(.*)", machine.read(ENVIRONMENT))}
 
 
-def show_warnings(machine: Machine) -> None:
-    """Print the latest warnings of the running collector, such as of a file that it cannot read."""
+def configured_inputs(machine: Machine) -> set[str]:
+    """The patterns that the unit collects, and the names of its other inputs, such as `journal`."""
+    command = machine.command_of(UNIT) or ""
+    inputs = _inputs_of(_read_sources(machine)) if SOURCES in command else set()
+    with_value = {option.name for option in options.OPTIONS if option.metavar}
+    try:
+        words = iter(shlex.split(command))
+    except ValueError as error:
+        raise SetupError(f"cannot read the ExecStart of {UNIT}: {error}") from error
+    for word in words:
+        inputs.add(word[2:].partition("=")[0].replace("-", "_") if word.startswith("--") else word)
+        if word in with_value:
+            next(words, None)
+    return inputs
+
+
+def show_warnings(machine: Machine) -> list[str]:
+    """Print the latest warnings of the running collector, and return all its latest lines."""
     invocation = machine.run("systemctl", "show", "--property=InvocationID", "--value", UNIT)
-    lines = machine.run("journalctl", f"_SYSTEMD_INVOCATION_ID={invocation}", "--since=-5min", "--output=cat")
-    for line in lines.splitlines():
+    # The collector repeats a warning every ten minutes.
+    output = machine.run("journalctl", f"_SYSTEMD_INVOCATION_ID={invocation}", "--since=-11min", "--output=cat")
+    lines = output.splitlines()
+    for line in lines:
         if re.match("threefold collect: (warning|error)", line):
             say(f"  {line}")
+    return lines
+
+
+def _read_sources(machine: Machine) -> dict[str, Any]:
+    try:
+        return tomllib.loads(machine.read(SOURCES).removeprefix("\N{BYTE ORDER MARK}"))
+    except tomllib.TOMLDecodeError as error:
+        raise SetupError(f"{SOURCES} is not valid TOML in UTF-8: {error}") from error
+
+
+def _inputs_of(document: Mapping[str, Any]) -> set[str]:
+    """The patterns of a file of sources, and the keys that its tables set."""
+    inputs = set[str]()
+    for table in document.get("source") or document.get("sources", []):
+        if not isinstance(table, dict):
+            raise SetupError(f"each source in {SOURCES} needs double brackets: [[source]]")
+        patterns = table.get("patterns", [])
+        inputs.update(patterns if isinstance(patterns, list) else [patterns])
+        inputs.update(key.replace("-", "_") for key, value in table.items() if value)
+    return inputs
 
 
 def _sources_text(sources: Sequence[SourceTable], since: str) -> str:
@@ -139,33 +184,39 @@ def _tables(sources: Sequence[SourceTable]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _plan_additions(plan: Plan, discovered: Sequence[SourceTable], given: Sequence[SourceTable]) -> bool:
+def _plan_additions(plan: SetupPlan, discovered: Sequence[SourceTable], given: Sequence[SourceTable]) -> bool:
     """Append the given sources to an existing file. False if it has them all."""
-    text = plan.machine.read(SOURCES)
-    _note_missing(plan, discovered, SOURCES, text)
-    if new := _missing(given, text):
+    document = _read_sources(plan.machine)
+    inputs = _inputs_of(document) | configured_inputs(plan.machine)
+    _note_missing(plan, discovered, SOURCES, inputs)
+    if new := _missing(given, inputs):
         names = ", ".join(map(name_of, new))
+        since = document.get("since")
+        if str(since).lower() == "now":  # That was meant for the sources whose old lines the log had already.
+            since = f"{HISTORY_DAYS}d"
+            new = [source | {"since": since} for source in new]
+        if since:
+            names += f", with the history of the last {since}"
         plan.add(f"add to {SOURCES}: {names}", partial(plan.machine.append, SOURCES, _tables(new)), _tables(new))
     return bool(new)
 
 
-def _note_missing(plan: Plan, sources: Sequence[SourceTable], place: str, text: str) -> None:
+def _note_missing(plan: SetupPlan, sources: Sequence[SourceTable], place: str, inputs: set[str]) -> None:
     """Name the sources that an existing configuration does not mention. They may have been removed on purpose."""
-    if names := ", ".join(map(name_of, _missing(sources, text))):
+    if names := ", ".join(map(name_of, _missing(sources, inputs))):
         plan.note(f"to collect these too, add them to {place}, and restart the collector: {names}")
 
 
-def _missing(sources: Sequence[SourceTable], text: str) -> list[SourceTable]:
-    text = re.sub(r"(?m)^\s*(#|exclude\b).*", "", text)
+def _missing(sources: Sequence[SourceTable], inputs: set[str]) -> list[SourceTable]:
     missing = []
     for source in sources:
-        [word] = source.get("patterns") or ["journal" if "journal" in source else "docker"]
-        if word not in text:
+        names = source.get("patterns") or (["journal"] if "journal" in source else ["docker", "docker_dir"])
+        if inputs.isdisjoint(names):
             missing.append(source)
     return missing
 
 
-def _refuse_other_collector(plan: Plan) -> None:
+def _refuse_other_collector(plan: SetupPlan) -> None:
     for process in plan.machine.glob("/proc/[0-9]*"):
         if re.search(r"(threefold|scripts\.cli)\0(.*\0)?collect\0", plan.machine.read(f"{process}/cmdline")):
             plan.refuse(
@@ -174,37 +225,46 @@ def _refuse_other_collector(plan: Plan) -> None:
             )
 
 
-def _plan_adoption(plan: Plan) -> bool:
-    """Continue from the positions of a collector that was run by hand. False if there are none."""
+def _plan_positions(plan: SetupPlan) -> bool:
+    """Beside an existing log, continue from the service's positions, or else a trial's. False if there are none."""
     machine = plan.machine
+    if machine.has(STATE):
+        return machine.has(f"{STATE}/state.sqlite")
+    # Even if the trial has sent to another log, its positions skip fewer lines than a start from now.
+    if trial := _trial_state(machine):
+        description = f"copy {trial} to {STATE}: the service continues where that collector has stopped"
+        plan.add(description, partial(_copy_state, machine, trial))
+    return bool(trial)
+
+
+def _trial_state(machine: Machine) -> str | None:
+    """The folder with the positions of the collector that was last run by hand."""
     homes = ("/root", os.path.expanduser(f"~{os.environ.get('SUDO_USER', 'root')}"))  # noqa: PTH111 (never raises)
     files = [file for home in homes for file in machine.glob(f"{home}/.local/state/threefold-collect/state.sqlite")]
     if not files:
-        return False
-    folder = str(Path(max(files, key=lambda file: machine.path(file).stat().st_mtime)).parent)
+        return None
+    return str(Path(max(files, key=lambda file: machine.path(file).stat().st_mtime)).parent)
 
-    def copy() -> None:
-        partial_copy = machine.path(f"{STATE}.partial")
-        shutil.copytree(machine.path(folder), partial_copy, symlinks=True, dirs_exist_ok=True)
-        partial_copy.rename(machine.path(STATE))
 
-    plan.add(f"copy {folder} to {STATE}: the service continues where that collector has stopped", copy)
-    return True
+def _copy_state(machine: Machine, folder: str) -> None:
+    partial_copy = machine.path(f"{STATE}.partial")
+    shutil.copytree(machine.path(folder), partial_copy, symlinks=True, dirs_exist_ok=True)
+    partial_copy.rename(machine.path(STATE))
 
 
 def _connect(machine: Machine, url: str, ca_file: str | None) -> None:
     """Save the connection only if it works, so that the next run asks again after a wrong token."""
     token = os.environ.get("FACADE_TOKEN") or ask_secret("A token with the scope write (empty if none is needed)")
-    _send_test_line(url, token, ca_file)
+    send_test_line(url, token, ca_file)
     if ca_file:
-        machine.write(CERTIFICATES, Path(ca_file).read_text())
+        machine.create(CERTIFICATES, Path(ca_file).read_text())
     machine.write(ENVIRONMENT, environment_text(url, token, CERTIFICATES if ca_file else ""), 0o600)
 
 
-def _send_test_line(url: str, token: str, ca_file: str | None) -> None:
+def send_test_line(url: str, token: str, ca_file: str | None) -> None:
     try:
         with Client(url, token, ca_file=ca_file, retry_s=RETRY_S, proxy_loopback=False) as client:
-            client.send("a test line of threefold setup", service=SERVICE, host=socket.gethostname())
+            client.send("a test line of threefold setup", service=TEST_LINE_SERVICE, host=socket.gethostname())
     except Error as error:
         raise SetupError(
             f"{error}\nThe server must accept other machines (docs/operate/https.md). "
@@ -217,4 +277,11 @@ def _start_and_watch(machine: Machine) -> None:
     for _ in range(WATCH_S):
         machine.sleep(1)
         machine.check_running(UNIT)
-    show_warnings(machine)
+    for line in reversed(show_warnings(machine)):
+        if line.endswith("records are stored again"):
+            return
+        if line.endswith("; retrying") or "a heartbeat is not stored" in line:
+            raise SetupError(
+                f"{UNIT} cannot deliver, although the test line was stored. It lacks your shell's variables, "
+                f"such as HTTPS_PROXY: add what it needs to {ENVIRONMENT}, and run `systemctl restart {UNIT}`"
+            )

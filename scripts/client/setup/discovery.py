@@ -9,7 +9,7 @@ from typing import Any
 
 from ..collector.options import DOCKER_FOLDER
 from .machine import Machine
-from .plan import Plan
+from .plan import SetupPlan
 
 SourceTable = dict[str, Any]  # a [[source]] of `threefold collect --sources`
 
@@ -17,6 +17,7 @@ LOGS = "/var/log"
 FOLDERS = (LOGS, f"{LOGS}/*", f"{LOGS}/*/*", "/var/lib/pgsql/data/log", "/var/lib/pgsql/*/data/log")
 NAMES = ("*.log", "*_log", "mainlog")  # The last two are those of Apache on Red Hat, and of Exim.
 SYSLOG_CONFIGS = ("/etc/rsyslog.conf", "/etc/rsyslog.d/*.conf", "/etc/syslog-ng/**/*.conf")
+NETWORK_INPUTS = r"\bim(udp|p?tcp|relp)\b|\bsource\b[^{}()]*\{[^}]*\b(network|syslog|tcp|udp)\s*\("
 # These repeat the journal even if no configuration names them, as after the removal of rsyslog.
 JOURNAL_COPIES = ("auth", "boot", "cloud-init-output", "cron", "daemon", "kern", "mail", "ufw", "user")
 # The output of installers, binary files, and the logs of pods, which need `kubernetes = true`.
@@ -32,7 +33,7 @@ IGNORED = (
 )
 
 
-def find_sources(plan: Plan) -> list[SourceTable]:
+def find_sources(plan: SetupPlan) -> list[SourceTable]:
     """The journal, Docker and the log files. The plan gets a note about what is left out."""
     if not plan.machine.has(f"{LOGS}/journal"):
         plan.note(f"the journal is only in memory, so a reboot loses its last lines; to keep them, make {LOGS}/journal")
@@ -45,7 +46,7 @@ def name_of(source: SourceTable) -> str:
     return "the journal" if "journal" in source else "Docker"
 
 
-def _docker(plan: Plan) -> list[SourceTable]:
+def _docker(plan: SetupPlan) -> list[SourceTable]:
     try:
         settings = dict(json.loads(plan.machine.read("/etc/docker/daemon.json")))
     except (ValueError, TypeError):
@@ -64,9 +65,16 @@ def _docker(plan: Plan) -> list[SourceTable]:
     return [{"docker": True} if folder == DOCKER_FOLDER else {"docker_dir": folder}]
 
 
-def _files(plan: Plan) -> list[SourceTable]:
+def _files(plan: SetupPlan) -> list[SourceTable]:
     machine = plan.machine
     copies = _journal_copies(machine)
+    copy_reason = "the journal has the same lines"
+    if any(re.search(NETWORK_INPUTS, text) for text in _syslog_configs(machine)):
+        copy_reason = "the journal has this machine's lines"
+        plan.note(
+            "the syslog daemon also receives lines from the network, which are not in the journal and are left out; "
+            "to collect them, name their files, as in `threefold setup '/var/log/remote/*.log'`"
+        )
     patterns = set[str]()
     left_out: dict[str, list[str]] = {}  # files by reason
     for name in NAMES:
@@ -75,7 +83,7 @@ def _files(plan: Plan) -> list[SourceTable]:
                 continue
             is_copy = any(PurePath(file).match(copy) for copy in copies)
             folder = str(PurePath(file).parent)
-            if reason := "the journal has the same lines" if is_copy else _why_unreadable(machine, file):
+            if reason := copy_reason if is_copy else _why_unreadable(machine, file):
                 left_out.setdefault(reason, []).append(file)
             elif folder == LOGS:  # A pattern here would match the files of a syslog daemon that is installed later.
                 patterns.add(glob.escape(file))
@@ -91,12 +99,17 @@ def _files(plan: Plan) -> list[SourceTable]:
     return sources
 
 
+def _syslog_configs(machine: Machine) -> list[str]:
+    """Their texts, without comments."""
+    return [re.sub("#.*", "", machine.read(file)) for pattern in SYSLOG_CONFIGS for file in machine.glob(pattern)]
+
+
 def _journal_copies(machine: Machine) -> list[str]:
     """Patterns of the files whose lines are in the journal, too. A syslog daemon gets its lines from there."""
     copies = [f"{LOGS}/{name}.log" for name in JOURNAL_COPIES]
-    for file in (file for pattern in SYSLOG_CONFIGS for file in machine.glob(pattern)):
-        # Remove the comments, and the statements that name a file which the daemon reads.
-        text = re.sub(r"#.*|\$InputFileName.*|\binput\s*\([^)]*\)|\bsource\s+\w+\s*\{[^}]*\}", "", machine.read(file))
+    for config in _syslog_configs(machine):
+        # Remove the statements that name a file which the daemon reads.
+        text = re.sub(r"\$InputFileName.*|\binput\s*\([^)]*\)|\bsource\s+\w+\s*\{[^}]*\}", "", config)
         for path in re.findall(rf"""{LOGS}/[^\s"';)]+""", text):
             copies.append(re.sub(r"%[^%]*%|\$\{?\w+\}?", "*", path))  # noqa: PERF401 (a variable, such as %HOSTNAME%)
     audit = f"{LOGS}/audit/audit.log"

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .machine import Machine
-from .plan import Plan
+from .plan import SetupPlan
 
 FOLDER = "/opt/threefold"
 PROGRAM = f"{FOLDER}/bin/threefold"
@@ -42,7 +42,7 @@ def running_installation() -> Installation:
     return Installation(program, os.path.realpath(sys.executable), str(packages), is_copyable)
 
 
-def plan_program(plan: Plan) -> str:
+def plan_program(plan: SetupPlan) -> str:
     """The path of the program for the units. Adds the steps that put it there, and on the PATH."""
     machine = plan.machine
     running = running_installation()

@@ -56,6 +56,13 @@ class Machine:
             os.fsync(file.fileno())
         Path(file.name).replace(path)
 
+    def create(self, name: str, text: str, mode: int = 0o644) -> None:
+        """Write a new file. Raises SetupError if it exists with another text."""
+        if not self.has(name):
+            self.write(name, text, mode)
+        elif self.read(name).strip() != text.strip():
+            raise SetupError(f"{name} exists with other content: if nothing else uses it, delete it")
+
     def append(self, name: str, text: str) -> None:
         with self.path(name).open("a") as file:
             file.write(text)

@@ -23,7 +23,7 @@ class Step(NamedTuple):
     details: str
 
 
-class Plan:
+class SetupPlan:
     """Raises SetupError at once without systemd or root, unless it is for a dry run."""
 
     def __init__(self, machine: Machine, *, is_dry_run: bool) -> None:
@@ -95,7 +95,7 @@ def say(text: str, end: str = "\n") -> None:
 
 
 def ask_secret(prompt: str) -> str:
-    """A line from the terminal or stdin. It is no option, because sudo logs its arguments to the journal."""
+    """A line from the terminal or stdin. As an argument, sudo would log the secret to the journal."""
     try:
         return (getpass.getpass(f"{prompt}: ") if sys.stdin.isatty() else sys.stdin.readline()).strip()
     except EOFError:

@@ -18,6 +18,7 @@ from scripts.client.setup.plan import template
 
 HOOK = "https://chat.example/SECRET-hook"
 EVERYTHING = "--yes --notify slack --backup /mnt/disk"
+ALONE = "--yes --collector https://logs.example"
 IN_OPT = Installation(PROGRAM, "/usr/bin/python3", "/opt/threefold/lib", is_copyable=True)
 IN_HOME = IN_OPT._replace(program="/home/ann/venv/bin/threefold", packages="/home/ann/venv/lib")
 LOG = {f"{setup.DATA}/serve.toml": '[serve]\nhost = "127.0.0.1:7000"\n'}
@@ -31,12 +32,14 @@ class FakeMachine(Machine):
         super().__init__(root)
         self.commands = []
         self.rules = []
+        self.notified = "ops"
+        self.journal = "the last lines"
         self.dead_unit = None
         self.installation = IN_OPT
         self.client = MagicMock(Client)
         self.client.__enter__.return_value = self.client
         self.client.__exit__.return_value = False
-        self.client.alerts = lambda: [{"name": name} for name in self.rules]
+        self.client.alerts = lambda: [{"name": name, "notify": [self.notified]} for name in self.rules]
         self.add({"/run/systemd/system": "", PROGRAM: "", IN_HOME.program: "", "/var/log/nginx/access.log": ""})
 
     def add(self, files):
@@ -70,7 +73,7 @@ class FakeMachine(Machine):
                 return f"SECRET-{len(self.commands)}"
             case ("alerts", "add", name, *_):
                 self.rules.append(name)
-        return "the last lines" if command[0] == "journalctl" else ""
+        return self.journal if command[0] == "journalctl" else ""
 
 
 @pytest.fixture
@@ -165,7 +168,12 @@ def test_a_failure_names_its_cause_and_a_rerun_continues(machine, monkeypatch):
 
 @pytest.mark.parametrize(
     ("files", "days", "since", "positions"),
-    [(LOG, 0, "now", ""), (LOG | TRIAL, 0, None, "positions"), (TRIAL, 30, "30d", "")],
+    [
+        (LOG, 0, "now", ""),
+        (LOG | {f"{collecting.STATE}/lock": ""}, 0, "now", ""),
+        (LOG | TRIAL, 0, "30d", "positions"),
+        (TRIAL, 30, "30d", ""),
+    ],
 )
 def test_an_existing_log_loses_and_repeats_no_line(machine, files, days, since, positions):
     machine.add(files)
@@ -183,7 +191,7 @@ def test_an_existing_log_loses_and_repeats_no_line(machine, files, days, since, 
 def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(machine):
     files = {f"{UNITS}/{unit}": template(unit) for unit in (setup.UNIT, collecting.UNIT)}
     files[setup.CONFIG] = '[notify.pager]\nkind = "alertmanager"\nurl = "http://pager.example"\n'
-    machine.add(files | LOG | {setup.BACKUP_CRON_JOB: ""})
+    machine.add(files | LOG | {setup.BACKUP_CRON_JOB: "threefold backup /backups/threefold"})
     machine.path("/var/log/nginx/access.log").unlink()
     machine.rules = ["collectors"]
 
@@ -231,6 +239,9 @@ def test_each_line_has_one_source(machine, files, expected):
     ("arguments", "prepare", "advice"),
     [
         ("", None, "--yes"),
+        ("--yes --backup /b", lambda m: m.add({setup.BACKUP_CRON_JOB: "backup /a/b/threefold"}), "another folder"),
+        ("--yes /a", lambda m: m.add({f"{UNITS}/{collecting.UNIT}": "ExecStart=c /a.log --exclude /a"}), "ExecStart"),
+        ("--yes", lambda m: m.add({collecting.SOURCES: "[[source"}), "TOML"),
         ("--yes --port 6000", None, "port 6002"),
         ("--yes --backup /var/lib/threefold/b", None, "outside"),
         ("--yes", lambda m: m.path("/run/systemd/system").unlink(), "threefold serve"),
@@ -275,3 +286,92 @@ def test_the_light_client_saves_only_a_token_that_works(machine, monkeypatch):
     assert "right" == collecting.read_variables(machine)["FACADE_TOKEN"]
     assert [f"{UNITS}/{collecting.UNIT}"] == machine.glob(f"{UNITS}/*")
     assert {"patterns": ["/srv/*.log"]} in toml(machine, collecting.SOURCES)["source"]
+
+
+def test_a_later_pattern_gets_its_history_even_if_another_contains_its_name(machine):
+    machine.add(LOG)
+    run("--yes /var/log/messages.log")
+
+    run("--yes /var/log/messages")
+
+    assert {"patterns": ["/var/log/messages"], "since": "30d"} in toml(machine, collecting.SOURCES)["source"]
+
+
+def test_a_further_machine_does_not_adopt_the_positions_of_a_trial(machine):
+    machine.add(TRIAL)
+
+    assert "cp -a /root/.local/state/threefold-collect" in run(ALONE)
+    assert not machine.has(collecting.STATE)
+
+
+@pytest.mark.parametrize("text", ['module(load="imudp")', "source s { network(); };", '#module(load="imtcp")'])
+def test_the_plan_names_syslog_from_the_network(machine, text):
+    machine.add({"/etc/rsyslog.conf": text})
+
+    assert text.startswith("#") != ("from the network" in run("--dry-run"))
+
+
+def test_a_collector_that_cannot_deliver_is_a_failure(machine):
+    machine.journal = "threefold collect: warning: no answer; retrying"
+    assert "cannot deliver" in run(ALONE, 1)
+
+    machine.journal += "\nthreefold collect: records are stored again"
+    run(ALONE)
+
+
+@pytest.mark.parametrize(
+    ("files", "has_journal"),
+    [
+        ({f"{UNITS}/{collecting.UNIT}": template(collecting.UNIT)}, True),
+        ({collecting.SOURCES: "[[source]]\njournal=true"}, True),
+        ({collecting.SOURCES: "[[source]]\njournal=false\ndocker=true"}, False),
+    ],
+)
+def test_a_heartbeat_is_proof_only_without_the_journal(machine, files, has_journal):
+    machine.add(files)
+
+    run("--yes")
+
+    assert has_journal == ("-@service=threefold-heartbeat" in str(machine.client.page_since.call_args))
+
+
+def test_a_destination_that_no_rule_notifies_is_a_failure(machine):
+    machine.rules = list(setup.RULES)
+    machine.notified = "mail"
+
+    assert "no rule notifies ops" in run(EVERYTHING, 1)
+
+
+def test_another_url_or_certificate_is_not_overwritten(machine):
+    files = {setup.NOTIFY_URL: "old", collecting.CERTIFICATES: "old", "/ca.pem": "new"}
+    machine.add(files)
+
+    assert "other content" in run(EVERYTHING, 1)
+    assert "other content" in run(f"{ALONE} --ca-file {machine.path('/ca.pem')}", 1)
+    assert files.items() <= machine.files().items()
+
+
+@pytest.mark.parametrize(
+    ("files", "starts"),
+    [([], True), ([setup.BACKUP_TIMER_STAMP], False), ([setup.BACKUP_TIMER_STAMP, setup.BACKUP_TIMER_LINK], True)],
+)
+def test_a_rerun_starts_the_timer_unless_it_was_disabled(machine, files, starts):
+    run(f"{EVERYTHING} --no-start")
+    machine.add(dict.fromkeys(files, ""))
+
+    run(EVERYTHING)
+
+    assert starts == (f"systemctl enable --now {setup.BACKUP_TIMER}" in machine.commands)
+
+
+def test_a_host_with_https_saves_only_a_connection_that_works(machine):
+    machine.add(LOG)
+    machine.append(f"{setup.DATA}/serve.toml", '[facade]\ntls_cert = "/cert.pem"\ntls_key = "/key.pem"\n')
+    machine.client.send.side_effect = [Error("wrong name"), "id"]
+    assert "public_url" in run("--yes", 1)
+
+    machine.append(setup.CONFIG, '[alerts]\npublic_url = "https://logs.example"\n')
+    run("--yes")
+
+    assert "https://logs.example" == collecting.read_variables(machine)["FACADE_URL"]
+    assert "FACADE_CA_FILE" not in collecting.read_variables(machine)
