@@ -261,6 +261,8 @@ class HostSetup:
             self._plan.add(description, partial(self._add_destination, kind, table), table)
         elif self._destinations["ops"] == kind:
             self._plan.note(f"[notify.ops] in {CONFIG} is kept as it is, with its URL")
+            if self._machine.has(NOTIFY_URL):
+                self._plan.add(f"check that the {kind} URL is still the same", partial(self._check_url, kind))
         else:
             self._plan.refuse(f"[notify.ops] in {CONFIG} is of another kind: change it there, and leave out --notify")
 
@@ -311,6 +313,7 @@ class HostSetup:
         plan.add_file(unit, template(BACKUP_UNIT, paths), "a verified backup of the log, and a copy of the settings")
         plan.add_file(f"{UNITS}/{BACKUP_TIMER}", template(BACKUP_TIMER), "run it daily")
         self._has_backup_timer = True
+        self._is_backup_disabled = False  # The option asks for backups.
 
     def _plan_rules(self) -> None:
         if not self._destinations:
@@ -346,6 +349,10 @@ class HostSetup:
         self._machine.create(NOTIFY_URL, f"{url}\n", 0o600)
         self._hand_over_secrets()
         self._machine.append(CONFIG, table)
+
+    def _check_url(self, kind: str) -> None:
+        if ask_secret(f"The {kind} URL (empty keeps it)") not in ("", self._machine.read(NOTIFY_URL).strip()):
+            raise SetupError(f"{NOTIFY_URL} has another URL: to change the destination, edit that file")
 
     def _start_host(self) -> None:
         def is_ready() -> bool:
@@ -402,7 +409,7 @@ class HostSetup:
             machine.start(collecting.UNIT)
             self._wait(collecting.UNIT, has_arrived, f"no line has arrived; check {collecting.ENVIRONMENT}")
         say("  a line has arrived")
-        collecting.show_warnings(machine)
+        collecting.show_warnings(machine, has_delivered=True)
 
     def _add_rule(self, name: str, command: Sequence[str]) -> None:
         if name == "failed-requests" and not self._has_requests():  # The status would always warn of that rule.

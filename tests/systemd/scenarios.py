@@ -131,7 +131,7 @@ def test_a_second_run_keeps_edits(host):
     host.run("systemctl disable --now threefold-backup.timer")
     before = host.run(f"{CHECKSUMS}; systemctl show --property=MainPID threefold threefold-collect")
 
-    host.run(SETUP)
+    host.run(SETUP.removesuffix(" --backup /backups"))
 
     assert before == host.run(f"{CHECKSUMS}; systemctl show --property=MainPID threefold threefold-collect")
     assert "digest" not in threefold(host, "alerts list")

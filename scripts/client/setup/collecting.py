@@ -79,11 +79,7 @@ def set_up_alone(
 def plan_files(plan: SetupPlan, program: str, patterns: Sequence[str], *, since: str, has_local_log: bool) -> None:
     """Add the sources and the unit. `since` is how far back a new source is read; empty means everything."""
     machine = plan.machine
-    patterns = [str(Path(pattern).expanduser().absolute()) for pattern in patterns]
-    for pattern in patterns:
-        if pattern.startswith(TEMPORARY):
-            plan.refuse(f"a service cannot see the temporary folder of {pattern}: write that log to /var/log instead")
-    given: list[SourceTable] = [{"patterns": [pattern]} for pattern in patterns]
+    given: list[SourceTable] = [{"patterns": [_checked_pattern(plan, pattern)]} for pattern in patterns]
     discovered = [source for source in find_sources(plan) if source not in given]
     sources = [*discovered, *given]
 
@@ -138,16 +134,27 @@ def configured_inputs(machine: Machine) -> set[str]:
     return inputs
 
 
-def show_warnings(machine: Machine) -> list[str]:
+def show_warnings(machine: Machine, *, has_delivered: bool = False) -> list[str]:
     """Print the latest warnings of the running collector, and return all its latest lines."""
     invocation = machine.run("systemctl", "show", "--property=InvocationID", "--value", UNIT)
     # The collector repeats a warning every ten minutes.
     output = machine.run("journalctl", f"_SYSTEMD_INVOCATION_ID={invocation}", "--since=-11min", "--output=cat")
     lines = output.splitlines()
     for line in lines:
-        if re.match("threefold collect: (warning|error)", line):
+        is_outdated = has_delivered and line.endswith("; retrying")
+        if re.match("threefold collect: (warning|error)", line) and not is_outdated:
             say(f"  {line}")
     return lines
+
+
+def _checked_pattern(plan: SetupPlan, typed: str) -> str:
+    """The absolute form of a pattern. One that the collector would refuse must not reach its configuration."""
+    pattern = str(Path(typed).expanduser().absolute())
+    if pattern.startswith(TEMPORARY):
+        plan.refuse(f"a service cannot see the temporary folder of {pattern}: write that log to /var/log instead")
+    if os.path.isdir(plan.machine.path(pattern)):  # noqa: PTH112 (never raises)
+        plan.refuse(f"{pattern} is a folder: name its files, such as '{pattern}/*.log'")
+    return pattern
 
 
 def _read_sources(machine: Machine) -> dict[str, Any]:

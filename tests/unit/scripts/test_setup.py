@@ -359,9 +359,21 @@ def test_a_rerun_starts_the_timer_unless_it_was_disabled(machine, files, starts)
     run(f"{EVERYTHING} --no-start")
     machine.add(dict.fromkeys(files, ""))
 
-    run(EVERYTHING)
-
+    run("--yes")
     assert starts == (f"systemctl enable --now {setup.BACKUP_TIMER}" in machine.commands)
+
+    run(EVERYTHING)
+    assert f"systemctl enable --now {setup.BACKUP_TIMER}" in machine.commands
+
+
+def test_a_folder_or_another_url_is_refused_and_changes_nothing(machine):
+    run(EVERYTHING)
+    machine.add({"/srv/shop/a.log": "", setup.NOTIFY_URL: "https://chat.example/other"})
+    before = machine.files()
+
+    assert "/srv/shop/*.log" in run("--yes /srv/shop", 1)
+    assert "has another URL" in run(EVERYTHING, 1)
+    assert before == machine.files()
 
 
 def test_a_host_with_https_saves_only_a_connection_that_works(machine):
