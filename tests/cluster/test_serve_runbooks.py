@@ -112,7 +112,7 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
         serve(hosts, number).wait_for("ready")
         wait_until_in_sync(*hosts.facades(*everyone))  # cheaper than the turns of the documented loop
         follow(hosts, number, *steps("operation", "## Rolling restart"))
-    hosts.repeat(1, *steps("upgrade", "## Turn on sealing"))
+    hosts.repeat(1, *steps("older-releases", "## Turn on sealing", "reference"))
     assert manifest_of(hosts.home(2) / "disk" / "journal-5002.sqlite").segments
 
     wipe, start, verify = steps("change-hosts", "## Replace a disk")
