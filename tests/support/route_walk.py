@@ -186,6 +186,9 @@ def requests(path, operation):
         queries = [
             f"?{urlencode(defaults | parse_qs(query[1:], keep_blank_values=True), doseq=True)}" for query in queries
         ]
+    if path == "/v1/changes":  # Its answer names its range, which must not move with the clock.
+        end = {"to": ids.text_of_ms(BEGIN_MS + 3_600_000)}
+        queries = [f"?{urlencode(end | parse_qs(query[1:], keep_blank_values=True), doseq=True)}" for query in queries]
     accepted = sorted({media_type for answers in operation.answers.values() for media_type in answers}) or ["*/*"]
     extras = [{}, *({name: _HEADERS[name]} for name in operation.headers)]
     bodies = _BODIES[path] if operation.body else [""]

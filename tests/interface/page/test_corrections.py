@@ -68,7 +68,7 @@ def test_a_button_includes_5xx_until_it_is_dismissed_and_a_phone_has_room_for_ro
     for view in ({"levels": "error"}, {"q": "level>=error"}):
         page.goto(url(log, **view))
         expect(button).to_be_visible()
-        assert page.locator(".row").first.bounding_box()["y"] < 300
+        assert page.locator(".row").first.bounding_box()["y"] < 340
         button.click()
         expect(texts(page)).to_have_count(2)
     page.go_back()

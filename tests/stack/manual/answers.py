@@ -95,10 +95,11 @@ def _groups(query, names, client):
 
 def _check_rule(rule, client):
     """The log has what the rule watches, and enough of it. test_rules.py waits for real notifications."""
-    if "| stats" in rule["query"]:
-        _check_table(client.find_table({"q": rule["query"]}))
+    query = rule.get("query", "")  # A digest needs none.
+    if "| stats" in query:
+        _check_table(client.find_table({"q": query}))
     else:
-        counts = _groups(rule["query"], rule.get("by"), client)
+        counts = _groups(query, rule.get("by"), client)
         assert max(counts) > rule.get("above", 0), f"the rule would not fire for {max(counts)} matches"
 
 
