@@ -67,11 +67,12 @@ def search_link(page_url: str, content: NotificationContent) -> str:
 def named_links(page_url: str, contents: Contents) -> dict[str, str]:
     """The links of a message by their captions, with no character that could end a link in any markup."""
     whole = combined(contents)
-    if whole.notification.shown_kind is RuleKind.CHANGES:
-        links = {"Open the changes": search_link(page_url, whole)}
-    else:
-        links = {"Open the search": search_link(page_url, whole), "What changed": _changes_link(page_url, whole)}
-    links["Runbook"] = whole.rule.runbook
+    is_digest = whole.notification.shown_kind is RuleKind.CHANGES
+    links = {
+        "Open the changes" if is_digest else "Open the search": search_link(page_url, whole),
+        "Runbook": whole.rule.runbook,
+        "What changed": "" if is_digest else _changes_link(page_url, whole),
+    }
     return {caption: _inert(url) for caption, url in links.items() if url}
 
 
