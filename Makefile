@@ -11,7 +11,8 @@ INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
-.PHONY: static javascript simulate audit sbom torture soak fuzz measure bench image systemd docs manifests screenshots lock clean
+.PHONY: static lint types
+.PHONY: javascript simulate audit sbom torture soak fuzz measure bench image systemd docs manifests screenshots lock clean
 
 install: $(INSTALLED)
 
@@ -45,11 +46,11 @@ PYTEST = $(BIN)/python -m pytest --quiet
 # Without a number, --jobs starts all targets at once.
 SIDE_BY_SIDE := --no-print-directory --jobs
 
-# Static checks, unit tests, some simulator seeds and the walk of docs/start/failover.md.
+# Format, lint, unit tests, some simulator seeds and the walk of docs/start/failover.md.
 test: $(CHECKABLE)
-	@$(MAKE) $(SIDE_BY_SIDE) static suite-quick
+	@$(MAKE) $(SIDE_BY_SIDE) lint suite-quick
 
-# `make test` without the walk, so without Java.
+# `make test` with the type checker in place of the walk, so without Java.
 check: $(CHECKABLE)
 	@$(MAKE) $(SIDE_BY_SIDE) static suite-quick FOLDERS='tests/unit tests/simulation'
 
@@ -60,7 +61,7 @@ test-all:
 
 # What `make test` leaves out.
 test-rest: $(TESTABLE)
-	@$(MAKE) --no-print-directory --jobs 3 --keep-going suite-rest suite-simulated javascript audit
+	@$(MAKE) --no-print-directory --jobs 3 --keep-going suite-rest suite-simulated types javascript audit
 	@$(MAKE) --no-print-directory suite-alone
 
 # Each process takes a part of the files. With pytest-xdist each would import them all, and report every test to a
@@ -98,9 +99,14 @@ coverage: $(TESTABLE)
 # Only files that git tracks are checked, so that a scratch file in the checkout does not fail the tests.
 SOURCES := common facade nodes registry scripts
 tracked = $(or $(wildcard $(shell git ls-files $(1:%='%/*.py') 2>/dev/null)),$(1))
-static: $(CHECKABLE)
+static: lint types
+
+lint: $(CHECKABLE)
 	@$(BIN)/ruff format --check $(call tracked,$(SOURCES) tests docs)
 	@$(BIN)/ruff check $(call tracked,$(SOURCES) tests docs)
+
+# The first run takes most of a minute, for which `make test` has no room.
+types: $(CHECKABLE)
 	@$(BIN)/mypy $(call tracked,$(SOURCES))
 
 # The format and the lint of the page's JavaScript; needs npm. `.ci/javascript/check --write` formats it.
@@ -113,7 +119,7 @@ FIRST ?= 0
 simulate: $(CHECKABLE)
 	$(BIN)/python -m tests.simulation.run --seeds $(SEEDS) --first $(FIRST)
 
-# Unsafe imports (`static` has Ruff's other security rules), and known vulnerabilities in the lock that contains the other
+# Unsafe imports (`lint` has Ruff's other security rules), and known vulnerabilities in the lock that contains the other
 # locks. A source of advisories that does not answer is reported, and is no failure.
 audit: $(TESTABLE)
 	@$(BIN)/ruff check --preview --select S4 --ignore S404 $(call tracked,$(SOURCES))
