@@ -8,6 +8,7 @@ from pathlib import PurePath
 from typing import Any
 
 from ..collector.options import DOCKER_FOLDER
+from .duplicates import JOURNAL, find_originals
 from .machine import Machine
 from .plan import SetupPlan
 
@@ -20,6 +21,7 @@ SYSLOG_CONFIGS = ("/etc/rsyslog.conf", "/etc/rsyslog.d/*.conf", "/etc/syslog-ng/
 NETWORK_INPUTS = r"\bim(udp|p?tcp|relp)\b|\bsource\b[^{}()]*\{[^}]*\b(network|syslog|tcp|udp)\s*\("
 # These repeat the journal even if no configuration names them, as after the removal of rsyslog.
 JOURNAL_COPIES = ("auth", "boot", "cloud-init-output", "cron", "daemon", "kern", "mail", "ufw", "user")
+IN_JOURNAL = "the journal has the same lines"
 # The output of installers, binary files, and the logs of pods, which need `kubernetes = true`.
 IGNORED = (
     "apt/*",
@@ -68,14 +70,14 @@ def _docker(plan: SetupPlan) -> list[SourceTable]:
 def _files(plan: SetupPlan) -> list[SourceTable]:
     machine = plan.machine
     copies = _journal_copies(machine)
-    copy_reason = "the journal has the same lines"
+    copy_reason = IN_JOURNAL
     if any(re.search(NETWORK_INPUTS, text) for text in _syslog_configs(machine)):
         copy_reason = "the journal has this machine's lines"
         plan.note(
             "the syslog daemon also receives lines from the network, which are not in the journal and are left out; "
             "to collect them, name their files, as in `threefold setup '/var/log/remote/*.log'`"
         )
-    patterns = set[str]()
+    patterns: dict[str, str] = {}  # by file
     left_out: dict[str, list[str]] = {}  # files by reason
     for name in NAMES:
         for file in (file for folder in FOLDERS for file in machine.glob(f"{folder}/{name}")):
@@ -86,14 +88,23 @@ def _files(plan: SetupPlan) -> list[SourceTable]:
             if reason := copy_reason if is_copy else _why_unreadable(machine, file):
                 left_out.setdefault(reason, []).append(file)
             elif folder == LOGS:  # A pattern here would match the files of a syslog daemon that is installed later.
-                patterns.add(glob.escape(file))
+                patterns[file] = glob.escape(file)
             else:
-                patterns.add(f"{glob.escape(folder)}/{name}")
+                patterns[file] = f"{glob.escape(folder)}/{name}"
+    for file, original in find_originals(machine, patterns).items():
+        if original == JOURNAL:
+            del patterns[file]
+            left_out.setdefault(IN_JOURNAL, []).append(file)
+        else:  # Two workers may have logged the same so far, and only the operator knows.
+            plan.note(
+                f"{original} has all recent lines of {file}; if one program writes both, run with --no-start, "
+                f"and exclude {file} in sources.toml, or its lines are stored twice"
+            )
     for reason, files in left_out.items():
         plan.note(f"left out, because {reason}: {', '.join(files)}")
 
     sources: list[SourceTable] = []
-    for pattern in sorted(patterns):
+    for pattern in sorted(set(patterns.values())):
         excluded = [glob.escape(file) for files in left_out.values() for file in files if PurePath(file).match(pattern)]
         sources.append({"patterns": [pattern], "exclude": excluded} if excluded else {"patterns": [pattern]})
     return sources

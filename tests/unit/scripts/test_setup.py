@@ -235,6 +235,53 @@ def test_each_line_has_one_source(machine, files, expected):
     assert [{"journal": True}, *expected, {"patterns": ["/var/log/nginx/*.log"]}] == sources
 
 
+ORDERS = "".join(f"2027-01-01 10:00:0{n},41{n} ERROR order {n} failed\n" for n in range(6))
+PINO = "".join(f'{{"time":17987616{n}0417,"msg":"paid"}}\n' for n in range(6))
+VISITS = "".join(f'[01/Jan/2027:10:00:0{n} +0000] "GET /{path}" 200\n' for n, path in enumerate("abcdef"))
+CHECKS = "".join(f'[01/Jan/2027:10:0{n}:00 +0000] "GET /health" 200\n' for n in range(9))
+BANNER = "".join(f"10:00:00 loading {name}\n" for name in "abcdef")
+
+
+@pytest.mark.parametrize(
+    ("text", "journal", "is_left_out"),
+    [
+        pytest.param(ORDERS, f"started\n{ORDERS}", True, id="milliseconds"),
+        pytest.param(PINO, PINO, True, id="Unix times"),
+        pytest.param(VISITS, VISITS, True, id="different words"),
+        pytest.param(ORDERS * 300 + "unfinished", ORDERS, True, id="cut lines"),
+        pytest.param(f"its own\n{ORDERS}", ORDERS, False, id="one line more"),
+        pytest.param(BANNER + CHECKS, BANNER + CHECKS, False, id="two idle workers"),
+        pytest.param("", ORDERS, False, id="empty"),
+    ],
+)
+def test_a_file_is_left_out_only_if_the_journal_has_its_lines(machine, text, journal, is_left_out):
+    machine.add({"/var/log/shop.log": text})
+    machine.journal = journal
+
+    output = run("--yes --no-start")
+
+    assert is_left_out == ("/var/log/shop.log" not in machine.read(collecting.SOURCES))
+    assert is_left_out == ("the journal has the same lines: /var/log/shop.log" in output)
+
+
+@pytest.mark.parametrize("further", ["", VISITS], ids=["equal", "a part"])
+def test_a_file_that_repeats_another_is_named_but_collected(machine, further):
+    machine.add({"/var/log/shop/all.log": ORDERS + further, "/var/log/shop/error.log": ORDERS})
+
+    output = run("--yes --no-start")
+
+    assert "exclude /var/log/shop/error.log" in output
+    assert "exclude /var/log/shop/all.log" not in output
+    assert {"patterns": ["/var/log/shop/*.log"]} in toml(machine, collecting.SOURCES)["source"]
+
+
+def test_a_link_to_the_current_file_is_no_duplicate(machine):
+    machine.add({"/var/log/shop/monday.log": ORDERS})
+    machine.path("/var/log/shop/current.log").symlink_to("monday.log")
+
+    assert "recent lines" not in run("--dry-run")
+
+
 @pytest.mark.parametrize(
     ("arguments", "prepare", "advice"),
     [
