@@ -43,7 +43,9 @@ ADDED_RULES = f"{SETTINGS}/added-rules"  # their names, so that a rule which som
 
 RETENTION_GB = 20
 WAIT_S = 180  # for the host and the first line; a first start with the map downloads a jar
-URL_KINDS = ("slack", "discord", "teams", "ntfy", "alertmanager", "webhook")  # the destinations that need only a URL
+URL_KINDS = [  # the destinations that need only a URL
+    kind for kind, service in catalog.services().items() if "https" in service.schemes and service.auth != "in_request"
+]
 REQUESTS = "status>=100 status<600"
 RULES = {  # the arguments of `threefold alerts add`
     "new-errors": "'level>=error' --new 30d --per-kind --by @service",
@@ -224,7 +226,7 @@ class HostSetup:
     def _plan_config(self, days: int | None, gigabytes: int | None) -> None:
         plan = self._plan
         if self._has_config:
-            plan.note(f"{CONFIG} is kept as it is")
+            plan.note(f"{CONFIG} is kept as it is; an edit applies after `systemctl restart {UNIT}`")
             storage = self._load(CONFIG).storage
             if days not in (None, storage.retention_days) or gigabytes not in (None, storage.retention_gb):
                 plan.refuse(f"{CONFIG} has another retention: change it there, and run `systemctl restart {UNIT}`")

@@ -123,6 +123,7 @@ def test_the_backup_is_scheduled_and_verified(host):
     assert before + 1 == len(records(host, "@service=threefold-backup"))
     host.run("diff --recursive /etc/threefold /backups/threefold-settings")
     host.run("test ! -L /backups/threefold-settings/linked")
+    host.run("runuser -u nobody -- cat /backups/threefold-settings/linked", code=1)
 
 
 def test_a_second_run_keeps_edits(host):
@@ -151,12 +152,15 @@ def test_the_light_client_sets_up_a_collector(host, further):
     token = threefold(host, "tokens add further --scope write --cluster")
     setup = "sudo /srv/client/bin/threefold setup --yes --collector http://127.0.0.1:5000"
     further.run("logger from-further")
+    further.run("for n in {1..6}; do date '+%T.%N twice'; sleep 0.01; done | tee /var/log/shop.log | systemd-cat")
 
     assert "tokens add" in further.run(f"echo wrong | {setup}", code=1)
     assert "no file matches" in further.run(f"echo {token} | {setup} '/mistyped/*.log'")
 
     wait_for(lambda: records(host, '"from-further"'), "the further machine's line")
     assert 1 == len(records(host, '"from-further" @host=test-further'))
+    wait_for(lambda: len(records(host, "twice @host=test-further")) == 6, "the lines that a file has too")
+    assert "shop.log" not in further.run("cat /etc/threefold/sources.toml")
 
 
 def test_a_host_that_was_set_up_by_hand_keeps_its_units_and_positions(host):
@@ -180,7 +184,7 @@ def test_the_backup_restores_a_machine_that_has_lost_everything(host):
         rm -r /etc/threefold /etc/systemd/system/threefold* /var/lib/threefold* /var/lib/private/threefold-collect
         systemctl daemon-reload
 
-        cp -a /backups/threefold-settings /etc/threefold
+        cp -a /backups/threefold-settings/. /etc/threefold && chmod 755 /etc/threefold
         threefold setup --yes --no-start
         install -d -o threefold -m 700 /var/lib/threefold && chown -R threefold: /backups/threefold
         runuser -u threefold -- threefold restore /backups/threefold --replace --data /var/lib/threefold

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from ..errors import Error, RefusedError
 from ..keys import new_key
 from .delivery import REQUEST_BYTES, Post
-from .reports import Reports
+from .reports import NO_HEARTBEAT, Reports
 from .source import SERVICE, Source, entries_chunk
 from .state import State
 
@@ -75,7 +75,7 @@ class Heartbeat:
         except Error as error:
             self._due_s = self._clock() + min(self._interval_s, RETRY_S)
             subject = "heartbeat" if isinstance(error, RefusedError) else "delivery"
-            self._reports.warn(f"a heartbeat is not stored: {error}", subject)
+            self._reports.warn(f"{NO_HEARTBEAT}: {error}", subject)
         else:
             # After a slow request, half an interval is left for the delivery.
             self._due_s = max(now_s + self._interval_s, self._clock() + self._interval_s / 2)

@@ -18,6 +18,11 @@ MAX_WAITING = 1_000  # limit on the reports of one level that wait for a server;
 REPORT_BYTES = 1_000  # a generous size of one report
 OVERFLOW = "there were more reports than can wait for a server; the collector's own output has the rest"
 
+# `threefold setup` looks for these in the journal, to tell whether the collector delivers.
+RETRYING = "; retrying"
+NO_HEARTBEAT = "a heartbeat is not stored"
+STORED_AGAIN = "records are stored again"
+
 
 class Reports(Source):
     """Prints to stderr. As a source, it also stores losses and doubts in the log, where an alert can find them.

@@ -22,7 +22,7 @@ from .heartbeat import Heartbeat
 from .inputs import open_inputs
 from .options import Settings
 from .plan import Plan, plan_of
-from .reports import Reports
+from .reports import RETRYING, STORED_AGAIN, Reports
 from .state import State, StateError, UnsavedState
 from .syslog import Syslog
 
@@ -116,7 +116,7 @@ class _Loop:
                         reason = f"--drop and --since need a server newer than release 0.4.0; {reason}"
                     raise RefusedError(error.status, f"{name}: {reason}" if name else reason) from error
         except UnavailableError as error:
-            self._reports.warn(f"{error}; retrying", "delivery")
+            self._reports.warn(f"{error}{RETRYING}", "delivery")
 
     def run(self, *, once: bool) -> None:
         """Poll the sources and send their batches, until a signal ends it; with `once`, until they are drained.
@@ -141,7 +141,7 @@ class _Loop:
                     pauses = BACKOFF.pauses()
                     succeeded_s = time.monotonic()
                     if has_sent:
-                        self._reports.resolved("records are stored again", "delivery")
+                        self._reports.resolved(STORED_AGAIN, "delivery")
                         continue  # there may be more, so it does not sleep
                     if once and self._delivery.is_drained():
                         self._heartbeat.send_if_due(self._post)
@@ -149,7 +149,7 @@ class _Loop:
             except Error as error:
                 if once and now_s - succeeded_s > ONCE_S:
                     raise
-                self._reports.warn(f"{error}; retrying", "delivery" if isinstance(error, UnavailableError) else "")
+                self._reports.warn(f"{error}{RETRYING}", "delivery" if isinstance(error, UnavailableError) else "")
                 retry_after_s = min(getattr(error, "retry_after_s", 0.0), RETRY_AFTER_S)
                 retry_at_s = time.monotonic() + max(retry_after_s, next(pauses))
             time.sleep(max(0.0, poll_at_s - time.monotonic()))

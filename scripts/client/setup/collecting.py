@@ -14,6 +14,7 @@ from typing import Any
 
 from ..client import Client
 from ..collector import options
+from ..collector.reports import NO_HEARTBEAT, RETRYING, STORED_AGAIN
 from ..errors import Error
 from .discovery import SourceTable, find_sources, name_of
 from .installation import TEMPORARY, plan_program
@@ -84,7 +85,7 @@ def plan_files(plan: SetupPlan, program: str, patterns: Sequence[str], *, since:
     sources = [*discovered, *given]
 
     if (command := machine.command_of(UNIT)) is not None:
-        plan.note(f"{UNIT} is kept as it is, with its sources and positions")
+        plan.note(f"{UNIT} is kept as it is, with its sources and positions; an edit applies after its restart")
         if SOURCES in command:
             if _plan_additions(plan, discovered, given):
                 plan.add(f"restart {UNIT} if it runs", partial(machine.run, "systemctl", "try-restart", UNIT))
@@ -141,7 +142,7 @@ def show_warnings(machine: Machine, *, has_delivered: bool = False) -> list[str]
     output = machine.run("journalctl", f"_SYSTEMD_INVOCATION_ID={invocation}", "--since=-11min", "--output=cat")
     lines = output.splitlines()
     for line in lines:
-        is_outdated = has_delivered and line.endswith("; retrying")
+        is_outdated = has_delivered and line.endswith(RETRYING)
         if re.match("threefold collect: (warning|error)", line) and not is_outdated:
             say(f"  {line}")
     return lines
@@ -285,9 +286,9 @@ def _start_and_watch(machine: Machine) -> None:
         machine.sleep(1)
         machine.check_running(UNIT)
     for line in reversed(show_warnings(machine)):
-        if line.endswith("records are stored again"):
+        if line.endswith(STORED_AGAIN):
             return
-        if line.endswith("; retrying") or "a heartbeat is not stored" in line:
+        if line.endswith(RETRYING) or NO_HEARTBEAT in line:
             raise SetupError(
                 f"{UNIT} cannot deliver, although the test line was stored. It lacks your shell's variables, "
                 f"such as HTTPS_PROXY: add what it needs to {ENVIRONMENT}, and run `systemctl restart {UNIT}`"
