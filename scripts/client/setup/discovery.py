@@ -91,15 +91,9 @@ def _files(plan: SetupPlan) -> list[SourceTable]:
                 patterns[file] = glob.escape(file)
             else:
                 patterns[file] = f"{glob.escape(folder)}/{name}"
-    for file, original in find_originals(machine, patterns).items():
-        if original == JOURNAL:
-            del patterns[file]
-            left_out.setdefault(IN_JOURNAL, []).append(file)
-        else:  # Two workers may have logged the same so far, and only the operator knows.
-            plan.note(
-                f"{original} has all recent lines of {file}; if one program writes both, run with --no-start, "
-                f"and exclude {file} in sources.toml, or its lines are stored twice"
-            )
+    for file in _repeated_in_journal(plan, list(patterns)):
+        del patterns[file]
+        left_out.setdefault(IN_JOURNAL, []).append(file)
     for reason, files in left_out.items():
         plan.note(f"left out, because {reason}: {', '.join(files)}")
 
@@ -108,6 +102,18 @@ def _files(plan: SetupPlan) -> list[SourceTable]:
         excluded = [glob.escape(file) for files in left_out.values() for file in files if PurePath(file).match(pattern)]
         sources.append({"patterns": [pattern], "exclude": excluded} if excluded else {"patterns": [pattern]})
     return sources
+
+
+def _repeated_in_journal(plan: SetupPlan, files: list[str]) -> list[str]:
+    """A file that repeats another file only gets a note, because two workers may have logged the same so far."""
+    originals = find_originals(plan.machine, files)
+    for file, original in originals.items():
+        if original != JOURNAL:
+            plan.note(
+                f"{original} has all recent lines of {file}; if one program writes both, run with --no-start, "
+                f"and exclude {file} in sources.toml, or its lines are stored twice"
+            )
+    return [file for file, original in originals.items() if original == JOURNAL]
 
 
 def _syslog_configs(machine: Machine) -> list[str]:
