@@ -54,7 +54,10 @@ def without_damage_checks():
     def skip(*_):
         pass
 
-    with patch.multiple(checksums, maintain=skip, check_tables=skip), patch.object(integrity, "check_structure", skip):
+    with (
+        patch.multiple(checksums, maintain=skip, check_tables=skip),
+        patch.multiple(integrity, check_structure=skip, check_catalog=skip),
+    ):
         yield
 
 

@@ -194,6 +194,8 @@ def requests(path, operation):
     bodies = _BODIES[path] if operation.body else [""]
     cases = [*itertools.product(queries, bodies[-1:]), *itertools.product([""], bodies[:-1])]
     for filled, (query, body), accept, extra in itertools.product(paths, cases, accepted, extras):
+        if extra and "topic=" not in query and query != queries[0]:
+            continue  # Only `topic` competes with a header.
         yield filled + query, {"Accept": accept, "Content-Type": "application/json", **extra}, body
 
 

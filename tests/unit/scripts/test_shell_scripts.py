@@ -104,23 +104,16 @@ def test_the_shell_scripts_work_through_a_symbolic_link(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("name", "value"),
+    "variables",
     [
-        ("PYTHONPATH", "/nowhere"),
-        ("PYTHONHOME", "/nowhere"),
-        ("PYTHONIOENCODING", "ascii"),
-        ("PYTHONOPTIMIZE", "2"),
-        ("http_proxy", "http://127.0.0.1:9"),
-        ("LC_ALL", "C"),
-        ("LANG", "de_DE.ISO-8859-1"),
-        ("CDPATH", "/usr"),
-        ("COLUMNS", "3"),
-        ("POSIXLY_CORRECT", "1"),
+        "PYTHONPATH=/nowhere PYTHONHOME=/nowhere PYTHONIOENCODING=ascii PYTHONOPTIMIZE=2",
+        "LC_ALL=C CDPATH=/usr COLUMNS=3",
+        "LANG=de_DE.ISO-8859-1 POSIXLY_CORRECT=1 http_proxy=http://127.0.0.1:9",
     ],
 )
-def test_the_environment_changes_nothing(serve, name, value):
+def test_the_environment_changes_nothing(serve, variables):
     """Variables for Python, proxies, locales and shells are those of other programs."""
-    ended = shell(f'{name}="{value}" "$threefold" read', serve(Store("é")))
+    ended = shell(f'{variables} "$threefold" read', serve(Store("é")))
 
     assert 0 == ended.returncode
     assert b"" == ended.stderr

@@ -387,6 +387,7 @@ def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fire
     ],
 )
 @pytest.mark.usefixtures("_few_ranges")
+@pytest.mark.slow
 def test_in_the_preview_a_blip_does_not_fire_and_a_flapping_rate_fires_once(api, rule, expected):
     start_ms = ids.now_ms() // HOUR_MS * HOUR_MS - 2 * HOUR_MS
     api.system.store([Message(ids.first_id(start_ms + at * MINUTE_MS), "x") for at in (0, 20, 22, 24, 26, 28)])
@@ -763,6 +764,7 @@ def test_the_preview_of_a_table_computes_each_window_by_itself(api, monkeypatch,
     assert ids.text_of_ms(hour_ms - 3 * HOUR_MS) == firings[0]["from"]
 
 
+@pytest.mark.slow
 def test_a_rule_shows_the_caveats_of_its_last_window_and_the_range_of_a_notification(api):
     api("PUT", "/a", ABSENCE)
     caveats = RuleCaveats(warning="It skips values.", skipped={"m": 2}, approximate=("p",), unmatched=3)
@@ -946,6 +948,7 @@ def test_a_rule_is_shown_although_the_search_for_its_warnings_fails(api, monkeyp
     ("typed", "meant"),
     [("staus>=500", "status>=500"), ("failed | where status=502", "> failed | where status=502"), ("zebra=1", None)],
 )
+@pytest.mark.slow
 def test_a_mistaken_rule_has_a_warning_everywhere_until_it_matches(api, typed, meant):
     def shown():
         rule = RULE | {"query": typed}

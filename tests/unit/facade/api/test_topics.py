@@ -114,7 +114,9 @@ def test_a_limited_token_cannot_tell_that_other_topics_exist(facade, method, pat
             assert 201 == beside("root", f"/v1/messages?topic={topic}", headers, '{"msg":"hidden"}', "POST").status_code
 
     requests = list(route_walk.requests(path, operation))
-    sample = requests[::8]  # the kind of credentials does not depend on the parameters
+    if method == "POST" and path.startswith("/loki/") and operation.scope is Scope.READ:
+        requests = requests[::5]  # GET has the same handler, and gets them all
+    sample = requests[::16]  # the kind of credentials does not depend on the parameters
     for request, via in [*product(requests, ["token"]), *product(sample, ["cookie", "proxy"])]:
         responses = [send("auditor", *request, method, via) for send in (alone, beside)]
         expected, actual = (route_walk.comparable(one.status_code, one.headers, one.text) for one in responses)

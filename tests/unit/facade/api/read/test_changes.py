@@ -174,6 +174,7 @@ def test_a_range_of_several_days_has_a_missed_run(http):
     assert story(http, HOUR - 3 * DAY, HOUR) == ["stopped backup: done"]
 
 
+@pytest.mark.slow
 def test_a_silence_counts_up_to_half_a_minute_ago(http, monkeypatch):
     monkeypatch.setattr(
         route, "time", SimpleNamespace(monotonic=time.monotonic, time_ns=lambda: int(START.timestamp()) * 10**9)
@@ -209,6 +210,7 @@ def test_the_same_hours_follow_the_clocks_of_a_zone(http):
     assert story(http, after_change, after_change + END) == []
 
 
+@pytest.mark.slow
 def test_fifteen_rows_are_listed_and_one_service_hides_no_other(http):
     noisy = [lines("api", "bad" + " thing" * n, [10 * n] * 3, level="error") for n in range(20)]
     store(http, WIKI, *noisy, lines("wiki", "disk full", [500], level="error"))
@@ -217,6 +219,7 @@ def test_fifteen_rows_are_listed_and_one_service_hides_no_other(http):
     assert told["changes"][-1]["title"] == "disk full"
 
 
+@pytest.mark.slow
 def test_a_young_log_is_compared_with_its_own_beginning(http):
     assert answer(http)["notes"]
     store(http, WIKI, lines("wiki", "disk full", [500], level="error"))

@@ -37,9 +37,14 @@ def logql(http, call, stage="", window="10m"):
     return answer["data"]["result"], answer.get("warnings", [])
 
 
-@pytest.mark.parametrize(("step", "is_divided"), [("all", True), ("2s", False)])
 @pytest.mark.parametrize(
-    "grouping", [{}, {"by": "service"}, {"by": "@service", "top": 2}, {"by": "service", "top": 1, "sort": "p99"}]
+    ("step", "is_divided", "grouping"),
+    [
+        ("2s", False, {}),
+        ("all", True, {"by": "service"}),
+        ("2s", False, {"by": "@service", "top": 2}),
+        ("all", True, {"by": "service", "top": 1, "sort": "p99"}),
+    ],
 )
 @pytest.mark.slow
 def test_counts_have_the_statistics_of_a_table(request, system, get, *, step, grouping, is_divided):

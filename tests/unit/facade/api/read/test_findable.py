@@ -16,6 +16,7 @@ from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
 from nodes.query.watches.matching import matches_of
 from nodes.storage.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
+from tests.support.selection.cases import quick_only
 
 RED, RESET = "\x1b[31m", "\x1b[0m"
 ACCESS = '192.0.2.1 - - [24/Nov/2025:09:00:00 +0100] "GET /a HTTP/1.1" 502 5 "-" "curl"'
@@ -168,13 +169,15 @@ def test_matches_are_found_and_marked_across_colours(shared_get, q, marked):
         *((q, "") for q in ("level>=error OR status>=500", "level>=error @service=api", 'user=eve OR "user=eve"')),
     ],
 )
-def test_a_search_has_a_hint_if_it_misses_what_was_probably_meant(shared_get, q, hint):
+@pytest.mark.parametrize("route", quick_only(["messages"], ["messages", "counts", "table"]))
+def test_a_search_has_a_hint_if_it_misses_what_was_probably_meant(shared_get, route, q, hint):
     declined = {"_msg": "ERROR card declined user=eve", "collector.service": "billing"}
     access = {"_msg": ACCESS, "status": 502}
     get = shared_get([{"service": "api", "user": "ada"}, {"service": "billing"}, declined, access])
 
-    for answer in (get("messages", q=q), get("counts", q=q), get("table", q=f"{q} | stats count()")):
-        assert hint in answer["hint"] if hint else "hint" not in answer
+    answer = get(route, q=f"{q} | stats count()" if route == "table" else q)
+
+    assert hint in answer["hint"] if hint else "hint" not in answer
 
 
 @pytest.mark.slow

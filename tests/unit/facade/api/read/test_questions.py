@@ -386,6 +386,7 @@ def test_a_mean_of_large_numbers_that_cancel_is_marked(get, store):
 
 @pytest.mark.parametrize("route", ["messages", "table"])
 @pytest.mark.parametrize("q", ["> host=b| took=100", "> host=b|took>1", "> host=b|fields host"])
+@pytest.mark.slow
 def test_a_pipe_without_a_space_before_it_is_explained(shared_get, route, q):
     get = shared_get(REQUESTS)
 

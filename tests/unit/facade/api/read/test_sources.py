@@ -117,6 +117,7 @@ def test_a_remedy_mends_new_lines_and_then_goes_away(system, http, service, line
     assert (1, 1) == (newer["level_share"], newer["time_share"])
 
 
+@pytest.mark.slow
 def test_only_wrong_times_or_boundaries_need_the_file_again(system, http):
     collect(http, "shop", SHOP, "/logs/it's [1].log")
     collect(http, "git", GITEA)

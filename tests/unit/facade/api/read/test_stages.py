@@ -50,6 +50,7 @@ def test_the_documented_stages_make_their_fields(http, get, store):
     ],
     ids=lambda value: value[:30],
 )
+@pytest.mark.slow
 def test_a_pattern_makes_the_same_values_in_messages_and_field_lists(get, store, stage, text, fields):
     """A facade extracts for the first, and a node for the second."""
     store([{"_msg": text}])

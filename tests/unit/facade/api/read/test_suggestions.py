@@ -258,6 +258,7 @@ def test_the_statistics_of_a_level_keep_the_stored_field(get):
 
 
 @pytest.mark.parametrize("q", ["connection not found", "db:5432", "user:ann"])
+@pytest.mark.slow
 def test_a_pasted_text_that_finds_its_line_is_not_replaced(get, q):
     answer = get("messages", q=q)
     [message] = answer["messages"]

@@ -60,9 +60,9 @@ def entries_of(texts):
 
 
 def requests(texts, service="shop"):
-    """For each route, the path and the body that store some records of a service."""
+    """For each route, the path and a function that makes the body which stores some records of a service."""
     lines = "\n".join(texts).split("\n")
-    docker = [json.dumps({"log": f"{line}\n", "stream": "stdout", "time": SENT}, separators=",:") for line in lines]
+    docker = (json.dumps({"log": f"{line}\n", "stream": "stdout", "time": SENT}, separators=",:") for line in lines)
     journal = {"__REALTIME_TIMESTAMP": str(SENT_NS // 1_000), "_STREAM_ID": "a", "SYSLOG_IDENTIFIER": service}
     documents = [{"@timestamp": SENT, "service": {"name": service}, "message": text} for text in texts]
     resource = {
@@ -74,21 +74,21 @@ def requests(texts, service="shop"):
         return {"streams": [{"stream": {"service": service}, "values": [[str(SENT_NS), value] for value in values]}]}
 
     return {
-        "upload": (f"/v1/ingest?field.service={service}", "\n".join(lines)),
-        "file": ("/v1/collect?", file_of(lines, service)),
-        "docker": ("/v1/collect?", file_of(docker, service)),
-        "kubelet": ("/v1/collect?", file_of((f"{SENT} stdout F {line}" for line in lines), service)),
-        "journal": ("/v1/collect?", entries_of(json.dumps({"MESSAGE": line, **journal}) for line in lines)),
+        "upload": (f"/v1/ingest?field.service={service}", lambda: "\n".join(lines)),
+        "file": ("/v1/collect?", lambda: file_of(lines, service)),
+        "docker": ("/v1/collect?", lambda: file_of(docker, service)),
+        "kubelet": ("/v1/collect?", lambda: file_of((f"{SENT} stdout F {line}" for line in lines), service)),
+        "journal": ("/v1/collect?", lambda: entries_of(json.dumps({"MESSAGE": line, **journal}) for line in lines)),
         "syslog": (
             "/v1/collect?",
-            entries_of(f'<14>1 {SENT} web-1 {service} 7 - [a@1 k="v" ] {text}' for text in texts),
+            lambda: entries_of(f'<14>1 {SENT} web-1 {service} 7 - [a@1 k="v" ] {text}' for text in texts),
         ),
-        "records": ("/v1/ingest?", documents),
-        "bulk": ("/elastic/_bulk?", "".join(f'{{"create":{{}}}}\n{json.dumps(one)}\n' for one in documents)),
-        "loki": ("/loki/api/v1/push?", push(texts)),
-        "loki-joined": ("/loki/api/v1/push?multiline=true", push(lines)),
-        "loki-docker": ("/loki/api/v1/push?", push(json.dumps({"log": text, "time": SENT}) for text in texts)),
-        "otlp": ("/v1/logs?multiline=true", {"resourceLogs": [resource]}),
+        "records": ("/v1/ingest?", lambda: documents),
+        "bulk": ("/elastic/_bulk?", lambda: "".join(f'{{"create":{{}}}}\n{json.dumps(one)}\n' for one in documents)),
+        "loki": ("/loki/api/v1/push?", lambda: push(texts)),
+        "loki-joined": ("/loki/api/v1/push?multiline=true", lambda: push(lines)),
+        "loki-docker": ("/loki/api/v1/push?", lambda: push(json.dumps({"log": text, "time": SENT}) for text in texts)),
+        "otlp": ("/v1/logs?multiline=true", lambda: {"resourceLogs": [resource]}),
     }
 
 
@@ -113,8 +113,8 @@ class Doors:
             sender = ParsingSender(SimpleNamespace(store=self._send), {}, UTC, may_repeat=False, formats=formats)
             list(sender.send(["\n".join([*texts, ""]).encode()], lambda: False))
         else:
-            path, body = requests(texts, self._service)[route]
-            self.post(f"{path}&parse={name or 'auto'}", body)
+            path, make_body = requests(texts, self._service)[route]
+            self.post(f"{path}&parse={name or 'auto'}", make_body())
         return self.news()
 
     def post(self, path, body):
@@ -161,13 +161,19 @@ def check_message(example, message, route):
         assert times.ns_of_text(message["time"]) // 10**6 in [times.ns_of_text(at) // 10**6 for at in allowed], route
 
 
+def one_and_others(route):
+    """Two sets of routes: one route for `make test`, and all others for the long suite."""
+    others = tuple(other for other in ROUTES if other != route)
+    return [pytest.param((route,), id="one"), pytest.param(others, id="others", marks=pytest.mark.slow)]
+
+
 def builtin_examples():
     for name, description in builtins().items():
         for number, example in enumerate(description.examples):
             yield pytest.param(name, example, id=f"{name}-{number}")
 
 
-@pytest.mark.parametrize("routes", [("loki",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
+@pytest.mark.parametrize("routes", one_and_others("loki"))
 @pytest.mark.parametrize(("name", "example"), list(builtin_examples()))
 def test_each_example_is_right_on_every_route_alone_and_in_batches(log, name, example, routes):
     detects = builtins()[name].needs_detection or example.needs_detection
@@ -210,9 +216,12 @@ def test_each_example_is_right_on_every_route_alone_and_in_batches(log, name, ex
     ],
     ids=["manual", "padded", "status", "json", "access", "base", "start"],
 )
-def test_a_description_applies_to_its_service_on_every_route(log, keys, text, level, fields):
+@pytest.mark.parametrize(
+    "batch_routes", [BATCH_ROUTES, pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["two", "all"]
+)
+def test_a_description_applies_to_its_service_on_every_route(log, keys, text, level, fields, batch_routes):
     doors = Doors(log.system, f'[formats.shop]\nservices = ["sh*"]\n{keys}')
-    doors.check(FormatExample(text, fields | {"threefold.format": "shop"}, WRITTEN, level))
+    doors.check(FormatExample(text, fields | {"threefold.format": "shop"}, WRITTEN, level), batch_routes=batch_routes)
 
 
 def test_a_line_that_does_not_fit_is_stored_as_usual_and_counted(system):
@@ -313,7 +322,7 @@ def test_a_drop_does_not_take_a_trace_for_the_fields_of_the_line_above(system, q
     assert TRACE in message["msg"]
 
 
-@pytest.mark.parametrize("routes", [("loki",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
+@pytest.mark.parametrize("routes", one_and_others("loki"))
 @pytest.mark.parametrize(
     ("name", "query"), [("haproxy", "status=503"), ("redis", "level=warn"), ("nextcloud", "level=debug")]
 )
@@ -399,7 +408,7 @@ def named_examples():
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("routes", [("file",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
+@pytest.mark.parametrize("routes", one_and_others("file"))
 @pytest.mark.parametrize(("name", "example"), named_examples())
 def test_with_the_setting_each_example_is_right_under_the_name_of_its_program(log, name, example, routes):
     doors = Doors(log.system, DETECT, usual_names(name)[0])
@@ -549,7 +558,7 @@ def test_a_format_that_the_user_names_beats_a_detected_one(system, keys):
     assert "caller" not in message["fields"]
 
 
-@pytest.mark.parametrize("routes", [("file",), pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["one", "all"])
+@pytest.mark.parametrize("routes", one_and_others("file"))
 @pytest.mark.parametrize("table", ["", "[formats.postgresql]\n[formats.gitea]\n[formats.gin]"])
 @pytest.mark.parametrize(
     ("service", "text", "query"),

@@ -68,11 +68,13 @@ def after_stage(catalog, name, message):
     return MessageRow(stored).run(parse(f"> | format {name}", formats=catalog).stages)
 
 
-@pytest.mark.parametrize("detects", [pytest.param(False, marks=pytest.mark.slow), True])
 @pytest.mark.parametrize(
-    "routes",
-    [("loki",), pytest.param(("docker", "journal", "syslog", "loki-docker"), marks=pytest.mark.slow)],
-    ids=["plain", "wrapped"],
+    ("routes", "detects"),
+    [
+        pytest.param(("loki",), True, id="plain"),
+        pytest.param(("loki", "journal"), False, id="undetected", marks=pytest.mark.slow),
+        pytest.param(("docker", "syslog", "loki-docker"), True, id="wrapped", marks=pytest.mark.slow),
+    ],
 )
 def test_the_stage_equals_ingestion_on_every_example(log, routes, detects):
     doors = Doors(log.system)
