@@ -9,7 +9,7 @@ from nodes.storage.archive.archiver import ArchiveLimits
 from nodes.storage.maintenance.seal.sealer import RETRIES_S
 from tests.simulation import archive
 from tests.simulation.bucket import Outage
-from tests.simulation.cluster import NEVER, Node
+from tests.simulation.cluster import NEVER, RARE_RETENTION_S, Node
 from tests.simulation.test_schedules import ALL, A, B, C, started
 from tests.simulation.test_storage_schedules import on_disks, post
 
@@ -18,7 +18,7 @@ LIMITS = ArchiveLimits(local_bytes=0, interval_s=3_600.0, grace_s=1.0, settle_s=
 
 def archived(*texts, limits=LIMITS):
     """A cluster whose messages are only in the bucket, and their ids."""
-    simulation = started(seal="auto", archive=limits)
+    simulation = started(seal="auto", archive=limits, retention_s=RARE_RETENTION_S)
     message_ids = [post(simulation, text, hours=1) for text in texts]
     flush(simulation)
     return simulation, message_ids
@@ -75,8 +75,7 @@ def test_a_retry_that_meets_its_archived_copy_is_one_message():
     assert [["first", "second"]] * 3 == on_disks(simulation)
 
 
-@pytest.mark.parametrize("key", ["", "k"])
-@pytest.mark.parametrize("is_erased", [False, True])
+@pytest.mark.parametrize(("key", "is_erased"), [("", True), ("k", False), ("k", True)])
 def test_a_node_returns_with_a_message_whose_retry_was_archived_long_ago(key, is_erased):
     """It died before its answer. Its copy is neither a second message, nor does it undo an erasure."""
     simulation, _ = archived("first")

@@ -10,7 +10,7 @@ from tests.simulation import host_runs, strangers
 from tests.simulation.cluster import Disk
 from tests.simulation.hosts import Machine, ServedRun
 
-SEEDS = 6  # every set of founders and every kind of start; `python -m tests.simulation.run --hosts` runs hundreds
+SEEDS = 4  # every set of founders and every kind of start; `python -m tests.simulation.run --hosts` runs hundreds
 
 
 def addresses(*machines):

@@ -11,7 +11,10 @@ def test_no_more_is_removed_than_the_limit_requires(step):
     assert [] == limits.run_steps(2, [step], has_topics=True, restarts_alone=True).problems
 
 
-@pytest.mark.parametrize("seed", [2, 3])
-def test_random_steps_break_no_promise(seed):
-    """Without topics, and with topics and an archive."""
-    assert [] == limits.run(seed).problems
+def test_a_log_without_topics_keeps_what_fits_after_a_flood_and_a_typo():
+    assert [] == limits.run_steps(2, ["flood", "restart_with_typo"], has_topics=False, restarts_alone=True).problems
+
+
+def test_random_steps_break_no_promise():
+    """With topics and an archive. `python -m tests.simulation.run --retention` runs many seeds."""
+    assert [] == limits.run(3).problems

@@ -12,16 +12,17 @@ from common.protocol.replication import ERASURE, Record
 from nodes.replication.core.machine import DEFAULT
 from nodes.storage.values import Range
 from tests.chaos.checker import WriteOutcome
-from tests.simulation.cluster import NODES, Disk, Node, Simulation
+from tests.simulation.cluster import NODES, RARE_RETENTION_S, RETENTION_S, Disk, Node, Simulation
 from tests.simulation.world import Process, both_ways
 from tests.support.nodes.replicas import new_journal
 
 ALL = A, B, C = NODES[:3]
 
 
-def started(seed=1, **options):
+def started(seed=1, *, retention_s=RETENTION_S, **options):
     """Three replicas in sync."""
     simulation = Simulation(seed, **options)
+    simulation.retention_s = retention_s
     simulation.start()
     return simulation
 
@@ -429,7 +430,7 @@ def test_nobody_founds_a_set_beside_another_version():
 @pytest.mark.parametrize("seed", range(2))
 def test_a_replica_that_cannot_erase_stays_outside_and_stops_nobody(seed):
     """C was down during an upgrade and an erasure, and returns with its version. Then the others restart."""
-    simulation = started(seed)
+    simulation = started(seed, retention_s=RARE_RETENTION_S)
     simulation.nodes[C].kill()
     assert simulation.written("secret", within_s=2.0)
     assert simulation.ask(Erase(id=simulation.history.writes[0].ids[0]), Erased).known
@@ -488,7 +489,7 @@ def test_a_keyed_batch_does_not_wait_for_a_fenced_owner():
 def test_the_larger_side_wins():
     """A loses its links to B and C, not to the registry, on a quiet cluster: B and C stay, whoever notices first."""
     for seed in range(10):
-        simulation = started(seed)
+        simulation = started(seed, retention_s=RARE_RETENTION_S)
         simulation.pass_time(seed / 10)
         simulation.network.cut(both_ways(A, B, C))
         simulation.pass_time(4.0)

@@ -8,7 +8,7 @@ from common.protocol.replication import Verify
 from nodes.replication.repair import BACKOFF
 from nodes.replication.sealing import DECIDE_S
 from nodes.storage.maintenance.opening import INHERITED
-from tests.simulation.cluster import Disk, Node, Simulation
+from tests.simulation.cluster import RARE_RETENTION_S, Disk, Node, Simulation
 from tests.simulation.test_schedules import ALL, A, B, C, started
 from tests.simulation.test_storage_schedules import on_disks, post
 
@@ -82,7 +82,7 @@ def test_sealing_begins_when_every_node_is_known_to_read_segments():
 @pytest.fixture
 def sealed():
     """A cluster whose nodes have sealed the same messages at different times, and their ids by text."""
-    simulation, message_ids = started(seal="auto"), {}
+    simulation, message_ids = started(seal="auto", retention_s=RARE_RETENTION_S), {}
     for number in range(130):
         text = f"m{number}"
         message_ids[text] = post(simulation, text, hours=number % 3, key=text if number % 2 else "")

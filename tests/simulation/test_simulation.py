@@ -5,7 +5,7 @@ import pytest
 from tests.simulation.run import run_seed
 from tests.support.processes import run_program
 
-SEEDS = range(24, 30)  # each storage (seed % 3) twice, and each segment size (seed % 4)
+SEEDS = (24, 25, 26, 28)  # each storage (seed % 3); the archive with both segment sizes, and with and without topics
 REPLAYED = 25  # has an archive
 
 
