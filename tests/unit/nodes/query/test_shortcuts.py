@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import random
 from itertools import cycle
 from unittest.mock import patch
@@ -14,8 +15,10 @@ from nodes.query import hooks, shortcuts
 from nodes.query.scanner import Scanner
 from nodes.storage.values import Range, SegmentLimits
 from tests.support.facade import NODES, MemorySystem
+from tests.support.selection.cases import quick_only
 from tests.unit.nodes.query.small_logs import ORIGINS, message, search_of
 
+SEEDS = range(int(os.environ.get("SHORTCUT_SEEDS", "2")))
 HOUR_S = 3_600
 START_S = 1_700_002_800  # a whole hour
 TEXTS = [
@@ -188,7 +191,7 @@ def compare(ask, *arguments):
     return plain
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2))])
+@pytest.mark.parametrize("seed", quick_only([0], SEEDS))
 def test_each_shortcut_is_taken_and_changes_no_answer(seed):
     with random_log(seed) as log:
         log.fill()

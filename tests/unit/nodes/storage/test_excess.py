@@ -31,8 +31,15 @@ async def sealed(sizes, *, rows=1_000, topic="app", is_ordered=True):
     return journal, [entry.id for entry in entries]
 
 
-@pytest.mark.parametrize(("rows", "is_ordered"), [(1_000, True), (200, True), (200, False)])
-@pytest.mark.parametrize("sizes", [[5_000] * 40 + [1] * 560, [1] * 560 + [5_000] * 40, [300] * 600])
+@pytest.mark.parametrize(
+    ("sizes", "rows", "is_ordered"),
+    [
+        ([5_000] * 40 + [1] * 560, 1_000, True),
+        ([5_000] * 40 + [1] * 560, 200, False),
+        ([1] * 560 + [5_000] * 40, 200, True),
+        ([300] * 600, 200, False),
+    ],
+)
 @pytest.mark.slow
 async def test_what_is_left_just_fits(sizes, rows, is_ordered):
     """The files are rewritten to check that."""

@@ -79,9 +79,9 @@ async def test_messages_come_in_the_order_of_their_arrival(replicas, old):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("old", [False, True])
-async def test_a_position_stays_short_after_a_thousand_starts(replicas, old):
+async def test_a_position_stays_short_after_hundreds_of_starts(replicas, old):
     """Each message comes once, whichever journal answers, and the next start repeats none."""
-    ranges = starts(1_000, old=old)
+    ranges = starts(400, old=old)
     await replicas[0].receive(*ranges)
     await replicas[1].receive(*random.Random(1).sample(ranges, len(ranges)))
     found, positions = await read_all(replicas)

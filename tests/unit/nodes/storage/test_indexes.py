@@ -6,6 +6,7 @@ import json
 import math
 import random
 import re
+import shutil
 from collections import Counter, defaultdict
 from contextlib import closing, contextmanager, nullcontext
 
@@ -714,10 +715,17 @@ def test_a_value_that_matches_a_pattern_has_the_words_that_the_pattern_requires(
 TRACE_ID, UUID = "4bf92f3577b34da6a3ce929d0e0e4736", "38101a0b-2096-447d-96ea-a692162415ae"
 
 
-@pytest.fixture
-def journal(tmp_path):
-    """A journal with three segments like those of a service. Only the second has a secret, and the ids above."""
-    rng, sizes = random.Random(1), SegmentLimits(segment_rows=2_400, group_rows=300)
+def journal_in(folder):
+    sizes = SegmentLimits(segment_rows=2_400, group_rows=300)
+    journal = SqliteJournal(folder / "journal.sqlite", "test", "a:1", sizes=sizes)
+    journal.maintenance.sealing, journal.scan_s = True, math.inf
+    return closing(journal)
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    """The folder that `journal` copies, and the id of its secret."""
+    rng, folder = random.Random(1), tmp_path_factory.mktemp("indexed")
     messages = [
         Message(
             ids.id_at((START_MS + 250 * number) * 10**6, number),
@@ -735,10 +743,19 @@ def journal(tmp_path):
     ]
     fields = canonical({"service": "classified", "trace_id": TRACE_ID, "session": "tOkEn"})
     messages[3_000] = messages[3_000]._replace(msg=f"the secret of req-{UUID}", fields=fields)
-    with closing(SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1", sizes=sizes)) as journal:
-        journal.maintenance.sealing, journal.scan_s, journal.secret_id = True, math.inf, messages[3_000].id
+    with journal_in(folder) as journal:
         asyncio.run(journal.commit([range_of(messages)], None))
         asyncio.run(journal.engine.sealer.seal_all())
+    return folder, messages[3_000].id
+
+
+@pytest.fixture
+def journal(original, tmp_path):
+    """A journal with three segments like those of a service. Only the second has a secret, and the ids above."""
+    folder, secret_id = original
+    shutil.copytree(folder, tmp_path, dirs_exist_ok=True)
+    with journal_in(tmp_path) as journal:
+        journal.secret_id = secret_id
         yield journal
 
 

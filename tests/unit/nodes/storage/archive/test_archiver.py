@@ -27,7 +27,7 @@ from nodes.storage.recovery.from_bucket import restore_journal
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, expire, range_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, without_rewrites
-from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, erase, everything, messages, sealing
+from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, UNDIVIDED, erase, everything, messages, sealing
 
 ENTRIES = messages(50)
 IDS = [message.id for message in ENTRIES]
@@ -465,7 +465,7 @@ async def test_a_bucket_that_refuses_writes_is_still_read(node, tmp_path):
 @pytest.mark.slow
 async def test_the_time_of_completeness_ignores_a_node_that_was_behind(node):
     """Its old vector says nothing about the log."""
-    first = node("first")
+    first = node("first", sizes=UNDIVIDED)
     first.is_in_sync = False
     await first.archiver.step()
     await first.journal.commit([range_of(messages(400))], None)  # more than one upload takes

@@ -23,7 +23,7 @@ from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, ra
 from tests.support.nodes.runs import divided_sets
 from tests.unit.nodes.storage.archive.nodes import objects
 from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived
-from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, erase, everything, messages
+from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, UNDIVIDED, erase, everything, messages
 
 OTHER_ORIGIN = 12
 
@@ -96,7 +96,7 @@ async def test_an_erasure_reaches_the_bucket_during_an_upload(node, tmp_path):
 @pytest.mark.slow
 async def test_a_search_fetches_objects_in_parallel(node):
     """The bucket answers only once it has a request for each of 16 objects."""
-    first, _ = await archived(node, entries=messages(20 * MOST_SEGMENTS))
+    first, _ = await archived(node, entries=messages(20 * MOST_SEGMENTS), sizes=UNDIVIDED)
     first.open()
     first.journal.scan_s, together, get_ranges = 60, threading.Barrier(MOST_SEGMENTS), first.bucket.get_ranges
     first.bucket.get_ranges = lambda *arguments: (together.wait(30), get_ranges(*arguments))[1]
@@ -189,7 +189,7 @@ async def test_a_page_in_the_order_of_records_ends_when_it_has_fetched_enough(no
     """Consecutive records of this backfill lie in different objects. Peers and consumers still get all of them."""
     entries = messages(320)
     backfill = [message for host in range(16) for message in entries[host::16]]
-    first, _ = await archived(node, entries=backfill)
+    first, _ = await archived(node, entries=backfill, sizes=UNDIVIDED)
     monkeypatch.setattr(log_reader, "ENOUGH_BYTES", 1)
     first.open()
     assert 0 < len((await first.journal.load(ORIGIN, 0, 320)).records) < 20

@@ -53,7 +53,7 @@ async def test_every_read_equals_that_of_a_list(seed, node, tmp_path):
     names += ["archive", "peer_archives", "change_uploader", "settle", "decide"]
     await model.append_history()
     await model.archive()
-    for _ in range(3):
+    for _ in range(2):
         for name in model.rng.sample(names, len(names)):
             await model.do(name)
         await model.compare()

@@ -14,6 +14,7 @@ from tests.support.nodes.journals import commit_own
 
 TINY = SegmentLimits(segment_rows=20, group_rows=6, step_rows=4, large_parts=1)
 LARGE = TINY._replace(large_parts=4, unmerged=2)  # with large segments of 80 messages
+UNDIVIDED = TINY._replace(group_rows=20, step_rows=20)  # cheaper, for tests that need many segments
 BEGIN_S = 1_790_000_000
 
 

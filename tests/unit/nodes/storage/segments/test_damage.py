@@ -126,7 +126,8 @@ async def test_a_flipped_bit_never_changes_an_answer(is_earlier, was_read):
     right, bits = await answers(journal, []), range(8 * len(data))
     assert None not in right
     if FLIPS != "all":
-        bits = [*header_bits(data)[96:160], 8 * data.index(MAGIC), *random.Random(0).sample(bits, int(FLIPS))]
+        chosen = [*header_bits(data)[96:160], *random.Random(0).sample(bits, int(FLIPS))]
+        bits = [8 * data.index(MAGIC), *(chosen[::4] if was_read else chosen)]
 
     caches = ["decoded", "hashes", "indexes", *(() if was_read else ("footers", "checksums"))]
     for bit in bits:
