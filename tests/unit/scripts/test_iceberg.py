@@ -49,6 +49,7 @@ def test_erasures_reach_the_table_and_a_gap_is_reported_once(lake):
     assert before == lake.table().metadata_location
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cluster_id", "topics", "expected"), [("c1", None, "ab"), ("c1", ("audit",), "ab"), ("c2", None, "aabb")]
 )

@@ -253,6 +253,7 @@ def test_a_stopped_host_does_not_keep_tokens_from_the_file_of_the_configuration(
     assert {"config.toml", "tokens.toml"} == {file.name for file in machine.folder.glob("*.toml")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "has_secrets", "expected"),
     [("other.toml", True, "next.tokens"), ("config.toml", False, "next.tokens"), ("config.toml", True, "host.tokens")],

@@ -398,6 +398,7 @@ def test_another_url_or_certificate_is_not_overwritten(machine):
     assert files.items() <= machine.files().items()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("files", "starts"),
     [([], True), ([setup.BACKUP_TIMER_STAMP], False), ([setup.BACKUP_TIMER_STAMP, setup.BACKUP_TIMER_LINK], True)],

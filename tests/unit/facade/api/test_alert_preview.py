@@ -122,6 +122,7 @@ def test_a_match_before_the_preview_counts_in_its_first_window_but_not_among_its
     assert [[*firing.values.values()] for firing in answer.firings] == [[2]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("members", "worst"),
     [
@@ -169,6 +170,7 @@ def replayed(system, **members):
     return new_kinds.replay(tables_of(system, watched), watched, NOW - 230 * MINUTE, NOW)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("minutes", "fired", "matches"),
     [([230], [230], 1), ([280, 229], [], 1), ([229, 180, 130], [229], 3), ([229, 30], [229, 30], 2), ([0], [], 0)],

@@ -196,6 +196,7 @@ def test_an_invalid_rule_is_refused_with_the_reason(api):
 NEW_OPTIONS = [{"new": "30d"}, {"absent": "1h", "delay": "5m", "query": ""}, COMPUTED | {"for": "5m"}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", NEW_OPTIONS)
 def test_an_outdated_evaluator_can_neither_ignore_nor_drop_new_options(api, members):
     """It copies only the members that it knows, and fails on a search that it cannot decode."""
@@ -749,6 +750,7 @@ def test_a_preview_reports_a_flood_of_new_kinds_once(api, monkeypatch):
     assert {"new_kinds": 2} == firing["values"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stages", ["| where n>0", "| sort n desc | limit 1"])
 def test_the_preview_of_a_table_computes_each_window_by_itself(api, monkeypatch, stages):
     """Also where `limit` would keep only one row of windows that share a scan."""
@@ -872,6 +874,7 @@ def test_a_preview_leaves_out_a_notification_whose_cooldown_has_not_ended(api):
     assert answer["approximate"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "stages",
     [

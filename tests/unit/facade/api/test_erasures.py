@@ -280,6 +280,7 @@ def shop(log):
     return log
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "expected"),
     [

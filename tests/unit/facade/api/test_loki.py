@@ -244,6 +244,7 @@ def test_a_pushed_stream_is_one_series_whatever_its_lines_say(http):
     assert ["job", "service_name"] == get(http, "labels").json["data"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "has_warning"),
     [

@@ -76,6 +76,7 @@ def stages_of(text):
     return parse_log(f"{{}} {text}").stages
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "names"),
     [
@@ -139,6 +140,7 @@ def test_the_labels_of_a_series_are_those_of_the_single_line(log, asked, text):
     assert log.by_column(reading) == list(map(reading.of_entry, log.entries))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [

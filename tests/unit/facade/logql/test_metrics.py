@@ -233,6 +233,7 @@ def test_whole_minutes_are_counted_without_reading_rows(ask, monkeypatch, query)
     assert len(ask(query, Grid.covering(START_MS, END_MS + 120_000, 60_000))) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "limit"),
     [(evaluation, "SERIES"), (ranges, "INNER_SERIES"), (lines, "FORMATTED_LINES"), (sliding, "WINDOW_SAMPLES")],
@@ -252,6 +253,7 @@ def test_the_work_of_the_facade_ends_with_the_request(ask, monkeypatch):
         ask("vector(1)", MINUTES, must_end=lambda: True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "query",
     [

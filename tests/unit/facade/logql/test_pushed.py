@@ -182,6 +182,7 @@ def test_columns_give_the_same_as_single_lines(monkeypatch, count):
     check_columns_against_single_lines(1, count, monkeypatch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("written", "remainder"),
     [

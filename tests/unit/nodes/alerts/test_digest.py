@@ -100,6 +100,7 @@ async def test_only_a_day_with_an_important_change_in_its_query_and_topics_is_re
     assert (due_ms - DAY_MS, due_ms) == (digest.from_ms, digest.to_ms)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_late_digest_covers_the_missed_days_and_has_the_same_id_on_each_host():
     rule, due_ms = evaluation()
@@ -142,6 +143,7 @@ async def test_a_failing_digest_gets_five_attempts_and_the_next_one_covers_its_d
     assert [["disk full"]] == [*map(titles, rule.sent)]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_new_time_leaves_no_gap_and_a_mute_keeps_the_days_apart():
     async with AlertWorld() as world:

@@ -90,6 +90,7 @@ async def test_after_a_mute_a_pager_is_told_the_present_state(kind, before, duri
         assert {entry.deliveries[0].state for entry in report(outbox).history} == {"delivered"}
 
 
+@pytest.mark.slow
 @KINDS
 @pytest.mark.parametrize(
     ("before", "during", "expected"),
@@ -184,6 +185,7 @@ async def test_the_alert_of_an_earlier_condition_ends_when_the_new_one_fires():
     assert requests(world, "pagerduty") == ["open", "end", "other"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "is_taken_over", "expected"),
     [

@@ -51,6 +51,7 @@ def reports(machine):
     return [message["fields"]["level"] for message in machine.messages("@service=threefold-collect")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_volatile", [True, False])
 def test_boots_with_earlier_clocks_are_stored(machine, is_volatile):
     first = [entry_at(1, "a"), entry_at(2, "b")]
@@ -73,6 +74,7 @@ def test_entries_that_move_to_another_file_are_stored_once(machine):
     assert not reports(machine)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("following", "levels"),
     [

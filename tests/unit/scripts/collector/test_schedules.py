@@ -78,6 +78,7 @@ def test_each_line_is_stored_once_and_nothing_is_reported(machine, seed):
     assert {} == stored_lines(machine) - written
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_if_logs_are_destroyed_the_errors_count_each_lost_byte_and_no_line_is_doubled(machine, seed):
     chance = random.Random(seed)

@@ -85,6 +85,7 @@ def compress(path):
     os.truncate(path, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_seen", [False, True], ids=["unseen", "seen"])
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "once"])
 @pytest.mark.parametrize("rotate", [rename, copy_and_truncate, compress])
@@ -157,6 +158,7 @@ def test_a_log_that_is_always_rotated_onto_the_same_matched_file_is_stored_once(
         assert {} == collected(logs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_rename_seen", [False, True], ids=["at once", "in steps"])
 @pytest.mark.parametrize("pattern", ["**/*.log", "**/*.log*"])
 @pytest.mark.parametrize("kind", ["services", "workers", "folders"])

@@ -169,6 +169,7 @@ def test_against_earlier_days_and_weeks(http):
     assert story(http) == ["stopped nightly: done", "stopped on-workdays: done", "stopped weekly: done"]
 
 
+@pytest.mark.slow
 def test_a_range_of_several_days_has_a_missed_run(http):
     store(http, lines("backup", "done", daily([0], range(1, 13))))
     assert story(http, HOUR - 3 * DAY, HOUR) == ["stopped backup: done"]
@@ -184,24 +185,28 @@ def test_a_silence_counts_up_to_half_a_minute_ago(http, monkeypatch):
     assert story(http, -MINUTE, 0, q="sent") == []
 
 
+@pytest.mark.slow
 def test_a_stray_old_line_does_not_make_a_young_log_new(http):
     store(http, lines("dpkg", "installed", [-9 * HOUR]), lines("shop", "sold", [*range(100, 400), *range(429, END)]))
     (row,) = answer(http)["changes"]
     assert (row["finding"], row["summary"]) == ("stopped", "none for 30 s, usually 1 a second")
 
 
+@pytest.mark.slow
 def test_a_restart_minutes_earlier_is_listed_beside_a_closer_line(http):
     restart = lines("api", "api 2.9 listening", [BEFORE, 30])
     store(http, WIKI, restart, lines("db", "comment added", [178]), lines("wiki", "no backend", [180], level="error"))
     assert story(http) == ["rare api: api 2.9 listening", "rare db: comment added", "new wiki: no backend"]
 
 
+@pytest.mark.slow
 def test_a_shutdown_is_one_row(http):
     store(http, *(lines(name, "alive", range(-END, 300, 30)) for name in NAMES[:5]))
     (row,) = answer(http)["changes"]
     assert {row["service"], *(other["service"] for other in row["also"])} == set(NAMES[:5])
 
 
+@pytest.mark.slow
 def test_the_same_hours_follow_the_clocks_of_a_zone(http):
     after_change = -64 * DAY  # Berlin's clocks went forward that morning.
     times = daily([after_change + HOUR + 60], range(1, 5))
@@ -229,6 +234,7 @@ def test_a_young_log_is_compared_with_its_own_beginning(http):
     assert "little history" in told["notes"][0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("module", "limit", "value"), [(route, "HISTORY_S", -1), (reading, "MOST_GROUPS", 1)])
 def test_an_answer_says_when_a_limit_has_cut_it(http, monkeypatch, module, limit, value):
     store(http, WIKI, lines("old", "installed", [-DAY, 1]))

@@ -100,6 +100,7 @@ def test_unchanged_data_has_no_findings(store, get):
     assert get("compare", q="level>=error", **SINCE)["findings"] == get("compare", **SINCE)["findings"] == []
 
 
+@pytest.mark.slow
 def test_a_provider_that_begins_to_fail_completely_in_a_healthy_system_is_the_cause(store, get):
     records = []
     for number in range(240):
@@ -122,6 +123,7 @@ def test_a_provider_that_begins_to_fail_completely_in_a_healthy_system_is_the_ca
     assert answer["findings"][0]["rate_before"] == 0
 
 
+@pytest.mark.slow
 def test_a_failed_region_is_not_hidden_by_its_retries_if_the_range_begins_before_the_incident(store, get):
     records = []
     for number in range(450):
@@ -216,6 +218,7 @@ def test_without_a_query_and_a_start_the_newest_quarter_is_compared_with_the_tim
     assert "are the selection" in " ".join(answer["notes"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("earlier", "against"), [(19, "others"), (20, "both")])
 def test_the_time_before_counts_only_with_twenty_messages(store, get, earlier, against):
     store(stretch(earlier, 5) + stretch(20, 5))

@@ -41,6 +41,7 @@ def test_numbers_alone_give_a_scalar(http):
     assert answer["data"] == {"resultType": "scalar", "result": [END_S, "2"]}
 
 
+@pytest.mark.slow
 def test_each_documented_translation_has_the_result_of_its_logql(logql, get):
     rows = re.findall(r"(?m)^\| `(.+)` \| `(.+)` \|$", (DOCS / "reference/logql.md").read_text())
     assert rows

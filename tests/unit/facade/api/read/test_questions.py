@@ -273,6 +273,7 @@ def test_a_field_in_a_list(get, rows, store):
         assert "web 1" in get("messages", q=q)["message"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "ending",
     [

@@ -240,6 +240,7 @@ def test_a_logged_request_body_gives_no_fields(http):
     assert [{"path": "/"}] * 2 == [fields for *_, fields in meanings(http)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("document", "text", "fields"),
     [

@@ -24,6 +24,7 @@ def post(http, body, query="", content_type=MEDIA_TYPE):
     return http.simulate_post(f"/v1/ingest?{query}", body=body, content_type=content_type)
 
 
+@pytest.mark.slow
 def test_a_503_says_how_much_is_stored():
     """Whoever sends the file again gets these records twice."""
 

@@ -15,6 +15,7 @@ LABELS = {f"label-{number}": number for number in range(40)}
 TRACE = "first" + "x" * 30_000 + "last"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "text", "fields", "retry", "is_replayed"),
     [

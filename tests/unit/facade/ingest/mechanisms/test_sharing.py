@@ -32,6 +32,7 @@ def test_large_requests_wait_for_each_other_and_smaller_ones_pass(system):
         reservations[index].release()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "limit", "value"),
     [(memory, "LARGE_BYTES", 5_000_000), (sink, "RECORDS", 1_999), (turns, "CHECKPOINTS", 100)],

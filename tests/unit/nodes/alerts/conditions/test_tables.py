@@ -44,6 +44,7 @@ async def test_a_computed_text_names_the_messages_that_it_quotes_so_that_an_eras
     assert quoted == sorted({users[source] for name, source in rows[group].text_sources if name == "who"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limit", "value", "is_kept"),
     [

@@ -240,6 +240,7 @@ async def test_a_group_that_receivers_know_but_the_state_lacks_is_resolved():
     assert ["resolved"] == await rule.at(after(1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "members"),
     [

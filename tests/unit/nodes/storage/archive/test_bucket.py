@@ -110,6 +110,7 @@ def test_threads_do_not_wait_for_each_other(bucket, s3):
         assert [b"1"] * 16 == list(threads.map(lambda _: bucket.get("a", timeout_s=90), range(16)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("variable", "value", "flaw"),
     [
@@ -292,6 +293,7 @@ def test_the_probe_detects_a_store_that_overwrites(bucket, s3):
     assert "refuses the credentials" in error_of(bucket.probe)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", ["InvalidRequest", "MissingContentMD5"])
 def test_a_bucket_with_object_lock_gets_checksums(bucket, s3, code):
     """Only the first put is sent twice."""

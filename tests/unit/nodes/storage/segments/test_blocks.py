@@ -50,6 +50,7 @@ async def test_a_batch_is_one_block_until_it_is_sealed(path, make):
     assert 1 == len(files(path))
 
 
+@pytest.mark.slow
 async def test_packed_keys_have_the_same_claims_before_and_after_sealing(path):
     """They count from their arrival if their ids are older, and the ids of a batch need not ascend."""
     batch, keys = ALL[:10][::-1], [f"key-{number}" for number in range(10)]

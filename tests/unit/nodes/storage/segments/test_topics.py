@@ -117,6 +117,7 @@ async def test_compact_seals_and_merges_each_topic_apart(path):
         assert {None: 12, "audit": 12, "debug": 12} == dict(table.aggregate("topic, count(*)").fetchall())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_packed", [True, False])
 async def test_a_range_of_several_topics_becomes_a_block_for_each_long_run(is_packed):
     """Short runs become rows, and all arrive in the order of their sequence numbers."""
