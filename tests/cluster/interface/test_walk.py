@@ -28,6 +28,7 @@ DIFFERENT = {  # what differs in each run; spaces come first, since a table pads
 }
 # Commands that only look. On a busy machine the summary of the log, the map and the status may take a while.
 LOOKS = re.compile(r"^curl localhost|send_get_req|read_map|threefold status")
+RETRY_S = 1.0  # between two such commands, which take CPU time from the cluster that they wait for
 
 
 def walk_through():
@@ -100,3 +101,4 @@ def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path
         ends_s = time.monotonic() + (60 if LOOKS.search(command) else 0)
         while found := difference(typed, output, environ):
             assert time.monotonic() < ends_s, f"{command}: {found}"
+            time.sleep(RETRY_S)
