@@ -22,21 +22,21 @@ def stored_messages(cluster, number):
     return manifest_of(cluster.journal(number)).messages
 
 
-def test_everything_is_back_after_all_nodes_died_and_a_disk_was_lost(embedded_cluster, transport):
+def test_everything_is_back_after_all_nodes_died_and_a_disk_was_lost(own_cluster, transport):
     """All nodes are killed, one journal is wiped, and all are started: each of them has everything, in order."""
-    with client(embedded_cluster.settings.facade.address) as http_client:
+    with client(own_cluster.settings.facade.address) as http_client:
         assert {200} == {http_client.post(f"before {number}").status for number in range(30)}
         texts = http_client.read()
-        eventually(lambda: [len(texts)] * 3 == [stored_messages(embedded_cluster, number) for number in (1, 2, 3)])
-        embedded_cluster.kill([1, 2, 3])
-        wiped = run_as_operator(embedded_cluster, "cluster", "wipe", "2", stdin="y\n")
-        assert [] == list(embedded_cluster.folder.glob(f"{embedded_cluster.journal(2).name}*"))
-        embedded_cluster.start([1, 2, 3], quiet)
-        for node in embedded_cluster.settings.service_ips.logging_service:
+        eventually(lambda: [len(texts)] * 3 == [stored_messages(own_cluster, number) for number in (1, 2, 3)])
+        own_cluster.kill([1, 2, 3])
+        wiped = run_as_operator(own_cluster, "cluster", "wipe", "2", stdin="y\n")
+        assert [] == list(own_cluster.folder.glob(f"{own_cluster.journal(2).name}*"))
+        own_cluster.start([1, 2, 3], quiet)
+        for node in own_cluster.settings.service_ips.logging_service:
             page = page_of(transport, node, "")
             assert texts[:PAGE_MESSAGES] == [entry.msg for entry in page.entries]
-        wait_for_all_nodes(embedded_cluster)
-        embedded_cluster.kill([1, 3])
+        wait_for_all_nodes(own_cluster)
+        own_cluster.kill([1, 3])
 
         assert texts == http_client.read()
         assert 200 == http_client.post("more").status
@@ -45,46 +45,46 @@ def test_everything_is_back_after_all_nodes_died_and_a_disk_was_lost(embedded_cl
     assert "removed" in wiped.stdout
 
 
-def test_a_damaged_journal_is_refused_and_refilled_after_a_wipe(embedded_cluster):
+def test_a_damaged_journal_is_refused_and_refilled_after_a_wipe(own_cluster):
     """A node whose messages are gone does not start; after a wipe its peers refill it. A running node is not wiped."""
-    fill(embedded_cluster, [f"damage {number}" for number in range(500)])
-    with client(embedded_cluster.settings.facade.address) as http_client:
+    fill(own_cluster, [f"damage {number}" for number in range(500)])
+    with client(own_cluster.settings.facade.address) as http_client:
         stored = len(http_client.read())
-    eventually(lambda: [stored] * 3 == [stored_messages(embedded_cluster, number) for number in (1, 2, 3)])
-    embedded_cluster.kill([3])
-    connection = sqlite3.connect(embedded_cluster.journal(3), isolation_level=None)
+    eventually(lambda: [stored] * 3 == [stored_messages(own_cluster, number) for number in (1, 2, 3)])
+    own_cluster.kill([3])
+    connection = sqlite3.connect(own_cluster.journal(3), isolation_level=None)
     connection.execute("UPDATE hours SET messages = messages + 100")  # as if they were deleted, sealed or not
     connection.close()
     with pytest.raises(FatalError, match="messages are gone"):
-        embedded_cluster.start([3], quiet)
-    embedded_cluster.wipe([3])
-    embedded_cluster.start([3], quiet)
+        own_cluster.start([3], quiet)
+    own_cluster.wipe([3])
+    own_cluster.start([3], quiet)
 
-    assert [stored] * 3 == [stored_messages(embedded_cluster, number) for number in (1, 2, 3)]
-    wait_for_all_nodes(embedded_cluster)
-    verified = run_as_operator(embedded_cluster, "cluster", "verify")
+    assert [stored] * 3 == [stored_messages(own_cluster, number) for number in (1, 2, 3)]
+    wait_for_all_nodes(own_cluster)
+    verified = run_as_operator(own_cluster, "cluster", "verify")
     assert 0 == verified.returncode, verified.stdout + verified.stderr
     assert 3 == verified.stdout.count("127.0.0.1:")
-    wiped = run_as_operator(embedded_cluster, "cluster", "wipe", "-y")
+    wiped = run_as_operator(own_cluster, "cluster", "wipe", "-y")
     assert 1 == wiped.returncode
     assert "threefold: logging-1, logging-2, logging-3 is running: stop it first\n" == wiped.stderr
 
 
-def test_an_export_restores_a_cluster_that_lost_everything(embedded_cluster):
+def test_an_export_restores_a_cluster_that_lost_everything(own_cluster):
     """It gets all messages under the same ids, also if they are imported twice."""
-    fill(embedded_cluster, [f"export {number}" for number in range(1_200)])
-    exported = run_on_cluster(embedded_cluster, "scripts.export").stdout
-    embedded_cluster.end()
-    embedded_cluster.wipe([1, 2, 3])
-    embedded_cluster.up(quiet)
+    fill(own_cluster, [f"export {number}" for number in range(1_200)])
+    exported = run_on_cluster(own_cluster, "scripts.export").stdout
+    own_cluster.end()
+    own_cluster.wipe([1, 2, 3])
+    own_cluster.up(quiet)
     for _ in range(2):
-        imported = run_as_operator(embedded_cluster, "import", stdin=exported)
+        imported = run_as_operator(own_cluster, "import", stdin=exported)
         assert 0 == imported.returncode
         assert f"imported {len(exported.splitlines())} messages\n" == imported.stderr
 
-    assert exported == operate(embedded_cluster, "export")
-    wait_for_all_nodes(embedded_cluster)
-    assert 1 == len({(journal.messages, journal.digest) for journal in embedded_cluster.verify()})
+    assert exported == operate(own_cluster, "export")
+    wait_for_all_nodes(own_cluster)
+    assert 1 == len({(journal.messages, journal.digest) for journal in own_cluster.verify()})
 
 
 def test_a_full_disk_keeps_nobody_from_serving(tmp_path):

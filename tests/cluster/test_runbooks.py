@@ -91,7 +91,7 @@ class Operator:
 def operator(tmp_path_factory):
     """The operator of a cluster with sealed and unsealed messages."""
     more = EMBEDDED + "segment_records = 200\n"
-    with running_cluster(tmp_path_factory.mktemp("runbooks"), engine="embedded", more=more, forked=False) as cluster:
+    with running_cluster(tmp_path_factory.mktemp("runbooks"), engine="embedded", more=more) as cluster:
         fill(cluster, [f"line {number}" for number in range(300)])
         eventually(lambda: manifest_of(cluster.journal(1)).segments)
         yield Operator(cluster)
@@ -140,7 +140,7 @@ def test_a_vacuumed_journal_is_still_valid(operator):
 def test_tokens_and_keys_are_turned_on_and_changed(tmp_path):
     """Afterwards only current tokens and keys are accepted, and the log is intact."""
     page = "docs/reference/security.md"
-    with running_cluster(tmp_path, engine="embedded", more=EMBEDDED, forked=False) as cluster:
+    with running_cluster(tmp_path, engine="embedded", more=EMBEDDED) as cluster:
         operator = Operator(cluster)
         fill(cluster, ["before"])
 

@@ -41,7 +41,7 @@ def running_cluster(folder, *, engine, nodes=3, keyed=False, more="", forked=Tru
         nodes: the number of logging nodes.
         keyed: True if its processes have keys.
         more: lines that are added to its configuration.
-        forked: False for new interpreters, as with Hazelcast. Tests of the launcher, runbooks and memory need them.
+        forked: False for new interpreters, as with Hazelcast. Tests of the launcher and of memory need them.
         kwargs: options of Cluster.
     """
     write_config(folder / "config.toml", nodes=nodes, more=('[security]\nkeys = "keys"\n' if keyed else "") + more)

@@ -16,11 +16,12 @@ from tests.support.waiting import eventually
 MODULES = {
     "registry": ("registry.gossip", "registry.directory", "common.rpc.server", "uvloop"),
     "messages": ("nodes.run.messages_node", "nodes.alerts.destinations", "uvloop"),
-    "logging": ("nodes.run.logging_node", "uvloop"),
+    "logging": ("nodes.run.logging_node", "uvloop", "nodes.storage.maintenance.seal.sealing", "nodes.query.scan.loop"),
     "facade": ("facade.workers", "facade.assembly"),
 }
 # A fork may differ from its template in the variables that start like this. No import reads them.
 FREE_VARIABLES = ("THREEFOLD_", "AWS_", "PYTEST_", "PYTHON", "FACADE_URL", "XDG_STATE_HOME", "no_proxy", "NO_PROXY")
+NO_ARROW_THREAD = {"JE_ARROW_MALLOC_CONF": "background_thread:false"}  # or importing pyarrow starts one
 
 
 class Templates:
@@ -44,7 +45,7 @@ class Templates:
                 self._running[kind] = subprocess.Popen(
                     processes.command_line(["tests.support.template", *MODULES[kind]]),
                     cwd=processes.ROOT,
-                    env=self._environ,
+                    env=self._environ | NO_ARROW_THREAD,
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     text=True,
@@ -66,7 +67,7 @@ templates = Templates()
 
 
 class ForkedCluster(Cluster):
-    """`up` forks the processes, unless a command prefix or a variable needs a new interpreter."""
+    """`up` and `start` fork the processes, unless a command prefix or a variable needs a new interpreter."""
 
     def __init__(self, path, *, environ=os.environ, within=lambda _spec: (), **options):
         super().__init__(path, environ=environ, within=within, **options)
@@ -74,9 +75,23 @@ class ForkedCluster(Cluster):
 
     def up(self, progress):
         missing = [spec for spec in self.specs if not self.process(spec)]
-        if not missing or any(map(self._prefix_of, missing)) or not templates.can_fork(self._variables):
+        if self._can_fork(missing):
+            self._fork(missing, self.all_are_ready)
+        else:
             super().up(progress)
-            return
+
+    def start(self, numbers, progress):
+        by_name = {spec.name: spec for spec in self.specs}
+        nodes = [by_name[f"logging-{number}"] for number in numbers]
+        if self._can_fork(nodes):
+            self._fork(nodes, lambda: all(map(self.is_ready, numbers)))
+        else:
+            super().start(numbers, progress)
+
+    def _can_fork(self, specs):
+        return specs and not any(map(self._prefix_of, specs)) and templates.can_fork(self._variables)
+
+    def _fork(self, missing, are_ready):
         for spec in missing:
             if reason := processes.why_taken(spec.address):
                 raise FatalError(f"{spec.name} cannot start: {reason}")
@@ -89,7 +104,7 @@ class ForkedCluster(Cluster):
             for spec in missing:
                 if not self.process(spec):
                     raise FatalError(f"{spec.name} ended: {self.last_line(spec.name)}")
-            return self.all_are_ready()
+            return are_ready()
 
         eventually(is_ready, timeout_s=UP_S, explain=self.status)
 

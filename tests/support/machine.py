@@ -23,6 +23,7 @@ import psutil
 import urllib3
 
 from scripts.launcher import processes
+from tests.support.forking import NO_ARROW_THREAD
 from tests.support.waiting import eventually
 
 NEEDS = ("root", "ip", "bwrap")  # for the mark `needs`
@@ -245,7 +246,7 @@ def machines():
     """
     command = [*_with_open_checkout(), sys.executable, "-m", "tests.support.command_template"]
     environ = {name: value for name, value in os.environ.items() if not name.startswith("COVERAGE_")}
-    environ["JE_ARROW_MALLOC_CONF"] = "background_thread:false"  # or importing pyarrow starts a thread
+    environ |= NO_ARROW_THREAD
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
 
     @contextlib.contextmanager

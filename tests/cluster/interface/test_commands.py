@@ -39,18 +39,18 @@ def test_status_and_top_show_the_cluster(embedded_cluster):
     eventually(lambda: [float] * 3 == list(map(type, rates())))
 
 
-def test_following_survives_the_death_of_two_nodes(embedded_cluster):
+def test_following_survives_the_death_of_two_nodes(own_cluster):
     """No post fails, the log and each follower have every message once, and `status` says that it is not safe."""
     with (
-        following(embedded_cluster, "-n", "0") as first,
-        following(embedded_cluster, "-n", "0") as second,
-        Writers(partial(Client, embedded_cluster.settings.facade.address, retry_s=0.0), 3, "w") as writers,
+        following(own_cluster, "-n", "0") as first,
+        following(own_cluster, "-n", "0") as second,
+        Writers(partial(Client, own_cluster.settings.facade.address, retry_s=0.0), 3, "w") as writers,
     ):
         eventually(lambda: first and second)
         begin = len(writers.acknowledged)
         writers.wait_for(200, timeout_s=20.0)
-        wait_for_all_nodes(embedded_cluster)
-        embedded_cluster.kill([1, 2])
+        wait_for_all_nodes(own_cluster)
+        own_cluster.kill([1, 2])
         writers.wait_for(200, timeout_s=20.0)
         writers.stop()
         sent = [text for _, text in writers.acknowledged]
@@ -62,10 +62,10 @@ def test_following_survives_the_death_of_two_nodes(embedded_cluster):
             own = [text for text in found if text.startswith("w-")]
             assert len(own) == len(set(own))
             assert set(own) <= set(sent)
-    status = eventually(lambda: " are down" in (ended := run(embedded_cluster, "status")).stdout and ended)
+    status = eventually(lambda: " are down" in (ended := run(own_cluster, "status")).stdout and ended)
 
     assert [] == writers.failures
-    with Client(embedded_cluster.settings.facade.address) as api:
+    with Client(own_cluster.settings.facade.address) as api:
         read = [message.text for message in api.read() if message.text.startswith("w-")]
     assert sorted(sent) == sorted(read)
     for writer in range(3):  # each posts one message after the other, so its messages are in order

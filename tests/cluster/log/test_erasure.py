@@ -23,9 +23,9 @@ def files_with(cluster, text):
     return found
 
 
-def test_nothing_brings_an_erased_message_back(embedded_cluster, tmp_path):
+def test_nothing_brings_an_erased_message_back(own_cluster, tmp_path):
     """Neither a restored backup, a node with an empty disk, an import nor anti-entropy; and no file has its text."""
-    cluster, secret, backup = embedded_cluster, secrets.token_hex(), tmp_path / "backup"
+    cluster, secret, backup = own_cluster, secrets.token_hex(), tmp_path / "backup"
     with Client(url(cluster)) as client:
         begin = client.page_since("now", {})["next"]
         line = f'{{"_msg":"{secret * 200}","user":"{secret}","_time":{ids.now_ms() - 600_000}}}\n'

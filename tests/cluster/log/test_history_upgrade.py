@@ -8,9 +8,10 @@ import pytest
 from common.errors import PeerError
 from common.protocol.messages import Ping
 from nodes.storage.recovery.contents import must_be_converted
-from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
+from tests.support.clusters import quiet
 from tests.support.commands import operate
+from tests.support.forking import ForkedCluster
 from tests.support.history import history_cluster, wait_until
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.nodes.journals import execute
@@ -75,8 +76,7 @@ def test_the_journal_of_a_release_keeps_its_messages_and_keys(tmp_path, release)
             assert str(moved) in operate(cluster, "repair", "--dry-run", "--data", moved)
             assert str(moved) in operate(cluster, "backup", tmp_path / "backup", "--data", moved)
         cluster.path.write_text(cluster.path.read_text() + '[storage]\ndirectory = "moved"\n')
-        for spec in (registry, node, facade):
-            start_unready(cluster, spec)
+        cluster.up(quiet)
 
         assert ids == [post_with_key(address, text) for text in TEXTS]
         with client(address) as http:
@@ -107,7 +107,7 @@ def test_no_journal_of_the_first_release_is_converted_before_a_full_stop(tmp_pat
 def stopped_cluster(folder, *, nodes):
     """A cluster with only the settings that all releases know. Its processes are killed at the end of the block."""
     write_config(folder / "config.toml", nodes=nodes)
-    with contextlib.closing(Cluster(folder / "config.toml", engine="embedded")) as cluster:
+    with contextlib.closing(ForkedCluster(folder / "config.toml", engine="embedded")) as cluster:
         try:
             yield cluster
         finally:

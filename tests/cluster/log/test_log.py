@@ -54,13 +54,13 @@ def test_fields_and_nodes_are_at_every_node(embedded_cluster):
         embedded_cluster.start([number], quiet)
 
 
-def test_a_batch_that_is_sent_again_is_stored_once(embedded_cluster):
+def test_a_batch_that_is_sent_again_is_stored_once(own_cluster):
     """Twice at once, while a node that works on it is killed, and later: the ids are those of the first time."""
     body = lines(1_000, "again")
     replies = []
 
     def send():
-        with client(facade(embedded_cluster)) as http_client:
+        with client(facade(own_cluster)) as http_client:
             while True:  # as a shipper does: until the batch is stored
                 try:
                     reply = post(http_client, body)
@@ -74,17 +74,17 @@ def test_a_batch_that_is_sent_again_is_stored_once(embedded_cluster):
     for thread in threads:
         thread.start()
     time.sleep(0.1)  # the requests are at work
-    embedded_cluster.kill([1])
+    own_cluster.kill([1])
     for thread in threads:
         thread.join(60.0)
     send()
-    embedded_cluster.start([1], quiet)
+    own_cluster.start([1], quiet)
     send()
 
     stored = [[one["id"] for one in reply.document["results"]] for reply in replies]
     assert 4 == len(stored)
     assert 1 == len({tuple(one) for one in stored})
-    found = everything(embedded_cluster, contains="again ")
+    found = everything(own_cluster, contains="again ")
     assert sorted(stored[0]) == [one["id"] for one in found]
     assert {f"again {number}" for number in range(1_000)} == {one["msg"] for one in found}
 
