@@ -8,6 +8,8 @@ import schemathesis
 
 gc.set_threshold(50_000, 20, 100)  # Python's defaults take a tenth of the run
 
+LARGE_BATCH = 1_000  # A larger one gets a text that the test's host drops, or every later search would scan it.
+
 
 @schemathesis.serializer("application/x-ndjson")  # without it this media type is never sent
 def ndjson(context, value):
@@ -58,8 +60,7 @@ def keep_positions_valid(_context, case, _kwargs):
     if case.meta and case.meta.generation.mode.is_positive and {"position", "since", "wait"} & {*(case.query or {})}:
         for name in ("after", "from", "to", "order", "position"):
             case.query.pop(name, None)
-        # A generated text matches nothing, so the same empty page would cost a scan of the largest batches.
-        case.query.update(since="now" if case.query.get("contains") else "", wait=0)
+        case.query.update(since="", wait=0)
 
 
 @schemathesis.hook("before_call")
@@ -185,6 +186,8 @@ def before_call(_context, case, _kwargs):
     for message in case.body if isinstance(case.body, list) else [case.body]:
         if isinstance(message, dict) and "key" in message:
             message["key"] = uuid.uuid4().hex
+    if case.operation.path == "/v1/messages" and isinstance(case.body, list) and len(case.body) > LARGE_BATCH:
+        case.body = [{"msg": "filler"}] * len(case.body)
     if (case.headers or {}).get("Idempotency-Key"):
         _keep_header_key_valid(case)
 

@@ -18,9 +18,9 @@ HOOKS = ROOT / "tests" / "fuzz" / "schemathesis"
 
 @pytest.fixture(scope="module")
 def module_host(tmp_path_factory):
-    """A host with the destination that the hooks give to alert rules, and a topic, so that `topic` counts."""
+    """A host with the destination and the drop that the hooks need, and a topic, so that `topic` counts."""
     with Receiver() as receiver:
-        more = f'[topics.audit]\n[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n'
+        more = f'drop = ["filler"]\n[topics.audit]\n[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n'
         with running_host(tmp_path_factory.mktemp("module"), more) as running:
             yield running
 
