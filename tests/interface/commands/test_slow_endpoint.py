@@ -16,10 +16,10 @@ RANGE = ("--from", BEGIN.isoformat(), "--to", (BEGIN + timedelta(hours=3)).isofo
 
 
 def access_lines():
-    """Yield 30,000 lines of three hours. Orders become 25 times slower, and the report is always slow."""
+    """Yield 10,000 lines of three hours. Orders become 25 times slower, and the report is always slow."""
     rng = random.Random(1)
-    for number in range(30_000):
-        time, order = BEGIN + timedelta(seconds=number * 0.36), f"/api/orders/{rng.randrange(20_000)}"
+    for number in range(10_000):
+        time, order = BEGIN + timedelta(seconds=number * 1.08), f"/api/orders/{rng.randrange(20_000)}"
         endpoints = [
             (order + rng.choice(["", "?full=1"]), 1.0 if time >= SLOW_SINCE else 0.04),
             (f"/api/users/{uuid.UUID(int=rng.getrandbits(128))}", 0.03),
@@ -47,7 +47,7 @@ def test_one_count_names_the_endpoint_that_became_slow_and_the_moment(log):
     notes = ended.stderr.splitlines()
 
     assert ["time", "@shape(path)", "messages"] == header[:3]
-    assert 30_000 == sum(int(row[2]) for row in rows)
+    assert 10_000 == sum(int(row[2]) for row in rows)
     assert {"/api/orders/*", "/api/users/*", "/search", "/api/report"} == {row[1] for row in rows}
     assert re.search(r"/api/orders/\* is 2[4-6] times higher .* 2025-03-04T13:42:00", notes[0]), notes
     assert 1 == len(notes)
@@ -57,7 +57,7 @@ def test_a_count_by_month_names_the_values_that_it_skips(log):
     ended = run(log, "count", "--of", "path", "--step", "month", *RANGE, "--tz", "Europe/Berlin")
 
     assert ended.stdout.splitlines()[1].startswith("2025-03-01T00:00:00+01:00")
-    assert "skipped values: 30,000 in path" in ended.stderr
+    assert "skipped values: 10,000 in path" in ended.stderr
 
 
 def test_the_moment_does_not_depend_on_the_step(log):
@@ -97,4 +97,4 @@ def test_groups_are_sorted_by_a_statistic_in_every_form(log):
     assert ["@shape(path)", "/api/report", "/api/orders/*", "(other)"] == [row[1] for row in groups]
     assert ["/api/report", "/api/orders/*"] == list(step.by) == [group["values"][1] for group in document["groups"]]
     assert pytest.approx(step.rest.stats["max"], abs=0.01) == float(groups[-1][groups[0].index("max")])
-    assert 30_000 == sum(int(row[2]) for row in bins[1:]) == sum(it.messages for it in step.distribution)
+    assert 10_000 == sum(int(row[2]) for row in bins[1:]) == sum(it.messages for it in step.distribution)

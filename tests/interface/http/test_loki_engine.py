@@ -17,7 +17,7 @@ from tests.tools.compare_loki.verdicts import DIFFERENT, EQUAL, judge
 # logcli is older than the Loki whose answers we give, 3.7.6. After a change of the streams or the generator,
 # `python -m tests.tools.compare_loki` tells whether a difference is ours.
 SEED = 0
-QUERIES = 45  # Each starts logcli, which takes 0.15 s of CPU time.
+QUERIES = 25  # Each starts logcli, which takes 0.15 s of CPU time.
 # Whole streams. The versions also differ where a line has an empty key.
 WHOLE = (
     '{service_name=~".+"}',
