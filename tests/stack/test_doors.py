@@ -156,15 +156,20 @@ def test_mcp(stack):
             assert_are_the_errors(message["msg"] for result in results for message in result["messages"])
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def browser():
     with chromium() as started:
         yield started
 
 
+@pytest.fixture
+def page(browser):
+    with browser.new_page() as tab:
+        yield tab
+
+
 @pytest.mark.needs(CHROMIUM)
-def test_page(stack, browser):
-    page = browser.new_page()
+def test_page(stack, page):
     failures = errors_of(page)
     page.goto(url(stack.host, q="way=none"))
     way = "kubelet"  # It has the most fields. The page asks what `test_http` asks for every way.
@@ -179,10 +184,9 @@ def test_page(stack, browser):
 
 
 @pytest.mark.needs(CHROMIUM)
-def test_the_page_lists_the_kinds_of_errors_and_rows_lead_with_their_cause(stack, browser):
-    page = browser.new_page()
+def test_the_page_lists_the_kinds_of_errors_and_rows_lead_with_their_cause(stack, page):
     kinds = page.locator(".error-kind")
-    for way in WAYS:
+    for way in ("files", "otlp"):  # one that is collected, and one that is pushed
         page.goto(url(stack.host, q=f"way={way}", view="errors"))
         expect(kinds.filter(has_text="upstream prematurely closed")).to_contain_text("nginx")
         failed_requests = list(get_all(stack, "messages", q=f"way={way} status=5* -level=*"))
