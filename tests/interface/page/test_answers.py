@@ -284,17 +284,18 @@ def test_refusals_and_partial_answers_are_shown(page, log):
     expect(page.locator(".chart").get_by_role("alert")).to_be_visible()
 
 
-@pytest.mark.parametrize(("scheme", "width"), [("light", 390), ("dark", 1_280)])
-def test_charts_patterns_and_columns_are_accessible_and_fit(browser, log, scheme, width):
+def test_charts_patterns_and_columns_are_accessible_and_fit(page, log):
     """No view is larger than the window."""
-    with browser.new_context(color_scheme=scheme, viewport={"width": width, "height": 800}) as context:
-        page = context.new_page()
-        extracted = 'status=404 | extract "GET <url> " | extract "time=<s>"'
-        for place, shown in (
-            ({"q": extracted, "of": "s", "by": "@shape(url)", "column": "s", "field": "s", "range": "1h"}, ".keys b"),
-            ({"q": "service=shop OR level=fatal", "view": "patterns"}, ".pattern"),
-        ):
-            page.goto(url(log, **place))
+    extracted = 'status=404 | extract "GET <url> " | extract "time=<s>"'
+    for place, shown in (
+        ({"q": extracted, "of": "s", "by": "@shape(url)", "column": "s", "field": "s", "range": "1h"}, ".keys b"),
+        ({"q": "service=shop OR level=fatal", "view": "patterns"}, ".pattern"),
+    ):
+        page.goto(url(log, **place))
+        for scheme, width, has_fields in (("dark", 1_280, True), ("light", 390, False)):
+            page.emulate_media(color_scheme=scheme)
+            page.set_viewport_size({"width": width, "height": 800})
+            expect(page.locator("aside")).to_be_visible(visible=has_fields)
             expect(page.locator(shown).first).to_be_visible()
             assert [] == violations(page)
             assert width == page.evaluate("document.documentElement.scrollWidth")

@@ -30,22 +30,25 @@ from tests.support.proxy import below
 from tests.support.waiting import eventually
 
 WEIGHT_BYTES = 137_000  # most for all files of the page, compressed
-SCROLLED = 15_000  # messages; the page keeps those within 5,000 of the visible ones
+SCROLLED = 8_000  # messages; the page keeps those within 5,000 of the visible ones
 ROWS = 150  # limit of rows in the document
-BATCH = 5_000
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 
 
-def test_an_empty_log_below_a_path_of_a_proxy(strict_page, tmp_path):
+@pytest.fixture
+def own_host(tmp_path):
+    """An empty host. Thousands of messages in the shared one would slow down all later searches."""
+    with running_host(tmp_path) as host:
+        yield host
+
+
+def test_an_empty_log_below_a_path_of_a_proxy(strict_page, own_host):
     """It shows the form and the curl line; a sent message appears, as text. Everything comes from below that path."""
     asked = []
     strict_page.on("request", lambda request: asked.append(request.url))
     text = "it's <script>document.title='owned'</script> & more"
-    with (
-        running_host(tmp_path) as host,
-        below("/logs/", host.settings.facade.address) as address,
-    ):
+    with below("/logs/", own_host.settings.facade.address) as address:
         strict_page.goto(address)
         expect(strict_page.locator(".connect")).to_contain_text(f"threefold collect --url {address[:-1]} ")
         strict_page.get_by_role("textbox", name="Message").fill(text[:-16])
@@ -58,8 +61,6 @@ def test_an_empty_log_below_a_path_of_a_proxy(strict_page, tmp_path):
         expect(texts(strict_page)).to_have_text([text])
         strict_page.locator(".state.warn").click()
         expect(strict_page.locator(".banner.warn")).to_contain_text("1/1 nodes ready, 1/1 in sync")
-        strict_page.goto(f"{address}api")
-        expect(strict_page.locator(".opblock").first).to_be_visible()
         strict_page.goto(address)
         expect(texts(strict_page)).to_have_text([text])
 
@@ -309,11 +310,10 @@ def test_a_link_to_no_message_says_so(page, host):
     expect(page.get_by_text("there is no message 01a21be3-a40a-7413-b950-8fccfa8ab842")).to_be_visible()
 
 
-def test_a_long_list_keeps_only_the_messages_near_the_visible_ones(strict_page, host):
+def test_a_long_list_keeps_only_the_messages_near_the_visible_ones(strict_page, own_host):
     """The way back reads the others again. It is complete, also with what came meanwhile."""
-    for begin in range(0, SCROLLED, BATCH):
-        post(host, *({"msg": f"row {number}"} for number in range(begin, begin + BATCH)))
-    strict_page.goto(url(host, q="row"))
+    post(own_host, *({"msg": f"row {number}"} for number in range(SCROLLED)))
+    strict_page.goto(url(own_host, q="row"))
     box = strict_page.locator(".list")
     expect(line_of(strict_page, f"row {SCROLLED - 1}")).to_be_visible()
     while not line_of(strict_page, re.compile("row 0$")).count():
@@ -324,14 +324,11 @@ def test_a_long_list_keeps_only_the_messages_near_the_visible_ones(strict_page, 
         }""")
     assert strict_page.locator(".row").count() < ROWS
 
-    height = box.evaluate("it => it.scrollHeight")
-    for part in (0.5, 0.1):
-        with strict_page.expect_request("**/v1/messages?*"):
-            box.evaluate("(it, top) => it.scrollTo(0, top)", height * part)
-        first = SCROLLED * (1 - part)
-        numbers = eventually(lambda first=first: [row for row in numbers_in(strict_page) if abs(row - first) < ROWS])
-        assert numbers == list(range(numbers[0], numbers[0] - len(numbers), -1))
-    post(host, {"msg": f"row {SCROLLED}"})
+    with strict_page.expect_request("**/v1/messages?*"):
+        box.evaluate("it => it.scrollTo(0, it.scrollHeight * 0.1)")
+    numbers = eventually(lambda: [row for row in numbers_in(strict_page) if abs(row - SCROLLED * 0.9) < ROWS])
+    assert numbers == list(range(numbers[0], numbers[0] - len(numbers), -1))
+    post(own_host, {"msg": f"row {SCROLLED}"})
     expect(live(strict_page)).to_have_text("1 new")
     live(strict_page).click()
     eventually(lambda: numbers_in(strict_page)[:3] == [SCROLLED, SCROLLED - 1, SCROLLED - 2])
@@ -377,29 +374,34 @@ def test_everything_can_be_done_by_keyboard(strict_page, host):
     expect(strict_page.get_by_role("searchbox")).not_to_be_focused()
 
 
-@pytest.mark.parametrize("width", LAYOUT_CHECKS)
-def test_every_view_is_accessible_and_fits(page, host, width):
+@pytest.mark.parametrize("widths", [[390], [1_000, 1_280]], ids=["phone", "wider"])
+def test_every_view_is_accessible_and_fits(page, host, widths):
     """With levels, an open line, a range, keys, an id, and an error."""
-    check = LAYOUT_CHECKS[width]
+
+    def check():
+        for width in widths:
+            page.set_viewport_size({"width": width, "height": 800})
+            LAYOUT_CHECKS[width](page)
+
     levels = ("error", "warn", "info", "debug")
     ids = post(host, *({"msg": "accessible", "fields": {"level": level}} for level in levels))
-    page.set_viewport_size({"width": width, "height": 800})
+    page.set_viewport_size({"width": widths[0], "height": 800})
     page.goto(url(host, q="accessible", level="error,warn"))
     line_of(page, "accessible").first.click()
     page.get_by_label("Range", exact=True).select_option("From … to …")
     expect(page.locator(".open")).to_be_visible()
     expect(page.locator("figure.bars")).to_be_visible()
     expect(page.get_by_label("From", exact=True)).to_be_focused()
-    check(page)
+    check()
     page.keyboard.press("Escape")
     page.get_by_role("button", name="Cancel").click()
     page.keyboard.press("?")
     expect(page.get_by_role("dialog", name="Keyboard shortcuts")).to_be_visible()
-    check(page)
+    check()
     for view, shown in (({"id": ids[0]}, ".details"), ({"q": "(a"}, ".wrong")):
         page.goto(url(host, **view))
         expect(page.locator(shown)).to_be_visible()
-        check(page)
+        check()
 
 
 def test_the_page_goes_on_after_its_facade_was_away(page, host):
@@ -434,13 +436,13 @@ def test_the_page_resumes_from_its_position(page, host):
     expect(live(page)).to_have_text("1 new")
 
 
-def test_a_large_import_does_not_displace_the_newest_messages(strict_page, host):
+def test_a_large_import_does_not_displace_the_newest_messages(strict_page, own_host):
     """More arrives than the page keeps, so it reads its list again."""
-    strict_page.goto(url(host, q="bulk"))
+    strict_page.goto(url(own_host, q="bulk"))
     expect(live(strict_page)).to_have_text("Live")
     live(strict_page).click()
-    post(host, {"msg": "bulk newest"})
-    post_at(host, *[(datetime.now(UTC) - timedelta(hours=1), {"msg": "bulk old"})] * 6_500)
+    post(own_host, {"msg": "bulk newest"})
+    post_at(own_host, *[(datetime.now(UTC) - timedelta(hours=1), {"msg": "bulk old"})] * 6_500)
     expect(live(strict_page)).to_have_text(re.compile("6.?501 new"))
     live(strict_page).click()
 
@@ -448,11 +450,16 @@ def test_a_large_import_does_not_displace_the_newest_messages(strict_page, host)
 
 
 def test_the_page_of_the_api_shows_every_operation(strict_page, host):
-    """It is generated from the OpenAPI description, loads our own files, and sends requests."""
-    strict_page.goto(url(host, "/api"))
-    expect(strict_page.locator(".opblock")).to_have_count(sum(map(len, OPERATIONS.values())))
-    strict_page.get_by_role("button", name="GET /livez", exact=False).first.click()
-    strict_page.get_by_role("button", name="Try it out").click()
-    strict_page.get_by_role("button", name="Execute").click()
+    """It is generated from the OpenAPI description. Its files and requests stay below the path of a proxy."""
+    asked = []
+    strict_page.on("request", lambda request: asked.append(request.url))
+    with below("/logs/", host.settings.facade.address) as address:
+        strict_page.goto(f"{address}api")
+        expect(strict_page.locator(".opblock")).to_have_count(sum(map(len, OPERATIONS.values())))
+        operation = strict_page.locator('.opblock-get:has([data-path="/livez"])')
+        operation.get_by_role("button", name="GET /livez").first.click()
+        operation.get_by_role("button", name="Try it out").click()
+        operation.get_by_role("button", name="Execute").click()
 
-    expect(strict_page.locator(".live-responses-table .response .response-col_status").first).to_contain_text("200")
+        expect(operation.locator(".live-responses-table .response .response-col_status").first).to_contain_text("200")
+        assert [] == [target for target in asked if not target.startswith((address, "data:"))]

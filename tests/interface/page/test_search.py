@@ -190,16 +190,17 @@ def test_values_are_shown_as_stored_and_a_click_finds_them(strict_page, log):
     fields |= {"msg": "a*", "level": "odd", 'a "b"=': "C:\\new (x)", "OR": "OR", "__proto__": ":1,", "lines": "a\nb"}
     fields |= {"long": "語" * 1_200}
     others = dict.fromkeys(fields, "ab") | {"big": 9007199254740992, "one": 2}
-    post(log, {"msg": "exactly this", "fields": fields}, {"msg": "exactly not", "fields": others})
+    for at, name in enumerate(fields):  # Each click leaves out one more of these.
+        post(log, {"msg": "exactly not", "fields": dict([*fields.items()][:at]) | {name: others[name]}})
+    post(log, {"msg": "exactly this", "fields": fields})
     strict_page.goto(url(log, q="exactly"))
     for at, value in enumerate(fields.values()):
-        expect(texts(strict_page)).to_have_count(2)
+        expect(texts(strict_page)).to_have_count(1 + len(fields) - at)
         line_of(strict_page, "exactly this").click()
         shown = strict_page.locator(".fields .value").nth(at)
         assert str(value) == shown.text_content()
         shown.click()
-        expect(texts(strict_page)).to_have_text(["exactly this"])
-        strict_page.go_back()
+    expect(texts(strict_page)).to_have_text(["exactly this"])
 
 
 def test_matches_are_highlighted_where_the_server_found_them(strict_page, log):
