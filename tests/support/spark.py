@@ -37,8 +37,9 @@ def _main():
     import pyspark.sql  # noqa: PLC0415 (only the driver has it on its path)
 
     settings = {
-        "spark.master": "local[2]",
+        "spark.master": "local-cluster[2,1,1024]",
         "spark.driver.host": "127.0.0.1",
+        "spark.locality.wait": "0",
         "spark.ui.enabled": "false",
         "spark.sql.shuffle.partitions": "2",
         "spark.sql.adaptive.enabled": "false",
