@@ -160,7 +160,10 @@ def _listed(row: Deviation, reader: LogReader, query_prefix: str) -> RequestGene
 def _lack_of_history(question: ChangeQuestion, timeline: Timeline) -> Iterator[str]:
     if timeline.range.start_ms > question.since_ms:
         start = ids.text_of_ms(timeline.range.start_ms)
-        yield f"There is little history: the lines until {start} count as usual, and only later changes are listed."
+        yield (
+            f"There is little history: the lines until {start} count as usual, and only later changes are listed. "
+            "Some may be missed; a range that starts later is compared with more."
+        )
     elif timeline.range.length_ms > 7 * DAY_MS:
         return  # The time before has every weekday.
     elif not timeline.days:
