@@ -209,14 +209,17 @@ class HostSetup:
     def summary(self) -> str:
         facade = self._load(self._served).facade
         host, port = hostport.split(facade.address)
+        # The collector's URL and CA are known to fit the certificate.
+        connection = collecting.read_variables(self._machine) if facade.tls_cert else {}
+        url = connection.get("FACADE_URL", facade.local_url)
         lines = [
             "Threefold runs, and collects this machine's logs.",
-            f"  address:  {facade.local_url}",
+            f"  address:  {url}",
             f"  token:    {self._token()}",
-            f"For commands:  export FACADE_URL={facade.local_url} FACADE_TOKEN=$(sudo cat {ADMIN_TOKEN})",
+            f"For commands:  export FACADE_URL={shlex.quote(url)} FACADE_TOKEN=$(sudo cat {ADMIN_TOKEN})",
         ]
-        if facade.tls_cert:
-            lines[-1] += f" FACADE_CA_FILE={facade.tls_cert}"
+        if ca_file := connection.get("FACADE_CA_FILE"):
+            lines[-1] += f" FACADE_CA_FILE={shlex.quote(ca_file)}"
         if host == "127.0.0.1":
             lines.append(f"To open the page from another machine:  ssh -L {port}:{host}:{port} {socket.gethostname()}")
         return "\n".join(lines)
@@ -394,6 +397,13 @@ class HostSetup:
 
     def _start_collector(self) -> None:
         machine = self._machine
+        facade = self._load(self._served).facade
+        plain_url = facade.local_url.replace("https://", "http://")
+        if facade.tls_cert and collecting.read_variables(machine).get("FACADE_URL") == plain_url:
+            raise SetupError(
+                f"the host now serves only HTTPS: change FACADE_URL in {collecting.ENVIRONMENT} as in "
+                f"docs/operate/https.md, and run `systemctl restart {collecting.UNIT}`"
+            )
         # Any line counts, because the test line comes after all the history of the journal.
         query = f'collector.host="{socket.gethostname()}" -@service=threefold-collect'
         if "journal" in collecting.configured_inputs(machine):  # Otherwise all sources may be quiet.
