@@ -101,6 +101,12 @@ def test_broken_programs_are_read_well_and_reported(host):
     assert 1 == len(records(host, "@service=postgresql level=error"))
 
 
+def test_a_python_service_has_the_name_of_its_unit(host):
+    host.run("systemd-run --unit=shop python3 -c 'print(6 * 7)'")
+
+    wait_for(lambda: records(host, "@service=shop 42"), "the service's line")
+
+
 def test_a_rotation_and_a_reboot_lose_and_double_no_line(host):
     host.run(f"{WRITER}; sleep 2; logrotate --force /etc/logrotate.d/nginx; sleep 2")
     host.shut_down()

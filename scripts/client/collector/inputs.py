@@ -55,7 +55,8 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
             listener = Syslog(source.addresses(), reports, query=source.source_query())
             listeners.append(stack.enter_context(closing(listener)))
         if (folder := source.journal_folder()) is not None:
-            journals[folder] = JournalOptions(source.source_query(), int(since_s.get(name, 0) * 10**6))
+            since_us = int(since_s.get(name, 0) * 10**6)
+            journals[folder] = JournalOptions(source.source_query(), since_us, uses_unit_names=source.unit_names)
         for pattern, option in source.options_by_pattern().items():
             owners[pattern + REPEAT * uses[pattern]] = name  # a later source gets what the earlier ones exclude
             origins[pattern + REPEAT * uses[pattern]] = Origin(name, option)

@@ -22,6 +22,7 @@ from .journalctl import Cursor, Journalctl
 from .reports import Reports
 from .source import SERVICE, Batch, QueuedSource, entries_chunk
 from .state import State
+from .unit_names import with_unit_name
 
 QUEUE_BYTES = 2_097_152
 BLOCKED_S = 5.0  # then journalctl is ended: only a new one reveals that entries were vacuumed meanwhile
@@ -41,11 +42,13 @@ class JournalOptions(NamedTuple):
         query: the query string of its requests.
         since_us: the time from which its first start reads; 0 for all.
         is_new: this is its first start.
+        uses_unit_names: see `unit_names`.
     """
 
     query: str = ""
     since_us: int = 0
     is_new: bool = False
+    uses_unit_names: bool = False
 
 
 @dataclass
@@ -266,6 +269,8 @@ class Journal(QueuedSource[Position]):
         self._save_left([])
 
     def put(self, entry: bytes, position: Position) -> bool:
+        if self._options and self._options.uses_unit_names:
+            entry = with_unit_name(entry)
         self._put(entry, position)
         self._active_s = time.monotonic()
         return self._has_room(BLOCKED_S) and not self._closed.is_set()

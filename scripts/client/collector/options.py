@@ -45,6 +45,7 @@ class Option(NamedTuple):
 OPTIONS = (
     Option("--journal", "", "Follow systemd's journal."),
     Option("--journal-dir", "DIR", "Follow the journal in this folder instead."),
+    Option("--unit-names", "", "In the journal, name a service after its unit instead of python3, node or the like."),
     Option("--docker", "", "Follow the logs of Docker's containers."),
     Option("--docker-dir", "DIR", f"The same, if Docker's data is not in {DOCKER_FOLDER}."),
     Option("--kubernetes", "", "Follow the logs of this machine's pods, with their workload as the service."),
@@ -89,6 +90,7 @@ class Settings:
     keep_deleted: str | None = None
     format: str | None = None
     again: bool = False
+    unit_names: bool = False
 
     def __post_init__(self) -> None:
         texts = (*self.patterns, *map(str.strip, self.drop), *vars(self).values())

@@ -39,7 +39,7 @@ def find_sources(plan: SetupPlan) -> list[SourceTable]:
     """The journal, Docker and the log files. The plan gets a note about what is left out."""
     if not plan.machine.has(f"{LOGS}/journal"):
         plan.note(f"the journal is only in memory, so a reboot loses its last lines; to keep them, make {LOGS}/journal")
-    return [{"journal": True}, *_docker(plan), *_files(plan)]
+    return [{"journal": True, "unit_names": True}, *_docker(plan), *_files(plan)]
 
 
 def name_of(source: SourceTable) -> str:

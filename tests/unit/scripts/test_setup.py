@@ -232,7 +232,7 @@ def test_each_line_has_one_source(machine, files, expected):
     run("--yes --no-start")
 
     sources = toml(machine, collecting.SOURCES)["source"]
-    assert [{"journal": True}, *expected, {"patterns": ["/var/log/nginx/*.log"]}] == sources
+    assert [{"journal": True, "unit_names": True}, *expected, {"patterns": ["/var/log/nginx/*.log"]}] == sources
 
 
 ORDERS = "".join(f"2027-01-01 10:00:0{n},41{n} ERROR order {n} failed\n" for n in range(6))
@@ -435,3 +435,15 @@ def test_a_host_with_https_saves_only_a_connection_that_works(machine):
 
     assert "https://logs.example" == collecting.read_variables(machine)["FACADE_URL"]
     assert "FACADE_CA_FILE" not in collecting.read_variables(machine)
+
+
+def test_after_a_change_to_https_the_summary_has_the_connection_that_works(machine):
+    run("--yes")
+    machine.append(f"{setup.DATA}/serve.toml", '[facade]\ntls_cert = "/cert.pem"\ntls_key = "/key.pem"\n')
+    assert "serves only HTTPS" in run("--yes", 1)
+
+    machine.write(collecting.ENVIRONMENT, "FACADE_URL=https://logs.example\nFACADE_CA_FILE=/ca.pem\n")
+    output = run("--yes")
+
+    assert "export FACADE_URL=https://logs.example " in output
+    assert "FACADE_CA_FILE=/ca.pem" in output

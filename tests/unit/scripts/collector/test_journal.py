@@ -28,7 +28,7 @@ def printed(text, **fields):
     return {"MESSAGE": text, "_STREAM_ID": "a", "__REALTIME_TIMESTAMP": str(NOW_US)} | fields
 
 
-def collect(machine, entries, requests=100, since_us=0, oldest=0):
+def collect(machine, entries, requests=100, oldest=0, **options):
     """Run a collector, and kill it after some requests. True if it has stored everything."""
 
     def thread(target, args, **_):
@@ -37,7 +37,7 @@ def collect(machine, entries, requests=100, since_us=0, oldest=0):
     with closing(State(machine.logs / "state")) as state, pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
         patch.setattr(journal, "Journalctl", lambda *_: ListedJournal(machine.logs / "system.journal", entries, oldest))
         patch.setattr(journal, "threading", SimpleNamespace(Thread=thread, Event=threading.Event))
-        wanted, reports = {str(machine.logs): journal.JournalOptions(since_us=since_us)}, Reports(state)
+        wanted, reports = {str(machine.logs): journal.JournalOptions(**options)}, Reports(state)
         journals = stack.enter_context(journal.open_journals(wanted, state, reports, follows=False))
         sender = delivery.Delivery({"journal": journals, "reports": reports}, state, reports, "")
         with suppress(UnavailableError):
@@ -507,3 +507,25 @@ def test_each_boot_of_a_batch_gets_the_position_of_its_last_entry(readers):
     saved = {reader.program.folder: reader.saved["positions"] for reader in readers[2:]}
     assert {"j": {}, "j 2": {"a": positions[1], "b": positions[2]}} == saved
     assert {"j 2": positions[2].cursor} == state.load("cursors")
+
+
+@pytest.mark.parametrize("uses_unit_names", [True, False])
+def test_only_the_output_of_an_interpreter_is_named_after_its_unit(machine, uses_unit_names):
+    usual = {"SYSLOG_IDENTIFIER": "python3", "_SYSTEMD_UNIT": "shop.service", "_TRANSPORT": "stdout"}
+    renamed = {
+        "plain": {},
+        "instance": {"SYSLOG_IDENTIFIER": "php8.2", "_SYSTEMD_UNIT": "shop@2.service"},
+        "of a user": {"_SYSTEMD_UNIT": "user@1000.service", "_SYSTEMD_USER_UNIT": "shop.service"},
+    }
+    kept = {
+        "syslog": {"_TRANSPORT": "syslog"},
+        "session": {"_SYSTEMD_UNIT": "session-3.scope"},
+        "transient": {"_SYSTEMD_UNIT": "run-u17.service"},
+        'says "SYSLOG_IDENTIFIER":"node"': {"SYSLOG_IDENTIFIER": "python3-exporter"},
+    }
+    entries = [printed(text, **usual | fields) for text, fields in (renamed | kept).items()]
+
+    assert collect(machine, entries, requests=6, uses_unit_names=uses_unit_names)
+
+    assert {*kept} <= {message["msg"] for message in machine.messages("@service=python3*")}
+    assert {*(renamed if uses_unit_names else ())} == {message["msg"] for message in machine.messages("@service=shop")}

@@ -1,0 +1,31 @@
+"""`--unit-names`: names the output of a service after its unit, where systemd has named it after an interpreter.
+
+With `ExecStart=/usr/bin/python3 app.py`, the identifier is `python3`, and all such services would count as one.
+"""
+
+import json
+import re
+
+_INTERPRETERS = "python|pypy|node|nodejs|deno|bun|java|dotnet|ruby|php|perl|bash|sh"
+_LAUNCHERS = "env|npm|npx|yarn|pnpm|bundle|uv|poetry"
+# Within a JSON string each quote is escaped, so the text of a message cannot match.
+_GENERIC_IDENTIFIER = re.compile(rf'"SYSLOG_IDENTIFIER" ?: ?"(?:{_INTERPRETERS}|{_LAUNCHERS})[0-9.]*"'.encode())
+_MADE_UP_UNIT = re.compile(r"run-[rup][0-9a-f]+\b")  # by systemd-run, anew for each command
+_SERVICE_UNIT = re.compile(r"(?P<name>[^@]+)(?:@.*)?\.service")
+
+
+def with_unit_name(entry: bytes) -> bytes:
+    """An entry of journalctl as it would be with `SyslogIdentifier=%p` in its unit. Any other entry is unchanged."""
+    if not (identifier := _GENERIC_IDENTIFIER.search(entry)):
+        return entry
+    try:
+        fields = json.loads(entry)
+    except ValueError:
+        return entry
+    if fields.get("_TRANSPORT") != "stdout":  # The program has chosen the identifier itself.
+        return entry
+    unit = str(fields.get("_SYSTEMD_USER_UNIT") or fields.get("_SYSTEMD_UNIT"))
+    service = _SERVICE_UNIT.fullmatch(unit)
+    if not service or _MADE_UP_UNIT.match(unit):
+        return entry
+    return entry.replace(identifier[0], f'"SYSLOG_IDENTIFIER":{json.dumps(service["name"])}'.encode())
