@@ -1,14 +1,8 @@
-"""Each kind of fault that lasts, with each event beside it: the service must come back.
+"""Each fault that lasts, with each event beside it: the service must come back.
 
 Two healthy replicas are left, or one complete one, and the fault never ends. Writes and reads work again within
 `assemble_s` after the event, and nothing that was acknowledged is lost.
-
-The faults of one kind divide the events among them. With LASTING_EVENTS=all, each fault meets every event, with one
-registry and with two.
 """
-
-import os
-from itertools import cycle, product
 
 import pytest
 
@@ -42,39 +36,32 @@ def _apart(one, *others):
     return cut
 
 
-def _last_registry_apart(simulation):
-    simulation.network.cut(both_ways(simulation.registries[-1].address, A, B))
-
-
 def _one_way(one, other):
     return lambda simulation: simulation.network.cut([(one, other)])
 
 
 NO_REGISTRY = "no registry runs"
-KINDS = [
-    {"the disk of A is full": _full},
-    {
-        "a flush of A takes 0.12 s": _slow(0.12),
-        "a flush of A takes 0.3 s": _slow(0.3),
-        "a flush of A takes 2 s": _slow(2.0),
-    },
-    {"A reaches no registry": _apart(A, 0), "C reaches no registry": _apart(C, 0)},
-    {"A and B do not reach each other": _apart(A, B), "B and C do not reach each other": _apart(B, C)},
-    {"A reaches no peer": _apart(A, B, C)},
-    {"what A sends does not reach B": _one_way(A, B), "what B sends does not reach A": _one_way(B, A)},
-    {
-        "A hangs": lambda simulation: simulation.nodes[A].hang(),
-        "C hangs": lambda simulation: simulation.nodes[C].hang(),
-    },
-    {
-        "A is dead": lambda simulation: simulation.nodes[A].kill(),
-        "C is dead": lambda simulation: simulation.nodes[C].kill(),
-    },
-    {"the last registry reaches only C": _last_registry_apart},
-    {NO_REGISTRY: lambda simulation: [one.kill() for one in simulation.registries]},
-    {"the clock of A is 5 minutes behind": _clock(-300), "the clock of A is 8 days ahead": _clock(8 * 86_400)},
-]
-FAULTS = {name: fault for kind in KINDS for name, fault in kind.items()}
+FAULTS = {
+    "the disk of A is full": _full,
+    "a flush of A takes 0.12 s": _slow(0.12),
+    "a flush of A takes 0.3 s": _slow(0.3),
+    "a flush of A takes 2 s": _slow(2.0),
+    "A reaches no registry": _apart(A, 0),
+    "C reaches no registry": _apart(C, 0),
+    "A and B do not reach each other": _apart(A, B),
+    "B and C do not reach each other": _apart(B, C),
+    "A reaches no peer": _apart(A, B, C),
+    "what A sends does not reach B": _one_way(A, B),
+    "what B sends does not reach A": _one_way(B, A),
+    "A hangs": lambda simulation: simulation.nodes[A].hang(),
+    "C hangs": lambda simulation: simulation.nodes[C].hang(),
+    "A is dead": lambda simulation: simulation.nodes[A].kill(),
+    "C is dead": lambda simulation: simulation.nodes[C].kill(),
+    "the last registry reaches only C": lambda simulation: _apart(simulation.registries[-1].address, A, B)(simulation),
+    NO_REGISTRY: lambda simulation: [one.kill() for one in simulation.registries],
+    "the clock of A is 5 minutes behind": _clock(-300),
+    "the clock of A is 8 days ahead": _clock(8 * 86_400),
+}
 
 
 def _restart(*addresses, pause_s=0.5):
@@ -121,25 +108,24 @@ EVENTS = {
     "all and the registry restart": lambda simulation: (_registry_restarts(simulation), _restart(A, B, C)(simulation)),
 }
 NEED_A_REGISTRY = {"all restart", "each restarts in turn"}  # it founds the next in-sync set
-IS_EXHAUSTIVE = os.environ.get("LASTING_EVENTS") == "all"
 
 
+@pytest.mark.parametrize("registries", [1, 2])
 @pytest.mark.parametrize("fault", FAULTS)
-def test_a_fault_that_lasts_stops_the_service_in_no_event(fault):
+def test_a_fault_that_lasts_stops_the_service_in_no_event(fault, registries):
     """Disks are full or slow, clocks wrong, links cut, while others restart: writes and reads work again."""
-    problems = {case: why_not_served(fault, *case) for case in cases_of(fault)}
+    events = EVENTS.keys() - (NEED_A_REGISTRY if fault == NO_REGISTRY else set())
+    events = [event for event in events if registries in registry_counts(fault, event)]
+    problems = {event: why_not_served(fault, event, registries) for event in sorted(events)}
 
-    assert {} == {case: why for case, why in problems.items() if why}
+    assert {} == {event: why for event, why in problems.items() if why}
 
 
-def cases_of(fault):
-    """The events beside a fault, each with a number of registries."""
-    events = [event for event in EVENTS if fault != NO_REGISTRY or event not in NEED_A_REGISTRY]
-    if IS_EXHAUSTIVE:
-        return product(events, (1, 2))
-    alike = next(kind for kind in KINDS if fault in kind)
-    share = events[[*alike].index(fault) :: len(alike)]
-    return zip(share, cycle((2, 1) if [*FAULTS].index(fault) % 2 else (1, 2)))
+def registry_counts(fault, event):
+    """Faults of registries run with one registry and with two. The others alternate."""
+    if "registry" in fault:
+        return (1, 2)
+    return (1 + ([*FAULTS].index(fault) + [*EVENTS].index(event)) % 2,)
 
 
 def is_written(simulation, within_s):
