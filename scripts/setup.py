@@ -398,8 +398,9 @@ class HostSetup:
     def _start_collector(self) -> None:
         machine = self._machine
         facade = self._load(self._served).facade
-        plain_url = facade.local_url.replace("https://", "http://")
-        if facade.tls_cert and collecting.read_variables(machine).get("FACADE_URL") == plain_url:
+        url = collecting.read_variables(machine).get("FACADE_URL", "")
+        _, port = hostport.split(facade.address)
+        if facade.tls_cert and re.fullmatch(rf"http://[^/]+:{port}/?", url):
             raise SetupError(
                 f"the host now serves only HTTPS: change FACADE_URL in {collecting.ENVIRONMENT} as in "
                 f"docs/operate/https.md, and run `systemctl restart {collecting.UNIT}`"

@@ -162,7 +162,7 @@ def _lack_of_history(question: ChangeQuestion, timeline: Timeline) -> Iterator[s
         start = ids.text_of_ms(timeline.range.start_ms)
         yield (
             f"There is little history: the lines until {start} count as usual, and only later changes are listed. "
-            "Some may be missed; a range that starts later is compared with more."
+            "Some may be missed; a range that starts later has more history."
         )
     elif timeline.range.length_ms > 7 * DAY_MS:
         return  # The time before has every weekday.

@@ -24,7 +24,7 @@ def with_unit_name(entry: bytes) -> bytes:
         return entry
     if fields.get("_TRANSPORT") != "stdout":  # The program has chosen the identifier itself.
         return entry
-    unit = str(fields.get("_SYSTEMD_USER_UNIT") or fields.get("_SYSTEMD_UNIT"))
+    unit = str(fields.get("_SYSTEMD_USER_UNIT") or fields.get("_SYSTEMD_UNIT", ""))  # It may be a list.
     service = _SERVICE_UNIT.fullmatch(unit)
     if not service or _MADE_UP_UNIT.match(unit):
         return entry

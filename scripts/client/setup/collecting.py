@@ -81,7 +81,8 @@ def plan_files(plan: SetupPlan, program: str, patterns: Sequence[str], *, since:
     """Add the sources and the unit. `since` is how far back a new source is read; empty means everything."""
     machine = plan.machine
     given: list[SourceTable] = [{"patterns": [_checked_pattern(plan, pattern)]} for pattern in patterns]
-    discovered = [source for source in find_sources(plan) if source not in given]
+    chosen = configured_inputs(machine).union(*(source["patterns"] for source in given))
+    discovered = [source for source in find_sources(plan, chosen) if source not in given]
     sources = [*discovered, *given]
 
     if (command := machine.command_of(UNIT)) is not None:

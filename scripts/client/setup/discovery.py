@@ -3,6 +3,7 @@
 import glob
 import json
 import re
+from collections.abc import Collection
 from fnmatch import fnmatchcase
 from pathlib import PurePath
 from typing import Any
@@ -21,7 +22,6 @@ SYSLOG_CONFIGS = ("/etc/rsyslog.conf", "/etc/rsyslog.d/*.conf", "/etc/syslog-ng/
 NETWORK_INPUTS = r"\bim(udp|p?tcp|relp)\b|\bsource\b[^{}()]*\{[^}]*\b(network|syslog|tcp|udp)\s*\("
 # These repeat the journal even if no configuration names them, as after the removal of rsyslog.
 JOURNAL_COPIES = ("auth", "boot", "cloud-init-output", "cron", "daemon", "kern", "mail", "ufw", "user")
-IN_JOURNAL = "the journal has the same lines"
 # The output of installers, binary files, and the logs of pods, which need `kubernetes = true`.
 IGNORED = (
     "apt/*",
@@ -35,11 +35,14 @@ IGNORED = (
 )
 
 
-def find_sources(plan: SetupPlan) -> list[SourceTable]:
-    """The journal, Docker and the log files. The plan gets a note about what is left out."""
+def find_sources(plan: SetupPlan, chosen: Collection[str]) -> list[SourceTable]:
+    """The journal, Docker and the log files. The plan gets a note about what is left out.
+
+    `chosen` has the patterns that the user has given or configured.
+    """
     if not plan.machine.has(f"{LOGS}/journal"):
         plan.note(f"the journal is only in memory, so a reboot loses its last lines; to keep them, make {LOGS}/journal")
-    return [{"journal": True, "unit_names": True}, *_docker(plan), *_files(plan)]
+    return [{"journal": True, "unit_names": True}, *_docker(plan), *_files(plan, chosen)]
 
 
 def name_of(source: SourceTable) -> str:
@@ -67,10 +70,10 @@ def _docker(plan: SetupPlan) -> list[SourceTable]:
     return [{"docker": True} if folder == DOCKER_FOLDER else {"docker_dir": folder}]
 
 
-def _files(plan: SetupPlan) -> list[SourceTable]:
+def _files(plan: SetupPlan, chosen: Collection[str]) -> list[SourceTable]:
     machine = plan.machine
     copies = _journal_copies(machine)
-    copy_reason = IN_JOURNAL
+    copy_reason = "the journal has the same lines"
     if any(re.search(NETWORK_INPUTS, text) for text in _syslog_configs(machine)):
         copy_reason = "the journal has this machine's lines"
         plan.note(
@@ -91,29 +94,36 @@ def _files(plan: SetupPlan) -> list[SourceTable]:
                 patterns[file] = glob.escape(file)
             else:
                 patterns[file] = f"{glob.escape(folder)}/{name}"
-    for file in _repeated_in_journal(plan, list(patterns)):
-        del patterns[file]
-        left_out.setdefault(IN_JOURNAL, []).append(file)
+    for file in _repeated_in_journal(plan, list(patterns), chosen):
+        if patterns[file] == glob.escape(file):  # A wildcard stays, for the files that the program creates later.
+            del patterns[file]
+        left_out.setdefault("the journal has the recent lines (older ones are not read)", []).append(file)
     for reason, files in left_out.items():
         plan.note(f"left out, because {reason}: {', '.join(files)}")
+    return _with_exclusions(set(patterns.values()), [file for files in left_out.values() for file in files])
 
+
+def _with_exclusions(patterns: Collection[str], left_out: Collection[str]) -> list[SourceTable]:
     sources: list[SourceTable] = []
-    for pattern in sorted(set(patterns.values())):
-        excluded = [glob.escape(file) for files in left_out.values() for file in files if PurePath(file).match(pattern)]
+    for pattern in sorted(patterns):
+        excluded = [glob.escape(file) for file in left_out if PurePath(file).match(pattern)]
         sources.append({"patterns": [pattern], "exclude": excluded} if excluded else {"patterns": [pattern]})
     return sources
 
 
-def _repeated_in_journal(plan: SetupPlan, files: list[str]) -> list[str]:
-    """A file that repeats another file only gets a note, because two workers may have logged the same so far."""
-    originals = find_originals(plan.machine, files)
-    for file, original in originals.items():
-        if original != JOURNAL:
+def _repeated_in_journal(plan: SetupPlan, files: list[str], chosen: Collection[str]) -> list[str]:
+    """The files to leave out because the journal has their lines. The plan gets a note about each other duplicate."""
+    repeated = []
+    for file, original in find_originals(plan.machine, files).items():
+        # A file that repeats another file stays, because two workers may have logged the same so far.
+        if original == JOURNAL and not any(fnmatchcase(file, pattern) for pattern in chosen):
+            repeated.append(file)
+        else:
             plan.note(
-                f"{original} has all recent lines of {file}; if one program writes both, run with --no-start, "
-                f"and exclude {file} in sources.toml, or its lines are stored twice"
+                f"{original} has all recent lines of {file}; "
+                f"if one program writes both, they are stored twice unless sources.toml excludes {file}"
             )
-    return [file for file, original in originals.items() if original == JOURNAL]
+    return repeated
 
 
 def _syslog_configs(machine: Machine) -> list[str]:

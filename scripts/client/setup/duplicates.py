@@ -29,6 +29,7 @@ def find_originals(machine: Machine, files: Iterable[str]) -> dict[str, str]:
         found[file] = wanted.intersection(_last_lines(machine, file, SEARCHED_BYTES))
 
     originals: dict[str, str] = {}
+    # A duplicate is never an original, or two equal files would name each other. The later name is taken first.
     for file in reversed(candidates):
         for source, lines in found.items():
             if source not in originals and lines.issuperset(samples[file]) and not _is_same(machine, file, source):
@@ -55,7 +56,7 @@ def _is_distinctive(lines: Sequence[str]) -> bool:
 
 def _is_same(machine: Machine, file: str, source: str) -> bool:
     """True also for a link such as `current.log`, which may lead to another file tomorrow."""
-    return os.path.realpath(machine.path(file)) == os.path.realpath(machine.path(source))
+    return source != JOURNAL and os.path.realpath(machine.path(file)) == os.path.realpath(machine.path(source))
 
 
 def _last_lines(machine: Machine, file: str, size: int) -> list[str]:

@@ -60,8 +60,9 @@ def test_the_utc_switch_changes_times_days_and_typed_ranges(browser, host):
 
 
 def test_mistakes_in_a_link_are_named(page, host):
-    page.goto(url(host, from_="yesterday"))
-    expect(page.get_by_role("alert")).to_contain_text('not "yesterday"')
+    for mistake in ({"range": "yesterday"}, {"from": "yesterday"}, {"levels": "error,yesterday"}):
+        page.goto(url(host, **mistake))
+        expect(page.get_by_role("alert")).to_contain_text('not "yesterday"')
     page.goto(url(host, q="(open", range="36h"))
     expect(live(page)).to_have_text("Not live")
     expect(page.get_by_label("Range", exact=True)).to_contain_text("Last 36h")

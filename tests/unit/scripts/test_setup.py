@@ -261,7 +261,7 @@ def test_a_file_is_left_out_only_if_the_journal_has_its_lines(machine, text, jou
     output = run("--yes --no-start")
 
     assert is_left_out == ("/var/log/shop.log" not in machine.read(collecting.SOURCES))
-    assert is_left_out == ("the journal has the same lines: /var/log/shop.log" in output)
+    assert is_left_out == ("left out, because the journal" in output)
 
 
 @pytest.mark.parametrize("further", ["", VISITS], ids=["equal", "a part"])
@@ -270,9 +270,29 @@ def test_a_file_that_repeats_another_is_named_but_collected(machine, further):
 
     output = run("--yes --no-start")
 
-    assert "exclude /var/log/shop/error.log" in output
-    assert "exclude /var/log/shop/all.log" not in output
+    assert "excludes /var/log/shop/error.log" in output
+    assert "excludes /var/log/shop/all.log" not in output
     assert {"patterns": ["/var/log/shop/*.log"]} in toml(machine, collecting.SOURCES)["source"]
+
+
+def test_the_folder_of_a_file_that_is_left_out_is_still_watched(machine):
+    machine.add({"/var/log/shop/app.log": ORDERS})
+    machine.journal = ORDERS
+
+    run("--yes --no-start")
+
+    shop = toml(machine, collecting.SOURCES)["source"][-1]
+    assert {"patterns": ["/var/log/shop/*.log"], "exclude": ["/var/log/shop/app.log"]} == shop
+
+
+def test_a_given_or_configured_file_is_not_said_to_be_left_out(machine):
+    machine.add({"/var/log/shop.log": ORDERS})
+    machine.journal = ORDERS
+
+    for output in (run("--yes --no-start /var/log/shop.log"), run("--dry-run")):
+        assert "stored twice" in output
+        assert "left out" not in output
+    assert {"patterns": ["/var/log/shop.log"]} in toml(machine, collecting.SOURCES)["source"]
 
 
 def test_a_link_to_the_current_file_is_no_duplicate(machine):
