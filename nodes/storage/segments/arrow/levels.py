@@ -5,11 +5,14 @@ from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
+import re2
 
 from common.formats.wrappers import MAY_WRAP
 from common.query.level_fields import LEVELS, stated_by
 from common.query.level_versions import LevelChanges
 from common.query.levels import MAY_NAME_LEVEL, stated_by_line
+
+FEW_LINES = 200
 
 _LEVELS = pa.array(LEVELS)
 _TIME = r"^\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d{1,9})?(?:Z|[+-]\d\d:?\d\d)? {1,2}"
@@ -46,7 +49,7 @@ def derived(
     if needs_text.true_count:
         # Python parses each distinct line once, so the lines are first made as alike as their levels allow.
         lines = _shortened(texts().filter(needs_text))
-        lines = pc.if_else(pc.match_substring_regex(lines, MAY_NAME_LEVEL), lines, "").dictionary_encode()
+        lines = pc.if_else(_may_name_level(lines), lines, "").dictionary_encode()
         stated = [stated_by_line(line) for line in lines.dictionary.to_pylist()]
         final_in_lines = _numbers(line.level if line.is_final else "" for line in stated).take(lines.indices)
         any_in_lines = _numbers(line.level for line in stated).take(lines.indices)
@@ -56,6 +59,14 @@ def derived(
             levels = pc.max_element_wise(levels, _numbers(line.minimum for line in stated).take(lines.indices))
         levels_so_far = pc.replace_with_mask(levels_so_far, needs_text, levels)
     return pa.DictionaryArray.from_arrays(levels_so_far, _LEVELS)
+
+
+def _may_name_level(lines: pa.Array) -> pa.Array:
+    """Arrow compiles the large expression in each call, which takes longer than searching a few lines one by one."""
+    if len(lines) > FEW_LINES:
+        return pc.match_substring_regex(lines, MAY_NAME_LEVEL)
+    regex = re2.compile(MAY_NAME_LEVEL.encode())  # The library caches it.
+    return pa.array([bool(regex.search(line.encode())) for line in lines.to_pylist()], pa.bool_())
 
 
 def _shortened(lines: pa.Array) -> pa.Array:

@@ -3,6 +3,7 @@
 import itertools
 
 import pyarrow as pa
+import pytest
 
 from common.query.levels import level_of
 from nodes.storage.segments.arrow.levels import derived
@@ -19,7 +20,9 @@ RESTS = (
 )
 
 
-def test_lines_that_start_with_a_time_and_a_word_keep_their_levels():
+@pytest.mark.parametrize("few_lines", [0, 1_000])
+def test_lines_that_start_with_a_time_and_a_word_keep_their_levels(monkeypatch, few_lines):
+    monkeypatch.setattr("nodes.storage.segments.arrow.levels.FEW_LINES", few_lines)
     lines = list(map("".join, itertools.product(TIMES, WORDS, RESTS)))
     assert derived(len(lines), {}, lambda: pa.array(lines)).to_pylist() == [level_of(x, {}) or None for x in lines]
 
