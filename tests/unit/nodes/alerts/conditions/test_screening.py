@@ -26,8 +26,18 @@ async def after_backlog(query, members):
     ("query", "members", "is_screened"),
     [
         ("boom", {"window": "2m", "above": 5, "by": "host"}, True),
-        ("| stats p99(took) as slow by host | sort slow desc | limit 1 | where slow>100", {"window": "90s"}, True),
-        ("| math took * 2 as t | stats max(t) as t | math t / 2 as slow | where slow>100", {"window": "1m"}, True),
+        pytest.param(
+            "| stats p99(took) as slow by host | sort slow desc | limit 1 | where slow>100",
+            {"window": "90s"},
+            True,
+            marks=pytest.mark.slow,
+        ),
+        pytest.param(
+            "| math took * 2 as t | stats max(t) as t | math t / 2 as slow | where slow>100",
+            {"window": "1m"},
+            True,
+            marks=pytest.mark.slow,
+        ),
         ("| stats count() as n by host | stats sum(n) as n | where n>5", {"window": "1m"}, False),
     ],
 )
