@@ -11,7 +11,7 @@ INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
-.PHONY: static lint types
+.PHONY: quick-walk quick-parts static lint types
 .PHONY: javascript simulate audit sbom torture soak fuzz measure bench image systemd docs manifests screenshots lock clean
 
 install: $(INSTALLED)
@@ -41,7 +41,8 @@ demo: $(INSTALLED)
 
 # Tests run in several processes, because some wait while others compute.
 PROCESSES ?= 4
-QUICK_PROCESSES ?= 4
+# Unit tests hardly wait, and each process imports the project, so they get no more processes than cores.
+QUICK_PROCESSES ?= $(or $(filter 1 2 3,$(shell getconf _NPROCESSORS_ONLN)),4)
 PYTEST = $(BIN)/python -m pytest --quiet
 # Without a number, --jobs starts all targets at once.
 SIDE_BY_SIDE := --no-print-directory --jobs
@@ -52,7 +53,7 @@ test: $(CHECKABLE)
 
 # `make test` with the type checker in place of the walk, so without Java.
 check: $(CHECKABLE)
-	@$(MAKE) $(SIDE_BY_SIDE) static suite-quick FOLDERS='tests/unit tests/simulation'
+	@$(MAKE) $(SIDE_BY_SIDE) static quick-parts
 
 # Everything, as in CI.
 test-all:
@@ -64,15 +65,21 @@ test-rest: $(TESTABLE)
 	@$(MAKE) --no-print-directory --jobs 3 --keep-going suite-rest suite-simulated types javascript audit
 	@$(MAKE) --no-print-directory suite-alone
 
+suite-quick: quick-walk quick-parts
+
+# The walk mostly waits for its cluster, so it has a process of its own.
+quick-walk: $(CHECKABLE)
+	@$(PYTEST) --costs 0 --assert=plain $(ONLY_OWN_FOLDERS) tests/cluster/interface/test_walk.py
+
 # Each process takes a part of the files. With pytest-xdist each would import them all, and report every test to a
 # further process, which costs more than most of these tests do.
-suite-quick: $(addprefix quick-part-,$(shell seq $(QUICK_PROCESSES)))
+quick-parts: $(addprefix quick-part-,$(shell seq $(QUICK_PROCESSES)))
 
 # pytest takes 20 s to rewrite all assertions so that they show their values. So only failed tests run that way, a second
 # time, and the part fails whatever their result is then.
 # On CI the first run prints the local variables, because a failure may not repeat.
 QUICK_PART = $(PYTEST) --suite quick --part $*/$(QUICK_PROCESSES) --costs 0 -o console_output_style=classic \
-	-o cache_dir=.pytest_cache/part-$* -p no:logging $(ONLY_OWN_FOLDERS) $(FOLDERS)
+	-o cache_dir=.pytest_cache/part-$* -p no:logging $(ONLY_OWN_FOLDERS) tests/unit tests/simulation
 # By default pytest ends by deleting the temporary folders of earlier runs, which takes minutes after the long suite.
 ONLY_OWN_FOLDERS := -o tmp_path_retention_policy=failed -o tmp_path_retention_count=100
 quick-part-%: $(CHECKABLE)
