@@ -949,10 +949,15 @@ def test_a_rule_is_shown_although_the_search_for_its_warnings_fails(api, monkeyp
 
 @pytest.mark.parametrize(
     ("typed", "meant"),
-    [("staus>=500", "status>=500"), ("failed | where status=502", "> failed | where status=502"), ("zebra=1", None)],
+    [
+        pytest.param("staus>=500", "status>=500", marks=pytest.mark.slow),
+        pytest.param("failed | where status=502", "> failed | where status=502", marks=pytest.mark.slow),
+        ("zebra=1", None),
+    ],
 )
-@pytest.mark.slow
-def test_a_mistaken_rule_has_a_warning_everywhere_until_it_matches(api, typed, meant):
+def test_a_mistaken_rule_has_a_warning_everywhere_until_it_matches(api, monkeypatch, typed, meant):
+    monkeypatch.setattr("facade.api.advisor.lookups.CHECK_S", float("inf"))
+
     def shown():
         rule = RULE | {"query": typed}
         stored = [api("PUT", path, rule).json for path in ("/a?dry_run=true", "/a")]

@@ -379,7 +379,6 @@ def test_a_received_segment_is_not_stored_in_a_subfolder(tmp_path):
         recovery.write_segment(tmp_path / "node.sqlite", "history/1" + ending_of(b"data", "", ""), b"data")
 
 
-@pytest.mark.slow
 async def test_a_snapshot_links_its_segments_into_a_private_folder_if_the_database_fits_twice(paths, monkeypatch):
     path, folder = paths
     with opened(path) as journal:

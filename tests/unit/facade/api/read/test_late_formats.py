@@ -1,12 +1,13 @@
 """The stage `format` on every route that reads, and the suggestion that adds it."""
 
 import math
+from types import SimpleNamespace
 
 import pytest
 
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.description import FormatDescription
-from facade.api.advisor import lookups
+from facade.api.advisor import late_formats, lookups
 
 SLOW = "2025-11-04 08:00:00.000 UTC [147] LOG:  duration: {} ms  statement: SELECT 1"
 DB = {"service": "db", "log.file.path": "/var/log/postgresql/postgresql-15-main.log"}
@@ -117,3 +118,27 @@ def test_errors_by_service_name_the_services_whose_older_errors_are_missing(http
     assert [["shop", 2]] == ask(http, "table", answer["suggestion"])["rows"]
     for unaffected in ("level>=fatal", "level>=error timeout", "level>=error -@service=shop"):
         assert "suggestion" not in ask(http, "messages", unaffected)
+
+
+def test_a_format_is_only_offered_for_a_query_that_names_no_service(system, store, monkeypatch):
+    """The format might also fit the lines of other programs."""
+    monkeypatch.setattr(lookups, "CHECK_S", math.inf)
+    monkeypatch.setattr(lookups, "PROBE_S", math.inf)
+    store([{"_msg": "I|bob|paid", "service": "shop"}])
+    answer = ask(system.http(formats=FormatCatalog({"shop": SHOP})), "messages", "who=bob")
+
+    assert "> | format shop | where who=bob" == answer["suggestion"]
+    assert not answer.get("run_suggestion")
+
+
+def test_a_check_without_a_result_is_repeated_only_after_a_minute_or_for_another_range(http, store, monkeypatch):
+    clock = SimpleNamespace(monotonic=lambda: 0.0)
+    monkeypatch.setattr(late_formats, "time", clock)
+    q = "@service=shop newer who=eve"
+    assert "suggestion" not in ask(http, "messages", q)
+    store([{"_msg": "I|eve|newer", "service": "shop"}])
+    assert "suggestion" not in ask(http, "messages", q)
+    assert "suggestion" in ask(http, "messages", q, to="2026-01-02T00:00:00Z")
+
+    clock.monotonic = lambda: 60.0
+    assert "suggestion" in ask(http, "messages", q)

@@ -1,12 +1,16 @@
 """What a backup keeps and a restore brings back, with later erasures, lost files and a bucket that has moved on."""
 
 import asyncio
+import os
 import shutil
+import sqlite3
+from unittest.mock import Mock
 
 import pytest
 
+from common.errors import DamagedError
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.files import STAGING, segments_of
 from nodes.storage.recovery import contents, kept_erasures, wiping
 from nodes.storage.recovery.backups import drafts, restoring, saving, updating
 from nodes.storage.recovery.backups.with_bucket import ArchiveError
@@ -169,3 +173,93 @@ async def test_an_unchecked_restore_copies_all_files_and_keeps_the_erasures_of_t
     assert backup.read_bytes() == path.read_bytes()
     assert contents.segment_names(backup) == contents.segment_names(path)
     assert [A.id] == [record.id for record in kept_erasures.read(path.parent)]
+
+
+async def test_an_update_verifies_the_segments_after_those_of_the_last_update_and_then_starts_over(
+    tmp_path, monkeypatch
+):
+    """The rot changes neither the size nor the time of a file."""
+    path = await on_disk(tmp_path / "data", files=[sent(11, A), sent(12, B)])
+    backup = shutil.copytree(path.parent, tmp_path / "backup") / path.name
+    first, second = sorted(files(backup))
+    monkeypatch.setattr(updating, "VERIFIED_BYTES", min(first.stat().st_size, second.stat().st_size))
+    backup.with_name(updating.VERIFIED).write_text(first.name)
+    for healed in (second, first):
+        for file in (first, second):
+            file.write_bytes(bytes(file.stat().st_size))
+            os.utime(file, (0, 0))
+        updating.back_up(path, backup.parent)
+
+        assert [healed] == [file for file in (first, second) if any(file.read_bytes())]
+
+
+@pytest.mark.parametrize("folder", ["", "journal.sqlite.segments/backup", f"journal.sqlite{STAGING}"])
+def test_a_backup_is_not_saved_among_the_files_of_its_journal(tmp_path, folder):
+    with pytest.raises(updating.OccupiedError, match="files of this journal"):
+        updating.back_up(tmp_path / contents.DATABASE, tmp_path / folder)
+
+
+async def test_a_restore_refuses_a_backup_in_its_own_working_folder(tmp_path):
+    path = tmp_path / contents.DATABASE
+    with pytest.raises(OSError, match="move the backup"):
+        await restore(tmp_path / f"{path.name}{STAGING}" / "backup" / path.name, path)
+
+
+async def test_a_partial_backup_is_verified_and_restored_with_the_segments_of_its_folder(tmp_path):
+    whole = await on_disk(tmp_path / "backup", files=[sent(11, A)])
+    partial = whole.rename(whole.with_name(contents.PARTIAL))
+    assert [] == restoring.verify(partial, restoring.RestoreOptions("test")).gaps
+    await restore(partial, checked := tmp_path / "checked.sqlite")
+    restoring.restore_unchecked(partial, unchecked := tmp_path / "unchecked.sqlite")
+
+    assert contents.segment_names(whole) == contents.segment_names(checked) == contents.segment_names(unchecked)
+
+
+async def test_a_failed_update_removes_only_the_files_that_it_has_copied(tmp_path):
+    backup = await on_disk(tmp_path / "backup", files=[sent(11, A)])
+    path = await on_disk(tmp_path / "data", files=[sent(11, A), sent(12, B)])
+    earlier = files(backup)
+    for folder in (backup.parent, tmp_path / "new"):
+        with pytest.raises(OSError, match="no room"):
+            updating.back_up(path, folder, finish=Mock(side_effect=OSError("no room")))
+
+    assert earlier == files(backup)
+    assert not (tmp_path / "new").exists()
+
+
+async def test_a_backup_reports_a_bucket_that_has_lost_its_manifests_or_an_object(tmp_path):
+    host = await archived(tmp_path, sent(11, A))
+    path = written(host.journal, tmp_path / "data")
+    (file,) = objects(tmp_path)
+    for other in (tmp_path / "bucket").rglob("*"):
+        if other.is_file() and other != file:
+            other.unlink()
+    saved = await save(path, tmp_path / "backup", host.url)
+    assert saved.archive_problem
+    assert saved.is_archive_damaged
+
+    file.write_bytes(b"rot")
+    (gap,) = (await save(path, tmp_path / "full", host.url, full=True)).gaps
+    assert gap.reason.endswith("is damaged")
+
+
+async def test_a_write_ahead_log_with_commits_is_neither_discarded_nor_applied_to_another_database(tmp_path):
+    path = await on_disk(tmp_path, sent(11, A))
+    log = path.with_name(f"{path.name}-wal")
+    with contents.connected(path, "rw") as connection:
+        connection.execute("PRAGMA journal_mode = WAL").fetchone()
+        connection.execute("VACUUM")  # This writes every page to the log.
+        commits = log.read_bytes()
+    await on_disk(tmp_path, sent(11, A, B))
+    log.write_bytes(commits)
+    with pytest.raises(DamagedError, match="older than the file"):
+        contents.check_log(path)
+    with pytest.raises(updating.OccupiedError, match="write-ahead log"):
+        updating.back_up(tmp_path / "other.sqlite", tmp_path)
+
+    path.write_bytes(b"")
+    with pytest.raises(DamagedError, match="log has messages"):
+        contents.check_log(path)
+    with pytest.raises(sqlite3.DatabaseError, match="log has messages"):
+        contents.manifest_of(path)
+    assert commits == log.read_bytes()

@@ -135,3 +135,13 @@ async def test_an_interrupted_repair_is_finished_and_overwrites_no_newer_manifes
     assert [] == await everything(await restored_journal(tmp_path))
     with pytest.raises(StoreError, match="another node has changed"):
         repair.write_manifests()
+
+
+async def test_a_lost_database_is_rebuilt_from_the_bucket(tmp_path):
+    host = await archived(tmp_path, sent(11, A, B))
+    host.path.parent.mkdir()
+    async with planned(host.path, "test", "", RepairSources(bucket=host.bucket)) as plan:
+        assert not plan.drops_objects
+        plan.apply()
+
+    assert 2 == contents.manifest_of(host.path).archived

@@ -1,5 +1,6 @@
 """Which messages each step of a repair keeps, gives up and reports. The drafts are in memory."""
 
+import shutil
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -10,7 +11,7 @@ from common.cluster.ids import ClusterId
 from common.protocol.identity import Certainty
 from nodes.storage.db import tables
 from nodes.storage.db.erasure_pages import ErasureIndex, Tombstone
-from nodes.storage.recovery import kept_erasures, wiping
+from nodes.storage.recovery import contents, kept_erasures, wiping
 from nodes.storage.recovery.repair import Loss, RepairReport, segments, sources
 from nodes.storage.recovery.repair.database import DatabaseRebuild
 from nodes.storage.recovery.repair.draft import DraftJournal
@@ -305,3 +306,43 @@ async def test_a_backup_is_used_although_the_log_has_gained_an_origin(tmp_path):
     async with planned(path, Salvage(path).meta()["cluster"], "", RepairSources([backup])) as plan:
         assert plan.report.damage
         assert plan.report.is_whole
+
+
+async def test_a_partial_backup_gives_the_segments_that_it_shares_with_the_whole_one(tmp_path):
+    whole = await on_disk(tmp_path, files=[sent(11, A)])
+    partial = whole.rename(whole.with_name(contents.PARTIAL))
+    draft = DraftJournal(whole, await holding("rows"))
+    assert segments.copy_from_backup(draft, files(whole)[0].name, [Salvage(partial)], RepairReport())
+    assert [A.id] == [stored.record.id for stored in sources.backed_up(Salvage(partial), lambda _segment: True)]
+
+    damage_table(partial, "segments")
+    assert [A.id] == [stored.record.id for stored in sources.backed_up(Salvage(partial), lambda _segment: True)]
+
+
+async def test_a_repair_that_was_interrupted_after_its_approval_is_finished_by_the_next(tmp_path, monkeypatch):
+    """It takes a damaged segment from the backup, and sets the damaged file aside."""
+    path = await on_disk(tmp_path / "log", files=[sent(11, A)])
+    backup = shutil.copytree(path.parent, tmp_path / "backup") / path.name
+    (file,) = files(path)
+    file.write_bytes(b"rot")
+    async with planned(path, "test", "", RepairSources([backup])) as plan:
+        assert [f"{file} is damaged"] == plan.report.damage
+        with monkeypatch.context() as patch:
+            patch.setattr("nodes.storage.recovery.repair.draft.install", Mock(side_effect=OSError("interrupted")))
+            with pytest.raises(OSError, match="interrupted"):
+                plan.apply()
+    async with planned(path, "test", "", RepairSources()) as plan:
+        assert [] == plan.report.damage
+
+    assert [b"rot"] == [other.read_bytes() for other in path.parent.rglob(file.name) if other != file]
+
+
+async def test_a_repair_takes_the_messages_of_an_unlisted_file_and_sets_that_file_aside(tmp_path):
+    (stray,) = files(await on_disk(tmp_path, files=[sent(11, A, B)]))
+    path = await on_disk(tmp_path, sent(11, A, erasure(F)))
+    async with planned(path, "test", "", RepairSources()) as plan:
+        assert "is not listed" in plan.report.damage[0]
+        aside = plan.apply()
+
+    assert 2 == contents.manifest_of(path).messages
+    assert [stray.name] == [file.name for file in files(aside / path.name)]
