@@ -127,6 +127,13 @@ def test_the_zone_of_a_format_precedes_that_of_each_upload():
         ({"pattern": ("took <n>",)}, "TOOK  7\r\nmore", {"n": "7"}),
         ({"pattern": ("<date>|<time>|<n>",), "time": "%F %T"}, "2025-11-04|08:00:00|7", {"n": "7"}),
         ({"pattern": ("<date> <n>",), "time_field": "date"}, f"{TIME} 7", {"n": "7"}),
+        ({"pattern": ("took <n>",)}, "up\ntook 7", None),
+        ({"pattern": ("<n> <msg>",)}, "7", {"n": "7"}),
+        ({"pattern": ("<n> <user>",)}, "7", None),
+        ({"pattern": ("took <n> <_>",)}, "took 7", {"n": "7"}),
+        ({"pattern": ("<time> <n>",), "time": "%d %b %Y"}, "04 Nov 2025 7", {"n": "7"}),
+        ({"pattern": ("<pairs>|<msg>|<pairs>",)}, "a=1|up {}|b=2", {"pairs": "a=1 b=2", "msg": "up {}"}),
+        ({"regexp": ("(a|b)(?P<n>7)$",)}, "b7\r\n", {"n": "7"}),
         ({"pattern": ("<date>|<n>",)}, "soon|7", {"date": "soon", "n": "7"}),
         ({"pattern": ("<time>|<n>",)}, "soon|7", None),
         ({"pattern": ("<msg> <json>",)}, 'a {} b {"c": {}}', {"msg": "a {} b", "json": '{"c": {}}'}),
@@ -186,6 +193,9 @@ def test_a_line_with_the_start_of_a_connection_was_written_at_its_end(name, dura
         ({"pattern": ("%{WORD} <a>",)}, "takes a template"),
         ({"pattern": ("<threefold.a> <b>",)}, "must begin"),
         ({"start": "\ba"}, "backspace"),
+        ({"pattern": ("<a><b>",)}, "text between"),
+        ({"pattern": ("up <_>",)}, "no <name>"),
+        ({"regexp": ("(up)",)}, "no group"),
         ({"base": "none"}, "no such"),
     ],
 )
@@ -221,6 +231,7 @@ def test_the_keys_of_a_table_precede_those_of_its_base():
         ("redis", {"base": "redis", "pattern": ("<a> <b>",)}, ["+02:00"]),
         ("redis", {"services": ("cache",)}, [""]),
         ("redis", {"pattern": ("<a> <b>",)}, [""]),
+        ("redis", {"regexp": ("(?P<a>.)",)}, [""]),
         ("redis", {"base": "iis"}, [""]),
         ("odoo", {}, []),
         ("odoo", {"base": "odoo"}, ["+02:00"]),
@@ -236,6 +247,7 @@ def test_a_format_of_json_needs_all_its_members():
     members = builtins()["nextcloud"].members
     assert FormatCatalog().of_members(set(members)).name == "nextcloud"
     assert has_member_mark(set(members))
+    assert not is_new_mark("nextcloud")
     assert FormatCatalog().of_members(set(members[:-1])) is None
     assert not has_member_mark(set(members[:-1]))
 
@@ -266,3 +278,8 @@ def test_a_continuation_may_have_a_prefix_and_colours():
     nlog = FormatCatalog(detects=True).named("nlog")
     assert nlog.continues_record("2025-11-04T08:00:00Z web shop[1]: \x1b[31m[v4.0] failed")
     assert not nlog.continues_record("up [v4.0]")
+
+
+def test_colours_hide_no_mark():
+    text = builtins()["redis"].examples[0].text.replace(" ", "\x1b[0m ")
+    assert FormatCatalog().automatic_fit(text, Timestamps()).format.name == "redis"

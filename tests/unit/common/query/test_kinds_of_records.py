@@ -5,7 +5,7 @@ import pytest
 from common.query import error_kinds, masking
 from common.query.kinds import keys, listing, new_requests, paths
 from common.query.kinds.new_requests import RECENT_MS, NewRequests
-from common.query.kinds.requests import Request
+from common.query.kinds.requests import METHOD, PATH, STATUS, Request, says_more
 from common.query.reducers.known_kinds import FormRow, GroupForm, KnownKinds
 from common.query.reducers.templates import Seen
 
@@ -41,6 +41,16 @@ def rows(counts):
         ("done", {"status": 500}, "done"),
         ("done", REQUEST | {"status": 600}, "done"),
         ("card declined", REQUEST, "card declined"),
+        ("done", {"path": "/a", "status": 500}, "done"),
+        ("done", REQUEST | {"status": 5000}, "done"),
+        ("done", REQUEST | {"path": "/in" * 99}, f"GET {('/in' * 99)[:200]} 500"),
+        ('{"agent": "curl"}', REQUEST | {"error": "no disk"}, "no disk"),
+        ("failed", {"error": "no route", "stack": f"no disk{FRAME}"}, "failed: no route"),
+        ("done", {"error": "tariff of ann: gone"}, "done: tariff of <#>: gone"),
+        (f"Error: failed with status code 502 twice{FRAME}", {}, "Error at a.js:pay: failed (502)"),
+        ("failed", {"stderr": "x", "errors": "y"}, "failed"),
+        ("failed", {"error.type": "*errors.errorString", "error.message": "no disk"}, "failed: no disk"),
+        ("failed", {"error.type": "*fs.PathError"}, "*fs.PathError"),
         ("done", REQUEST | {"error": "no disk"}, "done: no disk"),
         (ACCESS, REQUEST, "GET /cart/* 500"),
         (ACCESS, {"status": 400, "method": "GET"}, "- - 400"),
@@ -60,6 +70,28 @@ def test_the_kind_of_a_record(text, fields, kind):
 
 
 @pytest.mark.parametrize(
+    ("role", "best_first", "others"),
+    [
+        (METHOD, "verb cs-method http.request.method request", "payment_method caller.method body.method"),
+        (PATH, "ReqPath cs-uri-stem uri request_line pathname route url.full", "log.file.path referer.url"),
+        (
+            STATUS,
+            "sc-status res.statusCode DownstreamStatus code response",
+            "status_text err.status query.code headers.status",
+        ),
+    ],
+)
+def test_the_most_specific_field_of_a_request_comes_first(role, best_first, others):
+    assert role.fields_among(sorted(f"{best_first} {others}".split())) == best_first.split()
+
+
+def test_a_text_says_more_than_its_request_only_outside_of_data():
+    usual = ['handled user=ann agent="a b"', "[main] shop.web: finished in 7 ms", 'served "curl"', "404 Not Found"]
+    telling = ["GET /cart/7 connection refused", 'failed: "no disk"', "GET /cart/7: sold", "ошибка"]
+    assert [text for text in usual + telling if says_more(masking.form_of(text))] == telling
+
+
+@pytest.mark.parametrize(
     ("text", "values", "kinds"),
     [
         ("tariff of {}: connection refused", "ann bob", 1),
@@ -67,6 +99,12 @@ def test_the_kind_of_a_record(text, fields, kind):
         ("tariff of {}: fine", "ann bob", 2),
         ("check for {} failed: refused", "ann bob", 2),
         ("user {} not found", "ann bob", 1),
+        ("customer {}: card declined", "ann bob", 1),
+        ("invoice for {} failed: refused", "ann bob", 1),
+        ("account {} already exists", "ann bob", 1),
+        ("account {}: cannot pay", "expired missing", 2),
+        ("waiting for {}: timeout", "lock leader", 2),
+        ("size of {}: timeout", "userdb mysql", 2),
         ('error in "{}"', "ann bob", 1),
         ('error in "{}"', "timeout deadlock", 2),
         ('opened "{}"', "ann bob", 2),
@@ -124,6 +162,7 @@ def test_a_name_that_a_user_may_have_chosen_is_doubtful(text, by_text, by_kind):
 
 def test_a_line_shows_its_code_once():
     assert keys.with_code("Error: x", keys.exact("Error (EIO)")) == "Error: x (EIO)"
+    assert keys.with_code("Error: x", keys.exact("Error")) == "Error: x"
     assert keys.with_code("Error: EIO", keys.exact("Error (EIO)")) == "Error: EIO"
 
 
@@ -135,6 +174,22 @@ def test_a_line_shows_its_code_once():
         ("/go/{}", "getUser exportPDF", 500, False),
         ("/api/{}", "NUVXPbY LH706", 500, False),
         ("/users/{}", "ann bob", 500, True),
+        ("/v1/{}", "NUVXPbY LH706", 500, False),
+        ("/{}/cart", "NUVXPbY LH706", 500, False),
+        ("/go/{}/cart", "en de", 500, False),
+        ("/go/{}", "* s3upload", 500, False),
+        ("/go/{}", "* getUser exportPDF aBcDe", 500, False),
+        ("/go/{}", "720p x7k2p9", 500, True),
+        ("/users/{}", "ann new edit delete export.csv me login signup reset-password settings", 500, False),
+        ("/users/{}", "newton megan", 500, True),
+        ("/categories/{}", "hats shoes", 500, True),
+        ("/get/{}", "a.JPG b.xlsx c.zip", 500, True),
+        ("/restaurants/{}/menu", "a b", 500, True),
+        ("/shops/{}/", "a b", 500, False),
+        ("/blog/{}", "a-b.php c-d.php", 404, False),
+        ("/{}", "* ann", 500, False),
+        ("/v2/{}/cart", "a b c", 500, False),
+        ("/admin/{}/cart", "a b c", 500, False),
         ("/users/{}", "* online", 500, False),
         ("/users/{}", "* ann-lee", 500, True),
         ("/u/{}", "* ann", 500, True),
@@ -180,6 +235,11 @@ def test_paths_share_a_row_only_if_they_differ_in_a_value(path, segments, status
         (404, [1] * 23, "/shop/cart/{}", 0),
         (404, [1] * 24, "/shop/cart/{}", 24),
         (502, [1] * 6 + [9], "/{}", 6),
+        (404, [1] * 6, "/admin{}", 6),
+        (401, [3] * 6, "/{}", 6),
+        (429, [3] * 6, "/{}", 6),
+        (503, [3] * 6, "/{}", 6),
+        (504, [3] * 6, "/{}", 0),
         (502, [1] * 6 + [9, 9], "/{}", 8),
         (502, [1] * 8 + [9, 9], "/{}", 8),
         (500, [2] * 11 + [3], "/{}", 0),
@@ -192,6 +252,8 @@ def test_many_paths_are_a_flood_except_for_those_that_stand_out(status, counts, 
 
 def test_noise_is_refused_and_either_rare_or_a_probe():
     noise = [("/a", "404", 2), ("/.env", "404", 9), ("/.env", "401", 9)]
+    noise += [(path, "404", 9) for path in ("-", "/*", "/.git/a", "/cgi-bin", "/phpMyAdmin", "/actuator", "/a.sql")]
+    noise += [("/a", str(status), 1) for status in (301, 302, 307, 308, 400, 403, 405, 410, 444, 499, 501, 505)]
     others = [("/a", "404", 3), ("/a", "401", 1), ("/.env", "500", 1), ("/.well-known/a", "404", 9)]
     assert [case for case in noise + others if paths.is_noise(Request("GET", *case[:2]), case[2])] == noise
 
@@ -324,3 +386,21 @@ def test_the_place_of_an_error_without_a_type_counts_only_per_frame(per_frame, k
 
 def test_the_template_of_a_flood_covers_the_root():
     assert listing.fits(keys.exact("GET / 502"), keys.exact("GET /<*> 502"))
+
+
+def test_exceptions_never_share_a_row_and_fit_no_pattern():
+    exceptions = [keys.exact(f"Error at pay: no {word} left") for word in WORDS[:10]]
+    assert len(rows(dict.fromkeys(exceptions, 1))) == 10
+    assert list(map(keys.category_of, [exceptions[0], key("/a"), "up"])) == ["exception", "request", "pattern"]
+
+    candidates = ["ann has left", "ann has come", keys.exact("Error has left")]
+    assert [kind for kind in candidates if listing.fits(kind, f"{masking.ANY_WORD} has left")] == ["ann has left"]
+
+
+def test_a_new_pattern_has_one_row():
+    assert list(listing.new_among({"no disk": Seen(1, 0)}, {})) == [("no disk", ["no disk"])]
+
+
+def test_a_flood_keeps_a_path_that_only_begins_like_another_row():
+    counts = spread(500, [1] * 12) | spread(500, [2, 2], "/users/{}") | {key("/users/ann/cart"): 1}
+    assert rows(counts) == {"GET /<*> 500": 13, "GET /users/<*> 500": 2}
