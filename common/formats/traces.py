@@ -326,7 +326,7 @@ class EntryJoiner:
             if line_format.description.start or _RECORD.match(start):  # the usual rules know where the latter ends
                 continue
             fit = line_format.fit(line, timestamps)
-            if fit and (fit.time_ns or not self._may_be_in_trace(start)):
+            if fit and (fit.time_ns or not (self._may_be_in_trace(start) or _is_request_notice(start))):
                 return self._add_header(line, size, _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED, fit)
         if started_by and started_by.continues_record(line) and _sender(line) == _sender(self._lines[0]):
             self._last_block().keep(len(self._lines))
@@ -347,6 +347,12 @@ class EntryJoiner:
 
     def _automatic_fit(self, line: str) -> LineFit | None:
         return self._catalog.automatic_fit(line, self._timestamps or _ANY_ZONE) if self._catalog else None
+
+    def _header_fit(self, line: str) -> LineFit | None:
+        """Like `_automatic_fit`, but a request's notice stays one under detection, and gets the next line's time."""
+        fit = self._automatic_fit(line)
+        is_detected = fit and self._catalog and not self._catalog.is_confirmed(fit.format.name)
+        return None if is_detected and _is_request_notice(_start(line)) else fit
 
     def _add_header(self, line: str, size: int, head: _FirstLine, fit: LineFit | None) -> list[LogEntry]:
         """Begin an entry with a line that a format knows."""
@@ -400,7 +406,7 @@ class EntryJoiner:
         service, text = _split_service(start)
         is_levelled = bool(_LEVELLED.match(text))
         # Without a timestamp at its start, the line of a built-in format would continue a dated line above it.
-        if self.may_have_marks and not is_levelled and not text[:1].isspace() and (fit := self._automatic_fit(line)):
+        if self.may_have_marks and not is_levelled and not text[:1].isspace() and (fit := self._header_fit(line)):
             return self._add_header(line, size, _FirstLine.PLAIN, fit)
         if notices.NOTICE.match(text):
             return self._add_notice(line, text, size)
@@ -694,6 +700,11 @@ def _is_complete(start: str) -> bool:
     """True for JSON or an access line, perhaps behind a prefix. Nothing continues these."""
     is_json = '{"' in start and split_prefix(start)[0].startswith('{"')
     return bool(is_json or _JSON_OR_ACCESS.match(start)) and not is_unfinished(start)
+
+
+def _is_request_notice(start: str) -> bool:
+    _, text = _split_service(start)
+    return bool(notices.FAILED_REQUEST.match(text))
 
 
 def _split_service(start: str) -> tuple[str, str]:

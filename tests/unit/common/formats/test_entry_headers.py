@@ -52,6 +52,8 @@ def joined(joiner, texts):
         ("", {dated(0): 0, WARNING: 0, dated(60): 60}),
         ("", {dated(0): 0, f"{WARNING}\n  pay()": 61, "npm WARN old\n  since 2": 61, dated(61): 61}),
         ("", {dated(0): 0, REQUEST: 1, "Forbidden (CSRF cookie not set.): /a": 1, dated(1): 1}),
+        ("shop", {dated(0): 0, REQUEST: 900, dated(900): 900}),
+        ("django", {dated(0): 0, f"Internal Server Error: /a\n{TRACE}": 900, dated(900): 900}),
         ("", {dated(9): 9, REQUEST: 9, dated(1): 1}),
         ("", {WARNING: 1, dated(1): 1, "INFO: up": 1, dated(99): 99}),
         ("", {dated(0): 0, REQUEST: 7, '{"s": 7}': None, WARNING: 7}),
