@@ -43,6 +43,7 @@ ADDED_RULES = f"{SETTINGS}/added-rules"  # their names, so that a rule which som
 
 RETENTION_GB = 20
 WAIT_S = 180  # for the host and the first line; a first start with the map downloads a jar
+SILENT_S = 15  # After this time, a wait shows what the service has logged.
 URL_KINDS = [  # the destinations that need only a URL
     kind for kind, service in catalog.services().items() if "https" in service.schemes and service.auth != "in_request"
 ]
@@ -402,8 +403,8 @@ class HostSetup:
         _, port = hostport.split(facade.address)
         if facade.tls_cert and re.fullmatch(rf"http://[^/]+:{port}/?", url):
             raise SetupError(
-                f"the host now serves only HTTPS: change FACADE_URL in {collecting.ENVIRONMENT} as in "
-                f"docs/operate/https.md, and run `systemctl restart {collecting.UNIT}`"
+                f"the host now serves only HTTPS: in {collecting.ENVIRONMENT}, change FACADE_URL, and set "
+                f"FACADE_CA_FILE unless the CA is public. Then run `systemctl restart {collecting.UNIT}`"
             )
         # Any line counts, because the test line comes after all the history of the journal.
         query = f'collector.host="{socket.gethostname()}" -@service=threefold-collect'
@@ -469,7 +470,9 @@ class HostSetup:
         self._machine.run("chown", "--recursive", "threefold:", SECRETS)
 
     def _wait(self, unit: str, is_done: Callable[[], bool], failure: str) -> None:
-        for _ in range(WAIT_S):
+        for waited_s in range(WAIT_S):
+            if waited_s == SILENT_S:
+                say(f"  waiting for up to {WAIT_S} s; so far {failure}. {self._machine.journal_of(unit)}")
             self._machine.sleep(1)
             self._machine.check_running(unit)
             with suppress(UnavailableError):

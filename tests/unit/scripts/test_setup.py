@@ -467,3 +467,11 @@ def test_after_a_change_to_https_the_summary_has_the_connection_that_works(machi
 
     assert "export FACADE_URL=https://logs.example " in output
     assert "FACADE_CA_FILE=/ca.pem" in output
+
+
+def test_a_long_wait_shows_what_the_collector_has_logged(machine):
+    machine.journal = "certificate verify failed"
+    pages = [{"messages": [], "next": ""}] * setup.SILENT_S
+    machine.client.page_since.side_effect = [*pages, {"messages": [{}], "next": ""}]
+
+    assert "certificate verify failed" in run("--yes")
