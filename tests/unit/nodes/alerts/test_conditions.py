@@ -1,12 +1,14 @@
 """Tests when thresholds, absences and computed rules fire and end, with real table queries on virtual time."""
 
 import random
+import shlex
 from asyncio import sleep
 
 import pytest
 
 from common.protocol.tables import Tabulate
 from nodes.alerts.conditions import absence, tables, windows
+from scripts.setup import RULES
 from tests.support.alert_world import HOSTS, AlertWorld, now_ms
 from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
@@ -169,6 +171,27 @@ async def test_a_computed_row_fires_with_its_values_reminds_and_is_ended_by_late
 
         assert {"db": ["firing", "reminder", "resolved"]} == world.told("r")
         assert {"n": 4, "bad": 1, "rate": 0.25} == dict(sent(world, "firing")[0].values)
+
+
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_the_column_example_chooses_the_line_of_a_notification():
+    query = shlex.split(RULES["failed-requests"])[0]
+    queries = {"chosen": query, "plain": query.replace("as example", "as other")}
+    async with AlertWorld() as world:
+        for name, text in queries.items():
+            world.define(name, text, window="4s")
+        await sleep(1)
+        world.post_from("db", "failed", age_ms=100, status=502, count=5)
+        world.post_from("db", "served", status=200)
+        await sleep(6)
+
+        shown = {
+            content.notification.rule: [line.msg for line in content.lines]
+            for content in world.receivers.received["ops"]
+            if content.notification.occasion == "firing"
+        }
+        assert {"chosen": ["failed"], "plain": ["served"]} == shown
 
 
 @pytest.mark.slow
