@@ -409,7 +409,7 @@ class HostSetup:
             )
         # Any line counts, because the test line comes after all the history of the journal.
         query = f'collector.host="{socket.gethostname()}" -@service=threefold-collect'
-        if "journal" in collecting.configured_inputs(machine):  # Otherwise all sources may be quiet.
+        if "journal" in collecting.read_config(machine).inputs:  # Otherwise all sources may be quiet.
             query += f" -@service={heartbeat.NAME}"
         with self._client() as client:
             position = client.position()

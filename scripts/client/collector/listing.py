@@ -135,6 +135,9 @@ class Listing:
         text = pattern.rstrip(REPEAT)
         matched = [name for name in candidates if name.is_matched]
         files = list(filter(_is_file, matched))
+        full_paths = {glob.escape(name.label) for name in files}
+        if files and text not in full_paths and full_paths.issubset(self._excluded[pattern]):
+            return  # Each file was left out on purpose, and the wildcard waits for others.
         included = [name for name in files if not self._is_excluded(name.path, name.label, pattern)]
         kind = "taken" if included else "excluded" if files else "absent"
         if (pattern, kind) in self._reported:
@@ -204,6 +207,10 @@ class Listing:
 
     def _is_excluded(self, path: str, label: str = "", pattern: str = "") -> bool:
         return any(map(self._exclusions[pattern].match, _spellings(path, label)))
+
+
+def is_excluded(path: str, exclusions: Sequence[str]) -> bool:
+    return any(map(_any_of(exclusions).match, _spellings(path, "")))
 
 
 def matches_path(pattern: str, path: str) -> bool:

@@ -10,10 +10,11 @@ import tomllib
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..client import Client
 from ..collector import options
+from ..collector.listing import is_excluded, matches_path
 from ..collector.reports import NO_HEARTBEAT, RETRYING, STORED_AGAIN
 from ..errors import Error
 from .discovery import SourceTable, find_sources, name_of
@@ -31,6 +32,31 @@ TEST_LINE_SERVICE = "threefold-setup"
 WATCH_S = 6  # A collector with a wrong setting ends within this time.
 RETRY_S = 5.0
 NOT_STARTED = f"Nothing was started. Edit the files in {SETTINGS}, and run the command again without --no-start."
+
+
+class CollectorConfig(NamedTuple):
+    """What an earlier run, or the user, has configured.
+
+    Attributes:
+        command: the ExecStart of the unit; None if there is no unit.
+        document: the content of SOURCES; empty if there is a unit that does not read it.
+        inputs: the patterns in both, and the names of their other inputs, such as `journal`.
+    """
+
+    command: str | None
+    document: Mapping[str, Any]
+    inputs: set[str]
+
+    def excludes(self, file: str, added: Sequence[SourceTable]) -> bool:
+        """True if SOURCES excludes a file in general, or in each source that matches it, including the `added` ones."""
+        if is_excluded(file, _list_of(self.document, "exclude")):
+            return True
+        matching = [
+            source
+            for source in (*_sources_in(self.document), *added)
+            if any(matches_path(pattern, file) for pattern in _list_of(source, "patterns"))
+        ]
+        return bool(matching) and all(is_excluded(file, _list_of(source, "exclude")) for source in matching)
 
 
 def set_up_alone(
@@ -81,26 +107,28 @@ def plan_files(plan: SetupPlan, program: str, patterns: Sequence[str], *, since:
     """Add the sources and the unit. `since` is how far back a new source is read; empty means everything."""
     machine = plan.machine
     given: list[SourceTable] = [{"patterns": [_checked_pattern(plan, pattern)]} for pattern in patterns]
-    chosen = configured_inputs(machine).union(*(source["patterns"] for source in given))
-    discovered = [source for source in find_sources(plan, chosen) if source not in given]
+    config = read_config(machine)
+    chosen = config.inputs.union(*(source["patterns"] for source in given))
+    available = find_sources(plan, chosen, partial(config.excludes, added=given))
+    discovered = [source for source in available if source not in given]
     sources = [*discovered, *given]
 
-    if (command := machine.command_of(UNIT)) is not None:
+    if config.command is not None:
         plan.note(f"{UNIT} is kept as it is, with its sources and positions; an edit applies after its restart")
-        if SOURCES in command:
-            if _plan_additions(plan, discovered, given):
+        if SOURCES in config.command:
+            if _plan_additions(plan, config, discovered, given):
                 plan.add(f"restart {UNIT} if it runs", partial(machine.run, "systemctl", "try-restart", UNIT))
-        elif _missing(given, configured_inputs(machine)):
+        elif _missing(given, config.inputs):
             plan.refuse(f"{UNIT} does not read {SOURCES}: add the patterns to its ExecStart, and leave them out here")
         else:
-            _note_missing(plan, discovered, f"the ExecStart of {UNIT}", configured_inputs(machine))
+            _note_missing(plan, discovered, f"the ExecStart of {UNIT}", config.inputs)
         return
 
     _refuse_other_collector(plan)
     if has_local_log and not _plan_positions(plan):
         since = "now"
     if machine.has(SOURCES):
-        _plan_additions(plan, discovered, given)
+        _plan_additions(plan, config, discovered, given)
     if since == "now":
         plan.note(f"the log may have this machine's old lines already; `since` in {SOURCES} decides which are read")
     listing = "".join(f"\n       {name_of(source)}" for source in sources)
@@ -120,20 +148,20 @@ def read_variables(machine: Machine) -> Mapping[str, str]:
     return {name: value.strip("\"' ") for name, value in re.findall(r"(?m)^(\w+)=(.*)", machine.read(ENVIRONMENT))}
 
 
-def configured_inputs(machine: Machine) -> set[str]:
-    """The patterns that the unit collects, and the names of its other inputs, such as `journal`."""
-    command = machine.command_of(UNIT) or ""
-    inputs = _inputs_of(_read_sources(machine)) if SOURCES in command else set()
+def read_config(machine: Machine) -> CollectorConfig:
+    command = machine.command_of(UNIT)
+    document = _read_sources(machine) if command is None or SOURCES in command else {}
+    inputs = _inputs_of(document)
     with_value = {option.name for option in options.OPTIONS if option.metavar}
     try:
-        words = iter(shlex.split(command))
+        words = iter(shlex.split(command or ""))
     except ValueError as error:
         raise SetupError(f"cannot read the ExecStart of {UNIT}: {error}") from error
     for word in words:
         inputs.add(word[2:].partition("=")[0].replace("-", "_") if word.startswith("--") else word)
         if word in with_value:
             next(words, None)
-    return inputs
+    return CollectorConfig(command, document, inputs)
 
 
 def show_warnings(machine: Machine, *, has_delivered: bool = False) -> list[str]:
@@ -169,13 +197,23 @@ def _read_sources(machine: Machine) -> dict[str, Any]:
 def _inputs_of(document: Mapping[str, Any]) -> set[str]:
     """The patterns of a file of sources, and the keys that its tables set."""
     inputs = set[str]()
-    for table in document.get("source") or document.get("sources", []):
-        if not isinstance(table, dict):
-            raise SetupError(f"each source in {SOURCES} needs double brackets: [[source]]")
-        patterns = table.get("patterns", [])
-        inputs.update(patterns if isinstance(patterns, list) else [patterns])
+    for table in _sources_in(document):
+        inputs.update(_list_of(table, "patterns"))
         inputs.update(key.replace("-", "_") for key, value in table.items() if value)
     return inputs
+
+
+def _sources_in(document: Mapping[str, Any]) -> list[SourceTable]:
+    tables = list(document.get("source") or document.get("sources", []))
+    if not all(isinstance(table, dict) for table in tables):
+        raise SetupError(f"each source in {SOURCES} needs double brackets: [[source]]")
+    return tables
+
+
+def _list_of(table: Mapping[str, Any], key: str) -> list[str]:
+    """The value of a key that takes one text or several."""
+    value = table.get(key, [])
+    return list(map(str, value if isinstance(value, list) else [value]))
 
 
 def _sources_text(sources: Sequence[SourceTable], since: str) -> str:
@@ -193,14 +231,14 @@ def _tables(sources: Sequence[SourceTable]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _plan_additions(plan: SetupPlan, discovered: Sequence[SourceTable], given: Sequence[SourceTable]) -> bool:
+def _plan_additions(
+    plan: SetupPlan, config: CollectorConfig, discovered: Sequence[SourceTable], given: Sequence[SourceTable]
+) -> bool:
     """Append the given sources to an existing file. False if it has them all."""
-    document = _read_sources(plan.machine)
-    inputs = _inputs_of(document) | configured_inputs(plan.machine)
-    _note_missing(plan, discovered, SOURCES, inputs)
-    if new := _missing(given, inputs):
+    _note_missing(plan, discovered, SOURCES, config.inputs)
+    if new := _missing(given, config.inputs):
         names = ", ".join(map(name_of, new))
-        since = document.get("since")
+        since = config.document.get("since")
         if str(since).lower() == "now":  # That was meant for the sources whose old lines the log had already.
             since = f"{HISTORY_DAYS}d"
             new = [source | {"since": since} for source in new]

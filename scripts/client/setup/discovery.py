@@ -3,7 +3,7 @@
 import glob
 import json
 import re
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from fnmatch import fnmatchcase
 from pathlib import PurePath
 from typing import Any
@@ -35,14 +35,14 @@ IGNORED = (
 )
 
 
-def find_sources(plan: SetupPlan, chosen: Collection[str]) -> list[SourceTable]:
+def find_sources(plan: SetupPlan, chosen: Collection[str], is_excluded: Callable[[str], bool]) -> list[SourceTable]:
     """The journal, Docker and the log files. The plan gets a note about what is left out.
 
-    `chosen` has the patterns that the user has given or configured.
+    `chosen` has the patterns that the user has given or configured. A file that `is_excluded` already gets no note.
     """
     if not plan.machine.has(f"{LOGS}/journal"):
         plan.note(f"the journal is only in memory, so a reboot loses its last lines; to keep them, make {LOGS}/journal")
-    return [{"journal": True, "unit_names": True}, *_docker(plan), *_files(plan, chosen)]
+    return [{"journal": True, "unit_names": True}, *_docker(plan), *_files(plan, chosen, is_excluded)]
 
 
 def name_of(source: SourceTable) -> str:
@@ -70,7 +70,7 @@ def _docker(plan: SetupPlan) -> list[SourceTable]:
     return [{"docker": True} if folder == DOCKER_FOLDER else {"docker_dir": folder}]
 
 
-def _files(plan: SetupPlan, chosen: Collection[str]) -> list[SourceTable]:
+def _files(plan: SetupPlan, chosen: Collection[str], is_excluded: Callable[[str], bool]) -> list[SourceTable]:
     machine = plan.machine
     copies = _journal_copies(machine)
     copy_reason = "the journal has the same lines"
@@ -84,7 +84,7 @@ def _files(plan: SetupPlan, chosen: Collection[str]) -> list[SourceTable]:
     left_out: dict[str, list[str]] = {}  # files by reason
     for name in NAMES:
         for file in (file for folder in FOLDERS for file in machine.glob(f"{folder}/{name}")):
-            if any(fnmatchcase(file, f"{LOGS}/{ignored}") for ignored in IGNORED):
+            if is_excluded(file) or any(fnmatchcase(file, f"{LOGS}/{ignored}") for ignored in IGNORED):
                 continue
             is_copy = any(PurePath(file).match(copy) for copy in copies)
             folder = str(PurePath(file).parent)

@@ -283,6 +283,22 @@ def test_the_folder_of_a_file_that_is_left_out_is_still_watched(machine):
 
     shop = toml(machine, collecting.SOURCES)["source"][-1]
     assert {"patterns": ["/var/log/shop/*.log"], "exclude": ["/var/log/shop/app.log"]} == shop
+    assert "app.log" not in run("--dry-run")
+    assert "stored twice" in run("--dry-run /var/log/shop/app.log")
+
+
+@pytest.mark.parametrize(
+    ("sources", "is_noted"),
+    [
+        ('[[source]]\npatterns = "/var/log/shop/*.log"\nexclude = ["b.log"]', False),
+        ('exclude = "a.*"\n[[source]]\npatterns = "/var/log/shop/*.log"', False),
+        ('[[source]]\npatterns = "/var/log/shop/*.log"\n[[source]]\npatterns = "/srv/*"\nexclude = "b.log"', True),
+    ],
+)
+def test_two_equal_files_are_noted_until_one_is_excluded(machine, sources, is_noted):
+    machine.add({"/var/log/shop/a.log": ORDERS, "/var/log/shop/b.log": ORDERS, collecting.SOURCES: sources})
+
+    assert is_noted == ("stored twice" in run("--dry-run"))
 
 
 def test_a_given_or_configured_file_is_not_said_to_be_left_out(machine):

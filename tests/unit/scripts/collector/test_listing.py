@@ -172,6 +172,15 @@ def test_a_pattern_without_files_is_named_with_the_reason(tmp_path, capsys, patt
     assert reason in warning
 
 
+@pytest.mark.parametrize(
+    ("pattern", "files", "is_named"),
+    [("*.log", ["a.log"], False), ("a.log", ["a.log"], True), ("*.log", ["a.log", "trace.log"], True)],
+)
+def test_a_wildcard_whose_files_are_excluded_by_full_path_is_no_mistake(tmp_path, capsys, pattern, files, is_named):
+    assert [] == listing_of(tmp_path, pattern, files, excluded=[f"{tmp_path}/a.log", "tr*"]).names()
+    assert is_named == bool(capsys.readouterr().err)
+
+
 def test_a_pattern_that_loses_its_files_is_named_after_a_minute_and_once_for_each_reason(tmp_path, capsys):
     def warnings_after(*pauses_s):
         for pause_s in pauses_s:
