@@ -385,7 +385,9 @@ def _failure(error: Exception) -> UnavailableError:
     else:
         reason = str(error)
     if isinstance(error.__cause__, ConnectionRefusedError) and not is_proxy:
-        failure = UnavailableError("connection refused: check the URL, or start the server with `threefold serve`")
+        failure = UnavailableError(
+            "connection refused: the server (`threefold serve`) is stopped or still starting, or the URL is wrong"
+        )
         failure.__cause__ = error.__cause__
         return failure
     tls_error = next((cause for cause in (error, *error.args) if isinstance(cause, ssl.SSLError)), None)

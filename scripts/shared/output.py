@@ -119,9 +119,11 @@ def _log_summary(status: dict[str, Any]) -> str:
 
 def _overhead(nodes: Sequence[dict[str, Any]]) -> str:
     """The largest size of keys and of erasures on any node; "" if there are none."""
-    sizes = {name: max((node.get(f"{name}_bytes") or 0 for node in nodes), default=0) for name in ("key", "erasure")}
-    parts = [f"{filesize.decimal(size)} of {name}s" for name, size in sizes.items() if size]
-    return f"besides messages, the fullest node stores {' and '.join(parts)}" if parts else ""
+    parts = []
+    for name, purpose in (("key_bytes", "recognise repeated writes"), ("erasure_bytes", "remember erasures")):
+        if size := max((node.get(name) or 0 for node in nodes), default=0):
+            parts.append(f"{filesize.decimal(size)} to {purpose}")
+    return f"overhead per node: up to {' and '.join(parts)}" if parts else ""
 
 
 def _topic_cells(topic: dict[str, Any]) -> list[str]:

@@ -33,7 +33,7 @@ def test_the_status_shows_the_largest_size_of_keys_and_erasures(capsys):
     nodes = [NODE | {"key_bytes": 3_000, "erasure_bytes": None}, NODE | {"key_bytes": 0, "erasure_bytes": 17_000_000}]
     output.cluster(CLUSTER | {"logging_nodes": nodes}, "table")
 
-    assert "3.0 kB of keys and 17.0 MB of erasures" in capsys.readouterr().err
+    assert "3.0 kB to recognise repeated writes and 17.0 MB to remember erasures" in capsys.readouterr().err
 
 
 def test_the_state_of_a_cluster_is_a_sentence_and_a_table(capsys):

@@ -466,7 +466,7 @@ def test_a_proxy_that_refuses_the_connection_is_not_taken_for_a_stopped_server(n
     network.outcomes.append(urllib3.exceptions.ProxyError("proxy", error) if is_proxy else error)
     with pytest.raises(UnavailableError, match="refused") as raised:
         Client("server", retry_s=0).cluster()
-    assert is_proxy != ("threefold serve" in str(raised.value))
+    assert is_proxy != ("still starting" in str(raised.value))
 
 
 @pytest.mark.parametrize(
