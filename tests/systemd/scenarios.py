@@ -190,12 +190,17 @@ def test_the_backup_restores_a_machine_that_has_lost_everything(host):
         rm -r /etc/threefold /etc/systemd/system/threefold* /var/lib/threefold* /var/lib/private/threefold-collect
         systemctl daemon-reload
 
-        cp -a /backups/threefold-settings/. /etc/threefold && chmod 755 /etc/threefold
+        install -d -m 700 /etc/threefold && cp -a /backups/threefold-settings/. /etc/threefold
         threefold setup --yes --no-start
-        install -d -o threefold -m 700 /var/lib/threefold && chown -R threefold: /backups/threefold
+        chgrp -R threefold /etc/threefold && chmod -R g-w,o= /etc/threefold
+        chmod a+rX /etc/threefold/{,sources.toml}
+        install -d -m 700 /var/lib/threefold
+        chown -R threefold: /etc/threefold/secrets /var/lib/threefold /backups/threefold
         runuser -u threefold -- threefold restore /backups/threefold --replace --data /var/lib/threefold
         sed -i 's/^since = .*/since = "now"/' /etc/threefold/sources.toml
         threefold setup --yes --backup /backups
     """)
 
     assert 20 == len(records(host, "@service=nginx status=502"))
+    host.run("runuser -u nobody -- cat /etc/threefold/linked", code=1)
+    host.run("runuser -u threefold -- cat /etc/threefold/linked")
