@@ -79,7 +79,8 @@ UNTRANSLATABLE = (
     r"\| ?(?:sort|order|stats|top|rare|timechart)\b.*\| ?(?:tail|last|dedup)\b(?! ?[=~<>!])",
 )
 
-SPACED_OPERATOR = rf"{_FIELD}(?: =?(!=|!~|<=|>=|[=~<>]) | ([!<>]?=(?![=~])|[<>](?=[\d.]+{_END}))|([<>]=?) )(?=\S)"
+# `==` loses its first sign. `=~` is none of our operators, so it stays for its rewrite.
+SPACED_OPERATOR = rf"{_FIELD}(?: (?!=~)=?(!=|!~|<=|>=|[=~<>]) | ([!<>]?=(?![=~])|[<>](?=[\d.]+{_END}))|([<>]=?) )(?=\S)"
 
 # These see the whole query, before it is split into stages.
 WHOLE_QUERY = (

@@ -24,6 +24,7 @@ status not in (200, 404) ⇒ status!=(200, 404)
 path:\/a ⇒ path=/a
 path:/a.*@b/ ≈ path~"a.*@b"
 path=~"a|b" ⇒ path=(a, b)
+path =~ "a" ⇒ path=a
 message:(disk full) ≈ (disk full)
 message:(disk OR full) ⇒ (disk OR full)
 message not like '%disk%' ⇒ -"disk"
