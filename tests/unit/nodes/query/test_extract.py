@@ -8,6 +8,7 @@ import pytest
 
 from common.formats.templates import regexp_expression
 from common.query.cost import TimeBudget
+from common.query.schema import column_name
 from common.query.stages.extract import Extract, from_template
 from common.query.tree import Builtin
 from nodes.query import hooks, shortcuts
@@ -69,3 +70,10 @@ async def test_shapes_rule_out_only_texts_that_do_not_fit(template, wrappers):
     check(from_template(Builtin.TEXT, template), rows, texts[1:])
 
     assert hooks.taken["extract_shapes"] == taken + 1
+
+
+async def test_the_shapes_of_the_stored_texts_do_not_rule_out_a_rewritten_text():
+    rows = BatchRows(await indexed_batch([message("idle")]), pa.array([True]), TimeBudget(math.inf))
+    rows.write(column_name(Builtin.TEXT), pa.array(["from a port"]))
+
+    check(from_template(Builtin.TEXT, "from <ip> port"), rows, ["from a port"])

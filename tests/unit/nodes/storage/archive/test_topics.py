@@ -272,7 +272,6 @@ async def test_a_flood_does_not_push_out_the_copies_of_a_small_topic(node):
         assert one.local_bytes() <= 30_000
 
 
-@pytest.mark.slow
 async def test_a_backup_needs_the_archive_for_internal_records_but_does_not_count_them(node, tmp_path):
     """Otherwise more of its messages would be archived than it has."""
     cluster = await TwoNodes.started(node)
