@@ -58,8 +58,7 @@ def entry(name: str, main: Callable[P, None], *, serves: bool = False, umask: in
         _open_standard_streams()
         if serves:
             signal.signal(signal.SIGHUP, signal.SIG_IGN)
-        # A server's log is often collected beside those of other programs, where `registry` could be anything.
-        logs.configure(f"threefold-{name}" if serves else name)
+        logs.configure(name)
         startup.tune_gc()
         gc.freeze()  # modules live as long as the process, so collections and the exit can skip them
         output = sys.stdout

@@ -35,7 +35,7 @@ def create() -> Bridge:
     decides where it listens, so this facade does not register an address. It uses the key of `[facade] address`, or
     that of the host. An invalid configuration ends the process with one sentence.
     """
-    logs.configure("threefold-facade")
+    logs.configure("facade")
     try:
         tracing.configure("facade")
         path = config.expanded(Path(os.environ.get(config.CONFIG_FILE) or config.default_path(os.environ)))

@@ -83,8 +83,7 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
     host, address = site.serve(1), site.address(1)
     assert f"http://{address}/" == host.wait_for("ready")["url"]
     assert f'url_file = "{tmp_path / "hook"}"' in (tmp_path / "data" / "serve" / "serve.toml").read_text()
-    services = {line["service"] for line in host.events("listening")}
-    assert {"threefold-registry", "threefold-nodes", "threefold-facade"} == services
+    assert {"registry", "nodes", "facade"} == {line["service"] for line in host.events("listening")}
     assert 0 == site.run("send", "hello").returncode
     status = eventually(lambda: (found := status_of(address)) and found["one_copy"] and found)
     assert not status["safe"]

@@ -203,13 +203,6 @@ def test_a_server_hides_no_other_error_and_keeps_its_files_private(enter, error)
     process.signal.signal.assert_called_once_with(process.signal.SIGHUP, process.signal.SIG_IGN)
 
 
-@pytest.mark.parametrize(("serves", "service"), [(True, "threefold-program"), (False, "program")])
-def test_only_a_server_logs_under_the_name_of_the_product(enter, serves, service):
-    """A line of a command with the service `threefold-backup` would count as a verified backup."""
-    enter(lambda: None, serves=serves)
-    process.logs.configure.assert_called_once_with(service)
-
-
 @pytest.mark.parametrize(
     ("arguments", "value", "rest"),
     [

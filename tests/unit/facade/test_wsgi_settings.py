@@ -238,7 +238,7 @@ def test_a_host_whose_registry_is_listed_is_followed_although_that_registry_answ
     assert machine.used_paths == [host]
     assert wsgi.process.keyring_of.call_args.args[2] == LISTED
     assert machine.bridge.call_args.kwargs["watch_client"] is wsgi.WaitressHost.return_value.watch_client
-    wsgi.logs.configure.assert_called_once_with("threefold-facade")
+    wsgi.logs.configure.assert_called_once_with("facade")
 
 
 def test_a_host_in_another_container_is_not_followed(machine, monkeypatch):
