@@ -180,7 +180,7 @@ def runtime():
 class SharedClusters:
     """The clusters that tests of this process share, by engine: a start costs 3 to 7 s of CPU time.
 
-    Each is started for the first test that needs it, and ended when the next test does not: an idle one costs a fifth
+    Each is started for the first test that needs it, and ended when the next test does not: an idle one costs 5 %
     of a core.
     """
 
@@ -210,6 +210,13 @@ def pytest_runtest_teardown(nextitem):
     shared.end_all_but(engines_of(nextitem) if nextitem else ())
     if nextitem and nextitem.nodeid.startswith("tests/unit/"):
         templates.end()  # `Costs` is slower while this process has children
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _no_shared_cluster_is_left():
+    """After Ctrl-C or `--exitfirst`, the next test does not come."""
+    yield
+    shared.end_all_but(())
 
 
 @pytest.fixture(autouse=True, scope="session")
