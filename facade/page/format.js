@@ -42,11 +42,15 @@ export function number(value) {
   return value.toLocaleString("en");
 }
 
+const amountFormats = []; // by significant digits; `toLocaleString` with options would make one for each cell of a table
+
 /** A measured number with about three significant digits; whole digits stay, unless it needs an exponent. */
 export function amount(value, digits = 3) {
   if (value && (Math.abs(value) >= 1e21 || Math.abs(value) < 1e-6))
     return value.toLocaleString("en", { notation: "scientific", maximumSignificantDigits: digits });
-  return value.toLocaleString("en", { maximumSignificantDigits: Math.max(digits, Math.abs(value).toFixed().length) });
+  const significant = Math.max(digits, Math.abs(value).toFixed().length);
+  amountFormats[significant] ??= new Intl.NumberFormat("en", { maximumSignificantDigits: significant });
+  return amountFormats[significant].format(value);
 }
 
 export function milliseconds(value) {
