@@ -11,7 +11,7 @@ INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
-.PHONY: quick-walk quick-parts static lint types
+.PHONY: quick-walk quick-parts idle-checks static lint types
 .PHONY: javascript simulate audit sbom torture soak fuzz measure bench image systemd docs manifests screenshots lock clean
 
 install: $(INSTALLED)
@@ -62,8 +62,12 @@ test-all:
 
 # What `make test` leaves out.
 test-rest: $(TESTABLE)
-	@$(MAKE) --no-print-directory --jobs 3 --keep-going suite-rest suite-simulated types javascript audit
-	@$(MAKE) --no-print-directory suite-alone
+	@$(MAKE) $(SIDE_BY_SIDE) --keep-going suite-rest suite-simulated
+	@$(MAKE) $(SIDE_BY_SIDE) --keep-going suite-alone idle-checks
+
+# These use the CPU time that `suite-alone` leaves while its cluster starts and waits.
+idle-checks: $(TESTABLE)
+	@nice -n 19 $(MAKE) --no-print-directory --keep-going types javascript audit
 
 suite-quick: quick-walk quick-parts
 

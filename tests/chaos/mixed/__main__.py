@@ -108,8 +108,8 @@ def run(stage, ledger, seed, seconds, without, say):
                     say(name)
                     FAULTS[name](faults)
                     ledger.note(name)
+            stage.bucket.latency_s = 0.0  # This only saves time, also for a compaction that is under way.
         say("final checks")
-        stage.bucket.latency_s = 0.0  # only saves time
         if rules:
             _await_compaction(stage, ledger, operator, first_entry)
             _await_notifications(notifications)

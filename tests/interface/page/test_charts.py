@@ -134,15 +134,16 @@ def test_stats_give_a_table_and_a_chart_of_its_rows(strict_page, log):
 def test_sorting_covers_the_rows_that_are_not_shown(strict_page, log):
     page = strict_page
     page.goto(url(log, q="checkout|stats max(serial) by serial, customer"))
-    expect(page.locator(".grid caption")).to_contain_text("over 1,000 rows")
-    expect(page.locator(".coverage")).to_contain_text("8 of over 1,000")
+    # Unless a list is expected, Playwright takes a snapshot of the whole page at each failed attempt.
+    expect(page.locator(".grid caption")).to_contain_text(["over 1,000 rows"])
+    expect(page.locator(".coverage")).to_contain_text(["8 of over 1,000"])
     assert 5_001 == len(downloaded(page, "CSV").splitlines())
     page.locator(".grid th button").last.click()
     page.reload()
-    expect(column(page, 3).first).to_have_text("7,999")
+    expect(column(page, 3).first).to_have_text(["7,999"])
     expect(column(page, 2).first).to_have_text("<b>umbrella</b>")
     column(page, 2).first.locator("button").click()
-    expect(page.locator(".total b")).to_have_text("1,000")
+    expect(page.locator(".total b")).to_have_text(["1,000"])
 
 
 def test_a_table_reports_skipped_values_and_mistakes(page, log):

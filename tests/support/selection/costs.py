@@ -24,18 +24,23 @@ class Costs:
         self._shown = config.getoption("costs")
         self._cpu_s, self._wall_s = Counter(), Counter()
         self._failed = set()
-        self._start = (0.0, 0.0)
+        self._start_cpu_s = None  # A test starts at the reading that has ended the last one, because readings are slow.
+        self._start_s = 0.0
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self):
-        self._start = cpu_time(), time.monotonic()
+        if self._start_cpu_s is None:
+            self._start_cpu_s = cpu_time()
+        self._start_s = time.monotonic()
         return (yield)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, call):
         report = yield
         if call.when == "teardown":  # pytest-xdist sends the attributes of a report along
-            report.costs = max(cpu_time() - self._start[0], 0.0), time.monotonic() - self._start[1]
+            end_cpu_s = cpu_time()
+            report.costs = max(end_cpu_s - self._start_cpu_s, 0.0), time.monotonic() - self._start_s
+            self._start_cpu_s = end_cpu_s
         return report
 
     def pytest_runtest_logreport(self, report):
