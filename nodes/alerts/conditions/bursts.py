@@ -166,4 +166,4 @@ def _show(group: GroupState, window: FiringWindow) -> None:
 
 
 def _matches_of(window: FiringWindow) -> MatchRange:
-    return MatchRange(window.row.messages, window.row.ids, *window.span)
+    return MatchRange(window.row.messages, window.row.example_ids, *window.span)

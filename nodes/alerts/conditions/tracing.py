@@ -11,7 +11,7 @@ from typing import NamedTuple
 from common import ids
 from common.errors import TableLimitError
 from common.protocol.alert_rules import Group
-from common.protocol.notifications import TextSources, Values
+from common.protocol.notifications import LINES, TextSources, Values
 from common.protocol.tables import Answer
 from common.query import dimensions
 from common.query.expressions import Aggregate, Dimension, Value
@@ -26,6 +26,7 @@ from common.query.tree import And, Builtin, Contains, Subject
 QUOTED_MESSAGES = 100  # limit on the messages that one text may quote
 LISTED_VALUES = 100_000  # limit on the values of all groups whose messages are looked up
 TOO_MANY_VALUES = "(too many values)"  # stands for a text that an erasure could not find
+EXAMPLE_PREFIX = "example."  # A column whose name starts like this chooses the lines of a notification.
 
 _IdsByGroup = Mapping[Group, list[str]] | None  # None if there are too many
 _MESSAGES = f"{INTERNAL}messages"
@@ -47,6 +48,12 @@ class Row(NamedTuple):
     @property
     def last_ms(self) -> int:
         return ids.time_ms(self.ids[-1]) if self.ids else 0
+
+    @property
+    def example_ids(self) -> tuple[str, ...]:
+        """The messages that a notification shows: those of a column such as `example.status`, or else `ids`."""
+        quoted = {message_id for name, message_id in self.text_sources if name.startswith(EXAMPLE_PREFIX)}
+        return tuple(sorted(quoted)[-LINES:]) or self.ids
 
 
 class _QuotedValues(NamedTuple):

@@ -174,17 +174,19 @@ async def test_a_computed_row_fires_with_its_values_reminds_and_is_ended_by_late
 
 
 @pytest.mark.usefixtures("one_host")
+@pytest.mark.parametrize(("column", "shown"), [("example.status", "failed"), ("example", "served")])
 @in_virtual_time
-async def test_the_rule_of_setup_names_a_failed_path_and_also_fires_without_one():
+async def test_a_column_with_the_prefix_example_chooses_the_line_of_a_notification(column, shown):
+    query = shlex.split(RULES["failed-requests"])[0].replace("example.status", column)
     async with AlertWorld() as world:
-        world.define("failed-requests", shlex.split(RULES["failed-requests"])[0], window="4s")
+        world.define("failed-requests", query, window="4s")
         await sleep(1)
-        world.post_from("a", "failed", age_ms=100, service="shop", status=502, path="/pay", count=5)
-        world.post_from("a", "served", service="shop", status=200, path="/health")
-        world.post_from("a", "failed", service="proxy", status=502, count=5)
+        world.post_from("db", "failed", age_ms=100, status=502, count=5)
+        world.post_from("db", "served", status=200)
         await sleep(6)
 
-        assert {"/pay", None} == {dict(firing.values).get("last_failed_path") for firing in sent(world, "firing")}
+        firing = world.receivers.received["ops"][0]
+        assert [shown] == [line.msg for line in firing.lines]
 
 
 @pytest.mark.slow
