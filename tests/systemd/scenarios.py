@@ -136,14 +136,24 @@ def test_a_second_run_keeps_edits(host):
     host.run("sed -i '$a # edited' /etc/threefold/*.toml /etc/systemd/system/threefold*")
     threefold(host, "alerts remove digest")
     host.run("systemctl disable --now threefold-backup.timer")
-    before = host.run(f"{CHECKSUMS}; systemctl show --property=MainPID threefold threefold-collect")
+    before = host.run(f"{CHECKSUMS}; systemctl show --property=MainPID threefold")
 
     host.run(SETUP.removesuffix(" --backup /backups"))
 
-    assert before == host.run(f"{CHECKSUMS}; systemctl show --property=MainPID threefold threefold-collect")
+    assert before == host.run(f"{CHECKSUMS}; systemctl show --property=MainPID threefold")
     assert "digest" not in threefold(host, "alerts list")
     host.run("systemctl is-enabled threefold-backup.timer", code=1)
     host.run("systemctl enable --now threefold-backup.timer")
+
+
+def test_a_second_run_restarts_the_collector_only_for_changed_sources(host):
+    show_process = "systemctl show --property=MainPID threefold-collect"
+    before = host.run(show_process)
+    host.run("threefold setup --yes --no-start")
+    assert before == host.run(show_process)
+
+    host.run("echo added-later > /srv/added.log; threefold setup --yes /srv/added.log")
+    wait_for(lambda: records(host, '"added-later" -@service=sudo'), "the line of the new source")
 
 
 def test_no_secret_is_logged_or_open_to_other_users(host):

@@ -114,14 +114,15 @@ def plan_files(plan: SetupPlan, program: str, patterns: Sequence[str], *, since:
     sources = [*discovered, *given]
 
     if config.command is not None:
-        plan.note(f"{UNIT} is kept as it is, with its sources and positions; an edit applies after its restart")
+        plan.note(f"{UNIT} is kept as it is, with its sources and positions")
         if SOURCES in config.command:
-            if _plan_additions(plan, config, discovered, given):
-                plan.add(f"restart {UNIT} if it runs", partial(machine.run, "systemctl", "try-restart", UNIT))
+            _plan_additions(plan, config, discovered, given)
         elif _missing(given, config.inputs):
             plan.refuse(f"{UNIT} does not read {SOURCES}: add the patterns to its ExecStart, and leave them out here")
         else:
             _note_missing(plan, discovered, f"the ExecStart of {UNIT}", config.inputs)
+        restart = partial(machine.restart_if_edited, UNIT, SOURCES, ENVIRONMENT)
+        plan.add(f"restart {UNIT} if it runs, and its files in {SETTINGS} have changed since its start", restart)
         return
 
     _refuse_other_collector(plan)
@@ -233,8 +234,8 @@ def _tables(sources: Sequence[SourceTable]) -> str:
 
 def _plan_additions(
     plan: SetupPlan, config: CollectorConfig, discovered: Sequence[SourceTable], given: Sequence[SourceTable]
-) -> bool:
-    """Append the given sources to an existing file. False if it has them all."""
+) -> None:
+    """Append those of the given sources that an existing file lacks."""
     _note_missing(plan, discovered, SOURCES, config.inputs)
     if new := _missing(given, config.inputs):
         names = ", ".join(map(name_of, new))
@@ -245,7 +246,6 @@ def _plan_additions(
         if since:
             names += f", with the history of the last {since}"
         plan.add(f"add to {SOURCES}: {names}", partial(plan.machine.append, SOURCES, _tables(new)), _tables(new))
-    return bool(new)
 
 
 def _note_missing(plan: SetupPlan, sources: Sequence[SourceTable], place: str, inputs: set[str]) -> None:

@@ -109,6 +109,13 @@ class Machine:
         except SetupError as error:
             raise SetupError(f"{error}\n{self.journal_of(unit)}") from error
 
+    def restart_if_edited(self, unit: str, *files: str) -> None:
+        """Restart a running unit if one of its files has changed since its start."""
+        started_us = self.run("systemctl", "show", "--property=ExecMainStartTimestampMonotonic", "--value", unit)
+        running_s = time.monotonic() - int(started_us) / 1e6
+        if any(time.time() - self.path(file).stat().st_ctime < running_s for file in filter(self.has, files)):
+            self.run("systemctl", "try-restart", unit)
+
     def check_running(self, unit: str) -> None:
         """Raise SetupError, with the unit's last lines, if it has stopped or waits for a restart."""
         if self.run("systemctl", "show", "--property=SubState", "--value", unit) not in ("start", "running"):

@@ -1,6 +1,7 @@
 """`threefold setup` in a folder, with imitations of systemd and the server. `make systemd` tests the real ones."""
 
 import io
+import time
 import tomllib
 from unittest.mock import MagicMock
 
@@ -35,6 +36,7 @@ class FakeMachine(Machine):
         self.notified = "ops"
         self.journal = "the last lines"
         self.dead_unit = None
+        self.started_s = time.monotonic() + 3_600  # of the units, so by default after each edit
         self.installation = IN_OPT
         self.client = MagicMock(Client)
         self.client.__enter__.return_value = self.client
@@ -64,6 +66,8 @@ class FakeMachine(Machine):
                 if not self.has(f"{UNITS}/{unit}"):
                     raise SetupError("no such unit")
                 return self.read(f"{UNITS}/{unit}")
+            case ("show", "--property=ExecMainStartTimestampMonotonic", *_):
+                return str(round(self.started_s * 1e6))
             case ("show", *_, unit):
                 return "auto-restart" if unit == self.dead_unit else "running"
             case ("enable", _, setup.UNIT) if not self.has(setup.DATA + "/serve.toml"):
@@ -149,7 +153,6 @@ def test_a_later_run_adds_a_given_pattern_once(machine):
     run("--yes /srv/*.log")
 
     assert [*before, {"patterns": ["/srv/*.log"]}] == toml(machine, collecting.SOURCES)["source"]
-    assert 1 == machine.commands.count(f"systemctl try-restart {collecting.UNIT}")
 
 
 def test_a_failure_names_its_cause_and_a_rerun_continues(machine, monkeypatch):
@@ -491,3 +494,13 @@ def test_a_long_wait_shows_what_the_collector_has_logged(machine):
     machine.client.page_since.side_effect = [*pages, {"messages": [{}], "next": ""}]
 
     assert "certificate verify failed" in run("--yes")
+
+
+@pytest.mark.parametrize(("start_after_edit_s", "restarts"), [(-60, 1), (60, 0)])
+def test_a_second_run_restarts_a_collector_that_is_older_than_its_files(machine, start_after_edit_s, restarts):
+    run("--yes")
+    machine.started_s = time.monotonic() + start_after_edit_s
+
+    run("--yes")
+
+    assert restarts == machine.commands.count(f"systemctl try-restart {collecting.UNIT}")
