@@ -63,7 +63,7 @@ EXEMPTIONS = [
     Exemption("operation", "runuser", 1, SYSTEMD),
     Exemption("operation", "^Move or copy it", 2, "needs a stopped host"),
     Exemption("repair", "threefold repair", 1, "needs a stopped host"),
-    Exemption("restore", "^On a new machine", 6, SYSTEMD),
+    Exemption("restore", "^On a new machine", 7, SYSTEMD),
     Exemption("upgrade", "^Upgrade: sh", 4, SYSTEMD),
     # These are not meant to find the stack's lines.
     Exemption("alerts", "query: staus", 1, "shows a misspelling"),
