@@ -199,7 +199,9 @@ class HostSetup:
         if not self._machine.has(collecting.ENVIRONMENT):
             text = collecting.environment_text(f"http://{self._host}:{self._port}", HIDDEN, "")
             plan.add(f"make a write-only token, and write {collecting.ENVIRONMENT}", self._connect_collector, text)
-        plan.add(f"start {collecting.UNIT}, and wait for a line from it", self._start_collector)
+        plan.add(
+            f"start {collecting.UNIT} (restart it after an edit), and wait for a line from it", self._start_collector
+        )
         self._plan_rules()
         if self._is_backup_disabled:
             plan.note(f"{BACKUP_TIMER} stays disabled; for backups, run `systemctl enable --now {BACKUP_TIMER}`")
@@ -405,7 +407,7 @@ class HostSetup:
         if facade.tls_cert and re.fullmatch(rf"http://[^/]+:{port}/?", url):
             raise SetupError(
                 f"the host now serves only HTTPS: in {collecting.ENVIRONMENT}, change FACADE_URL, and set "
-                f"FACADE_CA_FILE unless the CA is public. Then run `systemctl restart {collecting.UNIT}`"
+                "FACADE_CA_FILE unless the CA is public. Then run this command again"
             )
         # Any line counts, because the test line comes after all the history of the journal.
         query = f'collector.host="{socket.gethostname()}" -@service=threefold-collect'
@@ -421,7 +423,7 @@ class HostSetup:
                 position = page["next"]
                 return bool(page["messages"])
 
-            machine.start(collecting.UNIT)
+            collecting.start(machine)
             self._wait(collecting.UNIT, has_arrived, f"no line has arrived; check {collecting.ENVIRONMENT}")
         say("  a line has arrived")
         collecting.show_warnings(machine, has_delivered=True)

@@ -149,7 +149,7 @@ def test_a_second_run_keeps_edits(host):
 def test_a_second_run_restarts_the_collector_only_for_changed_sources(host):
     show_process = "systemctl show --property=MainPID threefold-collect"
     before = host.run(show_process)
-    host.run("threefold setup --yes --no-start")
+    host.run("threefold setup --yes")
     assert before == host.run(show_process)
 
     host.run("echo added-later > /srv/added.log; threefold setup --yes /srv/added.log")

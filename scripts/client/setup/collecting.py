@@ -48,7 +48,7 @@ class CollectorConfig(NamedTuple):
     inputs: set[str]
 
     def excludes(self, file: str, added: Sequence[SourceTable]) -> bool:
-        """True if SOURCES excludes a file in general, or in each source that matches it, including the `added` ones."""
+        """True if SOURCES excludes a file at its top level, or in each matching source, including the `added` ones."""
         if is_excluded(file, _list_of(self.document, "exclude")):
             return True
         matching = [
@@ -77,7 +77,7 @@ def set_up_alone(
     if machine.has(ENVIRONMENT):
         variables = read_variables(machine)
         if variables.get("FACADE_URL", "").rstrip("/") != url.rstrip("/"):
-            plan.refuse(f"{ENVIRONMENT} does not name {url}: edit it, and run `systemctl restart {UNIT}`")
+            plan.refuse(f"{ENVIRONMENT} does not name {url}: edit it, and run this command again")
         plan.note(f"{ENVIRONMENT} is kept as it is, with its token")
         token = variables.get("FACADE_TOKEN", "")
         plan.add(f"send a test line to {url}", partial(send_test_line, url, token, variables.get("FACADE_CA_FILE")))
@@ -95,7 +95,10 @@ def set_up_alone(
             f"first run `sudo cp -a {trial} {STATE}`"
         )
     if not no_start:
-        plan.add(f"start {UNIT}, and check that it keeps running", partial(_start_and_watch, machine))
+        plan.add(
+            f"start {UNIT} (restart it after an edit), and check that it keeps running",
+            partial(_start_and_watch, machine),
+        )
     plan.carry_out(is_confirmed=yes)
     if dry_run:
         return
@@ -121,8 +124,6 @@ def plan_files(plan: SetupPlan, program: str, patterns: Sequence[str], *, since:
             plan.refuse(f"{UNIT} does not read {SOURCES}: add the patterns to its ExecStart, and leave them out here")
         else:
             _note_missing(plan, discovered, f"the ExecStart of {UNIT}", config.inputs)
-        restart = partial(machine.restart_if_edited, UNIT, SOURCES, ENVIRONMENT)
-        plan.add(f"restart {UNIT} if it runs, and its files in {SETTINGS} have changed since its start", restart)
         return
 
     _refuse_other_collector(plan)
@@ -133,8 +134,8 @@ def plan_files(plan: SetupPlan, program: str, patterns: Sequence[str], *, since:
     if since == "now":
         plan.note(f"the log may have this machine's old lines already; `since` in {SOURCES} decides which are read")
     listing = "".join(f"\n       {name_of(source)}" for source in sources)
-    start = {"": "", "now": ", from now on,"}.get(since, f", with the history of the last {since},")
-    plan.add_file(SOURCES, _sources_text(sources, since), f"collect{start}{listing}")
+    history = {"": "", "now": ", from now on,"}.get(since, f", with the history of the last {since},")
+    plan.add_file(SOURCES, _sources_text(sources, since), f"collect{history}{listing}")
     # The comment above the example's ExecStart is about its flags, so it is replaced, too.
     command = f"ExecStart={program} collect --state {STATE} --sources {SOURCES}"
     plan.add_file(f"{UNITS}/{UNIT}", re.sub(r"#.*\nExecStart=.*", command, template(UNIT)), "the collector")
@@ -163,6 +164,12 @@ def read_config(machine: Machine) -> CollectorConfig:
         if word in with_value:
             next(words, None)
     return CollectorConfig(command, document, inputs)
+
+
+def start(machine: Machine) -> None:
+    """Start the collector, or restart one that runs with an older state of its files."""
+    machine.start(UNIT)
+    machine.restart_if_edited(UNIT, SOURCES, ENVIRONMENT)
 
 
 def show_warnings(machine: Machine, *, has_delivered: bool = False) -> list[str]:
@@ -320,7 +327,7 @@ def send_test_line(url: str, token: str, ca_file: str | None) -> None:
 
 
 def _start_and_watch(machine: Machine) -> None:
-    machine.start(UNIT)
+    start(machine)
     for _ in range(WATCH_S):
         machine.sleep(1)
         machine.check_running(UNIT)
@@ -330,5 +337,5 @@ def _start_and_watch(machine: Machine) -> None:
         if line.endswith(RETRYING) or NO_HEARTBEAT in line:
             raise SetupError(
                 f"{UNIT} cannot deliver, although the test line was stored. It lacks your shell's variables, "
-                f"such as HTTPS_PROXY: add what it needs to {ENVIRONMENT}, and run `systemctl restart {UNIT}`"
+                f"such as HTTPS_PROXY: add what it needs to {ENVIRONMENT}, and run this command again"
             )

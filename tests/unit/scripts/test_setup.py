@@ -496,11 +496,13 @@ def test_a_long_wait_shows_what_the_collector_has_logged(machine):
     assert "certificate verify failed" in run("--yes")
 
 
-@pytest.mark.parametrize(("start_after_edit_s", "restarts"), [(-60, 1), (60, 0)])
-def test_a_second_run_restarts_a_collector_that_is_older_than_its_files(machine, start_after_edit_s, restarts):
+@pytest.mark.parametrize(
+    ("start_after_edit_s", "flag", "restarts"), [(-60, "", 1), (60, "", 0), (-60, "--no-start", 0)]
+)
+def test_a_second_run_restarts_a_collector_that_is_older_than_its_files(machine, start_after_edit_s, flag, restarts):
     run("--yes")
     machine.started_s = time.monotonic() + start_after_edit_s
 
-    run("--yes")
+    run(f"--yes {flag} /srv/*.log")
 
     assert restarts == machine.commands.count(f"systemctl try-restart {collecting.UNIT}")
