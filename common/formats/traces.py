@@ -349,7 +349,10 @@ class EntryJoiner:
         return self._catalog.automatic_fit(line, self._timestamps or _ANY_ZONE) if self._catalog else None
 
     def _header_fit(self, line: str) -> LineFit | None:
-        """Like `_automatic_fit`, but detected formats skip failed-request notices, which take the next line's time."""
+        """Like `_automatic_fit`, but None for the notice of a failed request if the format is only detected.
+
+        Such a notice takes the time of the next line.
+        """
         fit = self._automatic_fit(line)
         is_detected = fit and self._catalog and not self._catalog.is_confirmed(fit.format.name)
         return None if is_detected and _is_request_notice(_start(line)) else fit

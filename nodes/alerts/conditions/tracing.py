@@ -26,7 +26,7 @@ from common.query.tree import And, Builtin, Contains, Subject
 QUOTED_MESSAGES = 100  # limit on the messages that one text may quote
 LISTED_VALUES = 100_000  # limit on the values of all groups whose messages are looked up
 TOO_MANY_VALUES = "(too many values)"  # stands for a text that an erasure could not find
-EXAMPLE_PREFIX = "example."  # A column whose name starts like this chooses the lines of a notification.
+EXAMPLE_PREFIX = "example."  # A text column whose name starts like this chooses the lines of a notification.
 
 _IdsByGroup = Mapping[Group, list[str]] | None  # None if there are too many
 _MESSAGES = f"{INTERNAL}messages"

@@ -136,7 +136,8 @@ class Listing:
         matched = [name for name in candidates if name.is_matched]
         files = list(filter(_is_file, matched))
         full_paths = {glob.escape(name.label) for name in files}
-        if files and text not in full_paths and full_paths.issubset(self._excluded[pattern]):
+        is_wildcard = text not in full_paths
+        if files and is_wildcard and full_paths.issubset(self._excluded[pattern]):
             return  # Each file was left out on purpose, and the wildcard waits for others.
         included = [name for name in files if not self._is_excluded(name.path, name.label, pattern)]
         kind = "taken" if included else "excluded" if files else "absent"

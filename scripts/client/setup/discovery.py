@@ -38,7 +38,8 @@ IGNORED = (
 def find_sources(plan: SetupPlan, chosen: Collection[str], is_excluded: Callable[[str], bool]) -> list[SourceTable]:
     """The journal, Docker and the log files. The plan gets a note about what is left out.
 
-    `chosen` has the patterns that the user has given or configured. A file that `is_excluded` already gets no note.
+    `chosen` has the patterns that the user has given or configured.
+    Files for which `is_excluded` is true are skipped without a note.
     """
     if not plan.machine.has(f"{LOGS}/journal"):
         plan.note(f"the journal is only in memory, so a reboot loses its last lines; to keep them, make {LOGS}/journal")

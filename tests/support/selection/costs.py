@@ -24,7 +24,7 @@ class Costs:
         self._shown = config.getoption("costs")
         self._cpu_s, self._wall_s = Counter(), Counter()
         self._failed = set()
-        self._start_cpu_s = None  # A test starts at the reading that has ended the last one, because readings are slow.
+        self._start_cpu_s = None  # Reading it is slow, so each test reuses the previous test's final reading.
         self._start_s = 0.0
 
     @pytest.hookimpl(wrapper=True)

@@ -79,7 +79,7 @@ UNTRANSLATABLE = (
     r"\| ?(?:sort|order|stats|top|rare|timechart)\b.*\| ?(?:tail|last|dedup)\b(?! ?[=~<>!])",
 )
 
-# `==` loses its first sign. `=~` is none of our operators, so it stays for its rewrite.
+# `==` becomes `=`. `=~` is left for its own rewrite below.
 SPACED_OPERATOR = rf"{_FIELD}(?: (?!=~)=?(!=|!~|<=|>=|[=~<>]) | ([!<>]?=(?![=~])|[<>](?=[\d.]+{_END}))|([<>]=?) )(?=\S)"
 
 # These see the whole query, before it is split into stages.

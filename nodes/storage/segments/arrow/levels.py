@@ -12,7 +12,7 @@ from common.query.level_fields import LEVELS, stated_by
 from common.query.level_versions import LevelChanges
 from common.query.levels import MAY_NAME_LEVEL, stated_by_line
 
-FEW_LINES = 200
+FEW_LINES = 200  # Searching so many one by one is faster than Arrow, which compiles the expression in each call.
 
 _LEVELS = pa.array(LEVELS)
 _TIME = r"^\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d{1,9})?(?:Z|[+-]\d\d:?\d\d)? {1,2}"
@@ -62,7 +62,7 @@ def derived(
 
 
 def _may_name_level(lines: pa.Array) -> pa.Array:
-    """Arrow compiles the large expression in each call, which takes longer than searching a few lines one by one."""
+    """Whether each line may contain a level."""
     if len(lines) > FEW_LINES:
         return pc.match_substring_regex(lines, MAY_NAME_LEVEL)
     regex = re2.compile(MAY_NAME_LEVEL.encode())  # The library caches it.
