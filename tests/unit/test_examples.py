@@ -201,6 +201,7 @@ def test_the_entry_point_of_the_image_survives_the_line_ends_of_windows(tmp_path
     assert original == copy.read_bytes()
 
 
+@pytest.mark.slow
 def test_the_smallest_host_stores_the_largest_batch_of_the_recipes_for_vector():
     """Vector would drop it after a 413."""
     recipe = re.search(r"(?s)## Vector.*?```yaml\n(.*?)```", (ROOT / "docs/use/shipping.md").read_text())[1]

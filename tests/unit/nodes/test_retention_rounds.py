@@ -94,6 +94,7 @@ async def test_a_size_limit_removes_only_what_every_node_finds_in_excess(order):
         assert [IDS[0]] == node.removed_until
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("own", "peer"), [("", IDS[1]), (IDS[1], "")])
 @in_virtual_time
 async def test_nothing_is_removed_while_one_node_has_room(own, peer):
@@ -102,6 +103,7 @@ async def test_nothing_is_removed_while_one_node_has_room(own, peer):
         assert [] == node.removed_until
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_node_that_is_still_joining_has_no_say():
     node = Node(IDS[1], joining="")

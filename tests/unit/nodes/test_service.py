@@ -120,6 +120,7 @@ def code_of(reply):
 # States
 
 
+@pytest.mark.slow
 async def test_a_node_goes_through_its_states_in_order():
     """A node is joining, ready and leaving, and answers a ping with its state."""
     with serving_registry() as registry:
@@ -307,6 +308,7 @@ async def test_the_owner_of_a_key_does_not_check_the_time_again():
         assert isinstance(await one.node.handle(Append(entries=(entry,), forwarded=True)), Appended)
 
 
+@pytest.mark.slow
 async def test_a_repeated_key_is_acknowledged_with_the_first_message():
     """Nothing is stored twice, also when the appends arrive at once."""
     async with on() as one:
@@ -449,6 +451,7 @@ async def test_the_map_gets_what_is_stored():
 # Reads
 
 
+@pytest.mark.slow
 async def test_pages_are_complete_in_either_direction():
     """Following the cursor of each page skips and repeats nothing, within both bounds."""
     async with on() as one:
@@ -652,6 +655,7 @@ async def test_a_compaction_uploads_to_the_archive(monkeypatch):
         archiver.flush.assert_awaited_once()
 
 
+@pytest.mark.slow
 async def test_a_reader_by_position_is_told_that_retention_has_removed_what_it_had_not_read():
     async with on() as one:
         await appended(one, "read")

@@ -111,6 +111,7 @@ async def test_a_report_has_the_most_urgent_reason(monkeypatch):
     assert 1 == (await parts.node.report()).damaged_segments
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_report_says_why_the_node_does_not_seal_or_else_why_sealing_fails(monkeypatch):
     parts = node_of(DrivenCore.in_sync())
@@ -121,6 +122,7 @@ async def test_a_report_says_why_the_node_does_not_seal_or_else_why_sealing_fail
     assert "it is switched off" == (await parts.node.report()).sealing_reason
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_report_has_the_sizes_of_the_journal_and_what_the_map_and_the_archive_say(monkeypatch):
     parts = node_of(driven := DrivenCore())

@@ -408,6 +408,7 @@ def test_some_hosts_have_no_proxy(setenv):
         Client("https://logs.invalid")
 
 
+@pytest.mark.slow
 @pytest.mark.needs("openssl")
 def test_https_checks_the_certificate(tmp_path):
     """One that `ca_file` vouches for is accepted. Another fails without a retry, and nothing was sent."""

@@ -167,6 +167,7 @@ def test_a_wipe_needs_a_yes(config, down):
     assert f"removed 0 files from {down.folder}\n" == run(config, "wipe", "--yes").output
 
 
+@pytest.mark.slow
 def test_the_engine_may_come_before_or_after_the_subcommand(config, down):
     """The later one counts; only with Hazelcast the table has members."""
     member = down.settings.hazelcast.clients[0]

@@ -96,6 +96,7 @@ def test_query_prints_its_rows_in_every_format(run):
     assert [["b", 90]] == json.loads(run("query", query, "--to", "2024-01-01T00:10:00Z", "-o", "json").stdout)["rows"]
 
 
+@pytest.mark.slow
 def test_patterns_lists_the_kinds_and_those_that_are_new(run):
     def kinds(*arguments):
         header, *rows = table(run("patterns", "took=*", *arguments))

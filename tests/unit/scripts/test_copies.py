@@ -60,6 +60,7 @@ def test_a_command_on_a_copy_changes_only_the_copy(host, command):
     assert copied != content_of(host.data)
 
 
+@pytest.mark.slow
 def test_the_paths_in_the_settings_of_a_moved_folder_lead_into_it(host):
     use_archive(host, "data/bucket")
     found_log(host, "--require-token")
@@ -72,6 +73,7 @@ def test_the_paths_in_the_settings_of_a_moved_folder_lead_into_it(host):
     assert f"file://{moved}/bucket" == settings.archive.url
 
 
+@pytest.mark.slow
 def test_a_path_that_only_begins_like_the_folder_stays(host):
     use_archive(host, "data-bucket")
     moved = found_log(host).rename(host.folder / "moved")
@@ -79,6 +81,7 @@ def test_a_path_that_only_begins_like_the_folder_stays(host):
     assert f"file://{host.folder}/data-bucket" == config.load(moved / "serve.toml").archive.url
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_of_earlier_release", [False, True])
 def test_a_copy_starts_only_without_the_archive_of_its_original(host, is_of_earlier_release):
     use_archive(host)
@@ -131,6 +134,7 @@ def test_a_copy_takes_over_for_good_when_it_is_asked_to(host):
     assert REFUSAL not in host.run("serve", "--take-over")
 
 
+@pytest.mark.slow
 def test_a_moved_folder_starts_also_if_a_new_log_has_begun_at_its_old_path(host):
     use_archive(host)
     moved = found_log(host).rename(host.folder / "moved")
@@ -174,6 +178,7 @@ def test_the_commands_for_files_need_no_serve_toml(host, content):
     assert f"{journal} needs no repair" in host.run("repair")
 
 
+@pytest.mark.slow
 def test_a_copy_of_a_copy_uses_the_archive_of_neither(host):
     use_archive(host)
     original = found_log(host)
@@ -187,6 +192,7 @@ def test_a_copy_of_a_copy_uses_the_archive_of_neither(host):
     assert f"{REFUSAL} {original}" in host.run("serve")
 
 
+@pytest.mark.slow
 def test_a_copy_that_has_lost_its_notes_is_recognised_by_its_log(host):
     use_archive(host)
     found_log(host)
@@ -197,6 +203,7 @@ def test_a_copy_that_has_lost_its_notes_is_recognised_by_its_log(host):
     assert REFUSAL in host.run("serve")
 
 
+@pytest.mark.slow
 def test_a_new_address_does_not_make_a_copy_replace_its_original(host):
     write_roster(host.data, founded(A, A, B))
     found_log(host)

@@ -49,6 +49,7 @@ def test_a_pipe_gets_the_literal_answer_and_a_terminal_the_corrected_one(run, pr
         assert "payment 9" not in printed
 
 
+@pytest.mark.slow
 @both_programs
 def test_a_terminal_is_only_offered_a_correction_whose_meaning_is_in_doubt(run, program):
     shown = run("read index=security payment", program, at_terminal=True)
@@ -57,6 +58,7 @@ def test_a_terminal_is_only_offered_a_correction_whose_meaning_is_in_doubt(run, 
     assert 1 == shown.err.count("payment")  # The hint does not repeat the query.
 
 
+@pytest.mark.slow
 @both_programs
 def test_a_query_with_matches_is_only_offered_its_correction(run, program):
     shown = run("read -- -level:error", program, at_terminal=True)
@@ -104,6 +106,7 @@ def test_count_says_that_it_uses_one_of_two_fields(run, options):
     assert "--group host,took" in run(f"count {options}").err
 
 
+@pytest.mark.slow
 def test_a_corrected_count_keeps_its_groups_and_repeats_no_note(run):
     assert 1 == run("count level:error --by took --by host", at_terminal=True).err.count("is ignored")
     for query in ("level:error | count", "level:error | head 5"):
@@ -122,6 +125,7 @@ def test_send_says_that_it_stores_the_name_of_a_file(run, program):
     assert "send < app.log" in run("send app.log --topic other", program).err
 
 
+@pytest.mark.slow
 def test_the_client_passes_a_suggestion_on(shop):
     with Client(shop) as client:
         for ask in (client.count, client.fields, client.patterns, client.table, client.compare):

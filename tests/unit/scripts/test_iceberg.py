@@ -35,6 +35,7 @@ def test_rows_have_the_names_of_queries_and_the_fields_as_sent(lake, capsys):
     assert "api" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_erasures_reach_the_table_and_a_gap_is_reported_once(lake):
     node = Node(message("old", day=1), secret := message("secret"), message("kept"))
     lake.export(node)
@@ -391,6 +392,7 @@ def test_mistakes_are_named_and_write_nothing(lake):
     assert foreign.metadata_location == lake.table().metadata_location
 
 
+@pytest.mark.slow
 def test_the_recipe_for_duckdb_is_exact(lake, tmp_path):
     failed, erased = (message(text, '{"service":"web","status":500}') for text in ("failed", "erased"))
     node = Node(failed, failed, erased, message("plain"))

@@ -20,6 +20,7 @@ def texts(result, name="messages"):
     return [message["msg"] for message in result["data"][name]]
 
 
+@pytest.mark.slow
 def test_search_begins_with_the_newest_and_continues_without_a_gap(ask):
     first = ask("search", query="payment", limit=2)
     rest = ask("search", query="payment", limit=2, after=first["next"])

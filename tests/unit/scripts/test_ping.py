@@ -39,6 +39,7 @@ def in_state(state):
     return handle
 
 
+@pytest.mark.slow
 def test_a_node_is_ready_or_only_alive(config):
     """Readiness waits until the node has caught up; meanwhile it must not be restarted.
 

@@ -186,6 +186,7 @@ async def test_requests_arrive_in_their_order_and_do_not_wait_for_each_other():
     assert 2 * names == received
 
 
+@pytest.mark.slow
 async def test_replies_that_are_sent_together_all_arrive():
     """One commit answers many requests: no reply is dropped, although libzmq limits the messages in a socket."""
     may_answer = asyncio.Event()

@@ -116,6 +116,7 @@ async def test_a_late_reply_is_not_taken_for_the_next_one(kind):
         assert "next" == (await reply).name
 
 
+@pytest.mark.slow
 @both_pools
 async def test_calls_fail_when_the_server_dies_and_succeed_when_it_is_back(kind):
     """No call waits for its timeout, and each one that was sent says so."""

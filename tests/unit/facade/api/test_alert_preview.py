@@ -100,6 +100,7 @@ def test_a_preview_with_a_warning_about_its_limits_is_approximate(system, monkey
     assert previewed(system, new="1h").is_approximate
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cooldown", "ages_ms"), [("1s", [MINUTE, 55 * SECOND]), ("1h", [MINUTE])])
 def test_matches_in_different_steps_are_notified_apart_unless_a_cooldown_joins_them(system, cooldown, ages_ms):
     system.store([match(MINUTE), match(55 * SECOND)])
@@ -155,6 +156,7 @@ def test_an_absence_is_found_between_matches_of_different_ranges(system):
     assert firing.until == ago(3 * MINUTE)
 
 
+@pytest.mark.slow
 def test_a_table_fires_for_windows_without_matches(system):
     system.store([match(minutes * MINUTE) for minutes in (12, 10, 8, 2)])
 

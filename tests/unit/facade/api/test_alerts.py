@@ -72,6 +72,7 @@ def _few_ranges(monkeypatch):
     monkeypatch.setattr(bounded, "GROWTH", 64)
 
 
+@pytest.mark.slow
 def test_a_rule_starts_when_it_is_made_and_keeps_its_position_until_it_is_removed(api):
     """An identical PUT stores nothing, and after DELETE the name starts anew."""
 
@@ -108,6 +109,7 @@ def test_a_rule_starts_when_it_is_made_and_keeps_its_position_until_it_is_remove
     assert first.origin != api.entries()["a"].origin
 
 
+@pytest.mark.slow
 def test_a_change_replaces_the_entry_of_a_clock_that_is_ahead(api):
     """So does a mute, and a removal."""
     api("PUT", "/a", RULE)

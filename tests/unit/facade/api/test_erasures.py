@@ -350,6 +350,7 @@ def test_a_wrong_list_of_ids_erases_nothing(log):
     assert len(log.left()) == 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("failures", "left"), [(2, [8]), (3, [*range(1, 9)])])
 def test_a_page_is_tried_three_times_before_the_erasure_is_interrupted(log, monkeypatch, failures, left):
     attempts = itertools.count(1)
@@ -379,12 +380,14 @@ def before_the_first_page(monkeypatch, action):
     monkeypatch.setattr(erasures.erasure_records, "record_begin", record_and_act)
 
 
+@pytest.mark.slow
 def test_at_most_also_holds_for_a_message_that_arrives_during_the_erasure(log, monkeypatch):
     before_the_first_page(monkeypatch, lambda: log.add("ada", [0]))
     assert "interrupted" == log.post(confirm=True, at_most=7).json["state"]
     assert 9 == len(log.left())
 
 
+@pytest.mark.slow
 def test_a_late_message_in_a_topic_that_was_not_checked_is_spared(log, monkeypatch):
     before_the_first_page(monkeypatch, lambda: log.add("ada", [0], "audit"))
     log.post(confirm=True)
@@ -642,6 +645,7 @@ def test_a_stream_of_progress_passes_proxies_at_once_and_gives_back_its_place(lo
     assert streams.open == 0
 
 
+@pytest.mark.slow
 def test_an_erasure_selects_by_the_fields_of_a_format_and_the_stage_alone_is_no_condition(log):
     line = "2025-11-04 08:00:00.000 UTC [147] {}@shop ERROR:  division by zero"
     log.system.store(

@@ -216,6 +216,7 @@ def push(http, values, parameters=""):
     assert 204 == http.simulate_post(f"/loki/api/v1/push?{parameters}", json=body).status_code
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("written", "parameters", "after_ns"),
     [
@@ -332,6 +333,7 @@ def test_a_form_that_cannot_be_read_whole_is_refused(http, body, headers, status
     assert http.simulate_post("/loki/api/v1/labels", body=body, headers=FORM | headers).status_code == status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", ["", '| label_format user="{{.user}}!"'], ids=["table", "lines"])
 def test_values_that_are_no_numbers_are_a_warning_and_absent_ones_are_not(filled, stage):
     query = f'sum_over_time({WEB} | user!="" {stage} | unwrap user [1m])'
@@ -358,6 +360,7 @@ def test_the_values_of_a_detected_field_are_those_of_the_newest_lines_up_to_the_
     assert get(http, "detected_field/user/values", query=WEB, line_limit=1).json["values"] == ["c"]
 
 
+@pytest.mark.slow
 def test_the_size_of_many_lines_is_extrapolated_from_a_sample(filled, monkeypatch):
     monkeypatch.setattr(volumes, "SAMPLED_LINES", 1)
 

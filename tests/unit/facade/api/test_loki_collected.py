@@ -65,6 +65,7 @@ def test_a_line_filter_finds_what_the_program_wrote(http, copies):
         assert series(http, f'sum(count_over_time({{pod="cart-0"}} {stages} [1m]))') == [({}, copies)], stages
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("prefers", "namespaces", "displaced", "hosts"),
     [(False, ["own", "prod"], [], ["gate", "node", "shop.example"]), (True, ["prod"], ["own"], ["gate", "node"])],
@@ -118,6 +119,7 @@ def test_the_collectors_labels_divide_a_series_only_where_they_are_named(http, s
     assert series(http, f"max by (pod) ({counted})") == [({"pod": "cart-0"}, 1), ({"pod": "cart-1"}, 1)]
 
 
+@pytest.mark.slow
 def test_variables_and_volumes_have_the_collectors_labels(http):
     collect(http, ["up"])
     stream = {"container": "cart", "filename": POD["log.file.path"], "host": "node", "namespace": "prod"}

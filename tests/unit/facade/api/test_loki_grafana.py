@@ -155,6 +155,7 @@ def test_a_detected_field_names_the_parsers_that_give_it(http):
         } == sources
 
 
+@pytest.mark.slow
 def test_the_volume_chart_counts_the_lines_that_explore_shows(http):
     """The label `stream` contains the searched text, and the lines name another service."""
     lines = [json.dumps({"level": level, "msg": "paid", "service": "bank"}) for level in ("error", "info", "error")]

@@ -425,6 +425,7 @@ def test_a_record_with_a_key_is_stored_once(http):
     assert 4 + 2 == len(http.simulate_get("/facade").json["logs"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("records", "query", "listed"), [(30, "", True), (500, "", False), (500, "&results=all", True)]
 )

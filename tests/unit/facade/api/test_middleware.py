@@ -114,6 +114,7 @@ def test_a_request_without_permission_is_refused_with_a_challenge(system, file, 
     assert header is None or "Bearer" not in response.json["message"]
 
 
+@pytest.mark.slow
 def test_a_client_over_its_rate_is_refused_with_the_seconds_to_wait(system):
     """The response is 429, with Retry-After."""
     http = system.http(access=Access(None, "1/minute"))

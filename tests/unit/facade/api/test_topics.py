@@ -154,6 +154,7 @@ def test_a_limited_admin_can_neither_read_nor_erase_a_message_of_another_topic_b
     assert 200 != send("root", own).status_code
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "rule"), [("/v1/searches", '{"query":"login"}'), ("/v1/alerts", '{"query":"login","notify":["ops"]}')]
 )

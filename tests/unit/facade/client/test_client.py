@@ -285,6 +285,7 @@ def test_a_replica_that_lacks_an_acknowledged_record_is_passed_over():
     assert () == system.client.detector.suspects()
 
 
+@pytest.mark.slow
 def test_a_record_that_no_replica_has_is_given_up_after_some_seconds(logged):
     """Then the session is reset, which is counted and logged, and reads succeed without the record."""
     system = MemorySystem(lambda address, _tables: MemoryNode(address))
@@ -296,6 +297,7 @@ def test_a_record_that_no_replica_has_is_given_up_after_some_seconds(logged):
     assert ["warning"] == [line["log_level"] for line in logged if "session reset" in line["event"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_lost", [True, False])
 def test_a_restore_is_noticed_while_no_client_reads(is_lost):
     """The first read after `assemble_s` does not wait. While one replica has the records, the session is kept."""
@@ -354,6 +356,7 @@ def test_a_test_notification_that_fails_is_not_sent_again(system):
         alerts.send_test(client, "rule")
 
 
+@pytest.mark.slow
 def test_a_limited_client_asks_only_for_the_topics_that_both_it_and_the_request_name(system):
     messages = [Message(ids.new_id(), topic, topic=topic) for topic in ("web", "db", "audit")]
     system.store(messages)

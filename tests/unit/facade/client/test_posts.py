@@ -86,6 +86,7 @@ def test_a_batch_waits_until_the_loop_is_idle():
     assert [["a", "b"]] == node.sent
 
 
+@pytest.mark.slow
 def test_posts_wait_while_all_batches_are_in_flight():
     """The next batch fills meanwhile, up to its limits, and no message is left out."""
     node = Node()

@@ -300,6 +300,7 @@ def test_lines_between_two_windows_count_for_neither(ask):
     assert [count for _, count in series.points] == [1, 3, 3, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("aggregation", "function", "join"), [("max", "count", max), ("max", "min", max), ("sum", "avg", sum)]
 )
@@ -329,6 +330,7 @@ def test_a_label_that_group_left_takes_may_be_a_field_of_the_partner(ask):
     assert series.labels == {"level": "info"}
 
 
+@pytest.mark.slow
 def test_a_filter_on_a_formatted_line_limits_a_count(ask):
     [series] = ask('sum(count_over_time({app=~".+"} | line_format "<{{.app}}>" |= "<web>" [1h]))')
 

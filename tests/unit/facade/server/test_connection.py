@@ -339,6 +339,7 @@ def test_a_request_behind_a_slow_one_has_its_full_time():
         assert [b"HTTP/1.1 200"] * 2 == [first[:12], client.recv(65_536)[:12]]
 
 
+@pytest.mark.slow
 def test_an_upload_that_breaks_off_leaves_no_file(address):
     """A large body is in a temporary file until the request ends, in whatever way."""
     files = psutil.Process().num_fds

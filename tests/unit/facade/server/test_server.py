@@ -44,6 +44,7 @@ def test_no_work_begins_early_for_a_post_with_a_request_id():
             assert calls == len(early)
 
 
+@pytest.mark.slow
 def test_requests_over_the_limit_are_refused_at_once_and_health_is_always_answered():
     """While two requests run and one waits, the next is 503, and /livez is answered.
 
@@ -84,6 +85,7 @@ def test_requests_over_the_limit_are_refused_at_once_and_health_is_always_answer
     assert "1" == refusal.headers["retry-after"]
 
 
+@pytest.mark.slow
 def test_health_is_answered_beside_clients_that_do_not_read_it():
     """Clients that ask for health again and again and read nothing do not hold up others."""
 

@@ -214,6 +214,7 @@ def test_an_incomplete_record_has_the_deadline_of_a_request(serving):
         assert b"" == client.read()
 
 
+@pytest.mark.slow
 def test_handshakes_count_as_connections(serving):
     """Above the limit, only health is served."""
     with serving(hello, Limits(connections=8), ManualScheduler()) as running, contextlib.ExitStack() as stack:

@@ -340,6 +340,7 @@ async def test_a_rule_reports_the_values_that_its_last_window_with_messages_has_
         assert world.report("r").caveats is None
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_a_group_keeps_its_name_through_later_stages_and_now_is_the_end_of_the_window():

@@ -373,6 +373,7 @@ async def test_an_evaluator_that_stops_within_a_backlog_leaves_its_heartbeats_to
     assert hosts == set(world.told("r"))
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_report_lists_the_groups_with_their_values_only_for_the_rule_that_is_asked_for():
     world = world_with("boom | stats count() as n by host", window="1s")

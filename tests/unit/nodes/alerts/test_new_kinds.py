@@ -363,6 +363,7 @@ async def test_a_further_name_is_a_new_kind_and_a_further_date_is_not(per_frame)
     assert [True] * 4 == ["total" in values["pattern"] for values in reported]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("per_frame", "expected"), [(False, [None, None]), (True, ["cart.py:refund"])])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
@@ -375,6 +376,7 @@ async def test_the_option_makes_the_frame_count_instead_of_the_text(per_frame, e
     assert expected == [values.get("frame") for values in reported]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_an_error_of_go_is_known_without_its_operand_and_the_other_pairs():
@@ -389,6 +391,7 @@ async def test_an_error_of_go_is_known_without_its_operand_and_the_other_pairs()
         assert 3 == len(told(world))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("wording", "per_frame", "most"),
     [
@@ -405,6 +408,7 @@ async def test_endless_names_are_values(wording, per_frame, most):
     assert 1 == len(await reported_after(texts[:-2], texts[-2:], per_frame=per_frame))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("per_frame", "prefix"), [(False, 'Exception in thread "main" '), (True, "")])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time

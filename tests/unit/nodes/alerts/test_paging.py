@@ -153,6 +153,7 @@ async def test_alertmanager_is_not_told_again_that_a_muted_group_fires_when_it_h
     assert requests(world, "alertmanager") == ["open", "end"]
 
 
+@pytest.mark.slow
 @KINDS
 @in_virtual_time
 async def test_an_alert_keeps_its_key_when_the_labels_of_its_rule_change(kind):

@@ -78,6 +78,7 @@ async def test_takeover_and_handover_repeat_nothing_that_was_stored():
         assert 47 == sum(content.notification.count for content in world.receivers.received["ops"])
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_matches_of_earlier_topics_are_reported_by_themselves():
@@ -98,6 +99,7 @@ async def test_matches_of_earlier_topics_are_reported_by_themselves():
         assert [(2, ("",)), (7, None), (1, None)] == [(one.count, one.topics) for one in made]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
 async def test_deliveries_about_earlier_topics_are_counted_apart():

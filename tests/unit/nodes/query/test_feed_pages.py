@@ -51,6 +51,7 @@ async def test_messages_of_more_origins_than_a_page_merges_come_in_the_order_of_
     assert texts_of(*await all_pages(node)) == [str(number) for number in range(len(origins))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"search": search_of("text")}], ids=["all", "search"])
 @pytest.mark.parametrize(("limit", "size"), [("SCANNED", 2), ("PAGE_BYTES", 1_500)])
 async def test_a_page_ends_at_its_limit_on_records_or_bytes(limit, size, options, monkeypatch):
@@ -75,6 +76,7 @@ async def test_each_message_that_does_not_fit_a_stage_is_counted_by_one_page():
     assert [page.unmatched for page in pages] == [2, 1]
 
 
+@pytest.mark.slow
 async def test_a_gap_is_reported_once_on_the_way_through_it_and_not_to_a_new_reader():
     node = Node()
     await node.add([message("read")])

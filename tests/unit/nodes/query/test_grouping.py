@@ -102,6 +102,7 @@ def test_equal_values_of_a_dictionary_are_listed_once():
     assert row["weights"] == [1, 3]
 
 
+@pytest.mark.slow
 def test_the_merges_of_many_groups_read_at_most_twice_the_rows_that_were_added(monkeypatch):
     for name, value in {"GROUPS": 60, "SHARDED_GROUPS": 5, "WAITING_ROWS": 9}.items():
         monkeypatch.setattr(grouping, name, value)

@@ -379,6 +379,7 @@ async def test_without_overtime_the_tickets_decide_which_position_moves(monkeypa
         assert [result.behind for result in results] == behind
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [1, 3])
 async def test_the_tallies_that_do_not_fit_into_a_reply_come_in_the_next_ones(steps, monkeypatch):
     monkeypatch.setattr(matching, "SHARED_BYTES", 2 * match_tallies.ENCODED_BYTES)

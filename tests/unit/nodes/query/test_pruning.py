@@ -162,6 +162,7 @@ def test_an_omission_is_noticed_in_rows_and_in_an_index(batch, is_sealed, query,
     assert check.holds is omits_nothing
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "fields", "omits_nothing"),
     [

@@ -55,6 +55,7 @@ def searched(monkeypatch):
     return lengths
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ask", ASKS)
 async def test_a_range_that_has_moved_on_costs_only_its_edge_and_the_new_file(ask, searched):
     node = await node_with(FILES[:2])
@@ -67,6 +68,7 @@ async def test_a_range_that_has_moved_on_costs_only_its_edge_and_the_new_file(as
     assert sorted(searched) == ([4] if ask == "page" else [3, 4])
 
 
+@pytest.mark.slow
 async def test_a_widened_range_adds_only_the_rest_of_a_part(searched):
     node = await node_with(FILES[:1])
     narrow = await node.table(BY_USER, after=FILES[0][0].id, before=FILES[0][3].id)
@@ -92,6 +94,7 @@ async def test_another_time_step_or_topic_gets_its_own_answer():
         assert [row[-1] for row in (await node.table(query, **options)).rows()] == numbers, options
 
 
+@pytest.mark.slow
 async def test_an_erased_value_leaves_the_cache_at_once_and_does_not_return(monkeypatch):
     uncompressed = SimpleNamespace(compress=lambda data, **_: data, decompress=lambda data, _: data)
     monkeypatch.setattr(packing, "_CODEC", uncompressed)
@@ -156,6 +159,7 @@ def test_a_full_cache_keeps_what_is_in_use_and_evicts_the_rest_later(monkeypatch
     assert cache.size_bytes == 2 * ENTRY_BYTES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("route", ["query", "query_range"])
 def test_a_panel_that_refreshes_at_any_second_reads_no_file_again(route, searched):
     query = 'sum by (app) (bytes_over_time({app="web"} |= "paid" [4h]))'

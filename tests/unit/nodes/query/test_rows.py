@@ -72,6 +72,7 @@ def test_a_label_takes_what_any_extraction_has_found_until_a_stage_overwrites_it
     assert rows.read(label).to_pylist() == ["a", "b", "c"]
 
 
+@pytest.mark.slow
 async def test_a_condition_on_a_changed_and_a_stored_field_does_not_trust_the_index():
     rows = rows_of(await indexed_batch(MESSAGES))
     rows.write("host", pa.array("xxy"))

@@ -28,6 +28,7 @@ def test_arrow_folds_every_letter_as_python_does():
     assert list(map(folded, letters)) == strings.folded(pa.array(letters)).to_pylist()
 
 
+@pytest.mark.slow
 def test_a_word_is_found_in_every_slice_of_a_large_column():
     """Also at its very end, but not across two texts."""
     batch = MessageBatch([Message("", f"{'x' * (filters.SLICE_BYTES // 4)} END{row}") for row in range(10)])

@@ -293,6 +293,7 @@ def test_a_list_under_a_limit_may_take_only_half_of_the_memory():
         table_of("| fields msg | limit 5", messages, memory)
 
 
+@pytest.mark.slow
 def test_a_list_keeps_no_more_rows_than_its_limit_needs_however_many_batches_follow(monkeypatch):
     monkeypatch.setattr(listing, "WAITING_ROWS", 1)
     reducer = reducer_of(table_request("| sort n desc | limit 1"), DEFAULT_MEMORY._replace(small_bytes=4_000))

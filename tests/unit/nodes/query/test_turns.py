@@ -404,6 +404,7 @@ async def test_the_newest_query_goes_first_but_none_starves_and_a_cancelled_one_
     assert "".join(order) == "adcefSg"
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_query_that_began_alone_and_a_table_that_merges_much_leave_a_thread_to_quick_ones(log):
     async def large():

@@ -79,6 +79,7 @@ async def verified(one):
     return reply
 
 
+@pytest.mark.slow
 async def test_a_replica_copies_the_messages_that_its_journal_lacks():
     """Messages of any hour are copied, also many of one hour; then both replicas report the same digest."""
     async with on() as (first, second):

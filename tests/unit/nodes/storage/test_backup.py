@@ -319,6 +319,7 @@ def test_a_journal_that_was_found_damaged_is_neither_backed_up_nor_opened(paths)
         pass
 
 
+@pytest.mark.slow
 async def test_many_new_segments_are_copied_and_the_database_is_flushed_before_it_is_put_in_place(paths, monkeypatch):
     monkeypatch.setattr(snapshots, "LATE_SEGMENTS", 0)
     path, folder = paths
@@ -332,6 +333,7 @@ async def test_many_new_segments_are_copied_and_the_database_is_flushed_before_i
     assert [(folder / recovery.DATABASE).stat().st_ino, folder.stat().st_ino] == flushed[-2:]
 
 
+@pytest.mark.slow
 async def test_a_restore_removes_the_write_ahead_log_of_a_deleted_journal(paths):
     """SQLite would apply it to the new database."""
     path, folder = paths

@@ -50,6 +50,7 @@ async def test_records_up_to_the_vector_are_ignored_and_do_not_lower_it():
     assert {11: 3} == restarted(journal).opened.vector
 
 
+@pytest.mark.slow
 @in_each_tier
 async def test_a_batch_that_repeats_an_id_adds_only_its_new_messages(tier):
     """Both origins can still be loaded whole."""
@@ -105,6 +106,7 @@ async def test_a_message_without_a_key_gets_that_of_its_second_record(tier):
     assert "key" == (await journal.load(11, 0, 1)).records[0].key
 
 
+@pytest.mark.slow
 @in_each_tier
 async def test_a_twin_of_a_higher_term_replaces_its_message_also_within_a_batch(tier):
     journal = await holding(tier, sent(11, keyed(A), B))
@@ -151,6 +153,7 @@ async def test_an_import_of_a_merged_id_is_no_new_message_although_it_has_no_key
     await check_shows(journal, [A, B, C])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tier", ["rows", "blocks"])
 async def test_a_batch_from_a_clock_that_is_days_ahead_makes_no_key_expire(tier):
     journal = await holding(tier, sent(11, keyed(A), B))
@@ -246,6 +249,7 @@ async def test_the_pages_of_claims_keep_no_hash_of_an_erased_text():
     assert paged["b"].matches(B)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tier", ["blocks", "files"])
 async def test_one_erased_text_among_many_is_enough_for_a_rewrite(tier):
     *others, last = messages(30)

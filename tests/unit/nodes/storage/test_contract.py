@@ -83,6 +83,7 @@ def run_on(opening, steps):
     asyncio.run(run())
 
 
+@pytest.mark.slow
 async def test_messages_are_read_in_id_order(journal_in_file):
     """Messages are read in the order of their ids, whatever the order of their commits, with both bounds excluded."""
     journal = journal_in_file
@@ -276,6 +277,7 @@ async def test_arrivals_are_in_the_order_of_the_commits(journal):
     assert ([], 9) == await journal.arrivals(4, 9)
 
 
+@pytest.mark.slow
 async def test_a_page_of_arrivals_is_limited(journal):
     """A follower that is far behind gets 1,000 arrivals at a time."""
     await journal.commit([range_of(entries_of(range(1_100)), origin=ONE)], None)
@@ -346,6 +348,7 @@ async def test_a_search_finds_what_matches(journal):
     assert [] == (await search_page(journal, "", 100, search=Search("tape"))).entries
 
 
+@pytest.mark.slow
 async def test_fields_are_stored_with_their_message(journal_in_file):
     """They are in pages, arrivals, ranges for peers, and the digest of a key."""
     journal = journal_in_file

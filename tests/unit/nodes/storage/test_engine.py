@@ -102,6 +102,7 @@ async def test_the_bucket_and_the_memory_limit_reach_the_segments():
         assert 123 == journal.engine.segments.cache_budget.limit_bytes
 
 
+@pytest.mark.slow
 async def test_an_outdated_in_sync_set_stays_so_until_a_new_one_is_stored():
     journal = await holding("rows")
     journal.tables.mark_outdated()

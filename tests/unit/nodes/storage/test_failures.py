@@ -144,6 +144,7 @@ async def test_commits_fail_after_a_failed_checkpoint_until_it_can_be_repeated(t
         assert journal.commit_now([sent(13, C)], None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("removal", ["erasure", "cut-off"])
 async def test_a_scrub_is_due_after_a_removal_and_after_a_restart_that_may_have_prevented_it(removal):
     journal = await holding("rows", sent(11, A))

@@ -626,6 +626,7 @@ async def test_a_scan_of_bulky_sections_and_columns_evicts_no_index(monkeypatch)
         assert [] == await searched(node.journal, absent)
 
 
+@pytest.mark.slow
 @pytest.mark.shortcuts
 async def test_rare_matches_stay_cached_although_their_row_groups_do_not():
     node = Node(indexed_rows=0)

@@ -34,6 +34,7 @@ async def test_a_new_key_that_occurs_twice_in_one_commit_makes_one_message(tier)
     assert FIRST.id == (await claim_of_key(journal, "a")).message_id
 
 
+@pytest.mark.slow
 @in_each_tier
 async def test_a_twin_that_arrives_later_is_merged_and_its_id_stays_known(tier):
     journal = await with_three_keys(tier)
@@ -83,6 +84,7 @@ async def test_a_key_outlives_its_message_until_it_is_a_day_old(tier):
     assert {"b", "c"} == (await journal.find_keys(["a", "b", "c"])).keys()
 
 
+@pytest.mark.slow
 @in_each_tier
 async def test_a_message_stays_until_the_last_of_its_records_has_expired(tier):
     journal = new_journal(tier)

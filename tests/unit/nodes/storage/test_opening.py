@@ -99,6 +99,7 @@ async def test_a_journal_of_an_earlier_version_keeps_every_message_and_key(path,
         assert last + 1 == journal.last_arrival()
 
 
+@pytest.mark.slow
 async def test_the_erasures_of_an_earlier_version_stay_in_force(path):
     """Neither their ids nor a second id of the key bring the text back."""
     unpack("b5032b9-erasure", path)

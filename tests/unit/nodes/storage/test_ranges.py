@@ -122,6 +122,7 @@ async def test_keys_do_not_count_for_the_size():
     assert await claim_of_key(journal, records[0].key) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [MemoryJournal, SealingJournal])
 async def test_duplicates_are_merged_after_their_key_has_expired(kind):
     """A replica may be away for any time."""

@@ -52,6 +52,7 @@ async def test_any_range_of_a_file_with_parts_beside_blocks_and_rows_is_read_exa
         assert IDS[got:] == joined(read)
 
 
+@pytest.mark.slow
 @in_each_tier
 async def test_a_view_has_no_message_of_other_topics_and_cannot_be_widened(tier):
     app = [message._replace(topic="app") for message in (B, D)]

@@ -29,6 +29,7 @@ async def filled(tier):
     return journal
 
 
+@pytest.mark.slow
 @in_rows_and_files
 async def test_internal_messages_count_only_for_the_comparison_of_replicas(tier):
     journal = await filled(tier)
@@ -41,6 +42,7 @@ async def test_internal_messages_count_only_for_the_comparison_of_replicas(tier)
     assert 0 == await journal.count_until(HOUR + 1, ENTRIES[-1].id)
 
 
+@pytest.mark.slow
 @in_rows_and_files
 async def test_each_topic_has_its_own_count_size_and_oldest_time(tier):
     journal = await filled(tier)

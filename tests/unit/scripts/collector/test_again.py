@@ -82,6 +82,7 @@ def host(machine, monkeypatch):
     return Host(machine)
 
 
+@pytest.mark.slow
 def test_a_stopped_collector_continues_after_the_second_reading(host):
     host.write(lines(1, 2))
     host.collect("app.log")
@@ -94,6 +95,7 @@ def test_a_stopped_collector_continues_after_the_second_reading(host):
     assert not list(host.state.glob("*again*"))
 
 
+@pytest.mark.slow
 def test_a_running_collector_is_not_disturbed(host):
     host.write(lines(1))
     with host.running("app.log") as catch_up:
@@ -122,6 +124,7 @@ def test_a_request_that_was_open_meanwhile_makes_it_skip_nothing(host):
     assert lines(1, 3, 4) == host.texts("-reading=2")
 
 
+@pytest.mark.slow
 def test_rotated_copies_are_read_if_the_pattern_matches_them(host):
     path = host.write(lines(1, 2))
     host.collect("app.log")
@@ -147,6 +150,7 @@ def test_the_equal_output_of_a_later_job_is_not_skipped(host):
     assert ["done"] == host.texts("-reading=2")
 
 
+@pytest.mark.slow
 def test_a_reading_into_another_topic_moves_no_position(host):
     host.machine.http = host.machine.system.http(topics=["trial"])
     host.write(lines(1))

@@ -103,6 +103,7 @@ def test_a_file_that_only_began_like_another_is_stored_from_its_start(machine):
     assert [0, 0, 1, 2] == stored_numbers(machine)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", ["was empty", "has another topic"])
 def test_an_error_log_is_no_copy_of_the_full_log(machine, reason):
     machine.write("", "app.log")
@@ -130,6 +131,7 @@ def test_the_equal_output_of_a_daily_job_is_stored_each_day(machine):
     assert [] == machine.losses()
 
 
+@pytest.mark.slow
 def test_a_clean_up_and_a_job_that_overwrites_its_log_are_not_reported(machine):
     old = machine.write(lines(0), "shop.log")
     os.utime(old, (time.time() - 2 * 86_400,) * 2)
@@ -146,6 +148,7 @@ def test_a_clean_up_and_a_job_that_overwrites_its_log_are_not_reported(machine):
     assert [] == machine.reports()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("copied", "stored"), [((), [0]), ((0, 1, 2), [0, 1, 2])])
 def test_only_the_bytes_that_no_request_and_no_copy_has_are_reported_as_lost(machine, copied, stored):
     machine.write(lines(0, 1))
@@ -165,6 +168,7 @@ def test_only_the_bytes_that_no_request_and_no_copy_has_are_reported_as_lost(mac
     assert f" {len(lines(0)) * (4 - len(stored))} bytes" in loss
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wrapped",
     [
@@ -191,6 +195,7 @@ def test_an_unreadable_file_is_stored_once_as_a_warning(machine):
     assert [True] == ["app.log" in text for text in machine.doubts()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("ago_s", "expected"), [(0, [2, 3]), (3_600, [1, 2, 3])])
 def test_since_skips_older_files_at_the_first_start_only(machine, ago_s, expected):
     os.utime(machine.write(lines(0), "old.log"), (1e9, 1e9))
@@ -270,6 +275,7 @@ def test_a_pattern_that_is_added_later_reads_the_old_rotated_files(machine):
         assert expected == stored_numbers(machine)
 
 
+@pytest.mark.slow
 def test_a_backup_does_not_hide_the_longer_file(machine):
     path = machine.write(lines(0))
     machine.start()
@@ -363,6 +369,7 @@ def test_a_renamed_log_is_followed_while_its_writer_pauses_for_minutes(machine):
     assert [0, 1] == stored_numbers(machine)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_log_in_use_that_is_truncated_without_a_copy_is_one_doubt(machine, restarts):
     path = machine.write(lines(0))
@@ -413,6 +420,7 @@ def test_equal_lines_of_two_logs_are_both_stored_on_a_machine_whose_clock_is_not
     assert ["started", "started"] == machine.texts()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("pattern", "paths"), [("*.log", ["app.log"]), ("*", ["app.log", "app.log.1"])])
 def test_what_a_finished_copy_gains_later_is_read_only_under_its_own_name(machine, pattern, paths):
     path = machine.write(lines(0))
@@ -426,6 +434,7 @@ def test_what_a_finished_copy_gains_later_is_read_only_under_its_own_name(machin
     assert paths == [message["fields"]["log.file.path"].rpartition("/")[2] for message in machine.messages()]
 
 
+@pytest.mark.slow
 def test_a_copy_of_a_missing_log_is_awaited_while_it_is_compressed(machine):
     path = machine.write(lines(*range(9)))
     os.utime(path, (time.time() - 10,) * 2)  # the copy must be newer, also by the coarse clock of files
@@ -441,6 +450,7 @@ def test_a_copy_of_a_missing_log_is_awaited_while_it_is_compressed(machine):
     assert [] == machine.reports()
 
 
+@pytest.mark.slow
 def test_of_several_short_copies_the_longest_is_read(machine):
     machine.start()
     machine.is_disk_full = True

@@ -105,6 +105,7 @@ def test_a_refused_request_is_kept(machine, status):
     assert [FIRST, SECOND] == machine.texts()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hours", "doubts"), [(22, 0), (24, 1)])
 def test_a_request_that_outlives_its_key_is_reported_as_a_possible_duplicate(machine, hours, doubts):
     """After a restart, the collector cannot know whether the previous run has stored it."""

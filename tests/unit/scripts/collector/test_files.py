@@ -123,6 +123,7 @@ def test_a_request_of_several_parts_is_stored_once_and_names_its_rejections(mach
     assert "b.log" in loss
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "reports"), [("outage", 0), ("lost answer", 1)])
 def test_only_a_request_that_may_be_stored_can_outlive_its_key(machine, fault, reports):
     machine.write('{"msg":"a"}\n')
@@ -233,6 +234,7 @@ def with_retention(machine):
     machine.http = machine.system.http(maker=MessageMaker(retention_days=30))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", [None, "", f"{OLD_ROW}1\n"], ids=["new file", "empty file", "old file"])
 def test_a_line_that_was_seen_arriving_is_stored_now_and_keeps_an_old_time(machine, before):
     """Only the backlog is history, even if both are in one request, after a restart, or with a lost answer."""
@@ -313,6 +315,7 @@ def test_a_backlog_keeps_its_times_after_a_recent_line(machine):
     assert ["2019"] * 100 == [message["time"][:4] for message in machine.messages("order")]
 
 
+@pytest.mark.slow
 def test_a_time_without_a_year_does_not_end_the_history(machine):
     with_retention(machine)
     machine.write("".join(f"{days_ago(days):%b %d %H:%M:%S} box sshd[7]: day {days}\n" for days in (380, 100, 1)))
@@ -373,6 +376,7 @@ def test_a_line_break_does_not_continue_a_record(machine, is_in_line):
     assert [f"{TIME} INFO next"] == machine.texts("level=info")
 
 
+@pytest.mark.slow
 def test_a_cut_is_not_used_after_0_4_0_has_moved_the_offset(machine):
     machine.write(f"{TIME} INFO up\n")
     machine.start()
@@ -413,6 +417,7 @@ def test_the_name_of_a_file_tells_whether_two_words_are_host_and_program(machine
     assert hosts == [message["fields"].get("host") for message in machine.messages()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prefix", ["", "api-1  | ", "Nov 24 08:00:00 box api[7]: "])
 def test_the_text_of_a_dotnet_entry_gives_its_pairs(machine, prefix):
     machine.write(textwrap.indent("fail: Shop.Api[0]\n      declined buyer=eve\n      more\n", prefix))
@@ -442,6 +447,7 @@ def test_all_parts_of_a_long_entry_have_its_level_and_a_number(machine, rest):
     assert f"{len(parts)}/{len(parts)}" == numbers[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compress", [bytes, gzip.compress])
 def test_an_old_file_that_is_moved_into_a_pattern_is_history(machine, compress):
     with_retention(machine)
@@ -492,6 +498,7 @@ def test_a_value_that_does_not_fit_is_stored_once_in_parts(machine, name):
     assert 1 == len(machine.texts('"Caused by"')) == len(machine.texts("next"))
 
 
+@pytest.mark.slow
 def test_a_prefix_without_a_colon_may_name_this_machine_or_one_of_the_first_lines(machine, monkeypatch):
     monkeypatch.setattr("socket.gethostname", lambda: "box.example.org")
     machine.start()

@@ -64,6 +64,7 @@ def test_boots_with_earlier_clocks_are_stored(machine, is_volatile):
     assert (["warning"] if is_volatile else []) == reports(machine)
 
 
+@pytest.mark.slow
 def test_entries_that_move_to_another_file_are_stored_once(machine):
     """The lines that a program has printed at once have the same times, and may be equal."""
     texts = ["a", "b", "a", "a", "c"]
@@ -92,6 +93,7 @@ def test_a_vacuum_is_an_error_only_if_entries_are_known_to_be_missing(machine, f
     assert levels == reports(machine)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("oldest", "levels"), [(1, []), (5, ["error"])])
 def test_a_jump_in_the_numbers_is_a_loss_if_a_vacuum_has_overtaken_the_reader(machine, oldest, levels):
     assert collect(machine, [entry_at(1, "a"), entry_at(5, "b")], requests=6, oldest=oldest)

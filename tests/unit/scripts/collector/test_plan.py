@@ -48,6 +48,7 @@ def dated(age_s, text, zone=UTC):
     return f"{datetime.fromtimestamp(time.time() - age_s, zone):%Y-%m-%d %H:%M:%S} {text}\n"
 
 
+@pytest.mark.slow
 def test_each_file_gets_the_settings_of_the_first_source_that_matches_it(machine, collect, capsys):
     machine.write("2026-01-01 12:00:00 web noise\n", "web.log")
     machine.write("other\nnoise\n")
@@ -58,6 +59,7 @@ def test_each_file_gets_the_settings_of_the_first_source_that_matches_it(machine
     assert "2 records stored, 1 dropped" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("second", [REST, '[[source]]\npatterns = "web*.log"'])
 def test_a_file_that_one_source_excludes_goes_to_the_next(machine, collect, second):
     machine.write("first\n", "web.log")
@@ -152,6 +154,7 @@ def test_reports_are_not_dropped(machine, collect):
     assert 1 == len(machine.texts("@service=threefold-collect cannot"))
 
 
+@pytest.mark.slow
 def test_since_skips_only_what_the_first_start_finds_to_be_older(machine, collect):
     zone, trace = timezone(timedelta(hours=-5)), "java.io.IOException: no\n\tat a.B.c(B.java:1)\n"
     wanted = [dated(1_800, "ERROR recent", zone) + trace, dated(9_000, "INFO printed later", zone)]
@@ -167,6 +170,7 @@ def test_since_skips_only_what_the_first_start_finds_to_be_older(machine, collec
     assert sorted(["in doubt", *map(str.strip, wanted)]) == machine.texts()
 
 
+@pytest.mark.slow
 def test_since_now_skips_undated_files(machine, collect):
     machine.write("old\n")
     collect(patterns=[str(machine.logs / "*.log")], since="now")
@@ -176,6 +180,7 @@ def test_since_now_skips_undated_files(machine, collect):
     assert ["new"] == machine.texts()
 
 
+@pytest.mark.slow
 def test_since_spares_a_file_that_came_before_its_pattern_was_edited(machine, collect, capsys):
     collect(patterns=[str(machine.logs / "app*.log")], since="now")
     time.sleep(0.02)  # the clock of the files is coarse
@@ -318,6 +323,7 @@ def test_the_journal_and_syslog_get_the_options_of_their_source(tmp_path, monkey
     assert [[], [("::1", 5514)]] == [source.addresses() for source in plan.sources.values()]
 
 
+@pytest.mark.slow
 def test_sources_with_different_fields_each_store_their_equal_files(machine, collect, monkeypatch):
     monkeypatch.setattr("scripts.client.collector.copies.ROTATION_S", 0)
     for name in ("web.log", "app.log"):

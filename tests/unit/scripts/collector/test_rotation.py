@@ -221,6 +221,7 @@ def test_a_quiet_file_with_a_rotated_name_is_followed_in_a_busy_folder(machine):
     assert ["a", "b"] == machine.texts()
 
 
+@pytest.mark.slow
 def test_a_file_with_a_rotated_name_is_rotated_itself(machine):
     path = machine.write("a\n", "worker.1.log")
     machine.start()
@@ -234,6 +235,7 @@ def test_a_file_with_a_rotated_name_is_rotated_itself(machine):
     assert [] == machine.losses()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("pattern", "expected"), [("*.log", ["new"]), ("*.log*", ["new", "old"])])
 def test_earlier_rotations_are_read_only_if_they_match(machine, pattern, expected):
     os.utime(machine.write(gzip.compress(b"old\n"), "app.log.1.gz"), (1e9, 1e9))
@@ -244,6 +246,7 @@ def test_earlier_rotations_are_read_only_if_they_match(machine, pattern, expecte
     assert expected == machine.texts()
 
 
+@pytest.mark.slow
 def test_lines_between_copy_and_truncation_are_not_repeated(machine):
     path = machine.write("a\nb\n")
     machine.start("*")
@@ -271,6 +274,7 @@ def test_a_writer_without_append_leaves_holes(machine):
     assert [f"{word} {number}" for word in ("copied", "read") for number in range(3)] == machine.texts()
 
 
+@pytest.mark.slow
 def test_files_that_are_deleted_in_an_outage_are_stored(machine):
     machine.start()
     machine.fault = "outage"
@@ -285,6 +289,7 @@ def test_files_that_are_deleted_in_an_outage_are_stored(machine):
     assert [] == machine.losses()
 
 
+@pytest.mark.slow
 def test_a_file_that_is_replaced_by_a_longer_version_continues(machine):
     """As rsync does it. The times show that these are not the runs of a job."""
     machine.start()
@@ -331,6 +336,7 @@ def test_a_log_that_vanishes_while_no_collector_runs_is_one_warning(machine, rem
     assert doubt in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_backdated_file_that_is_rotated_unseen_is_stored(machine):
     machine.start()
     machine.run()

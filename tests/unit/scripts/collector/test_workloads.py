@@ -42,6 +42,7 @@ def write(machine, pod, text, uid=UID):
     machine.write(f"{datetime.now(UTC):%FT%T.%fZ} stdout F {text}\n", f"pods/prod_{pod}_{uid}/app/0.log")
 
 
+@pytest.mark.slow
 def test_the_service_is_the_workload_and_the_host_is_the_node(machine, monkeypatch):
     """A line may still name its service. The `hostname` in a line names the pod."""
     monkeypatch.setattr("scripts.client.collector.options.POD_LOGS", f"{machine.logs}/pods/*/*/*.log*")
@@ -56,6 +57,7 @@ def test_the_service_is_the_workload_and_the_host_is_the_node(machine, monkeypat
         assert [text] == machine.texts(f"@service={service} @host=worker-0 k8s.container.name=app")
 
 
+@pytest.mark.slow
 def test_without_the_option_the_service_stays_the_container(machine):
     write(machine, "shop-7d9f8b6c54-x2kqp", "hello")
     machine.start("pods/*/*/*.log")

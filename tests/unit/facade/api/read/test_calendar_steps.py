@@ -21,6 +21,7 @@ def _messages(system):
     system.store([Message(ids.id_at(ms(time) * 10**6, 1), "done", "{}") for time in TIMES])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "tz", "expected"),
     [

@@ -138,6 +138,7 @@ def test_a_failed_region_is_not_hidden_by_its_retries_if_the_range_begins_before
     assert queries(answer)[0] == "region=north"
 
 
+@pytest.mark.slow
 def test_values_that_a_query_cannot_tell_apart_are_one(store, get):
     """Otherwise the numbers of a finding would include the messages that it was compared with."""
     store([{"app": "Shop", "level": "error"}, {"app": "shop", "level": "info"}] * 40)
@@ -210,6 +211,7 @@ def test_the_time_before_is_three_times_as_long_as_the_range_or_else_ten_minutes
     assert short["before"]["from"] == ids.text_of_ms(BEGIN_MS + 3_600_030 - 600_000)
 
 
+@pytest.mark.slow
 def test_without_a_query_and_a_start_the_newest_quarter_is_compared_with_the_time_before(store, get):
     store(stretch(100, 0))
     answer = get("compare")

@@ -56,6 +56,7 @@ def test_groups_are_the_stored_values_of_the_first_field(store, get):
     assert [{"value": "é" * 100, "messages": 1, "truncated": True}] == url["values"]
 
 
+@pytest.mark.slow
 def test_statistics_of_few_numbers_are_exact(store, get):
     """Numbers in texts count, other values do not."""
     store([*({"n": number, "odd": number % 2} for number in range(1, 100)), {"n": "100"}, {"n": "x"}, {"n": "1e999"}])

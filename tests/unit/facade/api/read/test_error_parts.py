@@ -23,6 +23,7 @@ KINDS = Counter(kind for _, _, kind in EXCEPTIONS)
 FEW = [{"_msg": text} for text in (python("KeyError: 7"), python("a.Gone", "get"), "see @error(type)=keyerror")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_sealed", [False, True])
 def test_a_table_counts_each_kind(system, store, get, is_sealed):
     store([record | {"copy": copy} for copy in "abc" for record in RECORDS])
@@ -62,6 +63,7 @@ def test_searches_and_followers_filter_alike(shared_get, search, expected):
     assert expected == [place for place, text in enumerate(texts) if follower.matches(Message("", text, canonical({})))]
 
 
+@pytest.mark.slow
 def test_later_stages_use_the_columns(shared_get):
     get = shared_get(FEW)
 

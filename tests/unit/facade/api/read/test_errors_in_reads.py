@@ -28,6 +28,7 @@ def test_a_title_names_the_exception_and_still_masks_values(text, error, title):
     assert title_of(form, text, error) == title
 
 
+@pytest.mark.slow
 def test_messages_and_patterns_have_the_same_root_cause_and_the_pattern_keeps_its_query(store, get):
     store([*({"_msg": TRACE + LOCKED, "app": app} for app in ("shop", "shop", "mail")), {"_msg": "started"}])
 

@@ -58,6 +58,7 @@ def test_pairs_at_the_end_of_a_line_are_fields(http, get, line):
     assert 1 == len(get("messages", q="user=eve order>6 level=error")["messages"])
 
 
+@pytest.mark.slow
 def test_long_sequences_of_lines_get_their_pairs_too(http, get):
     ingest(http, *[f'ts=2025-11-24T08:00:00Z msg="paid user=eve" job={number}' for number in range(40)])
     ingest(http, *['ts=2025-11-24T08:00:00Z msg="paid user=eve"'] * 40)
@@ -106,6 +107,7 @@ def test_the_job_of_a_posted_object_names_a_service_unless_it_is_an_id(http, get
     assert {None: 12, **dict.fromkeys(labels, 2)} == names(get)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 60])
 @pytest.mark.parametrize(("query", "service"), [("", "mail"), ("field.collector.service=worker", "worker")])
 def test_the_job_of_a_line_in_any_format_yields_to_the_path_of_its_file(http, get, count, query, service):

@@ -37,6 +37,7 @@ def ask(http, route, q, **parameters):
     return http.simulate_get(f"/v1/{route}", params={"q": q, **parameters}).json
 
 
+@pytest.mark.slow
 def test_later_stages_and_routes_see_the_fields_and_the_level(http):
     slowest = ask(http, "table", "@service=db | format postgresql | sort duration_ms desc | limit 1")
     row = dict(zip(slowest["columns"], slowest["rows"][0], strict=True))
@@ -58,6 +59,7 @@ def test_later_stages_and_routes_see_the_fields_and_the_level(http):
     assert [] == ask(http, "messages", "who=ann")["messages"]
 
 
+@pytest.mark.slow
 def test_completion_and_errors_know_the_configured_formats(http):
     assert "did you mean 'shop'" in ask(http, "table", "| format shopp")["detail"]
     assert ["shop "] == [word["text"] for word in ask(http, "completions", "| format sho")["suggestions"]]

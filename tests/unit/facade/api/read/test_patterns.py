@@ -299,6 +299,7 @@ def test_a_rare_error_goes_before_frequent_chatter_only_among_new_patterns(store
     assert listed(get("patterns", top=1)) == {"hello": 3}
 
 
+@pytest.mark.slow
 def test_a_pattern_is_new_if_no_earlier_match_of_the_same_search_has_it(store, get):
     store(lines(["disk failed"], host="other") + lines(["hello"], host="a"))
     store(lines(["disk failed", "hello"], host="a"), begin_ms=BEGIN_MS + 3_600_000)

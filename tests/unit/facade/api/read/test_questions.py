@@ -113,6 +113,7 @@ def test_a_renamed_column_keeps_its_place_and_the_order_of_the_rows(get, store):
     assert [["b", 2, 100], ["a", 3, 900]] == answer["rows"]
 
 
+@pytest.mark.slow
 def test_the_top_paths_of_each_host(rows, store):
     store(REQUESTS)
 
@@ -204,6 +205,7 @@ def test_a_column_may_be_called_like_a_later_stage(rows, store):
     assert [[5]] == rows("| stats count() as fill | fill >= 5")
 
 
+@pytest.mark.slow
 def test_balanced_accounts_have_no_balance(get, store):
     chance = random.Random(1)
     for account, digits in enumerate([4, 9, 14] * 10):
@@ -293,6 +295,7 @@ def test_hosts_that_have_been_silent_for_an_hour(rows, store, ending):
     assert [["dead"]] == rows(f"| stats max(@time) as last by host {ending} | fields host")
 
 
+@pytest.mark.slow
 def test_a_duration_takes_the_unit_beside_it(get, rows, store):
     store([{"dur": "2s", "host": "Web"}])
 

@@ -100,6 +100,7 @@ def test_tables_counts_and_the_list_give_each_record_its_kind(system, store, get
         assert row["messages"] == len(get("messages", q=row["query"])["messages"]), row["query"]
 
 
+@pytest.mark.slow
 def test_many_different_paths_get_the_same_kinds_by_column_as_one_by_one(store, get):
     shapes = ("/{}/17/v2", "/12/{}.7?a=/3", "http://a.example:80/{}/9", "{}/4", "GET /é/{}/5 HTTP/1.1", "/{}/a%40b.de/")
     records = [CART | {"path": shape.format(word)} for shape in shapes for word in WORDS[:8]]

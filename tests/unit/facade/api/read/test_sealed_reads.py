@@ -130,6 +130,7 @@ def test_a_field_list_has_only_the_values_of_the_matches(get, params, values):
     assert SERVICE_NOTE not in fields
 
 
+@pytest.mark.slow
 def test_a_pattern_has_the_highest_level_and_the_newest_example_of_its_messages(patterns):
     answer = patterns(top=1, to=at(300))
     [served] = answer["patterns"]
@@ -185,6 +186,7 @@ def test_a_query_that_misses_nothing_gets_no_hint(get, params):
     assert get("messages", **params).get("hint") is None
 
 
+@pytest.mark.slow
 def test_a_field_that_was_seen_outside_the_range_is_still_missing_in_it(get):
     assert "hint" not in get("messages", q="-user=bob")
     assert "No message has a field user" in get("messages", q="-user=bob", to=at(100))["hint"]

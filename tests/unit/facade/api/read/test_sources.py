@@ -131,6 +131,7 @@ def test_only_wrong_times_or_boundaries_need_the_file_again(system, http):
     assert shop["remedy"]["command"] == listed(restarted(system, shop["remedy"]["config"]))[1]["older_command"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lines", [SHOP, [json.dumps({"level": "info", "msg": "paid", "order": n}) for n in range(5)]])
 def test_the_last_change_of_a_file_is_no_time_of_its_lines(system, lines):
     http = restarted(system, SETTING)
@@ -150,6 +151,7 @@ def test_the_last_change_of_a_file_is_no_time_of_its_lines(system, lines):
     assert (lines == SHOP) == bool(remedy)
 
 
+@pytest.mark.slow
 def test_the_command_for_wrong_boundaries_stays_after_the_remedy_is_pasted(system, http):
     prefix = "2025-11-04 08:00:09.000 UTC [147] "
     collect(http, "postgres", [*POSTGRESQL, f"{prefix}ERROR:  syntax error", f"{prefix}STATEMENT:  SELEC 1"])
@@ -207,6 +209,7 @@ def test_a_query_and_a_range_select_the_lines(http):
     assert 400 == http.simulate_get("/v1/sources?limit=1").status_code
 
 
+@pytest.mark.slow
 def test_a_topic_narrows_the_counts_and_the_samples(system):
     http = system.http(topics=["audit"])
     http.simulate_post("/v1/ingest?topic=audit&field.service=shop", body="\n".join(SHOP))

@@ -61,6 +61,7 @@ def test_a_pattern_makes_the_same_values_in_messages_and_field_lists(get, store,
     assert shown == {field["name"]: field["values"][0]["value"] for field in get("fields", q=f"| {stage}")["fields"]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "host"),
     [
@@ -79,6 +80,7 @@ def test_a_stage_reads_the_message_inside_a_wrapper_first(get, store, text, host
     assert {host: 1} == get("counts", q=f"{TOOK} ms=5", by="host", step="all")["counts"][0]["by"]
 
 
+@pytest.mark.slow
 def test_extracted_fields_are_counted_listed_and_highlighted(get, store):
     """They replace stored ones, and a message that does not fit stays as it is."""
     store(LINES)
@@ -220,6 +222,7 @@ def test_a_wildcard_stays_within_a_word(get, store):
     assert ["a time*out"] == [message["msg"] for message in get("messages", q='"time*out"')["messages"]]
 
 
+@pytest.mark.slow
 def test_a_live_stream_has_the_extracted_fields():
     """Both while it catches up and when the facade filters it."""
     system = MemorySystem(lambda *arguments: MemoryNode(*arguments, tail_s=0.05), threaded=True)

@@ -214,6 +214,7 @@ def test_the_reasons_of_a_suggestion_have_a_property_of_their_own(get):
     assert answer["suggestion"] not in answer["suggestion_reasons"]
 
 
+@pytest.mark.slow
 def test_the_hint_about_5xx_has_a_property_of_its_own(get):
     answer = get("messages", q="level=error")
     assert answer["hint"] == answer["server_errors_hint"]
@@ -292,6 +293,7 @@ def test_a_pasted_text_is_not_offered_a_correction_that_finds_nothing(shared_get
     assert "run_suggestion" not in assert_is_corrected(get, "80 not free", '"80 not free"')
 
 
+@pytest.mark.slow
 def test_a_field_that_only_another_time_has_is_no_typo(shared_get):
     get = shared_get([{"users": 1}, {"user": 1}])
     assert "suggestion" not in get("messages", q="users=1", **{"from": "2026-01-01T00:00:00.001Z"})

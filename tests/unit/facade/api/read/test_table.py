@@ -34,6 +34,7 @@ def test_the_documented_queries_give_their_rows(get, store):
     assert expected == {q: json.dumps(get("table", q=q)["rows"], separators=(",", ":")) for q in expected}
 
 
+@pytest.mark.slow
 def test_a_body_means_the_same_as_a_url(http, get, store):
     """Whatever its media type is."""
     store(RECORDS, every_ms=1_000)

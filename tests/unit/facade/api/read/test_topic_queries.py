@@ -68,6 +68,7 @@ def test_a_facade_filters_its_followers_by_the_topic(system):
     assert [AUDITED] == list(delivery.matching(search, system.scheduler).entries)
 
 
+@pytest.mark.slow
 def test_a_mistyped_topic_gets_a_hint(system):
     """Otherwise an empty result would look like an empty audit trail."""
     http = system.http(topics=["audit"])

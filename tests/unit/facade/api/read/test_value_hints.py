@@ -30,6 +30,7 @@ def test_an_unreadable_value_is_named_beside_the_matches_unless_the_query_leaves
         assert example in answer["hint"] if example else "hint" not in answer
 
 
+@pytest.mark.slow
 def test_the_page_that_passes_an_unreadable_value_has_the_hint(get_values):
     first = get_values("messages", q="v>100 app~a|b", limit=2)
 
@@ -45,6 +46,7 @@ def test_a_sum_ignores_blanks_and_names_what_it_leaves_out(get_values):
     assert "250ms" in answer["hint"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "q",
     [

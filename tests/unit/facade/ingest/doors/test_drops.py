@@ -39,6 +39,7 @@ def test_every_route_drops_and_counts_without_a_failure(system, route):
     assert texts(http) == ["GET /cart"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", ["path=/healthz status<400", "level<=debug", '"disk full"', "@service=cron", "-1.5"])
 def test_a_query_drops_what_it_finds_in_a_search(http, query):
     http.simulate_post("/v1/ingest", body="\n".join(LINES))

@@ -258,6 +258,7 @@ def test_lines_that_are_not_joined_still_report_a_crash(http, send):
     assert 2 == [level for _, level in records].count("error")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("query", "found"), [("", 0), ("multiline=false", 1)])
 def test_lines_that_otlp_does_not_join_keep_their_fields(http, query, found):
     stored(http, otlp([INFO, "exported customer=17", "skipped customer=19", INFO], query))

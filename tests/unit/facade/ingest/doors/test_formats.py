@@ -269,6 +269,7 @@ def test_a_header_names_the_columns_also_in_later_chunks(system):
     assert [("2025-11-04T08", 503)] * (2 * BATCH + 1) == seen
 
 
+@pytest.mark.slow
 def test_records_with_a_start_do_not_depend_on_where_the_chunks_end(system):
     doors = Doors(system)
     texts = [example.text for example in builtins()["mysql-slow"].examples] * 2
@@ -298,6 +299,7 @@ def test_a_format_that_applies_by_itself_does_not_overrule_the_sender(system):
     assert {"role": "cache", "role_extracted": "M"}.items() <= message["fields"].items()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [None, "sales"])
 def test_logql_restores_pushed_lines(system, name):
     doors = Doors(system, MANUAL)
@@ -362,6 +364,7 @@ def test_a_guessed_format_names_no_service_and_no_host(system):
         assert count == len(doors.http.simulate_get("/v1/messages", params={"q": query}).json["messages"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setting", ["mask_keys", "mask_fields"])
 def test_a_masked_field_of_a_pattern_is_hidden_in_the_text(system, setting):
     doors = Doors(system, '[formats.shop]\npattern = "<user> <password> <msg>"', **{setting: ("password",)})
@@ -512,6 +515,7 @@ def test_lines_that_fit_no_detected_format_are_read_as_usual(system, route):
     assert not doors.catalog.unmatched
 
 
+@pytest.mark.slow
 def test_a_detected_start_does_not_depend_on_where_the_chunks_end(system):
     doors = Doors(system, DETECT)
     texts = [POSTGRES.text + f"\n{POSTGRES.text.splitlines()[1]}" * 12] * 3
@@ -592,6 +596,7 @@ def test_a_mask_hides_the_field_of_a_detected_format(system):
     assert "annabelle" not in str(message)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setting", ["", DETECT])
 @pytest.mark.parametrize("keys", ['tz = "UTC"', 'tz = "UTC"\nservices = ["*"]'])
 def test_a_table_does_not_inherit_a_new_format_of_its_name(system, setting, keys):

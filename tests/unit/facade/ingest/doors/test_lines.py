@@ -276,6 +276,7 @@ def test_a_retry_of_a_document_that_an_earlier_release_stored_is_replayed(system
     assert [text] == [message[0] for message in stored(http)]
 
 
+@pytest.mark.slow
 def test_a_retry_is_replayed_although_its_line_now_exceeds_the_limit_on_fields(system):
     """4a33425 stored none of the pairs. A document with another outer field remains a conflict."""
     line = json.dumps({"log": " ".join(f"name{number}=1" for number in range(400))})

@@ -18,6 +18,7 @@ def request(*records):
     return {"resourceLogs": [{"resource": resource, "scopeLogs": scope_logs}], "unknown": 1}
 
 
+@pytest.mark.slow
 def test_an_exporter_learns_what_was_not_stored(http):
     """The status is 200, as OTLP has it: it must not send the others again."""
     posted = http.simulate_post("/v1/logs", json=request({"body": {"stringValue": "a"}}, 5))

@@ -33,6 +33,7 @@ def post(http, peer, path="/v1/ingest", body="a\na\n", **options):
     return http.simulate_post(path, body=body, content_type="application/json", extras={PEER: peer}, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", PUSHES)
 def test_there_is_one_copy_for_each_confirmation(http, path):
     """Any number of abandoned attempts and their repeat are one request, and the next equal one is another."""

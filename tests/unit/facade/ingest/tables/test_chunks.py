@@ -2,6 +2,8 @@
 
 from unittest.mock import ANY
 
+import pytest
+
 from common.security.tokens import PRINTED_PREFIX, new_secret
 from tests.support.bodies import EARLIER, MANY, TIME, chunk, collect, collect_chunks, file_of, post
 from tests.support.tables import Answer, DistinctKeys, Having, Hidden, Refused, Stored, table
@@ -175,6 +177,7 @@ test_the_collector_learns_what_was_refused = table(
 )
 
 
+@pytest.mark.slow
 def test_a_key_depends_on_the_request_and_the_place_of_its_record(log):
     """Neither a mask nor a blank entry changes it, so every host and release recognises a repeat."""
 

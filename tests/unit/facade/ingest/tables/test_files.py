@@ -272,6 +272,7 @@ test_a_time_that_is_not_used_is_kept_and_counted = table(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["line", "\tGrüße " * 30, "x" * 1_000], ids=["flat", "indented", "long"])
 def test_endless_undated_lines_are_stored_in_order_without_loss(log, line):
     """Those without indentation are records of their own."""

@@ -39,6 +39,7 @@ async def test_a_kind_is_new_again_only_after_it_was_away_for_the_duration():
         assert expected == await reported(rule, START + minute * MINUTE), minute
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_message_that_is_dated_in_the_future_does_not_hide_its_kind_for_longer():
     rule = await watching()
@@ -48,6 +49,7 @@ async def test_a_message_that_is_dated_in_the_future_does_not_hide_its_kind_for_
         assert ["disk full"] == await reported(rule, now_ms)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_many_variants_are_one_kind_with_the_count_and_the_range_of_all():
     rule = await watching()
@@ -61,6 +63,7 @@ async def test_many_variants_are_one_kind_with_the_count_and_the_range_of_all():
     assert START + 1 == rule.sent[0].to_ms
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_cooldown_holds_the_kinds_of_its_group_until_it_ends():
     rule = await watching(cooldown="1m")
@@ -118,6 +121,7 @@ async def test_kinds_beyond_the_limit_are_counted_also_by_a_successor(monkeypatc
     assert [1, 2] == [notification.new_kinds for notification in rule.sent]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_successor_that_knows_all_kinds_waits_at_most_half_a_minute_for_the_past(monkeypatch):
     rule = await watching()
@@ -211,6 +215,7 @@ async def test_a_rule_needs_a_query_only_after_its_first_match_and_while_a_repor
         assert lag_ms == rule.condition.lag_ms
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_reported_kind_is_known_from_its_last_message_and_leaves_only_its_cooldown():
     rule = await watching(cooldown="1m")
@@ -273,6 +278,7 @@ async def test_a_third_rewording_of_what_was_just_reported_is_left_out():
     assert [1, 1, 0] == counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("changes", "is_complete"), [({}, True), ({"release": "0.1.0"}, False)], ids=str)
 @in_virtual_time
 async def test_a_successor_has_all_kinds_before_it_reads_the_past_only_from_its_own_release(changes, is_complete):

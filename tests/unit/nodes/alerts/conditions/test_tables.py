@@ -62,6 +62,7 @@ async def test_a_text_that_quotes_too_many_messages_to_follow_is_left_out(limit,
     assert is_kept == (dict(rows[DB].values)["who"] != TOO_MANY_VALUES)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_row_counts_its_messages_through_a_second_stats_and_a_missing_value_is_none():
     rows, _ = await computed("stats count() as n by host | stats count() as hosts")

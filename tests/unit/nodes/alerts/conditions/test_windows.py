@@ -32,6 +32,7 @@ async def firing(query=COUNT, **members):
     return rule
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_threshold_fires_with_the_match_that_exceeds_it_and_shows_the_lines_of_its_window():
     rule = Evaluation("boom", **THRESHOLD | {"above": 3})
@@ -59,6 +60,7 @@ async def test_a_threshold_fires_at_once_for_a_group_beyond_those_that_it_counts
     assert ["firing"] == await rule.at(START + 3 * SECOND)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("query", "members"), [("boom", THRESHOLD), (f"{COUNT} | where n>2", {"window": "1m"})])
 @in_virtual_time
 async def test_only_the_topics_of_a_rule_count_and_give_it_lines(query, members):
@@ -114,6 +116,7 @@ async def test_a_group_does_not_resolve_while_its_tables_are_refused():
     assert not rule.condition.warning
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_group_that_a_full_table_leaves_out_goes_on_firing(monkeypatch):
     rule = await firing()
@@ -286,6 +289,7 @@ async def test_a_late_record_does_not_bring_up_the_earlier_burst_of_another_grou
     assert [WEB] == [notification.group for notification in rule.sent]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_group_fires_on_until_its_retirement_is_applied_so_that_it_does_not_resolve():
     rule = await firing()

@@ -59,6 +59,7 @@ def has_checksum(request):
     return any(name.lower().startswith(("content-md5", "x-amz-checksum-")) for name in request.headers)
 
 
+@pytest.mark.slow
 def test_objects_are_created_read_listed_and_deleted(any_bucket, s3):
     """A missing object is None, and deleting it is no error. A listing has all of its pages."""
     s3.page_size, names = 2, [f"history/{number}" for number in range(5)]

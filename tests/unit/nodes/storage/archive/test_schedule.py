@@ -189,6 +189,7 @@ async def test_a_round_uploads_only_records_that_have_settled_and_a_flush_all(me
     assert {11: 3} == jobs.upload.await_args.args[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("age_s", "is_due"), [(INTERVAL_S - 1, False), (INTERVAL_S, True), (-INTERVAL_S, True)], ids=str
 )

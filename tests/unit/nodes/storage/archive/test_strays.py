@@ -44,6 +44,7 @@ async def erase(host, entry):
     await commit_own(host.journal, await host.journal.plan_erasure(entry.id))
 
 
+@pytest.mark.slow
 async def test_a_file_whose_messages_are_stored_erased_or_expired_is_deleted(node):
     """A crash after a rewrite leaves such a file."""
     host = node("a")
@@ -83,6 +84,7 @@ async def test_segments_outlive_an_older_sqlite_file_and_a_repair_lists_them_aga
     assert ENTRIES == await served(host)
 
 
+@pytest.mark.slow
 async def test_a_repair_of_an_older_sqlite_file_takes_no_erased_message_from_the_backup(node):
     host = node("a")
     await seal(host, 0, 10)
@@ -101,6 +103,7 @@ async def test_a_repair_of_an_older_sqlite_file_takes_no_erased_message_from_the
     assert any("erasures" in doubt for doubt in report.doubts)
 
 
+@pytest.mark.slow
 async def test_a_file_that_turns_up_after_a_repair_gave_it_up_is_kept_and_taken_in(node):
     """The version vector covers its records, so only its messages can tell."""
     host = node("a")
@@ -124,6 +127,7 @@ async def test_a_file_that_turns_up_after_a_repair_gave_it_up_is_kept_and_taken_
     assert [] == host.journal.repairs.strays
 
 
+@pytest.mark.slow
 async def test_a_stray_stays_while_the_file_that_replaced_it_is_damaged(node):
     host = node("a")
     await seal(host, 0, 10)
@@ -227,6 +231,7 @@ async def test_a_damaged_copy_is_deleted_only_if_its_object_is_intact(node, tmp_
     assert ENTRIES[0 if has_object else TINY.group_rows : 20] == await served(host)
 
 
+@pytest.mark.slow
 async def test_files_that_an_operator_has_named_are_left_alone(node, tmp_path):
     host = node("a", leads=True, local_bytes=10**9)
     await seal(host, 0, 20)

@@ -377,6 +377,7 @@ async def test_a_topic_is_measured_by_its_rows_or_its_bytes_whichever_fill_more(
     assert {"": 0.75, "long": 1} == unarchived.total
 
 
+@pytest.mark.slow
 async def test_a_spool_has_the_unsealed_messages_and_the_files_of_its_topics_up_to_the_vector():
     journal = await holding("files", sent(11, A, *in_topic("quiet", B, C)))
     await journal.commit([sent(12, D, E)], None)
@@ -398,6 +399,7 @@ async def test_a_spool_has_the_unsealed_messages_and_the_files_of_its_topics_up_
     assert {11: [B.id]} == ids_by_origin(collected({11: 3}, present, damaged))
 
 
+@pytest.mark.slow
 async def test_a_spool_has_the_later_messages_only_of_internal_topics_that_were_compacted():
     """Messages of the old spool that this node lacks stay, unless they have expired."""
     compacted = sent(11, *in_topic("_alerts", B, C, D), record_of(0, 11, 1, B.id, "_alerts"))

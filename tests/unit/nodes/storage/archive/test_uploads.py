@@ -174,6 +174,7 @@ async def test_a_node_that_does_not_seal_uploads_nothing_and_says_so_when_that_i
     assert 1 == (await first.head()).number
 
 
+@pytest.mark.slow
 async def test_an_upload_of_a_node_that_is_not_in_sync_does_not_claim_to_be_complete(memory_node):
     first = memory_node("first", leads=True)
     first.is_in_sync = False

@@ -65,6 +65,7 @@ async def test_packed_keys_have_the_same_claims_before_and_after_sealing(path):
             await journal.engine.sealer.seal()
 
 
+@pytest.mark.slow
 async def test_a_journal_that_does_not_seal_has_rows(path):
     """So the way back to an earlier version stays open."""
     with sealing(path, SIZES) as journal:

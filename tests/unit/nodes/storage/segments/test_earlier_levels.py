@@ -127,6 +127,7 @@ async def by_service(journal):
     return dict((await Scanner(journal).scan(Count(step_ms=ALL_MS, by=("@service",)))).steps[0].values)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("indexed_rows", [0, 1_000])
 async def test_a_prefix_without_its_fields_names_the_service_and_the_host(indexed_rows):
     """No index rules it out, and nothing that is cached outlives an erasure."""
@@ -142,6 +143,7 @@ async def test_a_prefix_without_its_fields_names_the_service_and_the_host(indexe
     assert await by_service(journal) == {"cron": 2, "shop": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unnamed", [[], SAME])
 async def test_services_in_fields_are_counted_without_rows(unnamed, monkeypatch):
     """At once if every message has one, and otherwise from the second time on."""

@@ -175,6 +175,7 @@ async def test_sealing_one_topic_leaves_the_others():
     assert not await journal.engine.sealer.seal("app")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("job", "for_readers"),
     [
@@ -236,6 +237,7 @@ async def test_a_merged_file_inherits_the_cutoffs_and_the_unindexed_keys_of_any_
     assert ENTRIES[1:3] == await everything(journal)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("obstacle", ["damaged", "unfinished"])
 async def test_a_file_is_not_merged_while_it_is_damaged_or_the_sealer_fills_it(obstacle):
     journal, names = await with_two_files()
@@ -496,6 +498,7 @@ async def test_a_repair_fails_without_every_record_of_its_origin(ranges):
         await repaired(journal, name, ranges)
 
 
+@pytest.mark.slow
 async def test_a_repaired_file_keeps_its_arrival_numbers_and_the_cutoffs_that_are_yet_to_be_applied():
     """With new numbers, followers would get its messages again."""
     journal, name = await with_file(range_of(ENTRIES[:2]))

@@ -107,6 +107,7 @@ async def test_all_ids_of_changes_that_overlap_are_examined(changes):
     assert names(overlapping) == await planned(planner)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("narrow_windows")
 @pytest.mark.parametrize("elsewhere_s", [0, 300])
 async def test_a_due_merge_is_not_forgotten_for_a_change_elsewhere(elsewhere_s):

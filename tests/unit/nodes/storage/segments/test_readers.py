@@ -88,6 +88,7 @@ def reader(request):
     return whole.showing(whole.segment.hiding([HIDDEN]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_catalog_entry_has_the_bounds_of_all_records(kind):
     whole, spans = stored_as(kind)

@@ -132,6 +132,7 @@ async def test_a_record_takes_at_most_35_bytes(path, as_range):
         assert grown_bytes <= 35 * len(entries) + journal.maintenance.key_bytes
 
 
+@pytest.mark.slow
 async def test_retention_by_size_counts_sealed_bytes(path):
     """It removes no more than needed, and whole files go."""
     with sealing(path) as journal:

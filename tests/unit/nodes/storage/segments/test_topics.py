@@ -182,6 +182,7 @@ async def test_a_damaged_topic_of_a_row_is_noticed(path, job):
             await (check_journal(journal) if job == "check" else journal.engine.sealer.seal())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "is_sealed"), [("audit", False), ("debug", True)])
 async def test_an_id_that_two_nodes_imported_into_different_topics_stays_in_one(first, is_sealed):
     """A replica shows it once, with the content of the record that arrived first."""
