@@ -41,8 +41,8 @@ demo: $(INSTALLED)
 
 # Tests run in several processes, because some wait while others compute.
 PROCESSES ?= 4
-# Unit tests hardly wait, and each process imports the project, so they get no more processes than cores.
-QUICK_PROCESSES ?= $(or $(filter 1 2 3,$(shell getconf _NPROCESSORS_ONLN)),4)
+# Unit tests wait little, and each process imports the project, so a machine with up to two cores gets only three.
+QUICK_PROCESSES ?= $(if $(filter 1 2,$(shell getconf _NPROCESSORS_ONLN)),3,4)
 PYTEST = $(BIN)/python -m pytest --quiet
 # Without a number, --jobs starts all targets at once.
 SIDE_BY_SIDE := --no-print-directory --jobs
