@@ -199,9 +199,7 @@ class HostSetup:
         if not self._machine.has(collecting.ENVIRONMENT):
             text = collecting.environment_text(f"http://{self._host}:{self._port}", HIDDEN, "")
             plan.add(f"make a write-only token, and write {collecting.ENVIRONMENT}", self._connect_collector, text)
-        plan.add(
-            f"start {collecting.UNIT} (restart it after an edit), and wait for a line from it", self._start_collector
-        )
+        plan.add(f"start {collecting.UNIT} with its current files, and wait for a line from it", self._start_collector)
         self._plan_rules()
         if self._is_backup_disabled:
             plan.note(f"{BACKUP_TIMER} stays disabled; for backups, run `systemctl enable --now {BACKUP_TIMER}`")
@@ -305,7 +303,7 @@ class HostSetup:
             return
         if not folder:
             if not self._has_backup_timer:
-                plan.note("there is no backup; to add one, run setup with --backup FOLDER")
+                plan.note("no daily backup is set up; to add one, run setup with --backup FOLDER")
             return
         target = str(Path(folder, "threefold"))
         unit = f"{UNITS}/{BACKUP_UNIT}"

@@ -96,7 +96,7 @@ def set_up_alone(
         )
     if not no_start:
         plan.add(
-            f"start {UNIT} (restart it after an edit), and check that it keeps running",
+            f"start {UNIT} with its current files, and check that it keeps running",
             partial(_start_and_watch, machine),
         )
     plan.carry_out(is_confirmed=yes)
@@ -117,7 +117,7 @@ def plan_files(plan: SetupPlan, program: str, patterns: Sequence[str], *, since:
     sources = [*discovered, *given]
 
     if config.command is not None:
-        plan.note(f"{UNIT} is kept as it is, with its sources and positions")
+        plan.note(f"{UNIT} keeps its positions, and your edits of its files")
         if SOURCES in config.command:
             _plan_additions(plan, config, discovered, given)
         elif _missing(given, config.inputs):
