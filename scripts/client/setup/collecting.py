@@ -167,7 +167,7 @@ def read_config(machine: Machine) -> CollectorConfig:
 
 
 def start(machine: Machine) -> None:
-    """Start the collector, or restart one that runs with an older state of its files."""
+    """Start the collector, or restart it if its files have changed since its start."""
     machine.start(UNIT)
     machine.restart_if_edited(UNIT, SOURCES, ENVIRONMENT)
 
@@ -242,7 +242,7 @@ def _tables(sources: Sequence[SourceTable]) -> str:
 def _plan_additions(
     plan: SetupPlan, config: CollectorConfig, discovered: Sequence[SourceTable], given: Sequence[SourceTable]
 ) -> None:
-    """Append those of the given sources that an existing file lacks."""
+    """Append the given sources to an existing file, unless it has them."""
     _note_missing(plan, discovered, SOURCES, config.inputs)
     if new := _missing(given, config.inputs):
         names = ", ".join(map(name_of, new))
