@@ -52,7 +52,7 @@ RULES = {  # the arguments of `threefold alerts add`
     "new-errors": "'level>=error' --new 30d --per-kind --by @service",
     "failed-requests": (
         f"'{REQUESTS} | stats count() as requests, count() if (status>=500) as failed,"
-        " last(status) if (status>=500) as example.status by @service"
+        " last(status) if (status>=500) as threefold.example by @service"
         " | math failed / requests as rate | where rate>0.05 failed>=5' --window 5m --every 1m"
     ),
     "collectors": "'@service=threefold-heartbeat behind_s<300' --absent 3m --by @host",

@@ -26,7 +26,7 @@ from common.query.tree import And, Builtin, Contains, Subject
 QUOTED_MESSAGES = 100  # limit on the messages that one text may quote
 LISTED_VALUES = 100_000  # limit on the values of all groups whose messages are looked up
 TOO_MANY_VALUES = "(too many values)"  # stands for a text that an erasure could not find
-EXAMPLE_PREFIX = "example."  # A text column whose name starts like this chooses the lines of a notification.
+EXAMPLE_COLUMN = "threefold.example"  # A text column with this name chooses the lines of a notification.
 
 _IdsByGroup = Mapping[Group, list[str]] | None  # None if there are too many
 _MESSAGES = f"{INTERNAL}messages"
@@ -51,8 +51,8 @@ class Row(NamedTuple):
 
     @property
     def example_ids(self) -> tuple[str, ...]:
-        """The messages that a notification shows: those of a column such as `example.status`, or else `ids`."""
-        quoted = {message_id for name, message_id in self.text_sources if name.startswith(EXAMPLE_PREFIX)}
+        """A notification shows the messages that EXAMPLE_COLUMN quotes, or else `ids`."""
+        quoted = {message_id for name, message_id in self.text_sources if name == EXAMPLE_COLUMN}
         return tuple(sorted(quoted)[-LINES:]) or self.ids
 
 

@@ -174,10 +174,12 @@ async def test_a_computed_row_fires_with_its_values_reminds_and_is_ended_by_late
 
 
 @pytest.mark.usefixtures("one_host")
-@pytest.mark.parametrize(("column", "shown"), [("example.status", "failed"), ("example", "served")])
+@pytest.mark.parametrize(
+    ("column", "shown"), [("threefold.example", "failed"), ("example.status", "served"), ("example", "served")]
+)
 @in_virtual_time
-async def test_a_column_with_the_prefix_example_chooses_the_line_of_a_notification(column, shown):
-    query = shlex.split(RULES["failed-requests"])[0].replace("example.status", column)
+async def test_only_the_reserved_column_chooses_the_line_of_a_notification(column, shown):
+    query = shlex.split(RULES["failed-requests"])[0].replace("threefold.example", column)
     async with AlertWorld() as world:
         world.define("failed-requests", query, window="4s")
         await sleep(1)
