@@ -10,13 +10,7 @@ from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import expect, sync_playwright
 
 CHROMIUM = "chromium-headless-shell"  # that of Debian; a tab costs half the CPU time of one in the full browser
-OPTIONS = [
-    *("--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-dev-shm-usage"),
-    # Fewer processes and threads, and no optimizing compilers, save a tenth of the CPU time of such short-lived tabs.
-    "--in-process-gpu",
-    "--enable-features=NetworkServiceInProcess2",
-    "--js-flags=--no-maglev --no-turbofan --single-threaded-gc",
-]
+OPTIONS = ["--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-dev-shm-usage"]
 
 expect.set_options(timeout=60_000)  # on a busy machine, a fenced node may be kept out for 16 s before it joins
 
