@@ -463,3 +463,17 @@ def test_the_page_of_the_api_shows_every_operation(strict_page, host):
 
         expect(operation.locator(".live-responses-table .response .response-col_status").first).to_contain_text("200")
         assert [] == [target for target in asked if not target.startswith((address, "data:"))]
+
+
+def test_the_page_of_the_api_resolves_the_schemas_of_each_part_that_is_opened(strict_page, host):
+    strict_page.goto(url(host, "/api"))
+
+    operation = strict_page.locator('.opblock-get:has([data-path="/v1/messages"])')
+    operation.locator(".opblock-summary-control").click()
+    example = operation.locator('.response[data-code="200"] .example').first
+    expect(example).to_contain_text('"msg": "string"')  # of a schema to which only another schema refers
+
+    schema = strict_page.locator(".models article").first
+    schema.get_by_role("button").first.click()
+    expect(schema.locator(".json-schema-2020-12-property").first).to_be_visible()
+    expect(strict_page.locator(".errors-wrapper")).to_have_count(0)
