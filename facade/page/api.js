@@ -13,15 +13,18 @@ function schemasUsedBy(part, found = {}) {
   return found;
 }
 
-/** A description with only one part and its schemas. `keys` lead to the part, such as ["paths", "/livez", "get"]. */
+/**
+ * A description with only one part and its schemas; ours refers to nothing but schemas.
+ * `keys` lead to the part, such as ["paths", "/livez", "get"] or ["components", "schemas", "Problem"].
+ */
 function reducedTo(keys) {
   const part = keys.reduce((parent, key) => parent[key], spec);
-  const nested = keys.reduceRight((child, key) => ({ [key]: child }), part);
-  const schemas = { ...nested.components?.schemas, ...schemasUsedBy(part) };
-  return { ...spec, paths: nested.paths ?? {}, components: { ...nested.components, schemas } };
+  const { paths = {}, components = {} } = keys.reduceRight((child, key) => ({ [key]: child }), part);
+  components.schemas = { ...components.schemas, ...schemasUsedBy(part) };
+  return { ...spec, paths, components };
 }
 
-/** A plugin. Without it, Swagger UI converts the whole description to open any part, and blocks the tab for seconds. */
+/** A plugin. Without it, Swagger UI parses the whole description to open any part, and blocks the tab for seconds. */
 function resolveOnlyWhatIsOpened(system) {
   const resolve = system.fn.resolveSubtree;
   return { fn: { resolveSubtree: (_whole, keys, options) => resolve(reducedTo(keys), keys, options) } };

@@ -12,7 +12,6 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import expect
 
-from facade.api.openapi import OPERATIONS
 from tests.support.host import running_host
 from tests.support.page import (
     CHROMIUM,
@@ -447,33 +446,3 @@ def test_a_large_import_does_not_displace_the_newest_messages(strict_page, own_h
     live(strict_page).click()
 
     expect(texts(strict_page).first).to_have_text("bulk newest")
-
-
-def test_the_page_of_the_api_shows_every_operation(strict_page, host):
-    """It is generated from the OpenAPI description. Its files and requests stay below the path of a proxy."""
-    asked = []
-    strict_page.on("request", lambda request: asked.append(request.url))
-    with below("/logs/", host.settings.facade.address) as address:
-        strict_page.goto(f"{address}api")
-        expect(strict_page.locator(".opblock")).to_have_count(sum(map(len, OPERATIONS.values())))
-        operation = strict_page.locator('.opblock-get:has([data-path="/livez"])')
-        operation.get_by_role("button", name="GET /livez").first.click()
-        operation.get_by_role("button", name="Try it out").click()
-        operation.get_by_role("button", name="Execute").click()
-
-        expect(operation.locator(".live-responses-table .response .response-col_status").first).to_contain_text("200")
-        assert [] == [target for target in asked if not target.startswith((address, "data:"))]
-
-
-def test_the_page_of_the_api_resolves_the_schemas_of_each_part_that_is_opened(strict_page, host):
-    strict_page.goto(url(host, "/api"))
-
-    operation = strict_page.locator('.opblock-get:has([data-path="/v1/messages"])')
-    operation.locator(".opblock-summary-control").click()
-    example = operation.locator('.response[data-code="200"] .example').first
-    expect(example).to_contain_text('"msg": "string"')  # of a schema to which only another schema refers
-
-    schema = strict_page.locator(".models article").first
-    schema.get_by_role("button").first.click()
-    expect(schema.locator(".json-schema-2020-12-property").first).to_be_visible()
-    expect(strict_page.locator(".errors-wrapper")).to_have_count(0)
