@@ -16,7 +16,7 @@ from facade.api.schema import Problem
 
 # A page of another site, a slow request, an unknown host, too large headers, a defect.
 OF_EVERY_PATH = (403, 408, 421, 431, 500)
-_BEARER = "Needed only if `[security] tokens` is set"
+_BEARER = "Needed if the server has tokens, such as those of `threefold setup` or `threefold tokens add`"
 
 OPERATIONS: Mapping[str, Mapping[str, Operation]] = {  # the documented ones, by path and method
     path: documented
@@ -107,6 +107,8 @@ def _operation(path: str, operation: Operation, schemas: _Schemas) -> dict[str, 
         ],
     }
     if content:
+        if operation.example:
+            content["application/json"]["example"] = operation.example
         described["requestBody"] = {"required": True, "content": content}
     if _is_guarded(operation):
         # The empty alternative allows a request without credentials, because a server may have no tokens.

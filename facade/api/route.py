@@ -31,6 +31,7 @@ class Operation:
         answers: types of the bodies of successful responses, by status and media type.
         fails: statuses of error responses, besides those that every path has.
         body: types of the request body, by media type.
+        example: a JSON body that works. Without one, the page /api invents a body with every property.
         verbose_scope: replaces `scope` if the request has the parameter `verbose`.
         ignores_topic: without `[topics]`, it ignores `?topic=`, as 0.2.0 did with every parameter.
         query, headers: parameters of the request.
@@ -47,6 +48,7 @@ class Operation:
     fails: tuple[int, ...] = ()
     body: Mapping[str, Any] = field(default_factory=dict)
     _: KW_ONLY
+    example: Mapping[str, Any] = field(default_factory=dict)
     verbose_scope: Scope | None = None
     ignores_topic: bool = False
     query: Named = field(default_factory=dict)

@@ -1,11 +1,13 @@
 """Tests of the OpenAPI document against a running facade."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 import msgspec
 import pytest
+import urllib3
 
 from facade.api.openapi import OPERATIONS
 from scripts.launcher.processes import ROOT
@@ -16,18 +18,33 @@ EXAMPLES = 4  # random ones of each operation, beside about 1,500 cases at the b
 HOOKS = ROOT / "tests" / "fuzz" / "schemathesis"
 
 
-@pytest.fixture(scope="module")
-def module_host(tmp_path_factory):
+@pytest.fixture
+def own_host(tmp_path):
     """A host with the destination and the drop that the hooks need, and a topic, so that `topic` counts."""
     with Receiver() as receiver:
         more = f'drop = ["filler"]\n[topics.audit]\n[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n'
-        with running_host(tmp_path_factory.mktemp("module"), more) as running:
+        with running_host(tmp_path, more) as running:
             yield running
 
 
-def test_a_running_facade_answers_as_the_document_says(module_host, tmp_path):
+def test_the_examples_of_bodies_are_accepted(own_host):
+    address = f"http://{own_host.settings.facade.address}"
+    tried = set()
+    for path, operations in urllib3.request("GET", f"{address}/openapi.json", timeout=60).json()["paths"].items():
+        for method, operation in operations.items():
+            match operation:
+                case {"requestBody": {"content": {"application/json": {"example": example}}}}:
+                    target = address + re.sub(r"\{\w+\}", "errors", path)
+                    response = urllib3.request(method, target, json=example, timeout=60)
+                    assert response.status in (200, 201), (path, response.data)
+                    tried.add(path)
+
+    assert {"/v1/messages", "/v1/erasures", "/v1/alerts/{name}"} <= tried
+
+
+def test_a_running_facade_answers_as_the_document_says(own_host, tmp_path):
     """All responses to the requests that schemathesis generates, valid and invalid ones, are as documented."""
-    found = schemathesis_report(module_host.settings.facade.address, tmp_path / "report.json", EXAMPLES)
+    found = schemathesis_report(own_host.settings.facade.address, tmp_path / "report.json", EXAMPLES)
 
     assert found["complete"]
     operations = sum(map(len, OPERATIONS.values())) - 1  # it leaves out the description itself
