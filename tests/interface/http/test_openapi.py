@@ -28,8 +28,9 @@ def own_host(tmp_path):
 
 
 def test_the_examples_of_bodies_are_accepted(own_host):
+    """They are sent in the order of the document, where a rule is made before it is muted."""
     address = f"http://{own_host.settings.facade.address}"
-    tried = set()
+    answers = {}
     for path, operations in urllib3.request("GET", f"{address}/openapi.json", timeout=60).json()["paths"].items():
         for method, operation in operations.items():
             match operation:
@@ -37,9 +38,10 @@ def test_the_examples_of_bodies_are_accepted(own_host):
                     target = address + re.sub(r"\{\w+\}", "errors", path)
                     response = urllib3.request(method, target, json=example, timeout=60)
                     assert response.status in (200, 201), (path, response.data)
-                    tried.add(path)
+                    answers[path] = response.json()
 
-    assert {"/v1/messages", "/v1/erasures", "/v1/alerts/{name}"} <= tried
+    assert {"/v1/messages", "/v1/table", "/v1/searches/{search_name}", "/v1/alerts/{name}"} <= answers.keys()
+    assert "preview" == answers["/v1/erasures"]["kind"]  # Trying it out erases nothing.
 
 
 def test_a_running_facade_answers_as_the_document_says(own_host, tmp_path):
