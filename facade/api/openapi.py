@@ -13,10 +13,11 @@ from facade import problem
 from facade.api.route import Named, Operation
 from facade.api.routes import IN_PATHS, ROUTES
 from facade.api.schema import Problem
+from facade.coding import JSON
 
 # A page of another site, a slow request, an unknown host, too large headers, a defect.
 OF_EVERY_PATH = (403, 408, 421, 431, 500)
-_BEARER = "Needed if the server has tokens, such as those of `threefold setup` or `threefold tokens add`"
+_BEARER = "Needed if the server has tokens, for example after `threefold setup` or `threefold tokens add`"
 
 OPERATIONS: Mapping[str, Mapping[str, Operation]] = {  # the documented ones, by path and method
     path: documented
@@ -108,7 +109,7 @@ def _operation(path: str, operation: Operation, schemas: _Schemas) -> dict[str, 
     }
     if content:
         if operation.example:
-            content["application/json"]["example"] = operation.example
+            content[JSON]["example"] = operation.example
         described["requestBody"] = {"required": True, "content": content}
     if _is_guarded(operation):
         # The empty alternative allows a request without credentials, because a server may have no tokens.

@@ -14,7 +14,7 @@ function schemasUsedBy(part, found = {}) {
 }
 
 /**
- * A description with only one part and its schemas; ours refers to nothing but schemas.
+ * A description with only one part and its schemas. Every `$ref` in our description points to a schema.
  * `keys` lead to the part, such as ["paths", "/livez", "get"] or ["components", "schemas", "Problem"].
  */
 function reducedTo(keys) {

@@ -24,7 +24,7 @@ def browser():
 def page(browser):
     """A tab without cookies and storage of other tests. No pointer to the sources appears while a test runs."""
     with browser.new_context() as context:
-        context.set_default_timeout(60_000)  # An action gets as long as an expectation.
+        context.set_default_timeout(60_000)  # Clicks get the same timeout as `expect`.
         context.add_init_script('if (origin !== "null") localStorage.setItem("threefold-sources-dismissed", "1")')
         yield context.new_page()
 
