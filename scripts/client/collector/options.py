@@ -5,16 +5,14 @@ import os
 import re
 import shutil
 import socket
-import time
-import zoneinfo
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
 from ..durations import typed_ns
+from ..zones import machine_zone
 from .source import HOST
 
 HELP = "Follow log files by PATTERNS, the journal, Docker's logs and syslog, and store each line."
@@ -192,7 +190,7 @@ class Settings:
 
     def query(self) -> str:
         """The query string for the collector's own records, which are never dropped."""
-        parameters = {"tz": self.tz or _local_zone(), f"field.{HOST}": socket.gethostname()}
+        parameters = {"tz": self.tz or machine_zone().name, f"field.{HOST}": socket.gethostname()}
         for text in self.field:
             name, equals, value = text.partition("=")
             if not name or not equals:
@@ -220,13 +218,3 @@ def _seconds(text: str) -> float | None:
 
 def _absolute(path: str) -> str:
     return os.path.abspath(os.path.expanduser(path))
-
-
-def _local_zone() -> str:
-    """The name of this machine's zone, or else its current offset."""
-    name = os.environ.get("TZ", "/etc/localtime").removeprefix(":")
-    if name.startswith("/"):
-        name = os.path.realpath(name).rpartition("/zoneinfo/")[2].removeprefix("posix/")
-    with suppress(LookupError, OSError, ValueError):
-        return zoneinfo.ZoneInfo(name).key
-    return time.strftime("%z")

@@ -16,6 +16,7 @@ from urllib.parse import parse_qs
 from ..connection import BACKOFF, Connection
 from ..errors import Error, RefusedError, UnavailableError
 from ..keys import new_key
+from ..zones import machine_zone
 from .advice import POINTER
 from .delivery import Delivery
 from .heartbeat import Heartbeat
@@ -49,6 +50,12 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
         state = stack.enter_context(closing((UnsavedState if general.again else State)(general.state_folder())))
         stack.callback(state.finish)
         reports = Reports(state)
+        # The journal's times need no zone.
+        needs_zone = any(
+            not source.tz and (source.file_patterns() or source.syslog) for source in plan.sources.values()
+        )
+        if needs_zone and (warning := machine_zone().warning):
+            reports.doubt(warning)
         inputs = open_inputs(plan, state, reports, stack)
         delivery = Delivery({**inputs.sources, "reports": reports}, state, reports, general.query())
         heartbeat_s = None if general.again else general.heartbeat_s()  # it would hide a dead regular collector

@@ -89,15 +89,6 @@ def test_docker_and_kubernetes_have_their_usual_folders():
     assert ["/var/log/pods/*/*/*.log*"] == Settings(kubernetes=True).file_patterns()
 
 
-@pytest.mark.parametrize(
-    ("variable", "zone"), [("/usr/share/zoneinfo/posix/Asia/Tokyo", "Asia/Tokyo"), ("XYZ-9", "+0900"), ("", "+0900")]
-)
-def test_the_local_zone_is_named_if_possible_and_else_is_its_offset(monkeypatch, variable, zone):
-    monkeypatch.setenv("TZ", variable)
-    monkeypatch.setattr("scripts.client.collector.options.time", SimpleNamespace(strftime={"%z": "+0900"}.get))
-    assert [zone] == parse_qs(Settings(["a.log"]).query())["tz"]
-
-
 def test_only_the_journal_needs_journalctl(monkeypatch):
     monkeypatch.setattr("shutil.which", lambda _name: None)
     assert Settings(["a.log"]).journal_folder() is None

@@ -1,0 +1,125 @@
+"""Names this machine's time zone for a server, which needs the name to follow summer time."""
+
+import io
+import os
+import re
+import struct
+import zoneinfo
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from functools import cache
+from pathlib import Path
+from typing import NamedTuple
+from zoneinfo import ZoneInfo
+
+LOCALTIME = "/etc/localtime"
+TIMEZONE = "/etc/timezone"  # Debian's name of the zone. It may be stale, so it only chooses among equal zones.
+FILE_BYTES = 2**16  # The largest zone has 4 kB, and the table of zones 20 kB.
+RECENT_WEEKS = 104  # the last year and the next
+
+_UTC_NAME = re.compile(r"(Etc/)?(UTC|UCT|Universal|Zulu|Greenwich|GMT([-+]?0)?)")
+_FIXED_RULE = re.compile(r"([A-Za-z]{3,}|<[-+\w]+>)[-+]?[\d:]+")  # POSIX's TZ without summer time, such as JST-9
+
+
+class MachineZone(NamedTuple):
+    """`name` is a value for `tz`. If it is only a guess, `warning` tells the user so."""
+
+    name: str
+    warning: str = ""
+
+
+def machine_zone() -> MachineZone:
+    """The zone that TZ or else /etc/localtime selects: its name if that can be found, or else its current offset."""
+    setting = os.environ.get("TZ", LOCALTIME).removeprefix(":")
+    if setting == "localtime":  # The database has this link, which on a server would mean the server's zone.
+        setting = LOCALTIME
+    if not setting or (setting == LOCALTIME and not os.path.lexists(LOCALTIME)):
+        return MachineZone("UTC")  # as in the C library
+
+    is_file = setting.startswith("/")
+    name = os.path.realpath(setting).rpartition("/zoneinfo/")[2] if is_file else setting
+    name = name.removeprefix("posix/").removeprefix("right/")
+    if _zone_named(name):
+        return MachineZone(name)
+
+    content = _read(Path(setting)) if is_file else b""
+    zone = _zone_in(content)
+    if zone and (names := _names_of(content)):
+        declared = _read(Path(TIMEZONE)).decode(errors="replace").strip()
+        return MachineZone(declared if declared in names else names[0])
+
+    offset = datetime.now(UTC).astimezone(zone).isoformat()[-6:]
+    if (zone and len(_recent_offsets(zone)) == 1) or _FIXED_RULE.fullmatch(setting) or _UTC_NAME.fullmatch(setting):
+        return MachineZone(offset)
+    origin = setting if is_file else f"TZ={setting}"
+    return MachineZone(
+        offset,
+        f"cannot tell this machine's time zone from {origin}, so the fixed offset {offset} is used, "
+        "which ignores summer time; name the zone, as in --tz Europe/Berlin",
+    )
+
+
+@cache
+def _names_of(content: bytes) -> list[str]:
+    """The zones whose clocks have agreed with a zone file since 1970, the likeliest first.
+
+    Equal bytes are not required, because a copy is not updated together with the database.
+    """
+    copy = _zone_in(content)
+    times = [week.astimezone(copy) for week in _weeks()]
+    names = []
+    for name in sorted(zoneinfo.available_timezones() - {"localtime"}):
+        zone = _zone_named(name)
+        if zone and all(_clock(time.astimezone(zone)) == _clock(time) for time in times):
+            names.append(name)
+
+    # This table has no obsolete names, which a server may lack.
+    current_names = {"UTC", *_database_file("zone1970.tab").decode(errors="replace").split()}
+    return sorted(names, key=lambda name: (_database_file(name) != content, name not in current_names))
+
+
+def _zone_named(name: str) -> ZoneInfo | None:
+    try:
+        zone = ZoneInfo(name)
+    except (LookupError, OSError, ValueError):
+        return None
+    # `docker run -v /etc/localtime:/etc/localtime` follows the image's link, and so covers the file of UTC.
+    if _UTC_NAME.fullmatch(name) and any(_recent_offsets(zone)):
+        return None
+    return zone
+
+
+def _zone_in(content: bytes) -> ZoneInfo | None:
+    # zoneinfo would wait for ever for the end of the last line of a truncated file.
+    if re.search(rb"\n[ -~]*\n\Z", content):
+        with suppress(ValueError, AssertionError, struct.error):
+            return ZoneInfo.from_file(io.BytesIO(content))
+    return None
+
+
+def _weeks(limit: int | None = None) -> list[datetime]:
+    """A time in each week, from a year ahead back to 1970."""
+    latest = datetime.now(UTC) + timedelta(days=365)
+    count = limit or (latest - datetime.fromtimestamp(0, UTC)) // timedelta(weeks=1)
+    return [latest - timedelta(weeks=number) for number in range(count)]
+
+
+def _recent_offsets(zone: ZoneInfo) -> set[timedelta | None]:
+    return {week.astimezone(zone).utcoffset() for week in _weeks(RECENT_WEEKS)}
+
+
+def _clock(time: datetime) -> tuple[timedelta | None, str | None]:
+    return time.utcoffset(), time.tzname()
+
+
+def _database_file(name: str) -> bytes:
+    return next(filter(None, (_read(Path(folder, name)) for folder in zoneinfo.TZPATH)), b"")
+
+
+def _read(path: Path) -> bytes:
+    """The content of a file; empty if it cannot be read."""
+    try:
+        with path.open("rb") as file:
+            return file.read(FILE_BYTES)
+    except OSError:
+        return b""
