@@ -1,7 +1,9 @@
 """Runs `threefold serve` without importing the other commands, which would occupy 7 MB for as long as a host runs."""
 
 import importlib
+import os
 import sys
+from pathlib import Path
 
 from common import startup
 
@@ -9,6 +11,10 @@ from common import startup
 def serve_if_named() -> None:
     """Prepare the imports of `threefold`. If its first argument is `serve`, run that command and exit."""
     startup.stop_early_as_init()
+    if Path(__file__).stat().st_uid not in (0, os.geteuid()):  # as for `sudo scripts/threefold` in a user's checkout
+        from scripts.client import bytecode  # noqa: PLC0415 (a host does not need the client)
+
+        bytecode.keep_out_of_users_installation()
     startup.speed_up_imports()
     if sys.argv[1:2] != ["serve"]:
         return

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, NoReturn
 
-from . import light
+from . import bytecode, light
 from .collector.options import HELP, OPTIONS
 from .errors import Error
 from .printing import escaped
@@ -113,4 +113,5 @@ def _version() -> str:
 
 
 if __name__ == "__main__":
+    bytecode.keep_out_of_users_installation()
     sys.exit(main())

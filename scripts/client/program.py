@@ -4,11 +4,14 @@ import importlib
 import sys
 from pathlib import Path
 
+from . import bytecode
+
 SERVER_PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
 
 
 def run() -> None:
     """Run the full command line if the server is installed, else that of the light client, and exit."""
+    bytecode.keep_out_of_users_installation()
     folder = _server_folder()
     if folder is None:
         from .__main__ import main  # noqa: PLC0415 (the full command line does not need it)

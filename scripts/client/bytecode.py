@@ -1,0 +1,37 @@
+"""Keeps root's bytecode out of a user's installation, which pipx and uv could otherwise not replace or remove."""
+
+import os
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+
+def keep_out_of_users_installation() -> None:
+    """If root runs a user's installation, as with sudo, write no more bytecode, and remove what the start has written.
+
+    Python caches a module before it runs it, so no code of ours is early enough to prevent that. It has also cached
+    the modules of .pth files, and of the standard library if the interpreter is the user's, too.
+    """
+    if sys.platform == "win32" or os.geteuid() != 0 or not _belongs_to_user(Path(__file__).parent):
+        return
+    sys.dont_write_bytecode = True
+    os.environ["PYTHONDONTWRITEBYTECODE"] = "1"  # for child processes
+
+    cached = (getattr(module, "__cached__", None) for module in list(sys.modules.values()))
+    for folder in {Path(file).parent for file in cached if file}:
+        if folder.name != "__pycache__" or folder.is_symlink() or not _belongs_to_user(folder.parent):
+            continue
+        with suppress(OSError):  # The folder may be missing or read-only.
+            for file in folder.glob("*.pyc"):
+                if not _belongs_to_user(file):
+                    file.unlink(missing_ok=True)
+            if not _belongs_to_user(folder):
+                folder.rmdir()
+
+
+def _belongs_to_user(path: Path) -> bool:
+    """True if a path exists, and its owner is not root."""
+    try:
+        return path.stat().st_uid != 0
+    except OSError:
+        return False
