@@ -33,7 +33,9 @@ log = structlog.get_logger()
 HELP = {"help_option_names": ["-h", "--help"]}  # for the context of a program; click knows the long one alone
 P = ParamSpec("P")
 
-_CONTROL = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f]")  # C0 without tab and line feed, DEL, and C1
+# C0 without tab and line feed, DEL, C1, and Unicode's line separators and controls of direction, which reorder a line.
+# Joiners and the marks of direction stay, because emoji and many scripts need them.
+_CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u206f]")
 _OUTPUT_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF)
 # The requested limit: 4,096 connections of a server, three descriptors for each outgoing connection, 2,048 connections
 # of clients, and files.
@@ -176,7 +178,12 @@ def printable(text: str, stream: TextIO) -> str:
 
     Line ends and tabs are kept. In a pipe or a file the text is not changed.
     """
-    return _CONTROL.sub(lambda found: f"\\x{ord(found[0]):02x}", text) if stream.isatty() else text
+    return _CONTROL.sub(_escape, text) if stream.isatty() else text
+
+
+def _escape(control: re.Match[str]) -> str:
+    code = ord(control[0])
+    return f"\\x{code:02x}" if control[0] <= "\xff" else f"\\u{code:04x}"
 
 
 def _open_standard_streams() -> None:

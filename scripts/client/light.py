@@ -230,7 +230,7 @@ def set_up(options: argparse.Namespace) -> int:
     try:
         collecting.set_up_alone(machine.Machine(), options.collector, options.ca_file, options.patterns, **modes)
     except machine.SetupError as error:
-        sys.stderr.write(f"threefold: {error}\n")  # It has several lines, which the caller would escape.
+        _report(f"threefold: {error}")
         return 1
     return 0
 

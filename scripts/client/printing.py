@@ -17,7 +17,9 @@ _BOLD_RED = "\x1b[31m\x1b[1m"
 _CYAN = "\x1b[36m"
 _LEVEL_STYLES = {"fatal": _BOLD_RED, "error": _BOLD_RED, "warn": "\x1b[33m"}
 _RESET = "\x1b[0m"
-_CONTROL = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f]")  # C0 without tab and line feed, DEL, and C1
+# C0 without tab and line feed, DEL, C1, and Unicode's line separators and controls of direction, which reorder a line.
+# Joiners and the marks of direction stay, because emoji and many scripts need them.
+_CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u206f]")
 
 
 class ShownMessage(NamedTuple):
@@ -123,7 +125,12 @@ def escaped(text: str, stream: TextIO) -> str:
     """The same as `common.process.printable`, which the client cannot import: a terminal gets no control characters."""
     if not stream.isatty():
         return text
-    return _CONTROL.sub(lambda control: f"\\x{ord(control[0]):02x}", text)
+    return _CONTROL.sub(_escape, text)
+
+
+def _escape(control: re.Match[str]) -> str:
+    code = ord(control[0])
+    return f"\\x{code:02x}" if control[0] <= "\xff" else f"\\u{code:04x}"
 
 
 def cut_note(limit: int) -> str:

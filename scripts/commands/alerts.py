@@ -17,7 +17,7 @@ from common.process import printable
 from common.query.dimensions import VALUE_CHARACTERS
 from scripts.api import ApiError
 from scripts.client import Client, Error, RefusedError
-from scripts.commands.count import local_zone
+from scripts.commands.local_times import local_zone
 from scripts.commands.search import QueryCommand, notify
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
@@ -98,7 +98,7 @@ def add(terminal: Terminal, /, name: str, query: str | None, **rule: Any) -> Non
     client = terminal.client()
     alert, preview = client.put_alert(name, query, **rule), None
     if terminal.form == "table":
-        click.echo(f"{alert['change']} {name}: fires {_condition(alert)}")
+        click.echo(printable(f"{alert['change']} {name}: fires {_condition(alert)}", sys.stdout))
     try:
         preview = client.preview_alert(name, query, **rule)
     except Error as error:

@@ -13,7 +13,7 @@ from common.wording import counted
 from scripts.client.changes import Change, Changes
 from scripts.client.search import Parameters
 from scripts.commands import corrections
-from scripts.commands.count import local_zone
+from scripts.commands.local_times import local_zone, note_zone
 from scripts.commands.search import (
     SearchCommand,
     SearchProgress,
@@ -42,8 +42,9 @@ def changes(terminal: Terminal, /, search: Parameters, tz: str | None, *, querie
     It finds lines that are new, rose, fell, stopped or became slower, and the rare lines shortly before those. It
     compares with the time before, and with the same hours of earlier days and weeks.
     """
+    tz = tz or local_zone()
     with SearchProgress():
-        document = terminal.client().find_changes({**search, **query((), tz=tz or local_zone(), **given)})
+        document = terminal.client().find_changes({**search, **query((), tz=tz, **given)})
     answer = Changes.of(document)
     if not (answer.messages or answer.changes):
         corrections.run_instead(answer.suggestion, answer.hint)
@@ -57,8 +58,10 @@ def changes(terminal: Terminal, /, search: Parameters, tz: str | None, *, querie
         output.rows(COLUMNS, [[*_cells(change), _example(change), change.query] for change in answer.changes])
     elif queries:
         _print_details(answer.changes)
+        note_zone()
     else:
         _print_table(answer.changes)
+        note_zone()
     notify_about_query(answer.hint, 0, answer.suggestion)
     if answer.left_out:
         notify("note", f"{counted(answer.left_out, 'less important row')} left out; narrow the query or the range")
@@ -96,7 +99,8 @@ def _cells(change: Change) -> list[str]:
     began = change.began.astimezone()
     omits_date = sys.stdout.isatty() and began.date() == datetime.now().astimezone().date()
     moment = f"{began:%H:%M:%S}" if omits_date else f"{began:%Y-%m-%d %H:%M:%S}"
-    return [moment, change.finding, _visible(change.service or "-"), _visible(change.title), change.summary]
+    summary = printable(change.summary, sys.stdout)
+    return [moment, change.finding, _visible(change.service or "-"), _visible(change.title), summary]
 
 
 def _example(change: Change) -> str:

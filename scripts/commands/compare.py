@@ -9,6 +9,7 @@ from common.process import printable
 from scripts.client.comparisons import FINDINGS, Comparison, Period
 from scripts.client.search import Parameters
 from scripts.commands import corrections, kinds
+from scripts.commands.local_times import note_zone
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
@@ -54,6 +55,8 @@ def compare(
         for name, period in (("range", comparison.range), ("before", comparison.before)):
             if period:
                 click.echo(f"{name}: {_summary(period)}", err=True)
+        if comparison.range:
+            note_zone()
         if comparison.findings:
             _print(comparison, in_words=is_for_people and not queries)
         else:

@@ -1,20 +1,19 @@
 """`threefold count` and `fields`: summaries of the messages that match a query."""
 
 import json
-import os
 import re
 import shutil
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, tzinfo
 from functools import cache, partial
-from zoneinfo import ZoneInfo
 
 import click
 from rich.bar import Bar
 from rich.table import Column, Table
 
 from common import ids
+from common.process import printable
 from common.query.dimensions import is_field
 from common.query.skeletons import skeleton_of
 from common.query.steps import EXAMPLES, parse_step, step_at
@@ -22,7 +21,9 @@ from common.times import zone_of
 from scripts.client import Counts, Fields, Step
 from scripts.client.search import Parameters
 from scripts.client.summaries import GROUPS, VALUES, WHOLE_RANGE, count_parameters
+from scripts.client.zones import machine_zone
 from scripts.commands import corrections
+from scripts.commands.local_times import local_zone, note_zone
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.shifts import groups_of, onset, shifts
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
@@ -54,9 +55,10 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
 
     To see which endpoint has become slow, and when: count --by '@shape(path)' --of rt --step 10m
     """
-    tz = tz or local_zone()
+    has_steps = given["step"] != WHOLE_RANGE
+    zone_name = tz or (local_zone() if has_steps else machine_zone().name)  # Without steps, a guess does no harm.
     bounds = query(since=given.pop("since"), until=given.pop("until"))
-    parameters = {**search, **bounds, **count_parameters(top=top, tz=tz, bins=bins or 0, **given)}
+    parameters = {**search, **bounds, **count_parameters(top=top, tz=zone_name, bins=bins or 0, **given)}
     with SearchProgress() as progress:
         document = terminal.client().find_counts(parameters, progress.update)
     counts = Counts.of(document)
@@ -71,10 +73,12 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
     numeric_field = given["of"]
     if terminal.form != "table":
         output.listing(document, "counts", terminal.form)
-    elif dimensions or numeric_field or given["step"] != WHOLE_RANGE:
-        zone = zone_of(tz)
+    elif dimensions or numeric_field or has_steps:
+        zone = zone_of(zone_name)
         _print_steps(counts.steps, dimensions, document.get("sort", ""), zone)
         _print_distributions(counts.steps, numeric_field, zone)
+        if has_steps and counts.steps:
+            note_zone(tz)
         count_around = partial(_around, terminal, parameters, given["step"], zone)
         _report_shifts(counts.steps, numeric_field, zone, count_around)
     else:
@@ -289,13 +293,6 @@ def _figure(number: float | None) -> str:
 
 def cell(text: str) -> str:
     """A text as a table cell: as JSON if it is empty or has control characters, which would break the row."""
-    return json.dumps(text) if not text or re.search(r"[\x00-\x1f\x7f-\x9f]", text) else text
-
-
-def local_zone() -> str:
-    """The name of this machine's time zone, or else its current offset."""
-    name = (os.environ.get("TZ") or os.path.realpath("/etc/localtime")).removeprefix(":").rpartition("zoneinfo/")[2]
-    try:
-        return ZoneInfo(name).key
-    except (KeyError, ValueError, OSError):
-        return datetime.now().astimezone().isoformat()[-6:]
+    if not text or re.search(r"[\x00-\x1f\x7f-\x9f]", text):
+        return json.dumps(text)
+    return text if text.isascii() else printable(text, sys.stdout)

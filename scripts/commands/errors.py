@@ -14,6 +14,7 @@ from scripts.client.search import Json, Parameters, advice_of
 from scripts.client.suggestions import PROPERTIES
 from scripts.client.summaries import PATTERNS
 from scripts.commands import corrections, kinds
+from scripts.commands.local_times import note_zone
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
@@ -65,6 +66,7 @@ def errors(terminal: Terminal, /, search: Parameters, top: int, *, queries: bool
         _print(listed, with_queries=queries)
     elif listed:
         _show(listed, with_queries=queries)
+        note_zone()
     _print_notes(summary, top)
 
 

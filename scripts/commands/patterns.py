@@ -11,6 +11,7 @@ from scripts.client import Pattern, Patterns
 from scripts.client.search import Parameters
 from scripts.client.summaries import PATTERNS
 from scripts.commands import corrections, kinds
+from scripts.commands.local_times import note_zone
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
@@ -81,6 +82,8 @@ def _show(summary: Patterns, services: Sequence[Sequence[str]], *, with_queries:
         trend = Text.assemble(kinds.bars(kind.trend), (f"\n{kind.first.astimezone():%m-%d %H:%M:%S}", "dim"))
         table.add_row(str(kind.messages), kind.level, trend, text)
     output.PlainConsole().print(table)
+    if summary.patterns:
+        note_zone()
 
 
 def _example(kind: Pattern) -> str:

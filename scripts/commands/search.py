@@ -200,7 +200,7 @@ class SearchProgress:
 
     def update(self, matches: int, reached: datetime) -> None:
         """Show the number of matches so far, and the time that the search has reached."""
-        self._show(f"searching … {matches:,} found, at {reached.astimezone():%Y-%m-%d %H:%M:%S}")
+        self._show(f"searching … {matches:,} found, at {reached.astimezone():%Y-%m-%d %H:%M:%S %Z}")
 
     def before_each(self, items: Iterable[Item]) -> Iterator[Item]:
         """Yield items that will be printed, and erase the line before each."""

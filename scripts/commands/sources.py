@@ -12,6 +12,7 @@ from rich.table import Column, Table
 from scripts.client.search import Parameters
 from scripts.client.sources import SOURCES, Source, Sources
 from scripts.commands import corrections
+from scripts.commands.local_times import note_zone
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
@@ -41,6 +42,7 @@ def sources(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
         output.listing(document, "sources", terminal.form)
     elif answer.sources:
         _print_table(answer.sources)
+        note_zone()
         for line in _remedies(answer.sources):
             click.echo(line)
     else:

@@ -13,7 +13,8 @@ from scripts.client.printing import FORMATS
 from scripts.client.search import Parameters
 from scripts.client.tables import Cell
 from scripts.commands import corrections
-from scripts.commands.count import cell, local_zone, notify_about_values
+from scripts.commands.count import cell, notify_about_values
+from scripts.commands.local_times import local_zone
 from scripts.commands.search import SearchCommand, SearchProgress, notify_about_query, query
 from scripts.commands.terminal import Terminal, read_topics_option
 from scripts.shared import output, spreadsheets
@@ -47,8 +48,9 @@ def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str |
        by customer | math errors / n as rate | where n>100 | sort rate desc
        | limit 10'
     """  # noqa: D301 (click keeps the lines after a backspace)
+    tz = tz or local_zone()
     with SearchProgress():
-        document = terminal.client().find_table({**search, **query((), tz=tz or local_zone(), **given)})
+        document = terminal.client().find_table({**search, **query((), tz=tz, **given)})
     result = Table.of(document)
     if not (result.messages and result.rows):
         corrections.run_instead(result.suggestion, result.hint)

@@ -15,6 +15,7 @@ from rich.console import Console, Group
 from rich.progress import BarColumn, Progress, ProgressColumn, SpinnerColumn, Task, TextColumn, TimeRemainingColumn
 from rich.progress_bar import ProgressBar
 from rich.table import Table
+from rich.text import Text
 
 from common.durations import rough_duration
 from common.files import chunks_of
@@ -204,7 +205,7 @@ def record(values: dict[str, Any], form: Format) -> None:
 def outcome(form: Format, sentence: str, document: dict[str, Any]) -> None:
     """Print what a command has done: a sentence for people, or else a JSON object."""
     if form == "table":
-        click.echo(sentence)
+        click.echo(printable(sentence, sys.stdout))
     else:
         _document(document)
 
@@ -223,6 +224,10 @@ class PlainConsole(Console):
 
     def __init__(self) -> None:
         super().__init__(markup=False, emoji=False)
+
+    def render_str(self, text: str, **options: Any) -> Text:
+        """Escape control characters. Each plain string passes here, also the cells and titles of a table."""
+        return super().render_str(printable(text, sys.stdout), **options)
 
     def on_broken_pipe(self) -> None:
         """Go on, so that the exit code is that of the command."""

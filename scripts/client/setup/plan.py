@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ..errors import Error
+from ..printing import escaped
 from .machine import Machine, SetupError
 
 HIDDEN = "(secret)"  # stands for a secret in a dry run
@@ -90,7 +91,7 @@ class SetupPlan:
 
 
 def say(text: str, end: str = "\n") -> None:
-    sys.stdout.write(text + end)
+    sys.stdout.write(escaped(text, sys.stdout) + end)
     sys.stdout.flush()
 
 

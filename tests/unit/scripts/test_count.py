@@ -2,7 +2,6 @@
 
 import json
 from datetime import UTC, datetime
-from types import SimpleNamespace
 
 import pytest
 
@@ -301,7 +300,7 @@ def test_the_five_largest_changes_are_named_with_one_further_request(hosts, is_c
 
 @pytest.mark.parametrize("variable", ["Asia/Tokyo", ":Asia/Tokyo", "/usr/share/zoneinfo/Asia/Tokyo"])
 def test_counts_and_tables_have_the_time_zone_of_the_environment(monkeypatch, variable):
-    monkeypatch.setattr(count_module, "os", SimpleNamespace(environ={"TZ": variable}))
+    monkeypatch.setenv("TZ", variable)
     assert "Asia/Tokyo" == run_scripted(count, [], part()).requests[0].query["tz"]
     [request] = run_scripted(table_module.table, [], {"columns": [], "rows": []}).requests
     assert "Asia/Tokyo" == json.loads(request.body)["tz"]

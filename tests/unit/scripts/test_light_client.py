@@ -141,7 +141,7 @@ def test_the_value_of_an_option_before_the_command_is_no_command(capsys):
 def test_both_programs_escape_the_same_characters(monkeypatch):
     terminal = io.StringIO()
     monkeypatch.setattr(terminal, "isatty", lambda: True)
-    text = "".join(map(chr, range(300)))
+    text = "".join(map(chr, range(0x2100)))
 
     assert printable(text, terminal) == escaped(text, terminal)
 
