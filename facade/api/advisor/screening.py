@@ -85,8 +85,11 @@ def screen(search: Search, *texts: str) -> Suspicions:
 @functools.lru_cache(maxsize=256)
 def may_need_suggestion(*texts: str) -> bool:
     """True if a query may need a suggestion even without a finding. The caller checks for configured formats."""
-    # A query that selects a service may need the stage `format`.
-    return any("service" in text or excludes_source(text) or guesses.may_be_foreign(text) for text in texts)
+    # A query that selects a service may need the stage `format`. Letters beyond ASCII may be stored as escapes.
+    return any(
+        "service" in text or not text.isascii() or excludes_source(text) or guesses.may_be_foreign(text)
+        for text in texts
+    )
 
 
 def excludes_source(text: str) -> bool:

@@ -1,7 +1,7 @@
 """Adds the corrected query to answers and to syntax errors, and decides whether a client should run it.
 
-`guesses` makes the corrections, and `late_formats` adds the stage `format`. The nodes are asked only if something is
-suspicious already: the spelling, a finding, or a group without a value.
+`guesses` makes the corrections, `late_formats` adds the stage `format`, and `escapes` a second spelling. The nodes are
+asked only if something is suspicious already: the spelling, a finding, or a group without a value.
 """
 
 import functools
@@ -15,7 +15,7 @@ from common.errors import QueryError, RequestError
 from common.query.outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query
-from facade.api.advisor import guesses, late_formats, screening
+from facade.api.advisor import escapes, guesses, late_formats, screening
 from facade.api.advisor.findings import (
     Ambiguity,
     Correction,
@@ -58,7 +58,7 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
     if not correction and has_matches is None:
         correction = late_formats.correction(
             services, request.params, must_end, has_matches=None, lacks_field=False, reads_stages=reads_stages
-        )
+        ) or escapes.correction(services, request.params, must_end, has_matches=None, reads_stages=reads_stages)
     json_body.answer(response, Advised(**members_of([correction] if correction else [])))
 
 
@@ -96,7 +96,9 @@ def for_answer(
             return [correction]
     if spelling and not findings and (has_matches is False or _NEGATION_OR_CHOICE.search(text)):
         findings = _for_unknown_names(services, parameters, text, must_end)
-    return findings or for_spelling(services, others)
+    findings = findings or for_spelling(services, others)
+    correction = escapes.correction(services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages)
+    return [*findings, correction] if correction else findings
 
 
 def for_spelling(services: Services, texts: Sequence[str]) -> Findings:
