@@ -14,8 +14,9 @@ SERVICE_NOTE, HOST_NOTE = "threefold.service", "threefold.host"  # the fields of
 SERVICE_NAME_NOTE = "threefold.service_name"  # the same for LogQL's `service_name`, which has another rule
 GUESS_END = "threefold.guess_end"  # follows the fields of a line format that has applied by itself
 BY_NAME = "name"  # the value of GUESS_END if formats were detected by the name of the source; otherwise that is empty
+ZONE_NOTE = "threefold.zone_shift"  # marks a live line whose time seems to be read in the wrong zone
 # Notes are fields that say how a record was sent. Words are not searched in them, and lists of fields omit them.
-NOTES = frozenset((SPELLINGS, LAYOUT, REMAINDER, SERVICE_NOTE, HOST_NOTE, SERVICE_NAME_NOTE, GUESS_END))
+NOTES = frozenset((SPELLINGS, LAYOUT, REMAINDER, SERVICE_NOTE, HOST_NOTE, SERVICE_NAME_NOTE, GUESS_END, ZONE_NOTE))
 HIDDEN = NOTES - {SPELLINGS}  # responses never have these
 EXTRACTED = "_extracted"  # the suffix of a name that a label or a field has already
 

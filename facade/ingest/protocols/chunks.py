@@ -41,6 +41,7 @@ from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.lines import LineReader
 from facade.ingest.parsing.naming import names_in
 from facade.ingest.parsing.sample import SAMPLED_RECORDS, SampleReading, reading_of
+from facade.ingest.parsing.zone_shifts import depends_on_zone, with_zone_notes
 from facade.ingest.protocols.containers import DOCKER_PIECE, INTERLEAVED_LINES
 from facade.ingest.protocols.inference import Inference
 from facade.ingest.protocols.journal import join_entries
@@ -53,6 +54,7 @@ STEP_LINES = 250  # So many lines are parsed between two checkpoints.
 LAST_LINES = 8  # the last entry usually starts among these
 LOOKAHEAD_BYTES = 16_384  # So much is left after the cut of a line, so that a pattern can match all of a masked value.
 KEY_TIME = 12  # A request's key begins with so many characters of a time, which make the keys ascend.
+ZONE_BYTES = 65_536  # of a chunk are searched for a time without an offset
 MAX_SAMPLED = 4_000  # limit on the sampled records of a request; trying all formats takes about 0.3 ms for each
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
@@ -120,6 +122,15 @@ class FileChunk(Struct, frozen=True):
         ),
     ] = 0
     wants_reading: Annotated[bool, Meta(description="The result should say how a sample of the data was read")] = False
+    written_ns: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=2**63 - 1,
+            description="If the data was seen arriving: when its last line was written, in nanoseconds since 1970. "
+            "With it, /v1/sources notices a wrong time zone.",
+        ),
+    ] = 0
 
 
 class CollectRequest(Struct, frozen=True):
@@ -151,6 +162,7 @@ class ChunkSection(NamedTuple):
         hosts: the machines that their prefixes may name.
         header_format: see LineReader.
         sampled: passes on the parsed records, and describes a sample of them if the collector has asked for that.
+            It also notes a wrong zone in them.
         dater: decides about their old times.
         divided: divides them into parts, whose numbers may continue those of the previous chunk.
     """
@@ -301,6 +313,9 @@ class ChunkReader:
         self, chunk: FileChunk, result: ChunkResult, future_ns: int, batches: Iterator[ParsedBatch]
     ) -> Iterator[ParsedBatch]:
         """The same batches. If the chunk wants it, `result` gets the reading of a few of their records."""
+        if chunk.written_ns:
+            zone = self._inference.timestamps.zone
+            batches = with_zone_notes(batches, chunk.written_ns, zone, partial(self._has_local_times, chunk))
         if not chunk.wants_reading or self._sampled_records >= MAX_SAMPLED:
             yield from batches
             return
@@ -315,6 +330,11 @@ class ChunkReader:
             names = names_in([chunk.fields])
             inference = self._inference
             result.reading = reading_of(sample, names, inference.formats.catalog, inference.timestamps, future_ns)
+
+    def _has_local_times(self, chunk: FileChunk) -> bool:
+        lines = chunk.data[:ZONE_BYTES].decode(errors="replace").split("\n")[:SAMPLED_RECORDS]
+        fields = {**self._defaults, **chunk.fields}
+        return any(depends_on_zone(line, fields, self._inference.formats) for line in lines)
 
     def _divided(
         self, file: "_GrowingFile | None", result: ChunkResult, batches: Iterator[ParsedBatch], divider: Divider
