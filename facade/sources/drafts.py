@@ -10,6 +10,7 @@ from common.formats.lines.description import FormatDescription
 from common.formats.prefixes import program_lines
 from common.formats.wrappers import unwrapped
 from common.query.level_fields import NAMES
+from facade.ingest.turns import checkpoint
 
 HEAD_CHARACTERS = 160  # The time and the level are searched in so much of a line.
 HEAD_WORDS = 8
@@ -34,20 +35,30 @@ _TIME = re.compile(
     re.ASCII,
 )
 _WORD = re.compile(r"\d\d?:\d\d:[\d.,]*\d|[\w$@#][\w.$@#-]*")
+# A letter that is rarely a level, or the name of a value, as in `W:3` and `trace=a1`.
+_LABEL = re.compile(r"[TVFC]\b|\w[:(\[]\d|\w:\\|\w+=|(?i:trace):\w")
 _SEPARATOR = re.compile(r"[ -~\t]{0,12}")
 
 
 class _Head(NamedTuple):
-    """The start of a line: its template, the possible layouts of its time, and its word for the level."""
+    """The start of a line: its template, the possible layouts of its time, and its word for the level.
+
+    `is_clear` says that this word is a level even if all lines have the same one.
+    """
 
     pattern: str
     layouts: tuple[str, ...]
     level: str
+    is_clear: bool
 
 
-def drafts(texts: Sequence[str]) -> Iterator[FormatDescription]:
-    """Descriptions that may fit most of the texts: one for each possible layout of their time. They are not tried."""
-    heads = [head for head in map(_head_of, texts) if head]
+def drafts(texts: Sequence[str], all_texts: Sequence[str]) -> Iterator[FormatDescription]:
+    """Descriptions that may fit most of the texts: one for each possible layout of their time. They are not tried.
+
+    `all_texts` also has the source's lines that lack nothing, because they help to find the column of the level.
+    """
+    column = _level_column(all_texts)
+    heads = [head for text in texts if (head := _head_of(text, column))]
     if not heads:
         return
     ((pattern, _),) = Counter(head.pattern for head in heads).most_common(1)
@@ -60,16 +71,32 @@ def drafts(texts: Sequence[str]) -> Iterator[FormatDescription]:
         yield FormatDescription(pattern=(pattern,), time=layout, levels=levels)
 
 
-def _head_of(text: str) -> _Head | None:
-    """None for a line that shows neither a time nor a level."""
+def _level_column(texts: Sequence[str]) -> int | None:
+    """The number of the word that is most likely the level. Others may look like one, as the thread in `T:812`."""
+    ranks = {}
+    for column in range(HEAD_WORDS):
+        checkpoint()
+        heads = [head for text in texts if (head := _head_of(text, column)) and head.level]
+        words = {head.level for head in heads}
+        varies = len({_LEVELS[word.lower()] for word in words}) > 1
+        if any(head.is_clear for head in heads) or (varies and 2 * len(heads) > len(texts)):
+            is_spelled_out = any(len(word) > 1 for word in words)
+            ranks[column] = (round(2 * len(heads) / len(texts)), varies, is_spelled_out, len(heads))
+    return max(ranks, key=ranks.__getitem__, default=None)
+
+
+def _head_of(text: str, level_column: int | None) -> _Head | None:
+    """None for a line that shows neither a time, nor a level in the word with that number."""
     line = program_lines(without_colours(unwrapped(text)[0]).partition("\n")[0])[0][:HEAD_CHARACTERS]
     pattern = head = level = previous = ""
     layouts: tuple[str, ...] = ()
     position = 0
+    is_clear = False
     for number in range(HEAD_WORDS):
         word = _WORD.search(line, position)
         if not word or not _SEPARATOR.fullmatch(separator := line[position : word.start()]):
             break
+        is_padded = "  " in separator
         separator = re.sub(" +", " ", separator)
         if previous in ("<time>", "<level>"):
             # The message may begin with a sign, such as `[` or `"`, which other lines lack.
@@ -78,17 +105,18 @@ def _head_of(text: str) -> _Head | None:
         time = None if layouts or number > WORDS_BEFORE_TIME else _TIME.match(line, word.start())
         position = (time or word).end()
         # Between blanks, a word such as `error` may belong to a sentence.
-        is_column = previous in ("", "<time>") or bool(separator.strip(" ")) or word[0].isupper()
+        is_column = previous in ("", "<time>") or bool(separator.strip(" ")) or word[0].isupper() or is_padded
         if time:
             layouts = _layouts_of(time)
             previous = "<time>"
-        elif not level and is_column and _is_level(word[0]):
+        elif number == level_column and _is_level(word[0]):
             level = word[0]
+            is_clear = is_column and not _LABEL.match(line, word.start())
             previous = "<level>"
         else:
             previous = "<_>"
         pattern += previous
-    return _Head(f"{head}<msg>", layouts, level) if head else None
+    return _Head(f"{head}<msg>", layouts, level, is_clear) if head else None
 
 
 def _is_level(word: str) -> bool:

@@ -19,10 +19,11 @@ from common.formats.lines.matching import CompiledFormat
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import unwrapped
+from common.query.level_fields import ERROR, FATAL, LEVELS, WARN
 from common.query.sources import COLLECTOR_HOST
 from common.query.stages.format import format_stage
 from facade.ingest.parsing.choice import FormatChoice
-from facade.ingest.parsing.reading import PLAIN_TEXT, Gain, LineReading, fitting_formats
+from facade.ingest.parsing.reading import FIELDS_PER_LEVEL, PLAIN_TEXT, Gain, LineReading, fitting_formats
 from facade.ingest.turns import checkpoint
 from facade.sources.drafts import drafts
 from facade.sources.sample import FILE_FIELDS, SampledLine
@@ -32,18 +33,22 @@ TRIED_LINES = 4  # All formats are tried on so many lines of a sample, and only 
 TRIED_FORMATS = 3
 LEAST_SHARE = 0.3  # A format must improve this share of a sample. Fewer lines are rather a banner or a crash.
 EXAMPLE_CHARACTERS = 300
+PROBLEM_LEVELS = (WARN, ERROR, FATAL)
 
 
 class Remedy(Struct, frozen=True):
     """What would read a source better."""
 
-    kind: Annotated[Literal["setting", "format", "description"], Meta(description="What `config` has")]
+    kind: Annotated[Literal["setting", "format", "description", "zone", "service"], Meta(description="What it changes")]
     advice: Annotated[str, Meta(description="What is missing and what to do, in sentences for people")]
     config: Annotated[str, Meta(description="TOML for the configuration of each host; empty if it needs no change")]
     format: Annotated[str, Meta(description="The format that then reads the lines")]
     example: Annotated[str, Meta(description="The start of a stored line that it reads better")]
     query: Annotated[str, Meta(description="A table query that reads the stored lines with that format")]
     command: Annotated[str, Meta(description="If times or boundaries are wrong: the command that reads a file again")]
+    is_important: Annotated[bool, Meta(description="Without it, searches by level, time or service miss lines")]
+    levels: Annotated[dict[str, int], Meta(description="If it changes levels: the sampled lines that then have each")]
+    collector_config: Annotated[str, Meta(description="TOML for the collector's file of sources; usually empty")] = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +66,18 @@ class _Improvement(NamedTuple):
     line: SampledLine
     reading: LineReading
     gain: Gain
+
+    @property
+    def is_important(self) -> bool:
+        """More fields are not, and neither is a time alone: without it, a live line has that of its arrival."""
+        reveals_problem = self.reading.level in PROBLEM_LEVELS and self.line.level not in PROBLEM_LEVELS
+        return self.gain.level or reveals_problem
+
+    @property
+    def is_trivial(self) -> bool:
+        """True if it adds only a few fields to a line that has its time and its level."""
+        is_complete = self.line.has_time and self.line.has_level
+        return is_complete and not self.gain.states_level and len(self.gain.fields) < FIELDS_PER_LEVEL
 
 
 class RemedyFinder:
@@ -116,7 +133,7 @@ class RemedyFinder:
         table = ""
         if best.name in self._catalog.configured:
             if self._is_free(source.service, best.name):
-                advice += f" Add {_string(glob.escape(source.service))} to `services` in its table."
+                advice += f" Add {toml_string(glob.escape(source.service))} to `services` in its table."
             else:
                 advice += self._naming_advice(source, best.name)
         elif self._is_free(source.service, best.name):
@@ -130,7 +147,7 @@ class RemedyFinder:
     def _evidence(self, candidate: CompiledFormat, lines: Sequence[SampledLine]) -> list[_Improvement]:
         """The improvements that show a format to be the right one."""
         improvements = _improvements(lines, FormatChoice(self._catalog, candidate))
-        return [each for each in improvements if each.gain.identifies_format]
+        return [each for each in improvements if each.gain.identifies_format and not each.is_trivial]
 
     def _joining_formats(self, source: SourceSample) -> Iterator[tuple[CompiledFormat, list[_Improvement]]]:
         """The built-in formats that find more in records of several lines, which were stored line by line."""
@@ -163,12 +180,15 @@ class RemedyFinder:
         if len(lacking) < least:
             return None
         results = []
-        for draft in drafts([line.text for line in lacking]):
+        for draft in drafts([line.text for line in lacking], [line.text for line in plain]):
             try:
                 candidate = CompiledFormat(self._name_for(source.service, draft), draft)
             except ValueError:  # The signs between the words of a line may be no valid template.
                 continue
-            improvements = _improvements(lacking, FormatChoice(self._catalog, candidate))
+            formats = FormatChoice(self._catalog, candidate)
+            if any(_hides_problem(line, formats) for line in plain):
+                continue
+            improvements = _improvements(lacking, formats)
             if len(improvements) >= least and 2 * len(improvements) > len(lacking):
                 results.append((candidate, improvements))
         if not results:
@@ -213,10 +233,30 @@ def format_query(query: str, name: str) -> str:
     return f"{query} | {format_stage(name)}".lstrip()
 
 
+def lacking_parts(lines: Sequence[SampledLine]) -> list[Literal["level", "time"]]:
+    """What many lines of a sample lack. Those of a known format, such as access lines, have all that there is."""
+    plain = [line for line in lines if line.reading.format == PLAIN_TEXT]
+    counts: dict[Literal["level", "time"], int] = {
+        "level": sum(not line.has_level for line in plain),
+        "time": sum(not line.has_time for line in plain),
+    }
+    return [part for part, count in counts.items() if count > LEAST_SHARE * len(lines)]
+
+
+def example_of(line: SampledLine) -> str:
+    return without_colours(line.text).partition("\n")[0][:EXAMPLE_CHARACTERS]
+
+
+def collected_path(line: SampledLine) -> str:
+    """The path of a line's file; "" unless our collector has read it."""
+    path = line.stored_fields.get(FILE_FIELDS[0])
+    return path if COLLECTOR_HOST in line.stored_fields and isinstance(path, str) and path.startswith("/") else ""
+
+
 def again_command(line: SampledLine) -> str:
     """The command that reads a line's file and its rotated copies again; "" unless it is from a collected file."""
-    path = line.stored_fields.get(FILE_FIELDS[0])
-    if COLLECTOR_HOST not in line.stored_fields or not isinstance(path, str) or not path.startswith("/"):
+    path = collected_path(line)
+    if not path:
         return ""
     # Without the field, no query could tell the first reading from the second, to erase it.
     return f"threefold collect --once --again {shlex.quote(glob.escape(path) + '*')} --field reading=2"
@@ -241,6 +281,19 @@ def _improvements(lines: Sequence[SampledLine], formats: FormatChoice) -> list[_
         if gain.score:
             improvements.append(_Improvement(line, after, gain))
     return improvements
+
+
+def _hides_problem(line: SampledLine, formats: FormatChoice) -> bool:
+    return line.reading.level in PROBLEM_LEVELS and line.read_by(formats).level not in PROBLEM_LEVELS
+
+
+def _levels_with(line_format: CompiledFormat, lines: Sequence[SampledLine]) -> dict[str, int]:
+    """How many lines have each level with a format, the most severe first; empty if it changes none."""
+    formats = FormatChoice(FormatCatalog(), line_format)
+    levels = [line.read_by(formats).level or line.level for line in lines]
+    if levels == [line.level for line in lines]:
+        return {}
+    return {level: levels.count(level) for level in reversed(LEVELS) if level in levels}
 
 
 def _score(improvements: Sequence[_Improvement]) -> int:
@@ -282,29 +335,31 @@ def _remedy(  # noqa: PLR0917 (the parts of one answer)
         advice=advice,
         config=config,
         format=line_format.name,
-        example=without_colours(example.text).partition("\n")[0][:EXAMPLE_CHARACTERS],
+        example=example_of(example),
         query=format_query(source.query, line_format.name),
         command=again_command(example) if has_wrong_times or has_wrong_boundaries(line_format, source.lines) else "",
+        is_important=any(improved.is_important for improved in improvements),
+        levels=_levels_with(line_format, source.lines),
     )
 
 
 def _toml(name: str, description: FormatDescription) -> str:
     lines = [f"[formats.{name}]"]
     if description.base:
-        lines.append(f"base = {_string(description.base)}")
+        lines.append(f"base = {toml_string(description.base)}")
     if description.services:
-        lines.append(f"services = [{', '.join(map(_string, description.services))}]")
+        lines.append(f"services = [{', '.join(map(toml_string, description.services))}]")
     if description.pattern:
-        lines.append(f"pattern = {_string(description.pattern[0])}")
+        lines.append(f"pattern = {toml_string(description.pattern[0])}")
     if description.time:
-        lines.append(f"time = {_string(description.time)}")
+        lines.append(f"time = {toml_string(description.time)}")
     if description.levels:
-        pairs = ", ".join(f"{word} = {_string(level)}" for word, level in description.levels.items())
+        pairs = ", ".join(f"{word} = {toml_string(level)}" for word, level in description.levels.items())
         lines.append(f"levels = {{ {pairs} }}")
     return "".join(f"{line}\n" for line in lines)
 
 
-def _string(text: str) -> str:
+def toml_string(text: str) -> str:
     """A string of TOML in which all unprintable characters are escaped, so that it can be copied from a terminal."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
     return '"' + "".join(sign if sign.isprintable() else f"\\U{ord(sign):08x}" for sign in escaped) + '"'

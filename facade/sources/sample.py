@@ -19,6 +19,13 @@ from common.query.text import GUESS_END, as_text, fields_of
 from facade.ingest.parsing.choice import FormatChoice
 from facade.ingest.parsing.naming import NAMING_MEMBERS, PATH
 from facade.ingest.parsing.reading import LineReading, read_text
+from facade.ingest.parsing.zone_shifts import (
+    OFFSETS_MINUTES,
+    ZoneShift,
+    depends_on_zone,
+    noted_shift,
+    whole_steps_minutes,
+)
 from facade.ingest.turns import checkpoint
 
 FILE_FIELDS = (PATH, "filename")  # The second is Loki's label, but programs name their source code so, too.
@@ -34,8 +41,10 @@ class SampledLine(NamedTuple):
     Attributes:
         source_fields: those of its stored fields that choose a format.
         reading: what the present configuration finds in its text.
-        has_level, has_time: it has them as it is stored, or would have them if it arrived now.
+        has_time: it has one as it is stored, or would have one if it arrived now.
         was_dated: it is stored with a time of its own.
+        level: as it is stored, or else as it is read now; "" for none.
+        shift: set if its time seems to be read in the wrong zone.
     """
 
     text: str
@@ -43,9 +52,14 @@ class SampledLine(NamedTuple):
     stored_fields: Mapping[str, Any]
     source_fields: Mapping[str, Any]
     reading: LineReading
-    has_level: bool
+    level: str
     has_time: bool
     was_dated: bool
+    shift: ZoneShift | None
+
+    @property
+    def has_level(self) -> bool:
+        return bool(self.level)
 
     def read_by(self, formats: FormatChoice) -> LineReading:
         return read_text(self.text, self.source_fields, formats)
@@ -82,10 +96,24 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
         has_time_of_file = COLLECTOR_HOST in fields and is_shared_and_precise
         is_dated_by_data = (is_structured and not has_time_of_file) or times_ms[time_ms] == 1
         was_dated = message.id in dated_ids and (is_dated_by_text or is_dated_by_data)
-        has_level = bool(reading.level or stored_level)
+        level = stored_level or reading.level
         has_time = reading.has_time or was_dated
-        lines.append(SampledLine(text, time_ms, fields, source_fields, reading, has_level, has_time, was_dated))
+        line = SampledLine(text, time_ms, fields, source_fields, reading, level, has_time, was_dated, None)
+        lines.append(line._replace(shift=noted_shift(fields) or _future_shift(line, formats)))
     return lines
+
+
+def _future_shift(line: SampledLine, formats: FormatChoice) -> ZoneShift | None:
+    """A time in the future needs no note, whoever has sent it: it is kept as a field, beside the time of arrival."""
+    kept_ns = line.stored_fields.get("time")
+    if type(kept_ns) is not int or not 0 < kept_ns < 2**63:
+        return None
+    arrival_ns = line.time_ms * NS_PER_MS
+    ahead_minutes = whole_steps_minutes(kept_ns - arrival_ns) or 0
+    offset_minutes = whole_steps_minutes(line.reading.time_ns - arrival_ns)  # The sample is read in UTC.
+    if ahead_minutes <= 0 or offset_minutes is None or offset_minutes not in OFFSETS_MINUTES:
+        return None
+    return ZoneShift(ahead_minutes, offset_minutes) if depends_on_zone(line.text, line.source_fields, formats) else None
 
 
 def _is_same_but_for_zone(first_ns: int, second_ns: int) -> bool:

@@ -1,7 +1,7 @@
 """The sources of the stored lines, and how each is read."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from datetime import datetime
 from typing import Any, Self
 
@@ -16,13 +16,16 @@ class Remedy:
     """What would read a source better.
 
     Attributes:
-        kind: "setting", "format" or "description".
+        kind: "setting", "format", "description", "zone" or "service".
         advice: what is missing and what to do.
         config: TOML for the configuration of each host; "" if it needs no change.
         format: the format that then reads the lines.
         example: the start of a stored line that it reads better.
         query: a table query that reads the stored lines with that format.
         command: reads the file again if its times or the boundaries of its records are wrong; else "".
+        is_important: without it, searches by level, time or service miss lines.
+        levels: if it changes levels, the number of sampled lines that then have each.
+        collector_config: TOML for the collector's file of sources; "" if that needs no change.
     """
 
     kind: str
@@ -32,6 +35,9 @@ class Remedy:
     example: str
     query: str
     command: str
+    is_important: bool = True
+    levels: Mapping[str, int] = field(default_factory=dict, hash=False)
+    collector_config: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +52,7 @@ class Source:
         format: what reads most of these now; "auto" for the usual rules.
         remedy: None if nothing would read them better.
         older_query, older_command: as in a remedy, for lines that were stored before `format` applied; else "".
+        lacks: "level" and "time", if they are not found in many sampled lines.
     """
 
     service: str | None
@@ -61,6 +68,7 @@ class Source:
     remedy: Remedy | None
     older_query: str
     older_command: str
+    lacks: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,8 +104,9 @@ class Sources:
 
 
 def _source(listed: Mapping[str, Any]) -> Source:
-    known = {field.name: listed[field.name] for field in fields(Source)}
+    known = {each.name: listed[each.name] for each in fields(Source) if each.name in listed}
+    known["lacks"] = tuple(listed.get("lacks", ()))
     known["last_seen"] = datetime.fromisoformat(listed["last_seen"])
     if remedy := listed["remedy"]:
-        known["remedy"] = Remedy(**{field.name: remedy[field.name] for field in fields(Remedy)})
+        known["remedy"] = Remedy(**{each.name: remedy[each.name] for each in fields(Remedy) if each.name in remedy})
     return Source(**known)

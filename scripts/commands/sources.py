@@ -10,7 +10,7 @@ import click
 from rich.table import Column, Table
 
 from scripts.client.search import Parameters
-from scripts.client.sources import SOURCES, Source, Sources
+from scripts.client.sources import SOURCES, Remedy, Source, Sources
 from scripts.commands import corrections
 from scripts.commands.local_times import note_zone
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
@@ -43,7 +43,7 @@ def sources(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
     elif answer.sources:
         _print_table(answer.sources)
         note_zone()
-        for line in _remedies(answer.sources):
+        for line in (*_remedies(answer.sources), *_unsolved(answer.sources)):
             click.echo(line)
     else:
         notify("note", "no message matches")
@@ -87,9 +87,7 @@ def _remedies(listed: Sequence[Source]) -> Iterator[str]:
         yield ""
         for source in group:
             if remedy := source.remedy:
-                yield f"# {_title(source)}: {_visible(remedy.advice)}"
-                yield f"#   example: {_visible(remedy.example)}"
-                yield from _for_stored_lines(remedy.query, remedy.command, needs_restart=remedy.kind == "description")
+                yield from _explanation(source, remedy)
         yield from config.splitlines()
     if any(by_config):
         yield "\n# Add these keys to the configuration of each host, and restart it. A table may stand only once there."
@@ -99,9 +97,28 @@ def _remedies(listed: Sequence[Source]) -> Iterator[str]:
             yield from _for_stored_lines(source.older_query, source.older_command)
 
 
+def _unsolved(listed: Sequence[Source]) -> Iterator[str]:
+    if unsolved := [source for source in listed if source.lacks and not source.remedy]:
+        yield "\n# No remedy was found for these. If their lines show what is missing, describe them in [formats]."
+        for source in unsolved:
+            yield f"#   {_title(source)}: many lines have no {' and no '.join(source.lacks)}"
+
+
+def _explanation(source: Source, remedy: Remedy) -> Iterator[str]:
+    yield f"# {_title(source)}: {_visible(remedy.advice)}"
+    for line in remedy.collector_config.splitlines():  # A comment too, because a host would refuse it.
+        yield f"#     {line}"
+    yield f"#   example: {_visible(remedy.example)}"
+    if remedy.levels:
+        yield f"#   levels with it: {', '.join(f'{count} {level}' for level, count in remedy.levels.items())}"
+    table_query = "" if remedy.kind in ("zone", "service") else remedy.query  # No stage mends these.
+    yield from _for_stored_lines(table_query, remedy.command, needs_restart=remedy.kind == "description")
+
+
 def _for_stored_lines(table_query: str, command: str, *, needs_restart: bool = False) -> Iterator[str]:
     when = " after the restart" if needs_restart else ""
-    yield f"#   to read the stored lines{when}: threefold query {_visible(shlex.quote(table_query))}"
+    if table_query:
+        yield f"#   to read the stored lines{when}: threefold query {_visible(shlex.quote(table_query))}"
     if command:
         yield f"#   {AGAIN}: {_visible(command)}"
 

@@ -8,7 +8,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple
 
 import falcon
 import msgspec
@@ -43,8 +43,10 @@ from facade.sources.remedies import (
     again_command,
     format_query,
     has_wrong_boundaries,
+    lacking_parts,
 )
 from facade.sources.sample import CONTAINER_FIELDS, FILE_FIELDS, SampledLine, sampled_lines
+from facade.sources.senders import misdated_lines, service_remedy, zone_remedy
 
 PARAMETERS = ("top", "from", "to", *query.SEARCH)
 TOP = 100  # A response lists this many sources by default.
@@ -79,6 +81,7 @@ class ListedSource(Struct, frozen=True):
     remedy: Annotated[Remedy | None, Meta(description="Null if nothing would read the sample better")]
     older_query: Annotated[str, Meta(description="If older lines lack `format`: a query that applies it")]
     older_command: Annotated[str, Meta(description="For wrong times or boundaries: the command that reads them again")]
+    lacks: Annotated[list[Literal["level", "time"]], Meta(description="What is not found in many sampled lines")]
 
 
 class SourceList(Advised, frozen=True):
@@ -152,7 +155,7 @@ class SourceSurvey:
         if unsampled := sum(not source.sampled for source in listed):
             notes.append(f"Sources that were not sampled in time, and may need a remedy: {unsampled}.")
         return SourceList(
-            sources=[replace(source, remedy=remedy) for source, remedy in zip(listed, finder.remedies(), strict=True)],
+            sources=[_with_remedy(source, remedy) for source, remedy in zip(listed, finder.remedies(), strict=True)],
             messages=messages,
             more_sources=bool(left_out or uncounted),
             notes=notes,
@@ -222,6 +225,7 @@ class SourceSurvey:
         if name and read and not misread:
             older = [line for line in lines if FORMAT_FIELD not in line.stored_fields]
             misread = older if has_wrong_boundaries(self._catalog.named(name), older) else []
+        dated = sum(line.was_dated for line in lines) - sum(line.was_dated for line in misdated_lines(lines))
         return ListedSource(
             service=key.service or None,
             file=key.value if key.field in FILE_FIELDS else None,
@@ -231,16 +235,31 @@ class SourceSurvey:
             last_seen=ids.text_of_ms(counts.newest_ms),
             level_share=counts.with_level / counts.lines,
             sampled=len(lines),
-            time_share=sum(line.was_dated for line in lines) / len(lines) if lines else None,
+            time_share=dated / len(lines) if lines else None,
             format=name,
-            remedy=None,
+            remedy=zone_remedy(source) or self._service_remedy(key, source),
             older_query=format_query(source.query, name) if name and is_late else "",
             older_command=again_command(misread[0]) if is_late and misread else "",
+            lacks=lacking_parts(lines),
         )
+
+    def _service_remedy(self, key: _SourceKey, source: SourceSample) -> Remedy | None:
+        """Of the sources of one file, only that with the newest line gets it, so it goes away once it is applied."""
+        if not key.field:
+            return None
+        siblings = [other for other in self._counts if other.value == key.value]
+        newest = max(siblings, key=lambda other: (self._counts[other].newest_ms, other))
+        return service_remedy(source, {other.service for other in siblings}) if key == newest else None
 
     def _turns(self) -> Turns:
         """Lets other requests run while lines are read."""
         return Turns(self._client.scheduler, lambda: False)
+
+
+def _with_remedy(source: ListedSource, of_format: Remedy | None) -> ListedSource:
+    """An important remedy at the sender comes before one by a format."""
+    is_kept = not of_format or (source.remedy and source.remedy.is_important)
+    return source if is_kept else replace(source, remedy=of_format)
 
 
 def _key_of(service: str | None, origins: Sequence[Any]) -> _SourceKey:

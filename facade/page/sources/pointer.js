@@ -1,4 +1,4 @@
-// Points to the Sources page while a source has a remedy, until that is dismissed.
+// Points to the Sources page while a source has an important remedy, until that is dismissed.
 import { useEffect, useState } from "preact/hooks";
 import { jsonOf } from "./access.js";
 import { html } from "./elements.js";
@@ -14,9 +14,9 @@ function note(remedies, validMs) {
   localStorage.setItem(CHECKED_KEY, JSON.stringify({ remedies, untilMs: Date.now() + validMs }));
 }
 
-/** Remember how many sources have a remedy in a response of /v1/sources, and return that number. */
+/** Remember how many sources have an important remedy in a response of /v1/sources, and return that number. */
 export function noteRemedies({ sources }, askedAtMs) {
-  const remedies = sources.filter(({ remedy }) => remedy).length;
+  const remedies = sources.filter(({ remedy }) => remedy?.is_important).length;
   note(remedies, Math.min(Math.max(VALID.factor * (Date.now() - askedAtMs), VALID.leastMs), VALID.mostMs));
   return remedies;
 }

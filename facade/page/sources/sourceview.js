@@ -27,6 +27,11 @@ function linkTo(q, { topic, range, from, to }) {
   return `./?${new URLSearchParams(parameters.filter(([, value]) => value))}`;
 }
 
+function remedyCell({ remedy, lacks }, index) {
+  if (!remedy) return lacks?.length ? `none found for ${lacks.join(" and ")}` : "–";
+  return html`<a href=${`#source-${index}`}>${remedy.kind}</a>${remedy.is_important ? "" : " (optional)"}`;
+}
+
 function rowOf(source, index, view) {
   const cells = [
     html`<${Name} text=${source.service} />`,
@@ -36,7 +41,7 @@ function rowOf(source, index, view) {
     html`<${Name} text=${source.format} />`,
     percent(source.level_share),
     percent(source.time_share),
-    source.remedy ? html`<a href=${`#source-${index}`}>${source.remedy.kind}</a>` : "–",
+    remedyCell(source, index),
   ];
   return { key: index, cells };
 }
@@ -46,20 +51,27 @@ function Remedy({ source, index, view }) {
   const { service, file, container, format, remedy } = source;
   const query = remedy?.query ?? source.older_query;
   const command = remedy?.command ?? source.older_command;
+  const levels = Object.entries(remedy?.levels ?? {}).map(([level, count]) => `${count} ${level}`);
+  const isOfSender = ["zone", "service"].includes(remedy?.kind); // No query mends the stored lines then.
   const title = [service, file, container].filter(Boolean).join(", ") || "No service";
   return html`<section class="remedy" id=${`source-${index}`}>
     <h2><${Name} text=${title} /></h2>
     <p>${visible(remedy?.advice ?? `Older lines are stored without the format ${format}.`)}</p>
     ${remedy && html`<pre><samp>${visible(remedy.example)}</samp></pre>`}
+    ${levels.length > 0 && html`<p>Levels with it: ${levels.join(", ")}.</p>`}
+    ${remedy?.collector_config && html`<${Command} label="Source" text=${remedy.collector_config.trimEnd()} />`}
     ${
       remedy?.config &&
       html`<p>Add this to the configuration of each host, and restart it:</p>
         <${Command} label="Configuration" text=${remedy.config.trimEnd()} />`
     }
-    <p>
-      ${remedy?.kind === "description" ? "After that, this" : "This"} query reads the stored lines:${" "}
-      <a href=${linkTo(`> ${query}`, view)}><code>${visible(query)}</code></a>
-    </p>
+    ${
+      !isOfSender &&
+      html`<p>
+        ${remedy?.kind === "description" ? "After that, this" : "This"} query reads the stored lines:${" "}
+        <a href=${linkTo(`> ${query}`, view)}><code>${visible(query)}</code></a>
+      </p>`
+    }
     ${
       command &&
       html`<p>To store them again with the right times and boundaries, run this where the file is. It erases nothing; see “Read files again” in the manual.</p>

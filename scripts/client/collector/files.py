@@ -172,17 +172,21 @@ class Files(Source):
             "backlog": max(0, (stream.backlog_end or 0) - stream.offset),
             "is_history": stream.is_history,
         }
+        self._add_file_time(chunk, file, stream)
+        if self._advice and self._advice.wants(stream.label):
+            chunk["wants_reading"] = True
+        if stream.cut and stream.cut_offset == stream.offset:  # 0.4.0 or a short copy may have moved the offset
+            chunk["cut"] = stream.cut
+        return data, chunk
+
+    def _add_file_time(self, chunk: Chunk, file: OpenFile, stream: Stream) -> None:
+        """Tell the server when the lines of a chunk were written, as far as that is known."""
         if chunk["backlog"] and 0 < stream.first_mtime_ns < 2**63:
             chunk["changed_ns"] = stream.first_mtime_ns
         # What a file has at first may be a copy of old lines. Only further growth shows that a program writes to it.
         has_grown = file.mtime_ns != self._first_mtimes_ns.setdefault(stream, file.mtime_ns)
         if has_grown and not chunk["backlog"] and chunk["end"] != "limit" and 0 < file.mtime_ns < 2**63:
             chunk["written_ns"] = file.mtime_ns
-        if self._advice and self._advice.wants(stream.label):
-            chunk["wants_reading"] = True
-        if stream.cut and stream.cut_offset == stream.offset:  # 0.4.0 or a short copy may have moved the offset
-            chunk["cut"] = stream.cut
-        return data, chunk
 
     def _end(self, file: OpenFile, stream: Stream) -> str:
         """What the end of a file means: see `FileChunk.end` in the server."""

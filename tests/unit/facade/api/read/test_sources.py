@@ -2,39 +2,19 @@
 
 import json
 import shlex
-import tomllib
 
 import pytest
 
-from common import config
-from common.formats.lines.catalog import FormatCatalog, builtins
+from common.formats.lines.catalog import builtins
 from facade.api.read import sources as route
 from facade.sources.remedies import SETTING
 from tests.support.filtering import collect_body
-from tests.support.ingest import http_with
+from tests.support.sources import collect, listed, restarted
 
 POSTGRESQL = [f"2025-11-04 08:00:0{n}.000 UTC [147] LOG:  duration: {n}.5 ms  statement: SELECT 1" for n in range(5)]
 GITEA = [f"2025/11/04 08:00:0{n} cmd/web.go:7:listen() [E] the port is in use" for n in range(5)]
 SHOP = [f"04/11/2025 08:00:0{n} | {level} | ann | card declined" for n, level in enumerate("EIIWI")]
 ACCESS = [f'192.0.2.7 - - [04/Nov/2025:08:00:0{n} +0000] "GET / HTTP/1.1" 200 5 "-" "curl"' for n in range(5)]
-
-
-def collect(http, service, lines, path="/var/log/a.log", parse=None, **fields):
-    fields |= {"collector.service": service, "collector.host": "a", "log.file.path": path}
-    body = collect_body("".join(f"{line}\n" for line in lines).encode(), fields=fields)
-    assert 200 == http.simulate_post("/v1/collect", json=body, params={"parse": parse} if parse else {}).status_code
-
-
-def listed(http, **params):
-    response = http.simulate_get("/v1/sources", params=params)
-    assert 200 == response.status_code, response.text
-    return response.json["sources"]
-
-
-def restarted(system, *tables):
-    """A facade whose configuration has these texts."""
-    settings = config.check(tomllib.loads("".join(dict.fromkeys(tables))))
-    return http_with(system, formats=FormatCatalog(settings.formats, detects=settings.storage.detect_formats))
 
 
 def test_each_file_and_container_of_a_service_is_listed_with_its_lines(http):

@@ -1,0 +1,146 @@
+"""`/v1/sources` notices wrong zones and divided services, and says what a remedy gives and whether it matters."""
+
+import fnmatch
+import json
+import time
+import tomllib
+from datetime import datetime
+
+import pytest
+
+from common.formats.lines.catalog import builtins
+from common.times import zone_of
+from facade.sources.remedies import SETTING
+from tests.support.sources import collect, listed, restarted, write_live
+
+LAYOUTS = [
+    "[%Y-%m-%d %H:%M:%S] production.INFO: order placed",
+    '{"time":"%Y-%m-%d %H:%M:%S","level":"info","msg":"order placed"}',
+    'time="%Y-%m-%d %H:%M:%S" level=info msg=placed',
+    "%b %d %H:%M:%S a shop[7]: INFO order placed",
+]
+
+
+def lines_at(times_s, zone="UTC", layout=LAYOUTS[0]):
+    return [datetime.fromtimestamp(time_s, zone_of(zone)).strftime(layout) for time_s in times_s]
+
+
+def nextcloud_lines(*apps):
+    record = json.loads(builtins()["nextcloud"].examples[0].text)
+    return [json.dumps(record | {"app": app, "level": 3}) for app in apps]
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.parametrize(
+    ("machine", "program"),
+    [("+01:00", "UTC"), ("Asia/Kolkata", "UTC"), ("-05:00", "UTC"), ("UTC", "+05:45"), ("-03:00", "-03:30")],
+)
+def test_live_lines_in_another_zone_get_a_tz_that_mends_them(system, layout, machine, program):
+    http = restarted(system, SETTING)
+    write_live(http, lines_at([time.time()] * 30, program, layout), machine, time.time())
+
+    (source,) = listed(http)
+    (table,) = tomllib.loads(source["remedy"]["collector_config"])["source"]
+
+    assert "zone" == source["remedy"]["kind"]
+    assert source["remedy"]["is_important"]
+    assert 0 == source["time_share"]
+    assert program == table["tz"]
+    assert fnmatch.fnmatch("/srv/shop-2031-12-01.log", table["patterns"][0])
+    assert "zone_shift" not in http.simulate_get("/v1/messages").text
+
+    later_s = time.time() + 2
+    write_live(http, lines_at([later_s], program, layout), table["tz"], later_s)
+    assert None is listed(http)[0]["remedy"]
+
+
+@pytest.mark.parametrize(
+    ("ages_s", "file_age_s", "layout"),
+    [
+        pytest.param([3_600] * 5, None, LAYOUTS[0], id="backlog"),
+        pytest.param([3_600] * 5, 3_600, LAYOUTS[0], id="outage"),
+        pytest.param([7_200, 3_600, 3_600], 0, LAYOUTS[0], id="replay"),
+        pytest.param([3_600], 0, LAYOUTS[0], id="one late line"),
+        pytest.param([3_300] * 5, 0, LAYOUTS[0], id="wrong clock"),
+        pytest.param([900] * 5, 0, LAYOUTS[0], id="no such zone"),
+        pytest.param([3_600] * 5, 0, "%Y-%m-%dT%H:%M:%SZ INFO placed", id="past with offset"),
+        pytest.param([-3_600] * 5, 0, "%Y-%m-%dT%H:%M:%SZ INFO placed", id="future with offset"),
+    ],
+)
+def test_other_wrong_or_old_times_raise_no_alarm(system, ages_s, file_age_s, layout):
+    http = restarted(system, SETTING)
+    now_s = time.time()
+    lines = lines_at([now_s - age_s for age_s in ages_s], layout=layout)
+    write_live(http, lines, "UTC", 0 if file_age_s is None else now_s - file_age_s)
+
+    assert [None] == [source["remedy"] for source in listed(http)]
+
+
+def test_future_times_are_noticed_without_the_collector(http):
+    http.simulate_post("/v1/ingest", body="\n".join(lines_at([time.time()] * 3, "+09:30")))
+
+    (source,) = listed(http)
+
+    assert "?tz=+09:30" in source["remedy"]["advice"]
+    assert "" == source["remedy"]["collector_config"]
+
+
+@pytest.mark.parametrize(
+    "layout",
+    ["T:812 {:>7} <general>:", "T:812 {} <general>:", "W:3 ({})", "[D] ~ {} ~", "C | 7 | {:.3} |", "trace:a1 ~ {} ~"],
+)
+def test_a_description_takes_the_real_level_and_shows_the_result(system, http, layout):
+    levels = ["info"] * 8 + ["error"] * 2
+    lines = [f"04/11/2025 08:00:0{n} {layout.format(level)} reel turned" for n, level in enumerate(levels)]
+    collect(http, "player", lines)
+    remedy = listed(http)[0]["remedy"]
+
+    mended = restarted(system, remedy["config"])
+    collect(mended, "player", lines, reading="2")
+
+    assert {"error": 2, "info": 8} == remedy["levels"]
+    assert remedy["is_important"]
+    assert 2 == len(mended.simulate_get("/v1/messages", params={"q": "reading=2 level=error"}).json["messages"])
+
+
+@pytest.mark.parametrize(("start", "last"), [("T:812", "reel stuck"), ("D", "reel ERROR: stuck")])
+def test_a_source_without_a_safe_remedy_says_what_it_lacks(http, start, last):
+    collect(http, "player", [f"2025-11-04 08:00:00 {start} {text}" for text in ["reel turned"] * 5 + [last]])
+
+    (source,) = listed(http)
+
+    assert None is source["remedy"]
+    assert ["level"] == source["lacks"]
+
+
+def test_logins_need_no_remedy_and_more_fields_are_optional(system):
+    http = restarted(system, SETTING)
+    entry = {"SYSLOG_IDENTIFIER": "(systemd)", "PRIORITY": "6"}
+    entry["MESSAGE"] = "pam_unix(systemd-user:session): session opened for user dev(uid=1000) by (uid=0)"
+    for second in range(3):
+        http.simulate_post("/v1/ingest", json=entry | {"__REALTIME_TIMESTAMP": f"176224320{second}000000"})
+    collect(http, "db", ["2025-11-04 08:00:00.000 UTC [147] LOG:  duration: 1.5 ms  statement: SELECT 1"])
+
+    logins, database = listed(http)
+
+    assert None is logins["remedy"]
+    assert not database["remedy"]["is_important"]
+
+
+@pytest.mark.parametrize(
+    ("lines", "name", "is_important"),
+    [
+        (nextcloud_lines("core", "files", "no app in context"), "nextcloud", True),
+        ([json.dumps({"app": app, "level": "error", "msg": "locked"}) for app in "abc"], "cloud", False),
+    ],
+)
+def test_the_parts_of_a_program_get_one_remedy_that_names_it(http, lines, name, is_important):
+    collect(http, "cloud", lines)
+    (remedy,) = filter(None, (source["remedy"] for source in listed(http)))
+    (table,) = tomllib.loads(remedy["collector_config"])["source"]
+
+    collect(http, "cloud", lines, **table["fields"])
+
+    assert is_important == remedy["is_important"]
+    assert 3 == len(http.simulate_get("/v1/messages", params={"q": f"@service={name} app=*"}).json["messages"])
+    assert not any(source["remedy"] for source in listed(http))
