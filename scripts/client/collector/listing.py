@@ -1,5 +1,6 @@
 """Says where to look for logs and for their rotated copies. What a file holds is decided by its content."""
 
+import errno
 import fnmatch
 import glob
 import heapq
@@ -25,6 +26,7 @@ ABSENT_S = 60.0  # A pattern that has had files is not reported sooner, because 
 # Several sources may have the same pattern, each with its own exclusions. This suffix keeps such patterns apart.
 REPEAT = "\0"
 
+_NO_FOLDER = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)  # a missing path, a file, or a link that leads in a circle
 _Entries = list[os.DirEntry[str]]
 _OLD_FOLDER = re.compile(r"(?i)old(?:dir|[-_]?logs)?|archive[sd]?|rotated")  # such as the `olddir` of logrotate
 
@@ -97,9 +99,10 @@ class Listing:
             folder_pattern, name_pattern = os.path.split(f"{text}/*" if text.endswith("/**") else text)
             # The last folder before any wildcard is scanned, too, so that `has_changed` notices new folders in it.
             before_wildcard = re.split(r"[*?[]", text)[0]
-            self._scan(os.path.dirname(before_wildcard), scanned)
-            for folder in glob.glob(os.path.join(folder_pattern, ""), recursive=True):
-                candidates += self._in_folder(os.path.normpath(folder), name_pattern, pattern, scanned)
+            base = os.path.dirname(before_wildcard)
+            self._scan(base, scanned)
+            for folder in self._matching_folders(base, PurePath(folder_pattern).relative_to(base).parts, pattern):
+                candidates += self._in_folder(folder, name_pattern, pattern, scanned)
             included = [name for name in candidates if not self._is_excluded(name.path, name.label, pattern)]
             names += included
 
@@ -157,9 +160,37 @@ class Listing:
             reason = f"no file matches {text} yet{obstacle_to(text)}"
         self._reports.warn(": ".join(filter(None, (*self._origins[pattern], reason))))
 
+    def _matching_folders(self, base: str, parts: Sequence[str], pattern: str) -> Iterator[str]:
+        """The folders below `base` that match the parts of a path. Unlike `glob`, it reports what is in its way."""
+        pending = [(os.path.normpath(base), tuple(parts))]
+        while pending:
+            folder, rest = pending.pop()
+            try:
+                # The dot needs the permission to enter. That is enough to pass a folder, unless a wildcard follows.
+                os.stat(os.path.join(folder, "."))
+                children = _subfolders(folder, rest[0]) if rest else []
+            except OSError as error:
+                if error.errno not in _NO_FOLDER and self._may_hide_logs(folder, rest, pattern):
+                    self._reports.unreadable(folder, error)
+                children = []
+            else:
+                if not rest:
+                    yield folder
+            is_recursive = rest[:1] == ("**",)
+            pending += [(child, rest if is_recursive else rest[1:]) for child in reversed(children)]
+            if is_recursive:
+                pending.append((folder, rest[1:]))
+
+    def _may_hide_logs(self, folder: str, rest: Sequence[str], pattern: str) -> bool:
+        """False if an exclusion covers what a pattern seeks below a folder, and for a file system's own folder."""
+        sought = os.path.join(folder, *rest, os.path.basename(pattern.rstrip(REPEAT)))
+        is_skipped = self._is_excluded(sought, pattern=pattern) or self._is_excluded(folder, pattern=pattern)
+        is_chosen = self._only in (None, self._origins[pattern].source)
+        return is_chosen and not is_skipped and os.path.basename(folder) != "lost+found"
+
     def _in_folder(self, folder: str, wanted: str, pattern: str, scanned: dict[str, _Entries]) -> Iterator[Name]:
         real, shown = os.path.join(os.path.realpath(folder), ""), os.path.join(folder, "")
-        matches = re.compile(("" if wanted.startswith(".") else r"(?!\.)") + fnmatch.translate(wanted)).match
+        matches = _name_expression(wanted).match
         for entry in self._scan(folder, scanned):
             if not matches(entry.name):
                 earlier_name = next(filter(matches, (unrotated(entry.name), uncompressed(entry.name))), None)
@@ -234,6 +265,20 @@ def obstacle_to(pattern: str) -> str:
             if not os.access(folder, os.R_OK | os.X_OK, effective_ids=True):
                 return f", and this user may not read {os.path.normpath(folder)}"
     return ""
+
+
+def _name_expression(wanted: str) -> re.Pattern[str]:
+    """As in a shell, a wildcard matches no hidden name."""
+    return re.compile(("" if wanted.startswith(".") else r"(?!\.)") + fnmatch.translate(wanted))
+
+
+def _subfolders(folder: str, wanted: str) -> list[str]:
+    """The paths in a folder that match one part of a pattern, and may be folders. Raises OSError."""
+    if not re.search(r"[*?[]", wanted):
+        return [os.path.normpath(os.path.join(folder, wanted))]
+    matches = _name_expression(wanted).match
+    with os.scandir(folder) as entries:
+        return [entry.path for entry in entries if matches(entry.name) and (entry.is_symlink() or entry.is_dir())]
 
 
 def _spellings(path: str, label: str) -> tuple[str, ...]:
