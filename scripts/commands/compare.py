@@ -52,11 +52,7 @@ def compare(
     if terminal.form != "table":
         output.listing(document, "findings", terminal.form)
     else:
-        for name, period in (("range", comparison.range), ("before", comparison.before)):
-            if period:
-                click.echo(f"{name}: {_summary(period)}", err=True)
-        if comparison.range:
-            note_zone()
+        _print_periods(comparison)
         if comparison.findings:
             _print(comparison, in_words=is_for_people and not queries)
         else:
@@ -71,6 +67,14 @@ def compare(
     if comparison.more_findings:
         advice = "--top raises the limit" if len(comparison.findings) == top else "a narrower query may show them"
         notify("note", f"weaker candidates were left out; {advice}")
+
+
+def _print_periods(comparison: Comparison) -> None:
+    for name, period in (("range", comparison.range), ("before", comparison.before)):
+        if period:
+            click.echo(f"{name}: {_summary(period)}", err=True)
+    if comparison.range or comparison.before:
+        note_zone()
 
 
 def _print(comparison: Comparison, *, in_words: bool) -> None:

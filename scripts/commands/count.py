@@ -75,10 +75,8 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
         output.listing(document, "counts", terminal.form)
     elif dimensions or numeric_field or has_steps:
         zone = zone_of(zone_name)
-        _print_steps(counts.steps, dimensions, document.get("sort", ""), zone)
+        _print_steps(counts.steps, dimensions, document.get("sort", ""), zone, tz)
         _print_distributions(counts.steps, numeric_field, zone)
-        if has_steps and counts.steps:
-            note_zone(tz)
         count_around = partial(_around, terminal, parameters, given["step"], zone)
         _report_shifts(counts.steps, numeric_field, zone, count_around)
     else:
@@ -137,8 +135,11 @@ def notify_about_values(skipped: Mapping[str, int], approximate: Sequence[str]) 
         notify("note", f"approximate: {', '.join(approximate)}")
 
 
-def _print_steps(steps: Sequence[Step], dimensions: Sequence[str], sort: str, zone: tzinfo) -> None:
-    """Print a row for each step and group: its labels, its number of messages, its statistics, and a bar."""
+def _print_steps(steps: Sequence[Step], dimensions: Sequence[str], sort: str, zone: tzinfo, tz: str | None) -> None:
+    """Print a row for each step and group: its labels, its number of messages, its statistics, and a bar.
+
+    `tz` is the name of the zone if the user has chosen it.
+    """
     has_times = any(step.time for step in steps)
     statistics = list(dict.fromkeys(name for step in steps for name in step.stats if name != "count"))
     labels = [cell(dimension) for dimension in dimensions]
@@ -163,6 +164,8 @@ def _print_steps(steps: Sequence[Step], dimensions: Sequence[str], sort: str, zo
     if sys.stdout.isatty():
         omitted = _fit_to_terminal(header, cells, first_statistic=len(labels) + 1, has_times=has_times, kept=sort)
     _print_table(labels, header[len(labels) :], cells, bar_lengths, charted)
+    if has_times:
+        note_zone(tz)
     if omitted:
         notify("note", f"a wider terminal, or -o json, also shows {', '.join(omitted)}")
 

@@ -25,7 +25,7 @@ LONGEST_POLL_S = 0.3  # the pauses of a long wait grow to this, so that checks d
 def command_line(arguments: Sequence[str]) -> list[str]:
     """The whole command line of `python -m arguments`."""
     flags = ["-E"]  # No PYTHON… variable changes it.
-    if os.geteuid() == 0 and ROOT.stat().st_uid != 0:
+    if os.geteuid() == 0 and Path(__file__).stat().st_uid != 0:
         flags.append("-B")  # The installation's owner could not remove root's bytecode.
     return [sys.executable, *flags, "-m", *arguments]
 
