@@ -18,9 +18,9 @@ from common import config, hostport, process
 from common.cluster.roster import FIRST_PORT, OFFSETS
 from common.destinations import catalog
 from scripts.client import Client
-from scripts.client.collector import heartbeat
+from scripts.client.collector import heartbeat, uncollected
 from scripts.client.errors import Error, RefusedError, UnavailableError
-from scripts.client.setup import NO_CONNECTION_OPTIONS, OPTIONS, collecting
+from scripts.client.setup import ADD_USAGE, NO_CONNECTION_OPTIONS, OPTIONS, collecting
 from scripts.client.setup.installation import PROGRAM, TEMPORARY, plan_program, why_unusable
 from scripts.client.setup.machine import SETTINGS, UNITS, Machine, SetupError
 from scripts.client.setup.plan import HIDDEN, SetupPlan, ask_secret, say, template
@@ -90,6 +90,7 @@ def main(
     patterns: Sequence[str],
     collector: str | None,
     ca_file: str | None,
+    add: bool,
     no_start: bool,
     dry_run: bool,
     yes: bool,
@@ -110,11 +111,16 @@ def main(
     ca_file = ca_file or root.params.get("ca_file")
     if collector is None and ca_file:
         raise click.UsageError("--ca-file needs --collector URL")
-    for name, value in host_options.items():
-        if collector is not None and value is not None:
-            raise click.UsageError(f"--{name.replace('_', '-')} applies to a host, not to --collector")
+    given = [name for name, value in host_options.items() if value is not None]
+    if collector is not None and given:
+        raise click.UsageError(f"--{given[0].replace('_', '-')} applies to a host, not to --collector")
+    if add and (collector is not None or given or not patterns):
+        raise click.UsageError(ADD_USAGE)
 
     try:
+        if add:
+            collecting.add_patterns(Machine(), patterns, no_start=no_start, dry_run=dry_run, yes=yes)
+            return
         if collector is not None:
             collecting.set_up_alone(
                 Machine(), collector, ca_file, patterns, no_start=no_start, dry_run=dry_run, yes=yes
@@ -408,7 +414,7 @@ class HostSetup:
                 "FACADE_CA_FILE unless the CA is public. Then run this command again"
             )
         # Any line counts, because the test line comes after all the history of the journal.
-        query = f'collector.host="{socket.gethostname()}" -@service=threefold-collect'
+        query = f'collector.host="{socket.gethostname()}" -@service=threefold-collect -@service={uncollected.NAME}'
         if "journal" in collecting.read_config(machine).inputs:  # Otherwise all sources may be quiet.
             query += f" -@service={heartbeat.NAME}"
         with self._client() as client:

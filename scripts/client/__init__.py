@@ -24,6 +24,7 @@ from .sources import Remedy, Source, Sources
 from .suggestions import Suggestion
 from .summaries import Bin, Counts, Field, Fields, Group, Pattern, Patterns, Step
 from .tables import Table
+from .uncollected import UncollectedLog
 
 __all__ = [
     "Bin",
@@ -53,6 +54,7 @@ __all__ = [
     "Table",
     "TruncatedWarning",
     "UnavailableError",
+    "UncollectedLog",
 ]
 
 # Programs and pickles of 0.2.0 and 0.3.0 may name these modules. Each is an alias of the one that has its content.

@@ -222,13 +222,18 @@ def set_up(options: argparse.Namespace) -> int:
     """Set up the collector's service."""
     if options.url or options.token:
         raise UsageError(setup.NO_CONNECTION_OPTIONS)
-    if not options.collector:
+    if options.add and (options.collector or not options.patterns):
+        raise UsageError(setup.ADD_USAGE)
+    if not options.collector and not options.add:
         raise UsageError("the light client sets up only a collector, as in --collector https://logs.example:5000")
     from .setup import collecting, machine  # noqa: PLC0415 (the other commands must start quickly)
 
     modes = {"no_start": options.no_start, "dry_run": options.dry_run, "yes": options.yes}
     try:
-        collecting.set_up_alone(machine.Machine(), options.collector, options.ca_file, options.patterns, **modes)
+        if options.add:
+            collecting.add_patterns(machine.Machine(), options.patterns, **modes)
+        else:
+            collecting.set_up_alone(machine.Machine(), options.collector, options.ca_file, options.patterns, **modes)
     except machine.SetupError as error:
         _report(f"threefold: {error}")
         return 1

@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Any, Self
 
 from .suggestions import NO_SUGGESTION, Suggestion
+from .uncollected import UncollectedLog, uncollected_of
 
 SOURCES = 100  # by default
 SOURCES_TIMEOUT_S = 120.0  # a table, and a sample of each source
@@ -81,6 +82,7 @@ class Sources:
         more_sources: smaller sources were left out.
         notes: what was left out.
         hint, suggestion: as in `Results`.
+        uncollected: the live logs that no source covers, by host, whatever the query and the range.
     """
 
     sources: Sequence[Source]
@@ -89,6 +91,7 @@ class Sources:
     notes: Sequence[str]
     hint: str
     suggestion: Suggestion = NO_SUGGESTION
+    uncollected: Sequence[UncollectedLog] = ()
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -100,6 +103,7 @@ class Sources:
             notes=document["notes"],
             hint=document.get("hint", ""),
             suggestion=Suggestion.of(document),
+            uncollected=uncollected_of(document),
         )
 
 

@@ -15,6 +15,7 @@ from scripts.commands import corrections
 from scripts.commands.local_times import note_zone
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
+from scripts.commands.uncollected import uncollected_lines
 from scripts.shared import output
 
 COLUMNS = ("service", "file or container", "lines", "last seen", "format", "level", "time", "remedy")
@@ -47,6 +48,8 @@ def sources(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
             click.echo(line)
     else:
         notify("note", "no message matches")
+    for line in uncollected_lines(answer.uncollected):
+        click.echo(_visible(line), err=terminal.form != "table")
     notify_about_query(answer.hint, 0, answer.suggestion)
     for note in answer.notes:
         notify("note", note)

@@ -29,6 +29,7 @@ from facade.api import query, responses
 from facade.api.advisor import answers, suggestions
 from facade.api.advisor.answers import SearchOutcome
 from facade.api.advisor.findings import members_of
+from facade.api.read.uncollected import UncollectedLog, find_uncollected
 from facade.api.schema import Advised
 from facade.api.services import Services
 from facade.client.scans import DividedScan
@@ -91,6 +92,7 @@ class SourceList(Advised, frozen=True):
     messages: Annotated[int, Meta(description="Number of matching messages")]
     more_sources: Annotated[bool, Meta(description="Smaller sources were left out")]
     notes: Annotated[list[str], Meta(description="What was left out, in sentences for people")]
+    uncollected: Annotated[list[UncollectedLog], Meta(description="By host; of the parameters, only `topic` applies")]
 
 
 class _SourceKey(NamedTuple):
@@ -125,6 +127,7 @@ class SourceSurvey:
     """Answers one request; raises UnavailableError and RequestError."""
 
     def __init__(self, services: Services, wanted: query.Query, timing: Timing, must_end: Callable[[], bool]) -> None:
+        self._services = services
         self._client = services.client
         self._catalog = services.formats
         self._terms = Terms(has_topics=services.has_topics)
@@ -136,6 +139,7 @@ class SourceSurvey:
 
     def answer(self, top: int) -> SourceList:
         messages = self._count()
+        uncollected, notes = find_uncollected(self._services, self._wanted, self._timing, self._must_end)
         chosen = _fair_choice(self._counts, top)
         samples = dict(self._samples(chosen))
         keys = sorted(chosen, key=lambda key: (not key.service, key.service.lower(), -self._counts[key].lines))
@@ -147,7 +151,6 @@ class SourceSurvey:
                 finder.add(source)
                 listed.append(self._listed(key, source))
 
-        notes = []
         if left_out := len(self._counts) - len(keys):
             notes.append(f"Smaller sources that are not listed: {left_out}. Ask for more, or narrow the query.")
         if uncounted := messages - sum(counts.lines for counts in self._counts.values()):
@@ -159,6 +162,7 @@ class SourceSurvey:
             messages=messages,
             more_sources=bool(left_out or uncounted),
             notes=notes,
+            uncollected=uncollected,
         )
 
     def _count(self) -> int:

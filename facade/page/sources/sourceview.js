@@ -10,6 +10,7 @@ import { Command } from "./send.js";
 import { Account, SignIn } from "./signin.js";
 import { State, useCluster } from "./state.js";
 import { TopicSelector, useTopics } from "./topics.js";
+import { Uncollected } from "./uncollected.js";
 import { useView } from "./view.js";
 
 const COLUMNS = ["service", "file or container", "lines", "last seen", "format", "level", "time", "remedy"];
@@ -103,6 +104,7 @@ function Listing({ view }) {
   return html`
     ${[hint, ...notes].filter(Boolean).map((note) => html`<p class="notice">${visible(note)}</p>`)}
     ${rows.length ? html`<section><${Table} caption=${caption} columns=${COLUMNS} rows=${rows} /></section>` : html`<p>No message found.</p>`}
+    <${Uncollected} logs=${answer.uncollected} />
     ${sources.map((source, index) => (source.remedy || source.older_query) && html`<${Remedy} key=${index} source=${source} index=${index} view=${view} />`)}`;
 }
 

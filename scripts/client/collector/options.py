@@ -17,9 +17,11 @@ from .source import HOST
 
 HELP = "Follow log files by PATTERNS, the journal, Docker's logs and syslog, and store each line."
 DOCKER_FOLDER = "/var/lib/docker"
+DOCKER_LOGS = "containers/*/*-json.log*"  # in that folder
 POD_LOGS = "/var/log/pods/*/*/*.log*"  # with the copies that the kubelet has rotated
 INPUTS = ("patterns", "journal", "journal_dir", "docker", "docker_dir", "kubernetes", "syslog")  # what to collect
 NO_FILES = ("journal", "journal_dir", "syslog")  # the inputs that --again cannot read
+MAX_DISCOVER_S = 86_400  # Sources ignores older reports.
 PORTS = range(1, 65_536)
 
 _AGAIN_EXAMPLE = "threefold collect --once --again '/var/log/shop/app.log*'"
@@ -53,6 +55,7 @@ OPTIONS = (
     Option("--drop", "QUERY", "Do not store the records that match this query.", is_repeated=True),
     Option("--since", "AGE", "At the first start, skip what is older: `now`, or a duration such as 1h or 7d."),
     Option("--heartbeat", "INTERVAL", "Store a record with the backlog at this interval, such as 1m."),
+    Option("--discover", "INTERVAL", "Search for logs that no source covers at this interval; `sources` lists them."),
     Option("--keep-deleted", "SIZE", "Limit on the deleted files that wait for a server; by default up to 1GB."),
     Option("--state", "DIR", "Folder for the positions; by default ~/.local/state/threefold-collect."),
     Option("--field", "NAME=VALUE", "Add this field to each record that lacks it.", is_repeated=True),
@@ -89,6 +92,7 @@ class Settings:
     format: str | None = None
     again: bool = False
     unit_names: bool = False
+    discover: str | None = None
 
     def __post_init__(self) -> None:
         texts = (*self.patterns, *map(str.strip, self.drop), *vars(self).values())
@@ -111,6 +115,7 @@ class Settings:
         self.addresses()
         self.since_s()
         self.heartbeat_s()
+        self.discover_s()
         self.deleted_bytes()
         self.query()
 
@@ -129,7 +134,7 @@ class Settings:
             patterns[glob.escape(path) if os.path.lexists(path) else path] = ""
         if self.docker or self.docker_dir:
             folder = glob.escape(_absolute(self.docker_dir or DOCKER_FOLDER))
-            patterns[f"{folder}/containers/*/*-json.log*"] = "--docker-dir" if self.docker_dir else "--docker"
+            patterns[f"{folder}/{DOCKER_LOGS}"] = "--docker-dir" if self.docker_dir else "--docker"
         if self.kubernetes:
             patterns[POD_LOGS] = "--kubernetes"
         return patterns
@@ -173,6 +178,13 @@ class Settings:
             return None
         if (seconds := _seconds(self.heartbeat)) is None or seconds < 1:
             raise ValueError(f"--heartbeat needs an interval of 1s or more, such as 30s or 1m, not {self.heartbeat!r}")
+        return seconds
+
+    def discover_s(self) -> float | None:
+        if self.discover is None:
+            return None
+        if (seconds := _seconds(self.discover)) is None or not 1 <= seconds <= MAX_DISCOVER_S:
+            raise ValueError(f"--discover needs an interval from 1s to 1d, such as 1m or 1h, not {self.discover!r}")
         return seconds
 
     def deleted_bytes(self) -> int | None:

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from .options import INPUTS, NO_FILES, OPTIONS, Option, Settings, is_path
 
 FILE_BYTES = 1_048_576  # limit on the file, in case --sources names a log by mistake
-PROCESS_KEYS = ("state", "heartbeat", "keep_deleted", "once")  # allowed only at the top of the file
+PROCESS_KEYS = ("state", "heartbeat", "discover", "keep_deleted", "once")  # allowed only at the top of the file
 
 _OPTIONS = {option.key: option for option in (Option("--patterns", "PATTERN", "", is_repeated=True), *OPTIONS)}
 del _OPTIONS["sources"], _OPTIONS["again"]

@@ -26,6 +26,7 @@ from .plan import Plan, plan_of
 from .reports import RETRYING, STORED_AGAIN, Reports
 from .state import State, StateError, UnsavedState
 from .syslog import Syslog
+from .uncollected import Discovery
 
 POLL_S = 0.5
 STOP_S = 5.0  # after a signal, for the request under way and the queue of syslog
@@ -60,7 +61,7 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
         delivery = Delivery({**inputs.sources, "reports": reports}, state, reports, general.query())
         heartbeat_s = None if general.again else general.heartbeat_s()  # it would hide a dead regular collector
         heartbeat = Heartbeat(heartbeat_s, general.query(), inputs.sources.values(), state, reports)
-        loop = _Loop(connection, delivery, heartbeat, inputs.listeners, reports)
+        loop = _Loop(connection, delivery, heartbeat, inputs.listeners, reports, discovery=Discovery(plan, reports))
         for number in (signal.SIGTERM, signal.SIGINT):
             previous_handler = signal.signal(number, loop.stop)
             stack.callback(signal.signal, number, previous_handler)
@@ -100,9 +101,12 @@ class _Loop:
         heartbeat: Heartbeat,
         listeners: Sequence[Syslog],
         reports: Reports,
+        *,
+        discovery: Discovery,
     ) -> None:
         self._connection, self._delivery, self._heartbeat = connection, delivery, heartbeat
         self._listeners, self._reports = listeners, reports
+        self._discovery = discovery
         self._ends_s = math.inf
 
     def stop(self, *_signal: object) -> None:
@@ -142,6 +146,7 @@ class _Loop:
                 poll_at_s = time.monotonic() + POLL_S
             if self._ends_s == math.inf:
                 self._heartbeat.send_if_due(self._post)
+                self._discovery.send_if_due(self._post)
             try:
                 if now_s >= retry_at_s:
                     has_sent = self._step()

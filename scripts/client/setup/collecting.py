@@ -17,17 +17,17 @@ from ..collector import options
 from ..collector.listing import is_excluded, matches_path
 from ..collector.reports import NO_HEARTBEAT, RETRYING, STORED_AGAIN
 from ..errors import Error
-from .discovery import SourceTable, find_sources, name_of
+from .discovery import SourceTable, find_sources, name_of, source_for
 from .installation import TEMPORARY, plan_program
-from .machine import SETTINGS, UNITS, Machine, SetupError
+from .machine import SETTINGS, SOURCES, UNITS, Machine, SetupError
 from .plan import HIDDEN, SetupPlan, ask_secret, say, template
 
 UNIT = "threefold-collect.service"
-SOURCES = f"{SETTINGS}/sources.toml"
 ENVIRONMENT = f"{SETTINGS}/collect.env"
 CERTIFICATES = f"{SETTINGS}/server-ca.pem"
 STATE = "/var/lib/threefold-collect"
 HISTORY_DAYS = 30  # how far back a new collector reads, and the default retention
+DISCOVER = 'discover = "1m"'
 TEST_LINE_SERVICE = "threefold-setup"
 WATCH_S = 6  # A collector with a wrong setting ends within this time.
 RETRY_S = 5.0
@@ -106,6 +106,21 @@ def set_up_alone(
     say(f"\n{NOT_STARTED if no_start else done}")
 
 
+def add_patterns(machine: Machine, patterns: Sequence[str], *, no_start: bool, dry_run: bool, yes: bool) -> None:
+    """`threefold setup --add PATTERNS`. Raises SetupError."""
+    plan = SetupPlan(machine, is_dry_run=dry_run)
+    config = read_config(machine)
+    if SOURCES not in (config.command or "") or not machine.has(SOURCES):
+        plan.refuse(f"--add needs a {UNIT} that reads {SOURCES}: run setup without --add")
+    excludes = partial(config.excludes, added=())
+    checked = dict.fromkeys(_checked_pattern(plan, pattern) for pattern in patterns)
+    sources = [source_for(plan, pattern, excludes, has_journal="journal" in config.inputs) for pattern in checked]
+    _plan_additions(plan, config, (), sources)
+    if not no_start:
+        plan.add(f"restart {UNIT} if its files have changed", partial(_start_and_watch, machine))
+    plan.carry_out(is_confirmed=yes)
+
+
 def plan_files(plan: SetupPlan, program: str, patterns: Sequence[str], *, since: str, has_local_log: bool) -> None:
     """Add the sources and the unit. `since` is how far back a new source is read; empty means everything."""
     machine = plan.machine
@@ -161,7 +176,7 @@ def read_config(machine: Machine) -> CollectorConfig:
         raise SetupError(f"cannot read the ExecStart of {UNIT}: {error}") from error
     for word in words:
         inputs.add(word[2:].partition("=")[0].replace("-", "_") if word.startswith("--") else word)
-        if word in with_value:
+        if word in with_value and word != "--docker-dir":
             next(words, None)
     return CollectorConfig(command, document, inputs)
 
@@ -203,10 +218,10 @@ def _read_sources(machine: Machine) -> dict[str, Any]:
 
 
 def _inputs_of(document: Mapping[str, Any]) -> set[str]:
-    """The patterns of a file of sources, and the keys that its tables set."""
+    """The patterns and Docker's folders in a file of sources, and the keys that its tables set."""
     inputs = set[str]()
     for table in _sources_in(document):
-        inputs.update(_list_of(table, "patterns"))
+        inputs.update(_list_of(table, "patterns"), _list_of(table, "docker_dir"), _list_of(table, "docker-dir"))
         inputs.update(key.replace("-", "_") for key, value in table.items() if value)
     return inputs
 
@@ -226,6 +241,7 @@ def _list_of(table: Mapping[str, Any], key: str) -> list[str]:
 
 def _sources_text(sources: Sequence[SourceTable], since: str) -> str:
     lines = [f"# See docs/use/collect.md. After a change: systemctl restart {UNIT}", 'heartbeat = "1m"']
+    lines.append(f"{DISCOVER}  # `threefold sources` lists the logs that no source below covers")
     if since:
         lines.append(f'since = "{since}"  # applies only when a source is read for the first time')
     return "\n".join(lines) + "\n" + _tables(sources)
@@ -244,6 +260,8 @@ def _plan_additions(
 ) -> None:
     """Append the given sources to an existing file, unless it has them."""
     _note_missing(plan, discovered, SOURCES, config.inputs)
+    if "discover" not in {*config.document, *config.inputs}:
+        plan.note(f"for Sources to list the logs that are not collected, write {DISCOVER} at the top of {SOURCES}")
     if new := _missing(given, config.inputs):
         names = ", ".join(map(name_of, new))
         since = config.document.get("since")
@@ -264,7 +282,9 @@ def _note_missing(plan: SetupPlan, sources: Sequence[SourceTable], place: str, i
 def _missing(sources: Sequence[SourceTable], inputs: set[str]) -> list[SourceTable]:
     missing = []
     for source in sources:
-        names = source.get("patterns") or (["journal"] if "journal" in source else ["docker", "docker_dir"])
+        names = source.get("patterns") or _list_of(source, "docker_dir") or list(source)[:1]
+        if "docker" in source:
+            names.append(options.DOCKER_FOLDER)
         if inputs.isdisjoint(names):
             missing.append(source)
     return missing
@@ -336,6 +356,6 @@ def _start_and_watch(machine: Machine) -> None:
             return
         if line.endswith(RETRYING) or NO_HEARTBEAT in line:
             raise SetupError(
-                f"{UNIT} cannot deliver, although the test line was stored. It lacks your shell's variables, "
+                f"{UNIT} cannot deliver. If the server runs, the unit lacks your shell's variables, "
                 f"such as HTTPS_PROXY: add what it needs to {ENVIRONMENT}, and run this command again"
             )

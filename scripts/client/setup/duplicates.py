@@ -1,4 +1,4 @@
-"""Finds the files whose lines a program also writes to the journal or to another file.
+"""Finds the files whose lines a program also writes to another file.
 
 A line that is stored twice does less harm than a missing one. So in doubt, a file is no duplicate.
 """
@@ -7,38 +7,34 @@ import os
 import re
 from collections.abc import Iterable, Sequence
 
-from .machine import Machine, SetupError
+from .machine import Machine
 
-JOURNAL = "the journal"
 SAMPLE_BYTES = 64_000  # at the end of a file; the original must have each of these lines
 SEARCHED_BYTES = 8_000_000  # at the end of a possible original
-SEARCHED_JOURNAL_LINES = 100_000
 MIN_EVENTS = 5
 TIME = re.compile(r"(?:\d\d(?::\d\d){2,}|\b[12]\d{9}(?=\d{3}\b|\.))(?P<milliseconds>[.,]?\d{3})?")  # or a Unix time
 
 
 def find_originals(machine: Machine, files: Iterable[str]) -> dict[str, str]:
-    """Map each duplicate to JOURNAL or to a file with its lines. Of equal files, the first by name is the original."""
-    samples = {file: _last_lines(machine, file, SAMPLE_BYTES) for file in sorted(files)}
-    candidates = [file for file, lines in samples.items() if _is_distinctive(lines)]
+    """Map each duplicate to a file with its lines. Of equal files, the first by name is the original."""
+    samples = {file: last_lines(machine, file, SAMPLE_BYTES) for file in sorted(files)}
+    candidates = [file for file, lines in samples.items() if is_distinctive(lines)]
     if not candidates:
         return {}
     wanted = {line for file in candidates for line in samples[file]}
-    found = {JOURNAL: wanted.intersection(_journal_lines(machine))}
-    for file in samples:
-        found[file] = wanted.intersection(_last_lines(machine, file, SEARCHED_BYTES))
+    found = {file: wanted.intersection(last_lines(machine, file, SEARCHED_BYTES)) for file in samples}
 
     originals: dict[str, str] = {}
     # A duplicate is never an original, or two equal files would name each other. The later name is taken first.
     for file in reversed(candidates):
         for source, lines in found.items():
-            if source not in originals and lines.issuperset(samples[file]) and not _is_same(machine, file, source):
+            if source != file and source not in originals and lines.issuperset(samples[file]):
                 originals[file] = source
                 break
     return originals
 
 
-def _is_distinctive(lines: Sequence[str]) -> bool:
+def is_distinctive(lines: Sequence[str]) -> bool:
     """False if two programs could write these lines independently, as with a banner and a health check each minute.
 
     A line counts as an event if its time has milliseconds, or if its words are new. Events must differ in their times.
@@ -54,12 +50,7 @@ def _is_distinctive(lines: Sequence[str]) -> bool:
     return len(event_times) >= MIN_EVENTS
 
 
-def _is_same(machine: Machine, file: str, source: str) -> bool:
-    """True also for a link such as `current.log`, which may lead to another file tomorrow."""
-    return source != JOURNAL and os.path.realpath(machine.path(file)) == os.path.realpath(machine.path(source))
-
-
-def _last_lines(machine: Machine, file: str, size: int) -> list[str]:
+def last_lines(machine: Machine, file: str, size: int) -> list[str]:
     """The whole lines within the last `size` bytes."""
     try:
         with machine.path(file).open("rb") as opened:
@@ -70,13 +61,6 @@ def _last_lines(machine: Machine, file: str, size: int) -> list[str]:
     if start:
         text = text.partition("\n")[2]
     return _lines(text.rpartition("\n")[0])
-
-
-def _journal_lines(machine: Machine) -> list[str]:
-    try:
-        return _lines(machine.run("journalctl", "--quiet", "--output=cat", f"--lines={SEARCHED_JOURNAL_LINES}"))
-    except SetupError:  # A dry run needs neither root nor systemd.
-        return []
 
 
 def _lines(text: str) -> list[str]:

@@ -1,6 +1,6 @@
 """The machine that is set up: its files, its programs and systemd."""
 
-import contextlib
+import glob
 import os
 import re
 import shlex
@@ -13,6 +13,7 @@ from pathlib import Path
 from ..errors import Error
 
 SETTINGS = "/etc/threefold"
+SOURCES = f"{SETTINGS}/sources.toml"
 UNITS = "/etc/systemd/system"
 JOURNAL_LINES = 12  # of a failed unit, in an error
 
@@ -34,9 +35,9 @@ class Machine:
         return os.path.lexists(self.path(name))
 
     def glob(self, pattern: str) -> list[str]:
-        with contextlib.suppress(PermissionError):  # A dry run needs no root.
-            return sorted(f"/{path.relative_to(self._root)}" for path in self._root.glob(pattern.lstrip("/")))
-        return []
+        """The paths that match as they do for the collector. Closed folders are skipped."""
+        paths = glob.iglob(pattern.lstrip("/"), root_dir=self._root, recursive=True)  # noqa: PTH207
+        return sorted(f"/{path}" for path in paths)
 
     def read(self, name: str) -> str:
         """The text of a file; empty if it is missing or unreadable."""
@@ -73,7 +74,7 @@ class Machine:
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    def run(self, *command: str, variables: Mapping[str, str] | None = None) -> str:
+    def run(self, *command: str, variables: Mapping[str, str] | None = None, timeout_s: float | None = None) -> str:
         """The output of a command. Secrets belong in `variables`, because every user can see the arguments.
 
         Raises:
@@ -84,10 +85,19 @@ class Machine:
         environ.update(variables or {})
         try:
             ended = subprocess.run(
-                command, env=environ, cwd="/", input="", capture_output=True, errors="replace", check=False
+                command,
+                env=environ,
+                cwd="/",
+                input="",
+                capture_output=True,
+                errors="replace",
+                check=False,
+                timeout=timeout_s,
             )
         except OSError as error:
             raise SetupError(f"cannot run {command[0]}: {error.strerror}") from error
+        except subprocess.TimeoutExpired as error:
+            raise SetupError(f"{command[0]} has not ended within {timeout_s} s") from error
         if ended.returncode:
             raise SetupError(f"`{shlex.join(command)}` failed:\n{(ended.stdout + ended.stderr).strip()}")
         return ended.stdout.strip()

@@ -23,6 +23,8 @@ ALONE = "--yes --collector https://logs.example"
 IN_OPT = Installation(PROGRAM, "/usr/bin/python3", "/opt/threefold/lib", is_copyable=True)
 IN_HOME = IN_OPT._replace(program="/home/ann/venv/bin/threefold", packages="/home/ann/venv/lib")
 LOG = {f"{setup.DATA}/serve.toml": '[serve]\nhost = "127.0.0.1:7000"\n'}
+RSYSLOG = {"/run/systemd/units/invocation:rsyslog.service": ""}
+SNAP = "/var/snap/docker/common/var-lib-docker"
 TRIAL = {"/root/.local/state/threefold-collect/state.sqlite": "positions"}
 
 
@@ -47,7 +49,7 @@ class FakeMachine(Machine):
     def add(self, files):
         for name, text in files.items():
             self.write(name, text, 0o755)
-        for name in self.glob("/**"):
+        for name in ["/", *self.glob("/**/")]:
             self.path(name).chmod(0o755)
 
     def files(self):
@@ -209,7 +211,7 @@ def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(m
 @pytest.mark.parametrize(
     ("files", "expected"),
     [
-        ({"/var/log/auth.log": "", "/var/log/apt/term.log": "", "/var/log/audit/audit.log": ""}, []),
+        ({"/var/log/btmp": "", "/var/log/lastlog": "\0" * 99, "/var/log/audit/audit.log": ""}, []),
         ({"/var/log/a.log": "", "/etc/rsyslog.d/a.conf": "local0.* -/var/log/a.log"}, []),
         ({"/var/log/by/a.log": "", "/etc/rsyslog.conf": '$template T,"/var/log/by/%programname%.log"'}, []),
         (
@@ -225,12 +227,13 @@ def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(m
         ),
         ({"/var/log/folder.log/a": ""}, []),
         ({"/var/lib/docker/a": ""}, [{"docker": True}]),
+        ({f"{SNAP}/a": ""}, [{"docker_dir": SNAP}]),
         ({"/var/lib/docker/a": "", "/etc/docker/daemon.json": '{"log-driver": "journald"}'}, []),
         ({"/srv/d/a": "", "/etc/docker/daemon.json": '{"data-root": "/srv/d"}'}, [{"docker_dir": "/srv/d"}]),
     ],
 )
 def test_each_line_has_one_source(machine, files, expected):
-    machine.add(files)
+    machine.add(files | RSYSLOG)
 
     run("--yes --no-start")
 
@@ -392,7 +395,7 @@ def test_a_further_machine_does_not_adopt_the_positions_of_a_trial(machine):
 
 @pytest.mark.parametrize("text", ['module(load="imudp")', "source s { network(); };", '#module(load="imtcp")'])
 def test_the_plan_names_syslog_from_the_network(machine, text):
-    machine.add({"/etc/rsyslog.conf": text})
+    machine.add({"/etc/rsyslog.conf": text} | RSYSLOG)
 
     assert text.startswith("#") != ("from the network" in run("--dry-run"))
 

@@ -38,7 +38,8 @@ def loop_of(
 ):
     delivery = SimpleNamespace(poll=poll, step=lambda _post: step(), is_drained=is_drained, has_refusals=has_refusals)
     heartbeat = SimpleNamespace(send_if_due=beat, note_step=lambda has_sent: noted is None or noted.append(has_sent))
-    return run._Loop(connection, delivery, heartbeat, listeners, Reports(MemoryState()))
+    discovery = SimpleNamespace(send_if_due=id)
+    return run._Loop(connection, delivery, heartbeat, listeners, Reports(MemoryState()), discovery=discovery)
 
 
 def raising(error):
@@ -262,3 +263,10 @@ def test_a_signal_before_all_is_stored_is_a_failure_only_with_once(process, numb
     process.source.drained = False
     process.on_poll = lambda: signal.getsignal(number)(number, None)
     assert code == process.collect(once=once)
+
+
+@pytest.mark.parametrize("tz", [None, "UTC"])
+def test_a_guessed_zone_gets_a_warning(process, capsys, monkeypatch, tz):
+    monkeypatch.setenv("TZ", "Europe/Berln")
+    assert 0 == process.collect(once=True, tz=tz)
+    assert (tz is None) == ("--tz" in capsys.readouterr().err)
