@@ -83,6 +83,7 @@ class FormatExpression(NamedTuple):
         names: that of each group.
         spans_lines: it sees the whole record, and not only its first line.
         ends_with_json: its message may end with the value of <json>.
+        has_optional_end: it may fit a line that lacks its last group, or the JSON in that group.
         size: in instructions.
     """
 
@@ -90,6 +91,7 @@ class FormatExpression(NamedTuple):
     names: tuple[str, ...]
     spans_lines: bool
     ends_with_json: bool
+    has_optional_end: bool
     size: int
 
 
@@ -128,38 +130,36 @@ class CompiledFormat:
     def fit(self, text: str, timestamps: Timestamps, hosts: Hosts = NO_HOSTS) -> LineFit | None:
         """Parse a record, which may have a prefix. None unless a pattern matches, and any time in it is readable."""
         text = without_colours(text[:LINE_CHARACTERS])
-        for line in program_lines(text, hosts):
-            for values in self._matches(line):
-                written = self._pop_time(values)
-                time_ns = self.timestamps(timestamps).of_value(written) if written else None
-                if time_ns or not written:
-                    return LineFit(self, values, time_ns, written, line != text)
+        for line, values in self._matches(program_lines(text, hosts)):
+            written = self._pop_time(values)
+            time_ns = self.timestamps(timestamps).of_value(written) if written else None
+            if time_ns or not written:
+                return LineFit(self, values, time_ns, written, line != text)
         return None
 
     def usual_fits(self, texts: list[str], timestamps: Timestamps) -> dict[str, LineFit]:
-        """`fit` by column, for those of many texts in which its first attempt succeeds, whichever hosts are known.
+        """`fit` by column, for those of many texts in which its first match succeeds, whichever hosts are known.
 
         Each step is done for all texts before the next, which is faster than all steps for one text at a time.
         """
         texts = [text for text in texts if len(text) <= USUAL_CHARACTERS and ESCAPE not in text]
         texts = list(filterfalse(WITHOUT_COLON.match, texts))
-        lines = [program_lines(text)[0] for text in texts]
-        matches = [next(self._matches(line), None) for line in lines]
-        written_times = [self._pop_time(values or {}) for values in matches]
+        candidates = [program_lines(text) for text in texts]
+        matches = [next(self._matches(lines), ("", None)) for lines in candidates]
+        written_times = [self._pop_time(values or {}) for _, values in matches]
         read_time = self.timestamps(timestamps).of_value
         times_ns = [read_time(written) if written else None for written in written_times]
-        rows = zip(texts, lines, matches, times_ns, written_times, strict=True)
+        rows = zip(texts, matches, times_ns, written_times, strict=True)
         return {
             text: LineFit(self, values, time_ns, written, line != text)
-            for text, line, values, time_ns, written in rows
+            for text, (line, values), time_ns, written in rows
             if values is not None and (time_ns or not written)
         }
 
     def why_unmatched(self, text: str) -> str:
         """Why there is no `fit` for a text."""
-        for line in program_lines(without_colours(text[:LINE_CHARACTERS])):
-            for values in self._matches(line):
-                return f"the time {self._pop_time(values)[:SHOWN_CHARACTERS]!r} is unreadable; check the key time"
+        for _, values in self._matches(program_lines(without_colours(text[:LINE_CHARACTERS]))):
+            return f"the time {self._pop_time(values)[:SHOWN_CHARACTERS]!r} is unreadable; check the key time"
         if not self.has_pattern:
             return "it has no time with the layout of the key time"
         return "the pattern or the layout of its time does not match" if self._layout else "the pattern does not match"
@@ -219,12 +219,26 @@ class CompiledFormat:
             self._timestamps[zone] = LayoutTimestamps(self._layout, zone) if self._layout else Timestamps(zone)
         return self._timestamps[zone]
 
-    def _matches(self, line: str) -> Iterator[dict[str, str]]:
-        for pattern in self._patterns:
-            if (values := pattern.values_in(line)) is not None:
+    def _matches(self, lines: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+        """The matches in the `program_lines` of a text, each with its line, in the order of precedence.
+
+        A template that fits only without its optional end comes after all other patterns. So do its matches in later
+        lines, where it would fill its placeholders with the words of a prefix.
+        """
+        postponed: list[tuple[str, dict[str, str]]] = []
+        incomplete: list[_Capturing] = []
+        for line in lines:
+            for pattern in self._patterns:
+                if (values := pattern.values_in(line)) is None:
+                    continue
                 for name, value in self.extras_in(line).items():
                     values.setdefault(name, value)
-                yield values
+                if len(self._patterns) > 1 and (pattern in incomplete or pattern.omits_end(line, values)):
+                    incomplete.append(pattern)
+                    postponed.append((line, values))
+                else:
+                    yield line, values
+        yield from postponed
 
     def _pop_time(self, values: dict[str, str]) -> str:
         written = values.pop(self._time_name, "")
@@ -270,18 +284,32 @@ class _Capturing:
                 raise ValueError("a name must begin with a letter, and not with `threefold.`")
         self._spans_lines = _spans_lines(source)
         self._ends_with_json = key == "pattern" and _ends_with_message_and_json(source)
+        ends_with_message = key == "pattern" and source.endswith(tuple(f" <{name}>" for name in _MESSAGE_NAMES))
+        self._has_optional_end = ends_with_message or self._ends_with_json
 
     def described(self) -> FormatExpression:
         regex = self._regex
         return FormatExpression(
-            regex.pattern.decode(), self._names, self._spans_lines, self._ends_with_json, regex.programsize
+            regex.pattern.decode(),
+            self._names,
+            self._spans_lines,
+            self._ends_with_json,
+            self._has_optional_end,
+            regex.programsize,
         )
 
     def values_in(self, text: str) -> dict[str, str] | None:
         """The text of each group, without padding; None if there is no match."""
-        line = text if self._spans_lines else text.partition("\n")[0].rstrip("\r")
+        line = self._visible(text)
         values = _cached_search(self, line) if len(line) <= USUAL_CHARACTERS else self.search(line)
         return None if values is None else values.copy()
+
+    def omits_end(self, text: str, values: dict[str, str]) -> bool:
+        """True if a text that has given these values ends before the blank in front of a final <msg> or <json>."""
+        if not self._has_optional_end or " " in values.get(self._names[-1], ""):  # Most lines need no second search.
+            return False
+        end = self._regex.search(_encoded(self._visible(text)))[len(self._names)]
+        return end is None or (self._ends_with_json and b" " not in end)
 
     def search(self, line: str) -> dict[str, str] | None:
         data = _encoded(line)
@@ -297,6 +325,9 @@ class _Capturing:
             message, json_text = _split_json(values.pop(name))
             values |= {name: text for name, text in ((name, message), ("json", json_text)) if text}
         return values
+
+    def _visible(self, text: str) -> str:
+        return text if self._spans_lines else text.partition("\n")[0].rstrip("\r")
 
 
 # A line of a file is matched twice: to find where its record begins, and a few hundred lines later for its fields.

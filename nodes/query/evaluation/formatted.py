@@ -166,6 +166,10 @@ class FormattedLines:
                 captures = self._captures[start] = self._extracted(start, remaining)
                 self._fitting[pattern] = captures.is_valid()
                 remaining = pc.and_not(remaining, self._fitting[pattern])
+                if pattern.has_optional_end and len(self._patterns) > 1:
+                    # If a line lacks that end, any other pattern that fits it comes first.
+                    end = pc.struct_field(captures, len(pattern.names) - 1)
+                    is_unusual = pc.or_(is_unusual, _matches(end, "^[^ ]*$" if pattern.ends_with_json else "^$"))
         is_usual = pc.invert(pc.or_(is_unusual, remaining))
 
         # `program_lines` has further candidates: the line without a leading time, and the line with its prefix.

@@ -62,10 +62,11 @@ class HeaderFormat(CompiledFormat):
         names = _NAMES | {"time-taken": "duration_s"} if "x-edge-location" in columns else _NAMES  # of CloudFront
         self._columns = [names.get(column.lower(), column) for column in columns]
 
-    def _matches(self, line: str) -> Iterator[dict[str, str]]:
-        cells = line.partition("\n")[0].split(maxsplit=COLUMNS)
-        if len(cells) == len(self._columns):
-            values = {name: cell for name, cell in zip(self._columns, cells, strict=True) if cell != "-"}
-            if "date" in values and "time" in values:
-                yield values
-        yield from super()._matches(line)
+    def _matches(self, lines: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+        for line in lines:
+            cells = line.partition("\n")[0].split(maxsplit=COLUMNS)
+            if len(cells) == len(self._columns):
+                values = {name: cell for name, cell in zip(self._columns, cells, strict=True) if cell != "-"}
+                if "date" in values and "time" in values:
+                    yield line, values
+            yield from super()._matches([line])

@@ -1,5 +1,7 @@
 """Which format applies to a line, and what it reads."""
 
+from http import HTTPStatus
+
 import pytest
 
 from common import times
@@ -129,6 +131,14 @@ def test_the_zone_of_a_format_precedes_that_of_each_upload():
         ({"pattern": ("<date> <n>",), "time_field": "date"}, f"{TIME} 7", {"n": "7"}),
         ({"pattern": ("took <n>",)}, "up\ntook 7", None),
         ({"pattern": ("<n> <msg>",)}, "7", {"n": "7"}),
+        ({"pattern": ("<n> <msg>", "<event>")}, "7", {"event": "7"}),
+        ({"pattern": ("<n> <msg>", "<event>")}, "7 ", {"n": "7"}),
+        ({"pattern": ("<n> <msg>", "<event>")}, "7 up", {"n": "7", "msg": "up"}),
+        ({"pattern": ("<n> <msg>", "<event> <msg>")}, "7", {"n": "7"}),
+        ({"pattern": ("<n> <msg>", "<a>|<b>")}, "Nov  4 08:00:00 web shop[1]: 7", {"n": "7"}),
+        ({"pattern": ("<n> <msg> <json>", "<n> <event>")}, "7 up", {"n": "7", "event": "up"}),
+        ({"pattern": ("<n> <msg> <json>", "<n> <event>")}, "7 up {}", {"n": "7", "msg": "up", "json": "{}"}),
+        ({"pattern": ("<time> <n> <message>",), "regexp": ("^(?P<a>7)",)}, "2025-11-04T08:00:00Z 7", {"a": "7"}),
         ({"pattern": ("<n> <user>",)}, "7", None),
         ({"pattern": ("took <n> <_>",)}, "took 7", {"n": "7"}),
         ({"pattern": ("<time> <n>",), "time": "%d %b %Y"}, "04 Nov 2025 7", {"n": "7"}),
@@ -283,3 +293,34 @@ def test_a_continuation_may_have_a_prefix_and_colours():
 def test_colours_hide_no_mark():
     text = builtins()["redis"].examples[0].text.replace(" ", "\x1b[0m ")
     assert FormatCatalog().automatic_fit(text, Timestamps()).format.name == "redis"
+
+
+def test_django_gives_every_failed_request_its_level_and_its_path():
+    django, python = map(FormatCatalog(detects=True).named, ("django", "python"))
+    for status in (status for status in HTTPStatus if status >= 400):
+        line = f"{status.phrase}: /pay"
+        values = django.fit(line, Timestamps()).values
+        assert django.level_for(values["level"]) == ("error" if status >= 500 else "warn")
+        assert values["path"] == "/pay"
+        assert django.fit(f"ERROR {TIME},000 log {line}", Timestamps()).values["path"] == "/pay"
+        assert python.fit(f"ERROR:django.request:{line}", Timestamps()).values["path"] == "/pay"
+        is_marked = "django" in FormatCatalog(detects=True).marked(line)
+        assert is_marked == (status.phrase not in ("Conflict", "Gone", "Locked"))
+
+
+@pytest.mark.parametrize("task", ["send-mail", "shop:mail/größe"])
+@pytest.mark.parametrize(
+    "message",
+    [
+        "Task {}[4f-1c] received",
+        "Task {}[order:7] ignored",
+        "Task accepted: {}[4f-1c] pid:7",
+        "Discarding revoked task: {}[4f-1c]",
+        "Hard time limit (30s) exceeded for {}[4f-1c]",
+        "Scheduler: Sending due task every day ({})",
+        "{}[4f-1c]: no address",
+    ],
+)
+def test_a_task_of_celery_may_have_any_name(message, task):
+    line = f"[{TIME},000: INFO/MainProcess] {message.format(task)}"
+    assert FormatCatalog(detects=True).automatic_fit(line, Timestamps()).values["task"] == task

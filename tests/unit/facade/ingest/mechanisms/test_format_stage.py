@@ -29,6 +29,8 @@ level_field = "code"
 levels = { E = "error", 5xx = "fatal" }
 [formats.app]
 pattern = "<time> <level> <msg> <json>"
+[formats.list]
+pattern = ["<level>: <logger> <msg>", "<level>; <msg> <json>", "<level>: <event>", "<level>; <event>"]
 [formats.web]
 levels = { 5xx = "error" }
 extras = ['id=(?P<order>[0-9]+)']
@@ -41,6 +43,7 @@ OWN_LINES = {
         "2025-13-04 08:00:00 | E | ann | no such month",
     ],
     "app": ['2025-11-04 08:00:00 WARN paid {"order":{"id":7},"tags":["a"],"ok":true}', "2025-11-04 08:00:00 INFO"],
+    "list": ["INFO: shutdown", "INFO: db is up", "WARN; restart", 'WARN; paid {"id":7}', "WARN;"],
     "web": [builtins()["access"].examples[0].text],
 }
 # They keep a time that a format has replaced. A line's own `timestamp` then gives way to that of the shipper.
