@@ -1,4 +1,4 @@
-"""Turns the output of `journalctl -o export` into that of `journalctl -o json`.
+"""Turns the output of `journalctl -o export` into that of `journalctl -o json`, and decodes the latter's bytes.
 
 An empty line ends an entry. A field is a line `NAME=value`, or a line `NAME` followed by a 64-bit little-endian length,
 that many bytes and a newline. Whatever does not fit is passed on as a line of text.
@@ -7,12 +7,14 @@ that many bytes and a newline. Whatever does not fit is passed on as a line of t
 import json
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 from common.formats.values import AS_WINDOWS_1252, unique
 
 ENTRY_BYTES = 1_048_576  # a longer entry is split, and a longer field is read as lines of text
 ENTRY_FIELDS = 2_048  # an entry with more fields is split; journald accepts half as many
 LENGTH_BYTES = 8
+ENTRY_MARKS = ("__CURSOR", "__REALTIME_TIMESTAMP", "_BOOT_ID")  # journalctl prints these in every entry
 
 is_export = re.compile(rb"\s*+(?:__CURSOR=\S++|__REALTIME_TIMESTAMP=\d++)\r?\n").match
 
@@ -28,6 +30,23 @@ def json_lines(chunks: Iterable[bytes]) -> Iterator[list[str]]:
             yield lines
     if lines := list(reader.add(b"\n\n", is_last=True)):
         yield lines
+
+
+def decoded_field(value: object) -> object:
+    """A value of `journalctl -o json`, with a text for each list of bytes.
+
+    A value is printed as such a list if it has a control character or is not UTF-8. A repeated field is a list of its
+    values.
+    """
+    decoded = _decoded_bytes(value)
+    return list(map(_decoded_bytes, decoded)) if isinstance(decoded, list) else decoded
+
+
+def _decoded_bytes(value: object) -> object:
+    if isinstance(value, list):
+        with suppress(TypeError, ValueError):
+            return bytes(value).decode(errors=AS_WINDOWS_1252)
+    return value
 
 
 class _ExportReader:

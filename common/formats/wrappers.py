@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from common.formats.colours import ESCAPE, without_colours
+from common.formats.journal import ENTRY_MARKS, decoded_field
 from common.formats.lines.builtin.logfmt import logfmt_line
 from common.formats.prefixes import NO_HOSTS, PREFIX, WITHOUT_COLON, Hosts, split_prefix
-from common.formats.values import AS_WINDOWS_1252
 from common.regex import lazy_regex
 
 # The usual names of the member with the text, in the order of precedence.
@@ -35,7 +35,7 @@ BUSINESS_TIME_NAMES = frozenset(("date", "DATE", "Date", "created"))
 LOGFMT_TIME_NAMES = tuple(name for name in TIME_NAMES if name != "created")  # there it is that of a file or an order
 # Applications log what their visitors have sent under these names, so such a text is not read as a line of a log.
 DATA_NAMES = frozenset(("text", "body", "@mt", "MessageTemplate"))
-HOISTED_NAMES = ("fields", "MESSAGE")  # the members that `hoisted` may change
+HOISTED_NAMES = ("fields", "MESSAGE", *ENTRY_MARKS)  # `hoisted` changes only an object with one of these
 LAYERS = 4  # limit on the wrappers around a message, such as a shipper's, Docker's and the application's
 
 # A pattern, also for RE2, that finds at least the lines that `unwrapped` changes.
@@ -154,15 +154,18 @@ def pop_logfmt_text(pairs: dict[str, Any]) -> str:
 
 
 def hoisted(members: dict[str, Any]) -> dict[str, Any]:
-    """Move the members of a nested object `fields` to the top, and decode a `MESSAGE` that is a list of bytes.
+    """Move the members of a nested object `fields` to the top, and decode the journal's lists of bytes.
 
     The object is changed in place and returned. Its text and its fields are then where most loggers have them.
     """
     if isinstance(fields := members.get("fields"), dict) and members.keys().isdisjoint(fields):
         members |= members.pop("fields")  # as in Threefold's own messages, Filebeat and Rust's tracing
-    if isinstance(codes := members.get("MESSAGE"), list):  # systemd's journal, if the text has control characters
-        with suppress(TypeError, ValueError):
-            members["MESSAGE"] = bytes(codes).decode(errors=AS_WINDOWS_1252)
+    if not members.keys().isdisjoint(ENTRY_MARKS):
+        for name, value in members.items():
+            if type(value) is list and name.isupper():  # A shipper has added any name in lower case.
+                members[name] = decoded_field(value)
+    elif isinstance(codes := members.get("MESSAGE"), list) and isinstance(text := decoded_field(codes), str):
+        members["MESSAGE"] = text
     return members
 
 

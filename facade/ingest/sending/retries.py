@@ -11,10 +11,12 @@ the values that were shortened, DROPPED counts the fields that were left out, an
 import json
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from common.config import Limits
 from common.formats.colours import ESCAPE
+from common.formats.journal import decoded_field
 from common.formats.lines.builtin import access
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.prefixes import WITHOUT_COLON
@@ -89,7 +91,7 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
     if stored is None or _have_other_digits(retry, stored):
         return None
     encoder = FieldEncoder(limits)
-    stored_fields = _without_notes(stored.fields)
+    stored_fields = _with_decoded_bytes(_without_notes(stored.fields), _without_notes(retry.fields))
     if stored.msg != retry.msg:
         # The texts differ for one known reason: the journal's MESSAGE was an array of bytes, so the whole record
         # became the text.
@@ -131,6 +133,17 @@ def same_text(retry: Message, stored: Message | None) -> Message:
 def _without_notes(fields: str) -> dict[str, Any]:
     """Decoded fields, without the notes and the whole names, which earlier releases did not store."""
     return {name: value for name, value in json.loads(fields or "{}").items() if name not in (*NOTES, NAMES)}
+
+
+def _with_decoded_bytes(stored_fields: dict[str, Any], retry_fields: dict[str, Any]) -> dict[str, Any]:
+    """Stored fields with the retry's text for each field of the journal that 0.7.0 kept as a list of its bytes."""
+    fields = dict(stored_fields)
+    for name, value in stored_fields.items():
+        if name.isupper() and name in retry_fields and isinstance(value, str) and value.startswith("["):
+            with suppress(ValueError, RecursionError):
+                if line_of(decoded_field(json.loads(value))) == line_of(retry_fields[name]):
+                    fields[name] = retry_fields[name]
+    return fields
 
 
 def _have_other_digits(*messages: Message) -> bool:

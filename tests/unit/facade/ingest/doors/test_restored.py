@@ -50,6 +50,8 @@ def restored(message):
         '{"msg":"paid","threefold.layout":"x"}',
         '{"msg":"paid","time":"2025-11-24T09:00:05.123456789+01:00"}',
         '{"msg":"paid","time":"2200-01-01T00:00:00Z"}',
+        '{"MESSAGE":"paid","__CURSOR":"s=1","REPLY":[111,107,13]}',
+        '{"msg":"paid","_BOOT_ID":"1","REPLY":[111,107,13]}',
         "plain text\n",
     ],
 )

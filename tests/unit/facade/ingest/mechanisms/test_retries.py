@@ -70,6 +70,13 @@ def test_a_retry_has_no_colours_in_a_pair_that_0_4_0_has_stored():
     assert not same_document(stored._replace(fields='{"user":"bob","user_extracted":"eve"}'), stored, Limits())
 
 
+def test_a_retry_has_the_text_of_a_journal_field_that_0_7_0_has_stored_as_bytes():
+    stored = message_of("sent", {"REPLY": "[111,107,13]"})
+
+    assert same_document(message_of("sent", {"REPLY": "ok\r"}), stored, Limits())
+    assert not same_document(message_of("sent", {"REPLY": "no\r"}), stored, Limits())
+
+
 def message_of(text, fields):
     return Message("id", text, json.dumps(fields))
 

@@ -1,7 +1,11 @@
 """The entries of systemd's journal, from the collector and from an export."""
 
+import json
+
+import pytest
+
 from common.formats.decoding import text_lines
-from tests.support.bodies import TIME, TIME_S, collect, upload
+from tests.support.bodies import MANY, TIME, TIME_NS, TIME_S, collect, post, upload
 from tests.support.tables import Answer, Having, Stored, table
 
 HEAD, FRAME, LAST = "Traceback (most recent call last):", '  File "app.py", line 1, in <module>', "ValueError: no"
@@ -116,3 +120,32 @@ def test_the_command_line_reads_an_export_in_chunks_of_any_size(log):
     chunks = [EXPORT[:40], *(bytes([byte]) for byte in EXPORT[40:])]
 
     log.check(upload(*(line for lines in text_lines(chunks) for line in lines)), *EXPORTED)
+
+
+def loki(*entries):
+    values = [[str(TIME_NS), json.dumps(members)] for members in entries]
+    return post("/loki/api/v1/push", {"streams": [{"stream": {"job": "journal"}, "values": values}]})
+
+
+def bulk(*entries):
+    return post("/elastic/_bulk", "".join(f'{{"create":{{}}}}\n{json.dumps(members)}\n' for members in entries))
+
+
+def otlp(*entries):
+    records = [{"body": {"stringValue": json.dumps(members)}} for members in entries]
+    return post("/v1/logs", {"resourceLogs": [{"scopeLogs": [{"logRecords": records}]}]})
+
+
+@pytest.mark.parametrize("count", [1, MANY])
+@pytest.mark.parametrize("text_name", ["MESSAGE", "message"])
+@pytest.mark.parametrize("door", [journal, upload, loki, bulk, otlp])
+def test_a_field_that_is_printed_as_bytes_is_stored_as_text(log, door, text_name, count):
+    sent = {"REPLY": [*b"250 ok\r\n"], "PLACE": [*b"caf\xe9"], "TAG": ["a", [*b"b\r"]], "N": [300], "ports": [80]}
+    stored = {"REPLY": "250 ok\r\n", "PLACE": "café", "TAG": '["a","b\\r"]', "N": "[300]", "ports": "[80]"}
+    entries = [{text_name: "sent", "__CURSOR": f"i={number}", **sent} for number in range(count)]
+
+    log.check(door(*entries), *[Stored(fields=Having(**stored))] * count)
+
+
+def test_the_numbers_of_another_program_stay_numbers(log):
+    log.check(upload({"MESSAGE": "open", "PORTS": [80, 22]}), Stored(fields=Having(PORTS="[80,22]")))
