@@ -166,8 +166,10 @@ def explained(error: Exception) -> str:
     return f"{failure}: if only Threefold uses it, run `sudo chown {flags}{os.geteuid()} {shlex.quote(str(path))}`"
 
 
-def write_private(path: Path, text: str) -> None:
+def write_private(path: Path, text: str | Callable[[Path], str]) -> None:
     """Replace a file atomically. It keeps its owner, and only that owner may read it.
+
+    A text that describes its own file is given as a function, which gets the new file under its temporary name.
 
     Raises:
         FatalError: it cannot be written.
@@ -177,7 +179,7 @@ def write_private(path: Path, text: str) -> None:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         draft.unlink(missing_ok=True)  # an existing file would keep its permissions
         with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as file:
-            file.write(text)
+            file.write(text if isinstance(text, str) else text(draft))
             file.flush()
             os.fsync(file.fileno())  # else a power failure may leave an empty file
         if path.exists():  # another account, such as that of a facade, must read it even if root writes it

@@ -1,7 +1,11 @@
 """Tells a copied data folder from a moved one, so that a copy leaves its original's archive and peers alone.
 
-A folder notes its *home*, the path at which it has last run. If it lies elsewhere, and its log is still at home, it is
-a copy, and remembers that original. Otherwise it was moved.
+A folder notes its *home*, the path at which it has last run, and the identity of the file with that note.
+
+- If it lies elsewhere, and its log is still at home, it is a *copy*, and remembers that original.
+- Otherwise, if the note is still the same file, the folder has stayed or was moved.
+- Otherwise it is *in doubt*: its files were copied, but no original can be seen. A copy in a container looks just like
+  a folder that was put back, or moved to another file system. It runs, but only reads the archive that it came with.
 """
 
 import contextlib
@@ -9,6 +13,7 @@ import os
 import shlex
 from collections.abc import Iterable
 from pathlib import Path
+from urllib.parse import unquote
 
 import msgspec
 
@@ -17,6 +22,7 @@ from common.cluster.ids import are_of_different_families
 from common.cluster.roster import Roster, read_roster
 from common.config import data_folder
 from common.errors import FatalError
+from common.file_identity import FileIdentity, identity_of
 from common.files import write_private
 
 FILE = "home.json"  # in the data folder
@@ -29,7 +35,7 @@ class Original(msgspec.Struct, frozen=True):
     archive_url: str = ""
 
     def has_archive(self, url: str) -> bool:
-        return bool(url) and _location(url) == _location(self.archive_url)
+        return _is_same_archive(url, self.archive_url)
 
 
 class Home(msgspec.Struct, frozen=True):
@@ -39,6 +45,8 @@ class Home(msgspec.Struct, frozen=True):
         archive_url, cluster_name: the settings that a repair needs if serve.toml is lost.
         originals: the folders of which it is a copy.
         took_over_ms: when it replaced its original, which counts as a copy from then on; 0 if it never has.
+        identity: that of FILE when it was written. Releases up to 0.7.0 noted none.
+        inherited_archives: the URLs that came with copied files, and that an original may still use.
     """
 
     path: str
@@ -46,6 +54,8 @@ class Home(msgspec.Struct, frozen=True):
     cluster_name: str = ""
     originals: tuple[Original, ...] = ()
     took_over_ms: int = 0
+    identity: FileIdentity | None = None
+    inherited_archives: tuple[str, ...] = ()
 
 
 def read(folder: Path) -> Home | None:
@@ -74,6 +84,8 @@ def originals_of(folder: Path, others: Iterable[Path] = ()) -> list[Original]:
     originals = {}
     for original in noted:
         path = Path(original.path)
+        if home and original.path == home.path and _may_have_left(folder, home):
+            continue
         if _may_have_journal(path) and not _are_different_logs(roster, _roster(path)):
             originals[path] = Original(original.path, (read(path) or original).archive_url)
     may_have_moved = not home or len(originals) < len(noted)
@@ -81,11 +93,22 @@ def originals_of(folder: Path, others: Iterable[Path] = ()) -> list[Original]:
         its_home = read(other)
         if not its_home or its_home.originals or _is_same(other, folder):
             continue
+        if home and _is_source_of(folder, home, other):
+            continue
         has_taken_over = home and its_home.took_over_ms > home.took_over_ms
         is_in_use = is_at_home(other) and _may_have_journal(other)
         if (may_have_moved or has_taken_over) and is_in_use and _are_same_host(roster, _roster(other)):
             originals[other] = Original(str(other), its_home.archive_url)
     return list(originals.values())
+
+
+def doubt_about(folder: Path, settings: config.Config) -> str:
+    """Why a folder must not write to the configured archive, and how to allow that; "" if it may."""
+    if not _has_inherited(folder, settings.archive.url):
+        return ""
+    is_served = settings.serve.host or os.path.lexists(folder / data_folder.LOCK)
+    remedy = "start it once with `threefold serve --take-over`" if is_served else f"delete its {FILE}, and restart"
+    return f"the data folder may be a copy, so it writes nothing to the archive. If no original is in use, {remedy}"
 
 
 def check_no_shared_files(folder: Path, original: Original) -> None:
@@ -123,9 +146,13 @@ def settle(
     """
     originals = [] if joins else originals_of(folder, others)
     took_over_ms = earlier.took_over_ms if (earlier := read(folder)) else 0
-    if takes_over and originals:
-        originals = []
+    # The archive of a known original need not be guessed.
+    inherited = set() if joins else _inherited_archives(folder, "" if originals else settings.archive.url)
+    if takes_over and (originals or _has_inherited(folder, settings.archive.url)):
         took_over_ms = ids.now_ms()
+    if takes_over:
+        originals = []
+        inherited = set()
     for original in originals:
         check_no_shared_files(folder, original)
         remedies = []
@@ -144,10 +171,72 @@ def settle(
                 f"{folder} is a copy of {original.path}, and would change the archive or the peers of that host. "
                 f"To try it out, {'; also '.join(remedies)}. {joining}To let it replace the original for good, {advice}"
             )
-    home = Home(str(folder), settings.archive.url, settings.hazelcast.cluster_name, tuple(originals), took_over_ms)
-    if home != earlier:
-        with contextlib.suppress(FatalError):  # A restart must not need room on the disk.
-            write_private(folder / FILE, msgspec.json.encode(home).decode() + "\n")
+    home = Home(
+        path=str(folder),
+        archive_url=settings.archive.url,
+        cluster_name=settings.hazelcast.cluster_name,
+        originals=tuple(originals),
+        took_over_ms=took_over_ms,
+        identity=earlier.identity if earlier else None,
+        inherited_archives=tuple(sorted(inherited)),
+    )
+
+    def text_for(file: Path) -> str:
+        return msgspec.json.encode(msgspec.structs.replace(home, identity=identity_of(file))).decode() + "\n"
+
+    if home != earlier or not _has_identity(folder, home):
+        # A restart must not need room on the disk. The old note then raises the same doubt.
+        with contextlib.suppress(FatalError):
+            write_private(folder / FILE, text_for)
+
+
+def _has_identity(folder: Path, home: Home) -> bool:
+    """True if the note of a folder is known to be the file that was written, and not a copy of it."""
+    with contextlib.suppress(OSError):
+        return home.identity is not None and home.identity.matches(identity_of(folder / FILE))
+    return False
+
+
+def _inherited_archives(folder: Path, configured_url: str) -> set[str]:
+    """The archives that an original of a folder may use.
+
+    If copied files name none, the configured one counts, because the original may have got it after the copy was made.
+    """
+    if not (home := read(folder)):
+        return set()
+    urls = {*home.inherited_archives, *(original.archive_url for original in home.originals)}
+    # A folder of an earlier release adopts its identity, unless its log may still be at home.
+    may_be_copy = not _has_identity(folder, home) if home.identity else _is_hidden(Path(home.path))
+    if may_be_copy:
+        urls.add(home.archive_url or configured_url)
+    return urls - {""}
+
+
+def _has_inherited(folder: Path, url: str) -> bool:
+    return any(_is_same_archive(url, inherited) for inherited in _inherited_archives(folder, url))
+
+
+def _is_source_of(folder: Path, home: Home, other: Path) -> bool:
+    """True if a folder owns an archive that the other one has only inherited, so that the other one is the copy."""
+    is_owner = _has_identity(folder, home) and not _has_inherited(folder, home.archive_url)
+    return is_owner and _has_inherited(other, home.archive_url)
+
+
+def _may_have_left(folder: Path, home: Home) -> bool:
+    """True if whatever lies at the home of a folder does not count as its original."""
+    path = Path(home.path)
+    if _has_identity(folder, home):  # A snapshot of a file system has it too, so a visible log at home still counts.
+        return not os.access(path, os.R_OK, effective_ids=True) or _is_source_of(folder, home, path)
+    return _is_hidden(path) and not _shares_peers(_roster(folder), None)  # Doubt protects an archive, but no peers.
+
+
+def _is_hidden(path: Path) -> bool:
+    """True if this account cannot find out whether a path exists."""
+    try:
+        path.stat()
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError | NotADirectoryError)
+    return False
 
 
 def _is_same(first: Path, second: Path) -> bool:
@@ -190,7 +279,14 @@ def _are_same_host(first: Roster | None, second: Roster | None) -> bool:
     return first.own == second.own or second.own not in first.active
 
 
+def _is_same_archive(first: str, second: str) -> bool:
+    if not (first and second):
+        return False
+    first, second = _location(first), _location(second)
+    return first == second or _is_same(Path(first), Path(second))  # A folder may be mounted at two paths.
+
+
 def _location(url: str) -> str:
     """Normalise the URL of an archive, so that two spellings of one location are equal."""
     path = url.removeprefix("file://")
-    return url.rstrip("/") if path == url else os.path.realpath(path)
+    return url.rstrip("/") if path == url else os.path.realpath(unquote(path))

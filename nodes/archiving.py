@@ -6,6 +6,8 @@ import importlib
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
+import structlog
+
 from common import ids
 from common.config import Archive
 from common.protocol.messages import State
@@ -17,17 +19,21 @@ from nodes.storage.journal import SqliteJournal
 if TYPE_CHECKING:
     from nodes.storage.archive import ArchiveLimits, Bucket
 
+log = structlog.get_logger()
+
 CONFIRM_S = 10.0  # wait for the peers to confirm the records that are to be uploaded
 
 
-async def bucket_of(settings: Archive) -> "Bucket | None":
-    """The bucket of the configured archive, if there is one. This sends no request."""
+async def bucket_of(settings: Archive, doubt: str = "") -> "Bucket | None":
+    """The bucket of the configured archive, if there is one; read-only if there is a doubt. This sends no request."""
     if not settings.url:
         return None
     await asyncio.to_thread(importlib.import_module, "nodes.storage.archive")
     from nodes.storage.archive import Bucket  # noqa: PLC0415
 
-    return Bucket(settings.url.rstrip("/"))
+    if doubt:
+        log.warning("the archive is only read", reason=doubt)
+    return Bucket(settings.url.rstrip("/"), doubt)
 
 
 async def run(

@@ -90,7 +90,9 @@ _folder = click.Path(file_okay=False, path_type=Path)
 )
 @click.option("--moved-from", metavar="ADDRESS", help="The earlier --host of this host, after its address has changed.")
 @click.option(
-    "--take-over", is_flag=True, help="Let a copy of a data folder replace its original, with its archive and peers."
+    "--take-over",
+    is_flag=True,
+    help="Let a copied or restored data folder replace its original, with its archive and peers.",
 )
 @click.option(
     "--port",

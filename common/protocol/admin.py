@@ -121,6 +121,7 @@ class ArchiveReport(Struct, frozen=True, kw_only=True):
         problem: why it cannot be used, or is behind; empty if all is well.
         is_lost: the bucket was emptied or replaced after messages had moved into it.
         damaged_objects: how many of its objects the node has found damaged or missing.
+        doubt: why the node only reads the archive. It is also the `problem`, unless there is another one.
     """
 
     messages: Count
@@ -133,6 +134,7 @@ class ArchiveReport(Struct, frozen=True, kw_only=True):
     problem: Reason
     damaged_objects: Count = 0
     is_lost: bool = False
+    doubt: Reason = ""
 
 
 class AbsentHost(Struct, frozen=True, kw_only=True):

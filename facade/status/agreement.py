@@ -19,7 +19,7 @@ def disagreements(nodes: Mapping[str, Report]) -> Iterator[str]:
         if difference.key in PROMISED:
             yield describe_difference(difference, PROMISED)
     archives = {address: report.archive for address, report in nodes.items() if report.archive}
-    failing = [address for address, archive in archives.items() if archive.problem]
+    failing = [address for address, archive in archives.items() if archive.problem not in ("", archive.doubt)]
     works_somewhere = any(archive.messages and not archive.problem for archive in archives.values())
     # If the archive fails at all nodes, the loss of two nodes changes nothing.
     if failing and works_somewhere:

@@ -235,7 +235,9 @@ def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     """Nodes that cannot use the archive: one sentence for each cause, with the largest lag."""
     by_problem: dict[str, dict[str, ArchiveReport]] = {}
     for address, report in reports.items():
-        if report.archive and report.archive.problem:
+        if report.archive and report.archive.doubt:
+            yield f"new messages and erasures at {address} may not reach the archive: {report.archive.doubt}"
+        if report.archive and report.archive.problem not in ("", report.archive.doubt):
             by_problem.setdefault(report.archive.problem, {})[address] = report.archive
     for problem, archives in by_problem.items():
         effects = []

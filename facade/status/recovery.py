@@ -23,6 +23,7 @@ def log_status(topics: Sequence[TopicReport], reports: Mapping[str, Report], now
         backup_age_s=max(now_ms - backup_ms, 0) // 1_000 if backup_ms else None,
         unlisted_files=sum(report.strays for report in reports.values()),
         set_aside_folders=sum(len(report.set_aside) for report in reports.values()),
+        folders_in_doubt=sum(1 for report in reports.values() if report.archive and report.archive.doubt),
     )
 
 

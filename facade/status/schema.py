@@ -122,6 +122,9 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     set_aside_folders: Annotated[
         int, Meta(description="Folders that restores and repairs have set aside, and that erasures do not reach")
     ] = 0
+    folders_in_doubt: Annotated[
+        int, Meta(description="Data folders that may be copies, and write nothing to the archive until they take over")
+    ] = 0
 
 
 class StatusEvent(Struct, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import structlog
 
-from common import config, hostport, machine, memory, process
+from common import config, home, hostport, machine, memory, process
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import profile_of
 from common.cluster.releases import ReleaseCheckingNetwork
@@ -136,7 +136,7 @@ async def _serve(  # noqa: PLR0915 (it assembles the whole node, from top to bot
     metrics = NodeMetrics()
     async with contextlib.AsyncExitStack() as stack:
         # The journal comes first, because it has the cluster id, which every request to a peer must carry.
-        bucket = await archiving.bucket_of(settings.archive)
+        bucket = await archiving.bucket_of(settings.archive, home.doubt_about(options.journal.parent, settings))
         journal = await asyncio.to_thread(_open_journal, settings, options, metrics, bucket)
         stack.push_async_callback(asyncio.to_thread, journal.close)
         if not peers and (name := await journal.repairs.newer_file()):  # No peer would send what it lacks.

@@ -107,6 +107,13 @@ def _warn_of_unreached_files(client: Client) -> None:
             f"erasures do not reach {counted(count, 'file')} that the cluster keeps for a repair: run the "
             "`threefold repair` that `threefold status` names, and repeat this command",
         )
+    if count := log.get("folders_in_doubt"):
+        notify(
+            "warning",
+            f"erased messages may stay in the archive, because {counted(count, 'data folder')} may have been copied, "
+            "and cannot write to it. If no original is in use, start each host that `threefold status` names once "
+            "with `threefold serve --take-over`",
+        )
     if count := log.get("set_aside_folders"):
         notify(
             "warning",

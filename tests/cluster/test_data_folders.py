@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from tests.support.machine import NEEDS, ROOT_USER, SERVICE_USER, Host, copy, give
-from tests.support.stored_lines import fingerprint, lines, lines_in_folder, not_owned_by
+from tests.support.stored_lines import fingerprint, lines, lines_in_bucket, lines_in_folder, not_owned_by
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs(*NEEDS)
@@ -66,6 +66,46 @@ def test_a_copy_gets_the_archive_of_the_original_only_when_asked(machine):
     assert before == fingerprint(bucket)
 
     assert FIRST == copied.start("--take-over").texts()
+
+
+def test_a_copy_at_the_path_of_its_original_serves_and_only_reads_the_archive(machine):
+    bucket = machine.directory("bucket", ROOT_USER)
+    original, copied = Host(machine, "original", bucket=bucket), Host(machine, "copy", bucket=bucket)
+    store_sealed(original.start(), FIRST)
+    original.stop()
+    copy(original.data, copied.data)
+    copied.mounted_at = original.data
+    before = fingerprint(bucket)
+
+    assert copied.start().post(SECOND)
+    assert "--take-over" in copied.serving.text
+    assert "--take-over" in copied.warnings()
+    assert "--take-over" in copied.must("erase", "--query", FIRST[0], "--yes")
+    assert "--take-over" in copied.run("cluster", "compact").text
+    assert FIRST[1:] + SECOND == copied.texts()
+    copied.stop()
+    assert before == fingerprint(bucket)
+
+    copied.start("--take-over").must("cluster", "compact")
+    assert "--take-over" not in copied.warnings()
+    assert set(SECOND) <= lines_in_bucket(bucket)
+
+
+def test_files_that_were_put_back_repair_the_archive_only_after_taking_over(machine):
+    bucket = machine.directory("bucket", ROOT_USER)
+    host = Host(machine, "data", bucket=bucket)
+    store_sealed(host.start(), FIRST)
+    host.stop()
+    copy(host.data.rename(machine.folder / "snapshot"), host.data)
+    next(bucket.rglob("*.parquet")).write_bytes(b"damaged")
+    before = fingerprint(bucket)
+
+    assert "--take-over" in host.run("repair", "--yes").text
+    assert before == fingerprint(bucket)
+
+    host.start("--take-over").stop()
+    host.must("repair", "--yes")
+    assert before != fingerprint(bucket)
 
 
 def test_the_sqlite_file_of_a_backup_costs_no_newer_segment(machine):

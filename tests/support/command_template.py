@@ -11,6 +11,7 @@ import json
 import multiprocessing
 import os
 import pkgutil
+import subprocess
 import sys
 
 import psutil
@@ -21,6 +22,7 @@ from tests.support.forking import MODULES
 
 COMMANDS = ("serve", "backup", "restore", "repair", "cluster", "tokens", "export")
 PR_SET_DUMPABLE = 4  # <sys/prctl.h>
+CLONE_NEWNS = 0x20000  # <sched.h>
 
 
 def main():
@@ -36,8 +38,8 @@ def main():
     children = {}
     for line in sys.stdin:
         match json.loads(line):
-            case [arguments, environ, folder, log, user]:
-                options = arguments, defaults | environ, folder, log, user, die_with_parent()
+            case [arguments, environ, folder, log, user, mounts]:
+                options = arguments, defaults | environ, folder, log, user, mounts, die_with_parent()
                 child = multiprocessing.get_context("fork").Process(target=run, args=options)
                 child.start()
                 children[child.pid] = child
@@ -49,11 +51,16 @@ def main():
         child.kill()
 
 
-def run(arguments, environ, folder, log, user, bind_to_parent):
+def run(arguments, environ, folder, log, user, mounts, bind_to_parent):
     output = os.open(log, os.O_WRONLY | os.O_APPEND)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(output, 1)
     os.dup2(output, 2)
+    if mounts:  # As in a container, only this command sees them.
+        assert 0 == ctypes.CDLL(None).unshare(CLONE_NEWNS)
+        subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+        for source, target in mounts:
+            subprocess.run(["mount", "--bind", source, target], check=True)
     if user != os.geteuid():
         os.setgroups([])
         os.setgid(user)

@@ -96,22 +96,24 @@ class Command:
 
 
 class Machine:
-    """See `machine`."""
+    """See `machine`. Its `folder` and its `other_device` lie on two file systems."""
 
-    def __init__(self, folder, template):
+    def __init__(self, folder, other_device, template):
         self.folder = folder
+        self.other_device = other_device
         self._template = template
         self._commands = []
         self._numbers = itertools.count(1)
         (folder / "output").mkdir()
 
-    def start(self, arguments, *, user=ROOT_USER, **variables):
-        """Start `threefold` with these arguments."""
+    def start(self, arguments, *, user=ROOT_USER, mounts=(), **variables):
+        """Start `threefold` with these arguments. `mounts` are the sources and targets of its own bind mounts."""
         (log := self.folder / f"output/{next(self._numbers):03}-{arguments[0]}.log").touch()
         home = self.directory(f"home-{user}", user)
         environ = {"PATH": os.environ["PATH"], "HOME": home, "TZ": "UTC", "COLUMNS": 200, **variables}
         environ = {name: str(value) for name, value in environ.items()}
-        pid = self._ask([list(map(str, arguments)), environ, str(home), str(log), user])
+        mounts = [(str(source), str(target)) for source, target in mounts]
+        pid = self._ask([list(map(str, arguments)), environ, str(home), str(log), user, mounts])
         self._commands.append(Command(pid, log, lambda: self._ask(pid)))
         return self._commands[-1]
 
@@ -134,7 +136,9 @@ class Host:
     """A data folder with its config.toml, and the `threefold serve` that may run there.
 
     Attributes:
-        data: the value of `--data`.
+        data: the data folder.
+        mounted_at: the path at which its commands see that folder instead, as in a container; or None.
+        hidden: the folders that look empty to them.
         user: who runs the host and its commands, unless a call names another user.
         variables: more environment variables for them.
         serving: its last `threefold serve`.
@@ -146,6 +150,8 @@ class Host:
         self.port = port
         self.data = machine.directory("srv", user) / name
         self.config = machine.folder / f"{name}.toml"
+        self.mounted_at = None
+        self.hidden = []
         self.variables = {}
         self.serving = None
         self.configure(bucket)
@@ -233,9 +239,13 @@ class Host:
         return "\n".join(self.request("GET", "/v1/cluster")[1].get("warnings", ()))
 
     def _start(self, arguments, user):
-        data = () if "--data" in arguments else ("--data", self.data)
+        data = () if "--data" in arguments else ("--data", self.mounted_at or self.data)
+        mounts = [(self.data, self.mounted_at)] if self.mounted_at else []
+        mounts += [(self.machine.directory("empty", self.user), folder) for folder in self.hidden]
         user = self.user if user is None else user
-        return self.machine.start([*arguments, *data], user=user, THREEFOLD_CONFIG=self.config, **self.variables)
+        return self.machine.start(
+            [*arguments, *data], user=user, mounts=mounts, THREEFOLD_CONFIG=self.config, **self.variables
+        )
 
 
 @contextlib.contextmanager
@@ -254,13 +264,16 @@ def machines():
         # The service account may not enter pytest's folders, and perhaps not $TMPDIR.
         folder = Path(tempfile.mkdtemp(prefix="machine-", dir="/tmp")).resolve()
         folder.chmod(0o755)
-        made = Machine(folder, template)
+        other_device = Path(tempfile.mkdtemp(prefix="machine-", dir="/dev/shm"))
+        other_device.chmod(0o1777)
+        made = Machine(folder, other_device, template)
         try:
             yield made
         finally:
             made.kill_all()
             if not keep:
                 shutil.rmtree(folder)
+                shutil.rmtree(other_device)
 
     with _own_network(), subprocess.Popen(command, cwd=processes.ROOT, env=environ, **pipes) as template:
         yield machine

@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import itertools
 import math
+import sys
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
@@ -99,7 +100,7 @@ class Archiver:
 
     Args:
         journal: the journal of this node, which was opened with `bucket`.
-        bucket, limits: the archive.
+        bucket, limits: the archive. If the bucket is in doubt, the node only follows its manifests.
         clock, now_ms: return seconds from any start, and milliseconds since 1970.
     """
 
@@ -113,6 +114,8 @@ class Archiver:
         clock: Callable[[], float] = time.monotonic,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
+        if bucket.doubt:  # The bucket's owner may delete any object, so all copies stay on the disk.
+            limits = limits._replace(local_bytes=sys.maxsize)
         self._engine = journal.engine
         self._bucket = bucket
         self._limits = limits
@@ -207,6 +210,8 @@ class Archiver:
             pass
         if damage := self._damage():  # all else is done, but the caller must not take that for everything
             raise DamagedError(damage)
+        if self._bucket.doubt:
+            raise StoreError(self._bucket.doubt)
         for name in self._engine.segments.damaged if self._is_uploader else ():
             self._engine.segments.require_intact(name)
 
@@ -238,6 +243,7 @@ class Archiver:
             problem=self._problem(lag_s)[:REASON_CHARACTERS],
             damaged_objects=len(self._engine.segments.lost),
             is_lost=self._is_lost,
+            doubt=self._bucket.doubt,
         )
 
     def _damage(self) -> str:
@@ -259,6 +265,8 @@ class Archiver:
                 f"{self._bucket.url} has records that this node lacks; if no node has them, "
                 f"{repair_advice(self._engine.folder)}, in a cluster with --without-peers; or use another prefix"
             )
+        if self._bucket.doubt:
+            return self._bucket.doubt
         if lag_s > self._limits.interval_s + LATE_S or self._unpublished_s() > BEHIND_S:
             return "the first listed node does not upload" if self._engine.sealing else "this node does not seal"
         return ""
@@ -280,11 +288,11 @@ class Archiver:
         self._bucket.failure = ""
         if is_flush and self._flushed_at is None:
             self._flushed_at = head.number
-        if not self._is_probed:
+        if not self._is_probed and not self._bucket.doubt:
             await self._engine.request(self._bucket.probe)
             self._is_probed = True
 
-        if not await self._role.leads(sample.vector):
+        if self._bucket.doubt or not await self._role.leads(sample.vector):
             self._uploader.step_down()
         else:
             # Only a node with all archived records may upload. That also keeps out another cluster of the same name.

@@ -76,14 +76,16 @@ class Bucket:
 
     Args:
         url: `s3://BUCKET/PREFIX`, with endpoint and credentials from the AWS_* variables, or `file:///FOLDER`.
+        doubt: why the bucket may belong to another data folder. If it is set, every write fails with this reason.
 
     Attributes:
         failure: why a read failed; reads that need the bucket fail at once until its user resets this to "".
         requests, received_bytes: totals since the start, without the retries inside obstore.
     """
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, doubt: str = "") -> None:
         self.url = url
+        self.doubt = doubt
         self.failure = ""
         self.requests = self.received_bytes = 0
         self._folder = Path(unquote(url.removeprefix("file://"))) if url.startswith("file://") else None
@@ -239,6 +241,8 @@ class Bucket:
     @contextlib.contextmanager
     def _translating_errors(self, *, is_read: bool = True) -> Iterator[None]:
         """Turn each failure into a StoreError that names its cause, and note that of a read in `failure`."""
+        if self.doubt and not is_read:
+            raise StoreError(self.doubt)
         try:
             yield
         except BaseException as error:

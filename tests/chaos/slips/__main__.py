@@ -7,7 +7,7 @@ import sys
 
 import click
 
-from tests.chaos.slips.story import Story
+from tests.chaos.slips.story import SLIPS, SLIPS_OF_IDENTITY, Story
 from tests.support.machine import machines
 
 
@@ -16,14 +16,15 @@ from tests.support.machine import machines
 @click.option("--first", default=1, show_default=True, help="The first seed.")
 @click.option("--rounds", default=3, show_default=True, help="Slips in each story.")
 @click.option("--keep", is_flag=True, help="Keep the files of each story, and print it even if it passes.")
-def main(seeds, first, rounds, keep):
+@click.option("--identity", is_flag=True, help="Only mounts, closed parents, restored snapshots and moves.")
+def main(seeds, first, rounds, keep, identity):
     failed = []
     with machines() as new_machine:
         for seed in range(first, first + seeds):
             told, verdict = [], "ok"
             with new_machine(keep=keep) as machine:
                 try:
-                    Story(machine, seed, told.append).play(rounds)
+                    Story(machine, seed, told.append).play(rounds, SLIPS_OF_IDENTITY if identity else SLIPS)
                 except AssertionError as error:
                     failed.append(seed)
                     verdict = str(error)

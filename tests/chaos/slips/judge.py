@@ -19,6 +19,7 @@ class Folder(Host):
     Attributes:
         log: the name of its log, which is in the text of each line. A copy has the same one.
         original: the folder whose bucket its configuration names, if that is not its own.
+        may_doubt: some of its files were replaced by copies, so it may ask to take over its own bucket.
         owed: the lines that it must serve, once the commands that the product names have been run.
         erased: the id of each line whose erasure was asked for. These lines may leave.
         forbidden: the erased lines that it must not serve, because its files know of the erasure.
@@ -32,6 +33,7 @@ class Folder(Host):
         self.variables["THREEFOLD_FACADE__DEADLINE_S"] = 1  # A read of a damaged file takes that long to fail.
         self.log = log
         self.original = None
+        self.may_doubt = False
         self.owed = set()
         self.erased = {}
         self.forbidden = set()

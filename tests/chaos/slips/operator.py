@@ -13,9 +13,10 @@ from tests.support.stored_lines import lines, lines_in_folder, not_owned_by
 
 ADVICE_S = 20.0  # within which a host that lacks lines must name a command
 PAUSE_S = 0.3
-MOST_ROUNDS = 5  # of a start and the command that it names
+MOST_ROUNDS = 6  # of a start and the command that it names
 NAMED_COMMAND = re.compile(r"`threefold ((?:repair|restore)\b[^`]*)`")
 NAMED_REMOVAL = re.compile(r"`rm (/[^` ]+)`")  # of one file. Nobody deletes set-aside/ while lines are missing.
+DOUBT = "`threefold serve --take-over`"  # A refusal has other words, and the operator does not overrule it.
 CRASH = re.compile(r"Traceback \(most recent call last\)|unexpected exception")
 
 
@@ -86,7 +87,7 @@ class Operator:
             served, error = self.read(folder)
             lacking = folder.owed - served.keys()
             said = f"{folder.warnings()} {error}" if folder.is_serving else complaints(folder.serving.text)
-            if NAMED_COMMAND.search(said) or not folder.is_serving:
+            if NAMED_COMMAND.search(said) or DOUBT in said or not folder.is_serving:
                 self.tell(f"  {folder} lacks {len(lacking)} lines, and says: {said}")
                 return said
             if not lacking and not error:
@@ -112,9 +113,14 @@ class Operator:
             time.sleep(PAUSE_S)
 
     def _follow(self, folder, said):
-        """Run the `rm`, `repair` or `restore` that a text names. If that fails, follow its own advice."""
+        """Run the `rm`, `serve`, `repair` or `restore` that a text names. If that fails, follow its own advice."""
         tried = []
         while not self._remove_named_file(folder, said):
+            if DOUBT in said:
+                if not folder.may_doubt:
+                    raise ViolationError(f"doubted: the files of {folder} were not copied, but it says: {said}")
+                with self.serving(folder, "--take-over"):
+                    return
             command = _named_command(folder, said)
             if not command or command in tried:
                 raise ViolationError(f"unrecovered: no advice leads on from here for {folder}: {said}")

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import random
 import shutil
+import subprocess
 
 from tests.chaos.slips.judge import Backup, Folder, Judge, ViolationError
 from tests.chaos.slips.operator import Operator
@@ -11,6 +12,9 @@ from tests.support.machine import ROOT_USER, SERVICE_USER, copy, give
 from tests.support.stored_lines import SET_ASIDE, files_in, lines_in_folder
 
 BATCHES = (3, 30, 70, 120, 250)  # lines; a segment has 50, and from 200 on a batch is stored as a block
+# Methods of Story. The first ones test whether a copy is told from a move.
+SLIPS_OF_IDENTITY = ("rehearse_in_container", "leave_closed_parent", "restore_snapshot", "move")
+SLIPS = (*SLIPS_OF_IDENTITY, "copy", "copy_while_it_runs", "put_back", "put_back", "lose", "use_sudo")
 # The files that the operator puts back, loses or empties: of each pattern one, or all. "*" is any file.
 FILES = (
     ("*.sqlite",),
@@ -45,7 +49,7 @@ class Story:
         self._port = self._chance.choice([5_000, 6_100])
         self._owner = self._chance.choice([SERVICE_USER, SERVICE_USER, SERVICE_USER, ROOT_USER])
 
-    def play(self, rounds):
+    def play(self, rounds, slips=SLIPS):
         """Raises ViolationError."""
         folder = self._new_folder("data", log="a", has_archive=self._seed % 2 == 0)
         self._tell(f"a new host of user {self._owner}, {'with' if folder.bucket else 'without'} an archive")
@@ -56,14 +60,13 @@ class Story:
             self._snapshot(folder)
             self._work(folder)
 
-        slips = [self._copy, self._copy_while_it_runs, self._put_back, self._put_back]
-        slips += [self._move, self._lose, self._use_sudo]
         commands = [self._serve, self._serve, self._backup, self._restore, self._repair, self._wipe, self._others]
         for number in range(rounds):
             # Timing changes the files, and so the number of choices. That must not change later rounds.
             chance = random.Random(f"{self._seed} {number}")
             self._chance = random.Random(chance.random())
-            folder = chance.choice(slips)(chance.choice(self._judge.folders))
+            slip = getattr(self, f"_{chance.choice(slips)}")
+            folder = slip(chance.choice(self._judge.folders))
             for _ in range(chance.randrange(3)):
                 self._chance = random.Random(chance.random())
                 chance.choice(commands)(folder)
@@ -114,22 +117,48 @@ class Story:
         self._note_copy(copied, folder)
         return copied
 
+    def _rehearse_in_container(self, folder):
+        """A copy is mounted at the path of its original, or at another one. It cannot see the original."""
+        self._recover(folder)
+        with self._trial_copy(folder) as copied:
+            if self._chance.random() < 0.6:
+                copied.mounted_at = folder.data
+            else:
+                copied.mounted_at = self._machine.directory("volume", self._owner)
+                copied.hidden = [folder.data]
+            self._tell(f"  mount --bind {copied} {copied.mounted_at.name}")
+            self._rehearse(copied)
+        return folder
+
+    def _leave_closed_parent(self, folder):
+        """The folder runs in a home that only root may enter afterwards. First a copy leaves it, then the folder."""
+        parent = self._machine.directory(f"private{next(self._numbers)}", self._owner)
+        self._relocate(folder, parent)
+        self._recover(folder)
+        self._tell(f"chown root {parent.name}")
+        shutil.chown(parent, ROOT_USER)
+        with self._trial_copy(folder) as copied:
+            self._rehearse(copied)
+        self._relocate(folder, self._some_device())
+        return folder
+
+    def _restore_snapshot(self, folder):
+        """All files are put back in place, after the host has gone on working."""
+        self._recover(folder)
+        with self._operator.serving(folder):
+            self._snapshot(folder)
+            self._work(folder)
+        self._tell(f"replace {folder} with {folder.snapshots[-1].name}")
+        shutil.rmtree(folder.data)
+        copy(folder.snapshots[-1], folder.data)
+        folder.may_doubt = True
+        self._judge.note_slip(folder)
+        return folder
+
     def _move(self, folder):
         """On its disk or to another one. A new log may then start at the old path."""
-        # Nothing tells a copy whose original has left from a moved folder, so the operator must name its bucket.
-        for other in self._judge.folders:
-            if other.original is folder:
-                self._give_own_bucket(other)
-            if other is not folder and other.bucket and not other.original:
-                other.variables["THREEFOLD_ARCHIVE__URL"] = other.bucket.as_uri()
-        self._unstarted_since_move.add(folder)
-        old, folder.data = folder.data, folder.data.with_name(f"moved{next(self._numbers)}")
-        self._tell(f"mv {old.name} {folder}")
-        if self._chance.random() < 0.5:
-            old.rename(folder.data)
-        else:
-            copy(old, folder.data)
-            shutil.rmtree(old)
+        old = folder.data
+        self._relocate(folder, self._some_device())
         if self._chance.random() < 0.4:
             log = "b" * next(self._numbers)
             successor = self._new_folder(f"new-{log}", log=log, has_archive=False)
@@ -155,6 +184,7 @@ class Story:
             shutil.copy2(file, folder.data / name)
             give(folder.data / name, ROOT_USER if as_root else folder.user)
             self._tell(f"  {name}")
+            folder.may_doubt |= name == "home.json"
         self._judge.note_slip(folder)
         return folder
 
@@ -279,6 +309,47 @@ class Story:
         self._unstarted_since_move.discard(folder)
 
     # Parts of these
+
+    def _relocate(self, folder, parent):
+        # A copy whose original has left is only in doubt, so the operator must name its bucket.
+        for other in self._judge.folders:
+            if other.original is folder:
+                self._give_own_bucket(other)
+            if other is not folder and other.bucket and not other.original:
+                other.variables["THREEFOLD_ARCHIVE__URL"] = other.bucket.as_uri()
+        self._unstarted_since_move.add(folder)
+        old, folder.data = folder.data, parent / f"moved{next(self._numbers)}"
+        changes_device = old.stat().st_dev != parent.stat().st_dev
+        folder.may_doubt |= changes_device
+        self._tell(f"mv {old.name} {parent.name}/{folder}{', on another device' if changes_device else ''}")
+        subprocess.run(["mv", old, folder.data], check=True)
+
+    def _some_device(self):
+        return self._chance.choice([self._machine.directory("srv", self._owner), self._machine.other_device])
+
+    @contextlib.contextmanager
+    def _trial_copy(self, folder):
+        """Gives a copy with the bucket of its original, and deletes it after the block."""
+        copied = self._new_copy(folder)
+        copied.data = self._some_device() / copied.data.name
+        self._tell(f"cp -a {folder} {copied.data.parent.name}/{copied}")
+        copy(folder.data, copied.data)
+        copied.inherit(folder)
+        copied.original = folder if folder.bucket else None
+        self._judge.note_slip(copied)
+        yield copied
+        shutil.rmtree(copied.data)
+
+    def _rehearse(self, copied):
+        """Erase an old line, and do all that would carry the erasure into the bucket, also after a restart."""
+        for _ in range(2):
+            with self._operator.serving(copied, kill=self._chance.random() < 0.5) as has_started:
+                if has_started:
+                    for text, message_id in sorted(self._operator.read(copied)[0].items())[:1]:
+                        self._operator.erase(copied, text, message_id, by_query=True)
+                    self._work(copied, most=1)
+                    self._operator.run(copied, "cluster", "compact")
+        self._chance.choice([self._repair, self._restore])(copied)
 
     def _work(self, folder, most=4):
         """Posts, with seals, merges, uploads and erasures between them."""

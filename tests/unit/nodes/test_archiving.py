@@ -79,8 +79,8 @@ async def test_the_archiver_runs_on_the_clock_of_the_loop_and_the_node_reports_i
     assert 0 == archive.Archiver.call_args.kwargs["clock"]()
 
 
-async def test_there_is_a_bucket_only_with_a_url(monkeypatch):
-    monkeypatch.setattr(archive, "Bucket", str)
-
+async def test_there_is_a_bucket_only_with_a_url():
     assert await archiving.bucket_of(Archive()) is None
-    assert "file:///logs" == await archiving.bucket_of(Archive(url="file:///logs/"))
+    bucket = await archiving.bucket_of(Archive(url="file:///logs/"), "it may be a copy")
+    assert "file:///logs" == bucket.url
+    assert "it may be a copy" == bucket.doubt

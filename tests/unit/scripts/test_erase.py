@@ -270,6 +270,12 @@ def test_the_list_has_the_topics_of_each_erasure_and_is_also_json():
     assert page["erasures"] == objects(run_scripted(erase_command, ["--list"], page, form="ndjson").stdout)
 
 
+def test_an_erasure_in_a_possible_copy_names_the_take_over(log_status):
+    log_status["folders_in_doubt"] = 1
+
+    assert "--take-over" in run_scripted(erase_command, ["--query=a", "-y"], {**PREVIEW, "messages": 0}).stderr
+
+
 @pytest.mark.parametrize(("kept", "named"), [("unlisted_files", "2 files"), ("set_aside_folders", "2 folders")])
 def test_an_erasure_says_which_files_it_does_not_reach(log_status, kept, named):
     log_status[kept] = 2

@@ -27,8 +27,8 @@ _incarnations = itertools.count(1_000)
 class FaultyBucket(Bucket):
     """A bucket that fails from a chosen request on, and calls `before_create` with the name of each new object."""
 
-    def __init__(self, url):
-        super().__init__(url)
+    def __init__(self, url, doubt=""):
+        super().__init__(url, doubt)
         self.requests_left, self.before_create = float("inf"), lambda _name: None
         for name in ("get", "get_ranges", "size", "names", "create", "delete"):
             setattr(self, name, self._guarded(name, getattr(self, name)))
@@ -64,11 +64,11 @@ class Node:
         self.journal, self.is_in_sync, self.has_all_peers = None, True, True
         self.open()
 
-    def open(self):
+    def open(self, doubt=""):
         """Start, or start again."""
         cluster, sizes, now_s, limits = self._options
         self.close()
-        self.bucket = FaultyBucket(self.url)
+        self.bucket = FaultyBucket(self.url, doubt)
         self.journal = self.open_journal(cluster, sizes=sizes, remote=self.bucket, clock=lambda: now_s)
         self.journal.maintenance.sealing = True
 

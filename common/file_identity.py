@@ -1,0 +1,47 @@
+"""The identity of a file: it survives `mv` on one file system, `chown` and a new mount, but no copy has it."""
+
+import ctypes
+import os
+import struct
+from pathlib import Path
+
+import msgspec
+
+# From <linux/stat.h> and <fcntl.h>. The layout of `struct statx` is the same on all architectures.
+AT_FDCWD = -100
+STATX_BTIME = 0x800
+STATX_BYTES = 256
+BTIME_OFFSET = 80
+
+
+class FileIdentity(msgspec.Struct, frozen=True):
+    """It has no device number, because that may change whenever a volume is attached.
+
+    Attributes:
+        inode: does not suffice, because new file systems give out the same numbers, and deleted ones are reused.
+        birth_ns: when the file was created; 0 if the system does not say.
+    """
+
+    inode: int
+    birth_ns: int = 0
+
+    def matches(self, other: "FileIdentity") -> bool:
+        if self.birth_ns and other.birth_ns:
+            return self == other
+        return self.inode == other.inode
+
+
+def identity_of(path: Path) -> FileIdentity:
+    """Raises OSError."""
+    return FileIdentity(path.stat().st_ino, _birth_ns(path))
+
+
+def _birth_ns(path: Path) -> int:
+    """Call statx(2), because `os.stat` has no birth time on Linux."""
+    statx = getattr(ctypes.CDLL(None), "statx", None)
+    result = ctypes.create_string_buffer(STATX_BYTES)
+    if statx is None or statx(AT_FDCWD, os.fsencode(path), 0, STATX_BTIME, result) != 0:
+        return 0
+    (known_fields,) = struct.unpack_from("=I", result)
+    seconds, nanoseconds = struct.unpack_from("=qI", result, BTIME_OFFSET)
+    return int(seconds * 1_000_000_000 + nanoseconds) if known_fields & STATX_BTIME else 0
