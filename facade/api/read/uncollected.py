@@ -38,7 +38,7 @@ class _ReportedLog(Struct):
     pattern: Annotated[str, Meta(pattern="^/")]  # Any writer can store a report, so this must not become an option.
 
 
-class _Report(Struct):
+class _DiscoveryReport(Struct):
     logs: list[_ReportedLog]
     more: int
     is_set_up: bool
@@ -57,7 +57,7 @@ def find_uncollected(
     with tabulate(services.client, request, timing, must_end) as answer:
         for host, text in services.client.scheduler.paced(answer.rows()):
             try:
-                report = msgspec.json.decode(str(text), type=_Report)
+                report = msgspec.json.decode(str(text), type=_DiscoveryReport)
             except ValueError:
                 unreadable += 1
                 continue

@@ -40,7 +40,7 @@ DOCKER_CONFIGS = {  # by the default folder for the data
 LOG_NAMES = ("*.log", "*_log", "mainlog", "log.*", "*.err")  # Such a file counts as a log even while it is empty.
 FAMILIES = ("*.log", "*_log", "*log", "log.*", "*.err", "*.out")  # Exim has `mainlog` and `paniclog`, Samba `log.smbd`.
 
-_NUMBER = re.compile(r"\d++(?:[-_.:T]\d++)*+(?![a-z])")  # a date, a version or a process id, but not as in fail2ban
+_NUMBER = re.compile(r"\d+(?:[-_.:T]\d+)*(?![a-z\d])")  # a date, a version or a process id, but not as in fail2ban
 _DAY_OR_MONTH = re.compile(
     r"(?<![A-Za-z])(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)(?![A-Za-z])"
 )
