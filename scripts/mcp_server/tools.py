@@ -308,6 +308,8 @@ class Tools:
         response = self._client.find_sources(selection | {"top": str(limit)})
         listed, has_more = response.pop("sources"), response.pop("more_sources")
         listed.sort(key=lambda source: not source["remedy"])
+        if uncollected := response.pop("uncollected", None):  # The whole list could crowd out the sources.
+            response["uncollected"] = {"count": len(uncollected), "first": uncollected[:10]}
         return ToolResult(
             name="sources",
             items=[{name: value for name, value in source.items() if value not in (None, "")} for source in listed],

@@ -156,6 +156,22 @@ def test_a_second_run_restarts_the_collector_only_for_changed_sources(host):
     wait_for(lambda: records(host, '"added-later" -@service=sudo'), "the line of the new source")
 
 
+def test_a_later_log_is_listed_until_its_command_has_added_it(host):
+    def uncollected():
+        return json.loads(threefold(host, "sources -o json"))["uncollected"]
+
+    host.run("install -d -m 700 -o nobody /var/log/cache; echo installed-later > /var/log/cache/server.log")
+    wait_for(uncollected, "the collector's search")
+    [log] = uncollected()  # rsyslog's files are not listed
+    assert ("test-host", "/var/log/cache/server.log") == (log["host"], log["file"])
+
+    host.run(log["command"])
+
+    wait_for(lambda: not uncollected(), "the next report")
+    wait_for(lambda: records(host, '"installed-later"'), "the line of the added log")
+    assert "threefold-discovery" not in host.run("cat /srv/notifications")
+
+
 def test_no_secret_is_logged_or_open_to_other_users(host):
     tokens = host.run("cat /etc/threefold/admin-token; sed -n s/FACADE_TOKEN=//p /etc/threefold/collect.env").split()
     visible = host.run("journalctl --output=json; runuser -u nobody -- grep -rsh . /etc/threefold /backups || true")
