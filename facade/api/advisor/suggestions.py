@@ -28,7 +28,8 @@ from facade.api.advisor.findings import (
     QueryFinding,
     members_of,
 )
-from facade.api.advisor.guesses import CorrectedQuery, doubts, quotes
+from facade.api.advisor.guesses import CorrectedQuery, doubts, quotes, rewrites, terms
+from facade.api.advisor.guesses.draft import Draft
 from facade.api.advisor.lookups import StoredLog, range_of
 from facade.api.schema import Advised
 from facade.api.services import Services
@@ -88,7 +89,8 @@ def for_answer(
             return [correction]
     # Most searches for errors omit 5xx lines. That shows no mistake, but may hide the finding about a source.
     is_suspicious = _PLAIN_SOURCE.search(text) if findings == [OmittedServerErrors()] else findings
-    if spelling or is_suspicious or lacks_values or screening.excludes_source(text):
+    misses_program = has_matches is False and _misses_program(services, parameters, text, must_end)
+    if spelling or is_suspicious or misses_program or lacks_values or screening.excludes_source(text):
         correction = _correction(services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages)
         if correction and lacks_values and _only_regroups(text, correction.meant):
             return [*filter(_outlasts_regrouping, findings), correction]
@@ -196,6 +198,12 @@ def _correction(
         has_matches = log.has_match(search)
     may_run = has_matches is False or _is_safe(log, search, _search_of(suggestion.query, has_topics=has_topics))
     return Correction(suggestion, may_run)
+
+
+def _misses_program(services: Services, parameters: query.Parameters, text: str, must_end: Callable[[], bool]) -> bool:
+    """True if a query takes a program for a service, although its lines are stored under other names."""
+    term = re.search(rewrites.SERVICE_TERM, quotes.hidden(text))
+    return bool(term and terms.log_of_program(term, Draft(StoredLog(services, range_of(parameters), must_end))))
 
 
 def _only_regroups(text: str, meant: CorrectedQuery) -> bool:

@@ -38,6 +38,7 @@ class Rewrite(NamedTuple):
 _WORD_START = r"(?<![^\s(])"
 _START = rf"(?:{_WORD_START}|(?<={_WORD_START}-))"  # of a term, which may be negated
 _END = r"(?![^\s)])"
+SERVICE_TERM = rf'{_WORD_START}@?service=([\w.-]++|"[^"]+"){_END}'
 _NAME = r"(?!(?:AND|OR|NOT) )@?[^\W\d][\w.-]*+"
 _FIELD = rf"{_START}({_NAME})"
 _VALUE = r'(?:[\w./*-]++|"[^"]*")'
@@ -517,6 +518,13 @@ CONDITIONS = (
         rf"{_FIELD}(!?)([=~](?:\([^()]*\)|[^\s()]+))",
         terms.source,
         "{meant} finds more, because messages name their service and host in several ways.",
+        needs_log=True,
+    ),
+    Rewrite(
+        ("@service=nextcloud", "collector.service=nextcloud"),
+        SERVICE_TERM,
+        terms.log_of_program,
+        "No line has {typed}, because the lines of that program name other services. {meant} selects them.",
         needs_log=True,
     ),
     Rewrite(

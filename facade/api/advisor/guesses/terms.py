@@ -4,6 +4,7 @@ import re
 from re import Match
 
 from common import durations
+from common.formats.lines.description import FORMAT_FIELD
 from common.query import quantities
 from common.query.sources import SUBJECTS
 from facade.api.advisor.guesses import doubts, names, quotes
@@ -260,6 +261,16 @@ def source(match: Match[str], draft: Draft) -> str | None:
         if not is_one_name or draft.log.has_field(name) is not False:
             draft.doubt()
     return derived + negation + test
+
+
+def log_of_program(match: Match[str], draft: Draft) -> str | None:
+    """Select a program's lines by their file or their format if they name other services, such as its plug-ins."""
+    if not draft.is_on_messages or draft.log.has_service(quotes.content(match[1])) is not False:
+        return None
+    meant = next(filter(draft.finds, (f"collector.service={match[1]}", f"{FORMAT_FIELD}={match[1]}")), None)
+    if meant:
+        draft.doubt()
+    return meant
 
 
 def existing_service(match: Match[str], draft: Draft) -> str | None:

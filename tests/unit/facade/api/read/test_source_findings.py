@@ -144,3 +144,16 @@ def test_the_parts_of_a_program_get_one_remedy_that_names_it(http, lines, name, 
     assert is_important == remedy["is_important"]
     assert 3 == len(http.simulate_get("/v1/messages", params={"q": f"@service={name} app=*"}).json["messages"])
     assert not any(source["remedy"] for source in listed(http))
+
+
+@pytest.mark.parametrize("folder", ["nextcloud", "data"])
+@pytest.mark.parametrize("term", ["@service=nextcloud", 'service="Nextcloud"'])
+def test_a_search_for_such_a_program_gets_a_suggestion_that_finds_its_lines(http, folder, term):
+    collect(http, folder, nextcloud_lines("core", "files"))
+    collect(http, "shop", ["ERROR declined"], "/var/log/b.log")
+
+    answer = http.simulate_get("/v1/messages", params={"q": f"{term} level>=error"}).json
+
+    assert [] == answer["messages"]
+    assert not answer.get("run_suggestion")
+    assert 2 == len(http.simulate_get("/v1/messages", params={"q": answer["suggestion"]}).json["messages"])

@@ -21,7 +21,7 @@ RECORDS = [
         "user": "ann",
         "dur": "2s",
     },
-    {"_msg": "ERROR disk full, timeout", "app": "api", "user": "bob"},
+    {"_msg": "ERROR disk full, timeout", "app": "api", "user": "bob", "collector.service": "nextcloud"},
     {"_msg": "connection not found at db:5432 for rhost=10.0.0.7 (user:ann, exit code -9", "app": "shop"},
 ]
 ROWS = [*rewrites.WHOLE_QUERY, *rewrites.STAGES, *rewrites.CONDITIONS, *rewrites.COLUMNS]
