@@ -2,7 +2,7 @@
 
 `exporter` takes messages and erasures from the `feed`, converts them to `rows`, and commits them to the `table` of a
 `catalog`, together with a `checkpoint`. `start` decides whether a round can continue from that. `maintenance` keeps the
-table small, by `merging` and `expiry`. All of them use `files` and `commits`.
+table small, by `merging` and `expiry`, as `retention` allows. All of them use `files` and `commits`.
 
 These rules keep the table exact:
 

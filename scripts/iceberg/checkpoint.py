@@ -11,6 +11,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 from pyiceberg.table import Table
+from pyiceberg.table.refs import SnapshotRef
 from pyiceberg.table.snapshots import Snapshot
 
 from common.cluster.ids import family_of
@@ -103,11 +104,11 @@ def as_properties(checkpoints: Mapping[str, Checkpoint]) -> dict[str, str]:
     return {key: msgspec.json.encode(checkpoint).decode() for key, checkpoint in checkpoints.items()}
 
 
-def history(table: Table) -> list[Snapshot]:
-    """The current snapshot and its ancestors, the newest first. pyiceberg's `ancestors_of` takes quadratic time."""
+def history(table: Table, ref: SnapshotRef | None = None) -> list[Snapshot]:
+    """The snapshot of a ref or of `main`, and its ancestors, newest first. `ancestors_of` takes quadratic time."""
     by_id: dict[int | None, Snapshot] = {snapshot.snapshot_id: snapshot for snapshot in table.snapshots()}
     snapshots = []
-    snapshot = by_id.get(table.metadata.current_snapshot_id)
+    snapshot = by_id.get(ref.snapshot_id if ref else table.metadata.current_snapshot_id)
     while snapshot:
         snapshots.append(snapshot)
         snapshot = by_id.get(snapshot.parent_snapshot_id)

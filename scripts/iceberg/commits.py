@@ -9,10 +9,17 @@ from pyiceberg.exceptions import CommitFailedException, ValidationException
 from pyiceberg.manifest import DataFile
 from pyiceberg.table import Table, Transaction
 from pyiceberg.table.metadata import TableMetadata
+from pyiceberg.table.refs import MAIN_BRANCH
 from pyiceberg.table.snapshots import Operation, Summary
-from pyiceberg.table.update import AssertRefSnapshotId, RemoveSnapshotsUpdate
+from pyiceberg.table.update import (
+    AssertRefSnapshotId,
+    RemoveSnapshotRefUpdate,
+    RemoveSnapshotsUpdate,
+    SetSnapshotRefUpdate,
+    _apply_table_update,
+)
 from pyiceberg.table.update.snapshot import _OverwriteFiles, _SnapshotProducer
-from pyiceberg.typedef import EMPTY_DICT
+from pyiceberg.typedef import EMPTY_DICT, IcebergBaseModel
 
 from scripts.iceberg import files
 from scripts.iceberg.catalog import check_table
@@ -61,6 +68,8 @@ def commit_snapshot(
     removed: Sequence[DataFile] = (),
     is_merge: bool = False,
     expired_ids: Collection[int] = (),
+    expired_refs: Collection[str] = (),
+    stale_log_entries: int = 0,
     properties: Mapping[str, str] = EMPTY_DICT,
     summary: Mapping[str, str] = EMPTY_DICT,
 ) -> None:
@@ -87,14 +96,20 @@ def commit_snapshot(
         for file in added:
             snapshot.append_data_file(file)
         snapshot.commit()
+        _keep_retention_of_main(table, transaction)
         if properties:
             transaction.set_properties(dict(properties))
-        if expired_ids:
+        if expired_ids or expired_refs or stale_log_entries:
             unchanged = _AssertUnchangedRefs.model_validate(
                 {"ref": "main", "snapshot-id": table.metadata.current_snapshot_id}
             )
             unchanged._refs = table.metadata.refs
             transaction._requirements += (unchanged,)
+        if stale_log_entries:
+            transaction._apply((_TrimSnapshotLog(entries=stale_log_entries),))  # type: ignore[arg-type]
+        for name in expired_refs:
+            transaction._apply((RemoveSnapshotRefUpdate.model_validate({"ref-name": name}),))
+        if expired_ids:
             transaction._apply((RemoveSnapshotsUpdate.model_validate({"snapshot-ids": list(expired_ids)}),))
 
 
@@ -106,6 +121,31 @@ def is_fenced(table: Table, path: str) -> bool:
     """True for a file of an exporter that either was committed already, or never will be."""
     sequence_number = files.written_at(table, files.name_of(path))
     return sequence_number is not None and sequence_number < fence_of(table)
+
+
+def _keep_retention_of_main(table: Table, transaction: Transaction) -> None:
+    """Pyiceberg drops the retention settings of a branch whenever it adds a snapshot to it."""
+    if main := table.metadata.refs.get(MAIN_BRANCH):
+        settings = {
+            "min_snapshots_to_keep": main.min_snapshots_to_keep,
+            "max_snapshot_age_ms": main.max_snapshot_age_ms,
+            "max_ref_age_ms": main.max_ref_age_ms,
+        }
+        transaction._updates = tuple(
+            update.model_copy(update=settings) if isinstance(update, SetSnapshotRefUpdate) else update
+            for update in transaction._updates
+        )
+
+
+class _TrimSnapshotLog(IcebergBaseModel):
+    """Removes the first entries of `snapshot-log`, in a catalog whose metadata pyiceberg writes itself."""
+
+    entries: int
+
+
+@_apply_table_update.register(_TrimSnapshotLog)
+def _trim_snapshot_log(update: _TrimSnapshotLog, metadata: TableMetadata, _context: object) -> TableMetadata:
+    return metadata.model_copy(update={"snapshot_log": metadata.snapshot_log[update.entries :]})
 
 
 class _TransactionWithoutRebase(Transaction):

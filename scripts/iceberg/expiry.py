@@ -11,7 +11,7 @@ nothing proves that those programs have given up.
 
 import itertools
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 
 import msgspec
@@ -20,56 +20,33 @@ from pyarrow.fs import FileSelector
 from pyiceberg.io.pyarrow import PyArrowFileIO
 from pyiceberg.manifest import ManifestFile, read_manifest_list
 from pyiceberg.table import Table
-from pyiceberg.table.refs import MAIN_BRANCH, SnapshotRefType
-from pyiceberg.table.snapshots import ancestors_of
+from pyiceberg.table.refs import MAIN_BRANCH
 from pyiceberg.utils.properties import property_as_bool
 
-from scripts.iceberg import files
+from scripts.iceberg import files, retention
 from scripts.iceberg.checkpoint import as_properties, history, read_checkpoints
 from scripts.iceberg.commits import FENCE_PROPERTY, commit_snapshot, fence_of, is_fenced
 
 PLAN_PROPERTY = "threefold.expiry"  # Also a key in the summary of the snapshot that an expiry makes.
-STAGED_MS = 5 * 86_400_000  # A snapshot that was never current may await publication. This is Iceberg's default age.
 STEP_SNAPSHOTS = 200  # The files of this many snapshots are deleted in one step.
 METADATA_FILE = re.compile(r"([0-9]+)-[0-9a-f-]{36}\.metadata\.json")
 
 
-def expirable_ids(table: Table, before_ms: int) -> set[int]:
-    """The snapshots that were replaced by a time, and that no tag or branch needs.
-
-    The time of the replacement counts, because a query may have begun on a snapshot just before it.
-    """
+def is_due(table: Table, expired: retention.Expired) -> bool:
+    """True if an expiry is worth its commit."""
     main = history(table)
-    replaced_ms = {parent.snapshot_id: child.timestamp_ms for child, parent in itertools.pairwise(main)}
-    for entry, successor in itertools.pairwise(table.metadata.snapshot_log):  # It also knows of rollbacks.
-        replaced_ms[entry.snapshot_id] = max(successor.timestamp_ms, replaced_ms.get(entry.snapshot_id, 0))
-
-    least_kept = int(table.properties.get("history.expire.min-snapshots-to-keep", 1))
-    kept = {snapshot.snapshot_id for snapshot in main[: max(least_kept, 1)]}
-    main_ids = {snapshot.snapshot_id for snapshot in main}
-    for name, ref in table.metadata.refs.items():
-        kept.add(ref.snapshot_id)
-        if name != MAIN_BRANCH and ref.snapshot_ref_type == SnapshotRefType.BRANCH:
-            for snapshot in ancestors_of(table.snapshot_by_id(ref.snapshot_id), table.metadata):
-                if snapshot.snapshot_id in main_ids:
-                    break
-                kept.add(snapshot.snapshot_id)
-
-    expirable = {
-        snapshot.snapshot_id
-        for snapshot in table.snapshots()
-        if snapshot.snapshot_id not in kept
-        and replaced_ms.get(snapshot.snapshot_id, snapshot.timestamp_ms + STAGED_MS) <= before_ms
-    }
-    # An expiry adds a snapshot. Exchanging that for another one would keep an idle table busy for ever.
-    follows_expiry = bool(main and main[0].summary and main[0].summary[PLAN_PROPERTY])
-    if follows_expiry and expirable == {main[0].parent_snapshot_id}:
-        return set()
-    return expirable
+    needs_first_fence = table.snapshots() and not fence_of(table)  # The first run may have been killed.
+    if needs_first_fence or expired.refs or retention.stale_log_entries(table):
+        return True
+    if main and main[0].summary and main[0].summary[PLAN_PROPERTY]:
+        # An expiry adds a snapshot. Expiring only the one that this displaces would keep an idle table busy for ever.
+        kept = retention.min_snapshots(table, table.metadata.refs[MAIN_BRANCH])
+        return bool(expired.snapshot_ids - {snapshot.snapshot_id for snapshot in main[: kept + 1]})
+    return bool(expired.snapshot_ids)
 
 
-def expire(table: Table, expired_ids: set[int]) -> None:
-    """Remove snapshots from the table as it was last loaded. The previous plan must be finished.
+def expire(table: Table, expired_ids: set[int], expired_refs: Collection[str] = ()) -> None:
+    """Remove snapshots, tags and branches from the table as it was last loaded. The previous plan must be finished.
 
     Raises:
         one of CONFLICTS: another writer has committed since.
@@ -89,7 +66,14 @@ def expire(table: Table, expired_ids: set[int]) -> None:
         PLAN_PROPERTY: plan_path,
         FENCE_PROPERTY: str(max(oldest, fence_of(table))),
     }
-    commit_snapshot(table, expired_ids=expired_ids, properties=properties, summary={PLAN_PROPERTY: "true"})
+    commit_snapshot(
+        table,
+        expired_ids=expired_ids,
+        expired_refs=expired_refs,
+        stale_log_entries=retention.stale_log_entries(table, expired_ids),
+        properties=properties,
+        summary={PLAN_PROPERTY: "true"},
+    )
 
 
 class Sweep:

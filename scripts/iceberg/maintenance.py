@@ -11,9 +11,10 @@ from pyiceberg.utils.properties import property_as_bool
 from common import ids
 from common.errors import FatalError
 from scripts.iceberg.catalog import check_table, has_changed
-from scripts.iceberg.commits import COMMIT_S, CONFLICTS, OvertakenError, fence_of
-from scripts.iceberg.expiry import Sweep, expirable_ids, expire
+from scripts.iceberg.commits import COMMIT_S, CONFLICTS, OvertakenError
+from scripts.iceberg.expiry import Sweep, expire, is_due
 from scripts.iceberg.merging import merge, plan_merges
+from scripts.iceberg.retention import find_expired
 
 KEEP_MS = 3_600_000  # Each snapshot adds about a millisecond to each commit, and --follow makes 120 an hour.
 KEEP_PROPERTY = "history.expire.max-snapshot-age-ms"
@@ -80,12 +81,13 @@ class Maintenance:
             self._table.transaction().set_properties({VERSIONS_PROPERTY: str(VERSIONS)}).commit_transaction()
         if not self._sweep():
             return False
-        expired_ids = expirable_ids(self._table, ids.now_ms() - self._keep_ms())
-        needs_first_fence = self._table.snapshots() and not fence_of(self._table)  # The first run may have been killed.
-        if not expired_ids and not needs_first_fence:
+        expired = find_expired(self._table, ids.now_ms(), self._keep_ms())
+        if not is_due(self._table, expired):
             return True
-        expire(self._table, expired_ids)
-        self._expired += len(expired_ids)
+        expire(self._table, expired.snapshot_ids, expired.refs)
+        self._expired += len(expired.snapshot_ids)
+        for name in sorted(expired.refs):
+            self._say(f"maintenance: removed the tag or branch {name!r}, which was older than its max-ref-age-ms")
         return self._sweep()
 
     def _sweep(self) -> bool:

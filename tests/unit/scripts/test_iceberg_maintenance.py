@@ -190,6 +190,82 @@ def test_tags_and_branches_keep_their_files_also_if_they_are_made_during_the_exp
         assert expected == sorted(lake.table().scan().use_ref(ref).to_arrow()["msg"].to_pylist())
 
 
+def export_hourly(lake, node, clock, texts):
+    """Returns the id of the snapshot of each text."""
+    for text in texts:
+        export_each(lake, node, text)
+        clock.now_s += HOUR_S
+    return dict(zip(texts, (snapshot.snapshot_id for snapshot in lake.table().snapshots()), strict=True))
+
+
+def kept(lake, snapshots):
+    return "".join(text for text, snapshot_id in snapshots.items() if lake.table().snapshot_by_id(snapshot_id))
+
+
+@pytest.mark.parametrize("has_gap", [False, True])
+def test_time_travel_to_an_expired_snapshot_does_not_read_an_older_tag(lake, clock, has_gap):
+    node, start_s = Node(), clock.now_s
+    snapshots = export_hourly(lake, node, clock, "abcd")
+    lake.table().manage_snapshots().create_tag(snapshots["a"], "audit").commit()
+    if has_gap:  # as 0.7.0 has left it
+        lake.export(node, "--maintain", "--keep-snapshots", "9h")
+        lake.table().maintenance.expire_snapshots().by_id(snapshots["b"]).commit()
+    lake.export(node, "--maintain", "--keep-snapshots", "2h")
+
+    assert lake.table().snapshot_as_of_timestamp((start_s + HOUR_S) * 1_000) is None
+    assert snapshots["c"] == lake.table().snapshot_as_of_timestamp((start_s + 2 * HOUR_S) * 1_000).snapshot_id
+    assert "acd" == kept(lake, snapshots)
+
+    lake.table().manage_snapshots().remove_tag("audit").commit()
+    lake.export(node, "--maintain", "--keep-snapshots", "2h")
+    assert "cd" == kept(lake, snapshots)
+
+
+@pytest.mark.parametrize(("expired", "logged"), [("a", "bcb"), ("c", "b")])
+def test_a_rollback_is_a_gap_only_if_it_has_left_a_snapshot_that_is_gone(lake, clock, expired, logged):
+    snapshots = export_hourly(lake, Node(), clock, "abc")
+    lake.table().manage_snapshots().rollback_to_snapshot(snapshots["b"]).commit()
+    lake.table().maintenance.expire_snapshots().by_id(snapshots[expired]).commit()
+    expiry.expire(lake.table(), set())
+
+    assert [snapshots[text] for text in logged] == [entry.snapshot_id for entry in lake.table().history()[:-1]]
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        ({}, "c"),
+        ({"min_snapshots_to_keep": 2}, "bc"),
+        ({"max_snapshot_age_ms": 2 * HOUR_S * 1_000}, "bc"),
+        ({"min_snapshots_to_keep": 3, "max_snapshot_age_ms": 1}, "abc"),
+        ({"max_ref_age_ms": HOUR_S * 1_000}, "c"),
+        ({"min_snapshots_to_keep": 3, "max_ref_age_ms": HOUR_S * 1_000 - 1}, ""),
+    ],
+)
+def test_a_branch_keeps_what_its_retention_asks_for(lake, clock, settings, expected):
+    snapshots = export_hourly(lake, node := Node(), clock, "abc")
+    lake.table().manage_snapshots().create_branch(snapshots["c"], "audit", **settings).commit()
+    said = lake.export(node, *AT_ONCE)
+
+    assert expected == kept(lake, snapshots)
+    assert bool(expected) == ("audit" in lake.table().refs())
+    assert bool(expected) != ("'audit'" in said)
+    assert set() == unused_files(lake)
+
+
+def test_the_retention_of_main_survives_commits_and_an_idle_table_comes_to_rest(lake):
+    export_each(lake, node := Node(), "a")
+    first = lake.table().current_snapshot().snapshot_id
+    lake.table().manage_snapshots().create_branch(first, "main", min_snapshots_to_keep=3).commit()
+    export_each(lake, node, "bc")
+    lake.export(node, *AT_ONCE)
+    before = lake.table().metadata_location
+    lake.export(node, *AT_ONCE)
+
+    assert 3 + 1 == len(lake.table().snapshots())  # The expiry itself adds one.
+    assert before == lake.table().metadata_location
+
+
 @pytest.mark.slow
 def test_an_expiry_does_not_hide_a_rollback_from_another_cluster(lake):
     node, other = Node(), Node(cluster_id="c2")

@@ -1,0 +1,107 @@
+"""Decides what an expiry removes, by the snapshot retention policy and the `snapshot-log` of Iceberg's table spec."""
+
+import itertools
+import math
+from collections.abc import Collection
+from typing import NamedTuple
+
+from pyiceberg.catalog import MetastoreCatalog
+from pyiceberg.table import Table
+from pyiceberg.table.refs import MAIN_BRANCH, SnapshotRef, SnapshotRefType
+
+from scripts.iceberg import files
+from scripts.iceberg.checkpoint import history
+
+MIN_SNAPSHOTS_PROPERTY = "history.expire.min-snapshots-to-keep"
+REF_AGE_PROPERTY = "history.expire.max-ref-age-ms"
+STAGED_MS = 5 * 86_400_000  # A snapshot that was never current may await publication. This is Iceberg's default age.
+
+
+class Expired(NamedTuple):
+    """The ids of the snapshots, and the names of the tags and branches, that a table no longer has to keep."""
+
+    snapshot_ids: set[int]
+    refs: set[str]
+
+
+def find_expired(table: Table, now_ms: int, keep_ms: int) -> Expired:
+    """Apply the retention of each tag and branch.
+
+    Beyond that, a snapshot stays for `keep_ms` after its replacement, because a query may have begun just before.
+    """
+    main_ids = {snapshot.snapshot_id for snapshot in history(table)}
+    default_ref_age_ms = float(table.properties.get(REF_AGE_PROPERTY, math.inf))
+    expired_refs = set()
+    kept = set()
+    for name, ref in table.metadata.refs.items():
+        ancestors = history(table, ref)
+        max_ref_age_ms = ref.max_ref_age_ms or default_ref_age_ms
+        if name != MAIN_BRANCH and ancestors and now_ms - ancestors[0].timestamp_ms > max_ref_age_ms:
+            expired_refs.add(name)
+            continue
+        kept.add(ref.snapshot_id)
+        if ref.snapshot_ref_type == SnapshotRefType.TAG:
+            continue
+        kept.update(snapshot.snapshot_id for snapshot in ancestors[: min_snapshots(table, ref)])
+        if ref.max_snapshot_age_ms:
+            oldest_ms = now_ms - ref.max_snapshot_age_ms
+            kept.update(snapshot.snapshot_id for snapshot in ancestors if snapshot.timestamp_ms >= oldest_ms)
+        elif not ref.min_snapshots_to_keep:  # `keep_ms` suits the exporter's many commits, not somebody's branch.
+            kept.update(snapshot.snapshot_id for snapshot in ancestors if snapshot.snapshot_id not in main_ids)
+
+    replaced = {snapshot_id for snapshot_id, time_ms in _replaced_ms(table).items() if time_ms <= now_ms - keep_ms}
+    return Expired(replaced - kept, expired_refs)
+
+
+def min_snapshots(table: Table, branch: SnapshotRef) -> int:
+    """How many snapshots a branch keeps whatever their age, including its newest."""
+    return branch.min_snapshots_to_keep or max(int(table.properties.get(MIN_SNAPSHOTS_PROPERTY, 1)), 1)
+
+
+def stale_log_entries(table: Table, expired_ids: Collection[int] = ()) -> int:
+    """How many entries must leave the start of `snapshot-log`, so that the rest has no gap.
+
+    Time travel into a gap silently reads the snapshot before it. pyiceberg, and so Threefold 0.7.0, removes only the
+    entries of the expired snapshots, so the gaps that it has left are inferred from parents and sequence numbers.
+    """
+    if not isinstance(table.catalog, MetastoreCatalog):  # A REST server keeps the log, and no request can change it.
+        return 0
+    by_id = {snapshot.snapshot_id: snapshot for snapshot in table.snapshots()}
+    numbers = {snapshot.sequence_number for snapshot in by_id.values()}
+    newest_gone = next((number for number in range(table.last_sequence_number, 0, -1) if number not in numbers), 0)
+    stale = 0
+    previous = None
+    for index, entry in enumerate(table.metadata.snapshot_log):
+        snapshot = by_id.get(entry.snapshot_id)
+        if snapshot is None or entry.snapshot_id in expired_ids:
+            stale = index + 1
+        elif previous and newest_gone and snapshot.parent_snapshot_id != previous.snapshot_id:
+            # A rollback looks the same, but is no gap unless an expired snapshot may have been current before it.
+            previous_number = previous.sequence_number or 0
+            is_newer = (snapshot.sequence_number or 0) > previous_number
+            if newest_gone > previous_number or (is_newer and snapshot.parent_snapshot_id not in by_id):
+                stale = index
+        previous = snapshot
+    return stale
+
+
+def _replaced_ms(table: Table) -> dict[int, int]:
+    """The time from which each snapshot counts as replaced, by id."""
+    log = table.metadata.snapshot_log
+    replacements = [(entry.snapshot_id, successor.timestamp_ms) for entry, successor in itertools.pairwise(log)]
+    for ref in table.metadata.refs.values():
+        ancestors = history(table, ref)
+        replacements += [(head.snapshot_id, head.timestamp_ms) for head in ancestors[:1]]  # The ref may expire.
+        replacements += [(parent.snapshot_id, child.timestamp_ms) for child, parent in itertools.pairwise(ancestors)]
+    replaced_ms = dict(sorted(replacements))  # The latest time of each snapshot wins.
+
+    times = {}
+    for snapshot in table.snapshots():
+        if snapshot.snapshot_id in replaced_ms:
+            times[snapshot.snapshot_id] = replaced_ms[snapshot.snapshot_id]
+        elif log and files.written_at(table, files.name_of(snapshot.manifest_list)) is not None:
+            # An exporter stages nothing. So this one was current before the log begins, and a tag has kept it since.
+            times[snapshot.snapshot_id] = log[0].timestamp_ms
+        else:
+            times[snapshot.snapshot_id] = snapshot.timestamp_ms + STAGED_MS
+    return times
