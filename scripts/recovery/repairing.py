@@ -12,7 +12,7 @@ from pathlib import Path
 
 import click
 
-from common import hostport, ids, last_backup, memory, ownership, process
+from common import home, hostport, ids, last_backup, memory, ownership, process
 from common.cluster import roster
 from common.cluster.gate import BlockingGate
 from common.cluster.identity import IdFollower
@@ -57,14 +57,16 @@ def run(
             bucket=Bucket(settings.archive.url) if settings.archive.url else None,
             downloads=not quick,
             find_peer=partial(_find_peer, cluster, peers, command) if peers else None,
+            named=[expanded(folder).resolve() for folder in folders],
         )
         also = f", also in the archive {settings.archive.url}" if sources.bucket else ""
         click.echo(f"checking {journal} and its segments{also}", err=True)
         async with planned(journal, settings.hazelcast.cluster_name, address, sources, memory.shares(settings)) as plan:
+            omissions = _omissions(plan.report, command)
             if not plan.report.damage:
-                click.echo(f"{journal} needs no repair")
+                _show_undamaged(journal, omissions)
                 return True
-            _show(plan.report)
+            _show(plan.report, omissions)
             _check_archive_is_own(cluster, command, changes_it=plan.changes_bucket and not dry_run)
             _require_all_backups(plan.report, denied, command)
             _check_peers_are_known(cluster, command, needs_them=not (without_peers or dry_run or plan.report.is_whole))
@@ -125,6 +127,11 @@ def _check_archive_is_own(cluster: Cluster, command: str, *, changes_it: bool) -
                 f"change the archive of that host. Repair the original; or copy {original.archive_url}, set "
                 f"[archive] url to that copy, and run `{command}`"
             )
+    if changes_it and (doubt := home.doubt_about(cluster.folder, cluster.settings)):
+        raise FatalError(
+            f"nothing was changed, because the repair would change the archive: {doubt}. "
+            f"That counts even if the start fails. Then stop the host, and run `{command}`"
+        )
 
 
 def _check_peers_are_known(cluster: Cluster, command: str, *, needs_them: bool) -> None:
@@ -224,7 +231,22 @@ def _left_to_peers(command: str, *, is_archived: bool) -> str:
     )
 
 
-def _show(report: RepairReport) -> None:
+def _omissions(report: RepairReport, command: str) -> list[str]:
+    """A sentence for each backup with records that the log still lacks after the repair."""
+    return report.omissions + [
+        f"the backup in {folder} has newer records that the log lacks. Unless you went back on purpose, take them "
+        f"with `{command} --from {shlex.quote(str(folder))}`"
+        for folder in sorted(report.newer_backups)
+    ]
+
+
+def _show_undamaged(journal: Path, omissions: Sequence[str]) -> None:
+    click.echo(f"{journal} has no damage" if omissions else f"{journal} needs no repair")
+    for omission in omissions:
+        click.echo(f"warning: {omission}")
+
+
+def _show(report: RepairReport, omissions: Sequence[str]) -> None:
     for label, lines in (("found", report.damage), ("plan", report.remedies)):
         for line in lines[:SHOWN_LINES]:
             click.echo(f"{label}: {line}")
@@ -234,8 +256,8 @@ def _show(report: RepairReport) -> None:
         count = f"{'' if loss.is_exact else 'up to '}{counted(loss.messages, 'message')}"
         times = f"from {ids.text_of_ms(loss.first_ms)} to {ids.text_of_ms(loss.last_ms)}"
         click.echo(f"lost: {count} of the topic {shown_name(loss.topic)}, {times}")
-    for doubt in report.doubts:
-        click.echo(f"warning: {doubt}")
+    for warning in dict.fromkeys([*report.doubts, *omissions, *report.cautions]):
+        click.echo(f"warning: {warning}")
     if report.doubts or any(is_internal(loss.topic) for loss in report.losses):
         click.echo(
             "note: the cluster's own records may be affected: after the start, check `threefold alerts list` and "
@@ -243,7 +265,7 @@ def _show(report: RepairReport) -> None:
         )
     if not report.is_whole:
         click.echo("note: if another backup may have more, add `--from BACKUP` before you agree")
-    else:
+    elif not (omissions or report.cautions):
         click.echo("no message is lost")
 
 

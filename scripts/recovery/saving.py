@@ -127,7 +127,10 @@ def _with_advice(error: Exception, folder: Path, command: Commands, *, full: boo
     again = command("backup", folder, *flags)
     if isinstance(error, backups.OccupiedError):
         others = (f"{folder.resolve()}-{number}" for number in itertools.count(2))
-        return f"{error}: {command('backup', next(itertools.filterfalse(os.path.exists, others)), *flags)}"
+        text = f"{error}: {command('backup', next(itertools.filterfalse(os.path.exists, others)), *flags)}"
+        if isinstance(error, backups.BehindError):
+            text += f". Or add those records to the log: stop the host, and run {command('repair', '--from', folder)}"
+        return text
     if isinstance(error, backups.UnprovenError):
         return (
             f"the backup in {folder} is kept, because it may have the only copy of some messages: {error}. If the host "

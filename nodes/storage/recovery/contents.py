@@ -42,12 +42,14 @@ class BackupLabel(msgspec.Struct, frozen=True):
         archive_url: the bucket of its host.
         is_full: it has the archived messages as files of its own.
         is_partial: it lists files that it could not save.
+        data_folder: the folder of its journal, as a file URL, because a path need not be valid UTF-8.
     """
 
     time_ms: int = 0
     archive_url: str = ""
     is_full: bool = False
     is_partial: bool = False
+    data_folder: str = ""
 
 
 class Gap(NamedTuple):

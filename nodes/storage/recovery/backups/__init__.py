@@ -14,12 +14,13 @@ from nodes.storage.recovery.backups.restoring import (
     verify,
 )
 from nodes.storage.recovery.backups.saving import Saved, save
-from nodes.storage.recovery.backups.updating import OccupiedError, unlisted_files
+from nodes.storage.recovery.backups.updating import BehindError, OccupiedError, unlisted_files
 from nodes.storage.recovery.backups.with_bucket import ArchiveError
 from nodes.storage.recovery.contents import Gap, label_of
 
 __all__ = [
     "ArchiveError",
+    "BehindError",
     "Gap",
     "IncompleteError",
     "OccupiedError",

@@ -89,7 +89,7 @@ def save(
     journal: Path, folder: Path, archive_url: str = "", *, full: bool = False, memory: MemoryShares = ROOMY
 ) -> Saved:
     """Create or update the backup in a folder. A `full` one also has the archived messages."""
-    label = BackupLabel(ids.now_ms(), archive_url, is_full=full)
+    label = BackupLabel(ids.now_ms(), archive_url, is_full=full, data_folder=journal.resolve().parent.as_uri())
     segments = segments_of(folder / contents.DATABASE)
     objects = _Objects(archive_url, segments) if archive_url else None
 

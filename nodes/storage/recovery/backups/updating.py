@@ -50,6 +50,10 @@ class OccupiedError(StoreError):
     """A folder has a backup that this journal must not replace."""
 
 
+class BehindError(OccupiedError):
+    """The backup has later records of the same log, which a repair can take."""
+
+
 class ArchivedObjects(Protocol):
     """What a backup needs of the bucket."""
 
@@ -238,7 +242,8 @@ def _check_replaces(new: Manifest, folder: Path) -> None:
         except (StoreError, sqlite3.Error) as error:
             raise OccupiedError(f"{database} cannot be read ({error}), so use another folder") from error
         if not new.includes(old):
-            raise OccupiedError(f"the backup in {folder} has records that this journal lacks, so use another folder")
+            refusal = OccupiedError if new.vector.keys().isdisjoint(old.vector) else BehindError
+            raise refusal(f"the backup in {folder} has records that this journal lacks, so use another folder")
         if are_of_different_families(new.cluster_id.family, old.cluster_id.family):
             raise OccupiedError(
                 f"the backup in {folder} is of another cluster (id {old.cluster_id.text}), so use another folder"

@@ -59,6 +59,9 @@ class DraftJournal:
             lambda log: {segment.name: segment for tier in SEALED for segment in catalog.in_tier(log.sql, tier)}
         )
 
+    async def vector(self) -> dict[int, int]:
+        return await self.engine.in_background(lambda log: dict(log.vector))
+
     async def add_entries(self, entries: Sequence[Entry]) -> None:
         """List files, and raise the version vector and the arrival numbers to cover them."""
 

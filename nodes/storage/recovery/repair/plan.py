@@ -4,7 +4,7 @@ import contextlib
 import errno
 import shutil
 import sqlite3
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -22,12 +22,14 @@ from nodes.storage.maintenance import proof
 from nodes.storage.recovery.repair import draft as drafts
 from nodes.storage.recovery.repair import segments, sources
 from nodes.storage.recovery.repair.archive import ArchiveRepair, is_ahead
+from nodes.storage.recovery.repair.catch_up import CatchUp
 from nodes.storage.recovery.repair.database import LOST_ERASURES, DatabaseRebuild, PeerHas
 from nodes.storage.recovery.repair.draft import DraftJournal
 from nodes.storage.recovery.repair.findings import RepairReport
 from nodes.storage.recovery.repair.salvage import Salvage
 from nodes.storage.segments import catalog, loose
 from nodes.storage.segments.catalog import HISTORY
+from nodes.storage.values import covers
 
 
 class RepairSources(NamedTuple):
@@ -37,12 +39,15 @@ class RepairSources(NamedTuple):
         backups: the databases of backups.
         bucket, downloads: the archive, and whether its objects are verified instead of only listed.
         find_peer: None if the node has no peers. It is called if the database is damaged, and may raise FatalError.
+        named: the folders of those backups that the operator has named. The log catches up only with these, because
+            it may have been restored to an earlier state on purpose.
     """
 
     backups: Sequence[Path] = ()
     bucket: Bucket | None = None
     downloads: bool = True
     find_peer: Callable[[], PeerHas] | None = None
+    named: Sequence[Path] = ()
 
 
 @contextlib.asynccontextmanager
@@ -113,14 +118,24 @@ class RepairPlan:
                     report.doubts.append(f"the SQLite file may be older than its segments. If so, {LOST_ERASURES}")
                 await self._mend_segments(draft, backups)
                 await self._add_strays(draft, intact)
+                await self._catch_up(draft, backups, opened.opened.vector)
             elif available.find_peer:
-                await DatabaseRebuild(draft, remains, intact, report).for_rejoining(available.find_peer())
+                peer_has = available.find_peer()
+                await DatabaseRebuild(draft, remains, intact, report).for_rejoining(peer_has)
+                report.omissions += [
+                    f"the backup in {backup.path.parent} has records that the serving peer lacks: when this host is "
+                    "in sync again, stop it, and repeat this command"
+                    for backup in backups
+                    if backup.path.parent in available.named
+                    if not all(peer_has(origin, upto) for origin, upto in backup.vector.items())
+                ]
             else:
                 rebuild = DatabaseRebuild(draft, remains, intact, report, is_outdated=self._is_outdated)
                 backups = self._of_this_log(backups, remains, intact)
                 await rebuild.list_segments(available.bucket, backups)
                 await self._mend_segments(draft, backups)
                 await rebuild.add_rest(backups)
+                await self._catch_up(draft, backups, remains.vector)
             if self._archive:
                 await self._archive.add_strays(has_peers=bool(available.find_peer))
             if report.damage:
@@ -176,6 +191,22 @@ class RepairPlan:
                 file = segments_of(self._journal) / entry.segment.name
                 self.report.damage.append(
                     f"{file} is not listed, and has {counted(count, 'record')} that the log lacks"
+                )
+
+    async def _catch_up(self, draft: DraftJournal, backups: Sequence[Salvage], vector: Mapping[int, int]) -> None:
+        """Take the records of the named backups beyond the journal's `vector`, and note other backups with such."""
+        for backup in backups:
+            folder = backup.path.parent
+            catch_up = CatchUp(draft, backup, self._available.bucket, self._memory, self.report)
+            is_related = await catch_up.is_of_this_log()
+            if folder not in self._available.named:
+                if is_related and not covers(await draft.vector(), backup.vector):
+                    self.report.newer_backups.add(folder)
+            elif is_related:
+                await catch_up.run(vector)
+            else:
+                self.report.omissions.append(
+                    f"the backup in {folder} is of another log, or unreadable, so its newer records are not taken"
                 )
 
     def _content_of(self, name: str) -> bytes:

@@ -1,0 +1,199 @@
+"""Gives a draft the records of a backup that is ahead of it, as after a disk has returned to a snapshot."""
+
+import contextlib
+import shutil
+import sqlite3
+import tempfile
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from urllib.parse import unquote
+
+import msgspec
+from msgspec.structs import replace
+
+from common.cluster.ids import are_of_different_families
+from common.errors import DamagedError, StoreError
+from common.memory import MemoryShares
+from common.protocol.replication import CUTOFF, ERASURE, Record
+from common.wording import counted
+from nodes.storage.archive import uploads
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.db import tables
+from nodes.storage.db.connections import is_full
+from nodes.storage.db.files import segments_of
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import proof
+from nodes.storage.recovery import contents, kept_erasures
+from nodes.storage.recovery.backups import drafts
+from nodes.storage.recovery.repair import sources
+from nodes.storage.recovery.repair.draft import DraftJournal
+from nodes.storage.recovery.repair.findings import RepairReport
+from nodes.storage.recovery.repair.salvage import Salvage
+from nodes.storage.values import covers
+from nodes.storage.write import erasures, retention
+
+IMPORT_ADVICE = "To get the messages, restore that backup into another data folder, export them there, and import them"
+
+
+class CatchUp:
+    """Treats one backup like a peer after a network partition: the messages and the removals of both sides hold."""
+
+    def __init__(
+        self, draft: DraftJournal, backup: Salvage, bucket: Bucket | None, memory: MemoryShares, report: RepairReport
+    ) -> None:
+        self._draft = draft
+        self._backup = backup
+        self._bucket = bucket
+        self._memory = memory
+        self._report = report
+        self._name = f"the backup in {backup.path.parent}"
+        self._taken = Counter[int]()  # the number of records with each term, which tells removals from messages
+
+    async def is_of_this_log(self) -> bool:
+        """True if both share an origin, or their cluster id: a snapshot may be older than the first record."""
+        ours = tables.cluster_id(await self._meta()).family
+        theirs = tables.cluster_id(self._backup.meta()).family
+        if are_of_different_families(ours, theirs):
+            return False
+        return bool(ours and ours == theirs) or not self._backup.vector.keys().isdisjoint(await self._draft.vector())
+
+    async def run(self, original_vector: Mapping[int, int]) -> None:
+        """Take what is newer than the journal was before the repair, and report what else only the backup has."""
+        report = self._report
+        vector = await self._draft.vector()
+        if not covers(original_vector, self._backup.vector):
+            if source := self._other_source():
+                report.omissions.append(
+                    f"{self._name} has newer records that the log lacks. They are not taken, because it was made from "
+                    f"{source}, and the erasures of a copy must not reach its original. {IMPORT_ADVICE}"
+                )
+                return
+            undone = await self._undone_erasures()
+            try:
+                await self._replicate(undone)
+            except (DamagedError, sqlite3.DatabaseError) as error:
+                if is_full(error):
+                    raise
+                report.omissions.append(
+                    f"{self._name} is newer than the log, but parts of it are damaged or missing, so messages may be "
+                    "lost, and erased ones may return. `threefold backup --verify` names those parts"
+                )
+            await self._add_removals(undone)
+        if older := await self._add_messages():
+            report.omissions.append(
+                f"{self._name} has {counted(older, 'older record')} that the log lacks. A repair does not take such "
+                f"records, because it cannot rule out that they were erased. {IMPORT_ADVICE}"
+            )
+        if self._taken or vector != await self._draft.vector():
+            with contextlib.suppress(StoreError):  # Reads apply the removals that stay pending.
+                await self._draft.engine.compactor.settle()
+            self._describe()
+
+    def _other_source(self) -> str:
+        """The host of the backup in words, if its label shows that this is another one; otherwise ""."""
+        label = contents.BackupLabel()
+        with contextlib.suppress(msgspec.DecodeError):
+            label = msgspec.json.decode(self._backup.meta().get(contents.LABEL, "{}"), type=contents.BackupLabel)
+        if label.data_folder and label.data_folder != self._draft.original.parent.as_uri():
+            return f"the data folder {unquote(label.data_folder.removeprefix('file://'))}"
+        if label.archive_url and self._bucket and label.archive_url.rstrip("/") != self._bucket.url.rstrip("/"):
+            return f"a host with the archive {label.archive_url}"
+        return ""
+
+    async def _replicate(self, undone: set[str]) -> None:
+        """Commit the records beyond the draft's vector under their own numbers, so consumers' positions stay valid."""
+        journal = self._draft.journal
+        vector = await self._draft.vector()
+        if covers(vector, self._backup.vector):
+            return
+        seals = bool(self._backup.catalog())  # An unsealed log must stay readable for older releases.
+        journal.maintenance.sealing = seals
+        unsealed = 0
+        with self._opened() as saved:
+            for origin, upto in saved.opened.vector.items():
+                after = vector.get(origin, 0)
+                while after < upto:
+                    page = await saved.load(origin, after, upto)
+                    records = [record for record in page.records if record.term != ERASURE or record.id not in undone]
+                    await journal.commit([replace(page, records=tuple(records))], None)
+                    self._taken.update(record.term for record in records)
+                    after = page.upto
+                    unsealed += len(records)
+                    if seals and unsealed >= journal.engine.sizes.segment_rows:
+                        await journal.engine.sealer.seal_all()
+                        unsealed = 0
+
+    async def _add_removals(self, undone: set[str]) -> None:
+        """Add the removals that replication has missed: behind damage, or below the vector of a rebuilt journal."""
+        engine = self._draft.engine
+        erased, _ = self._backup.erasures()
+        lacking = [tombstone for _, _, tombstone in erased if tombstone.id not in engine.erased]
+        await self._append([erasures.record_of(tombstone) for tombstone in lacking if tombstone.id not in undone])
+        known = set(await engine.in_background(lambda log: uploads.removals(log, {}, log.vector)))
+        cutoffs = (retention.record_of(0, *cutoff) for cutoff in self._backup.cutoffs() or ())
+        await self._append([record for record in cutoffs if record not in known])
+
+    async def _add_messages(self) -> int:
+        """Add the intact messages behind damage in the backup. Returns how many others the draft lacks.
+
+        Those are within the draft's vector: an earlier repair has given them up, or has lost their erasures.
+        """
+        draft = self._draft
+        listed = await draft.listed()
+        vector = await draft.vector()
+        older = 0
+        for batch in draft.in_batches(sources.backed_up(self._backup, lambda segment: segment.name not in listed)):
+            lacking = await draft.engine.in_background(partial(proof.lacking, messages=batch))
+            newer = [record for record, origin, _ in lacking if origin and record.sequence > vector.get(origin, 0)]
+            await self._append(newer)  # Under their own origins, they would leave holes in the version vector.
+            older += len(lacking) - len(newer)
+        return older
+
+    async def _append(self, records: Sequence[Record]) -> None:
+        if records:
+            await self._draft.append(records)
+            self._taken.update(record.term for record in records)
+
+    def _describe(self) -> None:
+        report, taken = self._report, self._taken
+        messages = taken.total() - taken[ERASURE] - taken[CUTOFF]
+        report.damage.append(f"{self._draft.original} lacks newer records of {self._name}")
+        if messages:
+            report.remedies.append(f"{counted(messages, 'record')} will come from {self._name}")
+        if taken[ERASURE]:
+            report.remedies.append(f"{counted(taken[ERASURE], 'erasure')} of that backup will apply to this log too")
+        if taken[CUTOFF]:
+            report.remedies.append("what retention had removed before that backup will leave this log too")
+        report.cautions.append(
+            f"messages and erasures from after {self._name} may still be missing. After the start, repeat the "
+            "erasures since then, also recent ones by query, which did not find the backup's messages"
+        )
+
+    async def _undone_erasures(self) -> set[str]:
+        """The ids whose erasure a restore has undone. If the backup is from after that restore, it erased them anew."""
+        data = self._draft.original.parent
+        names = set((await self._meta()).get(kept_erasures.UNDONE, "").split())
+        names.difference_update(self._backup.meta().get(kept_erasures.UNDONE, "").split())
+        others = [file.name for file in kept_erasures.files(data) if file.name not in names]
+        return {record.id for record in kept_erasures.read(data, ignoring=others)}
+
+    async def _meta(self) -> dict[str, str]:
+        return await self._draft.engine.in_background(lambda log: tables.meta(log.sql))
+
+    @contextlib.contextmanager
+    def _opened(self) -> Iterator[SqliteJournal]:
+        """Open a copy of the backup's database, with links to its files, so that nothing changes the backup."""
+        saved = segments_of(self._backup.path.with_name(contents.DATABASE))
+        with tempfile.TemporaryDirectory(dir=self._draft.folder.path.parent) as folder:
+            copy = Path(folder, contents.DATABASE)
+            shutil.copyfile(self._backup.path, copy)
+            contents.check(copy)
+            for name in contents.sizes_of(copy):
+                if (saved / name).exists():
+                    link = segments_of(copy) / name
+                    link.parent.mkdir(parents=True, exist_ok=True)
+                    link.symlink_to((saved / name).resolve())
+            with drafts.opened(copy, segments_of(copy), self._bucket, self._memory) as journal:
+                yield journal
