@@ -11,7 +11,7 @@ from tests.chaos.slips.judge import ViolationError, require_none
 from tests.support.machine import ROOT_USER, give
 from tests.support.stored_lines import lines, lines_in_folder, not_owned_by
 
-ADVICE_S = 20.0  # within which a host that lacks lines must name a command
+ADVICE_S = 50.0  # within which a host that lacks lines must name a command; it waits 30 s if its archive is ahead
 PAUSE_S = 0.3
 MOST_ROUNDS = 6  # of a start and the command that it names
 NAMED_COMMAND = re.compile(r"`threefold ((?:repair|restore)\b[^`]*)`")
