@@ -45,7 +45,9 @@ def decoded_field(value: object) -> object:
 def _decoded_bytes(value: object) -> object:
     if isinstance(value, list):
         with suppress(TypeError, ValueError):
-            return bytes(value).decode(errors=AS_WINDOWS_1252)
+            # A shipper may turn every JSON number into a float.
+            codes = (int(code) if isinstance(code, float) and code.is_integer() else code for code in value)
+            return bytes(codes).decode(errors=AS_WINDOWS_1252)
     return value
 
 

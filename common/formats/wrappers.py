@@ -17,6 +17,7 @@ from common.formats.colours import ESCAPE, without_colours
 from common.formats.journal import ENTRY_MARKS, decoded_field
 from common.formats.lines.builtin.logfmt import logfmt_line
 from common.formats.prefixes import NO_HOSTS, PREFIX, WITHOUT_COLON, Hosts, split_prefix
+from common.formats.values import AS_WINDOWS_1252
 from common.regex import lazy_regex
 
 # The usual names of the member with the text, in the order of precedence.
@@ -164,8 +165,9 @@ def hoisted(members: dict[str, Any]) -> dict[str, Any]:
         for name, value in members.items():
             if type(value) is list and name.isupper():  # A shipper has added any name in lower case.
                 members[name] = decoded_field(value)
-    elif isinstance(codes := members.get("MESSAGE"), list) and isinstance(text := decoded_field(codes), str):
-        members["MESSAGE"] = text
+    elif isinstance(codes := members.get("MESSAGE"), list):  # A shipper may have dropped the marks.
+        with suppress(TypeError, ValueError):
+            members["MESSAGE"] = bytes(codes).decode(errors=AS_WINDOWS_1252)
     return members
 
 

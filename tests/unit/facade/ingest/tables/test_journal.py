@@ -149,3 +149,12 @@ def test_a_field_that_is_printed_as_bytes_is_stored_as_text(log, door, text_name
 
 def test_the_numbers_of_another_program_stay_numbers(log):
     log.check(upload({"MESSAGE": "open", "PORTS": [80, 22]}), Stored(fields=Having(PORTS="[80,22]")))
+
+
+def test_an_entry_may_be_a_map_of_otlp_with_floats_for_bytes(log):
+    codes = {"arrayValue": {"values": [{"doubleValue": code} for code in b"ok\r\n"]}}
+    members = {"__CURSOR": {"stringValue": "i=1"}, "MESSAGE": {"stringValue": "sent"}, "REPLY": codes}
+    body = {"kvlistValue": {"values": [{"key": name, "value": value} for name, value in members.items()]}}
+    request = post("/v1/logs", {"resourceLogs": [{"scopeLogs": [{"logRecords": [{"body": body}]}]}]})
+
+    log.check(request, Stored(fields=Having(REPLY="ok\r\n")))
