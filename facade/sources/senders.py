@@ -50,7 +50,7 @@ def zone_remedy(source: SourceSample) -> Remedy | None:
         advice = f"New lines are dated {distance} before they were written, so searches of recent times miss them."
     else:
         advice = f"New lines show a time {distance} in the future, so they get the time of their arrival instead."
-    advice += f" Their time zone seems to be {zone}. If it has summer time, give its name, such as Europe/London."
+    advice += f" Their times seem to be in {zone}. If the program follows summer time, name its zone instead."
     advice += _instruction(line, f"--tz={zone}", f"tz={zone}")
     command = again_command(line)
     return _remedy("zone", advice, source, line, key=f'tz = "{zone}"', command=command and f"{command} --tz={zone}")
@@ -95,7 +95,8 @@ def _remedy(
     is_important: bool = True,
 ) -> Remedy:
     folder, name = posixpath.split(glob.escape(collected_path(line)))
-    pattern = posixpath.join(folder, _DATE_IN_NAME.sub("[0-9]*", name))  # It must also match tomorrow's file.
+    name = _DATE_IN_NAME.sub(lambda date: re.sub(r"\d", "?", date[0]), name)  # It must also match tomorrow's file.
+    pattern = posixpath.join(folder, name)
     return Remedy(
         kind=kind,
         advice=advice,

@@ -12,15 +12,23 @@ SERVICE = "<b>shop</b>"
 def test_the_page_points_to_a_remedy_until_that_is_dismissed(browser, module_host):
     lines = [f"04/11/2025 08:00:0{second} | E | <i>ann</i> | card declined" for second in range(5)]
     post(module_host, *({"msg": line, "fields": {"service": SERVICE}} for line in lines))
+    query = "2025-11-04 08:00:00.000 UTC [147] LOG:  duration: 1.5 ms  statement: SELECT 1"
+    post(module_host, {"msg": query, "fields": {"service": "db"}}, {"msg": "hello", "fields": {"service": "job"}})
     with browser.new_context() as context:  # The fixture `page` has dismissed the pointer.
         page = context.new_page()
         errors = errors_of(page)
         page.goto(url(module_host))
         page.get_by_role("link", name="One source could be read better").click()
 
-        expect(page.locator("tbody th")).to_have_text([SERVICE])
-        expect(page.locator("samp")).to_contain_text("<i>ann</i>")
-        expect(page.get_by_role("group", name="Configuration")).to_contain_text('pattern = "<time> | <level> | <msg>"')
+        expect(page.locator("tbody th")).to_have_text([SERVICE, "db", "job"])
+        remedies = ["description", "format (optional)", "none found for level and time"]
+        expect(page.locator("tbody td:last-child")).to_have_text(remedies)
+        remedy = page.locator(".remedy").first
+        expect(remedy).to_contain_text("Levels with it: 5 error")
+        expect(remedy.locator("samp")).to_contain_text("<i>ann</i>")
+        expect(remedy.get_by_role("group", name="Configuration")).to_contain_text(
+            'pattern = "<time> | <level> | <msg>"'
+        )
         page.get_by_role("link", name="description").click()
         assert_accessible_and_fits(page)
 

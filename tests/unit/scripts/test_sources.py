@@ -1,7 +1,9 @@
 """The sources by the command, the client and the MCP tool, on a facade with nodes in memory."""
 
 import json
+import time
 import tomllib
+from urllib.request import urlopen
 
 import pytest
 
@@ -9,6 +11,7 @@ from scripts.client import Client
 from scripts.mcp_server.tools import Tools
 from tests.support.commands import objects, threefold
 from tests.support.facade import MemorySystem
+from tests.support.filtering import collect_body
 from tests.support.servers import serving_http
 
 SERVICE = "shop\n[storage]\t\u202e'"
@@ -45,3 +48,27 @@ def test_the_client_and_the_tool_give_the_same_remedy(url):
     assert (None, SERVICE) == (plain.remedy, misread.service)
     assert misread.remedy.config == result["data"]["sources"][0]["remedy"]["config"]
     assert f"{url}/sources" == result["link"]
+
+
+def test_the_command_and_the_client_show_levels_and_what_has_no_remedy(url):
+    printed = threefold("--url", url, "sources").stdout
+    with Client(url) as client:
+        plain, misread = client.sources().sources
+
+    assert "levels with it: 1 error" in printed
+    assert "cron-job: many lines have no level and no time" in printed
+    assert ("level", "time") == plain.lacks
+    assert {"error": 1} == misread.remedy.levels
+
+
+def test_a_remedy_for_the_collector_is_printed_as_a_comment():
+    system = MemorySystem()
+    data = 2 * time.strftime("%Y-%m-%d %H:%M:%S INFO paid\n", time.gmtime()).encode()
+    fields = {"collector.host": "a", "log.file.path": "/srv/shop.log"}
+    body = json.dumps(collect_body(data, fields=fields, backlog=0, written_ns=time.time_ns())).encode()
+    with serving_http(system.http().app, scheduler=system.scheduler) as server:
+        urlopen(f"http://{server.address}/v1/collect?tz=Europe/Berlin", body).close()
+        _, _, remedies = threefold("--url", f"http://{server.address}", "sources").stdout.partition("\n\n")
+
+    assert 'tz = "UTC"' in remedies
+    assert {} == tomllib.loads(remedies)
