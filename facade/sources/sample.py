@@ -30,6 +30,7 @@ from facade.ingest.turns import checkpoint
 
 FILE_FIELDS = (PATH, "filename")  # The second is Loki's label, but programs name their source code so, too.
 CONTAINER_FIELDS = ("container_name", "CONTAINER_NAME", "container.name", "kubernetes.container_name", "container")
+JOURNAL_FIELD = "_BOOT_ID"  # Each entry of the journal has this field, and a time.
 ZONE_STEP_NS = 15 * 60 * 10**9  # The offsets of all time zones are multiples of this.
 SAME_TIME_NS = 10**9  # A text may have a less precise time than the shipper that has sent it.
 GUESSED_TIME_LINES = 3  # If so many lines of a file share a time finer than a millisecond, that is the file's time.
@@ -95,7 +96,7 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
         is_shared_and_precise = times_ns[time_ns] >= GUESSED_TIME_LINES and time_ns != time_ms * NS_PER_MS
         has_time_of_file = COLLECTOR_HOST in fields and is_shared_and_precise
         is_dated_by_data = (is_structured and not has_time_of_file) or times_ms[time_ms] == 1
-        was_dated = message.id in dated_ids and (is_dated_by_text or is_dated_by_data)
+        was_dated = JOURNAL_FIELD in fields or (message.id in dated_ids and (is_dated_by_text or is_dated_by_data))
         level = stored_level or reading.level
         has_time = reading.has_time or was_dated
         line = SampledLine(text, time_ms, fields, source_fields, reading, level, has_time, was_dated, None)

@@ -78,7 +78,7 @@ def _instruction(line: SampledLine, flag: str, parameter: str) -> str:
     if not collected_path(line):
         return f" Set that where the lines are sent: {flag}, or ?{parameter}."
     return (
-        f" On {line.stored_fields[COLLECTOR_HOST]}, put the source below before the first [[source]] of {SOURCES_FILE},"
+        f" On {line.stored_fields[COLLECTOR_HOST]}, put this source before the first [[source]] of {SOURCES_FILE},"
         " with any options that the file's present source has, and run `sudo systemctl restart threefold-collect`."
         f" A collector without that file takes {flag}, for all its logs."
     )

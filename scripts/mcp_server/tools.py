@@ -300,7 +300,8 @@ class Tools:
         """List each service with its files or containers, and how their lines are read; those with a `remedy` first.
 
         Lines without a level escape `level>=error`, and those without a time of their own may be out of order.
-        Give the user a remedy's `config`. Its `query`, or an `older_query`, reads the stored lines better in `table`.
+        Give the user a remedy's `config` or `collector_config`.
+        Its `query`, or an `older_query`, reads the stored lines better in `table`.
         The `query` of the kind `description` works only after the hosts have restarted with that `config`; until then,
         use `extract`. Leave a `command` to the user: it stores a file a second time, so the first must be erased.
         """

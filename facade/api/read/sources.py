@@ -244,7 +244,7 @@ class SourceSurvey:
             remedy=zone_remedy(source) or self._service_remedy(key, source),
             older_query=format_query(source.query, name) if name and is_late else "",
             older_command=again_command(misread[0]) if is_late and misread else "",
-            lacks=lacking_parts(lines),
+            lacks=[] if key.service.startswith("threefold-") else lacking_parts(lines),  # Our reports need no format.
         )
 
     def _service_remedy(self, key: _SourceKey, source: SourceSample) -> Remedy | None:

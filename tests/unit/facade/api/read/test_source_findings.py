@@ -113,6 +113,14 @@ def test_a_source_without_a_safe_remedy_says_what_it_lacks(http, start, last):
     assert ["level"] == source["lacks"]
 
 
+def test_a_single_entry_of_the_journal_and_our_own_reports_lack_nothing(http):
+    entry = {"SYSLOG_IDENTIFIER": "exim4", "PRIORITY": "6", "_BOOT_ID": "a1", "MESSAGE": "Starting MTA: exim4."}
+    http.simulate_post("/v1/ingest", json=entry | {"__REALTIME_TIMESTAMP": f"{int(time.time()) - 60}123456"})
+    collect(http, "threefold-setup", ["hello"])
+
+    assert [(None, [])] * 2 == [(source["remedy"], source["lacks"]) for source in listed(http)]
+
+
 def test_logins_need_no_remedy_and_more_fields_are_optional(system):
     http = restarted(system, SETTING)
     entry = {"SYSLOG_IDENTIFIER": "(systemd)", "PRIORITY": "6"}
