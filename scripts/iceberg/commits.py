@@ -143,7 +143,7 @@ class _TrimSnapshotLog(IcebergBaseModel):
     entries: int
 
 
-@_apply_table_update.register(_TrimSnapshotLog)
+@_apply_table_update.register(_TrimSnapshotLog)  # type: ignore[misc]
 def _trim_snapshot_log(update: _TrimSnapshotLog, metadata: TableMetadata, _context: object) -> TableMetadata:
     return metadata.model_copy(update={"snapshot_log": metadata.snapshot_log[update.entries :]})
 
