@@ -143,8 +143,8 @@ class _TrimSnapshotLog(IcebergBaseModel):
     entries: int
 
 
-@_apply_table_update.register(_TrimSnapshotLog)  # type: ignore[misc]
-def _trim_snapshot_log(update: _TrimSnapshotLog, metadata: TableMetadata, _context: object) -> TableMetadata:
+@_apply_table_update.register(_TrimSnapshotLog)
+def _trim_snapshot_log(update: _TrimSnapshotLog, metadata: TableMetadata, _context: object) -> TableMetadata:  # type: ignore[misc]
     return metadata.model_copy(update={"snapshot_log": metadata.snapshot_log[update.entries :]})
 
 
