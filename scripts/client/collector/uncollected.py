@@ -11,6 +11,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
 
 from ..errors import Error, RefusedError
 from ..keys import new_key
@@ -119,6 +120,11 @@ class Discovery:
                 break
             listed.append(entry)
         report = {"logs": listed, "more": len(logs) - len(listed), "is_set_up": self._plan.general.sources == SOURCES}
-        record = {"msg": "searched for logs that are not collected", "level": "info", "uncollected": json.dumps(report)}
+        record = {
+            "time": datetime.now(UTC).isoformat(),
+            "msg": "searched for logs that are not collected",
+            "level": "info",
+            "uncollected": json.dumps(report),
+        }
         chunk = entries_chunk([json.dumps(record).encode()], {SERVICE: NAME})
         return json.dumps({"key": new_key(), "chunks": [chunk]}).encode()

@@ -37,7 +37,7 @@ DOCKER_CONFIGS = {  # by the default folder for the data
     DOCKER_FOLDER: "/etc/docker/daemon.json",
     "/var/snap/docker/common/var-lib-docker": "/var/snap/docker/current/config/daemon.json",
 }
-LOG_NAMES = ("*.log", "*_log", "mainlog", "log.*", "*.err")  # Such a file counts as a log even while it is empty.
+LOG_NAMES = ("*.log", "*_log", "*_log.*", "mainlog", "log.*", "*.err")  # Such a file is a log even while it is empty.
 FAMILIES = ("*.log", "*_log", "*log", "log.*", "*.err", "*.out")  # Exim has `mainlog` and `paniclog`, Samba `log.smbd`.
 
 _NUMBER = re.compile(r"\d+(?:[-_.:T]\d+)*(?![a-z\d])")  # a date, a version or a process id, but not as in fail2ban

@@ -58,20 +58,20 @@ def is_collected(machine, file):
     )
 
 
-def discovery_of(machine, *, host="web", sources=SOURCES, once=True, clock=time.monotonic):
-    plan = plan_of({"sources": str(machine.path(SOURCES)), "once": once, "field": [f"collector.host={host}"]})
-    plan = plan._replace(general=replace(plan.general, sources=sources))
+def discovery_of(machine, *, once=True, clock=time.monotonic):
+    plan = plan_of({"sources": str(machine.path(SOURCES)), "once": once, "field": ["collector.host=web"]})
+    plan = plan._replace(general=replace(plan.general, sources=SOURCES))
     return uncollected.Discovery(plan, Reports(MemoryState()), machine, clock)
 
 
-def search(machine, system, **options):
+def search(machine, system):
     """The answer of Sources after a collector's search."""
     http = system.http()
 
     def post(query, body):
         assert 200 == http.simulate_post("/v1/collect", query_string=query, json=json.loads(body)).status_code
 
-    discovery_of(machine, **options).send_if_due(post)
+    discovery_of(machine).send_if_due(post)
     return http.simulate_get("/v1/sources").json
 
 
@@ -206,18 +206,24 @@ def test_a_report_is_sent_after_a_failure_a_change_and_an_hour(machine):
     assert [0, 60, 180, 3_800] == sent_s
 
 
-def test_the_client_and_the_command_list_each_host_and_no_rule_matches_the_reports(machine, system):
+def test_the_client_and_the_command_list_each_host_and_no_rule_matches_the_reports(machine, system, monkeypatch):
     run("--yes")
     machine.add({"/var/log/shop/error.log": ORDERS})
-    search(machine, system)
-    search(machine, system, host="by-hand", sources="/srv/sources.toml")
+    sources = machine.path(SOURCES)
+    sources.write_text('discover = "1m"\n[[source]]\npatterns = "none.log"')
+    monkeypatch.setattr(uncollected, "Machine", lambda: machine)
+    monkeypatch.setattr(uncollected, "SOURCES", str(sources))
+    collectors = {"web": [f"--sources={sources}"], "by-hand": ["--discover=1h", str(machine.path("none.log"))]}
     wrong = {"logs": [{"file": "/a", "pattern": "--collector=a"}], "more": 0, "is_set_up": True}
 
     with serving_http(system.http().app, scheduler=system.scheduler) as server:
         with Client(url := f"http://{server.address}") as client:
+            for host, flags in collectors.items():
+                identity = [f"--state={machine.path(host)}", f"--field=collector.host={host}"]
+                assert 0 == light_main(["collect", "--once", f"--url={url}", *identity, *flags])
             client.send("a report", service=uncollected.NAME, host="wrong", uncollected=json.dumps(wrong))
             answer = client.sources()
-            assert not list(client.read("level>=warn OR status=* OR @service=threefold-heartbeat"))
+            assert 2 == len(list(client.read("level=info -@service=threefold-heartbeat")))
         output = threefold("--url", url, "sources").stdout
 
     by_hand, web = answer.uncollected
