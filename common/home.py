@@ -26,6 +26,7 @@ from common.file_identity import FileIdentity, identity_of
 from common.files import write_private
 
 FILE = "home.json"  # in the data folder
+MAX_COPY_IDS = 100  # A folder that is put back before each start would collect them without end.
 
 
 class Original(msgspec.Struct, frozen=True):
@@ -47,6 +48,7 @@ class Home(msgspec.Struct, frozen=True):
         took_over_ms: when it replaced its original, which counts as a copy from then on; 0 if it never has.
         identity: that of FILE when it was written. Releases up to 0.7.0 noted none.
         inherited_archives: the URLs that came with copied files, and that an original may still use.
+        copy_ids: a random id for each first start of copied files, the newest last. Backups note the newest one.
     """
 
     path: str
@@ -56,6 +58,7 @@ class Home(msgspec.Struct, frozen=True):
     took_over_ms: int = 0
     identity: FileIdentity | None = None
     inherited_archives: tuple[str, ...] = ()
+    copy_ids: tuple[str, ...] = ()
 
 
 def read(folder: Path) -> Home | None:
@@ -70,6 +73,12 @@ def read(folder: Path) -> Home | None:
 def is_at_home(folder: Path) -> bool:
     home = read(folder)
     return home is not None and _is_same(Path(home.path), folder)
+
+
+def copy_ids_of(folder: Path) -> tuple[str, ...]:
+    """See `Home.copy_ids`. A copy has all ids of its original, but the original lacks the copy's last one."""
+    home = read(folder)
+    return home.copy_ids if home else ()
 
 
 def originals_of(folder: Path, others: Iterable[Path] = ()) -> list[Original]:
@@ -179,6 +188,7 @@ def settle(
         took_over_ms=took_over_ms,
         identity=earlier.identity if earlier else None,
         inherited_archives=tuple(sorted(inherited)),
+        copy_ids=_next_copy_ids(folder, earlier) if earlier else (),
     )
 
     def text_for(file: Path) -> str:
@@ -197,6 +207,20 @@ def _has_identity(folder: Path, home: Home) -> bool:
     return False
 
 
+def _may_be_new_copy(folder: Path, home: Home) -> bool:
+    """True if the files of a folder may have been copied since its last start."""
+    if home.identity:
+        return not _has_identity(folder, home)
+    # A folder of an earlier release adopts its identity, unless its log may still be at home.
+    return _is_hidden(Path(home.path))
+
+
+def _next_copy_ids(folder: Path, home: Home) -> tuple[str, ...]:
+    if not _may_be_new_copy(folder, home):
+        return home.copy_ids
+    return (*home.copy_ids, os.urandom(8).hex())[-MAX_COPY_IDS:]
+
+
 def _inherited_archives(folder: Path, configured_url: str) -> set[str]:
     """The archives that an original of a folder may use.
 
@@ -205,11 +229,20 @@ def _inherited_archives(folder: Path, configured_url: str) -> set[str]:
     if not (home := read(folder)):
         return set()
     urls = {*home.inherited_archives, *(original.archive_url for original in home.originals)}
-    # A folder of an earlier release adopts its identity, unless its log may still be at home.
-    may_be_copy = not _has_identity(folder, home) if home.identity else _is_hidden(Path(home.path))
-    if may_be_copy:
+    if _may_be_new_copy(folder, home):
         urls.add(home.archive_url or configured_url)
+    # A container may mount an inherited folder at another path. The two can be compared only if both are in sight.
+    is_any_unseen = any(url.startswith("file://") and not _has_files(url) for url in urls)
+    if is_any_unseen and configured_url != home.archive_url and _has_files(configured_url):
+        urls.add(configured_url)
     return urls - {""}
+
+
+def _has_files(url: str) -> bool:
+    """True if an archive is a folder in which this process sees anything."""
+    with contextlib.suppress(OSError):
+        return url.startswith("file://") and any(Path(_location(url)).iterdir())
+    return False
 
 
 def _has_inherited(folder: Path, url: str) -> bool:
@@ -288,5 +321,7 @@ def _is_same_archive(first: str, second: str) -> bool:
 
 def _location(url: str) -> str:
     """Normalise the URL of an archive, so that two spellings of one location are equal."""
-    path = url.removeprefix("file://")
-    return url.rstrip("/") if path == url else os.path.realpath(unquote(path))
+    if url.startswith("file://"):
+        return os.path.realpath(unquote(url.removeprefix("file://")))
+    bucket, _, prefix = url.removeprefix("s3://").partition("/")
+    return f"s3://{bucket.lower()}/{unquote(prefix).strip('/')}"

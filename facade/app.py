@@ -1,6 +1,6 @@
 """Builds the Falcon application of a facade: its routes, middleware and error handlers."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import cache, partial
@@ -49,6 +49,8 @@ def create_app(
     destinations: Mapping[str, str] | None = None,
     loki_labels: Sequence[str] = LOKI_LABELS,
     loki_prefer_collector: bool = False,
+    doubt: str = "",
+    has_peers: Callable[[], bool] = lambda: False,
 ) -> "falcon.App[falcon.Request, falcon.Response]":
     """The WSGI application of a facade. Reads no configuration and opens no sockets.
 
@@ -68,6 +70,8 @@ def create_app(
         destinations: the kinds of the destinations that alert rules may name, by name.
         loki_labels: the fields that Loki's API shows as labels of records from other routes.
         loki_prefer_collector: there, what the collector knows wins over a line's own field.
+        doubt: why this host must not write to its archive; see `common.home.doubt_about`.
+        has_peers: returns whether the cluster has other hosts.
     """
     access = access or Access()
     maker = maker or MessageMaker()
@@ -91,6 +95,8 @@ def create_app(
         queries=queries or RunningQueries(),
         loki_labels=tuple(sorted(set(loki_labels))),
         loki_origin=Origin.PREFERRED if loki_prefer_collector else Origin.FALLBACK,
+        doubt=doubt,
+        has_peers=has_peers,
     )
 
     checks = middleware.Middleware(ROUTES, metrics, access, origins or Origins(), cluster_tokens)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from common import config, hostport, memory
+from common import config, home, hostport, memory
 from common.client import token_copy
 from common.client.log import RetryPolicy
 from common.cluster.gate import PROFILE_S, BlockingGate, Gate
@@ -156,6 +156,8 @@ class Assembly:
             destinations=DestinationKinds(LiveConfig(settings, path, os.environ)),
             loki_labels=settings.facade.loki_labels,
             loki_prefer_collector=settings.facade.loki_prefer_collector,
+            doubt=home.doubt_about(path.parent / settings.storage.directory, settings) if path else "",
+            has_peers=lambda: bool(hosts and len(hosts.roster.active) > 1),
         )
         metrics.add(partial(_open_streams, streams))
         metrics.add(partial(_dropped_records, filters))

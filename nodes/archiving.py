@@ -10,7 +10,10 @@ import structlog
 
 from common import ids
 from common.config import Archive
-from common.protocol.messages import State
+from common.errors import PeerError
+from common.protocol.messages import Ping, State, Status
+from common.protocol.replication import Member
+from common.rpc.client import Network
 from nodes.replication.runtime import Replicator
 from nodes.retention import GB
 from nodes.service import LoggingNode
@@ -22,6 +25,7 @@ if TYPE_CHECKING:
 log = structlog.get_logger()
 
 CONFIRM_S = 10.0  # wait for the peers to confirm the records that are to be uploaded
+PING_S = 2.0  # A peer that does not answer in this time is asked again in the next round.
 
 
 async def bucket_of(settings: Archive, doubt: str = "") -> "Bucket | None":
@@ -44,12 +48,13 @@ async def run(
     node: LoggingNode,
     *,
     peers: Sequence[str],
+    network: Network | None = None,
 ) -> None:
     """Keep the node in step with the configured archive until cancelled."""
     from nodes.storage.archive import ArchiveLimits  # noqa: PLC0415
 
     limits = ArchiveLimits(local_bytes=int(settings.local_gb * GB), interval_s=60 * settings.interval_minutes)
-    await run_archiver(limits, bucket, journal, replicator, node, peers=peers)
+    await run_archiver(limits, bucket, journal, replicator, node, peers=peers, network=network)
 
 
 async def run_archiver(
@@ -60,19 +65,28 @@ async def run_archiver(
     node: LoggingNode,
     *,
     peers: Sequence[str],
+    network: Network | None = None,
     now_ms: Callable[[], int] = ids.now_ms,
 ) -> None:
-    """Run a node's archiver on the clock of the event loop, until cancelled. The first listed node uploads."""
+    """Run a node's archiver on the clock of the event loop, until cancelled.
+
+    The first listed node that is not in doubt uploads. Without a `network`, no peer is asked whether it is.
+    """
     from nodes.storage.archive import Archiver, ArchiveRole  # noqa: PLC0415
 
     def is_in_sync() -> bool:
         return node.state() is State.READY
 
+    in_doubt: dict[Member, bool] = {}
+
     def is_first() -> bool:
-        first = min((member.address for member in replicator.core.in_sync.listed), default="")
+        listed = replicator.core.in_sync.listed
+        first = min((member.address for member in listed if not in_doubt.get(member)), default="")
         return is_in_sync() and first == replicator.core.replica.own
 
     async def leads(vector: Mapping[int, int]) -> bool:
+        if network:
+            await _update_doubts(in_doubt, replicator, network)
         if is_first():
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(replicator.may_be_shown(dict(vector)), CONFIRM_S)
@@ -86,3 +100,18 @@ async def run_archiver(
     archiver = Archiver(journal, bucket, limits, role, clock=asyncio.get_running_loop().time, now_ms=now_ms)
     node.use_archive(archiver)
     await archiver.run()
+
+
+async def _update_doubts(in_doubt: dict[Member, bool], replicator: Replicator, network: Network) -> None:
+    """Note whether each peer that is listed before this node is in doubt.
+
+    A doubt lasts as long as its process, and a restarted node is another member, so one answer of each is enough.
+    """
+    earlier = {member for member in replicator.core.in_sync.listed if member.address < replicator.core.replica.own}
+    for member in in_doubt.keys() - earlier:
+        del in_doubt[member]
+    for member in earlier - in_doubt.keys():
+        with contextlib.suppress(PeerError):
+            reply = await network.call(member.address, Ping(), timeout_s=PING_S)
+            if isinstance(reply, Status) and reply.state is State.READY:
+                in_doubt[member] = reply.is_in_doubt

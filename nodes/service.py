@@ -264,7 +264,13 @@ class LoggingNode:
             await self._barrier.read(request, lambda: asyncio.sleep(0))
         members = len(self._map.members()) if self._map else 0
         uptime_s = round(self.uptime.seconds(), 3)
-        return Status(service="logging-service", state=self.state(), members=members, uptime_s=uptime_s)
+        return Status(
+            service="logging-service",
+            state=self.state(),
+            members=members,
+            uptime_s=uptime_s,
+            is_in_doubt=bool(self._archiver and self._archiver.is_in_doubt),
+        )
 
     async def _look_up(self, request: Lookup) -> LookupResult:
         if request.name == HOST_SETTINGS:

@@ -703,14 +703,16 @@ class Status(WireReply, frozen=True, kw_only=True):
 
     Attributes:
         uptime_s: for how long a logging node has been ready without a break.
+        is_in_doubt: its data folder may be a copy, so it never uploads to the archive.
     """
 
-    ADDED = ("uptime_s",)
+    ADDED = ("uptime_s", "is_in_doubt")
 
     service: Name
     state: State
     members: int = 0
     uptime_s: float | None = None
+    is_in_doubt: bool = False
 
 
 class Code(enum.StrEnum):

@@ -16,7 +16,7 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 import falcon
 import msgspec
 import structlog
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from common import ids
@@ -114,7 +114,7 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
         response.data = msgspec.json.encode(_preview(body, services, matches, refusals, request, hint=hint))
         return
 
-    if refusal := _refusal(body, matches, refusals):
+    if refusal := _refusal_of_copy(services) or _refusal(body, matches, refusals):
         raise refusal
     if len(matches) > allowed:
         raise ChangedMatchesError(f"{len(matches):,} messages match now, but the preview had {allowed:,}; {_ASK_AGAIN}")
@@ -123,7 +123,7 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     # The limits are checked again during the erasure, because late messages may still arrive in the range.
     if body.at_most is not UNSET:
         allowed = min(allowed, body.at_most)
-    steps = _erase(client, matches, allowed, context.client, context.must_end)
+    steps = _erase(client, matches, allowed, context.client, context.must_end, warning=_warning(services))
     if request.client_prefers((coding.JSON, coding.NDJSON)) == coding.NDJSON:
         response.stream = responses.Stream(_lines(steps), services.streams.release)
         response.content_type = coding.NDJSON
@@ -177,11 +177,15 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
 def erase_message(services: Services, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
     """Erase one message; 404 if there never was one."""
     message_id = query.message_id(message_id, "the id")
+    if refusal := _refusal_of_copy(services):
+        raise refusal
     erased = services.client.erase(message_id, request.context.timing)
     response.set_header("X-Logging-Node", erased.node)
     if not erased.known:
         raise MissingError(f"there is no message {message_id}")
     _record_ids(services.client, request, [message_id], erased.node)
+    if (warning := _warning(services)) is not UNSET:
+        response.set_header("X-Warning", warning)
     response.status = falcon.HTTP_204
 
 
@@ -191,13 +195,31 @@ def erase_by_ids(services: Services, request: falcon.Request, response: falcon.R
         raise RequestError(f"an erasure takes its ids in the body, such as {_IDS_EXAMPLE}")
     body = json_body.decode(request, ErasureByIds, _IDS_EXAMPLE)
     wanted = tuple(dict.fromkeys(query.message_id(text, "each of ids") for text in body.ids))
+    if refusal := _refusal_of_copy(services):
+        raise refusal
     unknown = set[str]()
     if wanted:  # a request without ids means something else to a node
         client = services.client
         erased = client.erase_all(wanted, request.context.timing)
         unknown.update(erased.unknown or ())
         _record_ids(client, request, [message_id for message_id in wanted if message_id not in unknown], erased.node)
-    json_body.answer(response, ErasureOutcome(erased=len(wanted) - len(unknown), unknown=sorted(unknown)))
+    outcome = ErasureOutcome(erased=len(wanted) - len(unknown), unknown=sorted(unknown), warning=_warning(services))
+    json_body.answer(response, outcome)
+
+
+def _refusal_of_copy(services: Services) -> NotErasableError | None:
+    """The refusal of a host in doubt that has peers, because they would remove the messages from the archive for it."""
+    if not (services.doubt and services.has_peers()):
+        return None
+    return NotErasableError(
+        "nothing was erased, because the data folder of this host may be a trial copy, and the erasure would reach all "
+        "other hosts. Erase at another host; or, if no original is in use, start this one once with "
+        "`threefold serve --take-over`"
+    )
+
+
+def _warning(services: Services) -> str | UnsetType:
+    return f"erased messages may stay in the archive: {services.doubt}" if services.doubt else UNSET
 
 
 def _record_ids(client: Client, request: falcon.Request, message_ids: Sequence[str], node: str) -> None:
@@ -384,7 +406,7 @@ def _preview(
     """Describe what the erasure would erase. The preview has a confirmation unless the erasure would be refused."""
     client = services.client
     context = request.context
-    refusal = _refusal(body, matches, refusals)
+    refusal = _refusal_of_copy(services) or _refusal(body, matches, refusals)
     with contextlib.closing(_newest_first(client, matches, context.timing, context.must_end)) as messages:
         fields, examined = matched_fields.count(client.scheduler, matches.wanted.search, messages)
     return ErasurePreview(
@@ -406,13 +428,14 @@ def _preview(
 
 
 def _erase(
-    client: Client, matches: _Matches, most: int, token: str, must_end: Callable[[], bool]
+    client: Client, matches: _Matches, most: int, token: str, must_end: Callable[[], bool], *, warning: str | UnsetType
 ) -> Generator[ErasureRecord, None, None]:
     """Erase at most `most` matches; yields the record at first, after each page, and when the erasure is complete.
 
     Raises: one of _FAILURES.
     """
     record = erasure_records.record_begin(client, token, matches.by_topic or client.topics or (), len(matches))
+    record = replace(record, warning=warning)
     erased = 0
     log.info("erasure by query began", id=record.id, client=token, topics=record.topics, messages=record.messages)
     client = client.within(tuple(matches.by_topic))  # Only these topics were checked for whether they allow erasure.

@@ -444,7 +444,7 @@ ROUTES: Mapping[str, Route] = {
             (400, 404, 503),
             ignores_topic=True,
             query=TOPICS,
-            response_headers=_NODE,
+            response_headers={**_NODE, "X-Warning": (str, "Why the message may stay in the archive")},
         ),
     ),
     "/v1/erasures/ids": Route(

@@ -478,6 +478,7 @@ class ErasureOutcome(Struct, frozen=True):
 
     erased: Annotated[int, Meta(description="The number of messages that are erased, now or earlier")]
     unknown: Annotated[list[Id], Meta(description="The ids that no message in the topics of the request has")]
+    warning: Annotated[str, Meta(description="Why the messages may stay in the archive")] | UnsetType = UNSET
 
 
 class FieldMatches(Struct, frozen=True):
@@ -526,6 +527,7 @@ class ErasureRecord(Struct, frozen=True, tag_field="kind", tag="erasure"):
     token: Annotated[str, Meta(description="The token or user; missing without one")] | UnsetType = UNSET
     reason: Annotated[str, Meta(description="Why it was interrupted; only in a line of progress")] | UnsetType = UNSET
     message: Annotated[str, Meta(description="The id of the message, in an erasure by id")] | UnsetType = UNSET
+    warning: Annotated[str, Meta(description="Why the messages may stay in the archive")] | UnsetType = UNSET
 
 
 class ErasureList(Struct, frozen=True):

@@ -1,6 +1,6 @@
 """What the handlers of requests work with."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from msgspec import UNSET, UnsetType
@@ -30,6 +30,7 @@ class Services:
     Attributes:
         client, subscriptions, streams, documents, metrics, queries, maker, access, loki_labels, cluster_tokens:
             see `facade.app.create_app`.
+        doubt, has_peers: see `facade.app.create_app`.
         loki_origin: how LogQL ranks what the collector knows against the fields of a line.
         sink: stores what clients post.
         check_interval_s: how often an idle event stream checks whether it must end.
@@ -58,6 +59,8 @@ class Services:
     loki_labels: tuple[str, ...] = LOKI_LABELS
     loki_origin: Origin = Origin.FALLBACK
     cluster_tokens: ClusterTokens | None = None
+    doubt: str = ""
+    has_peers: Callable[[], bool] = field(default=lambda: False)
 
     @property
     def default_topic(self) -> str | UnsetType:

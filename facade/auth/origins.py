@@ -13,7 +13,10 @@ SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 ANY_HOST = "*"  # in `[facade] hosts`: every name is known
 PREFLIGHT_S = 600  # how long a browser may keep the answer to a preflight request
 
-_EXPOSED = "Idempotent-Replayed, Link, Location, Retry-After, Server-Timing, X-Logging-Node, X-Request-ID, X-Truncated"
+_EXPOSED = (
+    "Idempotent-Replayed, Link, Location, Retry-After, Server-Timing, X-Logging-Node, X-Request-ID, X-Truncated, "
+    "X-Warning"
+)
 _ALLOWED = (
     "Accept, Authorization, Content-Encoding, Content-Type, Idempotency-Key, Last-Event-ID, traceparent, tracestate, "
     "X-Request-ID, X-Scope-OrgID"

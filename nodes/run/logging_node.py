@@ -226,7 +226,9 @@ async def _serve(  # noqa: PLR0915 (it assembles the whole node, from top to bot
             upkeep.release_idle_memory(),
         ]
         if bucket:
-            works.append(archiving.run(settings.archive, bucket, journal, replicator, node, peers=peers))
+            works.append(
+                archiving.run(settings.archive, bucket, journal, replicator, node, peers=peers, network=network)
+            )
         agreeing = asyncio.create_task(identity.run(network, lambda: core.in_sync))
         has_room_again = asyncio.create_task(journal.health.wait_for_room())  # the journal must then be reopened
         watched = [mapping, agreeing, far_behind, has_room_again, *broken]

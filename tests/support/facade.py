@@ -138,6 +138,7 @@ class MemorySystem:
         filters=None,
         formats=None,
         loki_prefer_collector=False,
+        **options,
     ):
         """An HTTP client of a new facade in front of the nodes; for the arguments see `facade.app.create_app`.
 
@@ -164,6 +165,7 @@ class MemorySystem:
                 topics=config.Config(topics=declared).all_topics,
                 destinations=destinations,
                 loki_prefer_collector=loki_prefer_collector,
+                **options,
             )
         )
 

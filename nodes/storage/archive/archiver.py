@@ -143,6 +143,10 @@ class Archiver:
         self._recheck_at_s = -math.inf
         self._flushed_at: int | None = None  # the number of the last manifest in the first round of the last flush
 
+    @property
+    def is_in_doubt(self) -> bool:
+        return bool(self._bucket.doubt)
+
     async def run(self) -> None:
         """Work until cancelled."""
         async with asyncio.TaskGroup() as tasks:

@@ -43,6 +43,7 @@ class BackupLabel(msgspec.Struct, frozen=True):
         is_full: it has the archived messages as files of its own.
         is_partial: it lists files that it could not save.
         data_folder: the folder of its journal, as a file URL, because a path need not be valid UTF-8.
+        copy_id: the newest of that folder's `Home.copy_ids`; "" if its files were never copied.
     """
 
     time_ms: int = 0
@@ -50,6 +51,7 @@ class BackupLabel(msgspec.Struct, frozen=True):
     is_full: bool = False
     is_partial: bool = False
     data_folder: str = ""
+    copy_id: str = ""
 
 
 class Gap(NamedTuple):

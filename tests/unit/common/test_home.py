@@ -153,3 +153,27 @@ def test_the_birth_time_is_not_one_that_a_copy_can_set(tmp_path):
     if not before.birth_ns:
         pytest.skip("this file system has no birth times")
     assert time.time() == pytest.approx(before.birth_ns / 1e9, abs=600)
+
+
+@pytest.mark.parametrize("url", ["s3://LOGS/production", "s3://logs/%70roduction/"])
+def test_another_spelling_of_the_bucket_does_not_end_the_doubt(data, url):
+    swap_for_copy(data)
+
+    assert start(data, url)
+
+
+@pytest.mark.parametrize("case", ["mounted elsewhere", "copied", "empty"])
+def test_an_archive_at_another_path_is_trusted_only_if_it_is_known_to_be_another(data, tmp_path, case):
+    archive, other = tmp_path / "archive", tmp_path / "other"
+    (archive / "manifests").mkdir(parents=True)
+    start(data, archive.as_uri())
+    swap_for_copy(data)
+    if case == "copied":
+        shutil.copytree(archive, other)
+    else:
+        archive.rename(other if case == "mounted elsewhere" else tmp_path / "unseen")
+
+    doubt = start(data, other.as_uri())
+    assert bool(doubt) == (case == "mounted elsewhere")
+    (other / "manifests").mkdir(parents=True, exist_ok=True)
+    assert doubt == start(data, other.as_uri())

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from common.config import Archive
-from common.protocol.messages import State
+from common.protocol.messages import State, Status
 from common.protocol.replication import InSyncSet, Member
 from nodes import archiving
 from nodes.storage import archive
@@ -26,10 +26,10 @@ class Node:
         members = (Member(address, 1, 1, listed=address in listed) for address in ("a:1", "b:1", "c:1"))
         self.core.in_sync = InSyncSet(1, tuple(members))
 
-    async def archiver(self, monkeypatch, **settings):
+    async def archiver(self, monkeypatch, network=None, **settings):
         """The limits and the role that its archiver gets."""
         monkeypatch.setattr(archive, "Archiver", make := Mock(return_value=AsyncMock()))
-        await archiving.run(Archive(**settings), Mock(), Mock(), self, self, peers=["a:1", "c:1"])
+        await archiving.run(Archive(**settings), Mock(), Mock(), self, self, peers=["a:1", "c:1"], network=network)
         _journal, _bucket, limits, role = make.call_args.args
         return SimpleNamespace(limits=limits, role=role)
 
@@ -84,3 +84,17 @@ async def test_there_is_a_bucket_only_with_a_url():
     bucket = await archiving.bucket_of(Archive(url="file:///logs/"), "it may be a copy")
     assert "file:///logs" == bucket.url
     assert "it may be a copy" == bucket.doubt
+
+
+@in_virtual_time
+async def test_the_next_node_uploads_until_a_first_one_in_doubt_has_taken_over(monkeypatch):
+    replies = [Status(service="logging-service", state=State.READY, is_in_doubt=doubt) for doubt in (True, False)]
+    node = Node()
+    node.admit("a:1", "b:1", "c:1")
+    archiver = await node.archiver(monkeypatch, Mock(call=AsyncMock(side_effect=replies)))
+    assert await archiver.role.leads({})
+    assert await archiver.role.leads({})
+
+    first, *others = node.core.in_sync.members
+    node.core.in_sync = InSyncSet(2, (first._replace(incarnation=2), *others))
+    assert not await archiver.role.leads({})

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from common import config, home
 from nodes.storage.db.files import segments_of
 from nodes.storage.write import retention
 from tests.support.nodes.journals import commit_own, execute, sealed_texts
@@ -140,3 +141,31 @@ def test_messages_that_an_earlier_repair_has_given_up_are_named(host):
     host.run("repair", "--yes")
 
     assert "10 older records" in repair(host)
+
+
+def note_start(host):
+    home.settle(host.data, config.Config(), (), advice="")
+
+
+def test_the_backup_of_a_trial_copy_at_the_same_path_erases_nothing(host):
+    note_start(host)
+    original = host.data.rename(host.data.with_name("original"))
+    shutil.copytree(original, host.data)
+    note_start(host)
+    host.erase(ENTRIES[0])
+    host.run("backup", host.backup)
+    shutil.rmtree(host.data)
+    original.rename(host.data)
+
+    assert "a copy of this data folder" in repair(host)
+    assert ENTRIES[:10] == host.read()
+
+
+def test_files_that_were_put_back_take_the_backup_of_their_original(host):
+    note_start(host)
+    for end in (20, 30):  # The second original is a copy itself.
+        with only_in_backup(host):
+            host.store(ENTRIES[end - 10 : end])
+        note_start(host)
+        repair(host)
+        assert ENTRIES[:end] == host.read()

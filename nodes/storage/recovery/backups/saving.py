@@ -6,7 +6,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple
 
-from common import ids
+from common import home, ids
 from common.errors import StoreError
 from common.memory import ROOMY, MemoryShares
 from nodes.storage.archive import manifest, slots
@@ -89,7 +89,9 @@ def save(
     journal: Path, folder: Path, archive_url: str = "", *, full: bool = False, memory: MemoryShares = ROOMY
 ) -> Saved:
     """Create or update the backup in a folder. A `full` one also has the archived messages."""
-    label = BackupLabel(ids.now_ms(), archive_url, is_full=full, data_folder=journal.resolve().parent.as_uri())
+    data = journal.resolve().parent
+    copy_id = next(reversed(home.copy_ids_of(data)), "")
+    label = BackupLabel(ids.now_ms(), archive_url, is_full=full, data_folder=data.as_uri(), copy_id=copy_id)
     segments = segments_of(folder / contents.DATABASE)
     objects = _Objects(archive_url, segments) if archive_url else None
 

@@ -13,6 +13,7 @@ from urllib.parse import unquote
 import msgspec
 from msgspec.structs import replace
 
+from common import home
 from common.cluster.ids import are_of_different_families
 from common.errors import DamagedError, StoreError
 from common.memory import MemoryShares
@@ -98,6 +99,8 @@ class CatchUp:
             label = msgspec.json.decode(self._backup.meta().get(contents.LABEL, "{}"), type=contents.BackupLabel)
         if label.data_folder and label.data_folder != self._draft.original.parent.as_uri():
             return f"the data folder {unquote(label.data_folder.removeprefix('file://'))}"
+        if label.copy_id and label.copy_id not in home.copy_ids_of(self._draft.original.parent):
+            return "a copy of this data folder"
         if label.archive_url and self._bucket and label.archive_url.rstrip("/") != self._bucket.url.rstrip("/"):
             return f"a host with the archive {label.archive_url}"
         return ""

@@ -655,3 +655,28 @@ def test_an_erasure_selects_by_the_fields_of_a_format_and_the_stage_alone_is_no_
     assert 400 == log.post(query="> | format postgresql", confirm=True).status_code
     assert log.post(query="> | format postgresql | where user=eve", confirm=True).status_code < 300
     assert [line.format("al")] == [message["msg"] for message in log.get("/v1/messages?q=division")["messages"]]
+
+
+def erase_in_each_way(http):
+    return (
+        http.simulate_delete(f"/v1/messages/{ids.first_id(BEGIN_MS + 1)}"),
+        http.simulate_post("/v1/erasures/ids", json={"ids": [ids.first_id(BEGIN_MS + 2)]}),
+        http.simulate_post("/v1/erasures", json={"query": "user=bob", "confirm": True}),
+    )
+
+
+def test_a_single_host_in_doubt_erases_with_a_warning(log):
+    by_id, by_ids, by_query = erase_in_each_way(log.system.http(doubt="it may be a copy"))
+
+    assert "it may be a copy" in by_id.headers["X-Warning"]
+    assert "it may be a copy" in by_ids.json["warning"]
+    assert "it may be a copy" in by_query.json["warning"]
+    assert [3, 4, 5, 6, 7] == sorted(log.left())
+
+
+def test_a_host_in_doubt_erases_nothing_at_its_peers(log):
+    http = log.system.http(doubt="it may be a copy", has_peers=lambda: True)
+
+    assert [403] * 3 == [response.status_code for response in erase_in_each_way(http)]
+    assert "--take-over" in http.simulate_post("/v1/erasures", json={"query": "user=bob"}).json["refusal"]
+    assert 8 == len(log.left())
