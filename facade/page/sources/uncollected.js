@@ -20,7 +20,8 @@ function Host({ logs }) {
   const advice = command ? "run its command on that host" : "give its pattern to that host's collector, and restart it";
   return html`<section class="remedy">
     <h2>Not collected on <bdi>${visible(host)}</bdi></h2>
-    <p>To collect a log, ${advice}. To hide it, add it to the collector's <code>exclude</code>.</p>
+    <p>To collect a log, ${advice}. To hide it, add it to <code>exclude</code> at the top of sources.toml,
+      or to <code>--exclude</code>.</p>
     ${groups(logs, "pattern").map((group) => html`<${Pattern} logs=${group} />`)}
   </section>`;
 }

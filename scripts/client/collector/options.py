@@ -56,6 +56,7 @@ OPTIONS = (
     Option("--since", "AGE", "At the first start, skip what is older: `now`, or a duration such as 1h or 7d."),
     Option("--heartbeat", "INTERVAL", "Store a record with the backlog at this interval, such as 1m."),
     Option("--discover", "INTERVAL", "Search for logs that no source covers at this interval; `sources` lists them."),
+    Option("--recheck", "PATTERN", "Let --discover list such a file although a source excludes it.", is_repeated=True),
     Option("--keep-deleted", "SIZE", "Limit on the deleted files that wait for a server; by default up to 1GB."),
     Option("--state", "DIR", "Folder for the positions; by default ~/.local/state/threefold-collect."),
     Option("--field", "NAME=VALUE", "Add this field to each record that lacks it.", is_repeated=True),
@@ -93,6 +94,7 @@ class Settings:
     again: bool = False
     unit_names: bool = False
     discover: str | None = None
+    recheck: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         texts = (*self.patterns, *map(str.strip, self.drop), *vars(self).values())
@@ -143,6 +145,10 @@ class Settings:
         """The patterns of skipped files. Docker and the kubelet make temporary copies when they compress a log."""
         given = (_absolute(text) if is_path(text) else text for text in self.exclude)
         return [*given, "*-json.log*.tmp", "*/pods/*.log.*.tmp"]
+
+    def rechecked(self) -> list[str]:
+        """The patterns of the files that are excluded only because they repeat the journal, or are not text."""
+        return [_absolute(text) if is_path(text) else text for text in self.recheck]
 
     def node(self) -> str | None:
         """The name of this Kubernetes node, which is the collector's host; None without `--kubernetes`."""

@@ -169,10 +169,8 @@ def _values(table: dict[str, Any], folder: str, *, misplaced: tuple[str, ...], p
             resolved(text, folder if os.path.lexists(resolved(text, folder)) else glob.escape(folder))
             for text in values["patterns"]
         ]
-    if "exclude" in values:
-        values["exclude"] = [
-            resolved(text, glob.escape(folder)) if is_path(text) else text for text in values["exclude"]
-        ]
+    for key in values.keys() & {"exclude", "recheck"}:
+        values[key] = [resolved(text, glob.escape(folder)) if is_path(text) else text for text in values[key]]
     return values
 
 

@@ -4,13 +4,14 @@ Each report replaces the previous one of its host, so it bypasses the delivery, 
 `facade.api.read.uncollected` reads the reports.
 """
 
+import glob
 import json
 import math
 import os
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 
 from ..errors import Error, RefusedError
@@ -26,9 +27,8 @@ from .reports import Reports
 from .source import SERVICE, entries_chunk
 
 NAME = "threefold-discovery"  # a service of its own, so that no rule on reports or heartbeats matches it
-REFRESH_S = (
-    3_600.0  # While the search finds the same files, they are compared with the journal and reported this often.
-)
+# While the search finds the same files, they are compared with the journal and reported this often.
+REFRESH_S = 3_600.0
 RETRY_S = 30.0
 REPORT_BYTES = 24_000  # limit on the list in a report; further files are only counted
 
@@ -44,6 +44,7 @@ class Discovery:
         self._machine = machine or Machine()
         self._clock = clock
         self._interval_s = None if plan.general.again else plan.general.discover_s()
+        self._rechecked = [pattern for source in plan.sources.values() for pattern in source.rechecked()]
         self._thread: threading.Thread | None = None
         self._search_at_s = self._refresh_at_s = self._send_at_s = -math.inf
         self._paths: set[str] = set()  # the uncovered files at the last report, including the journal's copies
@@ -75,7 +76,8 @@ class Discovery:
             if paths == self._paths and self._clock() < self._refresh_at_s:
                 return
             if any(source.journal_folder() is not None for source in self._plan.sources.values()):
-                copies = find_copies(self._machine, logs)
+                known = {path for path in paths if is_excluded(path, self._rechecked)}
+                copies = find_copies(self._machine, logs, known)
                 logs = [log for log in logs if copies.get(log.path) in (None, Evidence.PARTIAL)]
             self._unsent = self._request(logs)
             self._paths = paths
@@ -86,23 +88,37 @@ class Discovery:
             self._search_at_s = self._clock() + interval_s
 
     def _uncovered(self) -> list[LogFile]:
-        """A file that a pattern matches is either collected, or excluded on purpose."""
-        machine = self._machine
+        """The live text logs that are neither collected nor excluded by the user."""
         exclusions = self._plan.general.excluded()
-        logs = [log for log in find_logs(machine) if log.is_live and log.is_text]
+        # The search comes first, so that a file which is created meanwhile does not seem uncovered.
+        logs = [log for log in find_logs(self._machine) if log.is_live and log.is_text]
         covered = set()
         linked_series = set()  # A link to the file of the day has covered the other days' files.
-        for pattern in (pattern for source in self._plan.sources.values() for pattern in source.file_patterns()):
-            for path in map(machine.path, machine.glob(pattern)):
-                covered.add(target := os.path.realpath(path))
-                if os.path.islink(path) and has_date(target):
-                    linked_series.add(unrotated(target))
+        for path in map(self._machine.path, self._covered_paths()):
+            target = os.path.realpath(path)
+            covered.add(target)
+            if os.path.islink(path) and has_date(target):
+                linked_series.add(unrotated(target))
 
-        def is_covered(log: LogFile) -> bool:
-            target = os.path.realpath(machine.path(log.path))
-            return target in covered or unrotated(target) in linked_series or is_excluded(log.path, exclusions)
+        uncovered = []
+        for log in logs:
+            target = os.path.realpath(self._machine.path(log.path))
+            if target in covered or unrotated(target) in linked_series or is_excluded(log.path, exclusions):
+                continue
+            if is_excluded(log.path, self._rechecked):  # Its wildcard is a source already, so only its path adds it.
+                uncovered.append(log._replace(pattern=glob.escape(log.path)))
+            else:
+                uncovered.append(log)
+        return uncovered
 
-        return [log for log in logs if not is_covered(log)]
+    def _covered_paths(self) -> Iterator[str]:
+        """The files that a source collects, or excludes without `recheck`."""
+        for source in self._plan.sources.values():
+            rechecked = source.rechecked()
+            for pattern in source.file_patterns():
+                for path in self._machine.glob(pattern):
+                    if not (is_excluded(path, rechecked) and is_excluded(path, source.excluded())):
+                        yield path
 
     def _request(self, logs: Sequence[LogFile]) -> bytes:
         # The newest file of each pattern comes first, so that a program with many files hides no other.

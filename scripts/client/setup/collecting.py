@@ -176,7 +176,7 @@ def read_config(machine: Machine) -> CollectorConfig:
         raise SetupError(f"cannot read the ExecStart of {UNIT}: {error}") from error
     for word in words:
         inputs.add(word[2:].partition("=")[0].replace("-", "_") if word.startswith("--") else word)
-        if word in with_value and word != "--docker-dir":
+        if word in with_value and word != "--docker-dir":  # Docker's folder is an input, like a pattern.
             next(words, None)
     return CollectorConfig(command, document, inputs)
 
@@ -282,7 +282,8 @@ def _note_missing(plan: SetupPlan, sources: Sequence[SourceTable], place: str, i
 def _missing(sources: Sequence[SourceTable], inputs: set[str]) -> list[SourceTable]:
     missing = []
     for source in sources:
-        names = source.get("patterns") or _list_of(source, "docker_dir") or list(source)[:1]
+        first_key = next(iter(source))  # such as `journal`
+        names = source.get("patterns") or _list_of(source, "docker_dir") or [first_key]
         if "docker" in source:
             names.append(options.DOCKER_FOLDER)
         if inputs.isdisjoint(names):

@@ -38,9 +38,10 @@ def source_for(plan: SetupPlan, pattern: str, is_excluded: Callable[[str], bool]
     copies = find_copies(machine, [log for log in logs if not log.obstacle]) if has_journal else {}
     reasons = {file: evidence.value for file, evidence in copies.items() if evidence != Evidence.PARTIAL}
     reasons |= {log.path: log.obstacle for log in logs if log.obstacle}
-    reasons |= {log.path: "the configuration excludes it" for log in logs if is_excluded(log.path)}
+    unwanted = [log.path for log in logs if is_excluded(log.path)]
+    reasons |= dict.fromkeys(unwanted, "the configuration excludes it")
     _note_left_out(plan, reasons)
-    return _with_exclusions(pattern, list(reasons))
+    return _with_exclusions(pattern, list(reasons), unwanted)
 
 
 def name_of(source: SourceTable) -> str:
@@ -119,9 +120,15 @@ def _matches_any(patterns: Collection[str], file: str) -> bool:
     return any(matches_path(pattern, file) for pattern in patterns)
 
 
-def _with_exclusions(pattern: str, left_out: Sequence[str]) -> SourceTable:
-    excluded = [glob.escape(file) for file in left_out if matches_path(pattern, file)]
-    return {"patterns": [pattern], "exclude": excluded} if excluded else {"patterns": [pattern]}
+def _with_exclusions(pattern: str, left_out: Sequence[str], unwanted: Collection[str] = ()) -> SourceTable:
+    """A source that excludes `left_out`. Sources lists such a file once the reason is gone, unless it is `unwanted`."""
+    files = [file for file in left_out if matches_path(pattern, file)]
+    source = {
+        "patterns": [pattern],
+        "exclude": [glob.escape(file) for file in files],
+        "recheck": [glob.escape(file) for file in files if file not in unwanted],
+    }
+    return {key: values for key, values in source.items() if values}
 
 
 def _note_left_out(plan: SetupPlan, reasons: dict[str, str]) -> None:

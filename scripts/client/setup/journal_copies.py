@@ -2,7 +2,7 @@
 
 import math
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from datetime import datetime
 from enum import Enum
@@ -44,8 +44,11 @@ class _Journal(NamedTuple):
     start_s: float
 
 
-def find_copies(machine: Machine, logs: Sequence[LogFile]) -> dict[str, Evidence]:
-    """The files whose lines are in the journal, wholly or in part."""
+def find_copies(machine: Machine, logs: Sequence[LogFile], known: Collection[str] = ()) -> dict[str, Evidence]:
+    """The files whose lines are in the journal, wholly or in part.
+
+    The `known` files were left out before. The last line confirms such a copy, because a rotation may leave no more.
+    """
     # The files are read first, so that the journal has had time for their last lines.
     samples = {log: last_lines(machine, log.path, SAMPLE_BYTES) for log in logs}
     journal = _read_journal(machine) if any(samples.values()) else _Journal(set(), math.inf)
@@ -57,13 +60,17 @@ def find_copies(machine: Machine, logs: Sequence[LogFile]) -> dict[str, Evidence
         recent = lines[-COMPARED_LINES:]
         if is_output or all(map(_SYSLOG_LINE.match, recent)):  # The daemon may have been removed, or be another one.
             matches = [_has_message(journal, line) for line in _since(journal.start_s, recent, log.modified_s)]
-            # Without lines to compare, the configuration decides.
-            share = sum(matches) / len(matches) if matches else float(is_output)
+            assumed_share = 1.0 if is_output else 0.0  # Without lines to compare, the configuration decides.
+            share = sum(matches) / len(matches) if matches else assumed_share
             if share >= 1 - TOLERANCE:
                 copies[log.path] = Evidence.SYSLOG
             elif is_output and (share > TOLERANCE or has_remote_lines):
                 copies[log.path] = Evidence.PARTIAL
-        if is_distinctive(lines) and journal.lines.issuperset(map(_normalized, lines)):
+        if log.path in known and lines and not is_output:
+            is_verbatim = _has_line_at(machine, lines[-1], log.modified_s)
+        else:
+            is_verbatim = is_distinctive(lines) and journal.lines.issuperset(map(_normalized, lines))
+        if is_verbatim:
             copies.setdefault(log.path, Evidence.VERBATIM)
         if log.path == AUDIT and _has_audit(machine, log.modified_s):
             copies[log.path] = Evidence.SYSLOG
@@ -96,9 +103,9 @@ def _syslog_outputs(machine: Machine) -> list[str]:
     return outputs
 
 
-def _read_journal(machine: Machine) -> _Journal:
+def _read_journal(machine: Machine, *filters: str) -> _Journal:
     try:
-        output = _journalctl(machine, "--all", "--output=short-unix", f"--lines={JOURNAL_LINES}")
+        output = _journalctl(machine, "--all", "--output=short-unix", f"--lines={JOURNAL_LINES}", *filters)
     except SetupError:  # A dry run needs neither root nor systemd.
         return _Journal(set(), math.inf)
     lines = set()
@@ -107,6 +114,12 @@ def _read_journal(machine: Machine) -> _Journal:
         lines.add(_normalized(line[prefix.end() :] if prefix else line))
     first = _JOURNAL_PREFIX.match(output)
     return _Journal(lines, float(first["time"]) if first else 0.0)
+
+
+def _has_line_at(machine: Machine, line: str, written_s: float) -> bool:
+    """Searches by time, because a quiet program's line is not among the newest entries of a busy journal."""
+    journal = _read_journal(machine, f"--since=@{int(written_s) - 60}", f"--until=@{int(written_s) + 60}")
+    return _normalized(line) in journal.lines
 
 
 def _has_audit(machine: Machine, modified_s: float) -> bool:

@@ -1,7 +1,6 @@
 """Searches a machine for log files. `setup` does that once, and a collector with --discover repeats it."""
 
 import glob
-import itertools
 import json
 import os
 import re
@@ -132,10 +131,11 @@ def _is_rotated_copy(machine: Machine, path: str, status: os.stat_result) -> boo
     log_name = unrotated(file.name)
     if log_name == file.name:
         return False
-    for log in (file.with_name(log_name), file.parent.parent / log_name):
+    for log in (file.with_name(log_name), file.parent.parent / log_name):  # Copies may be in a folder such as `old`.
         with suppress(OSError):
             if log.is_file() and not log.samefile(file):
-                return file.name.startswith(log_name) or status.st_mtime <= log.stat().st_mtime
+                has_suffix = file.name.startswith(log_name)  # as in `app.log.1`, unlike `app.1.log`
+                return has_suffix or status.st_mtime <= log.stat().st_mtime
     return bool(re.search(r"log\.([1-9]\d?|old|bak)$", file.name))  # The program has not made the next file yet.
 
 
@@ -176,8 +176,9 @@ def _is_text(sample: bytes) -> bool:
 
 
 def _rotated_by_logrotate(machine: Machine) -> Iterator[str]:
+    """The patterns before each `{` in logrotate's configuration. A path in one of its scripts is a program."""
     for config in machine.glob("/etc/logrotate.d/*"):
         scripts = r"(?s)\b(?:(?:pre|post)rotate|(?:first|last)action|preremove)\b.*?\bendscript\b"
         text = re.sub(scripts, "", re.sub("#.*", "", machine.read(config)))
         for line in re.findall(r'(?m)^[ \t]*("?/[^{\n]*)', text):
-            yield from filter(None, itertools.chain(*re.findall(r'"(/[^"]+)"|(/\S+)', line)))
+            yield from (quoted or bare for quoted, bare in re.findall(r'"(/[^"]+)"|(/\S+)', line))

@@ -177,6 +177,54 @@ def test_an_added_wildcard_leaves_out_the_copies_of_the_journal(machine):
     assert not is_collected(machine, "/var/log/shop/app.log")
 
 
+@pytest.mark.parametrize("content", [ORDERS, "\1\0a" * 99], ids=["a copy of the journal", "not text"])
+def test_a_file_that_setup_has_excluded_is_listed_once_the_reason_is_gone(machine, system, content):
+    file = "/var/log/shop/app.log"
+    machine.add({file: content, "/var/log/shop/access.log": VISITS})
+    machine.journal = ORDERS
+    run(ALONE)
+    assert not is_collected(machine, file)
+    assert [] == listed(machine, system)
+
+    machine.add({file: ORDERS.splitlines(keepends=True)[-1]})  # as after a rotation
+    assert [] == listed(machine, system)
+
+    machine.add({file: "only in the file\n"})
+    [log] = search(machine, system)["uncollected"]
+    assert 0 == light_main(shlex.split(log["command"])[2:])
+
+    assert is_collected(machine, file)
+    assert [] == listed(machine, system)
+
+
+def test_a_quiet_copy_stays_unlisted_beside_a_busy_journal(machine, system, monkeypatch):
+    def journalctl(*command, **_):
+        options = dict(word.split("=@") for word in command if "=@" in word)
+        return ORDERS if options and int(options["--since"]) < written_s < int(options["--until"]) else VISITS
+
+    machine.add({REDIS: ORDERS})
+    machine.journal = ORDERS
+    run("--yes")
+    written_s = time.time() - 86_400
+    os.utime(machine.path(REDIS), (written_s, written_s))
+    monkeypatch.setattr(machine, "run", journalctl)
+
+    assert not is_collected(machine, REDIS)
+    assert [] == listed(machine, system)
+
+
+def test_an_added_wildcard_keeps_the_users_exclusion_unlisted(machine, system):
+    run("--yes")
+    machine.append(SOURCES, '[[source]]\npatterns = "/var/log/shop/a*"\nexclude = "app.log"\n')
+    machine.add({"/var/log/shop/app.log": ORDERS})
+
+    run("--yes --add /var/log/shop/*.log")
+
+    assert "recheck" not in machine.read(SOURCES)
+    assert not is_collected(machine, "/var/log/shop/app.log")
+    assert [] == listed(machine, system)
+
+
 def test_many_files_are_counted_and_hide_no_other_program(machine, system):
     run("--yes")
     machine.add({REDIS: "a\n"} | {f"/var/log/jobs/{'a' * 200}{n}.log": "a\n" for n in range(200)})

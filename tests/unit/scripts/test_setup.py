@@ -223,7 +223,7 @@ def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(m
         ),
         (
             {"/var/log/a/own.log": "", "/var/log/a/all.log": "", "/etc/rsyslog.conf": "*.* /var/log/a/all.log"},
-            [{"patterns": ["/var/log/a/*.log"], "exclude": ["/var/log/a/all.log"]}],
+            [{"patterns": ["/var/log/a/*.log"], "exclude": ["/var/log/a/all.log"], "recheck": ["/var/log/a/all.log"]}],
         ),
         ({"/var/log/folder.log/a": ""}, []),
         ({"/var/lib/docker/a": ""}, [{"docker": True}]),
@@ -288,7 +288,8 @@ def test_the_folder_of_a_file_that_is_left_out_is_still_watched(machine):
     run("--yes --no-start")
 
     shop = toml(machine, collecting.SOURCES)["source"][-1]
-    assert {"patterns": ["/var/log/shop/*.log"], "exclude": ["/var/log/shop/app.log"]} == shop
+    copies = ["/var/log/shop/app.log"]
+    assert {"patterns": ["/var/log/shop/*.log"], "exclude": copies, "recheck": copies} == shop
     assert "app.log" not in run("--dry-run")
     assert "stored twice" in run("--dry-run /var/log/shop/app.log")
 
