@@ -238,7 +238,7 @@ def lacking_parts(lines: Sequence[SampledLine]) -> list[Literal["level", "time"]
     plain = [line for line in lines if line.reading.format == PLAIN_TEXT]
     counts: dict[Literal["level", "time"], int] = {
         "level": sum(not line.has_level for line in plain),
-        "time": sum(not line.has_time for line in plain),
+        "time": sum(not line.has_time and not line.shift for line in plain),  # A shifted time was found.
     }
     return [part for part, count in counts.items() if count > LEAST_SHARE * len(lines)]
 

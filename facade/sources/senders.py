@@ -4,8 +4,6 @@ They are no tables of `[formats]`, because those apply to all files of a service
 """
 
 import glob
-import itertools
-import posixpath
 import re
 from collections import defaultdict
 from collections.abc import Collection, Sequence
@@ -22,7 +20,7 @@ SOURCES_FILE = "/etc/threefold/sources.toml"  # as `threefold setup` writes it
 APP_FIELD = "app"
 FORMATS_WITH_PARTS = ("nextcloud",)  # In their lines, `app` is known to name a part of the program.
 
-_DATE_IN_NAME = re.compile(r"(?<!\d)20\d\d(?:[-_.]?\d\d){1,5}(?!\d)")
+_DATE_IN_PATH = re.compile(r"(?<!\d)20\d\d(?:[-_./]?\d\d){1,5}(?!\d)")
 
 
 def misdated_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
@@ -32,8 +30,8 @@ def misdated_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
         if line.has_time or line.shift:
             by_host[line.stored_fields.get(COLLECTOR_HOST)].append(line)
     for dated in by_host.values():
-        shift, newest = next(itertools.groupby(line.shift for line in dated))
-        if shift and len(list(newest)) >= LEAST_SHIFTED:
+        shifts = [line.shift for line in dated[:LEAST_SHIFTED]]  # A sample has the newest line first.
+        if shifts[0] and shifts.count(shifts[0]) == LEAST_SHIFTED:
             return dated
     return []
 
@@ -80,7 +78,7 @@ def _instruction(line: SampledLine, flag: str, parameter: str) -> str:
     return (
         f" On {line.stored_fields[COLLECTOR_HOST]}, put this source before the first [[source]] of {SOURCES_FILE},"
         " with any options that the file's present source has, and run `sudo systemctl restart threefold-collect`."
-        f" A collector without that file takes {flag}, for all its logs."
+        f" If you start the collector yourself, use its --sources file, or {flag} if that suits all its logs."
     )
 
 
@@ -94,9 +92,8 @@ def _remedy(
     command: str = "",
     is_important: bool = True,
 ) -> Remedy:
-    folder, name = posixpath.split(glob.escape(collected_path(line)))
-    name = _DATE_IN_NAME.sub(lambda date: re.sub(r"\d", "?", date[0]), name)  # It must also match tomorrow's file.
-    pattern = posixpath.join(folder, name)
+    # The pattern must also match tomorrow's file.
+    pattern = _DATE_IN_PATH.sub(lambda date: re.sub(r"\d", "?", date[0]), glob.escape(collected_path(line)))
     return Remedy(
         kind=kind,
         advice=advice,

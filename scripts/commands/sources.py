@@ -87,8 +87,9 @@ def _remedies(listed: Sequence[Source]) -> Iterator[str]:
         if source.remedy:
             by_config[source.remedy.config].append(source)
     for config, group in by_config.items():
-        yield ""
-        for source in group:
+        for index, source in enumerate(group):
+            if index == 0 or not config:  # Only remedies that share a table form one paragraph.
+                yield ""
             if remedy := source.remedy:
                 yield from _explanation(source, remedy)
         yield from config.splitlines()

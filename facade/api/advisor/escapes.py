@@ -19,11 +19,13 @@ from facade.api.advisor.guesses import CHARACTERS, CorrectedQuery, quotes
 from facade.api.advisor.lookups import StoredLog, range_of
 from facade.api.services import Services
 
-BRIEF_S = 0.05  # An answer with matches starts no further request for this check after this time.
+BRIEF_S = 0.05  # For an answer with matches, a search of this check starts no further request after this time.
 
 _TERM = re.compile(
     r"""
-    (?<![^\s(]) (?P<minus> -(?!-) )? (?P<text> (?:msg=\*?)? (?: "[^"]*"\*? | [^\s()"=~<>]+ ) ) (?![^\s)]|\s+!?[=~<>])
+    (?<![^\s(]) (?P<minus> -(?!-) )?
+    (?P<text> (?:msg=\*?)? (?: "[^"]*"\*? | [^\s()"=~<>]+ ) )  # a phrase or a word
+    (?! [^\s)] | \s+!?[=~<>] )  # that ends here, and is not the name of a field
     | [=~<>] \s* (?: \([^()]*\) | \S+ )  # the value of a field, which stays
     """,
     re.VERBOSE | re.ASCII,
@@ -45,15 +47,21 @@ def correction(
     mark = MARK if is_pipeline(text) else ""
     unmarked = text.lstrip()[len(mark) :]
     typed, pipe, stages = map(quotes.revealed, quotes.hidden(unmarked).partition("|"))
-    widest = _widened(typed, lambda _spelling: True)
-    if widest == typed:
+    terms = [quotes.revealed(term["text"] or "") for term in _TERM.finditer(quotes.hidden(typed))]
+    spellings = [spelling for term in terms for spelling in _escaped_spellings(term)]
+    if not spellings:
         return None
 
     log = StoredLog(services, range_of(parameters), must_end)
     filters = "".join(f"({other}) " for other in others if other.strip() and "|" not in other)
-    difference = f"{filters}((({widest}) -({typed})) OR (({typed}) -({widest})))"
-    if not (log.has_match(difference, time.monotonic() + BRIEF_S) if has_matches else log.finds(difference)):
-        return None
+    widest = _widened(typed, lambda _spelling: True)
+    any_spelling = " OR ".join(spellings)  # This search is the cheaper one, and in most logs it ends the check.
+    changed_matches = f"(({widest}) -({typed})) OR (({typed}) -({widest}))"  # A negated term loses matches.
+    for condition in (any_spelling, changed_matches):
+        search = f"{filters}({condition})"
+        is_found = log.has_match(search, time.monotonic() + BRIEF_S) if has_matches else log.finds(search)
+        if not is_found:
+            return None
 
     meant = mark + _widened(typed, lambda spelling: log.finds(spelling) is not False) + pipe + stages
     try:

@@ -51,7 +51,8 @@ def with_zone_notes(
         held.append(batch)
         if times_ns := [time_ns for time_ns in batch.ns() if time_ns > 0]:
             shifts |= {whole_steps_minutes(time_ns - written_ns) for time_ns in (min(times_ns), max(times_ns))}
-        if len(shifts) != 1 or not all(shifts):  # the usual case
+        has_one_shift = len(shifts) == 1 and shifts.isdisjoint({0, None})
+        if not has_one_shift:  # the usual case
             yield from held
             yield from batches
             return

@@ -54,7 +54,7 @@ class Files(Source):
         self._goals = WeakKeyDictionary[Stream, int]()  # its length when `is_drained` first saw it
         self._offered = WeakKeyDictionary[Stream, list[Any]]()  # the end of its last chunk: offset and kind
         self._heads = WeakKeyDictionary[OpenFile, bytes]()  # of compressed files, which cannot seek back
-        self._first_mtimes_ns = WeakKeyDictionary[Stream, int]()  # of its file, at its first chunk in this run
+        self._first_mtimes_ns = WeakKeyDictionary[Stream, int]()  # of its file, when its start was read
         self._turns: dict[str, int] = {}  # when each label with a backlog was last read
         self._decompressing: OpenFile | None = None  # one at a time, which bounds the memory
         self._last_scan_s = clock()
@@ -184,7 +184,9 @@ class Files(Source):
         if chunk["backlog"] and 0 < stream.first_mtime_ns < 2**63:
             chunk["changed_ns"] = stream.first_mtime_ns
         # What a file has at first may be a copy of old lines. Only further growth shows that a program writes to it.
-        has_grown = file.mtime_ns != self._first_mtimes_ns.setdefault(stream, file.mtime_ns)
+        if stream.offset == 0:
+            self._first_mtimes_ns.setdefault(stream, file.mtime_ns)
+        has_grown = file.mtime_ns != self._first_mtimes_ns.get(stream)  # also if an earlier run has read its start
         if has_grown and not chunk["backlog"] and chunk["end"] != "limit" and 0 < file.mtime_ns < 2**63:
             chunk["written_ns"] = file.mtime_ns
 

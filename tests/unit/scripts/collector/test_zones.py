@@ -34,3 +34,17 @@ def test_only_a_file_that_keeps_growing_with_old_times_has_a_wrong_zone(machine,
 
     assert 3 * writes == source["lines"]
     assert kind == (source["remedy"] or {}).get("kind")
+
+
+def test_a_restart_without_the_remedy_does_not_hide_a_wrong_zone(machine):
+    machine.write("")
+    now_s = time.time()
+    for number in range(2):
+        machine.start(tz="UTC")
+        machine.run(1)
+        write(machine, now_s + number - 3_600, now_s + number)
+
+    (source,) = listed(machine.http, q="paid")
+
+    assert 6 == source["lines"]
+    assert "zone" == source["remedy"]["kind"]

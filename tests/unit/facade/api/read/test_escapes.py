@@ -56,3 +56,17 @@ def test_a_table_keeps_its_stages(ask):
 @pytest.mark.parametrize("typed", ["Zürich", "Straße", "left Köln", "left Müller", ["left", "Müller"], "city = Köln"])
 def test_there_is_none_if_it_would_find_the_same(ask, typed):
     assert "suggestion" not in ask("messages", typed)
+
+
+def test_a_word_that_is_never_escaped_costs_one_search_for_its_spelling(ask, monkeypatch):
+    searches = []
+    has_match = lookups.StoredLog.has_match
+
+    def recorded(log, search, ends_s):
+        searches.append(search)
+        return has_match(log, search, ends_s)
+
+    monkeypatch.setattr(lookups.StoredLog, "has_match", recorded)
+    ask("messages", "Straße")
+
+    assert [r"(Stra\u00dfe)"] == searches

@@ -51,7 +51,9 @@ def test_live_lines_in_another_zone_get_a_tz_that_mends_them(system, layout, mac
 
     later_s = time.time() + 2
     write_live(http, lines_at([later_s], program, layout), table["tz"], later_s)
-    assert None is listed(http)[0]["remedy"]
+    (mended,) = listed(http)
+    assert None is mended["remedy"]
+    assert "time" not in mended["lacks"]
 
 
 @pytest.mark.parametrize(
@@ -74,6 +76,15 @@ def test_other_wrong_or_old_times_raise_no_alarm(system, ages_s, file_age_s, lay
     write_live(http, lines, "UTC", 0 if file_age_s is None else now_s - file_age_s)
 
     assert [None] == [source["remedy"] for source in listed(http)]
+
+
+@pytest.mark.parametrize("layout", ["/srv/%Y-%m-%d/shop.log", "/srv/%Y/%m/%d.log", "/srv/%Y%m/%d.log"])
+def test_a_remedy_also_covers_the_dated_folders_of_later_days(http, layout):
+    write_live(http, lines_at([time.time()] * 3), "+01:00", time.time(), time.strftime(layout))
+
+    (table,) = tomllib.loads(listed(http)[0]["remedy"]["collector_config"])["source"]
+
+    assert fnmatch.fnmatch(time.strftime(layout, time.gmtime(2**32)), table["patterns"][0])
 
 
 def test_future_times_are_noticed_without_the_collector(http):
