@@ -11,7 +11,7 @@ def uncollected_lines(logs: Sequence[UncollectedLog]) -> Iterator[str]:
     ordered = sorted(logs, key=lambda log: (log.host, log.pattern))
     for host, of_host in groupby(ordered, lambda log: log.host):
         yield ""
-        yield f"# Not collected on {host} (to hide a log, add it to `exclude` at the top of sources.toml, or to --exclude):"
+        yield f"# Not collected on {host} (to hide a log, add it to `exclude` at the top of sources.toml):"
         for (pattern, command), group in groupby(of_host, lambda log: (log.pattern, log.command)):
             yield from (f"#   {log.file}" for log in group)
             if command:
