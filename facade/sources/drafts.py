@@ -36,7 +36,7 @@ _TIME = re.compile(
 )
 _WORD = re.compile(r"\d\d?:\d\d:[\d.,]*\d|[\w$@#][\w.$@#-]*")
 # A letter that is rarely a level, or the name of a value, as in `W:3` and `trace=a1`.
-_LABEL = re.compile(r"[TVFC]\b|\w[:(\[]\d|\w:\\|\w+=|(?i:trace):\w")
+_LABEL = re.compile(r"[TVFCN]\b|\w[:(\[]\d|\w:\\|\w+=|(?i:trace):\w")
 _SEPARATOR = re.compile(r"[ -~\t]{0,12}")
 
 
