@@ -14,8 +14,9 @@ RELEASES = {
     "0.4.0": "02387516",
     "0.5.0": "658bf219",
     "0.6.0": "8aca96bf",
+    "0.7.0": "5939ea74",
 }
-CURRENT = "0.7.0"  # the working tree; the changelog calls it "Unreleased" until its release
+CURRENT = "0.8.0"  # the working tree; the changelog calls it "Unreleased" until its release
 RESTART = "restart"  # the line of a case that stops and starts the cluster
 VERSIONS = (*RELEASES, CURRENT)
 FOLDER = Path(__file__).parent / "scenarios"
